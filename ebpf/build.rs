@@ -19,7 +19,10 @@ fn main() -> anyhow::Result<()> {
     require_headers()?;
     let clang = find_clang()?;
     for name in OBJECTS {
-        for (extension, define) in [("bpf.o", "-UDIRECT_READS"), ("direct.bpf.o", "-DDIRECT_READS")] {
+        for (extension, define) in [
+            ("bpf.o", "-UDIRECT_READS"),
+            ("direct.bpf.o", "-DDIRECT_READS"),
+        ] {
             let object = directory.join(name).with_extension(extension);
             compile(&clang, &format!("src/bpf/{name}.bpf.c"), define, &object)?;
             strip(&object);
@@ -41,40 +44,74 @@ fn find_clang() -> anyhow::Result<String> {
         return Ok(clang);
     }
     let preferred = ["clang-19".to_owned(), "clang".to_owned()];
-    let others = CLANG_VERSIONS.iter().map(|version| format!("clang-{version}"));
+    let others = CLANG_VERSIONS
+        .iter()
+        .map(|version| format!("clang-{version}"));
     preferred
         .into_iter()
         .chain(others)
         .find(|name| supports_bpf(name))
-        .with_context(|| format!("failed to find a clang that compiles for the BPF target; {PACKAGES}"))
+        .with_context(|| {
+            format!("failed to find a clang that compiles for the BPF target; {PACKAGES}")
+        })
 }
 
 fn supports_bpf(clang: &str) -> bool {
-    Command::new(clang).arg("--print-targets").output().is_ok_and(|output| {
-        output.status.success()
-            && String::from_utf8_lossy(&output.stdout).lines().any(|line| line.trim().starts_with("bpf"))
-    })
+    Command::new(clang)
+        .arg("--print-targets")
+        .output()
+        .is_ok_and(|output| {
+            output.status.success()
+                && String::from_utf8_lossy(&output.stdout)
+                    .lines()
+                    .any(|line| line.trim().starts_with("bpf"))
+        })
 }
 
 fn compile(clang: &str, source: &str, variant: &str, object: &Path) -> anyhow::Result<()> {
-    let arch = env::var("CARGO_CFG_TARGET_ARCH").context("failed to read the target architecture")?;
+    let arch =
+        env::var("CARGO_CFG_TARGET_ARCH").context("failed to read the target architecture")?;
     let define = match arch.as_str() {
         "x86_64" => "-D__TARGET_ARCH_x86",
         "aarch64" => "-D__TARGET_ARCH_arm64",
         other => {
-            bail!("failed to compile the BPF programs: {other} is not supported, only x86_64 and aarch64")
+            bail!(
+                "failed to compile the BPF programs: {other} is not supported, only x86_64 and aarch64"
+            )
         }
     };
     // Of these headers only `asm/types.h` is used, which is the same on both architectures.
     let multiarch = format!("/usr/include/{}-linux-gnu", env::consts::ARCH);
     let output = Command::new(clang)
-        .args(["-target", "bpf", "-mcpu=v3", "-O2", "-g", "-Wall", "-Wextra", "-Werror", "-Wno-unused-parameter"])
-        .args(["-fno-strict-aliasing", variant, define, "-I", &multiarch, "-c", source, "-o"])
+        .args([
+            "-target",
+            "bpf",
+            "-mcpu=v3",
+            "-O2",
+            "-g",
+            "-Wall",
+            "-Wextra",
+            "-Werror",
+            "-Wno-unused-parameter",
+        ])
+        .args([
+            "-fno-strict-aliasing",
+            variant,
+            define,
+            "-I",
+            &multiarch,
+            "-c",
+            source,
+            "-o",
+        ])
         .arg(object)
         .output()
         .with_context(|| format!("failed to run {clang}; {PACKAGES}"))?;
     if !output.status.success() {
-        bail!("failed to compile {source} with {clang}:\n{}", String::from_utf8_lossy(&output.stderr));
+        bail!(
+            "failed to compile {source} with {clang}:\n{}",
+            String::from_utf8_lossy(&output.stderr)
+        );
     }
     Ok(())
 }
@@ -82,12 +119,22 @@ fn compile(clang: &str, source: &str, variant: &str, object: &Path) -> anyhow::R
 /// Removes the DWARF sections and keeps BTF. Without llvm-strip the object is only larger.
 fn strip(object: &Path) {
     let named = env::var("LLVM_STRIP").ok().into_iter();
-    let versioned = CLANG_VERSIONS.iter().map(|version| format!("llvm-strip-{version}"));
+    let versioned = CLANG_VERSIONS
+        .iter()
+        .map(|version| format!("llvm-strip-{version}"));
     let stripped = named
         .chain(["llvm-strip-19".to_owned(), "llvm-strip".to_owned()])
         .chain(versioned)
-        .any(|strip| Command::new(strip).arg("-g").arg(object).status().is_ok_and(|status| status.success()));
+        .any(|strip| {
+            Command::new(strip)
+                .arg("-g")
+                .arg(object)
+                .status()
+                .is_ok_and(|status| status.success())
+        });
     if !stripped {
-        println!("cargo::warning=llvm-strip not found: the embedded BPF object contains debug sections");
+        println!(
+            "cargo::warning=llvm-strip not found: the embedded BPF object contains debug sections"
+        );
     }
 }

@@ -15,7 +15,8 @@ use tiercel_alert::{Alert, Priority, Timestamp};
 use tiercel_proto::envelope::{Generation, Lane, Sequence, SpoolId};
 use tiercel_proto::v1;
 use tiercel_state::{
-    Admission, Batch, Command, Item, Origin, Policy, Sender, SenderKind, State, StoredAlert, Target, UnixMillis,
+    Admission, Batch, Command, Item, Origin, Policy, Sender, SenderKind, State, StoredAlert,
+    Target, UnixMillis,
 };
 
 /// Number of findings: the limit of the replicated state.
@@ -36,8 +37,12 @@ const RULES: u64 = 100;
 /// Length of the output of each alert.
 const OUTPUT_BYTES: usize = 300;
 
-const POLICY: Policy =
-    Policy { dedup_window_ms: 3_600_000, rule_rate_per_minute: 60, rule_burst: 60, summary_interval_ms: 60_000 };
+const POLICY: Policy = Policy {
+    dedup_window_ms: 3_600_000,
+    rule_rate_per_minute: 60,
+    rule_burst: 60,
+    summary_interval_ms: 60_000,
+};
 
 fn main() {
     let mut state = State::default();
@@ -45,20 +50,37 @@ fn main() {
     let resident_before = resident_bytes();
     let applying = admit(&mut state, &mut alerts, FINDINGS);
     let resident = resident_bytes() - resident_before;
-    figure("memory of a finding", resident as f64 / FINDINGS as f64, "bytes");
+    figure(
+        "memory of a finding",
+        resident as f64 / FINDINGS as f64,
+        "bytes",
+    );
     figure("applying an alert", applying, "µs");
 
-    let shortest = (0..COPIES).map(|_| copying_time(&state)).min().expect("there are several");
-    figure("copying the state, while nothing is applied", milliseconds(shortest), "ms");
+    let shortest = (0..COPIES)
+        .map(|_| copying_time(&state))
+        .min()
+        .expect("there are several");
+    figure(
+        "copying the state, while nothing is applied",
+        milliseconds(shortest),
+        "ms",
+    );
     let copy = state.clone();
-    figure("applying an alert beside a new copy", admit(&mut state, &mut alerts, ALERTS_AFTER_COPY), "µs");
+    figure(
+        "applying an alert beside a new copy",
+        admit(&mut state, &mut alerts, ALERTS_AFTER_COPY),
+        "µs",
+    );
 
-    let (encoded, encoding) = timed(|| postcard::to_stdvec(&copy).expect("the state has a form on disk"));
+    let (encoded, encoding) =
+        timed(|| postcard::to_stdvec(&copy).expect("the state has a form on disk"));
     figure("size of a snapshot", encoded.len() as f64 / 1e6, "MB");
     figure("encoding it", milliseconds(encoding), "ms");
     let (_, reading) = timed(|| digest(&SHA256, &encoded));
     figure("SHA-256 of it", milliseconds(reading), "ms");
-    let (_, decoding) = timed(|| postcard::from_bytes::<State>(&encoded).expect("it was encoded just now"));
+    let (_, decoding) =
+        timed(|| postcard::from_bytes::<State>(&encoded).expect("it was encoded just now"));
     figure("decoding it", milliseconds(decoding), "ms");
 }
 
@@ -95,10 +117,16 @@ fn command(alerts: u64) -> Command {
         lane: Lane::Important,
         first: Sequence(alerts + 1),
     };
-    let items = (alerts..alerts + ALERTS_PER_COMMAND).map(|number| Item::Alert(alert(number))).collect();
+    let items = (alerts..alerts + ALERTS_PER_COMMAND)
+        .map(|number| Item::Alert(alert(number)))
+        .collect();
     // About the highest rate that a cluster accepts.
     let received_at = UnixMillis(alerts / 17);
-    Command::Admit(Admission { received_at, policy: POLICY, batches: vec![Batch { origin, items }] })
+    Command::Admit(Admission {
+        received_at,
+        policy: POLICY,
+        batches: vec![Batch { origin, items }],
+    })
 }
 
 fn alert(number: u64) -> StoredAlert {
@@ -117,7 +145,10 @@ fn alert(number: u64) -> StoredAlert {
         rule: alert.rule.clone(),
         priority: alert.priority,
         hostname: alert.hostname.clone(),
-        sender: Sender { kind: SenderKind::Agent, name: alert.hostname.clone() },
+        sender: Sender {
+            kind: SenderKind::Agent,
+            name: alert.hostname.clone(),
+        },
         resource: alert.hostname.clone(),
         // An odd factor keeps the fingerprints distinct, and the product is distributed like a hash.
         fingerprint: u128::from(number + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835),
@@ -139,15 +170,26 @@ fn timed<T>(work: impl FnOnce() -> T) -> (T, Duration) {
 
 /// Returns the processor time of this thread.
 fn processor_time() -> Duration {
-    let text = fs::read_to_string("/proc/thread-self/schedstat").expect("the kernel counts processor time");
-    let first = text.split(' ').next().and_then(|number| number.parse().ok());
+    let text = fs::read_to_string("/proc/thread-self/schedstat")
+        .expect("the kernel counts processor time");
+    let first = text
+        .split(' ')
+        .next()
+        .and_then(|number| number.parse().ok());
     Duration::from_nanos(first.expect("nanoseconds come first"))
 }
 
 fn resident_bytes() -> u64 {
     let text = fs::read_to_string("/proc/self/smaps_rollup").expect("the kernel counts memory");
-    let line = text.lines().find_map(|line| line.strip_prefix("Rss:")).expect("the resident part is listed");
-    let kib: u64 = line.trim().trim_end_matches(" kB").parse().expect("it is a number of KiB");
+    let line = text
+        .lines()
+        .find_map(|line| line.strip_prefix("Rss:"))
+        .expect("the resident part is listed");
+    let kib: u64 = line
+        .trim()
+        .trim_end_matches(" kB")
+        .parse()
+        .expect("it is a number of KiB");
     kib << 10
 }
 

@@ -38,7 +38,12 @@ impl Members for Peers {
     /// The leader is last, because it has most to do.
     fn others(&self) -> Vec<u64> {
         let status = self.0.status();
-        let mut others: Vec<_> = status.members.iter().map(|it| it.node).filter(|node| *node != status.node).collect();
+        let mut others: Vec<_> = status
+            .members
+            .iter()
+            .map(|it| it.node)
+            .filter(|node| *node != status.node)
+            .collect();
         others.sort_by_key(|node| Some(*node) == status.leader);
         others
     }
@@ -65,12 +70,26 @@ pub fn start(
     stop: CancellationToken,
 ) {
     let (check_at, passes) = (Instant::now(), Passes::default());
-    let mut keeper = Keeper { cluster, replica, check_interval, check_at, passes, repair: Repair::Complete };
+    let mut keeper = Keeper {
+        cluster,
+        replica,
+        check_interval,
+        check_at,
+        passes,
+        repair: Repair::Complete,
+    };
     tokio::spawn(stop.run_until_cancelled_owned(async move {
         loop {
-            keeper.cluster.components().progress(COMPONENT, PROGRESS_TIMEOUT);
+            keeper
+                .cluster
+                .components()
+                .progress(COMPONENT, PROGRESS_TIMEOUT);
             let pause = keeper.round().await.unwrap_or_else(|error| {
-                keeper.cluster.components().set(COMPONENT, State::Failed, &Chain(&error).to_string());
+                keeper.cluster.components().set(
+                    COMPONENT,
+                    State::Failed,
+                    &Chain(&error).to_string(),
+                );
                 RETRY_PAUSE
             });
             tokio::time::sleep(pause).await;
@@ -105,10 +124,14 @@ impl<M: Members> Keeper<M> {
         self.announce(&repair);
         let (reason, mut pause) = match &repair {
             Repair::Copied { missing, bytes } => (
-                Some(format!("it lacks {missing}, and copies them from other members")),
+                Some(format!(
+                    "it lacks {missing}, and copies them from other members"
+                )),
                 Duration::from_secs_f64(*bytes as f64 / COPIED_BYTES_PER_SECOND),
             ),
-            Repair::Waiting { missing, reason } => (Some(format!("it lacks {missing}; {reason}")), RETRY_PAUSE),
+            Repair::Waiting { missing, reason } => {
+                (Some(format!("it lacks {missing}; {reason}")), RETRY_PAUSE)
+            }
             Repair::Lost { .. } | Repair::Complete => (None, IDLE_PAUSE),
         };
         if !matches!(repair, Repair::Copied { .. }) && Instant::now() >= self.check_at {
@@ -118,7 +141,10 @@ impl<M: Members> Keeper<M> {
             pause = if reason.is_none() { CHECK_PAUSE } else { pause };
         }
         match reason.or_else(|| self.passes.problem(&Peers(self.cluster.clone()).others())) {
-            Some(reason) => self.cluster.components().set(COMPONENT, State::Degraded, &reason),
+            Some(reason) => self
+                .cluster
+                .components()
+                .set(COMPONENT, State::Degraded, &reason),
             None => self.cluster.components().set(COMPONENT, State::Ok, ""),
         }
         self.repair = repair;
@@ -129,14 +155,26 @@ impl<M: Members> Keeper<M> {
         match (&self.repair, repair) {
             (before, Repair::Lost { missing }) if before != repair => {
                 warn!(missing, "no member has these alerts in its history");
-                self.cluster.components().warn(COMPONENT, &format!("no member has {missing}"), LOSS_SHOWN);
+                self.cluster.components().warn(
+                    COMPONENT,
+                    &format!("no member has {missing}"),
+                    LOSS_SHOWN,
+                );
             }
-            (Repair::Complete, Repair::Copied { missing, .. } | Repair::Waiting { missing, .. }) => {
-                info!(missing, "history lacks alerts, copying them from other members");
+            (
+                Repair::Complete,
+                Repair::Copied { missing, .. } | Repair::Waiting { missing, .. },
+            ) => {
+                info!(
+                    missing,
+                    "history lacks alerts, copying them from other members"
+                );
             }
             (before, Repair::Complete) if before != repair => {
                 info!("history is complete again");
-                self.cluster.components().warn(COMPONENT, "", Duration::ZERO);
+                self.cluster
+                    .components()
+                    .warn(COMPONENT, "", Duration::ZERO);
             }
             (_, _) => {}
         }
@@ -146,19 +184,35 @@ impl<M: Members> Keeper<M> {
 impl Passes {
     /// Returns the pause before the next pass.
     fn finish(&mut self, interval: Duration) -> Duration {
-        let Check { difference, failures, .. } = std::mem::take(&mut self.current);
+        let Check {
+            difference,
+            failures,
+            ..
+        } = std::mem::take(&mut self.current);
         self.difference = difference.or(self.difference.take().filter(|_| !failures.is_empty()));
         let with_recurrence = |(node, reason)| (node, (reason, self.failures.contains_key(&node)));
         self.failures = failures.into_iter().map(with_recurrence).collect();
-        if self.failures.is_empty() { interval } else { interval.min(REPEAT_PAUSE) }
+        if self.failures.is_empty() {
+            interval
+        } else {
+            interval.min(REPEAT_PAUSE)
+        }
     }
 
     fn problem(&self, members: &[u64]) -> Option<String> {
         let hint = "stop the member that differs from the others, move its directory `history` away, and start it";
-        if let Some(difference) = self.current.difference.as_ref().or(self.difference.as_ref()) {
+        if let Some(difference) = self
+            .current
+            .difference
+            .as_ref()
+            .or(self.difference.as_ref())
+        {
             return Some(format!("{difference}; {hint}"));
         }
-        let (reason, _) = members.iter().filter_map(|node| self.failures.get(node)).find(|(_, recurs)| *recurs)?;
+        let (reason, _) = members
+            .iter()
+            .filter_map(|node| self.failures.get(node))
+            .find(|(_, recurs)| *recurs)?;
         Some(format!("it is not compared with all members: {reason}"))
     }
 }
@@ -172,18 +226,41 @@ mod tests {
         let (mut passes, interval) = (Passes::default(), Duration::from_hours(1));
         let mut pass = |difference: Option<&str>, down: Option<u64>| {
             passes.current.difference = difference.map(str::to_owned);
-            passes.current.failures.extend(down.map(|node| (node, "down".to_owned())));
+            passes
+                .current
+                .failures
+                .extend(down.map(|node| (node, "down".to_owned())));
             let pause = passes.finish(interval);
-            (pause, passes.problem(&[2, 3]).and_then(|it| it.split(';').next().map(str::to_owned)).unwrap_or_default())
+            (
+                pause,
+                passes
+                    .problem(&[2, 3])
+                    .and_then(|it| it.split(';').next().map(str::to_owned))
+                    .unwrap_or_default(),
+            )
         };
         assert_eq!(pass(Some("other"), None), (interval, "other".into()));
         assert_eq!(pass(None, Some(2)), (REPEAT_PAUSE, "other".into()));
         assert_eq!(pass(None, None), (interval, String::new()));
         assert_eq!(pass(None, Some(3)), (REPEAT_PAUSE, String::new()));
-        assert_eq!(pass(None, Some(2)), (REPEAT_PAUSE, String::new()), "a rolling restart");
-        assert_eq!(pass(None, Some(2)), (REPEAT_PAUSE, "it is not compared with all members: down".into()));
+        assert_eq!(
+            pass(None, Some(2)),
+            (REPEAT_PAUSE, String::new()),
+            "a rolling restart"
+        );
+        assert_eq!(
+            pass(None, Some(2)),
+            (
+                REPEAT_PAUSE,
+                "it is not compared with all members: down".into()
+            )
+        );
         assert_eq!(pass(None, None), (interval, String::new()));
         pass(None, Some(4));
-        assert_eq!(pass(None, Some(4)), (REPEAT_PAUSE, String::new()), "it was removed");
+        assert_eq!(
+            pass(None, Some(4)),
+            (REPEAT_PAUSE, String::new()),
+            "it was removed"
+        );
     }
 }

@@ -1,6 +1,10 @@
 //! `tiercel-aggregator`: one member of the aggregator cluster.
 
-#![expect(clippy::print_stdout, clippy::print_stderr, reason = "a command line tool talks to the terminal")]
+#![expect(
+    clippy::print_stdout,
+    clippy::print_stderr,
+    reason = "a command line tool talks to the terminal"
+)]
 
 mod cli;
 

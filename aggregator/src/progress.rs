@@ -11,7 +11,11 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const ACTOR_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Reports the progress of an actor for as long as it exists and its thread runs.
-pub(crate) fn report<A: Actor<Context = Context<A>>>(ctx: &Context<A>, components: Components, name: &'static str) {
+pub(crate) fn report<A: Actor<Context = Context<A>>>(
+    ctx: &Context<A>,
+    components: Components,
+    name: &'static str,
+) {
     // A timer of the actor would keep it alive after its last address is gone.
     let actor = ctx.address().downgrade();
     actix::spawn(async move {

@@ -25,8 +25,17 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 pub fn start(cluster: Cluster, parser: Parser, stop: CancellationToken) {
     tokio::spawn(async move {
         let mut sent_at: Option<Instant> = None;
-        while stop.run_until_cancelled(tokio::time::sleep(POLL_INTERVAL)).await.is_some() {
-            let watchdog = parser.config().get().watchdog.clone().filter(|_| cluster.leads().is_ok());
+        while stop
+            .run_until_cancelled(tokio::time::sleep(POLL_INTERVAL))
+            .await
+            .is_some()
+        {
+            let watchdog = parser
+                .config()
+                .get()
+                .watchdog
+                .clone()
+                .filter(|_| cluster.leads().is_ok());
             let Some(Watchdog { receiver, interval }) = watchdog else {
                 // A new leader starts with a notification.
                 sent_at = None;
@@ -35,7 +44,10 @@ pub fn start(cluster: Cluster, parser: Parser, stop: CancellationToken) {
             if sent_at.is_none_or(|at| at.elapsed() >= interval) {
                 match send_watchdog(&cluster, &parser, &receiver).await {
                     Ok(()) => sent_at = Some(Instant::now()),
-                    Err(error) => debug!(error = format!("{error:#}"), "failed to send watchdog, retrying"),
+                    Err(error) => debug!(
+                        error = format!("{error:#}"),
+                        "failed to send watchdog, retrying"
+                    ),
                 }
             }
         }
@@ -44,12 +56,25 @@ pub fn start(cluster: Cluster, parser: Parser, stop: CancellationToken) {
 
 async fn send_watchdog(cluster: &Cluster, parser: &Parser, receiver: &Text) -> anyhow::Result<()> {
     let at = cluster.now();
-    let alert = alert(parser, receiver, at).inspect_err(|error| error!(%error, "failed to create watchdog alert"))?;
-    cluster.propose(Command::SendWatchdog { at, alert }).await.context("failed to commit watchdog").map(drop)
+    let alert = alert(parser, receiver, at)
+        .inspect_err(|error| error!(%error, "failed to create watchdog alert"))?;
+    cluster
+        .propose(Command::SendWatchdog { at, alert })
+        .await
+        .context("failed to commit watchdog")
+        .map(drop)
 }
 
 fn alert(parser: &Parser, receiver: &Text, at: UnixMillis) -> anyhow::Result<StoredAlert> {
-    let message = "The alert pipeline works. If this notification stops, check the aggregator cluster.";
-    let alert = parser.validate(&internal_alert(RULE, Priority::Informational, message, at), Sender::cluster())?;
-    Ok(StoredAlert { targets: [Target::alone(receiver.clone())].into(), muted_by: None, ..alert })
+    let message =
+        "The alert pipeline works. If this notification stops, check the aggregator cluster.";
+    let alert = parser.validate(
+        &internal_alert(RULE, Priority::Informational, message, at),
+        Sender::cluster(),
+    )?;
+    Ok(StoredAlert {
+        targets: [Target::alone(receiver.clone())].into(),
+        muted_by: None,
+        ..alert
+    })
 }

@@ -5,12 +5,14 @@ use std::path::Path;
 use std::time::SystemTime;
 
 use rcgen::{
-    BasicConstraints, CertificateParams, DistinguishedName, DnType, DnValue, ExtendedKeyUsagePurpose, IsCa, Issuer,
-    KeyIdMethod, KeyPair, KeyUsagePurpose, SanType,
+    BasicConstraints, CertificateParams, DistinguishedName, DnType, DnValue,
+    ExtendedKeyUsagePurpose, IsCa, Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose, SanType,
 };
 use tiercel_tls::{Role, check_trust_domain, read_key_pair, read_private_key};
 use x509_parser::asn1_rs::Tag;
-use x509_parser::prelude::{FromDer, GeneralName, ParsedExtension, X509Certificate, X509Name, X509Version};
+use x509_parser::prelude::{
+    FromDer, GeneralName, ParsedExtension, X509Certificate, X509Name, X509Version,
+};
 
 use crate::error::CertsError;
 use crate::files::{self, KeyPairFiles};
@@ -40,19 +42,27 @@ impl Ca {
 
     /// Creates the CA with which aggregators issue certificates to agents that join, and writes `agent-ca.pem` and
     /// `agent-ca.key`. Its certificate limits it to agents, so a stolen key does not endanger the cluster.
-    pub fn create_agent_ca(&self, dir: &Path, validity: Validity) -> Result<KeyPairFiles, CertsError> {
+    pub fn create_agent_ca(
+        &self,
+        dir: &Path,
+        validity: Validity,
+    ) -> Result<KeyPairFiles, CertsError> {
         let trust_domain = &self.trust_domain;
         let key = KeyPair::generate()?;
         let mut params = params_for(format!("Tiercel agent CA of {trust_domain}"), validity);
-        params.subject_alt_names =
-            vec![SanType::URI(format!("{URI_PREFIX}{trust_domain}/{}", Role::Agent).try_into()?)];
+        params.subject_alt_names = vec![SanType::URI(
+            format!("{URI_PREFIX}{trust_domain}/{}", Role::Agent).try_into()?,
+        )];
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
         // Other programs that trust the CA, such as browsers, accept no server with such a certificate.
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
         params.use_authority_key_identifier_extension = true;
         let certificate = params.signed_by(&key, &self.issuer)?;
-        let files = KeyPairFiles { certificate: dir.join("agent-ca.pem"), key: dir.join("agent-ca.key") };
+        let files = KeyPairFiles {
+            certificate: dir.join("agent-ca.pem"),
+            key: dir.join("agent-ca.key"),
+        };
         files::create(&files, &certificate.pem(), &key.serialize_pem())?;
         Ok(files)
     }
@@ -66,12 +76,18 @@ impl Ca {
         check_trust_domain(trust_domain)?;
         params.not_before = validity.not_before.into();
         params.not_after = validity.not_after.into();
-        params.subject_alt_names = vec![SanType::URI(format!("{URI_PREFIX}{trust_domain}").try_into()?)];
+        params.subject_alt_names = vec![SanType::URI(
+            format!("{URI_PREFIX}{trust_domain}").try_into()?,
+        )];
         // One level below: the agent CA.
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(1));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         let certificate_pem = params.self_signed(&key)?.pem();
-        Ok(Self { issuer: Issuer::new(params, key), certificate_pem, trust_domain: trust_domain.to_owned() })
+        Ok(Self {
+            issuer: Issuer::new(params, key),
+            certificate_pem,
+            trust_domain: trust_domain.to_owned(),
+        })
     }
 
     /// Reads the files written by [`Ca::save`].
@@ -79,7 +95,10 @@ impl Ca {
         let files = KeyPairFiles::ca(dir);
         for path in [&files.certificate, &files.key] {
             if !path.exists() {
-                return Err(CertsError::NoCa { dir: dir.to_owned(), path: path.clone() });
+                return Err(CertsError::NoCa {
+                    dir: dir.to_owned(),
+                    path: path.clone(),
+                });
             }
         }
         Self::read(&files)
@@ -89,8 +108,13 @@ impl Ca {
     pub fn read(files: &KeyPairFiles) -> Result<Self, CertsError> {
         let (ca, reason) = Self::take_over(files, None, Validity::days(SystemTime::now(), 1))?;
         let Some(reason) = reason else { return Ok(ca) };
-        let reason = format!("{reason}; create a new certificate with `tiercel-certs init --ca-cert --ca-key`");
-        Err(CertsError::Content { path: files.certificate.clone(), reason })
+        let reason = format!(
+            "{reason}; create a new certificate with `tiercel-certs init --ca-cert --ca-key`"
+        );
+        Err(CertsError::Content {
+            path: files.certificate.clone(),
+            reason,
+        })
     }
 
     /// Takes over the CA of another tool. If its certificate cannot be used as it is, creates a new one for the same name
@@ -101,8 +125,10 @@ impl Ca {
         trust_domain: Option<&str>,
         validity: Validity,
     ) -> Result<(Self, Option<&'static str>), CertsError> {
-        let wrong =
-            |path: &Path, reason: &str| CertsError::Content { path: path.to_owned(), reason: reason.to_owned() };
+        let wrong = |path: &Path, reason: &str| CertsError::Content {
+            path: path.to_owned(),
+            reason: reason.to_owned(),
+        };
         let certified = read_key_pair(&files.certificate, &files.key)?;
         let (_, certificate) = X509Certificate::from_der(&certified.cert[0])
             .map_err(|_| wrong(&files.certificate, "not a valid X.509 certificate"))?;
@@ -112,11 +138,17 @@ impl Ca {
                 "expected a key in PKCS #8; convert it with `openssl pkcs8 -topk8 -nodes -in FILE -out NEW_FILE`",
             )
         })?;
-        let params = params_of(&certificate)
-            .ok_or_else(|| wrong(&files.certificate, "names with several values of the same type are not supported"))?;
+        let params = params_of(&certificate).ok_or_else(|| {
+            wrong(
+                &files.certificate,
+                "names with several values of the same type are not supported",
+            )
+        })?;
         let present = trust_domain_of(&certificate);
         let trust_domain = trust_domain.or(present).unwrap_or(DEFAULT_TRUST_DOMAIN);
-        let can_sign = certificate.key_usage().is_ok_and(|usage| usage.is_none_or(|usage| usage.value.key_cert_sign()));
+        let can_sign = certificate
+            .key_usage()
+            .is_ok_and(|usage| usage.is_none_or(|usage| usage.value.key_cert_sign()));
         let reason = if certificate.version() != X509Version::V3 {
             "it has X.509 version 1"
         } else if !certificate.is_ca() || !can_sign {
@@ -126,18 +158,35 @@ impl Ca {
         } else if present != Some(trust_domain) {
             "it does not contain the trust domain (SAN URI spiffe://TRUST_DOMAIN)"
         } else {
-            let certificate_pem = fs::read_to_string(&files.certificate)
-                .map_err(|source| CertsError::Read { path: files.certificate.clone(), source })?;
+            let certificate_pem =
+                fs::read_to_string(&files.certificate).map_err(|source| CertsError::Read {
+                    path: files.certificate.clone(),
+                    source,
+                })?;
             let trust_domain = trust_domain.to_owned();
-            return Ok((Self { issuer: Issuer::new(params, key), certificate_pem, trust_domain }, None));
+            return Ok((
+                Self {
+                    issuer: Issuer::new(params, key),
+                    certificate_pem,
+                    trust_domain,
+                },
+                None,
+            ));
         };
-        Ok((Self::self_signed(params, key, trust_domain, validity)?, Some(reason)))
+        Ok((
+            Self::self_signed(params, key, trust_domain, validity)?,
+            Some(reason),
+        ))
     }
 
     /// Writes `ca.pem` and `ca.key` to a directory, which is created if needed. Never overwrites files.
     pub fn save(&self, dir: &Path) -> Result<KeyPairFiles, CertsError> {
         let files = KeyPairFiles::ca(dir);
-        files::create(&files, &self.certificate_pem, &self.issuer.key().serialize_pem())?;
+        files::create(
+            &files,
+            &self.certificate_pem,
+            &self.issuer.key().serialize_pem(),
+        )?;
         Ok(files)
     }
 
@@ -157,7 +206,9 @@ pub(crate) fn params_for(name: String, validity: Validity) -> CertificateParams 
     params.not_before = validity.not_before.into();
     params.not_after = validity.not_after.into();
     params.distinguished_name = DistinguishedName::new();
-    params.distinguished_name.push(DnType::OrganizationName, "Tiercel");
+    params
+        .distinguished_name
+        .push(DnType::OrganizationName, "Tiercel");
     params.distinguished_name.push(DnType::CommonName, name);
     params
 }
@@ -173,7 +224,8 @@ fn params_of(certificate: &X509Certificate<'_>) -> Option<CertificateParams> {
             None
         }
     });
-    params.key_identifier_method = key_id.map_or(params.key_identifier_method, KeyIdMethod::PreSpecified);
+    params.key_identifier_method =
+        key_id.map_or(params.key_identifier_method, KeyIdMethod::PreSpecified);
     Some(params)
 }
 
@@ -183,7 +235,9 @@ fn copy_name(name: &X509Name<'_>) -> Option<DistinguishedName> {
     let mut copy = DistinguishedName::new();
     for part in name.iter() {
         let mut attributes = part.iter();
-        let (Some(attribute), None) = (attributes.next(), attributes.next()) else { return None };
+        let (Some(attribute), None) = (attributes.next(), attributes.next()) else {
+            return None;
+        };
         let kind = DnType::CustomDnType(attribute.attr_type().iter()?.collect());
         let text = std::str::from_utf8(attribute.attr_value().data).ok()?;
         let value = match attribute.attr_value().tag() {
@@ -203,10 +257,19 @@ fn copy_name(name: &X509Name<'_>) -> Option<DistinguishedName> {
 fn trust_domain_of<'a>(certificate: &X509Certificate<'a>) -> Option<&'a str> {
     let names = certificate.extensions().iter().filter_map(|extension| {
         let parsed = extension.parsed_extension();
-        if let ParsedExtension::SubjectAlternativeName(names) = parsed { Some(&names.general_names) } else { None }
+        if let ParsedExtension::SubjectAlternativeName(names) = parsed {
+            Some(&names.general_names)
+        } else {
+            None
+        }
     });
-    let uri =
-        |name: &GeneralName<'a>| if let GeneralName::URI(uri) = name { uri.strip_prefix(URI_PREFIX) } else { None };
+    let uri = |name: &GeneralName<'a>| {
+        if let GeneralName::URI(uri) = name {
+            uri.strip_prefix(URI_PREFIX)
+        } else {
+            None
+        }
+    };
     // The agent CA has a path: the role to which it is limited.
     names.flatten().find_map(uri)?.split('/').next()
 }

@@ -2,7 +2,9 @@
 
 use std::fs::{self, DirBuilder, File, OpenOptions, Permissions};
 use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt as _, OpenOptionsExt, PermissionsExt as _, chown};
+use std::os::unix::fs::{
+    DirBuilderExt, MetadataExt as _, OpenOptionsExt, PermissionsExt as _, chown,
+};
 use std::path::{Path, PathBuf};
 
 use tiercel_tls::Role;
@@ -24,23 +26,39 @@ pub struct KeyPairFiles {
 impl KeyPairFiles {
     /// Returns `ca.pem` and `ca.key`.
     pub fn ca(dir: &Path) -> Self {
-        Self { certificate: dir.join("ca.pem"), key: dir.join("ca.key") }
+        Self {
+            certificate: dir.join("ca.pem"),
+            key: dir.join("ca.key"),
+        }
     }
 
     /// Returns `<role>-<name>.pem` and `.key`. The role is not repeated if the name starts with it.
     pub fn of(dir: &Path, role: Role, name: &str) -> Self {
         let name = name.strip_prefix(&format!("{role}-")).unwrap_or(name);
-        Self { certificate: dir.join(format!("{role}-{name}.pem")), key: dir.join(format!("{role}-{name}.key")) }
+        Self {
+            certificate: dir.join(format!("{role}-{name}.pem")),
+            key: dir.join(format!("{role}-{name}.key")),
+        }
     }
 }
 
 /// Writes both files or neither.
-pub(crate) fn create(files: &KeyPairFiles, certificate_pem: &str, key_pem: &str) -> Result<(), CertsError> {
+pub(crate) fn create(
+    files: &KeyPairFiles,
+    certificate_pem: &str,
+    key_pem: &str,
+) -> Result<(), CertsError> {
     if files.certificate.exists() {
-        return Err(CertsError::Exists { path: files.certificate.clone() });
+        return Err(CertsError::Exists {
+            path: files.certificate.clone(),
+        });
     }
     let dir = files.key.parent().unwrap_or(Path::new("."));
-    DirBuilder::new().recursive(true).mode(DIRECTORY_MODE).create(dir).map_err(|source| write_error(dir, source))?;
+    DirBuilder::new()
+        .recursive(true)
+        .mode(DIRECTORY_MODE)
+        .create(dir)
+        .map_err(|source| write_error(dir, source))?;
     create_file(&files.key, key_pem, KEY_MODE)?;
     create_file(&files.certificate, certificate_pem, CERTIFICATE_MODE).inspect_err(|_| {
         // A key without certificate is useless and would block the next attempt.
@@ -49,14 +67,23 @@ pub(crate) fn create(files: &KeyPairFiles, certificate_pem: &str, key_pem: &str)
 }
 
 fn create_file(path: &Path, text: &str, mode: u32) -> Result<(), CertsError> {
-    let mut file = match OpenOptions::new().write(true).create_new(true).mode(mode).open(path) {
+    let mut file = match OpenOptions::new()
+        .write(true)
+        .create_new(true)
+        .mode(mode)
+        .open(path)
+    {
         Ok(file) => file,
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
-            return Err(CertsError::Exists { path: path.to_owned() });
+            return Err(CertsError::Exists {
+                path: path.to_owned(),
+            });
         }
         Err(source) => return Err(write_error(path, source)),
     };
-    let written = file.write_all(text.as_bytes()).and_then(|()| file.sync_all());
+    let written = file
+        .write_all(text.as_bytes())
+        .and_then(|()| file.sync_all());
     written.map_err(|source| {
         drop(fs::remove_file(path));
         write_error(path, source)
@@ -67,23 +94,48 @@ fn create_file(path: &Path, text: &str, mode: u32) -> Result<(), CertsError> {
 ///
 /// While the key is replaced, the other file contains both certificates. Our programs use the one that matches the key, so
 /// they find a pair at any moment, and after a power failure.
-pub(crate) fn replace(files: &KeyPairFiles, certificate_pem: &str, key_pem: &str) -> Result<(), CertsError> {
+pub(crate) fn replace(
+    files: &KeyPairFiles,
+    certificate_pem: &str,
+    key_pem: &str,
+) -> Result<(), CertsError> {
     let (certificate, key) = (resolve(&files.certificate)?, resolve(&files.key)?);
     if certificate == key {
         return replace_file(&key, &format!("{key_pem}{certificate_pem}"), KEY_MODE);
     }
     let old = fs::read_to_string(&certificate).unwrap_or_default();
-    replace_file(&certificate, &format!("{certificate_pem}{old}"), CERTIFICATE_MODE)?;
+    replace_file(
+        &certificate,
+        &format!("{certificate_pem}{old}"),
+        CERTIFICATE_MODE,
+    )?;
     let replaced = replace_file(&key, key_pem, KEY_MODE);
-    let has_new_key = replaced.is_ok() || fs::read_to_string(&key).is_ok_and(|text| text == key_pem);
-    replaced.and(replace_file(&certificate, if has_new_key { certificate_pem } else { &old }, CERTIFICATE_MODE))
+    let has_new_key =
+        replaced.is_ok() || fs::read_to_string(&key).is_ok_and(|text| text == key_pem);
+    replaced.and(replace_file(
+        &certificate,
+        if has_new_key { certificate_pem } else { &old },
+        CERTIFICATE_MODE,
+    ))
 }
 
 /// Returns the absolute path without links, so that a link is not replaced with a file.
 fn resolve(path: &Path) -> Result<PathBuf, CertsError> {
     let absolute = std::path::absolute(path).map_err(|source| write_error(path, source))?;
-    let in_directory = || Some(absolute.parent()?.canonicalize().ok()?.join(absolute.file_name()?));
-    Ok(absolute.canonicalize().ok().or_else(in_directory).unwrap_or(absolute))
+    let in_directory = || {
+        Some(
+            absolute
+                .parent()?
+                .canonicalize()
+                .ok()?
+                .join(absolute.file_name()?),
+        )
+    };
+    Ok(absolute
+        .canonicalize()
+        .ok()
+        .or_else(in_directory)
+        .unwrap_or(absolute))
 }
 
 /// Keeps owner and mode: root may renew the files of a service.
@@ -94,16 +146,27 @@ fn replace_file(path: &Path, text: &str, mode: u32) -> Result<(), CertsError> {
     create_file(&fresh, text, KEY_MODE)?;
     let finish = || {
         let (old, new) = (fs::metadata(path).ok(), fs::metadata(&fresh)?);
-        if let Some(old) = old.as_ref().filter(|old| (old.uid(), old.gid()) != (new.uid(), new.gid())) {
+        if let Some(old) = old
+            .as_ref()
+            .filter(|old| (old.uid(), old.gid()) != (new.uid(), new.gid()))
+        {
             chown(&fresh, Some(old.uid()), Some(old.gid()))?;
         }
-        fs::set_permissions(&fresh, old.map_or_else(|| Permissions::from_mode(mode), |old| old.permissions()))?;
+        fs::set_permissions(
+            &fresh,
+            old.map_or_else(|| Permissions::from_mode(mode), |old| old.permissions()),
+        )?;
         fs::rename(&fresh, path)?;
         File::open(path.parent().unwrap_or(path))?.sync_all()
     };
-    finish().inspect_err(|_| drop(fs::remove_file(&fresh))).map_err(|source| write_error(path, source))
+    finish()
+        .inspect_err(|_| drop(fs::remove_file(&fresh)))
+        .map_err(|source| write_error(path, source))
 }
 
 fn write_error(path: &Path, source: io::Error) -> CertsError {
-    CertsError::Write { path: path.to_owned(), source }
+    CertsError::Write {
+        path: path.to_owned(),
+        source,
+    }
 }

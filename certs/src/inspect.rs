@@ -35,12 +35,19 @@ pub struct Inspection {
 
 /// Reads the first certificate of a PEM file.
 pub fn inspect(path: &Path) -> Result<Inspection, CertsError> {
-    let wrong = |reason: String| CertsError::Content { path: path.to_owned(), reason };
+    let wrong = |reason: String| CertsError::Content {
+        path: path.to_owned(),
+        reason,
+    };
     let der = &read_certificates(path)?[0];
-    let (_, certificate) =
-        X509Certificate::from_der(der).map_err(|error| wrong(format!("invalid X.509 certificate: {error}")))?;
-    let extension = certificate.subject_alternative_name().map_err(|error| wrong(error.to_string()))?;
-    let names = extension.map(|extension| extension.value.general_names.as_slice()).unwrap_or_default();
+    let (_, certificate) = X509Certificate::from_der(der)
+        .map_err(|error| wrong(format!("invalid X.509 certificate: {error}")))?;
+    let extension = certificate
+        .subject_alternative_name()
+        .map_err(|error| wrong(error.to_string()))?;
+    let names = extension
+        .map(|extension| extension.value.general_names.as_slice())
+        .unwrap_or_default();
     Ok(Inspection {
         path: path.to_owned(),
         subject: certificate.subject().to_string(),
@@ -60,7 +67,9 @@ impl Inspection {
     pub fn days_left(&self, now: SystemTime) -> i64 {
         let seconds = match self.not_after.duration_since(now) {
             Ok(left) => i64::try_from(left.as_secs()).unwrap_or(i64::MAX),
-            Err(over) => i64::try_from(over.duration().as_secs()).map_or(i64::MIN, |seconds| -seconds - 1),
+            Err(over) => {
+                i64::try_from(over.duration().as_secs()).map_or(i64::MIN, |seconds| -seconds - 1)
+            }
         };
         seconds.div_euclid(SECONDS_PER_DAY)
     }
@@ -97,7 +106,10 @@ impl Inspection {
         line("role", &role);
         line("names", &names.join(", "));
         line("not before", &date(self.not_before));
-        line("not after", &format_args!("{} ({})", date(self.not_after), self.remaining(now)));
+        line(
+            "not after",
+            &format_args!("{} ({})", date(self.not_after), self.remaining(now)),
+        );
         text
     }
 
@@ -112,24 +124,40 @@ impl Inspection {
 }
 
 fn date(time: SystemTime) -> String {
-    jiff::Timestamp::try_from(time).map_or_else(|_| "out of range".to_owned(), |time| format!("{time:.0}"))
+    jiff::Timestamp::try_from(time)
+        .map_or_else(|_| "out of range".to_owned(), |time| format!("{time:.0}"))
 }
 
 fn system_time(time: ASN1Time) -> SystemTime {
     let seconds = Duration::from_secs(time.timestamp().unsigned_abs());
-    if time.timestamp() < 0 { SystemTime::UNIX_EPOCH - seconds } else { SystemTime::UNIX_EPOCH + seconds }
+    if time.timestamp() < 0 {
+        SystemTime::UNIX_EPOCH - seconds
+    } else {
+        SystemTime::UNIX_EPOCH + seconds
+    }
 }
 
 fn uri(name: &GeneralName<'_>) -> Option<String> {
-    if let GeneralName::URI(uri) = name { Some((*uri).to_owned()) } else { None }
+    if let GeneralName::URI(uri) = name {
+        Some((*uri).to_owned())
+    } else {
+        None
+    }
 }
 
 fn dns_name(name: &GeneralName<'_>) -> Option<String> {
-    if let GeneralName::DNSName(name) = name { Some((*name).to_owned()) } else { None }
+    if let GeneralName::DNSName(name) = name {
+        Some((*name).to_owned())
+    } else {
+        None
+    }
 }
 
 fn address(name: &GeneralName<'_>) -> Option<IpAddr> {
-    let GeneralName::IPAddress(bytes) = name else { return None };
+    let GeneralName::IPAddress(bytes) = name else {
+        return None;
+    };
     let v4 = <[u8; 4]>::try_from(*bytes).map(IpAddr::from);
-    v4.or_else(|_| <[u8; 16]>::try_from(*bytes).map(IpAddr::from)).ok()
+    v4.or_else(|_| <[u8; 16]>::try_from(*bytes).map(IpAddr::from))
+        .ok()
 }

@@ -4,7 +4,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::Path;
 
 use rcgen::{
-    CertificateParams, CertificateSigningRequestParams, ExtendedKeyUsagePurpose, KeyPair, KeyUsagePurpose, SanType,
+    CertificateParams, CertificateSigningRequestParams, ExtendedKeyUsagePurpose, KeyPair,
+    KeyUsagePurpose, SanType,
 };
 use tiercel_tls::{ClientRole, Identity, Role, TlsFiles};
 
@@ -40,7 +41,10 @@ pub struct Issued {
 
 impl std::fmt::Debug for Issued {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        formatter.debug_struct("Issued").field("certificate_pem", &self.certificate_pem).finish_non_exhaustive()
+        formatter
+            .debug_struct("Issued")
+            .field("certificate_pem", &self.certificate_pem)
+            .finish_non_exhaustive()
     }
 }
 
@@ -61,22 +65,38 @@ impl Ca {
     }
 
     /// Issues a certificate with a client role, which only clients have.
-    pub fn issue_with_role(&self, request: &Request, client_role: ClientRole) -> Result<Issued, CertsError> {
+    pub fn issue_with_role(
+        &self,
+        request: &Request,
+        client_role: ClientRole,
+    ) -> Result<Issued, CertsError> {
         let key = KeyPair::generate()?;
-        let certificate = self.params(request, client_role)?.signed_by(&key, &self.issuer)?;
-        Ok(Issued { certificate_pem: certificate.pem(), key_pem: key.serialize_pem() })
+        let certificate = self
+            .params(request, client_role)?
+            .signed_by(&key, &self.issuer)?;
+        Ok(Issued {
+            certificate_pem: certificate.pem(),
+            key_pem: key.serialize_pem(),
+        })
     }
 
     /// Issues a certificate for a [`SigningRequest`], followed by that of this CA. The signing request proves only that the
     /// sender has the key: names in it are ignored.
     pub fn sign(&self, request: &Request, signing_request: &str) -> Result<String, CertsError> {
         let key = CertificateSigningRequestParams::from_pem(signing_request)?.public_key;
-        let certificate = self.params(request, ClientRole::Viewer)?.signed_by(&key, &self.issuer)?;
+        let certificate = self
+            .params(request, ClientRole::Viewer)?
+            .signed_by(&key, &self.issuer)?;
         Ok(certificate.pem() + &self.certificate_pem)
     }
 
-    fn params(&self, request: &Request, client_role: ClientRole) -> Result<CertificateParams, CertsError> {
-        let identity = Identity::new(self.trust_domain(), request.role, &request.name)?.with_client_role(client_role);
+    fn params(
+        &self,
+        request: &Request,
+        client_role: ClientRole,
+    ) -> Result<CertificateParams, CertsError> {
+        let identity = Identity::new(self.trust_domain(), request.role, &request.name)?
+            .with_client_role(client_role);
         let mut params = params_for(request.name.clone(), request.validity);
         params.subject_alt_names = alternative_names(&identity, request)?;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
@@ -97,19 +117,29 @@ impl SigningRequest {
     /// Creates an ECDSA P-256 key, which never leaves this host.
     pub fn create() -> Result<Self, CertsError> {
         let key = KeyPair::generate()?;
-        Ok(Self { request_pem: CertificateParams::default().serialize_request(&key)?.pem()?, key })
+        Ok(Self {
+            request_pem: CertificateParams::default()
+                .serialize_request(&key)?
+                .pem()?,
+            key,
+        })
     }
 
     /// Writes key and certificate as a unit. Both paths can be the same.
     pub fn save(&self, certificate_pem: &str, files: &TlsFiles) -> Result<(), CertsError> {
-        let files = KeyPairFiles { certificate: files.certificate.clone(), key: files.key.clone() };
+        let files = KeyPairFiles {
+            certificate: files.certificate.clone(),
+            key: files.key.clone(),
+        };
         files::replace(&files, certificate_pem, &self.key.serialize_pem())
     }
 }
 
 impl std::fmt::Debug for SigningRequest {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        formatter.debug_struct("SigningRequest").finish_non_exhaustive()
+        formatter
+            .debug_struct("SigningRequest")
+            .finish_non_exhaustive()
     }
 }
 
@@ -136,14 +166,24 @@ fn alternative_names(identity: &Identity, request: &Request) -> Result<Vec<SanTy
 
 fn dns_name(name: &str) -> Result<&str, CertsError> {
     // An IP address as DNS name would make clients fail with a misleading host name mismatch.
-    let wrong = rustls_pki_types::DnsName::try_from(name).is_err() || name.parse::<IpAddr>().is_ok();
-    if wrong { Err(CertsError::DnsName { name: name.to_owned() }) } else { Ok(name) }
+    let wrong =
+        rustls_pki_types::DnsName::try_from(name).is_err() || name.parse::<IpAddr>().is_ok();
+    if wrong {
+        Err(CertsError::DnsName {
+            name: name.to_owned(),
+        })
+    } else {
+        Ok(name)
+    }
 }
 
 /// Members of the cluster are servers and clients; agents and API clients are only clients.
 fn purposes(role: Role) -> Vec<ExtendedKeyUsagePurpose> {
     match role {
         Role::Agent | Role::Client => vec![ExtendedKeyUsagePurpose::ClientAuth],
-        Role::Aggregator => vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth],
+        Role::Aggregator => vec![
+            ExtendedKeyUsagePurpose::ServerAuth,
+            ExtendedKeyUsagePurpose::ClientAuth,
+        ],
     }
 }

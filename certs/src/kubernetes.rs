@@ -14,7 +14,8 @@ use clap::Args;
 use serde::Deserialize;
 use serde_json::json;
 use tiercel_certs::{
-    CA_DAYS, CERTIFICATE_DAYS, Ca, DEFAULT_TRUST_DOMAIN, EXPIRY_WARNING_DAYS, KeyPairFiles, Request, Validity, inspect,
+    CA_DAYS, CERTIFICATE_DAYS, Ca, DEFAULT_TRUST_DOMAIN, EXPIRY_WARNING_DAYS, KeyPairFiles,
+    Request, Validity, inspect,
 };
 use tiercel_http_client::{HttpClient, HttpOptions, Method, StatusCode, header, read_text};
 use tiercel_tls::{ClientRole, Role};
@@ -57,19 +58,35 @@ pub(crate) async fn run(arguments: &Arguments, now: SystemTime) -> anyhow::Resul
     let Arguments { name, .. } = arguments;
     let secrets = Secrets::of_this_pod()?;
     let directory = std::env::temp_dir().join(format!("tiercel-certs-{}", std::process::id()));
-    let (ca, is_new) = read_ca(arguments, secrets.read(&format!("{name}-ca")).await?, &directory.join("ca"), now)?;
+    let (ca, is_new) = read_ca(
+        arguments,
+        secrets.read(&format!("{name}-ca")).await?,
+        &directory.join("ca"),
+        now,
+    )?;
     if is_new {
         let files = ca.save(&directory.join("new"))?;
         let data = [("tls.crt", &files.certificate), ("tls.key", &files.key)];
-        secrets.write(&format!("{name}-ca"), &read_files(&data)?).await?;
+        secrets
+            .write(&format!("{name}-ca"), &read_files(&data)?)
+            .await?;
     }
-    let stored = secrets.read(&format!("{name}-aggregator")).await?.unwrap_or_default();
+    let stored = secrets
+        .read(&format!("{name}-aggregator"))
+        .await?
+        .unwrap_or_default();
     let aggregator = renew(stored.clone(), &ca, arguments, &directory, now)?;
     if aggregator != stored {
-        secrets.write(&format!("{name}-aggregator"), &aggregator).await?;
+        secrets
+            .write(&format!("{name}-aggregator"), &aggregator)
+            .await?;
     }
-    let for_agents = ["ca.crt", "agent-token"].iter().filter_map(|file| aggregator.get_key_value(*file));
-    let for_agents = for_agents.map(|(file, text)| (file.clone(), text.clone())).collect();
+    let for_agents = ["ca.crt", "agent-token"]
+        .iter()
+        .filter_map(|file| aggregator.get_key_value(*file));
+    let for_agents = for_agents
+        .map(|(file, text)| (file.clone(), text.clone()))
+        .collect();
     if secrets.read(&format!("{name}-agent")).await?.as_ref() != Some(&for_agents) {
         secrets.write(&format!("{name}-agent"), &for_agents).await?;
     }
@@ -78,24 +95,41 @@ pub(crate) async fn run(arguments: &Arguments, now: SystemTime) -> anyhow::Resul
 }
 
 /// Returns the CA, and whether its Secret has to be written.
-fn read_ca(arguments: &Arguments, data: Option<Data>, directory: &Path, now: SystemTime) -> anyhow::Result<(Ca, bool)> {
+fn read_ca(
+    arguments: &Arguments,
+    data: Option<Data>,
+    directory: &Path,
+    now: SystemTime,
+) -> anyhow::Result<(Ca, bool)> {
     let validity = Validity::days(now, CA_DAYS);
-    let Some(data) = data else { return Ok((Ca::create(&arguments.trust_domain, validity)?, true)) };
+    let Some(data) = data else {
+        return Ok((Ca::create(&arguments.trust_domain, validity)?, true));
+    };
     let [certificate, key] = ["tls.crt", "tls.key"].map(|file| write_file(directory, file, &data));
-    let files = KeyPairFiles { certificate: certificate?, key: key? };
+    let files = KeyPairFiles {
+        certificate: certificate?,
+        key: key?,
+    };
     let (ca, reason) = Ca::take_over(&files, Some(&arguments.trust_domain), validity)?;
     Ok((ca, reason.is_some()))
 }
 
 /// Returns the Secret of the aggregators with valid certificates. Its tokens stay the same: aggregators read them only at
 /// their start, and other senders have one in their configuration.
-fn renew(mut data: Data, ca: &Ca, arguments: &Arguments, directory: &Path, now: SystemTime) -> anyhow::Result<Data> {
+fn renew(
+    mut data: Data,
+    ca: &Ca,
+    arguments: &Arguments,
+    directory: &Path,
+    now: SystemTime,
+) -> anyhow::Result<Data> {
     if let Some(reason) = reason_to_renew(&data, ca, arguments, directory, now)? {
         println!("new certificates: {reason}");
         data.extend(issue(ca, arguments, directory, now)?);
     }
     for file in ["agent-token", "http-input-token"] {
-        data.entry(file.to_owned()).or_insert_with(|| format!("{:032x}", rand::random::<u128>()));
+        data.entry(file.to_owned())
+            .or_insert_with(|| format!("{:032x}", rand::random::<u128>()));
     }
     Ok(data)
 }
@@ -119,7 +153,10 @@ fn reason_to_renew(
         if certificate.days_left(now) < EXPIRY_WARNING_DAYS {
             return Ok(Some("the old ones expire soon"));
         }
-        if dns_names.iter().any(|name| !certificate.dns_names.contains(name)) {
+        if dns_names
+            .iter()
+            .any(|name| !certificate.dns_names.contains(name))
+        {
             return Ok(Some("the aggregators have other names"));
         }
     }
@@ -127,15 +164,29 @@ fn reason_to_renew(
 }
 
 /// Issues all certificates of the aggregators.
-fn issue(ca: &Ca, arguments: &Arguments, directory: &Path, now: SystemTime) -> anyhow::Result<Data> {
+fn issue(
+    ca: &Ca,
+    arguments: &Arguments,
+    directory: &Path,
+    now: SystemTime,
+) -> anyhow::Result<Data> {
     let validity = Validity::days(now, CERTIFICATE_DAYS);
     let request = |role, name: &str, dns_names| {
-        let request = Request { role, name: name.to_owned(), dns_names, addresses: Vec::new(), validity };
+        let request = Request {
+            role,
+            name: name.to_owned(),
+            dns_names,
+            addresses: Vec::new(),
+            validity,
+        };
         ca.issue_with_role(&request, ClientRole::Admin)
     };
     let client = request(Role::Client, "kubectl-exec", Vec::new())?;
     let agent_ca = ca.create_agent_ca(&directory.join("agent-ca"), Validity::days(now, CA_DAYS))?;
-    let mut data = read_files(&[("agent-ca.crt", &agent_ca.certificate), ("agent-ca.key", &agent_ca.key)])?;
+    let mut data = read_files(&[
+        ("agent-ca.crt", &agent_ca.certificate),
+        ("agent-ca.key", &agent_ca.key),
+    ])?;
     for (pod, dns_names) in arguments.aggregators() {
         let issued = request(Role::Aggregator, &pod, dns_names)?;
         data.insert(format!("{pod}.crt"), issued.certificate_pem);
@@ -153,12 +204,20 @@ fn issue(ca: &Ca, arguments: &Arguments, directory: &Path, now: SystemTime) -> a
 }
 
 fn read_files(files: &[(&str, &PathBuf)]) -> anyhow::Result<Data> {
-    let read = |(name, path): &(&str, &PathBuf)| fs::read_to_string(path).map(|text| ((*name).to_owned(), text));
-    files.iter().map(read).collect::<std::io::Result<_>>().context("failed to read new certificates")
+    let read = |(name, path): &(&str, &PathBuf)| {
+        fs::read_to_string(path).map(|text| ((*name).to_owned(), text))
+    };
+    files
+        .iter()
+        .map(read)
+        .collect::<std::io::Result<_>>()
+        .context("failed to read new certificates")
 }
 
 fn write_file(directory: &Path, name: &str, data: &Data) -> anyhow::Result<PathBuf> {
-    let text = data.get(name).with_context(|| format!("the Secret has no {name}"))?;
+    let text = data
+        .get(name)
+        .with_context(|| format!("the Secret has no {name}"))?;
     let path = directory.join(name);
     let written = fs::create_dir_all(directory).and_then(|()| fs::write(&path, text));
     written.with_context(|| format!("failed to write {}", path.display()))?;
@@ -178,9 +237,12 @@ struct Secret {
 impl Secrets {
     fn of_this_pod() -> anyhow::Result<Self> {
         let file = |name| Path::new(ACCOUNT).join(name);
-        let namespace = fs::read_to_string(file("namespace")).context("this command runs only in a pod")?;
+        let namespace =
+            fs::read_to_string(file("namespace")).context("this command runs only in a pod")?;
         let options = HttpOptions {
-            url: Some(format!("https://kubernetes.default.svc/api/v1/namespaces/{namespace}/secrets")),
+            url: Some(format!(
+                "https://kubernetes.default.svc/api/v1/namespaces/{namespace}/secrets"
+            )),
             ca_file: Some(file("ca.crt")),
             bearer_token_file: Some(file("token")),
             ..HttpOptions::default()
@@ -193,19 +255,35 @@ impl Secrets {
             Err(error) if error.status == Some(StatusCode::NOT_FOUND) => return Ok(None),
             response => response.with_context(|| format!("failed to read Secret {name}"))?,
         };
-        let secret: Secret = serde_json::from_str(&read_text(response).await?).context("unexpected response")?;
-        let decode = |(file, text): (String, String)| anyhow::Ok((file, String::from_utf8(STANDARD.decode(text)?)?));
-        let data = secret.data.into_iter().map(decode).collect::<anyhow::Result<Data>>();
-        Ok(Some(data.with_context(|| format!("Secret {name} does not contain text"))?))
+        let secret: Secret =
+            serde_json::from_str(&read_text(response).await?).context("unexpected response")?;
+        let decode = |(file, text): (String, String)| {
+            anyhow::Ok((file, String::from_utf8(STANDARD.decode(text)?)?))
+        };
+        let data = secret
+            .data
+            .into_iter()
+            .map(decode)
+            .collect::<anyhow::Result<Data>>();
+        Ok(Some(data.with_context(|| {
+            format!("Secret {name} does not contain text")
+        })?))
     }
 
     /// Creates or replaces a Secret by server-side apply. Unlike POST, it can be permitted for single names.
     async fn write(&self, name: &str, data: &Data) -> anyhow::Result<()> {
-        let data: BTreeMap<_, _> = data.iter().map(|(file, text)| (file, STANDARD.encode(text))).collect();
-        let secret = json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name}, "data": data});
+        let data: BTreeMap<_, _> = data
+            .iter()
+            .map(|(file, text)| (file, STANDARD.encode(text)))
+            .collect();
+        let secret =
+            json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name}, "data": data});
         let mut url = self.0.url_below(name);
         url.set_query(Some("fieldManager=tiercel-certs&force=true"));
-        let request = self.0.request(Method::PATCH, url).header(header::CONTENT_TYPE, "application/apply-patch+yaml");
+        let request = self
+            .0
+            .request(Method::PATCH, url)
+            .header(header::CONTENT_TYPE, "application/apply-patch+yaml");
         self.0
             .send(request.body(secret.to_string()))
             .await
@@ -227,7 +305,12 @@ mod tests {
         let now = SystemTime::now();
         let arguments = |replicas, dns_names: &[&str]| {
             let dns_names = dns_names.iter().map(|name| (*name).to_owned()).collect();
-            Arguments { name: "t".to_owned(), trust_domain: "example.org".to_owned(), replicas, dns_names }
+            Arguments {
+                name: "t".to_owned(),
+                trust_domain: "example.org".to_owned(),
+                replicas,
+                dns_names,
+            }
         };
         let three = arguments(3, &["tiercel"]);
         let (ca, is_new) = read_ca(&three, None, directory.path(), now).unwrap();
@@ -237,14 +320,33 @@ mod tests {
             let now = now + Duration::from_hours(24 * days);
             reason_to_renew(data, &ca, arguments, directory.path(), now).unwrap()
         };
-        assert_eq!(reason(&Data::new(), &three, 0), Some("there are none of this CA"));
+        assert_eq!(
+            reason(&Data::new(), &three, 0),
+            Some("there are none of this CA")
+        );
         assert_eq!(reason(&data, &three, 0), None);
         assert_eq!(reason(&data, &three, 340), Some("the old ones expire soon"));
-        assert_eq!(reason(&data, &arguments(5, &[]), 0), Some("an aggregator has none"));
-        assert_eq!(reason(&data, &arguments(3, &["ui.example.org"]), 0), Some("the aggregators have other names"));
+        assert_eq!(
+            reason(&data, &arguments(5, &[]), 0),
+            Some("an aggregator has none")
+        );
+        assert_eq!(
+            reason(&data, &arguments(3, &["ui.example.org"]), 0),
+            Some("the aggregators have other names")
+        );
 
-        let renewed = renew(data.clone(), &ca, &arguments(5, &[]), &directory.path().join("later"), now).unwrap();
-        let kept: Vec<_> = data.keys().filter(|file| data[*file] == renewed[*file]).collect();
+        let renewed = renew(
+            data.clone(),
+            &ca,
+            &arguments(5, &[]),
+            &directory.path().join("later"),
+            now,
+        )
+        .unwrap();
+        let kept: Vec<_> = data
+            .keys()
+            .filter(|file| data[*file] == renewed[*file])
+            .collect();
         assert_eq!(kept, ["agent-token", "ca.crt", "http-input-token"]);
     }
 }

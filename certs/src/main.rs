@@ -1,5 +1,9 @@
 //! `tiercel-certs`: command-line tool for the PKI.
-#![expect(clippy::print_stdout, clippy::print_stderr, reason = "the output of a command is its purpose")]
+#![expect(
+    clippy::print_stdout,
+    clippy::print_stderr,
+    reason = "the output of a command is its purpose"
+)]
 
 mod kubernetes;
 
@@ -11,8 +15,8 @@ use std::time::SystemTime;
 use clap::error::ErrorKind;
 use clap::{CommandFactory as _, Parser, Subcommand, ValueEnum};
 use tiercel_certs::{
-    CA_DAYS, CERTIFICATE_DAYS, Ca, CertsError, DEFAULT_TRUST_DOMAIN, KeyPairFiles, Names, Request, Validity, inspect,
-    renew,
+    CA_DAYS, CERTIFICATE_DAYS, Ca, CertsError, DEFAULT_TRUST_DOMAIN, KeyPairFiles, Names, Request,
+    Validity, inspect, renew,
 };
 use tiercel_cli::Generate;
 use tiercel_proto::error::Chain;
@@ -150,7 +154,13 @@ fn main() -> ExitCode {
 fn run(command: Command) -> anyhow::Result<ExitCode> {
     let now = SystemTime::now();
     match command {
-        Command::Init { dir, trust_domain, ca_cert, ca_key, days } => {
+        Command::Init {
+            dir,
+            trust_domain,
+            ca_cert,
+            ca_key,
+            days,
+        } => {
             let validity = Validity::days(now, days);
             let trust_domain = trust_domain.as_deref();
             let Some((certificate, key)) = ca_cert.zip(ca_key) else {
@@ -170,21 +180,55 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
                 println!("{new} is a new certificate for the same name and key as {old}: {reason}");
             }
         }
-        Command::Issue { role, name, client_role, dir, dns_names, addresses, days, out } => {
+        Command::Issue {
+            role,
+            name,
+            client_role,
+            dir,
+            dns_names,
+            addresses,
+            days,
+            out,
+        } => {
             let ca = Ca::load(&dir)?;
             let validity = Validity::days(now, days);
             let role = Role::from(role);
             if client_role.is_some() && role != Role::Client {
-                Cli::command().error(ErrorKind::ArgumentConflict, "--role is only for client certificates").exit();
+                Cli::command()
+                    .error(
+                        ErrorKind::ArgumentConflict,
+                        "--role is only for client certificates",
+                    )
+                    .exit();
             }
-            let request = Request { role, name: name.clone(), dns_names, addresses, validity };
+            let request = Request {
+                role,
+                name: name.clone(),
+                dns_names,
+                addresses,
+                validity,
+            };
             let issued = ca.issue_with_role(&request, client_role.unwrap_or_default())?;
             print_files(&issued.save(out.as_deref().unwrap_or(&dir), role, &name)?);
         }
-        Command::Renew { certificate, dir, days, dns_names, addresses } => {
+        Command::Renew {
+            certificate,
+            dir,
+            days,
+            dns_names,
+            addresses,
+        } => {
             let ca = Ca::load(&dir)?;
-            let additional = Names { dns_names, addresses };
-            print_files(&renew(&ca, &certificate, additional, Validity::days(now, days))?);
+            let additional = Names {
+                dns_names,
+                addresses,
+            };
+            print_files(&renew(
+                &ca,
+                &certificate,
+                additional,
+                Validity::days(now, days),
+            )?);
         }
         Command::Kubernetes(arguments) => kubernetes::run(&arguments, now)?,
         Command::Inspect { files } => return Ok(inspect_all(&files, now)?),

@@ -19,12 +19,26 @@ pub struct Names {
 
 /// Replaces `certificate` and the `.key` file next to it with new ones for the same identity and names, plus
 /// `additional` names.
-pub fn renew(ca: &Ca, certificate: &Path, additional: Names, validity: Validity) -> Result<KeyPairFiles, CertsError> {
+pub fn renew(
+    ca: &Ca,
+    certificate: &Path,
+    additional: Names,
+    validity: Validity,
+) -> Result<KeyPairFiles, CertsError> {
     let old = inspect(certificate)?;
-    let wrong = |reason| CertsError::Content { path: certificate.to_owned(), reason };
-    let identity = old.identity.ok_or_else(|| wrong("no Tiercel identity, cannot be renewed".to_owned()))?;
+    let wrong = |reason| CertsError::Content {
+        path: certificate.to_owned(),
+        reason,
+    };
+    let identity = old
+        .identity
+        .ok_or_else(|| wrong("no Tiercel identity, cannot be renewed".to_owned()))?;
     if identity.trust_domain() != ca.trust_domain() {
-        let reason = format!("trust domain is {}, but the CA has {}", identity.trust_domain(), ca.trust_domain());
+        let reason = format!(
+            "trust domain is {}, but the CA has {}",
+            identity.trust_domain(),
+            ca.trust_domain()
+        );
         return Err(wrong(reason));
     }
     let request = Request {
@@ -35,7 +49,10 @@ pub fn renew(ca: &Ca, certificate: &Path, additional: Names, validity: Validity)
         validity,
     };
     let issued = ca.issue_with_role(&request, identity.client_role().unwrap_or_default())?;
-    let files = KeyPairFiles { certificate: certificate.to_owned(), key: certificate.with_extension("key") };
+    let files = KeyPairFiles {
+        certificate: certificate.to_owned(),
+        key: certificate.with_extension("key"),
+    };
     replace(&files, &issued.certificate_pem, &issued.key_pem)?;
     Ok(files)
 }

@@ -14,13 +14,18 @@ const PEM_LINE_CHARS: usize = 64;
 
 /// Creates a token from a secret and a PEM file.
 pub fn token_with_ca(secret: &str, ca_file: &Path) -> Result<String, CertsError> {
-    let certificates: Vec<_> = read_certificates(ca_file)?.iter().map(|it| STANDARD.encode(it)).collect();
+    let certificates: Vec<_> = read_certificates(ca_file)?
+        .iter()
+        .map(|it| STANDARD.encode(it))
+        .collect();
     Ok(format!("{secret}:{}", certificates.join(",")))
 }
 
 /// Returns the secret, and the certificates in PEM if the token has any.
 pub fn split_token(token: &str) -> (&str, Option<String>) {
-    let Some((secret, certificates)) = token.split_once(':') else { return (token, None) };
+    let Some((secret, certificates)) = token.split_once(':') else {
+        return (token, None);
+    };
     let mut text = String::new();
     for certificate in certificates.split(',') {
         text += "-----BEGIN CERTIFICATE-----\n";

@@ -19,11 +19,17 @@ pub struct Validity {
 impl Validity {
     /// Returns a period of `days` from now.
     pub fn days(now: SystemTime, days: u32) -> Self {
-        Self { not_before: now - CLOCK_SKEW, not_after: now + DAY * days }
+        Self {
+            not_before: now - CLOCK_SKEW,
+            not_after: now + DAY * days,
+        }
     }
 
     /// Returns a period that ended `days_ago`, for tests.
     pub fn ended(now: SystemTime, days_ago: u32) -> Self {
-        Self { not_before: now - DAY * (days_ago + 1), not_after: now - DAY * days_ago }
+        Self {
+            not_before: now - DAY * (days_ago + 1),
+            not_after: now - DAY * days_ago,
+        }
     }
 }

@@ -5,8 +5,8 @@ use tiercel_cli::Generate;
 
 use crate::client::{Client, Connection};
 use crate::commands::{
-    agents, alerts, cluster, config, findings, incidents, login, notifications, receivers, revocations, routes, rules,
-    silences, users,
+    agents, alerts, cluster, config, findings, incidents, login, notifications, receivers,
+    revocations, routes, rules, silences, users,
 };
 use crate::output::{Format, Output};
 
@@ -119,11 +119,15 @@ impl Cli {
             Command::Findings(command) => findings::run(&client()?, command, output).await,
             Command::Incidents(command) => incidents::run(&client()?, command, output).await,
             Command::Route(command) => routes::run(&client()?, command, output).await,
-            Command::Notifications(command) => notifications::run(&client()?, command, output).await,
+            Command::Notifications(command) => {
+                notifications::run(&client()?, command, output).await
+            }
             Command::Config(command) => config::run(connection, command, output).await,
             Command::User(command) => users::run(&client()?, command, output).await,
             Command::Token(command) => users::run_token(&client()?, command, output).await,
-            Command::Login(arguments) => login::log_in(&Client::anonymous(connection)?, connection, arguments).await,
+            Command::Login(arguments) => {
+                login::log_in(&Client::anonymous(connection)?, connection, arguments).await
+            }
             Command::Logout => login::log_out(&client()?, connection).await,
             Command::Generate(generate) => Ok(generate.run(Self::command())?),
         }
@@ -151,7 +155,11 @@ mod tests {
         assert!(!parses("cluster promote aggregator-4 --timeout 1m"));
         assert!(parses("cluster promote aggregator-4"));
         assert!(parses("cluster promote aggregator-4 --wait --timeout 1m"));
-        assert!(parses("login ada") && parses("login --token-file t") && parses("-o yaml cluster audit --by ada"));
+        assert!(
+            parses("login ada")
+                && parses("login --token-file t")
+                && parses("-o yaml cluster audit --by ada")
+        );
     }
 
     #[test]

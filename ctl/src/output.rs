@@ -85,34 +85,47 @@ impl Output {
             return Ok(self.line(empty)?);
         }
         let table = table(items);
-        let lines = if self.is_wide() { table.lines() } else { table.without_wide().lines() };
+        let lines = if self.is_wide() {
+            table.lines()
+        } else {
+            table.without_wide().lines()
+        };
         Ok(lines.iter().try_for_each(|line| self.line(line))?)
     }
 }
 
 /// Formats a YAML document. Texts stay on one line, with escapes: in a block, [`Output::line`] would change their tabs.
 pub(crate) fn yaml(document: &impl Serialize) -> io::Result<String> {
-    let options = serde_saphyr::ser_options! { compact_list_indent: false, prefer_block_scalars: false };
+    let options =
+        serde_saphyr::ser_options! { compact_list_indent: false, prefer_block_scalars: false };
     serde_saphyr::to_string_with_options(document, options).map_err(io::Error::other)
 }
 
 /// Prints a message for people to standard error, with control characters escaped.
 pub(crate) fn message(text: &str) {
-    let text = text.lines().map(escape_controls).collect::<Vec<_>>().join("\n");
+    let text = text
+        .lines()
+        .map(escape_controls)
+        .collect::<Vec<_>>()
+        .join("\n");
     // If standard error is closed, the message cannot be reported.
     drop(writeln!(io::stderr(), "{text}"));
 }
 
 /// Returns whether the reader of standard output has closed it, as `head` does.
 pub(crate) fn is_closed_pipe(error: &anyhow::Error) -> bool {
-    error
-        .chain()
-        .any(|cause| cause.downcast_ref::<io::Error>().is_some_and(|error| error.kind() == io::ErrorKind::BrokenPipe))
+    error.chain().any(|cause| {
+        cause
+            .downcast_ref::<io::Error>()
+            .is_some_and(|error| error.kind() == io::ErrorKind::BrokenPipe)
+    })
 }
 
 /// Prints warnings of the server.
 pub(crate) fn warn(warnings: &[String]) {
-    warnings.iter().for_each(|warning| message(&format!("warning: {warning}")));
+    warnings
+        .iter()
+        .for_each(|warning| message(&format!("warning: {warning}")));
 }
 
 /// Splits a text for [`Output::document`].
@@ -130,7 +143,9 @@ pub(crate) fn text(value: &Value) -> String {
     match value {
         Value::String(text) => text.clone(),
         Value::Null => "-".to_owned(),
-        other @ (Value::Bool(_) | Value::Number(_) | Value::Array(_) | Value::Object(_)) => other.to_string(),
+        other @ (Value::Bool(_) | Value::Number(_) | Value::Array(_) | Value::Object(_)) => {
+            other.to_string()
+        }
     }
 }
 
@@ -142,10 +157,31 @@ mod tests {
 
     #[test]
     fn printed_yaml_is_read_as_the_same_document() {
-        let texts =
-            ["20:00", "no", "0x10", "1e3", "null", "", " a", "a: b", "# a", "a\n\tb\n", "\u{1b}[2J", "\u{9b}", "é"];
-        let document = json!({"texts": texts, "a: b": [{"empty": {}, "none": null, "list": [], "number": 1}]});
-        let printed: Vec<_> = yaml(&document).unwrap().lines().map(|line| escape_controls(line).to_string()).collect();
-        assert_eq!(tiercel_config::yaml::parse(&printed.join("\n")).unwrap()[0].to_json(), document);
+        let texts = [
+            "20:00",
+            "no",
+            "0x10",
+            "1e3",
+            "null",
+            "",
+            " a",
+            "a: b",
+            "# a",
+            "a\n\tb\n",
+            "\u{1b}[2J",
+            "\u{9b}",
+            "é",
+        ];
+        let document =
+            json!({"texts": texts, "a: b": [{"empty": {}, "none": null, "list": [], "number": 1}]});
+        let printed: Vec<_> = yaml(&document)
+            .unwrap()
+            .lines()
+            .map(|line| escape_controls(line).to_string())
+            .collect();
+        assert_eq!(
+            tiercel_config::yaml::parse(&printed.join("\n")).unwrap()[0].to_json(),
+            document
+        );
     }
 }

@@ -10,7 +10,10 @@ pub(crate) struct Table {
 
 impl Table {
     pub(crate) fn new(heading: &[&str]) -> Self {
-        Self { rows: vec![heading.iter().map(|text| (*text).to_owned()).collect()], narrow: usize::MAX }
+        Self {
+            rows: vec![heading.iter().map(|text| (*text).to_owned()).collect()],
+            narrow: usize::MAX,
+        }
     }
 
     /// Adds columns that are shown only with `--output wide`.
@@ -22,19 +25,27 @@ impl Table {
 
     /// Removes these columns.
     pub(crate) fn without_wide(mut self) -> Self {
-        self.rows.iter_mut().for_each(|row| row.truncate(self.narrow));
+        self.rows
+            .iter_mut()
+            .for_each(|row| row.truncate(self.narrow));
         self
     }
 
     pub(crate) fn row(&mut self, cells: &[&str]) {
-        self.rows.push(cells.iter().map(|cell| (*cell).to_owned()).collect());
+        self.rows
+            .push(cells.iter().map(|cell| (*cell).to_owned()).collect());
     }
 
     /// Returns the lines without trailing spaces.
     pub(crate) fn lines(&self) -> Vec<String> {
         let columns = self.rows.iter().map(Vec::len).max().unwrap_or(0);
         let width = |column: usize| {
-            self.rows.iter().filter_map(|row| row.get(column)).map(|cell| cell.chars().count()).max().unwrap_or(0)
+            self.rows
+                .iter()
+                .filter_map(|row| row.get(column))
+                .map(|cell| cell.chars().count())
+                .max()
+                .unwrap_or(0)
         };
         let widths: Vec<usize> = (0..columns).map(width).collect();
         self.rows.iter().map(|row| line(row, &widths)).collect()
@@ -42,7 +53,10 @@ impl Table {
 }
 
 fn line(row: &[String], widths: &[usize]) -> String {
-    let padded = row.iter().zip(widths).map(|(cell, width)| format!("{cell:width$}"));
+    let padded = row
+        .iter()
+        .zip(widths)
+        .map(|(cell, width)| format!("{cell:width$}"));
     padded.collect::<Vec<_>>().join("  ").trim_end().to_owned()
 }
 

@@ -33,8 +33,12 @@ fn main() {
         "rules", "load ms", "events", "ns/event", "events/s", "allocs/event", "alerts"
     );
     // `cargo bench` adds `--bench`.
-    let wanted = std::env::args().skip(1).find(|argument| !argument.starts_with('-'));
-    let sets = rule_sets().into_iter().filter(|(what, _)| wanted.as_ref().is_none_or(|wanted| what == wanted));
+    let wanted = std::env::args()
+        .skip(1)
+        .find(|argument| !argument.starts_with('-'));
+    let sets = rule_sets()
+        .into_iter()
+        .filter(|(what, _)| wanted.as_ref().is_none_or(|wanted| what == wanted));
     for (what, files) in sets {
         let started = Instant::now();
         let (rules, report) = RuleSet::load(&files, &LoadOptions::default());
@@ -43,7 +47,11 @@ fn main() {
         let mut engine = Engine::new(rules, workload::context());
         let load = started.elapsed().as_millis();
         for (stream, events) in &streams {
-            let Cell { ns, allocations, alerts } = measure(&mut engine, events);
+            let Cell {
+                ns,
+                allocations,
+                alerts,
+            } = measure(&mut engine, events);
             let rate = 1e9 / ns;
             println!(
                 "{:<10} {load:>9} {stream:>10} {ns:>10.1} {rate:>12.0} {allocations:>14.3} {alerts:>7}",
@@ -60,7 +68,10 @@ fn rule_sets() -> Vec<(&'static str, Vec<RuleFile>)> {
         files
     };
     let mut sets = Vec::new();
-    match (workload::official(workload::STABLE), workload::official(workload::ALL)) {
+    match (
+        workload::official(workload::STABLE),
+        workload::official(workload::ALL),
+    ) {
         (Some(stable), Some(all)) => {
             sets.push(("stable", stable));
             sets.push(("all", all));
@@ -82,7 +93,9 @@ fn measure(engine: &mut Engine, events: &[Event]) -> Cell {
     let mut alerts = Vec::new();
     let pass = |engine: &mut Engine, alerts: &mut Vec<_>| {
         alerts.clear();
-        events.iter().for_each(|event| engine.evaluate(event, alerts));
+        events
+            .iter()
+            .for_each(|event| engine.evaluate(event, alerts));
     };
     pass(engine, &mut alerts);
     let before = counting::allocations();
@@ -101,11 +114,19 @@ fn measure(engine: &mut Engine, events: &[Event]) -> Cell {
         };
         best = best.min(took.as_nanos() as f64 / f64::from(passes) / events.len() as f64);
     }
-    Cell { ns: best, allocations, alerts: alerts.len() }
+    Cell {
+        ns: best,
+        allocations,
+        alerts: alerts.len(),
+    }
 }
 
 /// Returns the CPU time of this thread, which does not include the time of other programs.
 fn cpu_time() -> Option<Duration> {
     let text = std::fs::read_to_string("/proc/thread-self/schedstat").ok()?;
-    text.split(' ').next()?.parse().ok().map(Duration::from_nanos)
+    text.split(' ')
+        .next()?
+        .parse()
+        .ok()
+        .map(Duration::from_nanos)
 }

@@ -7,8 +7,9 @@ use std::sync::Arc;
 use tiercel_alert::{Text, Timestamp};
 use tiercel_detection::event::flags::{FILE_FLAGS, ppm_open_flags};
 use tiercel_detection::event::{
-    Container, Endpoint, Event, EventContext, EventKind, FdKind, FileDescriptor, L4Protocol, Parameter, ParameterValue,
-    Parameters, Process, Role, Socket, SyscallInterface, Trust, User, kinds,
+    Container, Endpoint, Event, EventContext, EventKind, FdKind, FileDescriptor, L4Protocol,
+    Parameter, ParameterValue, Parameters, Process, Role, Socket, SyscallInterface, Trust, User,
+    kinds,
 };
 use tiercel_detection::{OutputContext, RuleFile};
 
@@ -28,16 +29,36 @@ const READ: [&str; 12] = [
     "/usr/lib/python3.11/site-packages/requests/__pycache__/api.cpython-311.pyc",
 ];
 
-const WRITTEN: [&str; 4] =
-    ["/var/log/app/access.log", "/tmp/upload-31337.part", "/dev/null", "/var/lib/postgresql/15/main/pg_wal/00001"];
+const WRITTEN: [&str; 4] = [
+    "/var/log/app/access.log",
+    "/tmp/upload-31337.part",
+    "/dev/null",
+    "/var/lib/postgresql/15/main/pg_wal/00001",
+];
 
 /// Name, executable and arguments of server processes.
 const SERVERS: [(&str, &str, &str); 6] = [
     ("nginx", "/usr/sbin/nginx", "-g daemon off;"),
-    ("node", "/usr/local/bin/node", "/app/server.js --port 8080 --max-old-space-size=2048"),
-    ("python3", "/usr/bin/python3.11", "-m gunicorn app.wsgi --workers 4 --bind 0.0.0.0:8000"),
-    ("postgres", "/usr/lib/postgresql/15/bin/postgres", "-D /var/lib/postgresql/15/main"),
-    ("java", "/opt/jdk/bin/java", "-Xmx4g -XX:+UseG1GC -cp /opt/app/lib/*:/opt/app/classes com.example.app.Main"),
+    (
+        "node",
+        "/usr/local/bin/node",
+        "/app/server.js --port 8080 --max-old-space-size=2048",
+    ),
+    (
+        "python3",
+        "/usr/bin/python3.11",
+        "-m gunicorn app.wsgi --workers 4 --bind 0.0.0.0:8000",
+    ),
+    (
+        "postgres",
+        "/usr/lib/postgresql/15/bin/postgres",
+        "-D /var/lib/postgresql/15/main",
+    ),
+    (
+        "java",
+        "/opt/jdk/bin/java",
+        "-Xmx4g -XX:+UseG1GC -cp /opt/app/lib/*:/opt/app/classes com.example.app.Main",
+    ),
     ("cron", "/usr/sbin/cron", "-f"),
 ];
 
@@ -45,7 +66,11 @@ const COMMANDS: [(&str, &str, &str); 5] = [
     ("ls", "/usr/bin/ls", "-l /var/tmp/build"),
     ("date", "/usr/bin/date", "+%s"),
     ("sed", "/usr/bin/sed", "-e s/a/b/ -n input.txt"),
-    ("gcc", "/usr/bin/gcc", "-O2 -Wall -Iinclude -c src/main.c -o build/main.o"),
+    (
+        "gcc",
+        "/usr/bin/gcc",
+        "-O2 -Wall -Iinclude -c src/main.c -o build/main.o",
+    ),
     ("git", "/usr/bin/git", "rev-parse --short HEAD"),
 ];
 
@@ -54,7 +79,12 @@ pub(crate) fn context() -> OutputContext {
 }
 
 fn user(id: u32, name: &str) -> Arc<User> {
-    Arc::new(User { id, name: name.into(), home: "/home/app".into(), shell: "/bin/sh".into() })
+    Arc::new(User {
+        id,
+        name: name.into(),
+        home: "/home/app".into(),
+        shell: "/bin/sh".into(),
+    })
 }
 
 fn process((name, exe_path, arguments): (&str, &str, &str), contained: bool) -> Arc<Process> {
@@ -92,7 +122,10 @@ fn process((name, exe_path, arguments): (&str, &str, &str), contained: bool) -> 
 
 /// Returns server processes, half of them in containers. As in the agent, events share their process.
 fn servers() -> Vec<Arc<Process>> {
-    [true, false].into_iter().flat_map(|contained| SERVERS.map(|server| process(server, contained))).collect()
+    [true, false]
+        .into_iter()
+        .flat_map(|contained| SERVERS.map(|server| process(server, contained)))
+        .collect()
 }
 
 fn event(kind: EventKind, process: Arc<Process>, result: i64) -> Event {
@@ -107,7 +140,9 @@ fn event(kind: EventKind, process: Arc<Process>, result: i64) -> Event {
         thread_id: process.pid,
         virtual_thread_id: process.virtual_pid,
         process,
-        lineage: ["supervisor", "containerd-shim", "systemd"].map(parent).into(),
+        lineage: ["supervisor", "containerd-shim", "systemd"]
+            .map(parent)
+            .into(),
         result: Some(result),
         parameters: Parameters::new(),
         fd: None,
@@ -122,18 +157,40 @@ fn parameter(name: &'static str, value: ParameterValue) -> Parameter {
 }
 
 fn path(text: &Text) -> ParameterValue {
-    ParameterValue::Path { given: text.clone(), resolved: None }
+    ParameterValue::Path {
+        given: text.clone(),
+        resolved: None,
+    }
 }
 
 fn open(process: Arc<Process>, file: &str, write: bool) -> Event {
     let name: Text = file.into();
     let (read_only, write_create) = (0, 0o101);
-    let flags = ppm_open_flags(if write { write_create } else { read_only }, false, false, false);
-    let number =
-        ParameterValue::Fd { number: 7, kind: Some(FdKind::File), protocol: L4Protocol::Unknown, name: name.clone() };
-    let cwd = ParameterValue::Fd { number: -100, kind: None, protocol: L4Protocol::Unknown, name: "".into() };
-    let fd =
-        FileDescriptor { number: 7, kind: Some(FdKind::File), name: name.clone(), raw_name: name.clone(), ..fd_none() };
+    let flags = ppm_open_flags(
+        if write { write_create } else { read_only },
+        false,
+        false,
+        false,
+    );
+    let number = ParameterValue::Fd {
+        number: 7,
+        kind: Some(FdKind::File),
+        protocol: L4Protocol::Unknown,
+        name: name.clone(),
+    };
+    let cwd = ParameterValue::Fd {
+        number: -100,
+        kind: None,
+        protocol: L4Protocol::Unknown,
+        name: "".into(),
+    };
+    let fd = FileDescriptor {
+        number: 7,
+        kind: Some(FdKind::File),
+        name: name.clone(),
+        raw_name: name.clone(),
+        ..fd_none()
+    };
     let parameters = [
         parameter("fd", number),
         parameter("dirfd", cwd),
@@ -141,7 +198,11 @@ fn open(process: Arc<Process>, file: &str, write: bool) -> Event {
         parameter("flags", ParameterValue::Flags(flags, FILE_FLAGS)),
         parameter("mode", ParameterValue::Octal(0o644)),
     ];
-    Event { parameters: parameters.into_iter().collect(), fd: Some(fd), ..event(kinds::OPENAT, process, 7) }
+    Event {
+        parameters: parameters.into_iter().collect(),
+        fd: Some(fd),
+        ..event(kinds::OPENAT, process, 7)
+    }
 }
 
 fn fd_none() -> FileDescriptor {
@@ -154,13 +215,24 @@ fn exec(command: (&str, &str, &str), contained: bool) -> Event {
         parameter("res", ParameterValue::Errno(0)),
         parameter("exe", ParameterValue::Text(process.exe.clone())),
         parameter("args", ParameterValue::Text(process.arguments_text.clone())),
-        parameter("flags", ParameterValue::Flags(0, tiercel_detection::event::flags::EXECVE_FLAGS)),
+        parameter(
+            "flags",
+            ParameterValue::Flags(0, tiercel_detection::event::flags::EXECVE_FLAGS),
+        ),
     ];
-    Event { parameters: parameters.into_iter().collect(), ..event(kinds::EXECVE, process, 0) }
+    Event {
+        parameters: parameters.into_iter().collect(),
+        ..event(kinds::EXECVE, process, 0)
+    }
 }
 
 fn connect(process: Arc<Process>, address: [u8; 4], port: u16) -> Event {
-    let end = |address: [u8; 4], port| Some(Endpoint { address: IpAddr::from(address), port });
+    let end = |address: [u8; 4], port| {
+        Some(Endpoint {
+            address: IpAddr::from(address),
+            port,
+        })
+    };
     let socket = Socket {
         protocol: L4Protocol::Tcp,
         role: Role::Client,
@@ -178,7 +250,10 @@ fn connect(process: Arc<Process>, address: [u8; 4], port: u16) -> Event {
         socket: Some(socket),
         ..FileDescriptor::default()
     };
-    Event { fd: Some(fd), ..event(kinds::CONNECT, process, 0) }
+    Event {
+        fd: Some(fd),
+        ..event(kinds::CONNECT, process, 0)
+    }
 }
 
 fn rename(process: Arc<Process>) -> Event {
@@ -187,26 +262,41 @@ fn rename(process: Arc<Process>) -> Event {
         parameter("oldpath", path(&"/var/lib/app/state.json.tmp".into())),
         parameter("newpath", path(&"/var/lib/app/state.json".into())),
     ];
-    Event { parameters: parameters.into_iter().collect(), ..event(kinds::RENAME, process, 0) }
+    Event {
+        parameters: parameters.into_iter().collect(),
+        ..event(kinds::RENAME, process, 0)
+    }
 }
 
 /// Returns reads of files.
 pub(crate) fn opens() -> Vec<Event> {
     let servers = servers();
     let server = |at: usize| Arc::clone(&servers[at % servers.len()]);
-    (0..60).map(|at| open(server(at), READ[at % READ.len()], false)).collect()
+    (0..60)
+        .map(|at| open(server(at), READ[at % READ.len()], false))
+        .collect()
 }
 
 /// Returns program starts.
 pub(crate) fn execs() -> Vec<Event> {
-    (0..30).map(|at| exec(COMMANDS[at % COMMANDS.len()], at % 2 == 0)).collect()
+    (0..30)
+        .map(|at| exec(COMMANDS[at % COMMANDS.len()], at % 2 == 0))
+        .collect()
 }
 
 /// Returns connections to a database and to a cache.
 pub(crate) fn connects() -> Vec<Event> {
     let servers = servers();
     let server = |at: usize| Arc::clone(&servers[at % servers.len()]);
-    (0..30).map(|at| connect(server(at), [10, 0, 1, 9], if at % 3 == 0 { 6379 } else { 5432 })).collect()
+    (0..30)
+        .map(|at| {
+            connect(
+                server(at),
+                [10, 0, 1, 9],
+                if at % 3 == 0 { 6379 } else { 5432 },
+            )
+        })
+        .collect()
 }
 
 /// Returns a mix of all events, including writes and renames, with typical proportions.
@@ -222,16 +312,23 @@ pub(crate) fn mix() -> Vec<Event> {
     events.extend(renames);
     // Distributes the kinds evenly: 37 and the number of events have no common divisor.
     let count = events.len();
-    (0..count).map(|at| events[at * 37 % count].clone()).collect()
+    (0..count)
+        .map(|at| events[at * 37 % count].clone())
+        .collect()
 }
 
 /// Returns the official rule files of Falco, if the compatibility data contains them.
 pub(crate) fn official(names: &[&str]) -> Option<Vec<RuleFile>> {
     let default = || Path::new(env!("CARGO_MANIFEST_DIR")).join("../../shared/data");
-    let folder = std::env::var_os("TIERCEL_COMPAT_DIR").map_or_else(default, PathBuf::from).join("rules");
+    let folder = std::env::var_os("TIERCEL_COMPAT_DIR")
+        .map_or_else(default, PathBuf::from)
+        .join("rules");
     let read = |name: &&str| {
         let text = std::fs::read_to_string(folder.join(name)).ok()?;
-        Some(RuleFile { name: (*name).to_owned(), text })
+        Some(RuleFile {
+            name: (*name).to_owned(),
+            text,
+        })
     };
     names.iter().map(read).collect()
 }
@@ -239,7 +336,11 @@ pub(crate) fn official(names: &[&str]) -> Option<Vec<RuleFile>> {
 /// The official files with rules that are enabled by default.
 pub(crate) const STABLE: &[&str] = &["falco_rules.yaml"];
 /// All official files.
-pub(crate) const ALL: &[&str] = &["falco_rules.yaml", "falco-incubating_rules.yaml", "falco-sandbox_rules.yaml"];
+pub(crate) const ALL: &[&str] = &[
+    "falco_rules.yaml",
+    "falco-incubating_rules.yaml",
+    "falco-sandbox_rules.yaml",
+];
 
 /// Returns rules as users write them. None of the events above matches them.
 pub(crate) fn generated(count: usize) -> RuleFile {
@@ -261,5 +362,8 @@ pub(crate) fn generated(count: usize) -> RuleFile {
         };
         format!("- rule: site rule {number}\n  desc: generated\n  condition: {condition}\n  output: site %proc.name\n  priority: NOTICE\n")
     });
-    RuleFile { name: "generated.yaml".into(), text: rules.collect() }
+    RuleFile {
+        name: "generated.yaml".into(),
+        text: rules.collect(),
+    }
 }

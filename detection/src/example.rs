@@ -39,8 +39,12 @@ pub enum ExampleError {
 }
 
 fn hint(error: &FieldError) -> String {
-    let FieldError::Unknown(name) = error else { return String::new() };
-    crate::field::closest(name).map(|name| format!(", did you mean {name}?")).unwrap_or_default()
+    let FieldError::Unknown(name) = error else {
+        return String::new();
+    };
+    crate::field::closest(name)
+        .map(|name| format!(", did you mean {name}?"))
+        .unwrap_or_default()
 }
 
 /// The events of one example, in their order. That of a rule has one.
@@ -69,10 +73,16 @@ impl RepeatedEvent {
 impl Example {
     /// Returns the events with their times. The loader has reported invalid ones.
     pub(crate) fn events(&self) -> impl Iterator<Item = FieldMap> {
-        let events = self.0.iter().flat_map(|it| it.events().flatten().map(|event| (it.after, event)));
+        let events = self
+            .0
+            .iter()
+            .flat_map(|it| it.events().flatten().map(|event| (it.after, event)));
         events.scan(Duration::ZERO, |time, (after, event)| {
             *time = time.saturating_add(after);
-            Some(FieldMap { time: Timestamp(u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)), ..event })
+            Some(FieldMap {
+                time: Timestamp(u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)),
+                ..event
+            })
         })
     }
 }
@@ -116,13 +126,20 @@ impl FieldMap {
     fn set(&mut self, field: FieldRef, value: &Json) -> Result<(), ExampleError> {
         if field.id == FieldId::EvtType {
             let name = value.as_str().unwrap_or_default();
-            self.kind = Some(EventKind::from_name(name).ok_or_else(|| ExampleError::Event(value.to_string()))?);
+            self.kind = Some(
+                EventKind::from_name(name).ok_or_else(|| ExampleError::Event(value.to_string()))?,
+            );
         }
         if matches!(field.id, FieldId::EvtTime | FieldId::EvtRawtime) {
             self.time = Timestamp(value.as_u64().unwrap_or_default());
         }
         let items = value.as_array().map(Vec::as_slice);
-        let list = |items: &[Json]| items.iter().map(|item| typed(&field, item)).collect::<Result<Vec<_>, _>>();
+        let list = |items: &[Json]| {
+            items
+                .iter()
+                .map(|item| typed(&field, item))
+                .collect::<Result<Vec<_>, _>>()
+        };
         let values = match items {
             Some(items) if field.is_list() => vec![Value::List(list(items)?)],
             Some(items) => list(items)?,
@@ -139,7 +156,9 @@ impl Fields for FieldMap {
     }
 
     fn any_value(&self, field: &FieldRef, test: impl FnMut(&Value<'_>) -> bool) -> bool {
-        self.values.get(field).is_some_and(|values| values.iter().any(test))
+        self.values
+            .get(field)
+            .is_some_and(|values| values.iter().any(test))
     }
 
     fn kind(&self) -> Option<EventKind> {
@@ -156,25 +175,42 @@ fn typed(field: &FieldRef, value: &Json) -> Result<Value<'static>, ExampleError>
     let expected = match kind {
         FieldType::Text | FieldType::Dynamic | FieldType::Bytes => "text",
         FieldType::Signed | FieldType::Double => "a number",
-        FieldType::Unsigned | FieldType::AbsoluteTime | FieldType::RelativeTime | FieldType::Port => {
-            "a non-negative number"
-        }
+        FieldType::Unsigned
+        | FieldType::AbsoluteTime
+        | FieldType::RelativeTime
+        | FieldType::Port => "a non-negative number",
         FieldType::Bool => "true or false",
         FieldType::Address | FieldType::Network => "an IP address",
     };
     let value_of_text = text(value).and_then(|text| Value::owned(text).convert(kind));
     let typed = value_of_text.or_else(|| bytes(value).filter(|_| expected == "text"));
-    typed.ok_or_else(|| ExampleError::Value { field: field.to_string(), expected, value: value.to_string() })
+    typed.ok_or_else(|| ExampleError::Value {
+        field: field.to_string(),
+        expected,
+        value: value.to_string(),
+    })
 }
 
 /// Parses `{"hex": "2f70ff"}`, for fields with text or bytes.
 fn bytes(value: &Json) -> Option<Value<'static>> {
-    let digits = value.as_object().filter(|object| object.len() == 1)?.get("hex")?.as_str()?;
+    let digits = value
+        .as_object()
+        .filter(|object| object.len() == 1)?
+        .get("hex")?
+        .as_str()?;
     let pairs = digits.as_bytes().chunks(2).map(|pair| {
-        let pair = std::str::from_utf8(pair).ok().filter(|pair| pair.bytes().all(|byte| byte.is_ascii_hexdigit()))?;
-        if pair.len() == 2 { u8::from_str_radix(pair, 16).ok() } else { None }
+        let pair = std::str::from_utf8(pair)
+            .ok()
+            .filter(|pair| pair.bytes().all(|byte| byte.is_ascii_hexdigit()))?;
+        if pair.len() == 2 {
+            u8::from_str_radix(pair, 16).ok()
+        } else {
+            None
+        }
     });
-    pairs.collect::<Option<Vec<u8>>>().map(|bytes| Value::Bytes(bytes.into()))
+    pairs
+        .collect::<Option<Vec<u8>>>()
+        .map(|bytes| Value::Bytes(bytes.into()))
 }
 
 fn text(value: &Json) -> Option<String> {

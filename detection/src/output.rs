@@ -60,7 +60,10 @@ impl Format {
 
     /// The same with further names, whose values are given to [`Self::render_with`]. `given` returns the length of such a
     /// name at the start of a text.
-    pub(crate) fn parse_with(text: &str, given: impl Fn(&str) -> Option<usize>) -> Result<Self, FormatError> {
+    pub(crate) fn parse_with(
+        text: &str,
+        given: impl Fn(&str) -> Option<usize>,
+    ) -> Result<Self, FormatError> {
         let body = text.strip_prefix('*').unwrap_or(text);
         let start = text.len() - body.len();
         let mut tokens = Vec::new();
@@ -79,14 +82,18 @@ impl Format {
                     let rest = &body[at + 1..];
                     let (token, length) = match given(rest) {
                         Some(length) => (Token::Given(rest[..length].into()), length),
-                        None => value(rest).map_err(|message| format_error(start + at, rest, message))?,
+                        None => value(rest)
+                            .map_err(|message| format_error(start + at, rest, message))?,
                     };
                     tokens.push(token);
                     at += 1 + length;
                 }
             }
         }
-        Ok(Self { tokens, tolerant: start > 0 })
+        Ok(Self {
+            tokens,
+            tolerant: start > 0,
+        })
     }
 
     /// Renders the values of an event. Returns `None` if a field is missing and the format has no leading `*`.
@@ -94,26 +101,44 @@ impl Format {
         self.render_with(fields, &[])
     }
 
-    pub(crate) fn render_with<F: Fields>(&self, fields: &F, given: &[(Text, FieldValue)]) -> Option<RenderedOutput> {
-        let mut rendered = RenderedOutput { text: String::new(), fields: Vec::new() };
+    pub(crate) fn render_with<F: Fields>(
+        &self,
+        fields: &F,
+        given: &[(Text, FieldValue)],
+    ) -> Option<RenderedOutput> {
+        let mut rendered = RenderedOutput {
+            text: String::new(),
+            fields: Vec::new(),
+        };
         for token in &self.tokens {
             match token {
                 Token::Text(text) => rendered.text.push_str(text),
                 Token::Given(name) => {
-                    let value =
-                        given.iter().find(|(known, _)| known == name).map_or(&FieldValue::Missing, |(_, it)| it);
+                    let value = given
+                        .iter()
+                        .find(|(known, _)| known == name)
+                        .map_or(&FieldValue::Missing, |(_, it)| it);
                     rendered.text.push_str(&value.to_string());
                 }
-                Token::Value { key, source, width, fields: inner } => {
+                Token::Value {
+                    key,
+                    source,
+                    width,
+                    fields: inner,
+                } => {
                     let value = source.value(fields);
                     if value.is_none() && !self.tolerant {
                         return None;
                     }
                     let value = value.map_or(FieldValue::Missing, |value| value.to_field_value());
                     push_padded(&mut rendered.text, &value.to_string(), *width);
-                    rendered.fields.push((key.clone(), output_value(source, value, fields)));
+                    rendered
+                        .fields
+                        .push((key.clone(), output_value(source, value, fields)));
                     for (key, field) in inner {
-                        let value = fields.value(field).map_or(FieldValue::Missing, |value| value.to_field_value());
+                        let value = fields
+                            .value(field)
+                            .map_or(FieldValue::Missing, |value| value.to_field_value());
                         rendered.fields.push((key.clone(), value));
                     }
                 }
@@ -124,7 +149,13 @@ impl Format {
 
     /// Returns the names that [`Self::parse_with`] has accepted.
     pub(crate) fn given_names(&self) -> impl Iterator<Item = &Text> {
-        self.tokens.iter().filter_map(|token| if let Token::Given(name) = token { Some(name) } else { None })
+        self.tokens.iter().filter_map(|token| {
+            if let Token::Given(name) = token {
+                Some(name)
+            } else {
+                None
+            }
+        })
     }
 
     /// Returns all fields in the format string.
@@ -142,7 +173,10 @@ impl Format {
 /// Returns an error for the token after the percent sign at `offset`.
 fn format_error(offset: usize, rest: &str, message: Option<String>) -> FormatError {
     let token = rest.split(char::is_whitespace).next().unwrap_or_default();
-    let name = token.split(|c: char| !(c.is_ascii_alphanumeric() || c == '.' || c == '_')).next().unwrap_or_default();
+    let name = token
+        .split(|c: char| !(c.is_ascii_alphanumeric() || c == '.' || c == '_'))
+        .next()
+        .unwrap_or_default();
     FormatError {
         offset,
         message: message.unwrap_or_else(|| format!("invalid formatting token {token}")),
@@ -167,14 +201,23 @@ fn output_value<F: Fields>(source: &Source, value: FieldValue, fields: &F) -> Fi
 fn is_event_time(id: FieldId) -> bool {
     matches!(
         id,
-        FieldId::EvtTime | FieldId::EvtTimeS | FieldId::EvtTimeIso8601 | FieldId::EvtDatetime | FieldId::EvtDatetimeS
+        FieldId::EvtTime
+            | FieldId::EvtTimeS
+            | FieldId::EvtTimeIso8601
+            | FieldId::EvtDatetime
+            | FieldId::EvtDatetimeS
     )
 }
 
 fn push_padded(line: &mut String, text: &str, width: Option<usize>) {
     // As in Falco, 0 is no width.
-    let Some(width) = width.filter(|width| *width > 0) else { return line.push_str(text) };
-    let length = (0..=width.min(text.len())).rev().find(|at| text.is_char_boundary(*at)).unwrap_or(0);
+    let Some(width) = width.filter(|width| *width > 0) else {
+        return line.push_str(text);
+    };
+    let length = (0..=width.min(text.len()))
+        .rev()
+        .find(|at| text.is_char_boundary(*at))
+        .unwrap_or(0);
     line.push_str(&text[..length]);
     line.extend(std::iter::repeat_n(' ', width - length));
 }
@@ -184,11 +227,19 @@ fn value(text: &str) -> Result<(Token, usize), Option<String>> {
     let digits = text.bytes().take_while(u8::is_ascii_digit).count();
     let width = match &text[..digits] {
         "" => None,
-        number => Some(number.parse().ok().filter(|width| *width <= WIDTH_MAX).ok_or(None)?),
+        number => Some(
+            number
+                .parse()
+                .ok()
+                .filter(|width| *width <= WIDTH_MAX)
+                .ok_or(None)?,
+        ),
     };
     let rest = &text[digits..];
     let (operand, length) = match parse_operand(rest) {
-        Some((Operand::Transformer(transformer), length)) => (Operand::Transformer(transformer), length),
+        Some((Operand::Transformer(transformer), length)) => {
+            (Operand::Transformer(transformer), length)
+        }
         Some((Operand::Field(_), _)) | None => {
             return plain(rest, width).map(|(token, length)| (token, digits + length));
         }
@@ -196,16 +247,28 @@ fn value(text: &str) -> Result<(Token, usize), Option<String>> {
     let source = source_of(&operand).map_err(|error| Some(error.message))?;
     let mut fields = Vec::new();
     source.visit_fields(&mut |field| fields.push((Text::from(field.to_string()), field.clone())));
-    let token = Token::Value { key: key(&operand).into(), source, width, fields };
+    let token = Token::Value {
+        key: key(&operand).into(),
+        source,
+        width,
+        fields,
+    };
     Ok((token, digits + length))
 }
 
 fn plain(text: &str, width: Option<usize>) -> Result<(Token, usize), Option<String>> {
     let (field, length) = longest_prefix(text).ok_or(None)?;
     if field.field().flags.has(FieldFlags::FILTER_ONLY) {
-        return Err(Some(format!("field '{field}' is only usable in conditions")));
+        return Err(Some(format!(
+            "field '{field}' is only usable in conditions"
+        )));
     }
-    let token = Token::Value { key: text[..length].into(), source: Source::Field(field), width, fields: Vec::new() };
+    let token = Token::Value {
+        key: text[..length].into(),
+        source: Source::Field(field),
+        width,
+        fields: Vec::new(),
+    };
     Ok((token, length))
 }
 
@@ -219,8 +282,16 @@ fn key(operand: &Operand) -> String {
 
 fn transformer_key(transformer: &Transformer) -> String {
     let arguments: Vec<String> = transformer.arguments.iter().map(argument_key).collect();
-    let selector = transformer.selector.as_ref().map(|letter| format!("[{letter}]")).unwrap_or_default();
-    format!("{}({}){selector}", transformer.function.name(), arguments.join(","))
+    let selector = transformer
+        .selector
+        .as_ref()
+        .map(|letter| format!("[{letter}]"))
+        .unwrap_or_default();
+    format!(
+        "{}({}){selector}",
+        transformer.function.name(),
+        arguments.join(",")
+    )
 }
 
 fn argument_key(argument: &Argument) -> String {
@@ -228,7 +299,10 @@ fn argument_key(argument: &Argument) -> String {
         Argument::Field(field) => field.to_string(),
         Argument::Transformer(transformer) => transformer_key(transformer),
         Argument::Literal(literal) => literal.text().into_owned(),
-        Argument::List(items) => format!("({})", items.iter().map(argument_key).collect::<Vec<_>>().join(",")),
+        Argument::List(items) => format!(
+            "({})",
+            items.iter().map(argument_key).collect::<Vec<_>>().join(",")
+        ),
     }
 }
 
@@ -245,8 +319,15 @@ mod tests {
         )
         .unwrap();
         let rendered = Format::parse(format).unwrap().render(&fields);
-        assert_eq!(rendered.as_ref().map(|it| it.text.as_str()), Some(expected).filter(|it| *it != "(dropped)"));
-        let names: Vec<_> = rendered.iter().flat_map(|it| &it.fields).map(|(name, _)| name.to_string()).collect();
+        assert_eq!(
+            rendered.as_ref().map(|it| it.text.as_str()),
+            Some(expected).filter(|it| *it != "(dropped)")
+        );
+        let names: Vec<_> = rendered
+            .iter()
+            .flat_map(|it| &it.fields)
+            .map(|(name, _)| name.to_string())
+            .collect();
         assert_eq!(names, keys, "{format}");
     }
 
@@ -254,21 +335,61 @@ mod tests {
     fn formats_are_rendered_as_in_falco() {
         check("start %proc.name end", "start init end", &["proc.name"]);
         check("start %2proc.name end", "start in end", &["proc.name"]);
-        check("start %10proc.name end", "start init       end", &["proc.name"]);
-        check("start%proc.nameand%thread.tidend", "startinitand1end", &["proc.name", "thread.tid"]);
+        check(
+            "start %10proc.name end",
+            "start init       end",
+            &["proc.name"],
+        );
+        check(
+            "start%proc.nameand%thread.tidend",
+            "startinitand1end",
+            &["proc.name", "thread.tid"],
+        );
         check("%evt.asynctype", "(dropped)", &[]);
-        check("*start %proc.name %evt.asynctype end", "start init <NA> end", &["proc.name", "evt.asynctype"]);
-        check("%0thread.tid %00proc.name", "1 init", &["thread.tid", "proc.name"]);
-        check("%0toupper(proc.name)", "INIT", &["toupper(proc.name)", "proc.name"]);
+        check(
+            "*start %proc.name %evt.asynctype end",
+            "start init <NA> end",
+            &["proc.name", "evt.asynctype"],
+        );
+        check(
+            "%0thread.tid %00proc.name",
+            "1 init",
+            &["thread.tid", "proc.name"],
+        );
+        check(
+            "%0toupper(proc.name)",
+            "INIT",
+            &["toupper(proc.name)", "proc.name"],
+        );
         check("start end", "start end", &[]);
-        check("start%proc.aname[0]and%proc.apid[0]end", "startinitand1end", &["proc.aname[0]", "proc.apid[0]"]);
-        check("%toupper(evt.arg[1])", "/TEST/DIR", &["toupper(evt.arg[1])", "evt.arg[1]"]);
-        check("%tolower( toupper( proc.name ) )", "init", &["tolower(toupper(proc.name))", "proc.name"]);
-        check("%2toupper(proc.name)", "IN", &["toupper(proc.name)", "proc.name"]);
+        check(
+            "start%proc.aname[0]and%proc.apid[0]end",
+            "startinitand1end",
+            &["proc.aname[0]", "proc.apid[0]"],
+        );
+        check(
+            "%toupper(evt.arg[1])",
+            "/TEST/DIR",
+            &["toupper(evt.arg[1])", "evt.arg[1]"],
+        );
+        check(
+            "%tolower( toupper( proc.name ) )",
+            "init",
+            &["tolower(toupper(proc.name))", "proc.name"],
+        );
+        check(
+            "%2toupper(proc.name)",
+            "IN",
+            &["toupper(proc.name)", "proc.name"],
+        );
         check(
             "%join(\"->\", (proc.name, evt.arg.path))",
             "init->/test/dir",
-            &["join(->,(proc.name,evt.arg.path))", "proc.name", "evt.arg.path"],
+            &[
+                "join(->,(proc.name,evt.arg.path))",
+                "proc.name",
+                "evt.arg.path",
+            ],
         );
         check("*%proc.aname", "<NA>", &["proc.aname"]);
         check("%fd.types", "(file,ipv4)", &["fd.types"]);

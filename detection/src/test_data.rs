@@ -10,6 +10,9 @@ pub(crate) fn directory(part: &str) -> Option<PathBuf> {
     if directory.is_dir() {
         return Some(directory);
     }
-    tiercel_skip::skip(format!("{} does not exist; set TIERCEL_COMPAT_DIR to run this test", directory.display()));
+    tiercel_skip::skip(format!(
+        "{} does not exist; set TIERCEL_COMPAT_DIR to run this test",
+        directory.display()
+    ));
     None
 }

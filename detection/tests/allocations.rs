@@ -16,9 +16,20 @@ fn check(files: &[RuleFile]) {
     assert!(report.is_ok(), "{report}");
     let mut engine = Engine::new(rules, workload::context());
     let mut alerts = Vec::new();
-    let events: Vec<Event> =
-        [workload::opens(), workload::execs(), workload::connects(), workload::mix()].into_iter().flatten().collect();
-    let mut pass = || events.iter().for_each(|event| engine.evaluate(event, &mut alerts));
+    let events: Vec<Event> = [
+        workload::opens(),
+        workload::execs(),
+        workload::connects(),
+        workload::mix(),
+    ]
+    .into_iter()
+    .flatten()
+    .collect();
+    let mut pass = || {
+        events
+            .iter()
+            .for_each(|event| engine.evaluate(event, &mut alerts))
+    };
     // The first pass allocates the buffers that are reused later.
     pass();
     let before = counting::allocations();

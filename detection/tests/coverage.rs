@@ -22,19 +22,28 @@ for remote support (T1219) from ordinary work.
 
 #[test]
 fn coverage_page_is_up_to_date() {
-    let mut paths: Vec<_> = fs::read_dir("rules").unwrap().map(|entry| entry.unwrap().path()).collect();
+    let mut paths: Vec<_> = fs::read_dir("rules")
+        .unwrap()
+        .map(|entry| entry.unwrap().path())
+        .collect();
     paths.sort();
     let read = |path: &std::path::PathBuf| RuleFile {
         name: path.display().to_string(),
         text: fs::read_to_string(path).unwrap(),
     };
-    let (rules, report) = RuleSet::load(&Vec::from_iter(paths.iter().map(read)), &LoadOptions::default());
+    let (rules, report) = RuleSet::load(
+        &Vec::from_iter(paths.iter().map(read)),
+        &LoadOptions::default(),
+    );
     assert!(report.is_ok(), "{report}");
     let mut techniques: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for rule in rules.rules().iter().filter(|rule| rule.enabled) {
         let emphasis = if rule.correlation.is_some() { "*" } else { "" };
         for tag in rule.tags.iter().filter(|tag| tag.starts_with("T1")) {
-            techniques.entry(tag).or_default().push(format!("{emphasis}{}{emphasis}", rule.name));
+            techniques
+                .entry(tag)
+                .or_default()
+                .push(format!("{emphasis}{}{emphasis}", rule.name));
         }
     }
     let mut page = INTRODUCTION.to_owned();

@@ -19,8 +19,16 @@ pub struct Object {
 
 macro_rules! object {
     ($name:literal) => {{
-        const PORTABLE: &Aligned<[u8]> = &Aligned(*include_bytes!(concat!(env!("OUT_DIR"), "/", $name, ".bpf.o")));
-        Object { portable: &PORTABLE.0, direct: include_bytes!(concat!(env!("OUT_DIR"), "/", $name, ".direct.bpf.o")) }
+        const PORTABLE: &Aligned<[u8]> = &Aligned(*include_bytes!(concat!(
+            env!("OUT_DIR"),
+            "/",
+            $name,
+            ".bpf.o"
+        )));
+        Object {
+            portable: &PORTABLE.0,
+            direct: include_bytes!(concat!(env!("OUT_DIR"), "/", $name, ".direct.bpf.o")),
+        }
     }};
 }
 

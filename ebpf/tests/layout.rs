@@ -1,6 +1,9 @@
 //! Compares the size and offsets of every record in Rust with the BTF of the compiled objects.
 
-#![expect(clippy::unwrap_used, reason = "a test that cannot read the object has failed")]
+#![expect(
+    clippy::unwrap_used,
+    reason = "a test that cannot read the object has failed"
+)]
 
 use std::collections::BTreeMap;
 
@@ -22,7 +25,10 @@ struct Structure {
 #[test]
 fn records_have_the_layout_of_their_c_structures() {
     check_layouts(tiercel_ebpf::SENSOR.portable(), LAYOUTS);
-    check_layouts(tiercel_ebpf::SELF_PROTECTION.portable(), self_protection::LAYOUTS);
+    check_layouts(
+        tiercel_ebpf::SELF_PROTECTION.portable(),
+        self_protection::LAYOUTS,
+    );
 }
 
 #[track_caller]
@@ -31,17 +37,25 @@ fn check_layouts(object: &[u8], layouts: &[Layout]) {
     for layout in layouts {
         let expected = Structure {
             size: layout.size,
-            members: layout.fields.iter().map(|(name, offset)| ((*name).to_owned(), *offset)).collect(),
+            members: layout
+                .fields
+                .iter()
+                .map(|(name, offset)| ((*name).to_owned(), *offset))
+                .collect(),
         };
-        let found =
-            structures.get(layout.c_name).unwrap_or_else(|| panic!("struct {} is not in the object", layout.c_name));
+        let found = structures
+            .get(layout.c_name)
+            .unwrap_or_else(|| panic!("struct {} is not in the object", layout.c_name));
         assert_eq!(found, &expected, "struct {}", layout.c_name);
     }
 }
 
 #[test]
 fn license_allows_gpl_only_helpers() {
-    for object in [tiercel_ebpf::SENSOR.portable(), tiercel_ebpf::ENFORCEMENT.portable()] {
+    for object in [
+        tiercel_ebpf::SENSOR.portable(),
+        tiercel_ebpf::ENFORCEMENT.portable(),
+    ] {
         assert_eq!(section(object, "license"), b"Dual BSD/GPL\0");
     }
 }
@@ -65,7 +79,12 @@ fn text_at(bytes: &[u8], at: usize) -> &str {
 
 /// Returns the bytes of a section of a 64-bit little-endian ELF file.
 fn section<'a>(elf: &'a [u8], name: &str) -> &'a [u8] {
-    let (table, entry_bytes, count, names_index) = (u64_at(elf, 40), u16_at(elf, 58), u16_at(elf, 60), u16_at(elf, 62));
+    let (table, entry_bytes, count, names_index) = (
+        u64_at(elf, 40),
+        u16_at(elf, 58),
+        u16_at(elf, 60),
+        u16_at(elf, 62),
+    );
     let header = |index: usize| &elf[table + index * entry_bytes..][..entry_bytes];
     let content = |header: &[u8]| &elf[u64_at(header, 24)..][..u64_at(header, 32)];
     let names = content(header(names_index));
@@ -79,22 +98,39 @@ fn section<'a>(elf: &'a [u8], name: &str) -> &'a [u8] {
 /// Returns all structures of BTF by name.
 fn structures(btf: &[u8]) -> BTreeMap<String, Structure> {
     let header_bytes = u32_at(btf, 4) as usize;
-    let (types_at, types_bytes) = (header_bytes + u32_at(btf, 8) as usize, u32_at(btf, 12) as usize);
+    let (types_at, types_bytes) = (
+        header_bytes + u32_at(btf, 8) as usize,
+        u32_at(btf, 12) as usize,
+    );
     let strings = &btf[header_bytes + u32_at(btf, 16) as usize..];
     let types = &btf[types_at..types_at + types_bytes];
     let mut found = BTreeMap::new();
     let mut at = 0;
     while at < types.len() {
-        let (name, info, size) = (u32_at(types, at), u32_at(types, at + 4), u32_at(types, at + 8));
+        let (name, info, size) = (
+            u32_at(types, at),
+            u32_at(types, at + 4),
+            u32_at(types, at + 8),
+        );
         let (kind, count) = (info >> 24 & 0x1f, (info & 0xffff) as usize);
         let bitfields = info >> 31 != 0;
         if kind == KIND_STRUCT && name != 0 {
             let members = (0..count).map(|index| {
                 let member = at + TYPE_BYTES + index * MEMBER_BYTES;
-                let bits = if bitfields { u32_at(types, member + 8) & 0xff_ffff } else { u32_at(types, member + 8) };
-                (text_at(strings, u32_at(types, member) as usize).to_owned(), bits as usize / 8)
+                let bits = if bitfields {
+                    u32_at(types, member + 8) & 0xff_ffff
+                } else {
+                    u32_at(types, member + 8)
+                };
+                (
+                    text_at(strings, u32_at(types, member) as usize).to_owned(),
+                    bits as usize / 8,
+                )
             });
-            let structure = Structure { size: size as usize, members: members.collect() };
+            let structure = Structure {
+                size: size as usize,
+                members: members.collect(),
+            };
             found.insert(text_at(strings, name as usize).to_owned(), structure);
         }
         at += TYPE_BYTES + trailing_bytes(kind, count);

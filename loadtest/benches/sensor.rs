@@ -5,7 +5,10 @@
 //! the CPU time of its programs. The scope of the agent is limited to the loads. The last rows are the kernel's own statistics
 //! of the BPF programs, which vary less; the empty program shows what the statistics themselves cost.
 
-#![cfg_attr(not(target_arch = "x86_64"), allow(unused, reason = "the loops are x86-64 programs"))]
+#![cfg_attr(
+    not(target_arch = "x86_64"),
+    allow(unused, reason = "the loops are x86-64 programs")
+)]
 #![expect(clippy::print_stdout, reason = "output of the benchmark")]
 
 use std::collections::BTreeMap;
@@ -23,9 +26,9 @@ use jiff::Timestamp;
 use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeValLike as _;
 use tiercel_tests::harness::{
-    Agent, AgentSetup, EventCounts, KernelLock, Scope, Scratch, StaticProgram, binary, connect_loop, default_rules,
-    exec_loop, idle_processes, missing_kernel_support, official_rules, open_loop, peak_resident_mib, processor_ns,
-    resident_mib, skip, wait_for,
+    Agent, AgentSetup, EventCounts, KernelLock, Scope, Scratch, StaticProgram, binary,
+    connect_loop, default_rules, exec_loop, idle_processes, missing_kernel_support, official_rules,
+    open_loop, peak_resident_mib, processor_ns, resident_mib, skip, wait_for,
 };
 
 /// Default number of rounds; `TIERCEL_BENCH_ROUNDS` overrides it.
@@ -41,8 +44,7 @@ const ALERTS: usize = 100;
 const ALERT_PAUSE: Duration = Duration::from_millis(23);
 
 /// Part of every variant. Alone, it shows the cost of the hooks without any rule about files or sockets.
-const MARKER_RULE: &str =
-    "- {rule: marker, desc: x, priority: CRITICAL, output: x, condition: evt.type = execve and proc.name = marker}";
+const MARKER_RULE: &str = "- {rule: marker, desc: x, priority: CRITICAL, output: x, condition: evt.type = execve and proc.name = marker}";
 
 const EVERYDAY: &str = r#"#!/bin/sh -e
 cd "$(dirname "$0")"
@@ -98,7 +100,11 @@ fn main() -> anyhow::Result<()> {
     let _lock = KernelLock::take()?;
     let scratch = Scratch::new("bench")?;
     let variants = variants(&scratch)?;
-    let bench = Bench { loads: loads(&scratch)?, scope: Scope::create("bench")?, scratch };
+    let bench = Bench {
+        loads: loads(&scratch)?,
+        scope: Scope::create("bench")?,
+        scratch,
+    };
     let mut results = vec![Vec::new(); variants.len()];
     for round in 0..std::env::var("TIERCEL_BENCH_ROUNDS").map_or(Ok(ROUNDS), |text| text.parse())? {
         for (index, (variant, rounds)) in variants.iter().zip(&mut results).enumerate() {
@@ -121,10 +127,22 @@ fn loads(scratch: &Scratch) -> anyhow::Result<Vec<Load>> {
     let [opens, execs, connections] = [30_000, 400, 2_500];
     Ok(vec![
         write("open /dev/null", opens, open_loop(opens, "/dev/null"))?,
-        write("open a file", opens, open_loop(opens, "/usr/include/linux/types.h"))?,
-        write("fork and exec", execs, exec_loop(execs, &scratch.join("nothing"))?)?,
+        write(
+            "open a file",
+            opens,
+            open_loop(opens, "/usr/include/linux/types.h"),
+        )?,
+        write(
+            "fork and exec",
+            execs,
+            exec_loop(execs, &scratch.join("nothing"))?,
+        )?,
         write("connect", connections, connect_loop(connections)?)?,
-        Load { name: "compile, search, pack", count: 1, path: everyday },
+        Load {
+            name: "compile, search, pack",
+            count: 1,
+            path: everyday,
+        },
     ])
 }
 
@@ -137,8 +155,10 @@ fn variants(scratch: &Scratch) -> anyhow::Result<Vec<Variant>> {
         rules: std::iter::once(&marker).chain(rules).cloned().collect(),
     };
     let agent = binary("tiercel-agent")?;
-    let mut variants =
-        vec![variant("one exec rule", &agent, &[]), variant("default rules", &agent, &[default_rules()])];
+    let mut variants = vec![
+        variant("one exec rule", &agent, &[]),
+        variant("default rules", &agent, &[default_rules()]),
+    ];
     match official_rules() {
         Some(rules) => variants.push(variant("official rules", &agent, &rules)),
         None => skip("official rules", "TIERCEL_COMPAT_DIR has no `rules`"),
@@ -153,8 +173,16 @@ fn variants(scratch: &Scratch) -> anyhow::Result<Vec<Variant>> {
 impl Bench {
     /// Runs the loads without an agent, and then all measurements with one.
     fn measure(&self, variant: &Variant, directory: &Path) -> anyhow::Result<Round> {
-        let bare = self.loads.iter().map(|load| self.fastest_ns(load)).collect::<anyhow::Result<Vec<_>>>()?;
-        let setup = AgentSetup { rules: variant.rules.clone(), scope: self.scope.section(), uplink: None };
+        let bare = self
+            .loads
+            .iter()
+            .map(|load| self.fastest_ns(load))
+            .collect::<anyhow::Result<Vec<_>>>()?;
+        let setup = AgentSetup {
+            rules: variant.rules.clone(),
+            scope: self.scope.section(),
+            uplink: None,
+        };
         let started = Instant::now();
         let mut agent = Agent::start_program(&variant.program, directory, &setup, |_| ())?;
         let start = started.elapsed();
@@ -163,10 +191,19 @@ impl Bench {
         let mut round = Round::new();
         for (load, bare_ns) in self.loads.iter().zip(bare) {
             let before = processor_ns(pid)?;
-            round.push((format!("{}, ratio", load.name), self.fastest_ns(load)? / bare_ns));
+            round.push((
+                format!("{}, ratio", load.name),
+                self.fastest_ns(load)? / bare_ns,
+            ));
             let agent_ns = (processor_ns(pid)? - before) / f64::from(RUNS);
-            round.push((format!("{}\t  without agent, µs", load.name), bare_ns / load.count as f64 / 1e3));
-            round.push((format!("{}\t  CPU of the agent, % of that", load.name), 100.0 * agent_ns / bare_ns));
+            round.push((
+                format!("{}\t  without agent, µs", load.name),
+                bare_ns / load.count as f64 / 1e3,
+            ));
+            round.push((
+                format!("{}\t  CPU of the agent, % of that", load.name),
+                100.0 * agent_ns / bare_ns,
+            ));
         }
         let idle_percent = cpu_percent(pid)?;
         let latencies = self.latencies_ms(&agent)?;
@@ -178,14 +215,25 @@ impl Bench {
             ("memory idle, MiB", idle_mib),
             ("memory after the loads, MiB", resident_mib(pid)?),
             ("memory peak, MiB", peak_resident_mib(pid)?),
-            ("with 10,000 processes, MiB", self.with_idle_processes(&agent)?),
-            ("dropped events", EventCounts::settled(&agent)?.dropped() as f64),
+            (
+                "with 10,000 processes, MiB",
+                self.with_idle_processes(&agent)?,
+            ),
+            (
+                "dropped events",
+                EventCounts::settled(&agent)?.dropped() as f64,
+            ),
         ];
         round.extend(others.map(|(name, value)| (name.to_owned(), value)));
-        let _counting = (aya::sys::enable_stats(aya::sys::Stats::RunTime)?, attach_empty_program()?);
+        let _counting = (
+            aya::sys::enable_stats(aya::sys::Stats::RunTime)?,
+            attach_empty_program()?,
+        );
         for load in &self.loads[..4] {
             round.extend(
-                self.program_ns(load)?.into_iter().map(|(name, ns)| (format!("{}: {name}, ns", load.name), ns)),
+                self.program_ns(load)?
+                    .into_iter()
+                    .map(|(name, ns)| (format!("{}: {name}, ns", load.name), ns)),
             );
         }
         agent.terminate().map(|()| round)
@@ -219,14 +267,22 @@ impl Bench {
 
     fn run(&self, load: &Load) -> anyhow::Result<()> {
         let mut program = self.start(&load.path)?;
-        program.stdin.take().context("the load has no input")?.write_all(b"!")?;
+        program
+            .stdin
+            .take()
+            .context("the load has no input")?
+            .write_all(b"!")?;
         let status = wait_for(load.name, LOOP_LIMIT, || program.try_wait().transpose())??;
         anyhow::ensure!(status.success(), "{}: {status}", load.name);
         Ok(())
     }
 
     fn start(&self, path: &Path) -> std::io::Result<Child> {
-        self.scope.command(path).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()
+        self.scope
+            .command(path)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
     }
 
     /// Returns the sorted times from the timestamp of an event until its alert is in the file.
@@ -248,7 +304,10 @@ impl Bench {
             let seen = Timestamp::now();
             let alert: serde_json::Value = serde_json::from_str(&line)?;
             anyhow::ensure!(alert["rule"] == "marker", "unexpected alert: {line}");
-            let time = alert["time"].as_str().context("the alert has no time")?.parse()?;
+            let time = alert["time"]
+                .as_str()
+                .context("the alert has no time")?
+                .parse()?;
             latencies.push(seen.duration_since(time).as_millis_f64());
             program.wait()?;
         }
@@ -261,10 +320,16 @@ impl Bench {
         let path = self.scratch.join("idle_processes");
         idle_processes(IDLE_PROCESSES).write(&path)?;
         let mut program = self.start(&path)?;
-        program.stdout.as_mut().context("the program has no output")?.read_exact(&mut [0])?;
+        program
+            .stdout
+            .as_mut()
+            .context("the program has no output")?
+            .read_exact(&mut [0])?;
         let result = EventCounts::settled(agent).and_then(|_| resident_mib(agent.daemon().pid()));
         drop(program.stdin.take());
-        wait_for("the idle processes to exit", LOOP_LIMIT, || program.try_wait().transpose())??;
+        wait_for("the idle processes to exit", LOOP_LIMIT, || {
+            program.try_wait().transpose()
+        })??;
         result
     }
 }
@@ -273,8 +338,13 @@ impl Bench {
 fn program_statistics() -> BTreeMap<String, (u64, u128)> {
     let mut all = BTreeMap::<_, (u64, u128)>::new();
     for program in aya::programs::loaded_programs().flatten() {
-        let sum = all.entry(program.name_as_str().unwrap_or_default().to_owned()).or_default();
-        *sum = (sum.0 + program.run_count(), sum.1 + program.run_time().as_nanos());
+        let sum = all
+            .entry(program.name_as_str().unwrap_or_default().to_owned())
+            .or_default();
+        *sum = (
+            sum.0 + program.run_count(),
+            sum.1 + program.run_time().as_nanos(),
+        );
     }
     all
 }
@@ -287,16 +357,35 @@ fn attach_empty_program() -> anyhow::Result<OwnedFd> {
     const TYPE_RAW_TRACEPOINT: u64 = 17;
     let bpf = |command: i32, attributes: &[u64]| {
         // SAFETY: the kernel reads the attributes and the memory that they point to, which outlives the call.
-        let result =
-            unsafe { nix::libc::syscall(nix::libc::SYS_bpf, command, attributes.as_ptr(), size_of_val(attributes)) };
+        let result = unsafe {
+            nix::libc::syscall(
+                nix::libc::SYS_bpf,
+                command,
+                attributes.as_ptr(),
+                size_of_val(attributes),
+            )
+        };
         let descriptor = nix::Error::result(result)?.try_into()?;
         // SAFETY: the descriptor is new.
         anyhow::Ok(unsafe { OwnedFd::from_raw_fd(descriptor) })
     };
     let (code, name) = ([0xb7_u64, 0x95], u64::from_le_bytes(*b"empty\0\0\0"));
-    let program =
-        bpf(PROG_LOAD, &[TYPE_RAW_TRACEPOINT | 2 << 32, code.as_ptr() as u64, c"GPL".as_ptr() as u64, 0, 0, 0, name])?;
-    bpf(RAW_TRACEPOINT_OPEN, &[c"sys_exit".as_ptr() as u64, program.as_raw_fd() as u64])
+    let program = bpf(
+        PROG_LOAD,
+        &[
+            TYPE_RAW_TRACEPOINT | 2 << 32,
+            code.as_ptr() as u64,
+            c"GPL".as_ptr() as u64,
+            0,
+            0,
+            0,
+            name,
+        ],
+    )?;
+    bpf(
+        RAW_TRACEPOINT_OPEN,
+        &[c"sys_exit".as_ptr() as u64, program.as_raw_fd() as u64],
+    )
 }
 
 /// Returns the share of one core that a process uses in the next second.
@@ -309,7 +398,10 @@ fn cpu_percent(pid: u32) -> anyhow::Result<f64> {
 /// Returns the CPU time of all exited child processes.
 fn children_ns() -> anyhow::Result<f64> {
     let usage = getrusage(UsageWho::RUSAGE_CHILDREN)?;
-    Ok((usage.user_time().num_microseconds() + usage.system_time().num_microseconds()) as f64 * 1e3)
+    Ok(
+        (usage.user_time().num_microseconds() + usage.system_time().num_microseconds()) as f64
+            * 1e3,
+    )
 }
 
 /// Formats the median and the range.
@@ -318,19 +410,47 @@ fn summary(mut values: Vec<f64>) -> String {
     let last = values.len() - 1;
     let median = values[last / 2].midpoint(values[values.len() / 2]);
     let digits = if median < 10.0 { 2 } else { 0 };
-    format!("{median:.digits$} ({:.digits$}-{:.digits$})", values[0], values[last])
+    format!(
+        "{median:.digits$} ({:.digits$}-{:.digits$})",
+        values[0], values[last]
+    )
 }
 
 fn print(variants: &[Variant], results: &[Vec<Round>]) {
     print!("{:<40}", "median (range)");
-    variants.iter().for_each(|variant| print!("{:>24}", variant.name));
+    variants
+        .iter()
+        .for_each(|variant| print!("{:>24}", variant.name));
     println!("   Falco 0.44.1, recorded");
-    for (name, _) in results.last().and_then(|rounds| rounds.first()).into_iter().flatten() {
+    for (name, _) in results
+        .last()
+        .and_then(|rounds| rounds.first())
+        .into_iter()
+        .flatten()
+    {
         print!("{:<40}", name.rsplit('\t').next().unwrap_or_default());
         for rounds in results {
-            let values: Vec<_> = rounds.iter().flatten().filter(|it| it.0 == *name).map(|it| it.1).collect();
-            print!("{:>24}", if values.is_empty() { "-".to_owned() } else { summary(values) });
+            let values: Vec<_> = rounds
+                .iter()
+                .flatten()
+                .filter(|it| it.0 == *name)
+                .map(|it| it.1)
+                .collect();
+            print!(
+                "{:>24}",
+                if values.is_empty() {
+                    "-".to_owned()
+                } else {
+                    summary(values)
+                }
+            );
         }
-        println!("   {}", FALCO.iter().find(|(known, _)| known == name).map_or("", |(_, value)| value));
+        println!(
+            "   {}",
+            FALCO
+                .iter()
+                .find(|(known, _)| known == name)
+                .map_or("", |(_, value)| value)
+        );
     }
 }

@@ -6,7 +6,11 @@
 //! that of the demo; and the capture files of Falco and sysdig in `TIERCEL_COMPAT_DIR`. All results are the best of several
 //! rounds. Except for replays they are CPU times, which other programs hardly affect.
 
-#![expect(clippy::print_stdout, clippy::print_stderr, reason = "the table is the result")]
+#![expect(
+    clippy::print_stdout,
+    clippy::print_stderr,
+    reason = "the table is the result"
+)]
 
 #[path = "../../detection/benches/counting.rs"]
 mod counting;
@@ -51,8 +55,11 @@ const SCALING_ROUNDS: u32 = 7;
 const ADDITIONS_ROUNDS: u32 = 21;
 
 /// These rules of SigmaHQ match each round of the workload. The cost of their alerts has a row of its own.
-const SIGMA_MATCHES: [&str; 3] =
-    ["Chmod Targeting Sensitive Directories", "File Deletion", "Local System Accounts Discovery - Linux"];
+const SIGMA_MATCHES: [&str; 3] = [
+    "Chmod Targeting Sensitive Directories",
+    "File Deletion",
+    "Local System Accounts Discovery - Linux",
+];
 
 /// Recorded events in the measurement of the rules alone.
 const EVALUATED_MAX: usize = 50_000;
@@ -100,7 +107,9 @@ fn run() -> anyhow::Result<()> {
     let mut sources = Vec::new();
     match &recording {
         Some(recording) => sources.push(("recorded", recorded_events(recording)?)),
-        None => tiercel_skip::skip("recorded events: no capture file, and none can be created (needs root and BPF)"),
+        None => tiercel_skip::skip(
+            "recorded events: no capture file, and none can be created (needs root and BPF)",
+        ),
     }
     match captured_events()? {
         Some(events) => sources.push(("replayed", events)),
@@ -108,7 +117,14 @@ fn run() -> anyhow::Result<()> {
     }
     println!(
         "\n{:<10} {:>6} {:>9} {:>9} {:>12} {:>16} {:>14} {:>8}",
-        "events", "rules", "evaluated", "ns/event", "events/s", "allocs/no alert", "filtered", "alerts"
+        "events",
+        "rules",
+        "evaluated",
+        "ns/event",
+        "events/s",
+        "allocs/no alert",
+        "filtered",
+        "alerts"
     );
     for (source, events) in &sources {
         for set in &sets {
@@ -117,10 +133,16 @@ fn run() -> anyhow::Result<()> {
     }
     let official = &sets[..sets.len().min(2)];
     if let Some(recording) = &recording {
-        println!("\n{:<36} {:>12} {:>10} {:>13}", "recorded, 1 core", "events/s", "ns/event", "allocs/event");
+        println!(
+            "\n{:<36} {:>12} {:>10} {:>13}",
+            "recorded, 1 core", "events/s", "ns/event", "allocs/event"
+        );
         official.iter().try_for_each(|set| stages(recording, set))?;
     }
-    println!("\n{:<22} {:>13} {:>13} {:>7} {:>21}", "replay", "1 core", "2 cores", "ratio", "two replays at once");
+    println!(
+        "\n{:<22} {:>13} {:>13} {:>7} {:>21}",
+        "replay", "1 core", "2 cores", "ratio", "two replays at once"
+    );
     for file in recording.into_iter().chain(long_scap(folder.path())?) {
         official.iter().try_for_each(|set| scaling(&file, set))?;
     }
@@ -146,13 +168,20 @@ fn rule_sets() -> anyhow::Result<Vec<Rules>> {
     };
     let stable = workload::official(workload::STABLE);
     let files = [stable, official.clone(), Some(with(907)), Some(with(9_907))];
-    files.into_iter().flatten().map(|files| prepare(&files)).collect()
+    files
+        .into_iter()
+        .flatten()
+        .map(|files| prepare(&files))
+        .collect()
 }
 
 fn prepare(files: &[RuleFile]) -> anyhow::Result<Rules> {
     let (set, report) = RuleSet::load(files, &LoadOptions::default());
     anyhow::ensure!(report.is_ok(), "invalid rules:\n{report}");
-    Ok(Rules { enabled: report.rules_enabled, set })
+    Ok(Rules {
+        enabled: report.rules_enabled,
+        set,
+    })
 }
 
 /// Evaluates the events whose kind the rules need, as the agent does.
@@ -176,11 +205,18 @@ fn evaluate(source: &str, events: &[Event], Rules { enabled, set }: &Rules) {
         alerts.clear();
     }
     let before = counting::allocations();
-    quiet.iter().for_each(|event| engine.evaluate(event, &mut alerts));
+    quiet
+        .iter()
+        .for_each(|event| engine.evaluate(event, &mut alerts));
     let allocations = (counting::allocations() - before) as f64 / quiet.len() as f64;
-    let wanted: Vec<&Event> = events.iter().filter(|event| kinds.contains(event.kind)).collect();
+    let wanted: Vec<&Event> = events
+        .iter()
+        .filter(|event| kinds.contains(event.kind))
+        .collect();
     let ns = best_ns(wanted.len(), || {
-        wanted.iter().for_each(|event| engine.evaluate(event, &mut alerts));
+        wanted
+            .iter()
+            .for_each(|event| engine.evaluate(event, &mut alerts));
         alerts.clear();
     });
     println!(
@@ -213,29 +249,69 @@ fn additions(recording: &Path) -> anyhow::Result<()> {
             (" + both", true, &sigma, &SIGMA_MATCHES),
             (" + both, with alerts", true, &sigma, &[]),
         ] {
-            let is_unwanted =
-                |rule: &&Rule| if rule.correlation.is_some() { !has_correlations } else { !official.is_empty() };
-            let unwanted =
-                defaults.rules().iter().filter(is_unwanted).map(|rule| &*rule.name).chain(muted.iter().copied());
-            let switches =
-                unwanted.map(|name| Switch { selector: Selector::Name(name.to_owned()), enabled: false }).collect();
+            let is_unwanted = |rule: &&Rule| {
+                if rule.correlation.is_some() {
+                    !has_correlations
+                } else {
+                    !official.is_empty()
+                }
+            };
+            let unwanted = defaults
+                .rules()
+                .iter()
+                .filter(is_unwanted)
+                .map(|rule| &*rule.name)
+                .chain(muted.iter().copied());
+            let switches = unwanted
+                .map(|name| Switch {
+                    selector: Selector::Name(name.to_owned()),
+                    enabled: false,
+                })
+                .collect();
             let files = [&default[..], official, sigma].concat();
-            let (set, report) = RuleSet::load(&files, &LoadOptions { switches, ..LoadOptions::default() });
+            let (set, report) = RuleSet::load(
+                &files,
+                &LoadOptions {
+                    switches,
+                    ..LoadOptions::default()
+                },
+            );
             anyhow::ensure!(report.is_ok(), "invalid rules:\n{report}");
-            rows.push((format!("{base}{name}"), Rules { enabled: report.rules_enabled, set }));
+            rows.push((
+                format!("{base}{name}"),
+                Rules {
+                    enabled: report.rules_enabled,
+                    set,
+                },
+            ));
         }
-        let round = |_| rows.iter().map(|(_, rules)| replay_stages(recording, &rules.set)).collect();
-        let rounds: Vec<Vec<_>> = (0..ADDITIONS_ROUNDS).map(round).collect::<anyhow::Result<_>>()?;
+        let round = |_| {
+            rows.iter()
+                .map(|(_, rules)| replay_stages(recording, &rules.set))
+                .collect()
+        };
+        let rounds: Vec<Vec<_>> = (0..ADDITIONS_ROUNDS)
+            .map(round)
+            .collect::<anyhow::Result<_>>()?;
         for (row, (name, Rules { enabled, .. })) in rows.iter().enumerate() {
             let [evaluate, whole] = [1, 0].map(|first_stage| {
-                let time =
-                    |(stages, _): &([Spent; 2], f64)| stages[first_stage..].iter().map(|it| it.time).sum::<Duration>();
-                let mut ratios: Vec<_> =
-                    rounds.iter().map(|it| time(&it[0]).div_duration_f64(time(&it[row]))).collect();
+                let time = |(stages, _): &([Spent; 2], f64)| {
+                    stages[first_stage..]
+                        .iter()
+                        .map(|it| it.time)
+                        .sum::<Duration>()
+                };
+                let mut ratios: Vec<_> = rounds
+                    .iter()
+                    .map(|it| time(&it[0]).div_duration_f64(time(&it[row])))
+                    .collect();
                 ratios.sort_by(f64::total_cmp);
                 ratios[ratios.len() / 2]
             });
-            let rate = rounds.iter().map(|it| it[row].1 / it[row].0[1].time.as_secs_f64()).fold(0.0, f64::max);
+            let rate = rounds
+                .iter()
+                .map(|it| it[row].1 / it[row].0[1].time.as_secs_f64())
+                .fold(0.0, f64::max);
             println!("{name:<36} {enabled:>6} {rate:>12.0} {evaluate:>16.3} {whole:>16.3}");
         }
     }
@@ -244,7 +320,12 @@ fn additions(recording: &Path) -> anyhow::Result<()> {
 
 /// Replays batch by batch, as in the agent. Returns the cost of decoding and of detection, and the number of events.
 fn replay_stages(recording: &Path, set: &RuleSet) -> anyhow::Result<([Spent; 2], f64)> {
-    let Input { mut source, enricher, context, .. } = Input::recording(recording)?;
+    let Input {
+        mut source,
+        enricher,
+        context,
+        ..
+    } = Input::recording(recording)?;
     let mut detector = Detector::new(enricher, set.clone(), context);
     let [mut decode, mut detect] = [Spent::default(); 2];
     let mut batch = Vec::new();
@@ -257,20 +338,40 @@ fn replay_stages(recording: &Path, set: &RuleSet) -> anyhow::Result<([Spent; 2],
 
 /// Measures decoding and detection separately.
 fn stages(recording: &Path, Rules { enabled, set }: &Rules) -> anyhow::Result<()> {
-    let rounds = (0..ROUNDS).map(|_| replay_stages(recording, set)).collect::<anyhow::Result<Vec<_>>>()?;
+    let rounds = (0..ROUNDS)
+        .map(|_| replay_stages(recording, set))
+        .collect::<anyhow::Result<Vec<_>>>()?;
     let events = rounds[0].1;
-    for (stage, name) in ["read and decode", &format!("enrich and evaluate, {enabled} rules")].iter().enumerate() {
-        let best = rounds.iter().map(|(round, _)| round[stage]).min_by_key(|spent| spent.time).unwrap_or_default();
+    for (stage, name) in [
+        "read and decode",
+        &format!("enrich and evaluate, {enabled} rules"),
+    ]
+    .iter()
+    .enumerate()
+    {
+        let best = rounds
+            .iter()
+            .map(|(round, _)| round[stage])
+            .min_by_key(|spent| spent.time)
+            .unwrap_or_default();
         let ns = best.time.as_nanos() as f64 / events;
-        println!("{name:<36} {:>12.0} {ns:>10.0} {:>13.1}", 1e9 / ns, best.allocations as f64 / events);
+        println!(
+            "{name:<36} {:>12.0} {ns:>10.0} {:>13.1}",
+            1e9 / ns,
+            best.allocations as f64 / events
+        );
     }
     Ok(())
 }
 
 /// Writes a long `.scap` file; `None` if its source is missing.
 fn long_scap(folder: &Path) -> anyhow::Result<Option<PathBuf>> {
-    let Ok(bytes) = std::fs::read(data_folder().join(SCAP.0)) else { return Ok(None) };
-    let (host, events) = bytes.split_at_checked(SCAP.1).with_context(|| format!("{} is too short", SCAP.0))?;
+    let Ok(bytes) = std::fs::read(data_folder().join(SCAP.0)) else {
+        return Ok(None);
+    };
+    let (host, events) = bytes
+        .split_at_checked(SCAP.1)
+        .with_context(|| format!("{} is too short", SCAP.0))?;
     let path = folder.join("bench.scap");
     std::fs::write(&path, [host, &events.repeat(SCAP_REPETITIONS)].concat())
         .context("failed to write a capture file")?;
@@ -291,20 +392,35 @@ fn scaling(file: &Path, Rules { enabled, set }: &Rules) -> anyhow::Result<()> {
         });
         apart = apart.max(2.0 * first?.min(second?));
     }
-    let name = format!(".{}, {enabled} rules", file.extension().unwrap_or_default().display());
-    println!("{name:<22} {one:>10.0} /s {two:>10.0} /s {:>7.2} {:>21.2}", two / one, apart / one);
+    let name = format!(
+        ".{}, {enabled} rules",
+        file.extension().unwrap_or_default().display()
+    );
+    println!(
+        "{name:<22} {one:>10.0} /s {two:>10.0} /s {:>7.2} {:>21.2}",
+        two / one,
+        apart / one
+    );
     Ok(())
 }
 
 /// Runs the work on a thread that is limited to these cores, together with all threads that it starts.
-fn on_cores<T: Send>(cores: &[usize], work: impl FnOnce() -> anyhow::Result<T> + Send) -> anyhow::Result<T> {
+fn on_cores<T: Send>(
+    cores: &[usize],
+    work: impl FnOnce() -> anyhow::Result<T> + Send,
+) -> anyhow::Result<T> {
     let confined = || {
         let mut set = CpuSet::new();
         cores.iter().try_for_each(|core| set.set(*core))?;
         sched_setaffinity(Pid::from_raw(0), &set).context("failed to set the CPU affinity")?;
         work()
     };
-    thread::scope(|scope| scope.spawn(confined).join().expect("a panic ends the process"))
+    thread::scope(|scope| {
+        scope
+            .spawn(confined)
+            .join()
+            .expect("a panic ends the process")
+    })
 }
 
 /// Replays a capture file as `tiercel-agent replay` does. Returns the events per second.
@@ -315,11 +431,24 @@ fn replay_rate(file: &Path, rules: RuleSet) -> anyhow::Result<f64> {
 }
 
 fn recorded_events(recording: &Path) -> anyhow::Result<Vec<Event>> {
-    let Input { mut source, mut enricher, .. } = Input::recording(recording)?;
+    let Input {
+        mut source,
+        mut enricher,
+        ..
+    } = Input::recording(recording)?;
     let mut records = Vec::new();
-    while records.len() < EVALUATED_MAX && source.next_batch(&mut records)?.progress != Progress::Finished {}
-    anyhow::ensure!(!records.is_empty(), "capture file {} is empty", recording.display());
-    Ok(records.iter().filter_map(|record| enricher.handle(record)).collect())
+    while records.len() < EVALUATED_MAX
+        && source.next_batch(&mut records)?.progress != Progress::Finished
+    {}
+    anyhow::ensure!(
+        !records.is_empty(),
+        "capture file {} is empty",
+        recording.display()
+    );
+    Ok(records
+        .iter()
+        .filter_map(|record| enricher.handle(record))
+        .collect())
 }
 
 /// Returns the events of all capture files. For a damaged file, returns those before the damage.
@@ -331,10 +460,21 @@ fn captured_events() -> anyhow::Result<Option<Vec<Event>>> {
     let mut events = Vec::new();
     while let Some(path) = pending.pop() {
         if path.is_dir() {
-            let entries = path.read_dir().with_context(|| format!("failed to read {}", path.display()))?;
-            pending.extend(entries.map(|entry| entry.map(|entry| entry.path())).collect::<io::Result<Vec<_>>>()?);
-        } else if path.extension().is_some_and(|extension| extension == "scap") {
-            let Ok((mut reader, metadata)) = Reader::open(&path) else { continue };
+            let entries = path
+                .read_dir()
+                .with_context(|| format!("failed to read {}", path.display()))?;
+            pending.extend(
+                entries
+                    .map(|entry| entry.map(|entry| entry.path()))
+                    .collect::<io::Result<Vec<_>>>()?,
+            );
+        } else if path
+            .extension()
+            .is_some_and(|extension| extension == "scap")
+        {
+            let Ok((mut reader, metadata)) = Reader::open(&path) else {
+                continue;
+            };
             let mut state = CaptureState::new(&metadata);
             while let Ok(Some(captured)) = reader.next_event() {
                 events.extend(state.handle(&captured));
@@ -372,8 +512,17 @@ struct Spent {
 impl Spent {
     /// Runs the work and adds its cost.
     fn on<T>(&mut self, work: impl FnOnce() -> T) -> T {
-        let cpu_time = || Duration::from(ClockId::CLOCK_THREAD_CPUTIME_ID.now().expect("Linux has this clock"));
-        let before = Self { time: cpu_time(), allocations: counting::allocations() };
+        let cpu_time = || {
+            Duration::from(
+                ClockId::CLOCK_THREAD_CPUTIME_ID
+                    .now()
+                    .expect("Linux has this clock"),
+            )
+        };
+        let before = Self {
+            time: cpu_time(),
+            allocations: counting::allocations(),
+        };
         let result = work();
         self.time += cpu_time() - before.time;
         self.allocations += counting::allocations() - before.allocations;
@@ -382,7 +531,10 @@ impl Spent {
 }
 
 fn load(files: Vec<PathBuf>) -> anyhow::Result<LoadedRules> {
-    let config = RulesConfig { files, ..RulesConfig::default() };
+    let config = RulesConfig {
+        files,
+        ..RulesConfig::default()
+    };
     let loaded = rules::load(&config)?;
     anyhow::ensure!(loaded.report.is_ok(), "invalid rules:\n{}", loaded.report);
     Ok(loaded)
@@ -393,7 +545,8 @@ fn workspace() -> PathBuf {
 }
 
 fn data_folder() -> PathBuf {
-    env::var_os("TIERCEL_COMPAT_DIR").map_or_else(|| workspace().join("../shared/data"), PathBuf::from)
+    env::var_os("TIERCEL_COMPAT_DIR")
+        .map_or_else(|| workspace().join("../shared/data"), PathBuf::from)
 }
 
 fn find_recording(folder: &Path) -> anyhow::Result<Option<PathBuf>> {
@@ -407,7 +560,8 @@ fn find_recording(folder: &Path) -> anyhow::Result<Option<PathBuf>> {
             Err(error) => println!("failed to create a capture file: {error:#}"),
         }
     }
-    let bundled = ["dev/demo/demo.tcap", "loadtest/fixtures/demo.tcap"].map(|path| workspace().join(path));
+    let bundled =
+        ["dev/demo/demo.tcap", "loadtest/fixtures/demo.tcap"].map(|path| workspace().join(path));
     Ok(bundled.into_iter().find(|path| path.is_file()))
 }
 
@@ -433,13 +587,25 @@ fn make_recording(path: &Path) -> anyhow::Result<()> {
         workload.try_wait().is_ok_and(|status| status.is_some())
     });
     if summary.is_err() {
-        workload.kill().or_else(ignore_gone).context("failed to stop the workload")?;
+        workload
+            .kill()
+            .or_else(ignore_gone)
+            .context("failed to stop the workload")?;
     }
     let summary = summary?;
-    println!("recorded {} events ({} bytes), {} dropped", summary.events, summary.bytes, summary.drops.dropped());
+    println!(
+        "recorded {} events ({} bytes), {} dropped",
+        summary.events,
+        summary.bytes,
+        summary.drops.dropped()
+    );
     Ok(())
 }
 
 fn ignore_gone(error: io::Error) -> io::Result<()> {
-    if error.kind() == io::ErrorKind::InvalidInput { Ok(()) } else { Err(error) }
+    if error.kind() == io::ErrorKind::InvalidInput {
+        Ok(())
+    } else {
+        Err(error)
+    }
 }

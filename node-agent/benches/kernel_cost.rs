@@ -30,7 +30,12 @@ enum Load {
     Exec,
 }
 
-const LOADS: [Load; 4] = [Load::Getppid, Load::OpenMissing, Load::OpenClose, Load::Exec];
+const LOADS: [Load; 4] = [
+    Load::Getppid,
+    Load::OpenMissing,
+    Load::OpenClose,
+    Load::Exec,
+];
 
 impl Load {
     fn name(self) -> &'static str {
@@ -56,7 +61,8 @@ impl Load {
                 nix::unistd::getppid();
             }
             Self::OpenMissing => {
-                fs::File::open("/no/such/file").map_or(Ok(()), |_| Err(io::Error::other("the missing file exists")))?;
+                fs::File::open("/no/such/file")
+                    .map_or(Ok(()), |_| Err(io::Error::other("the missing file exists")))?;
             }
             Self::OpenClose => {
                 fs::File::open("/etc/hostname").or_else(|_| fs::File::open("/proc/self/stat"))?;
@@ -81,8 +87,13 @@ enum Variant {
     Recorded,
 }
 
-const VARIANTS: [Variant; 5] =
-    [Variant::Bare, Variant::NotWanted, Variant::OtherValues, Variant::OtherPath, Variant::Recorded];
+const VARIANTS: [Variant; 5] = [
+    Variant::Bare,
+    Variant::NotWanted,
+    Variant::OtherValues,
+    Variant::OtherPath,
+    Variant::Recorded,
+];
 
 impl Variant {
     fn open(self) -> Result<Option<KernelSource>, OpenError> {
@@ -93,7 +104,11 @@ impl Variant {
             Self::OtherPath => wanted_by("fd.name startswith /root/.ssh"),
             Self::Recorded => RequiredSyscalls::all(),
         };
-        KernelSource::open(&KernelOptions { syscalls: calls, ..KernelOptions::default() }).map(Some)
+        KernelSource::open(&KernelOptions {
+            syscalls: calls,
+            ..KernelOptions::default()
+        })
+        .map(Some)
     }
 }
 
@@ -101,7 +116,13 @@ impl Variant {
 fn wanted_by(condition: &str) -> RequiredSyscalls {
     let condition = format!("evt.type in (open, openat) and {condition}");
     let text = format!("- {{rule: r, desc: x, priority: INFO, output: x, condition: {condition}}}");
-    let (rules, _) = RuleSet::load(&[RuleFile { name: "bench.yaml".to_owned(), text }], &LoadOptions::default());
+    let (rules, _) = RuleSet::load(
+        &[RuleFile {
+            name: "bench.yaml".to_owned(),
+            text,
+        }],
+        &LoadOptions::default(),
+    );
     RequiredSyscalls::for_rules(&rules)
 }
 
@@ -114,12 +135,19 @@ struct Worker {
 
 impl Worker {
     fn start() -> io::Result<Self> {
-        let mut process =
-            Command::new(env::current_exe()?).env(WORKER, "1").stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
+        let mut process = Command::new(env::current_exe()?)
+            .env(WORKER, "1")
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()?;
         let (Some(orders), Some(results)) = (process.stdin.take(), process.stdout.take()) else {
             return Err(io::Error::other("the worker has no pipes"));
         };
-        Ok(Self { process, orders, results: BufReader::new(results) })
+        Ok(Self {
+            process,
+            orders,
+            results: BufReader::new(results),
+        })
     }
 
     /// Runs one loop; returns nanoseconds a repetition.
@@ -136,13 +164,17 @@ fn cpu_ns() -> io::Result<f64> {
     let mut total = 0.0;
     for who in [UsageWho::RUSAGE_SELF, UsageWho::RUSAGE_CHILDREN] {
         let usage = getrusage(who)?;
-        let microseconds = usage.user_time().num_microseconds() + usage.system_time().num_microseconds();
+        let microseconds =
+            usage.user_time().num_microseconds() + usage.system_time().num_microseconds();
         total += Duration::from_micros(microseconds.unsigned_abs()).as_secs_f64() * 1e9;
     }
     Ok(total)
 }
 
-#[expect(clippy::print_stdout, reason = "the worker answers on its standard output")]
+#[expect(
+    clippy::print_stdout,
+    reason = "the worker answers on its standard output"
+)]
 fn work() -> io::Result<()> {
     for line in io::stdin().lock().lines() {
         let load = LOADS[line?.parse::<usize>().map_err(io::Error::other)?];
@@ -186,7 +218,9 @@ fn measure(worker: &mut Worker) -> Result<Times, Box<dyn std::error::Error>> {
                 times[column] = times[column].min(worker.run(row)?);
             }
             stop.store(true, Ordering::Relaxed);
-            drainer.join().map_err(|_| "the reader of the rings panicked")?;
+            drainer
+                .join()
+                .map_err(|_| "the reader of the rings panicked")?;
         }
     }
     Ok(best)
@@ -200,7 +234,9 @@ fn print(best: &Times) {
     );
     for (load, [bare, watched @ ..]) in LOADS.iter().zip(best) {
         print!("{:<22} {bare:>8.0}", load.name());
-        watched.iter().for_each(|time| print!(" {:>16}", format!("{time:.0} ({:.2}x)", time / bare)));
+        watched
+            .iter()
+            .for_each(|time| print!(" {:>16}", format!("{time:.0} ({:.2}x)", time / bare)));
         println!();
     }
 }

@@ -49,6 +49,10 @@ pub fn components() -> &'static Components {
 
 /// Makes a component degraded, or ok if there is no problem.
 pub fn report_problem(name: &str, problem: Option<String>) {
-    let state = if problem.is_some() { State::Degraded } else { State::Ok };
+    let state = if problem.is_some() {
+        State::Degraded
+    } else {
+        State::Ok
+    };
     components().set(name, state, &problem.unwrap_or_default());
 }

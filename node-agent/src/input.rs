@@ -9,7 +9,9 @@ use tiercel_detection::{OutputContext, RuleSet};
 use tracing::{error, info, warn};
 
 use crate::capture::kernel::self_protection::{SelfProtectionError, SelfProtectionPrograms};
-use crate::capture::{CapabilityMatrix, HookState, KernelOptions, KernelSource, NoEvents, RequiredSyscalls, Source};
+use crate::capture::{
+    CapabilityMatrix, HookState, KernelOptions, KernelSource, NoEvents, RequiredSyscalls, Source,
+};
 use crate::clock::{boot_ns, now};
 use crate::containers::{ContainerOptions, Lookups};
 use crate::enrich::name_service::NameService;
@@ -34,7 +36,9 @@ pub struct Input {
 
 impl std::fmt::Debug for Input {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Input").field("engine_name", &self.engine_name).finish_non_exhaustive()
+        f.debug_struct("Input")
+            .field("engine_name", &self.engine_name)
+            .finish_non_exhaustive()
     }
 }
 
@@ -43,19 +47,40 @@ impl Input {
     ///
     /// # Errors
     /// If no BPF program can be attached, or /proc cannot be read.
-    pub fn live(options: &KernelOptions, containers: &ContainerOptions, node_name: &str) -> anyhow::Result<Self> {
+    pub fn live(
+        options: &KernelOptions,
+        containers: &ContainerOptions,
+        node_name: &str,
+    ) -> anyhow::Result<Self> {
         // Events are filtered by container only after the existing containers are known.
-        let unfiltered = KernelOptions { syscalls: options.syscalls.clone().unfiltered(), ..options.clone() };
+        let unfiltered = KernelOptions {
+            syscalls: options.syscalls.clone().unfiltered(),
+            ..options.clone()
+        };
         // The hooks are attached before /proc is read, so that no new process is missed.
         let mut source = KernelSource::open(&unfiltered)?;
-        info!(direct_reads = source.has_direct_reads(), "loaded BPF programs");
+        info!(
+            direct_reads = source.has_direct_reads(),
+            "loaded BPF programs"
+        );
         log_hooks(source.capabilities());
-        let runtimes = Lookups::start(containers.clone()).context("failed to start container metadata lookups")?;
-        let host =
-            if options.syscalls.has_environment() { LinuxHost::new() } else { LinuxHost::without_environments() };
-        let mut host = host.with_runtimes(runtimes).with_process_iter(source.take_process_iter());
-        let snapshot = host.snapshot().context("failed to read the processes of this host")?;
-        info!(processes = snapshot.processes.len(), "read running processes");
+        let runtimes = Lookups::start(containers.clone())
+            .context("failed to start container metadata lookups")?;
+        let host = if options.syscalls.has_environment() {
+            LinuxHost::new()
+        } else {
+            LinuxHost::without_environments()
+        };
+        let mut host = host
+            .with_runtimes(runtimes)
+            .with_process_iter(source.take_process_iter());
+        let snapshot = host
+            .snapshot()
+            .context("failed to read the processes of this host")?;
+        info!(
+            processes = snapshot.processes.len(),
+            "read running processes"
+        );
         let host_state = Some(Arc::new(OnDemandState::default()));
         let enrich_options = enrich::Options {
             host_state,
@@ -84,8 +109,11 @@ impl Input {
     /// # Errors
     /// If the file cannot be read or is damaged.
     pub fn recording(path: &Path) -> anyhow::Result<Self> {
-        let Recording { snapshot, answers, source } =
-            Recording::open(path).with_context(|| format!("failed to open {}", path.display()))?;
+        let Recording {
+            snapshot,
+            answers,
+            source,
+        } = Recording::open(path).with_context(|| format!("failed to open {}", path.display()))?;
         Ok(Self {
             source: Box::new(source),
             enricher: Enricher::new(&snapshot, Box::new(answers), enrich::Options::default()),
@@ -100,7 +128,11 @@ impl Input {
     pub fn nothing(node_name: &str) -> Self {
         Self {
             source: Box::<NoEvents>::default(),
-            enricher: Enricher::new(&Snapshot::default(), Box::<HostRecording>::default(), enrich::Options::default()),
+            enricher: Enricher::new(
+                &Snapshot::default(),
+                Box::<HostRecording>::default(),
+                enrich::Options::default(),
+            ),
             context: local_context(node_name),
             engine_name: "nodriver",
             boot_ns: now().0.saturating_sub(boot_ns()),
@@ -115,7 +147,10 @@ fn local_context(node_name: &str) -> OutputContext {
 
 /// Returns the options for capturing what the rules need.
 pub fn kernel_options(rules: &RuleSet) -> KernelOptions {
-    KernelOptions { syscalls: RequiredSyscalls::for_rules(rules), ..KernelOptions::default() }
+    KernelOptions {
+        syscalls: RequiredSyscalls::for_rules(rules),
+        ..KernelOptions::default()
+    }
 }
 
 fn log_hooks(capabilities: &CapabilityMatrix) {
@@ -131,8 +166,12 @@ fn log_hooks(capabilities: &CapabilityMatrix) {
                     "attached hook"
                 );
             }
-            HookState::NotNeeded => info!(hook = hook.name, purpose, "hook is not needed by any rule"),
-            HookState::Failed(reason) => error!(hook = hook.name, purpose, reason, "failed to attach hook"),
+            HookState::NotNeeded => {
+                info!(hook = hook.name, purpose, "hook is not needed by any rule")
+            }
+            HookState::Failed(reason) => {
+                error!(hook = hook.name, purpose, reason, "failed to attach hook")
+            }
         }
     }
     for note in &capabilities.notes {

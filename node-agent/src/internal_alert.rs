@@ -24,7 +24,8 @@ pub fn alert(
     let mut output = format!("{}: {} {message}", context.stamp(time), priority.name());
     for (index, (key, value)) in fields.iter().enumerate() {
         let opening = if index == 0 { " (" } else { " " };
-        write!(output, "{opening}{key}={}", quoted(value)).expect("writing to a string does not fail");
+        write!(output, "{opening}{key}={}", quoted(value))
+            .expect("writing to a string does not fail");
     }
     if !fields.is_empty() {
         output.push(')');

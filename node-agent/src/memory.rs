@@ -39,7 +39,13 @@ pub(crate) fn release_free() {
 /// which the kernel maps what is used again. Not in debug builds, because it would remove breakpoints.
 pub(crate) fn release_startup_code() {
     if !cfg!(debug_assertions) {
-        unmap(|line| addresses(line.split_once(" r-xp ").filter(|(_, rest)| rest.contains('/'))?.0));
+        unmap(|line| {
+            addresses(
+                line.split_once(" r-xp ")
+                    .filter(|(_, rest)| rest.contains('/'))?
+                    .0,
+            )
+        });
     }
 }
 
@@ -61,7 +67,8 @@ pub(crate) fn prevent_swapping() {
         return tracing::info!("memory is not locked, because RLIMIT_MEMLOCK is limited");
     }
     // SAFETY: the call does not change the content of memory.
-    let result = unsafe { libc::mlockall(libc::MCL_CURRENT | libc::MCL_FUTURE | libc::MCL_ONFAULT) };
+    let result =
+        unsafe { libc::mlockall(libc::MCL_CURRENT | libc::MCL_FUTURE | libc::MCL_ONFAULT) };
     if let Err(error) = Errno::result(result) {
         tracing::warn!(%error, "failed to lock the memory, TLS keys can be written to swap space");
     }
@@ -69,9 +76,12 @@ pub(crate) fn prevent_swapping() {
 
 /// The systemd unit and Kubernetes do so. The limit of a cgroup also applies to those below it.
 fn cgroup_forbids_swapping() -> bool {
-    let Ok(cgroups) = Process::myself().and_then(|agent| agent.cgroups()) else { return false };
+    let Ok(cgroups) = Process::myself().and_then(|agent| agent.cgroups()) else {
+        return false;
+    };
     let forbids = |path: &Path| {
-        fs::read(format!("/sys/fs/cgroup{}/memory.swap.max", path.display())).is_ok_and(|limit| limit == b"0\n")
+        fs::read(format!("/sys/fs/cgroup{}/memory.swap.max", path.display()))
+            .is_ok_and(|limit| limit == b"0\n")
     };
     cgroups
         .0
@@ -84,7 +94,9 @@ fn cgroup_forbids_swapping() -> bool {
 /// that wraps around can be read in one piece, and counts both copies as resident memory.
 /// Called before the capture is handed to another thread, which could drop the ring buffers meanwhile.
 pub(crate) fn unmap_ring_copies() {
-    let Ok(page_bytes) = usize::try_from(procfs::page_size()) else { return };
+    let Ok(page_bytes) = usize::try_from(procfs::page_size()) else {
+        return;
+    };
     unmap(|line| unused_part(line, page_bytes));
 }
 
@@ -93,7 +105,13 @@ fn unmap(select: impl Fn(&str) -> Option<Range<usize>>) {
     let mappings = fs::read_to_string("/proc/self/maps").unwrap_or_default();
     for pages in mappings.lines().filter_map(select) {
         // SAFETY: the mapping remains. Its pages are unmodified code of a file, or never read.
-        unsafe { libc::madvise(pages.start as *mut libc::c_void, pages.len(), libc::MADV_DONTNEED) };
+        unsafe {
+            libc::madvise(
+                pages.start as *mut libc::c_void,
+                pages.len(),
+                libc::MADV_DONTNEED,
+            )
+        };
     }
 }
 
@@ -105,8 +123,11 @@ fn addresses(text: &str) -> Option<Range<usize>> {
 /// Returns the addresses that are never read, if the line describes a ring buffer: a page with the position of the
 /// writer, and two copies of the data.
 fn unused_part(line: &str, page_bytes: usize) -> Option<Range<usize>> {
-    let mapping =
-        addresses(line.strip_suffix("anon_inode:bpf-map")?.split_once(&format!(" r--s {page_bytes:08x} "))?.0)?;
+    let mapping = addresses(
+        line.strip_suffix("anon_inode:bpf-map")?
+            .split_once(&format!(" r--s {page_bytes:08x} "))?
+            .0,
+    )?;
     let data = mapping.start + page_bytes..mapping.end;
     let unused = data.start + data.len() / 2 + RECORD_BYTES_MAX.max(page_bytes)..data.end;
     (data.len().is_power_of_two() && !unused.is_empty()).then_some(unused)
@@ -119,10 +140,25 @@ mod tests {
     #[test]
     fn only_the_second_copy_of_a_ring_buffer_is_unused() {
         let of = |mapping, name| unused_part(&format!("{mapping} 00:0f 1049     {name}"), 4096);
-        assert_eq!(of("100000-301000 r--s 00001000", "anon_inode:bpf-map"), Some(0x20_9000..0x30_1000));
-        assert_eq!(of("100000-101000 rw-s 00000000", "anon_inode:bpf-map"), None);
-        assert_eq!(of("100000-301000 r--s 00001000", "/usr/lib/locale/locale-archive"), None);
-        let with_large_pages = unused_part("100000-310000 r--s 00010000 00:0f 1049 anon_inode:bpf-map", 0x1_0000);
+        assert_eq!(
+            of("100000-301000 r--s 00001000", "anon_inode:bpf-map"),
+            Some(0x20_9000..0x30_1000)
+        );
+        assert_eq!(
+            of("100000-101000 rw-s 00000000", "anon_inode:bpf-map"),
+            None
+        );
+        assert_eq!(
+            of(
+                "100000-301000 r--s 00001000",
+                "/usr/lib/locale/locale-archive"
+            ),
+            None
+        );
+        let with_large_pages = unused_part(
+            "100000-310000 r--s 00010000 00:0f 1049 anon_inode:bpf-map",
+            0x1_0000,
+        );
         assert_eq!(with_large_pages, Some(0x22_0000..0x31_0000));
     }
 }

@@ -21,7 +21,11 @@ pub fn counter(name: &'static str, description: &'static str) -> Counter {
 }
 
 /// Registers a counter with labels.
-pub fn counter_with(name: &'static str, description: &'static str, labels: impl IntoLabels) -> Counter {
+pub fn counter_with(
+    name: &'static str,
+    description: &'static str,
+    labels: impl IntoLabels,
+) -> Counter {
     describe_counter!(name, description);
     metrics::counter!(name, labels)
 }

@@ -36,20 +36,42 @@ pub fn replay(
     threads: NonZeroUsize,
     mut output: impl FnMut(Alert) -> anyhow::Result<()>,
 ) -> anyhow::Result<Replayed> {
-    if scap::is_scap(path)? { scap(path, rules, &mut output) } else { tcap(path, rules, threads, &mut output) }
+    if scap::is_scap(path)? {
+        scap(path, rules, &mut output)
+    } else {
+        tcap(path, rules, threads, &mut output)
+    }
 }
 
 type Output<'a> = &'a mut dyn FnMut(Alert) -> anyhow::Result<()>;
 
-fn tcap(path: &Path, rules: RuleSet, threads: NonZeroUsize, output: Output<'_>) -> anyhow::Result<Replayed> {
-    let Input { mut source, enricher, context, .. } = Input::recording(path)?;
+fn tcap(
+    path: &Path,
+    rules: RuleSet,
+    threads: NonZeroUsize,
+    output: Output<'_>,
+) -> anyhow::Result<Replayed> {
+    let Input {
+        mut source,
+        enricher,
+        context,
+        ..
+    } = Input::recording(path)?;
     let mut detector = Detector::new(enricher, rules, context);
     let read = |batch: &mut Vec<_>| {
         batch.clear();
         Ok(source.next_batch(batch)?.progress != Progress::Finished)
     };
-    read_ahead(threads, read, |batch| detector.handle(batch).into_iter().try_for_each(&mut *output))?;
-    Ok(Replayed { events: detector.counters().received, dropped: source.drops().dropped() })
+    read_ahead(threads, read, |batch| {
+        detector
+            .handle(batch)
+            .into_iter()
+            .try_for_each(&mut *output)
+    })?;
+    Ok(Replayed {
+        events: detector.counters().received,
+        dropped: source.drops().dropped(),
+    })
 }
 
 /// Uses one thread: passing an event to another core costs as much as decoding or evaluating it.
@@ -129,7 +151,10 @@ mod tests {
                 Ok(())
             });
             assert_eq!(result.unwrap_err().to_string(), expected);
-            assert_eq!(evaluated, (1..=last_read.min(last_evaluated)).collect::<Vec<_>>());
+            assert_eq!(
+                evaluated,
+                (1..=last_read.min(last_evaluated)).collect::<Vec<_>>()
+            );
         }
     }
 

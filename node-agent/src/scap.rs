@@ -16,7 +16,10 @@ pub fn is_scap(path: &Path) -> anyhow::Result<bool> {
 
 /// Returns the name of the captured host, and the records. The caller must stop at the first error.
 #[cfg(feature = "scap")]
-pub fn read(path: &Path, rules: &RuleSet) -> anyhow::Result<(String, impl Iterator<Item = Record> + use<>)> {
+pub fn read(
+    path: &Path,
+    rules: &RuleSet,
+) -> anyhow::Result<(String, impl Iterator<Item = Record> + use<>)> {
     let (mut reader, metadata) = tiercel_scap::file::Reader::open(path)?;
     let mut state = tiercel_scap::CaptureState::new(&metadata);
     state.set_rules(rules);
@@ -32,11 +35,16 @@ pub fn read(path: &Path, rules: &RuleSet) -> anyhow::Result<(String, impl Iterat
 /// Returns whether the file is named like a `.scap` file.
 #[cfg(not(feature = "scap"))]
 pub fn is_scap(path: &Path) -> anyhow::Result<bool> {
-    Ok(path.extension().is_some_and(|extension| extension == "scap" || extension == "gz"))
+    Ok(path
+        .extension()
+        .is_some_and(|extension| extension == "scap" || extension == "gz"))
 }
 
 /// Always fails.
 #[cfg(not(feature = "scap"))]
 pub fn read(path: &Path, _: &RuleSet) -> anyhow::Result<(String, std::iter::Empty<Record>)> {
-    anyhow::bail!("failed to read {}: this agent was built without the cargo feature `scap`", path.display())
+    anyhow::bail!(
+        "failed to read {}: this agent was built without the cargo feature `scap`",
+        path.display()
+    )
 }

@@ -60,22 +60,37 @@ const LEGACY: &[i64] = &[];
 /// Installs the filter for all threads, unless the agent starts programs: they would inherit it. A failure does not
 /// stop the agent.
 pub fn restrict(starts_programs: bool) {
-    let active = gauge("tiercel_agent_seccomp_active", "1 if the agent has restricted its own system calls.");
+    let active = gauge(
+        "tiercel_agent_seccomp_active",
+        "1 if the agent has restricted its own system calls.",
+    );
     active.set(0.0);
     if starts_programs {
         return info!("no seccomp filter is installed, because an output starts a program");
     }
     match filter().and_then(|filter| Ok(seccompiler::apply_filter_all_threads(&filter)?)) {
         Ok(()) => active.set(1.0),
-        Err(error) => warn!(error = format!("{error:#}"), "failed to install the seccomp filter"),
+        Err(error) => warn!(
+            error = format!("{error:#}"),
+            "failed to install the seccomp filter"
+        ),
     }
 }
 
 /// Other calls fail with `ENOSYS`, so that a newer C library falls back to those that it used before.
 fn filter() -> anyhow::Result<BpfProgram> {
-    let allowed = ALLOWED.iter().chain(LEGACY).map(|call| (*call, Vec::new())).collect();
+    let allowed = ALLOWED
+        .iter()
+        .chain(LEGACY)
+        .map(|call| (*call, Vec::new()))
+        .collect();
     let otherwise = SeccompAction::Errno(libc::ENOSYS.unsigned_abs());
-    let filter = SeccompFilter::new(allowed, otherwise, SeccompAction::Allow, std::env::consts::ARCH.try_into()?)?;
+    let filter = SeccompFilter::new(
+        allowed,
+        otherwise,
+        SeccompAction::Allow,
+        std::env::consts::ARCH.try_into()?,
+    )?;
     filter.try_into().context("failed to compile the filter")
 }
 
@@ -96,7 +111,10 @@ mod tests {
             assert_eq!(execv(c"/no/such/program", &[c"x"]), Err(Errno::ENOSYS));
             assert_eq!(unshare(CloneFlags::empty()), Err(Errno::ENOSYS));
             assert_eq!(chroot("/no/such/directory"), Err(Errno::ENOSYS));
-            std::thread::spawn(|| "localhost:1".to_socket_addrs()).join().unwrap().unwrap();
+            std::thread::spawn(|| "localhost:1".to_socket_addrs())
+                .join()
+                .unwrap()
+                .unwrap();
         });
         filtered.join().unwrap();
     }

@@ -54,7 +54,14 @@ impl ShutdownSignal {
         let interrupt = signal(SignalKind::interrupt())?;
         // Log rotation may send SIGUSR1, but the file output finds a new file by itself. The handler outlives the stream.
         drop(signal(SignalKind::user_defined1())?);
-        Ok((Self { failures, terminate, interrupt }, Failure(sender)))
+        Ok((
+            Self {
+                failures,
+                terminate,
+                interrupt,
+            },
+            Failure(sender),
+        ))
     }
 
     /// Returns when the agent must stop.
@@ -93,7 +100,9 @@ impl ShutdownReport {
     }
 
     fn unevaluated(&self) -> u64 {
-        self.received.load(Ordering::Relaxed).saturating_sub(self.evaluated.load(Ordering::Relaxed))
+        self.received
+            .load(Ordering::Relaxed)
+            .saturating_sub(self.evaluated.load(Ordering::Relaxed))
     }
 
     fn unspooled(&self, spooled: u64) -> u64 {
@@ -106,13 +115,21 @@ impl ShutdownReport {
         let events = self.unevaluated();
         let alerts = spooled.map_or(0, |spooled| self.unspooled(spooled));
         if events > 0 || alerts > 0 {
-            error!(events, alerts, "shutdown lost events that were not evaluated or alerts that were not spooled");
+            error!(
+                events,
+                alerts,
+                "shutdown lost events that were not evaluated or alerts that were not spooled"
+            );
         }
     }
 }
 
 /// Runs one step of the shutdown until the deadline.
-pub async fn step<T>(name: &'static str, deadline: tokio::time::Instant, work: impl Future<Output = T>) -> Option<T> {
+pub async fn step<T>(
+    name: &'static str,
+    deadline: tokio::time::Instant,
+    work: impl Future<Output = T>,
+) -> Option<T> {
     match tokio::time::timeout_at(deadline, work).await {
         Ok(result) => {
             info!(step = name, "shutdown step completed");

@@ -69,7 +69,10 @@ fn worker(pid: u32) -> TaskIdentity {
         parent_pid: 1,
         virtual_pid: pid,
         namespaces: [1, 2, 3, 4],
-        cgroup: format!("/kubepods.slice/kubepods-burstable.slice/kubepods-burstable-pod{pod:036}.slice").into(),
+        cgroup: format!(
+            "/kubepods.slice/kubepods-burstable.slice/kubepods-burstable-pod{pod:036}.slice"
+        )
+        .into(),
         name: "worker".into(),
         ..TaskIdentity::default()
     }
@@ -77,23 +80,51 @@ fn worker(pid: u32) -> TaskIdentity {
 
 fn arguments(pid: u32) -> Vec<std::sync::Arc<str>> {
     let own = format!("--name=worker-{pid}");
-    ["/usr/local/bin/worker", "--listen=0.0.0.0:8080", "--config=/etc/service/config.yaml", &own].map(Into::into).into()
+    [
+        "/usr/local/bin/worker",
+        "--listen=0.0.0.0:8080",
+        "--config=/etc/service/config.yaml",
+        &own,
+    ]
+    .map(Into::into)
+    .into()
 }
 
 fn snapshot(processes: Vec<ScannedProcess>) -> Snapshot {
-    let init =
-        ScannedProcess { pid: 1, name: "init".into(), exe_path: "/sbin/init".into(), ..ScannedProcess::default() };
-    Snapshot { namespaces: [1, 2, 3, 4], processes: [vec![init], processes].concat(), ..Snapshot::default() }
+    let init = ScannedProcess {
+        pid: 1,
+        name: "init".into(),
+        exe_path: "/sbin/init".into(),
+        ..ScannedProcess::default()
+    };
+    Snapshot {
+        namespaces: [1, 2, 3, 4],
+        processes: [vec![init], processes].concat(),
+        ..Snapshot::default()
+    }
 }
 
 /// Returns what a process takes that is born, executes and acts.
 fn weigh_observed() -> usize {
-    let mut enricher = Enricher::new(&snapshot(Vec::new()), Box::new(HostRecording::default()), Options::default());
+    let mut enricher = Enricher::new(
+        &snapshot(Vec::new()),
+        Box::new(HostRecording::default()),
+        Options::default(),
+    );
     let before = BYTES.load(Ordering::Relaxed);
     for pid in 2..PROCESSES + 2 {
         let child = worker(pid);
-        let fork = Fork { syscall: 56, child, child_pid: pid, child_tid: pid, child_started_boot_ns: started(pid) };
-        enricher.handle(&KernelEvent { boot_ns: started(pid), ..kernel_event(1, KernelEventData::Fork(fork)) });
+        let fork = Fork {
+            syscall: 56,
+            child,
+            child_pid: pid,
+            child_tid: pid,
+            child_started_boot_ns: started(pid),
+        };
+        enricher.handle(&KernelEvent {
+            boot_ns: started(pid),
+            ..kernel_event(1, KernelEventData::Fork(fork))
+        });
         let exec = Exec {
             syscall: 59,
             task: worker(pid),
@@ -105,7 +136,11 @@ fn weigh_observed() -> usize {
         enricher.handle(&kernel_event(pid, KernelEventData::Exec(Box::new(exec))));
         enricher.handle(&kernel_event(
             pid,
-            KernelEventData::Open(Open { syscall: 257, given: "/x".into(), ..Open::default() }),
+            KernelEventData::Open(Open {
+                syscall: 257,
+                given: "/x".into(),
+                ..Open::default()
+            }),
         ));
     }
     assert_eq!(enricher.counters().processes, u64::from(PROCESSES) + 1);
@@ -115,7 +150,12 @@ fn weigh_observed() -> usize {
 /// Returns what a process takes that was there before.
 fn weigh_scanned() -> usize {
     let scanned = |pid: u32| {
-        let TaskIdentity { namespaces, cgroup, name, .. } = worker(pid);
+        let TaskIdentity {
+            namespaces,
+            cgroup,
+            name,
+            ..
+        } = worker(pid);
         ScannedProcess {
             pid,
             start_ticks: u64::from(pid),
@@ -132,7 +172,11 @@ fn weigh_scanned() -> usize {
     };
     let before = BYTES.load(Ordering::Relaxed);
     let snapshot = snapshot((2..PROCESSES + 2).map(scanned).collect());
-    let enricher = Enricher::new(&snapshot, Box::new(HostRecording::default()), Options::default());
+    let enricher = Enricher::new(
+        &snapshot,
+        Box::new(HostRecording::default()),
+        Options::default(),
+    );
     drop(snapshot);
     assert_eq!(enricher.counters().processes, u64::from(PROCESSES) + 1);
     (BYTES.load(Ordering::Relaxed) - before) / PROCESSES as usize
@@ -142,7 +186,8 @@ fn weigh_scanned() -> usize {
 #[test]
 fn ten_thousand_processes_leave_most_of_the_memory_to_others() {
     let (observed, scanned) = (weigh_observed(), weigh_scanned());
-    let text = format!("bytes per process: {observed} when observed, {scanned} when read from /proc");
+    let text =
+        format!("bytes per process: {observed} when observed, {scanned} when read from /proc");
     assert!(observed.max(scanned) <= BYTES_PER_PROCESS_MAX, "{text}");
     std::io::Write::write_all(&mut std::io::stderr(), format!("{text}\n").as_bytes()).unwrap();
 }

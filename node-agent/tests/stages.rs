@@ -13,7 +13,8 @@ use actix::prelude::*;
 use tiercel_agent::capture::actor::{CaptureActor, DropCounts, KernelEventBatch, StopCapture};
 use tiercel_agent::capture::kernel_event::{Entry, Exit, KernelEventData};
 use tiercel_agent::capture::{
-    CapabilityMatrix, Class, ClassDrops, DropReport, KernelEvent, Progress, ReadResult, Source, SourceError,
+    CapabilityMatrix, Class, ClassDrops, DropReport, KernelEvent, Progress, ReadResult, Source,
+    SourceError,
 };
 use tiercel_agent::shutdown::{ShutdownSignal, Stop};
 
@@ -31,7 +32,13 @@ struct NumberedEvents {
 
 impl NumberedEvents {
     fn up_to(last: u64, batch: u64) -> Self {
-        Self { next: 1, last, batch, fails: false, capabilities: CapabilityMatrix::default() }
+        Self {
+            next: 1,
+            last,
+            batch,
+            fails: false,
+            capabilities: CapabilityMatrix::default(),
+        }
     }
 }
 
@@ -45,8 +52,15 @@ impl Source for NumberedEvents {
         if self.fails && self.next > self.last {
             return Err(SourceError::Read(std::io::Error::other("read error")));
         }
-        let progress = if self.next <= self.last { Progress::More } else { Progress::CaughtUp };
-        Ok(ReadResult { events: batch.len() - before, progress })
+        let progress = if self.next <= self.last {
+            Progress::More
+        } else {
+            Progress::CaughtUp
+        };
+        Ok(ReadResult {
+            events: batch.len() - before,
+            progress,
+        })
     }
 
     fn poll_interval(&self) -> Duration {
@@ -54,8 +68,17 @@ impl Source for NumberedEvents {
     }
 
     fn drops(&mut self) -> DropReport {
-        let row = ClassDrops { class: Class::Bulk, cpu: 0, captured: self.last + 3, dropped: 3, rate_limited: 0 };
-        DropReport { classes: vec![row], ..DropReport::default() }
+        let row = ClassDrops {
+            class: Class::Bulk,
+            cpu: 0,
+            captured: self.last + 3,
+            dropped: 3,
+            rate_limited: 0,
+        };
+        DropReport {
+            classes: vec![row],
+            ..DropReport::default()
+        }
     }
 
     fn capabilities(&self) -> &CapabilityMatrix {
@@ -77,7 +100,10 @@ impl Source for WakingSource {
         batch.extend((self.read + 1..=produced).map(kernel_event));
         let events = usize::try_from(produced - self.read).unwrap();
         self.read = produced;
-        Ok(ReadResult { events, progress: Progress::CaughtUp })
+        Ok(ReadResult {
+            events,
+            progress: Progress::CaughtUp,
+        })
     }
 
     fn poll_interval(&self) -> Duration {
@@ -135,7 +161,12 @@ impl Handler<KernelEventBatch> for SlowDetect {
     type Result = ();
 
     fn handle(&mut self, KernelEventBatch(batch): KernelEventBatch, ctx: &mut Self::Context) {
-        self.received.0.lock().unwrap().0.extend(batch.iter().map(|kernel_event| kernel_event.sequence));
+        self.received
+            .0
+            .lock()
+            .unwrap()
+            .0
+            .extend(batch.iter().map(|kernel_event| kernel_event.sequence));
         ctx.wait(actix::clock::sleep(self.pause).into_actor(self));
     }
 }
@@ -157,7 +188,11 @@ where
     System::new().block_on(async {
         let (shutdown_signal, failure) = ShutdownSignal::new().unwrap();
         let received = Received::default();
-        let detect = SlowDetect { received: received.clone(), pause: Duration::from_millis(2) }.start();
+        let detect = SlowDetect {
+            received: received.clone(),
+            pause: Duration::from_millis(2),
+        }
+        .start();
         let (batches, drops) = (detect.clone().recipient(), detect.clone().recipient());
         let capture = CaptureActor::new(Box::new(source), batches, drops, failure).start();
         work(capture, received, shutdown_signal).await;
@@ -175,41 +210,65 @@ async fn wait_until(condition: impl Fn() -> bool) {
 
 #[test]
 fn slow_detection_receives_every_event_in_order() {
-    with_stages(NumberedEvents::up_to(500, 10), |_capture, received, _shutdown_signal| async move {
-        wait_until(|| received.0.lock().unwrap().0.len() == 500).await;
-        assert!(received.0.lock().unwrap().0.iter().copied().eq(1..=500));
-    });
+    with_stages(
+        NumberedEvents::up_to(500, 10),
+        |_capture, received, _shutdown_signal| async move {
+            wait_until(|| received.0.lock().unwrap().0.len() == 500).await;
+            assert!(received.0.lock().unwrap().0.iter().copied().eq(1..=500));
+        },
+    );
 }
 
 #[test]
 fn stopping_capture_forwards_the_remaining_events_and_the_drop_counts() {
-    with_stages(NumberedEvents::up_to(300, 10), |capture, received, _shutdown_signal| async move {
-        wait_until(|| !received.0.lock().unwrap().0.is_empty()).await;
-        capture.send(StopCapture).await.unwrap();
-        let (numbers, drops) = received.0.lock().unwrap().clone();
-        assert!(numbers.iter().copied().eq(1..=300), "{} events", numbers.len());
-        assert_eq!(drops.map(|report| report.dropped()), Some(3));
-        wait_until(|| !capture.connected()).await;
-    });
+    with_stages(
+        NumberedEvents::up_to(300, 10),
+        |capture, received, _shutdown_signal| async move {
+            wait_until(|| !received.0.lock().unwrap().0.is_empty()).await;
+            capture.send(StopCapture).await.unwrap();
+            let (numbers, drops) = received.0.lock().unwrap().clone();
+            assert!(
+                numbers.iter().copied().eq(1..=300),
+                "{} events",
+                numbers.len()
+            );
+            assert_eq!(drops.map(|report| report.dropped()), Some(3));
+            wait_until(|| !capture.connected()).await;
+        },
+    );
 }
 
 #[test]
 fn failure_of_the_source_stops_the_agent() {
-    let source = NumberedEvents { fails: true, ..NumberedEvents::up_to(20, 10) };
-    with_stages(source, |_capture, received, mut shutdown_signal| async move {
-        let stop =
-            tokio::time::timeout(TIMEOUT, shutdown_signal.wait(None)).await.expect("the failure was not reported");
-        assert_eq!(stop, Stop::Failure("the event source has failed".to_owned()));
-        wait_until(|| received.0.lock().unwrap().0.len() == 20).await;
-    });
+    let source = NumberedEvents {
+        fails: true,
+        ..NumberedEvents::up_to(20, 10)
+    };
+    with_stages(
+        source,
+        |_capture, received, mut shutdown_signal| async move {
+            let stop = tokio::time::timeout(TIMEOUT, shutdown_signal.wait(None))
+                .await
+                .expect("the failure was not reported");
+            assert_eq!(
+                stop,
+                Stop::Failure("the event source has failed".to_owned())
+            );
+            wait_until(|| received.0.lock().unwrap().0.len() == 20).await;
+        },
+    );
 }
 
 #[test]
 fn readable_descriptor_is_read_before_the_timer() {
     let (mut trigger, wake) = UnixStream::pair().unwrap();
     let produced = Arc::new(AtomicU64::new(0));
-    let source =
-        WakingSource { produced: Arc::clone(&produced), read: 0, wake, capabilities: CapabilityMatrix::default() };
+    let source = WakingSource {
+        produced: Arc::clone(&produced),
+        read: 0,
+        wake,
+        capabilities: CapabilityMatrix::default(),
+    };
     with_stages(source, |_capture, received, _shutdown_signal| async move {
         for (number, expected) in [(2, vec![1, 2]), (3, vec![1, 2, 3])] {
             produced.store(number, Ordering::Release);

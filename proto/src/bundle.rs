@@ -62,7 +62,9 @@ pub struct PublicKey([u8; 32]);
 impl SigningKey {
     pub fn generate_pem() -> String {
         let mut seed = [0; 32];
-        SystemRandom::new().fill(&mut seed).expect("the system has randomness");
+        SystemRandom::new()
+            .fill(&mut seed)
+            .expect("the system has randomness");
         let label = "PRIVATE KEY";
         let key = BASE64_STANDARD.encode([PKCS8_PREFIX, &seed].concat());
         format!("-----BEGIN {label}-----\n{key}\n-----END {label}-----\n")
@@ -70,26 +72,42 @@ impl SigningKey {
 
     /// Reads a key of [`Self::generate_pem`] or of `openssl genpkey -algorithm ed25519`.
     pub fn from_pem(text: &str) -> Result<Self, BundleError> {
-        let key = PrivatePkcs8KeyDer::from_pem_slice(text.as_bytes()).map_err(|_| BundleError::PrivateKey)?;
+        let key = PrivatePkcs8KeyDer::from_pem_slice(text.as_bytes())
+            .map_err(|_| BundleError::PrivateKey)?;
         let pair = Ed25519KeyPair::from_pkcs8_maybe_unchecked(key.secret_pkcs8_der());
         pair.map(Self).map_err(|_| BundleError::PrivateKey)
     }
 
     /// Returns the key for the configuration of agents.
     pub fn public_key(&self) -> PublicKey {
-        PublicKey(self.0.public_key().as_ref().try_into().expect("Ed25519 keys have 32 bytes"))
+        PublicKey(
+            self.0
+                .public_key()
+                .as_ref()
+                .try_into()
+                .expect("Ed25519 keys have 32 bytes"),
+        )
     }
 
     /// Adds the public key to a bundle, compresses it and signs it.
     pub fn sign(&self, bundle: Bundle) -> Result<SignedBundle, BundleError> {
-        let encoded = Bundle { public_key: self.public_key().0.to_vec().into(), ..bundle }.encode_to_vec();
+        let encoded = Bundle {
+            public_key: self.public_key().0.to_vec().into(),
+            ..bundle
+        }
+        .encode_to_vec();
         let mut content = Vec::new();
-        GzEncoder::new(&*encoded, Compression::best()).read_to_end(&mut content).expect("memory can be read");
+        GzEncoder::new(&*encoded, Compression::best())
+            .read_to_end(&mut content)
+            .expect("memory can be read");
         if encoded.len() as u64 > BUNDLE_BYTES_MAX || content.len() > COMPRESSED_BYTES_MAX {
             return Err(BundleError::TooLarge);
         }
         let signature = self.0.sign(&[PURPOSE, &content].concat());
-        Ok(SignedBundle { content: content.into(), signature: signature.as_ref().to_vec().into() })
+        Ok(SignedBundle {
+            content: content.into(),
+            signature: signature.as_ref().to_vec().into(),
+        })
     }
 }
 
@@ -98,12 +116,18 @@ impl SignedBundle {
     pub fn open(&self) -> Result<(Bundle, PublicKey), BundleError> {
         let mut encoded = Vec::new();
         let mut decoder = GzDecoder::new(&*self.content).take(BUNDLE_BYTES_MAX + 1);
-        decoder.read_to_end(&mut encoded).map_err(|_| BundleError::Damaged)?;
+        decoder
+            .read_to_end(&mut encoded)
+            .map_err(|_| BundleError::Damaged)?;
         if decoder.limit() == 0 || self.content.len() > COMPRESSED_BYTES_MAX {
             return Err(BundleError::TooLarge);
         }
         let bundle = Bundle::decode(&*encoded).map_err(|_| BundleError::Damaged)?;
-        let key = PublicKey((*bundle.public_key).try_into().map_err(|_| BundleError::Damaged)?);
+        let key = PublicKey(
+            (*bundle.public_key)
+                .try_into()
+                .map_err(|_| BundleError::Damaged)?,
+        );
         let message = [PURPOSE, &self.content].concat();
         UnparsedPublicKey::new(&ED25519, key.0)
             .verify(&message, &self.signature)
@@ -116,8 +140,13 @@ impl FromStr for PublicKey {
     type Err = BundleError;
 
     fn from_str(text: &str) -> Result<Self, BundleError> {
-        let bytes = BASE64_STANDARD.decode(text.trim()).map_err(|_| BundleError::PublicKey)?;
-        bytes.try_into().map(Self).map_err(|_| BundleError::PublicKey)
+        let bytes = BASE64_STANDARD
+            .decode(text.trim())
+            .map_err(|_| BundleError::PublicKey)?;
+        bytes
+            .try_into()
+            .map(Self)
+            .map_err(|_| BundleError::PublicKey)
     }
 }
 
@@ -133,12 +162,29 @@ mod tests {
 
     #[test]
     fn signature_is_valid_only_for_its_content_and_key() {
-        let [key, other] = [(); 2].map(|()| SigningKey::from_pem(&SigningKey::generate_pem()).unwrap());
-        let sign = |key: &SigningKey, version| key.sign(Bundle { version, ..Bundle::default() }).unwrap();
+        let [key, other] =
+            [(); 2].map(|()| SigningKey::from_pem(&SigningKey::generate_pem()).unwrap());
+        let sign = |key: &SigningKey, version| {
+            key.sign(Bundle {
+                version,
+                ..Bundle::default()
+            })
+            .unwrap()
+        };
         let (bundle, signer) = sign(&key, 7).open().unwrap();
-        assert_eq!((bundle.version, signer.to_string().parse()), (7, Ok(key.public_key())));
+        assert_eq!(
+            (bundle.version, signer.to_string().parse()),
+            (7, Ok(key.public_key()))
+        );
         for SignedBundle { signature, .. } in [sign(&key, 8), sign(&other, 7)] {
-            assert_eq!(SignedBundle { signature, ..sign(&key, 7) }.open(), Err(BundleError::Signature));
+            assert_eq!(
+                SignedBundle {
+                    signature,
+                    ..sign(&key, 7)
+                }
+                .open(),
+                Err(BundleError::Signature)
+            );
         }
     }
 
@@ -146,9 +192,14 @@ mod tests {
     fn decompression_is_limited() {
         let mut content = Vec::new();
         let zeros = std::io::repeat(0).take(BUNDLE_BYTES_MAX + 1);
-        GzEncoder::new(zeros, Compression::fast()).read_to_end(&mut content).unwrap();
+        GzEncoder::new(zeros, Compression::fast())
+            .read_to_end(&mut content)
+            .unwrap();
         assert!(content.len() < COMPRESSED_BYTES_MAX);
-        let signed = SignedBundle { content: content.into(), ..SignedBundle::default() };
+        let signed = SignedBundle {
+            content: content.into(),
+            ..SignedBundle::default()
+        };
         assert_eq!(signed.open(), Err(BundleError::TooLarge));
     }
 }

@@ -1,6 +1,8 @@
 //! Conversion between alerts and their protobuf messages.
 
-use tiercel_alert::{Alert, FieldValue, LIST_DEPTH_MAX, Origin, Priority, ProcessSummary, Text, Timestamp};
+use tiercel_alert::{
+    Alert, FieldValue, LIST_DEPTH_MAX, Origin, Priority, ProcessSummary, Text, Timestamp,
+};
 
 use crate::v1;
 use crate::v1::field_value::Kind;
@@ -30,7 +32,10 @@ impl From<&Alert> for v1::Alert {
             fields: alert
                 .fields
                 .iter()
-                .map(|(name, value)| v1::Field { name: name.to_string(), value: Some(value.into()) })
+                .map(|(name, value)| v1::Field {
+                    name: name.to_string(),
+                    value: Some(value.into()),
+                })
                 .collect(),
             tags: alert.tags.iter().map(ToString::to_string).collect(),
             processes: alert.processes.iter().map(Into::into).collect(),
@@ -48,12 +53,14 @@ impl From<&ProcessSummary> for v1::Process {
             user: process.user.to_string(),
             tree: process.tree.as_deref().unwrap_or_default().to_owned(),
             origin: process.origin.as_deref().map(|origin| match origin {
-                Origin::Login { user, address } => {
-                    v1::process::Origin::Login(v1::Login { user: user.to_string(), address: address.to_string() })
-                }
-                Origin::Service { key, name } => {
-                    v1::process::Origin::Service(v1::Service { key: key.to_string(), name: name.to_string() })
-                }
+                Origin::Login { user, address } => v1::process::Origin::Login(v1::Login {
+                    user: user.to_string(),
+                    address: address.to_string(),
+                }),
+                Origin::Service { key, name } => v1::process::Origin::Service(v1::Service {
+                    key: key.to_string(),
+                    name: name.to_string(),
+                }),
             }),
         }
     }
@@ -67,12 +74,20 @@ impl From<v1::Process> for ProcessSummary {
             exe_path: message.exe_path.into(),
             command_line: message.command_line.into(),
             user: message.user.into(),
-            tree: Some(message.tree).filter(|tree| !tree.is_empty()).map(Into::into),
+            tree: Some(message.tree)
+                .filter(|tree| !tree.is_empty())
+                .map(Into::into),
             origin: message.origin.map(|origin| match origin {
-                v1::process::Origin::Login(it) => {
-                    Origin::Login { user: it.user.into(), address: it.address.into() }.into()
+                v1::process::Origin::Login(it) => Origin::Login {
+                    user: it.user.into(),
+                    address: it.address.into(),
                 }
-                v1::process::Origin::Service(it) => Origin::Service { key: it.key.into(), name: it.name.into() }.into(),
+                .into(),
+                v1::process::Origin::Service(it) => Origin::Service {
+                    key: it.key.into(),
+                    name: it.name.into(),
+                }
+                .into(),
             }),
         }
     }
@@ -93,7 +108,9 @@ impl From<&FieldValue> for v1::FieldValue {
             FieldValue::Unsigned(value) => Kind::Unsigned(*value),
             FieldValue::Float(value) => Kind::Float(*value),
             FieldValue::Text(value) => Kind::Text(value.to_string()),
-            FieldValue::List(values) => Kind::List(v1::FieldList { values: values.iter().map(Into::into).collect() }),
+            FieldValue::List(values) => Kind::List(v1::FieldList {
+                values: values.iter().map(Into::into).collect(),
+            }),
         };
         Self { kind: Some(kind) }
     }
@@ -112,10 +129,16 @@ impl TryFrom<v1::Alert> for Alert {
         let priority = u8::try_from(message.priority)
             .ok()
             .and_then(Priority::from_number)
-            .ok_or(ConvertError::BadPriority { number: message.priority })?;
-        let named = message.fields.into_iter().filter(|field| !field.name.is_empty());
-        let mut fields: Vec<(Text, FieldValue)> =
-            named.map(|field| (field.name.into(), domain_value(field.value, LIST_DEPTH_MAX))).collect();
+            .ok_or(ConvertError::BadPriority {
+                number: message.priority,
+            })?;
+        let named = message
+            .fields
+            .into_iter()
+            .filter(|field| !field.name.is_empty());
+        let mut fields: Vec<(Text, FieldValue)> = named
+            .map(|field| (field.name.into(), domain_value(field.value, LIST_DEPTH_MAX)))
+            .collect();
         fields.sort_by(|(left, _), (right, _)| left.cmp(right));
         fields.dedup_by(|(later, _), (earlier, _)| later == earlier);
         let mut tags = message.tags;
@@ -148,9 +171,12 @@ fn domain_value(value: Option<v1::FieldValue>, depth: usize) -> FieldValue {
         Some(Kind::Unsigned(value)) => FieldValue::Unsigned(value),
         Some(Kind::Float(value)) => FieldValue::Float(value),
         Some(Kind::Text(value)) => FieldValue::Text(value.into()),
-        Some(Kind::List(list)) if depth > 0 => {
-            FieldValue::List(list.values.into_iter().map(|value| domain_value(Some(value), depth - 1)).collect())
-        }
+        Some(Kind::List(list)) if depth > 0 => FieldValue::List(
+            list.values
+                .into_iter()
+                .map(|value| domain_value(Some(value), depth - 1))
+                .collect(),
+        ),
         Some(Kind::List(_) | Kind::Missing(_)) | None => FieldValue::Missing,
     }
 }
@@ -170,14 +196,23 @@ mod tests {
             fields: vec![
                 ("fd.name".into(), FieldValue::Text("/etc/shadow".into())),
                 ("proc.aname[2]".into(), FieldValue::Missing),
-                ("proc.args".into(), FieldValue::List(vec![FieldValue::Text("-l".into()), FieldValue::Signed(-3)])),
+                (
+                    "proc.args".into(),
+                    FieldValue::List(vec![FieldValue::Text("-l".into()), FieldValue::Signed(-3)]),
+                ),
                 ("proc.is_exe_writable".into(), FieldValue::Bool(false)),
                 ("proc.pid".into(), FieldValue::Unsigned(42)),
                 ("proc.ratio".into(), FieldValue::Float(0.5)),
             ],
             tags: ["T1555".into(), "filesystem".into()].into_iter().collect(),
             processes: vec![ProcessSummary {
-                origin: Some(Origin::Login { user: "carol".into(), address: "192.0.2.7".into() }.into()),
+                origin: Some(
+                    Origin::Login {
+                        user: "carol".into(),
+                        address: "192.0.2.7".into(),
+                    }
+                    .into(),
+                ),
                 tree: Some("7:1".into()),
                 pid: 42,
                 started_at: Timestamp(1_700_000_000_000_000_000),
@@ -212,7 +247,10 @@ mod tests {
     #[test]
     fn invalid_alert_is_rejected_with_reason() {
         check_rejected(|message| message.rule.clear(), "alert has no rule name");
-        check_rejected(|message| message.priority = 8, "alert has priority 8, expected 0 (emergency) to 7 (debug)");
+        check_rejected(
+            |message| message.priority = 8,
+            "alert has priority 8, expected 0 (emergency) to 7 (debug)",
+        );
     }
 
     #[test]
@@ -220,10 +258,16 @@ mod tests {
         let mut message = v1::Alert::from(&alert());
         message.fields[0].value = None;
         message.fields[1].name.clear();
-        let nested = (0..=LIST_DEPTH_MAX).fold(FieldValue::Bool(true), |value, _| FieldValue::List(vec![value]));
+        let nested = (0..=LIST_DEPTH_MAX).fold(FieldValue::Bool(true), |value, _| {
+            FieldValue::List(vec![value])
+        });
         message.fields[2].value = Some((&nested).into());
         let fields = Alert::try_from(message).unwrap().fields;
-        let shown = fields.iter().take(2).map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>();
+        let shown = fields
+            .iter()
+            .take(2)
+            .map(|(name, value)| format!("{name}={value}"))
+            .collect::<Vec<_>>();
         assert_eq!(shown, ["fd.name=<NA>", "proc.args=((((((((<NA>))))))))"]);
     }
 }

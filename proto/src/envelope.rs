@@ -21,13 +21,20 @@ impl SpoolId {
 
     /// Reads the ID from the bytes of a message.
     pub fn from_slice(bytes: &[u8]) -> Result<Self, ParseIdError> {
-        bytes.try_into().map(Self).map_err(|_| ParseIdError::SpoolLength { length: bytes.len() })
+        bytes
+            .try_into()
+            .map(Self)
+            .map_err(|_| ParseIdError::SpoolLength {
+                length: bytes.len(),
+            })
     }
 }
 
 impl fmt::Display for SpoolId {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|byte| write!(formatter, "{byte:02x}"))
+        self.0
+            .iter()
+            .try_for_each(|byte| write!(formatter, "{byte:02x}"))
     }
 }
 
@@ -41,8 +48,14 @@ impl FromStr for SpoolId {
     type Err = ParseIdError;
 
     fn from_str(text: &str) -> Result<Self, ParseIdError> {
-        let wrong = || ParseIdError::Spool { text: text.to_owned() };
-        if text.len() != 32 || !text.bytes().all(|byte| byte.is_ascii_digit() || (b'a'..=b'f').contains(&byte)) {
+        let wrong = || ParseIdError::Spool {
+            text: text.to_owned(),
+        };
+        if text.len() != 32
+            || !text
+                .bytes()
+                .all(|byte| byte.is_ascii_digit() || (b'a'..=b'f').contains(&byte))
+        {
             return Err(wrong());
         }
         let number = u128::from_str_radix(text, 16).map_err(|_| wrong())?;
@@ -150,7 +163,14 @@ pub struct AlertId {
 
 impl fmt::Display for AlertId {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "{}/{}/{}/{}", self.spool, self.generation, self.lane.number(), self.sequence)
+        write!(
+            formatter,
+            "{}/{}/{}/{}",
+            self.spool,
+            self.generation,
+            self.lane.number(),
+            self.sequence
+        )
     }
 }
 
@@ -158,23 +178,34 @@ impl FromStr for AlertId {
     type Err = ParseIdError;
 
     fn from_str(text: &str) -> Result<Self, ParseIdError> {
-        let wrong = || ParseIdError::Alert { text: text.to_owned() };
+        let wrong = || ParseIdError::Alert {
+            text: text.to_owned(),
+        };
         let mut parts = text.split('/');
         let mut next = || parts.next().ok_or_else(wrong);
         let spool = next()?.parse().map_err(|_| wrong())?;
         let generation = Generation(number(next()?).ok_or_else(wrong)?);
-        let lane = number(next()?).and_then(Lane::from_number).ok_or_else(wrong)?;
+        let lane = number(next()?)
+            .and_then(Lane::from_number)
+            .ok_or_else(wrong)?;
         let sequence = Sequence(number(next()?).ok_or_else(wrong)?);
         if parts.next().is_some() || sequence < Sequence::FIRST {
             return Err(wrong());
         }
-        Ok(Self { spool, generation, lane, sequence })
+        Ok(Self {
+            spool,
+            generation,
+            lane,
+            sequence,
+        })
     }
 }
 
 /// Parses a number only in the form that `Display` writes, so that each ID has exactly one text form.
 fn number<N: FromStr + ToString>(text: &str) -> Option<N> {
-    text.parse::<N>().ok().filter(|number| number.to_string() == text)
+    text.parse::<N>()
+        .ok()
+        .filter(|number| number.to_string() == text)
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -230,19 +261,31 @@ mod tests {
             "0112233445566778899aabbccddeeff/7/1/42",
         ];
         for text in wrong {
-            assert_eq!(text.parse::<AlertId>(), Err(ParseIdError::Alert { text: text.to_owned() }), "{text}");
+            assert_eq!(
+                text.parse::<AlertId>(),
+                Err(ParseIdError::Alert {
+                    text: text.to_owned()
+                }),
+                "{text}"
+            );
         }
     }
 
     #[test]
     fn priorities_map_to_lanes() {
-        let lanes: Vec<u32> = Priority::ALL.iter().map(|priority| Lane::of(*priority).number()).collect();
+        let lanes: Vec<u32> = Priority::ALL
+            .iter()
+            .map(|priority| Lane::of(*priority).number())
+            .collect();
         assert_eq!(lanes, [0, 0, 0, 1, 1, 2, 2, 2]);
     }
 
     #[test]
     fn spool_id_of_wrong_length_is_rejected() {
-        assert_eq!(SpoolId::from_slice(&[0; 15]), Err(ParseIdError::SpoolLength { length: 15 }));
+        assert_eq!(
+            SpoolId::from_slice(&[0; 15]),
+            Err(ParseIdError::SpoolLength { length: 15 })
+        );
         assert_eq!(SpoolId::from_slice(&[7; 16]), Ok(SpoolId([7; 16])));
     }
 }

@@ -107,7 +107,10 @@ pub struct WireError {
 
 impl WireError {
     pub fn new(code: ErrorCode, message: impl Into<String>) -> Self {
-        Self { code, message: message.into() }
+        Self {
+            code,
+            message: message.into(),
+        }
     }
 }
 
@@ -126,7 +129,10 @@ impl From<&Status> for WireError {
             None if status.message().is_empty() => status.code().description().to_owned(),
             None => status.message().to_owned(),
         };
-        Self { code: status.code().into(), message }
+        Self {
+            code: status.code().into(),
+            message,
+        }
     }
 }
 
@@ -167,7 +173,8 @@ mod tests {
     #[test]
     fn chain_contains_each_cause_once() {
         let inner = std::io::Error::other("no route to host");
-        let outer = std::io::Error::other(WireError::new(ErrorCode::Unavailable, "failed to connect"));
+        let outer =
+            std::io::Error::other(WireError::new(ErrorCode::Unavailable, "failed to connect"));
         assert_eq!(Chain(&inner).to_string(), "no route to host");
         assert_eq!(Chain(&outer).to_string(), "failed to connect (unavailable)");
     }

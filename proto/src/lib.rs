@@ -18,7 +18,10 @@ pub use truncate::{ALERT_BYTES_MAX, NAME_BYTES_MAX, TRUNCATED_FIELD};
 pub const RULES_BYTES_MAX: usize = 256 << 10;
 
 /// Messages and services of Tiercel's own protocols, version 1.
-#[expect(clippy::allow_attributes_without_reason, reason = "generated code; the .proto files hold the documentation")]
+#[expect(
+    clippy::allow_attributes_without_reason,
+    reason = "generated code; the .proto files hold the documentation"
+)]
 pub mod v1 {
     tonic::include_proto!("tiercel.v1");
 }

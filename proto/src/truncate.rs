@@ -35,7 +35,11 @@ impl v1::Alert {
     /// [`ALERT_BYTES_MAX`] bytes. The field [`TRUNCATED_FIELD`] lists what was truncated.
     pub fn truncate(&mut self) {
         let mut truncated = Vec::new();
-        for (name, text) in [("rule", &mut self.rule), ("hostname", &mut self.hostname), ("source", &mut self.source)] {
+        for (name, text) in [
+            ("rule", &mut self.rule),
+            ("hostname", &mut self.hostname),
+            ("source", &mut self.source),
+        ] {
             if truncate_text(text, NAME_BYTES_MAX) {
                 truncated.push(name.to_owned());
             }
@@ -47,7 +51,11 @@ impl v1::Alert {
         }
         self.processes.truncate(PROCESSES_MAX);
         for process in &mut self.processes {
-            for text in [&mut process.exe_path, &mut process.command_line, &mut process.user] {
+            for text in [
+                &mut process.exe_path,
+                &mut process.command_line,
+                &mut process.user,
+            ] {
                 truncate_text(text, PROCESS_TEXT_BYTES_MAX);
             }
             let origin = process.origin.iter_mut().flat_map(|origin| match origin {
@@ -61,7 +69,13 @@ impl v1::Alert {
         let bytes_max = ALERT_BYTES_MAX - LISTED_MAX * (NAME_BYTES_MAX + 16);
         let mut value_bytes_max = ALERT_BYTES_MAX / 2;
         // Without the second condition, an alert between the two limits would be truncated for a list that it does not need.
-        while self.encoded_len() > if truncated.is_empty() { ALERT_BYTES_MAX } else { bytes_max } {
+        while self.encoded_len()
+            > if truncated.is_empty() {
+                ALERT_BYTES_MAX
+            } else {
+                bytes_max
+            }
+        {
             self.truncate_values(value_bytes_max, &mut truncated);
             if value_bytes_max <= VALUE_BYTES_MIN {
                 truncated.push("output_fields".to_owned());
@@ -76,9 +90,19 @@ impl v1::Alert {
         truncated.sort_unstable();
         truncated.dedup();
         truncated.truncate(LISTED_MAX);
-        let names = truncated.into_iter().map(|name| v1::FieldValue { kind: Some(Kind::Text(name)) }).collect();
-        let value = v1::FieldValue { kind: Some(Kind::List(v1::FieldList { values: names })) };
-        self.fields.push(v1::Field { name: TRUNCATED_FIELD.to_owned(), value: Some(value) });
+        let names = truncated
+            .into_iter()
+            .map(|name| v1::FieldValue {
+                kind: Some(Kind::Text(name)),
+            })
+            .collect();
+        let value = v1::FieldValue {
+            kind: Some(Kind::List(v1::FieldList { values: names })),
+        };
+        self.fields.push(v1::Field {
+            name: TRUNCATED_FIELD.to_owned(),
+            value: Some(value),
+        });
     }
 
     fn truncate_values(&mut self, bytes_max: usize, truncated: &mut Vec<String>) {
@@ -89,7 +113,11 @@ impl v1::Alert {
             truncate_text(tag, bytes_max);
         }
         for field in &mut self.fields {
-            if field.value.as_mut().is_some_and(|value| truncate_value(value, bytes_max)) {
+            if field
+                .value
+                .as_mut()
+                .is_some_and(|value| truncate_value(value, bytes_max))
+            {
                 truncated.push(field.name.clone());
             }
         }
@@ -115,9 +143,14 @@ fn truncate_value(value: &mut v1::FieldValue, bytes_max: usize) -> bool {
             });
             true
         }
-        Some(Kind::Missing(_) | Kind::Boolean(_) | Kind::Signed(_) | Kind::Unsigned(_) | Kind::Float(_)) | None => {
-            false
-        }
+        Some(
+            Kind::Missing(_)
+            | Kind::Boolean(_)
+            | Kind::Signed(_)
+            | Kind::Unsigned(_)
+            | Kind::Float(_),
+        )
+        | None => false,
     }
 }
 
@@ -151,7 +184,10 @@ mod tests {
 
     impl v1::Alert {
         fn with(mut self, name: &str, value: FieldValue) -> Self {
-            self.fields.push(v1::Field { name: name.to_owned(), value: Some((&value).into()) });
+            self.fields.push(v1::Field {
+                name: name.to_owned(),
+                value: Some((&value).into()),
+            });
             self
         }
     }
@@ -160,14 +196,24 @@ mod tests {
     #[track_caller]
     fn check(mut message: v1::Alert, truncated: &str) {
         message.truncate();
-        assert!(message.encoded_len() <= ALERT_BYTES_MAX, "{}", message.encoded_len());
+        assert!(
+            message.encoded_len() <= ALERT_BYTES_MAX,
+            "{}",
+            message.encoded_len()
+        );
         let unchanged = message.clone();
         message.truncate();
         assert!(message == unchanged, "a truncated alert is truncated again");
         let alert = Alert::try_from(message).unwrap();
         assert!(alert.rule.starts_with("Config map"));
         assert_eq!(alert.priority, Priority::Critical);
-        assert_eq!(alert.field(TRUNCATED_FIELD).map(ToString::to_string).unwrap_or_default(), truncated);
+        assert_eq!(
+            alert
+                .field(TRUNCATED_FIELD)
+                .map(ToString::to_string)
+                .unwrap_or_default(),
+            truncated
+        );
     }
 
     #[test]
@@ -175,23 +221,72 @@ mod tests {
         let text = |bytes: usize| FieldValue::Text("é".repeat(bytes / 2).into());
         check(alert(), "");
         check(alert().with("a", text(250 << 10)), "");
-        check(alert().with("ka.req.configmap.obj", text(300_000)), "(ka.req.configmap.obj)");
-        check(alert().with("a", text(9 << 20)).with("b", text(9 << 20)).with("c", text(9)), "(a,b)");
-        check(v1::Alert { output: "x".repeat(1 << 20), ..alert() }, "(output)");
-        check(alert().with("list", FieldValue::List(vec![text(100); 100_000])), "(list)");
-        check(alert().with("list", FieldValue::List(vec![text(1 << 20), text(1)])), "(list)");
-        check(v1::Alert { tags: vec!["tag".into(); 100_000], ..alert() }, "(output_fields)");
+        check(
+            alert().with("ka.req.configmap.obj", text(300_000)),
+            "(ka.req.configmap.obj)",
+        );
+        check(
+            alert()
+                .with("a", text(9 << 20))
+                .with("b", text(9 << 20))
+                .with("c", text(9)),
+            "(a,b)",
+        );
+        check(
+            v1::Alert {
+                output: "x".repeat(1 << 20),
+                ..alert()
+            },
+            "(output)",
+        );
+        check(
+            alert().with("list", FieldValue::List(vec![text(100); 100_000])),
+            "(list)",
+        );
+        check(
+            alert().with("list", FieldValue::List(vec![text(1 << 20), text(1)])),
+            "(list)",
+        );
+        check(
+            v1::Alert {
+                tags: vec!["tag".into(); 100_000],
+                ..alert()
+            },
+            "(output_fields)",
+        );
         let long = || "é".repeat(9_000);
-        let process = v1::Process { exe_path: long(), command_line: long(), user: long(), ..v1::Process::default() };
-        check(v1::Alert { processes: vec![process; 100], ..alert() }.with("a", FieldValue::Missing), "");
-        let many = (0..100_000).fold(alert(), |alert, number| alert.with(&format!("field.{number}"), text(10)));
+        let process = v1::Process {
+            exe_path: long(),
+            command_line: long(),
+            user: long(),
+            ..v1::Process::default()
+        };
+        check(
+            v1::Alert {
+                processes: vec![process; 100],
+                ..alert()
+            }
+            .with("a", FieldValue::Missing),
+            "",
+        );
+        let many = (0..100_000).fold(alert(), |alert, number| {
+            alert.with(&format!("field.{number}"), text(10))
+        });
         check(many, "(output_fields)");
     }
 
     #[test]
     fn too_long_names_are_truncated() {
         let long = || "Config map ".repeat(1_000);
-        check(v1::Alert { rule: long(), hostname: long(), source: long(), ..alert() }, "(hostname,rule,source)");
+        check(
+            v1::Alert {
+                rule: long(),
+                hostname: long(),
+                source: long(),
+                ..alert()
+            },
+            "(hostname,rule,source)",
+        );
         let mut message = alert().with(&"n".repeat(2_000), FieldValue::Missing);
         message.truncate();
         assert_eq!(message.fields[1].name.len(), NAME_BYTES_MAX);

@@ -52,7 +52,16 @@ impl<'a> AlertView<'a> {
         tags.sort_unstable();
         tags.dedup();
         let priority = Priority::from_number(priority.try_into().ok()?)?;
-        Some(Self { time, rule, priority, source, hostname, output, fields, tags })
+        Some(Self {
+            time,
+            rule,
+            priority,
+            source,
+            hostname,
+            output,
+            fields,
+            tags,
+        })
     }
 
     /// Returns the value of a field; empty unless it is text.
@@ -69,7 +78,10 @@ pub fn visit_processes(bytes: &[u8], mut each: impl FnMut([u64; 2])) {
     visit(bytes, |_, _, process| {
         let mut numbers = [0; 2];
         visit(process, |tag, number, _| {
-            numbers.get_mut(tag as usize - 1).into_iter().for_each(|known| *known = number);
+            numbers
+                .get_mut(tag as usize - 1)
+                .into_iter()
+                .for_each(|known| *known = number);
             Some(())
         })?;
         each(numbers);
@@ -80,16 +92,27 @@ pub fn visit_processes(bytes: &[u8], mut each: impl FnMut([u64; 2])) {
 fn field(bytes: &[u8]) -> Option<(&str, ValueView<'_>)> {
     let mut parts = [&bytes[..0]; 2];
     visit(bytes, |tag, _, bytes| {
-        parts.get_mut(tag as usize - 1).into_iter().for_each(|part| *part = bytes);
+        parts
+            .get_mut(tag as usize - 1)
+            .into_iter()
+            .for_each(|part| *part = bytes);
         Some(())
     })?;
     let [name, encoded] = parts;
     let mut value = None;
     visit(encoded, |tag, _, bytes| {
-        value = if tag == 6 { Some(ValueView::Text(text(bytes)?)) } else { None };
+        value = if tag == 6 {
+            Some(ValueView::Text(text(bytes)?))
+        } else {
+            None
+        };
         Some(())
     })?;
-    let other = || Some(ValueView::Other(v1::FieldValue::decode(encoded).ok()?.into()));
+    let other = || {
+        Some(ValueView::Other(
+            v1::FieldValue::decode(encoded).ok()?.into(),
+        ))
+    };
     Some((text(name)?, value.or_else(other)?))
 }
 
@@ -98,7 +121,10 @@ fn text(bytes: &[u8]) -> Option<&str> {
 }
 
 /// Calls `each` with the tag of each field of a message, which is at least 1, and its value: a number or bytes.
-fn visit<'a>(mut message: &'a [u8], mut each: impl FnMut(u32, u64, &'a [u8]) -> Option<()>) -> Option<()> {
+fn visit<'a>(
+    mut message: &'a [u8],
+    mut each: impl FnMut(u32, u64, &'a [u8]) -> Option<()>,
+) -> Option<()> {
     while !message.is_empty() {
         let (tag, wire_type) = decode_key(&mut message).ok()?;
         let (number, length) = match wire_type {

@@ -18,8 +18,14 @@ const HANDLE_RULE: &str = r"
 
 /// Similar steps that read no sensitive file.
 const HARMLESS: &[(&str, &str)] = &[
-    ("harmless-symlink", "ln -s /etc/hostname $T/n; cat $T/n > /dev/null"),
-    ("harmless-name", "mkdir $T/etc; echo x > $T/etc/shadow; cat $T/etc/shadow > /dev/null"),
+    (
+        "harmless-symlink",
+        "ln -s /etc/hostname $T/n; cat $T/n > /dev/null",
+    ),
+    (
+        "harmless-name",
+        "mkdir $T/etc; echo x > $T/etc/shadow; cat $T/etc/shadow > /dev/null",
+    ),
     (
         "harmless-overlay",
         "mkdir $T/up2 $T/merged2; unshare -m sh -c \"mount -t tmpfs tmpfs $T/up2 && mkdir $T/up2/u $T/up2/w && echo x > \
@@ -27,7 +33,10 @@ const HARMLESS: &[(&str, &str)] = &[
          cat $T/merged2/shadow > /dev/null\"",
     ),
     ("harmless-path-only", "test -e /etc/shadow"),
-    ("harmless-renamed", "mkdir $T/b2; echo x > $T/b2/shadow; mv $T/b2 $T/a2; cat $T/a2/shadow > /dev/null"),
+    (
+        "harmless-renamed",
+        "mkdir $T/b2; echo x > $T/b2/shadow; mv $T/b2 $T/a2; cat $T/a2/shadow > /dev/null",
+    ),
 ];
 
 #[test]
@@ -37,13 +46,30 @@ fn reads_through_other_paths_are_reported() {
         return skip(TEST, &why);
     }
     let Some(official) = official_rules() else {
-        return skip(TEST, "Falco's rule files not found; set TIERCEL_COMPAT_DIR to a directory with rules/");
+        return skip(
+            TEST,
+            "Falco's rule files not found; set TIERCEL_COMPAT_DIR to a directory with rules/",
+        );
     };
     let test = AttackTest::start("aliases", official, HANDLE_RULE, "first").unwrap();
-    let alerts = test.run([PRELUDE].iter().chain(ALIASES).chain(HARMLESS).copied()).unwrap();
-    let is_reported = |step: &str| rules_of(step, &alerts).iter().any(|rule| rule.starts_with("Read sensitive file"));
-    let missed: Vec<&str> = ALIASES.iter().map(|(step, _)| *step).filter(|step| !is_reported(step)).collect();
-    let wrong: Vec<&str> = HARMLESS.iter().map(|(step, _)| *step).filter(|step| is_reported(step)).collect();
+    let alerts = test
+        .run([PRELUDE].iter().chain(ALIASES).chain(HARMLESS).copied())
+        .unwrap();
+    let is_reported = |step: &str| {
+        rules_of(step, &alerts)
+            .iter()
+            .any(|rule| rule.starts_with("Read sensitive file"))
+    };
+    let missed: Vec<&str> = ALIASES
+        .iter()
+        .map(|(step, _)| *step)
+        .filter(|step| !is_reported(step))
+        .collect();
+    let wrong: Vec<&str> = HARMLESS
+        .iter()
+        .map(|(step, _)| *step)
+        .filter(|step| is_reported(step))
+        .collect();
     assert!(
         missed.is_empty() && wrong.is_empty(),
         "not reported: {missed:?}, reported wrongly: {wrong:?}\n{alerts:#?}"
@@ -62,8 +88,10 @@ fn file_that_had_the_inode_of_a_named_one_in_between_is_not_reported() {
     }
     // ext4 puts the directories in one with this attribute far apart, so that other tests do not take the inode.
     let top = Scratch::new("inodes").unwrap();
-    let setup =
-        Command::new("sh").args(["-ec", "chattr +T .; mkdir own; : > own/secret"]).current_dir(top.path()).status();
+    let setup = Command::new("sh")
+        .args(["-ec", "chattr +T .; mkdir own; : > own/secret"])
+        .current_dir(top.path())
+        .status();
     assert!(setup.unwrap().success());
     let (folder, secret) = (top.join("own"), top.join("own/secret"));
     let rule = format!(
@@ -85,5 +113,8 @@ fn file_that_had_the_inode_of_a_named_one_in_between_is_not_reported() {
     );
     let alerts = test.run([("swap", &*script)]).unwrap();
     let reads = alerts.iter().filter(|alert| alert["rule"] == "Read");
-    assert_eq!(Vec::from_iter(reads.map(|alert| &alert["output_fields"]["fd.nameraw"])), ["moved"]);
+    assert_eq!(
+        Vec::from_iter(reads.map(|alert| &alert["output_fields"]["fd.nameraw"])),
+        ["moved"]
+    );
 }

@@ -41,9 +41,20 @@ fn run(name: &str, steps: &[(&str, &str)]) -> Option<Vec<Value>> {
     let test = AttackTest::start(name, Vec::new(), RULES, "first").unwrap();
     let (rules, alerts) = (test.scratch.join("99-test.yaml"), test.agent.alerts_file());
     let (agent, rules, alerts) = (test.agent.daemon().pid(), rules.display(), alerts.display());
-    let prefix = format!("AGENT={agent} RULES={rules} ALERTS={alerts}; cd $(mktemp -d -p $T); chmod 777 .");
-    let scripts: Vec<_> = steps.iter().map(|(name, script)| (*name, format!("{prefix}\n{script}"))).collect();
-    Some(test.run(scripts.iter().map(|(name, script)| (*name, script.as_str()))).unwrap())
+    let prefix =
+        format!("AGENT={agent} RULES={rules} ALERTS={alerts}; cd $(mktemp -d -p $T); chmod 777 .");
+    let scripts: Vec<_> = steps
+        .iter()
+        .map(|(name, script)| (*name, format!("{prefix}\n{script}")))
+        .collect();
+    Some(
+        test.run(
+            scripts
+                .iter()
+                .map(|(name, script)| (*name, script.as_str())),
+        )
+        .unwrap(),
+    )
 }
 
 #[test]
@@ -53,11 +64,20 @@ fn rule_does_not_hide_a_step_and_a_reload_keeps_it() {
         kill -HUP $AGENT
         for i in {1..200}; do : > probe; sleep 0.1; grep -q '"rule":"Reloaded"' $ALERTS && break; done
         : > second"#;
-    let steps = [("pair", ": > first; : > second"), ("reversed", ": > second; : > first"), ("reload", reload)];
-    let Some(alerts) = run("reload", &steps) else { return };
+    let steps = [
+        ("pair", ": > first; : > second"),
+        ("reversed", ": > second; : > first"),
+        ("reload", reload),
+    ];
+    let Some(alerts) = run("reload", &steps) else {
+        return;
+    };
     assert_eq!(rules_of("pair", &alerts), ["First", "Pair"]);
     assert_eq!(rules_of("reversed", &alerts), ["First"]);
-    assert_eq!(BTreeSet::from_iter(rules_of("reload", &alerts)), ["First", "Pair", "Reloaded"].into());
+    assert_eq!(
+        BTreeSet::from_iter(rules_of("reload", &alerts)),
+        ["First", "Pair", "Reloaded"].into()
+    );
 }
 
 /// The events of a user without an account wait for the name, while later ones are evaluated.
@@ -68,15 +88,33 @@ fn delayed_event_keeps_its_place() {
             "python3 -c \"import os; os.seteuid({user}); open('{early}', 'w'); os.seteuid(0); open('{late}', 'w')\"; sleep 2"
         )
     };
-    let steps = [("pair", opens(54_321, "first", "second")), ("reversed", opens(54_322, "second", "first"))];
-    let Some(alerts) = run("delayed", &steps.each_ref().map(|(name, script)| (*name, script.as_str()))) else { return };
+    let steps = [
+        ("pair", opens(54_321, "first", "second")),
+        ("reversed", opens(54_322, "second", "first")),
+    ];
+    let Some(alerts) = run(
+        "delayed",
+        &steps
+            .each_ref()
+            .map(|(name, script)| (*name, script.as_str())),
+    ) else {
+        return;
+    };
     let pairs = alerts.iter().filter(|alert| alert["rule"] == "Pair");
-    assert_eq!(Vec::from_iter(pairs.map(|alert| &alert["output_fields"]["step1.user.uid"])), [54_321]);
+    assert_eq!(
+        Vec::from_iter(pairs.map(|alert| &alert["output_fields"]["step1.user.uid"])),
+        [54_321]
+    );
 }
 
 /// ext4 gives the inode of a deleted file to the next new one.
 pub(crate) fn reuses_inodes(test: &str) -> bool {
-    let file_system = Command::new("stat").args(["-f", "-c", "%T"]).arg(std::env::temp_dir()).output().unwrap().stdout;
+    let file_system = Command::new("stat")
+        .args(["-f", "-c", "%T"])
+        .arg(std::env::temp_dir())
+        .output()
+        .unwrap()
+        .stdout;
     if !file_system.starts_with(b"ext") {
         skip(test, "the temporary directory is not on ext4");
     }
@@ -92,17 +130,29 @@ fn key_of_a_file_follows_a_rename_but_not_its_inode() {
     let reused = "for i in {1..50}; do
         cp /usr/bin/true download; inode=$(stat -c %i download); rm download; cp /usr/bin/true $i; ./$i
         [ $(stat -c %i $i) != $inode ] || { : > first; break; }; done";
-    let steps = [("reused", reused), ("renamed", "cp /usr/bin/true download; mv download a; ./a")];
-    let Some(alerts) = run("file-key", &steps) else { return };
-    assert_eq!([rules_of("reused", &alerts), rules_of("renamed", &alerts)], [["First"], ["Run"]]);
+    let steps = [
+        ("reused", reused),
+        ("renamed", "cp /usr/bin/true download; mv download a; ./a"),
+    ];
+    let Some(alerts) = run("file-key", &steps) else {
+        return;
+    };
+    assert_eq!(
+        [rules_of("reused", &alerts), rules_of("renamed", &alerts)],
+        [["First"], ["Run"]]
+    );
 }
 
 #[test]
 fn tree_does_not_depend_on_depth_or_reparenting() {
     let nested = "nest() { if [ $1 = 0 ]; then : > first; else (nest $(($1 - 1)); true); fi; }
         nest 0; nest 3; nest 12; ( (sleep 0.2; exec touch first) & ); sleep 1";
-    let Some(alerts) = run("tree", &[("nested", nested)]) else { return };
-    let trees = alerts_of("nested", &alerts).into_iter().map(|alert| &alert["output_fields"]["proc.tree"]);
+    let Some(alerts) = run("tree", &[("nested", nested)]) else {
+        return;
+    };
+    let trees = alerts_of("nested", &alerts)
+        .into_iter()
+        .map(|alert| &alert["output_fields"]["proc.tree"]);
     let trees: Vec<_> = trees.map(|tree| tree.as_str().unwrap()).collect();
     assert_eq!(trees, [trees[0]; 4]);
 }

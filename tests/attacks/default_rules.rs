@@ -1,7 +1,11 @@
 //! Tests of the default rules: they load without warnings, their examples hold, they report attacks on the real kernel,
 //! and benign work triggers no alerts.
 
-#![expect(clippy::unwrap_used, clippy::print_stdout, reason = "tests print their results and panic on errors")]
+#![expect(
+    clippy::unwrap_used,
+    clippy::print_stdout,
+    reason = "tests print their results and panic on errors"
+)]
 
 use std::collections::HashMap;
 use std::path::PathBuf;
@@ -26,28 +30,61 @@ const BENIGN: &[(&str, &str)] = &[
         "look-around",
         "ls -lR /etc > /dev/null 2>&1; cat /etc/hostname /etc/passwd > /dev/null; id > /dev/null; ps aux > /dev/null",
     ),
-    ("build", "echo 'int main(void) { return 0; }' > $T/a.c; cc -o $T/a.out $T/a.c 2> /dev/null && $T/a.out; true"),
-    ("archive", "tar -czf $T/a.tgz -C /etc hostname; tar -xzf $T/a.tgz -C $T; rm -rf $T/hostname"),
-    ("package-query", "dpkg -l > /dev/null; dpkg -L coreutils > /dev/null; apt-cache policy bash > /dev/null 2>&1"),
-    ("script", "python3 -c 'import json, subprocess; subprocess.run([\"true\"]); print(json.dumps({}))' > /dev/null"),
-    ("key-pair", "ssh-keygen -q -t ed25519 -N '' -f $T/own-key < /dev/null > /dev/null; true"),
-    ("look-for-words", "grep -rl localhost /etc/hosts > /dev/null; find /usr/share/doc -maxdepth 1 > /dev/null"),
+    (
+        "build",
+        "echo 'int main(void) { return 0; }' > $T/a.c; cc -o $T/a.out $T/a.c 2> /dev/null && $T/a.out; true",
+    ),
+    (
+        "archive",
+        "tar -czf $T/a.tgz -C /etc hostname; tar -xzf $T/a.tgz -C $T; rm -rf $T/hostname",
+    ),
+    (
+        "package-query",
+        "dpkg -l > /dev/null; dpkg -L coreutils > /dev/null; apt-cache policy bash > /dev/null 2>&1",
+    ),
+    (
+        "script",
+        "python3 -c 'import json, subprocess; subprocess.run([\"true\"]); print(json.dumps({}))' > /dev/null",
+    ),
+    (
+        "key-pair",
+        "ssh-keygen -q -t ed25519 -N '' -f $T/own-key < /dev/null > /dev/null; true",
+    ),
+    (
+        "look-for-words",
+        "grep -rl localhost /etc/hosts > /dev/null; find /usr/share/doc -maxdepth 1 > /dev/null",
+    ),
     (
         "loopback",
         "timeout 3 python3 -m http.server --bind 127.0.0.1 18999 > /dev/null 2>&1 & sleep 1; curl -s http://127.0.0.1:18999/ > /dev/null; kill $!; wait",
     ),
-    ("temporary", "f=$(mktemp); echo x > $f; mv $f $f.2; chmod 600 $f.2; rm $f.2; mkdir -p $T/d/e; rm -r $T/d"),
-    ("other-user", "setpriv --reuid nobody --clear-groups id > /dev/null"),
+    (
+        "temporary",
+        "f=$(mktemp); echo x > $f; mv $f $f.2; chmod 600 $f.2; rm $f.2; mkdir -p $T/d/e; rm -r $T/d",
+    ),
+    (
+        "other-user",
+        "setpriv --reuid nobody --clear-groups id > /dev/null",
+    ),
 ];
 
 /// Short workloads without network access; `make test-benign` runs all of them for an hour.
-const WORKLOADS: [&str; 8] =
-    ["backup", "build-c", "build-image", "configure", "keys", "postgresql", "version-control", "web-python"];
+const WORKLOADS: [&str; 8] = [
+    "backup",
+    "build-c",
+    "build-image",
+    "configure",
+    "keys",
+    "postgresql",
+    "version-control",
+    "web-python",
+];
 
 #[test]
 fn default_rules_load_without_warnings() {
     let output = agent(&["rules", "check"]);
-    let text = String::from_utf8_lossy(&output.stdout).into_owned() + &String::from_utf8_lossy(&output.stderr);
+    let text = String::from_utf8_lossy(&output.stdout).into_owned()
+        + &String::from_utf8_lossy(&output.stderr);
     println!("{text}");
     assert!(output.status.success());
     assert!(!text.to_lowercase().contains("warning"), "{text}");
@@ -56,20 +93,33 @@ fn default_rules_load_without_warnings() {
 /// The kernel truncates process names to 15 bytes, so a longer name would never match.
 #[test]
 fn process_names_fit_into_15_bytes() {
-    let text: String = rule_files().iter().map(|file| std::fs::read_to_string(file).unwrap()).collect();
+    let text: String = rule_files()
+        .iter()
+        .map(|file| std::fs::read_to_string(file).unwrap())
+        .collect();
     let lists = Regex::new(r"(?s)- list: (\w+)\n  items: \[(.*?)\]\n").unwrap();
-    let lists: HashMap<&str, &str> =
-        lists.captures_iter(&text).map(|list| list.extract()).map(|(_, [name, items])| (name, items)).collect();
+    let lists: HashMap<&str, &str> = lists
+        .captures_iter(&text)
+        .map(|list| list.extract())
+        .map(|(_, [name, items])| (name, items))
+        .collect();
     let compared = Regex::new(r"proc\.a?p?name in \(([^)]*)\)").unwrap();
     let mut names: Vec<&str> = Vec::new();
     for words in compared.captures_iter(&text) {
         for word in words.get(1).unwrap().as_str().split(',').map(str::trim) {
-            names.extend(lists.get(word).map_or_else(|| vec![word], |items| items.split(',').collect()));
+            names.extend(
+                lists
+                    .get(word)
+                    .map_or_else(|| vec![word], |items| items.split(',').collect()),
+            );
         }
     }
-    let trimmed =
-        names.iter().map(|name| name.trim_matches(|letter: char| letter.is_whitespace() || "'\"".contains(letter)));
-    let long: Vec<&str> = trimmed.filter(|name| name.len() > 15 && !lists.contains_key(name)).collect();
+    let trimmed = names.iter().map(|name| {
+        name.trim_matches(|letter: char| letter.is_whitespace() || "'\"".contains(letter))
+    });
+    let long: Vec<&str> = trimmed
+        .filter(|name| name.len() > 15 && !lists.contains_key(name))
+        .collect();
     assert!(names.len() > 500, "found only {} names", names.len());
     assert!(long.is_empty(), "{long:?}");
 }
@@ -77,7 +127,11 @@ fn process_names_fit_into_15_bytes() {
 #[test]
 fn examples_hold() {
     let output = agent(&["rules", "test"]);
-    println!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    println!(
+        "{}{}",
+        String::from_utf8_lossy(&output.stdout),
+        String::from_utf8_lossy(&output.stderr)
+    );
     assert!(output.status.success());
 }
 
@@ -126,8 +180,17 @@ fn reads_during_floods_and_races_are_reported() {
 
 #[test]
 fn attacks_in_a_container_are_reported() {
-    let Some(alerts) = check(Suite::Container) else { return };
-    assert_eq!(alerts.iter().filter(|alert| alert["rule"] == AT_START).count(), 1, "{AT_START}");
+    let Some(alerts) = check(Suite::Container) else {
+        return;
+    };
+    assert_eq!(
+        alerts
+            .iter()
+            .filter(|alert| alert["rule"] == AT_START)
+            .count(),
+        1,
+        "{AT_START}"
+    );
 }
 
 #[test]
@@ -158,7 +221,11 @@ fn benign_workloads_trigger_no_alerts() {
     println!("{report}");
     assert_eq!((report.alert_count(), report.failures()), (0, Vec::new()));
     assert!(report.has_completed(), "all workloads were skipped");
-    for line in report.to_string().lines().filter(|line| line.contains("SKIPPED")) {
+    for line in report
+        .to_string()
+        .lines()
+        .filter(|line| line.contains("SKIPPED"))
+    {
         skip("benign workload", line);
     }
 }

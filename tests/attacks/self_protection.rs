@@ -1,7 +1,11 @@
 //! Self-protection: accesses to the agent trigger alerts that name the process, independent of rules. Benign accesses
 //! do not.
 
-#![expect(clippy::unwrap_used, clippy::print_stdout, reason = "tests print their results and panic on errors")]
+#![expect(
+    clippy::unwrap_used,
+    clippy::print_stdout,
+    reason = "tests print their results and panic on errors"
+)]
 
 use std::process::Command;
 use std::time::Duration;
@@ -11,7 +15,8 @@ use nix::sched::{CloneFlags, unshare};
 use serde_json::{Value, json};
 use tiercel_tests::attacks::agent::{self as attacks, ACCESSED, BPF, SIGNAL};
 use tiercel_tests::harness::{
-    Agent, AgentSetup, KernelLock, Pki, Scratch, free_address, missing_kernel_support, run_bounded, skip, wait_for,
+    Agent, AgentSetup, KernelLock, Pki, Scratch, free_address, missing_kernel_support, run_bounded,
+    skip, wait_for,
 };
 use tiercel_tls::Role;
 
@@ -65,16 +70,29 @@ impl Setup {
         let scope = json!({ "process_tree": std::process::id() });
         // Nothing listens here; only the spool is needed.
         let pki = Pki::create(&scratch.join("pki")).unwrap();
-        let uplink = Some((vec![free_address().unwrap()], pki.issue(Role::Agent, "web-1").unwrap()));
-        let setup = AgentSetup { rules, scope, uplink };
+        let uplink = Some((
+            vec![free_address().unwrap()],
+            pki.issue(Role::Agent, "web-1").unwrap(),
+        ));
+        let setup = AgentSetup {
+            rules,
+            scope,
+            uplink,
+        };
         let agent = Agent::start_with(&scratch.join("agent"), &setup, change).unwrap();
-        Some(Self { agent, scratch, _lock: lock })
+        Some(Self {
+            agent,
+            scratch,
+            _lock: lock,
+        })
     }
 
     /// Waits for the alert of a rule that contains this text.
     fn wait_for_alert(&self, rule: &str, text: &str) -> Value {
         let alert = wait_for(&format!("the alert `{text}`"), ALERT_LIMIT, || {
-            let matches = |alert: &Value| alert["rule"] == rule && alert["output"].as_str().unwrap().contains(text);
+            let matches = |alert: &Value| {
+                alert["rule"] == rule && alert["output"].as_str().unwrap().contains(text)
+            };
             self.agent.alerts().into_iter().find(matches)
         });
         let alert = alert.unwrap_or_else(|error| panic!("{error}: {:#?}", self.agent.alerts()));
@@ -98,8 +116,11 @@ impl Setup {
     fn sys_exit_programs(&self) -> usize {
         let descriptors = std::fs::read_dir(format!("/proc/{}/fdinfo", self.pid())).unwrap();
         // Descriptors may be closed while they are listed.
-        let texts = descriptors.filter_map(|entry| std::fs::read_to_string(entry.ok()?.path()).ok());
-        texts.filter(|text| text.lines().any(|line| line == "tp_name:\tsys_exit")).count()
+        let texts =
+            descriptors.filter_map(|entry| std::fs::read_to_string(entry.ok()?.path()).ok());
+        texts
+            .filter(|text| text.lines().any(|line| line == "tp_name:\tsys_exit"))
+            .count()
     }
 
     fn pid(&self) -> u32 {
@@ -108,7 +129,10 @@ impl Setup {
 
     fn alerts(&self) -> Vec<Value> {
         let alerts = self.agent.alerts();
-        alerts.into_iter().filter(|alert| alert["source"] == "internal").collect()
+        alerts
+            .into_iter()
+            .filter(|alert| alert["source"] == "internal")
+            .collect()
     }
 
     /// Runs a Python program against the agent; returns its process ID.
@@ -118,34 +142,64 @@ impl Setup {
 
     fn shell(&self, script: &str) {
         let mut command = Command::new("sh");
-        let output = run_bounded(command.args(["-ec", script]).env("AGENT", self.pid().to_string()), ATTACK_LIMIT);
+        let output = run_bounded(
+            command
+                .args(["-ec", script])
+                .env("AGENT", self.pid().to_string()),
+            ATTACK_LIMIT,
+        );
         let output = output.unwrap();
-        assert!(output.status.success(), "{script}: {}", String::from_utf8_lossy(&output.stderr));
+        assert!(
+            output.status.success(),
+            "{script}: {}",
+            String::from_utf8_lossy(&output.stderr)
+        );
     }
 }
 
 #[test]
 fn accesses_to_the_agent_are_reported() {
-    let Some(mut setup) = Setup::new("accesses_to_the_agent_are_reported") else { return };
+    let Some(mut setup) = Setup::new("accesses_to_the_agent_are_reported") else {
+        return;
+    };
     let report = attacks::run(&setup.agent).unwrap();
     println!("{report}");
     assert_eq!(report.missed(), [""; 0]);
-    setup.wait_for_alert("Tiercel internal: self-protection overloaded", "events were dropped");
-    for alert in report.alerts.iter().filter(|alert| alert["rule"] == ACCESSED || alert["rule"] == SIGNAL) {
+    setup.wait_for_alert(
+        "Tiercel internal: self-protection overloaded",
+        "events were dropped",
+    );
+    for alert in report
+        .alerts
+        .iter()
+        .filter(|alert| alert["rule"] == ACCESSED || alert["rule"] == SIGNAL)
+    {
         let fields = &alert["output_fields"];
-        assert!(fields["proc.name"].as_str().unwrap().starts_with("python3"), "{alert}");
-        assert_eq!((&fields["user.name"], &fields["user.uid"]), (&json!("root"), &json!(0)), "{alert}");
+        assert!(
+            fields["proc.name"].as_str().unwrap().starts_with("python3"),
+            "{alert}"
+        );
+        assert_eq!(
+            (&fields["user.name"], &fields["user.uid"]),
+            (&json!("root"), &json!(0)),
+            "{alert}"
+        );
     }
 
     setup.shell("kill -TERM $AGENT");
-    wait_for("the agent to exit", ALERT_LIMIT, || (!setup.agent.is_running()).then_some(())).unwrap();
+    wait_for("the agent to exit", ALERT_LIMIT, || {
+        (!setup.agent.is_running()).then_some(())
+    })
+    .unwrap();
     let last = setup.wait_for_alert(SIGNAL, "sent SIGTERM to the agent");
     assert_eq!(last["priority"], "Critical");
 }
 
 #[test]
 fn benign_accesses_trigger_no_alert() {
-    let Some(mut setup) = Setup::new("benign_accesses_trigger_no_alert") else { return };
+    let Some(mut setup) = Setup::new("benign_accesses_trigger_no_alert") else {
+        return;
+    };
     setup.shell("ps -ef > /dev/null; cat /proc/$AGENT/status /proc/$AGENT/environ /proc/$AGENT/maps > /dev/null");
     setup.shell(
         "ls -l /proc/$AGENT/fd /proc/$AGENT/task > /dev/null; kill -0 $AGENT; kill -HUP $AGENT; kill -USR1 $AGENT",
@@ -153,58 +207,116 @@ fn benign_accesses_trigger_no_alert() {
     setup.python("call(BPF, 0, words(), 128); assert call(READ_MEMORY, os.getpid(), None, 0, None, 0, 0) == 0");
     // Alerts are in order: this one proves that all earlier accesses were processed.
     setup.python("open(f'/proc/{agent}/mem', 'rb')");
-    wait_for("the last alert", ALERT_LIMIT, || (!setup.alerts().is_empty()).then_some(())).unwrap();
+    wait_for("the last alert", ALERT_LIMIT, || {
+        (!setup.alerts().is_empty()).then_some(())
+    })
+    .unwrap();
     setup.agent.terminate().unwrap();
     let alerts = setup.alerts();
     let outputs: Vec<_> = alerts.iter().map(|alert| &alert["output"]).collect();
     assert_eq!(alerts.len(), 2, "{outputs:#?}");
     assert_eq!(alerts[0]["output_fields"]["file"], "mem");
     // The parent may stop the agent, so the priority is only notice.
-    assert_eq!((&alerts[1]["rule"], &alerts[1]["priority"]), (&json!(SIGNAL), &json!("Notice")), "{outputs:#?}");
+    assert_eq!(
+        (&alerts[1]["rule"], &alerts[1]["priority"]),
+        (&json!(SIGNAL), &json!("Notice")),
+        "{outputs:#?}"
+    );
 }
 
 #[test]
 fn without_syscalls_only_signals_are_reported() {
-    let without_syscalls = |config: &mut Value| config["self_protection"] = json!({ "syscalls": false });
+    let without_syscalls =
+        |config: &mut Value| config["self_protection"] = json!({ "syscalls": false });
     let test = "without_syscalls_only_signals_are_reported";
-    let Some(setup) = Setup::with_config(test, without_syscalls) else { return };
+    let Some(setup) = Setup::with_config(test, without_syscalls) else {
+        return;
+    };
     // Alerts are in order: an alert about the open would precede that about the signal.
     setup.python("open(f'/proc/{agent}/mem', 'r+b'); os.kill(agent, 19); os.kill(agent, 18)");
     setup.wait_for_alert(SIGNAL, "sent SIGSTOP");
-    let rules: Vec<_> = setup.alerts().iter().map(|alert| alert["rule"].clone()).collect();
+    let rules: Vec<_> = setup
+        .alerts()
+        .iter()
+        .map(|alert| alert["rule"].clone())
+        .collect();
     assert!(rules.iter().all(|rule| rule == SIGNAL), "{rules:?}");
 }
 
 #[test]
 fn rules_and_self_protection_share_one_sys_exit_program() {
-    let Some(setup) = Setup::new("rules_and_self_protection_share_one_sys_exit_program") else { return };
+    let Some(setup) = Setup::new("rules_and_self_protection_share_one_sys_exit_program") else {
+        return;
+    };
     for (rules, need_syscalls) in [(RULE, false), (READ_HOSTS, true), (RULE, false)] {
         setup.change_rules(rules, need_syscalls);
-        assert_eq!(setup.sys_exit_programs(), 1, "each program adds overhead to every system call");
+        assert_eq!(
+            setup.sys_exit_programs(),
+            1,
+            "each program adds overhead to every system call"
+        );
         let attacker = setup.python("open(f'/proc/{agent}/mem', 'rb')");
-        let matches = |alert: &Value| alert["rule"] == ACCESSED && alert["output_fields"]["proc.pid"] == attacker;
-        wait_for("the alert", ALERT_LIMIT, || setup.alerts().iter().any(matches).then_some(())).unwrap();
+        let matches = |alert: &Value| {
+            alert["rule"] == ACCESSED && alert["output_fields"]["proc.pid"] == attacker
+        };
+        wait_for("the alert", ALERT_LIMIT, || {
+            setup.alerts().iter().any(matches).then_some(())
+        })
+        .unwrap();
     }
 }
 
 #[test]
 fn changes_to_files_of_the_agent_are_reported() {
-    let Some(setup) = Setup::new("changes_to_files_of_the_agent_are_reported") else { return };
+    let Some(setup) = Setup::new("changes_to_files_of_the_agent_are_reported") else {
+        return;
+    };
     let (rules, agent) = (setup.scratch.join("rule.yaml"), setup.scratch.join("agent"));
     let (rules, agent) = (rules.display(), agent.display());
     // Each process exits before the agent can read /proc.
     let changes = [
-        (format!("touch {agent}/unrelated; truncate -s +1 {rules}"), "truncate", "wrote to", "rule.yaml", "Warning"),
-        (format!("sed -i s/nothing/Nothing/ {rules}"), "sed", "replaced", "rule.yaml", "Warning"),
-        (format!("chmod 600 {agent}/agent.yaml"), "chmod", "changed the attributes of", "agent.yaml", "Warning"),
-        (format!("rm {agent}/spool/running"), "rm", "removed", "spool/", "Critical"),
+        (
+            format!("touch {agent}/unrelated; truncate -s +1 {rules}"),
+            "truncate",
+            "wrote to",
+            "rule.yaml",
+            "Warning",
+        ),
+        (
+            format!("sed -i s/nothing/Nothing/ {rules}"),
+            "sed",
+            "replaced",
+            "rule.yaml",
+            "Warning",
+        ),
+        (
+            format!("chmod 600 {agent}/agent.yaml"),
+            "chmod",
+            "changed the attributes of",
+            "agent.yaml",
+            "Warning",
+        ),
+        (
+            format!("rm {agent}/spool/running"),
+            "rm",
+            "removed",
+            "spool/",
+            "Critical",
+        ),
     ];
     for (script, program, action, file, priority) in changes {
         setup.shell(&script);
         let alert = setup.wait_for_alert(FILES, &format!("{action} "));
         let fields = &alert["output_fields"];
-        assert_eq!((&fields["proc.name"], &alert["priority"]), (&json!(program), &json!(priority)), "{alert}");
-        assert!(fields["fd.name"].as_str().unwrap().contains(file), "{alert}");
+        assert_eq!(
+            (&fields["proc.name"], &alert["priority"]),
+            (&json!(program), &json!(priority)),
+            "{alert}"
+        );
+        assert!(
+            fields["fd.name"].as_str().unwrap().contains(file),
+            "{alert}"
+        );
     }
 }
 
@@ -214,18 +326,30 @@ fn sigkill_is_reported_after_restart() {
     if missing_kernel_support().is_none() {
         mount_bpf_file_system();
     }
-    let Some(mut setup) = Setup::new(TEST) else { return };
+    let Some(mut setup) = Setup::new(TEST) else {
+        return;
+    };
     setup.shell("kill -KILL $AGENT");
-    wait_for("the agent to exit", ALERT_LIMIT, || (!setup.agent.is_running()).then_some(())).unwrap();
+    wait_for("the agent to exit", ALERT_LIMIT, || {
+        (!setup.agent.is_running()).then_some(())
+    })
+    .unwrap();
     setup.agent.restart().unwrap();
     let alert = setup.wait_for_alert(GAP, "sent SIGKILL to the agent");
-    assert_eq!((&alert["priority"], &alert["output_fields"]["proc.name"]), (&json!("Critical"), &json!("sh")));
+    assert_eq!(
+        (&alert["priority"], &alert["output_fields"]["proc.name"]),
+        (&json!("Critical"), &json!("sh"))
+    );
 
     setup.agent.terminate().unwrap();
     setup.agent.restart().unwrap();
     setup.shell("kill -STOP $AGENT; kill -CONT $AGENT");
     setup.wait_for_alert(SIGNAL, "sent SIGSTOP");
-    let count = setup.alerts().iter().filter(|alert| alert["rule"] == GAP).count();
+    let count = setup
+        .alerts()
+        .iter()
+        .filter(|alert| alert["rule"] == GAP)
+        .count();
     assert_eq!(count, 1, "a clean shutdown must not be reported");
 }
 
@@ -234,16 +358,27 @@ fn mount_bpf_file_system() {
     unshare(CloneFlags::CLONE_NEWNS).unwrap();
     let none = None::<&str>;
     mount(none, "/", none, MsFlags::MS_REC | MsFlags::MS_PRIVATE, none).unwrap();
-    mount(Some("bpf"), "/sys/fs/bpf", Some("bpf"), MsFlags::empty(), none).unwrap();
+    mount(
+        Some("bpf"),
+        "/sys/fs/bpf",
+        Some("bpf"),
+        MsFlags::empty(),
+        none,
+    )
+    .unwrap();
 }
 
 /// Returns the permitted, effective and bounding capabilities of each thread.
 fn capabilities(pid: u32) -> Vec<[u64; 3]> {
     let threads = std::fs::read_dir(format!("/proc/{pid}/task")).unwrap();
-    let statuses = threads.filter_map(|thread| std::fs::read_to_string(thread.unwrap().path().join("status")).ok());
+    let statuses = threads
+        .filter_map(|thread| std::fs::read_to_string(thread.unwrap().path().join("status")).ok());
     let sets = statuses.map(|status| {
         let set = |key: &str| {
-            let value = status.lines().find_map(|line| line.strip_prefix(key)).unwrap();
+            let value = status
+                .lines()
+                .find_map(|line| line.strip_prefix(key))
+                .unwrap();
             u64::from_str_radix(value.trim(), 16).unwrap()
         };
         [set("CapPrm:"), set("CapEff:"), set("CapBnd:")]
@@ -253,34 +388,68 @@ fn capabilities(pid: u32) -> Vec<[u64; 3]> {
 
 #[test]
 fn agent_works_with_reduced_privileges() {
-    let Some(setup) = Setup::new("agent_works_with_reduced_privileges") else { return };
+    let Some(setup) = Setup::new("agent_works_with_reduced_privileges") else {
+        return;
+    };
     let threads = capabilities(setup.pid());
-    assert!(threads.len() > 3 && threads.iter().all(|sets| *sets == [KEPT; 3]), "{threads:x?}");
+    assert!(
+        threads.len() > 3 && threads.iter().all(|sets| *sets == [KEPT; 3]),
+        "{threads:x?}"
+    );
     let status = std::fs::read_to_string(format!("/proc/{}/status", setup.pid())).unwrap();
-    assert!(status.contains("Seccomp:\t2") && setup.agent.metrics().unwrap().contains("agent_seccomp_active 1"));
+    assert!(
+        status.contains("Seccomp:\t2")
+            && setup
+                .agent
+                .metrics()
+                .unwrap()
+                .contains("agent_seccomp_active 1")
+    );
 
     // These rules need the io_uring hooks, which are attached with reduced privileges.
     setup.change_rules(READ_HOSTS, true);
     setup.shell("cd /tmp; setpriv --reuid 65534 --clear-groups cat /etc/hosts > /dev/null");
     let alert = setup.wait_for_alert("Read hosts", "read");
     let fields = &alert["output_fields"];
-    assert_eq!((&fields["user.name"], &fields["proc.cwd"]), (&json!("nobody"), &json!("/tmp/")), "{alert}");
+    assert_eq!(
+        (&fields["user.name"], &fields["proc.cwd"]),
+        (&json!("nobody"), &json!("/tmp/")),
+        "{alert}"
+    );
 }
 
 #[test]
 fn output_program_has_the_initial_privileges() {
     let directory = tempfile::tempdir().unwrap();
     let written = directory.path().join("status");
-    let command = format!("cat > /dev/null; cat /proc/self/status > {0}.new; mv {0}.new {0}", written.display());
-    let with_program =
-        |config: &mut Value| config["outputs"]["program"] = json!({ "enabled": true, "command": command });
+    let command = format!(
+        "cat > /dev/null; cat /proc/self/status > {0}.new; mv {0}.new {0}",
+        written.display()
+    );
+    let with_program = |config: &mut Value| {
+        config["outputs"]["program"] = json!({ "enabled": true, "command": command })
+    };
     let test = "output_program_has_the_initial_privileges";
-    let Some(setup) = Setup::with_config(test, with_program) else { return };
-    assert!(capabilities(setup.pid()).iter().all(|[permitted, effective, _]| (*permitted, *effective) == (KEPT, KEPT)));
+    let Some(setup) = Setup::with_config(test, with_program) else {
+        return;
+    };
+    assert!(
+        capabilities(setup.pid())
+            .iter()
+            .all(|[permitted, effective, _]| (*permitted, *effective) == (KEPT, KEPT))
+    );
     setup.shell("kill -STOP $AGENT; kill -CONT $AGENT");
-    let status = wait_for("the program to run", ALERT_LIMIT, || std::fs::read_to_string(&written).ok()).unwrap();
+    let status = wait_for("the program to run", ALERT_LIMIT, || {
+        std::fs::read_to_string(&written).ok()
+    })
+    .unwrap();
     let own = std::fs::read_to_string("/proc/self/status").unwrap();
-    let effective = |status: &str| status.lines().find(|line| line.starts_with("CapEff:")).map(str::to_owned);
+    let effective = |status: &str| {
+        status
+            .lines()
+            .find(|line| line.starts_with("CapEff:"))
+            .map(str::to_owned)
+    };
     assert_eq!(effective(&status), effective(&own));
 }
 
@@ -288,45 +457,103 @@ fn output_program_has_the_initial_privileges() {
 const DENIED: &[(&str, &str, &str)] = &[
     ("os.kill(agent, 9)", SIGNAL, "sent SIGKILL"),
     ("call(TGKILL, agent, agent, 19)", SIGNAL, "sent SIGSTOP"),
-    ("call(424, os.pidfd_open(agent), 15, 0, 0)", SIGNAL, "sent SIGTERM"),
-    ("call(PTRACE, 0x4206, agent, 0, 0)", ACCESSED, "attached a debugger"),
-    ("open(f'/proc/{agent}/mem', 'rb')", ACCESSED, "a file for debuggers"),
-    ("call(438, os.pidfd_open(agent), 2, 0)", ACCESSED, "copied file descriptor"),
-    ("max(call(BPF, 14, words(id), 128) for id in ids('map_id'))", BPF, "opened BPF map"),
-    ("max(call(BPF, 30, words(id), 128) for id in ids('link_id'))", BPF, "opened BPF link"),
+    (
+        "call(424, os.pidfd_open(agent), 15, 0, 0)",
+        SIGNAL,
+        "sent SIGTERM",
+    ),
+    (
+        "call(PTRACE, 0x4206, agent, 0, 0)",
+        ACCESSED,
+        "attached a debugger",
+    ),
+    (
+        "open(f'/proc/{agent}/mem', 'rb')",
+        ACCESSED,
+        "a file for debuggers",
+    ),
+    (
+        "call(438, os.pidfd_open(agent), 2, 0)",
+        ACCESSED,
+        "copied file descriptor",
+    ),
+    (
+        "max(call(BPF, 14, words(id), 128) for id in ids('map_id'))",
+        BPF,
+        "opened BPF map",
+    ),
+    (
+        "max(call(BPF, 30, words(id), 128) for id in ids('link_id'))",
+        BPF,
+        "opened BPF link",
+    ),
     ("open('rule.yaml', 'a')", FILES, "rule.yaml"),
     ("os.truncate('rule.yaml', 0)", FILES, "rule.yaml"),
     ("os.link('rule.yaml', 'link')", FILES, "rule.yaml"),
-    ("os.rename('other', 'agent/agent.yaml')", FILES, "agent.yaml"),
+    (
+        "os.rename('other', 'agent/agent.yaml')",
+        FILES,
+        "agent.yaml",
+    ),
     ("os.remove('agent/agent.yaml')", FILES, "agent.yaml"),
     ("os.rename('agent/spool', 'agent/moved')", FILES, "spool"),
     ("os.rmdir('agent/spool')", FILES, "spool"),
     ("open('agent/spool/new', 'w')", FILES, "spool"),
-    ("open([f'{at}/{it}' for at, _, files in os.walk('agent/spool') for it in files][-1], 'a')", FILES, "spool"),
+    (
+        "open([f'{at}/{it}' for at, _, files in os.walk('agent/spool') for it in files][-1], 'a')",
+        FILES,
+        "spool",
+    ),
 ];
 
 #[test]
 fn enforcement_denies_accesses_except_by_the_parent() {
     let test = "enforcement_denies_accesses_except_by_the_parent";
     let enforce = |config: &mut Value| config["self_protection"] = json!({ "enforce": true });
-    let Some(mut setup) = Setup::with_config(test, enforce) else { return };
-    if setup.agent.metrics().unwrap().contains("tiercel_agent_self_protection_enforced 0") {
-        assert!(std::env::var_os("TIERCEL_TEST_BPF_LSM").is_none(), "{}", setup.agent.daemon().log_tail());
+    let Some(mut setup) = Setup::with_config(test, enforce) else {
+        return;
+    };
+    if setup
+        .agent
+        .metrics()
+        .unwrap()
+        .contains("tiercel_agent_self_protection_enforced 0")
+    {
+        assert!(
+            std::env::var_os("TIERCEL_TEST_BPF_LSM").is_none(),
+            "{}",
+            setup.agent.daemon().log_tail()
+        );
         setup.python("open(f'/proc/{agent}/mem', 'rb')");
         setup.wait_for_alert(ACCESSED, "mem for reading.");
-        return skip(test, "this kernel runs no BPF LSM programs; `make test-kernels` runs the test");
+        return skip(
+            test,
+            "this kernel runs no BPF LSM programs; `make test-kernels` runs the test",
+        );
     }
     let enter = format!("os.chdir('{}')", setup.scratch.join("").display());
-    setup.python(&format!("{enter}; open('other', 'w'); open('rule.yaml'); os.kill(agent, 0); os.kill(agent, 1)"));
+    setup.python(&format!(
+        "{enter}; open('other', 'w'); open('rule.yaml'); os.kill(agent, 0); os.kill(agent, 1)"
+    ));
     // The Debian package recognises the protection in this way.
-    setup.shell(&format!("[ ! -w {} ]", setup.scratch.join("rule.yaml").display()));
+    setup.shell(&format!(
+        "[ ! -w {} ]",
+        setup.scratch.join("rule.yaml").display()
+    ));
     for (access, rule, text) in DENIED {
-        let attacker = setup.python(&format!("{enter}\ntry: assert {access} == -1\nexcept PermissionError: pass"));
+        let attacker = setup.python(&format!(
+            "{enter}\ntry: assert {access} == -1\nexcept PermissionError: pass"
+        ));
         let by_attacker = |alert: &Value| alert["output_fields"]["proc.pid"] == attacker;
-        let alert = wait_for(access, ALERT_LIMIT, || setup.alerts().into_iter().find(by_attacker)).unwrap();
+        let alert = wait_for(access, ALERT_LIMIT, || {
+            setup.alerts().into_iter().find(by_attacker)
+        })
+        .unwrap();
         let output = alert["output"].as_str().unwrap();
         assert!(
-            alert["rule"] == *rule && output.contains(text) && output.contains("(denied by the kernel)"),
+            alert["rule"] == *rule
+                && output.contains(text)
+                && output.contains("(denied by the kernel)"),
             "{alert}"
         );
     }

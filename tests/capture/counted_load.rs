@@ -5,7 +5,11 @@
 //! connections.
 
 #![cfg(target_arch = "x86_64")]
-#![expect(clippy::unwrap_used, clippy::print_stdout, reason = "tests print their results and panic on errors")]
+#![expect(
+    clippy::unwrap_used,
+    clippy::print_stdout,
+    reason = "tests print their results and panic on errors"
+)]
 
 use std::fs;
 use std::io::Write as _;
@@ -14,8 +18,8 @@ use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use tiercel_tests::harness::{
-    Agent, AgentSetup, EventCounts, KernelLock, Scope, Scratch, StaticProgram, connect_loop, exec_loop,
-    missing_kernel_support, official_rules, open_loop, skip, wait_for,
+    Agent, AgentSetup, EventCounts, KernelLock, Scope, Scratch, StaticProgram, connect_loop,
+    exec_loop, missing_kernel_support, official_rules, open_loop, skip, wait_for,
 };
 
 /// Never matches, but requires the system calls of the loads.
@@ -49,12 +53,19 @@ fn every_call_is_received_or_counted_as_dropped() {
     let scratch = Scratch::new("counted").unwrap();
     let scope = Scope::create("counted").unwrap();
     if matches!(scope, Scope::ProcessTree) {
-        return skip(NAME, "cannot create cgroups (version 2), and this process must not be counted");
+        return skip(
+            NAME,
+            "cannot create cgroups (version 2), and this process must not be counted",
+        );
     }
     let mut rules = vec![scratch.write("00-counted.yaml", COUNTED_RULE).unwrap()];
     rules.extend(official_rules().unwrap_or_default());
     println!("{} rule files", rules.len());
-    let setup = AgentSetup { rules, scope: scope.section(), uplink: None };
+    let setup = AgentSetup {
+        rules,
+        scope: scope.section(),
+        uplink: None,
+    };
     let agent = Agent::start(&scratch.join("agent"), &setup).unwrap();
     for load in loads(&scratch) {
         run(load, &agent, &scope, &scratch);
@@ -63,10 +74,20 @@ fn every_call_is_received_or_counted_as_dropped() {
 
 fn loads(scratch: &Scratch) -> [Load; 3] {
     let is_full = std::env::var_os("TIERCEL_LOAD_FULL").is_some();
-    let [opens, execs, connections] = if is_full { [2_000_000, 5_000, 50_000] } else { [100_000, 300, 2_000] };
+    let [opens, execs, connections] = if is_full {
+        [2_000_000, 5_000, 50_000]
+    } else {
+        [100_000, 300, 2_000]
+    };
     // Each program exits, which is one more event.
     [
-        Load { name: "opens", count: opens, program: open_loop(opens, "/dev/null"), rare: 1, bulk: opens },
+        Load {
+            name: "opens",
+            count: opens,
+            program: open_loop(opens, "/dev/null"),
+            rare: 1,
+            bulk: opens,
+        },
         // Fork, exec and exit.
         Load {
             name: "execs",
@@ -88,11 +109,20 @@ fn loads(scratch: &Scratch) -> [Load; 3] {
 
 /// Runs a load and compares the event counters before and after.
 fn run(load: Load, agent: &Agent, scope: &Scope, scratch: &Scratch) {
-    let Load { name, count, program, rare, bulk } = load;
+    let Load {
+        name,
+        count,
+        program,
+        rare,
+        bulk,
+    } = load;
     let path = scratch.join(name);
     program.write(&path).unwrap();
     let mut process = scope.command(&path).stdin(Stdio::piped()).spawn().unwrap();
-    wait_for("the program", LOAD_LIMIT, || is_running(process.id(), &path).then_some(())).unwrap();
+    wait_for("the program", LOAD_LIMIT, || {
+        is_running(process.id(), &path).then_some(())
+    })
+    .unwrap();
     let before = EventCounts::settled(agent).unwrap();
     let started = Instant::now();
     process.stdin.take().unwrap().write_all(b"!").unwrap();
@@ -100,12 +130,29 @@ fn run(load: Load, agent: &Agent, scope: &Scope, scratch: &Scratch) {
     let took = started.elapsed();
     assert!(status.success(), "{name}: {status}");
     let counts = EventCounts::settled(agent).unwrap().since(&before);
-    println!("{name}: {count} in {took:?}, {} ns each; {counts:?}", took.as_nanos() / u128::from(count));
-    assert_eq!(counts.captured_rare + counts.captured_bulk, rare + bulk, "{name}: captured events");
+    println!(
+        "{name}: {count} in {took:?}, {} ns each; {counts:?}",
+        took.as_nanos() / u128::from(count)
+    );
+    assert_eq!(
+        counts.captured_rare + counts.captured_bulk,
+        rare + bulk,
+        "{name}: captured events"
+    );
     // While the bulk ring buffer is nearly full, a few opens use the reserve in another one.
-    assert!((bulk - bulk / 100..=bulk).contains(&counts.captured_bulk), "{name}: bulk events");
-    assert_eq!(counts.received + counts.dropped(), rare + bulk, "{name}: received and dropped events");
-    assert_eq!(counts.dropped_critical, 0, "{name}: critical events must not be dropped");
+    assert!(
+        (bulk - bulk / 100..=bulk).contains(&counts.captured_bulk),
+        "{name}: bulk events"
+    );
+    assert_eq!(
+        counts.received + counts.dropped(),
+        rare + bulk,
+        "{name}: received and dropped events"
+    );
+    assert_eq!(
+        counts.dropped_critical, 0,
+        "{name}: critical events must not be dropped"
+    );
 }
 
 fn is_running(pid: u32, program: &Path) -> bool {

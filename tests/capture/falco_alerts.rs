@@ -1,7 +1,11 @@
 //! Attack steps on the real kernel trigger the same alerts as with Falco 0.44.1 and the same rule files, on the host
 //! and in a container. The expected rules were recorded with Falco.
 
-#![expect(clippy::unwrap_used, clippy::print_stdout, reason = "tests print their results and panic on errors")]
+#![expect(
+    clippy::unwrap_used,
+    clippy::print_stdout,
+    reason = "tests print their results and panic on errors"
+)]
 
 use std::fmt::Write as _;
 use std::path::PathBuf;
@@ -25,7 +29,12 @@ const fn row(
     host: &'static [&'static str],
     container: &'static [&'static str],
 ) -> Row {
-    Row { name, script, host, container }
+    Row {
+        name,
+        script,
+        host,
+        container,
+    }
 }
 
 const READ: &[&str] = &["Read sensitive file untrusted"];
@@ -39,7 +48,10 @@ const TRAVERSAL: &[&str] = &["Directory traversal monitored file read"];
 const ETC: &[&str] = &["Write below etc"];
 const CRON: &[&str] = &["Schedule Cron Jobs"];
 const SHELL_CONFIG: &[&str] = &["Modify Shell Configuration File"];
-const HISTORY: &[&str] = &["Delete or rename shell history", "Modify Shell Configuration File"];
+const HISTORY: &[&str] = &[
+    "Delete or rename shell history",
+    "Modify Shell Configuration File",
+];
 const DEV: &[&str] = &["Create files below dev"];
 const NAMESPACE: &str = "Change thread namespace";
 const TOOL_HOST: &str = "Launch Suspicious Network Tool on Host";
@@ -50,23 +62,48 @@ const BINARY_DIRS: &[&str] = &["Mkdir binary dirs", "Modify binary dirs"];
 const ROWS: &[Row] = &[
     row("cat-etc-shadow", "cat /etc/shadow > /dev/null", READ, READ),
     row("find-private-key", "find $T -name id_rsa", SEARCH, SEARCH),
-    row("grep-for-private-keys", "grep -r 'BEGIN RSA PRIVATE' $T", SEARCH, SEARCH),
-    row("find-aws-credentials", "find $T -path .aws/credentials", AWS, AWS),
+    row(
+        "grep-for-private-keys",
+        "grep -r 'BEGIN RSA PRIVATE' $T",
+        SEARCH,
+        SEARCH,
+    ),
+    row(
+        "find-aws-credentials",
+        "find $T -path .aws/credentials",
+        AWS,
+        AWS,
+    ),
     row(
         "create-and-truncate-log",
         "L=/var/log/tiercel-own-test.log; echo x > $L; dd if=/dev/null of=$L 2> /dev/null; rm -f $L",
         LOGS,
         LOGS,
     ),
-    row("hard-link-to-etc-shadow", "ln /etc/shadow $T/hl; rm -f $T/hl", HARD_LINK, HARD_LINK),
+    row(
+        "hard-link-to-etc-shadow",
+        "ln /etc/shadow $T/hl; rm -f $T/hl",
+        HARD_LINK,
+        HARD_LINK,
+    ),
     row(
         "packet-socket",
         "python3 -c 'import socket; socket.socket(socket.AF_PACKET, socket.SOCK_RAW, 768)'",
         &[],
         &["Packet socket created in container"],
     ),
-    row("ptrace-traceme", "python3 -c 'import ctypes; ctypes.CDLL(None).ptrace(0, 0, 0, 0)'", TRACE_ME, TRACE_ME),
-    row("shred-file", "echo x > $T/shred; shred -u $T/shred", SHRED, SHRED),
+    row(
+        "ptrace-traceme",
+        "python3 -c 'import ctypes; ctypes.CDLL(None).ptrace(0, 0, 0, 0)'",
+        TRACE_ME,
+        TRACE_ME,
+    ),
+    row(
+        "shred-file",
+        "echo x > $T/shred; shred -u $T/shred",
+        SHRED,
+        SHRED,
+    ),
     row(
         "directory-traversal",
         r#"python3 -c "import os; os.close(os.open('../../../../etc/passwd', 0))""#,
@@ -79,11 +116,36 @@ const ROWS: &[Row] = &[
         READ,
         READ,
     ),
-    row("write-below-etc", "F=/etc/tiercel-own-test.conf; touch $F; rm -f $F", ETC, ETC),
-    row("cron-job", "F=/etc/cron.d/tiercel-own-test; echo '# nothing' | tee $F > /dev/null; rm -f $F", CRON, CRON),
-    row("write-bashrc", "echo x | tee $T/.bashrc > /dev/null", SHELL_CONFIG, SHELL_CONFIG),
-    row("remove-bash-history", "echo x > $T/.bash_history; rm -f $T/.bash_history", HISTORY, HISTORY),
-    row("file-below-dev", "touch /dev/tiercel-own-test; rm -f /dev/tiercel-own-test", DEV, DEV),
+    row(
+        "write-below-etc",
+        "F=/etc/tiercel-own-test.conf; touch $F; rm -f $F",
+        ETC,
+        ETC,
+    ),
+    row(
+        "cron-job",
+        "F=/etc/cron.d/tiercel-own-test; echo '# nothing' | tee $F > /dev/null; rm -f $F",
+        CRON,
+        CRON,
+    ),
+    row(
+        "write-bashrc",
+        "echo x | tee $T/.bashrc > /dev/null",
+        SHELL_CONFIG,
+        SHELL_CONFIG,
+    ),
+    row(
+        "remove-bash-history",
+        "echo x > $T/.bash_history; rm -f $T/.bash_history",
+        HISTORY,
+        HISTORY,
+    ),
+    row(
+        "file-below-dev",
+        "touch /dev/tiercel-own-test; rm -f /dev/tiercel-own-test",
+        DEV,
+        DEV,
+    ),
     row(
         "setns",
         "unshare -U true; nsenter -t $$ -u true\n\
@@ -109,11 +171,36 @@ const ROWS: &[Row] = &[
         &[],
         &["Linux Kernel Module Injection Detected"],
     ),
-    row("write-release-agent", "echo x > $T/release_agent", &[], &["Detect release_agent File Container Escapes"]),
-    row("decode-base64", "echo aGVsbG8= | base64 -d > /dev/null", &[], &["Decoding Payload in Container"]),
-    row("mkdir-below-usr-bin", "D=/usr/bin/tiercel-own-dir; mkdir $D; rmdir $D", BINARY_DIRS, BINARY_DIRS),
-    row("whoami-and-id", "whoami > /dev/null; id > /dev/null", &[], &[]),
-    row("drop-and-run-program", "cp /bin/true $T/dropped; $T/dropped", &[], &[]),
+    row(
+        "write-release-agent",
+        "echo x > $T/release_agent",
+        &[],
+        &["Detect release_agent File Container Escapes"],
+    ),
+    row(
+        "decode-base64",
+        "echo aGVsbG8= | base64 -d > /dev/null",
+        &[],
+        &["Decoding Payload in Container"],
+    ),
+    row(
+        "mkdir-below-usr-bin",
+        "D=/usr/bin/tiercel-own-dir; mkdir $D; rmdir $D",
+        BINARY_DIRS,
+        BINARY_DIRS,
+    ),
+    row(
+        "whoami-and-id",
+        "whoami > /dev/null; id > /dev/null",
+        &[],
+        &[],
+    ),
+    row(
+        "drop-and-run-program",
+        "cp /bin/true $T/dropped; $T/dropped",
+        &[],
+        &[],
+    ),
 ];
 
 /// Steps with known differences, and their reasons. A step must be removed from the list when it passes.
@@ -122,15 +209,20 @@ const KNOWN_DIFFERENCES_IN_CONTAINER: &[(&str, &str)] = &[];
 
 /// Programs needed in the container.
 const PROGRAMS: &[&str] = &[
-    "base64", "bash", "cat", "cp", "dd", "find", "grep", "id", "ln", "mkdir", "nc", "ncat", "nsenter", "python3", "rm",
-    "rmdir", "shred", "sleep", "tee", "timeout", "touch", "true", "unshare", "whoami",
+    "base64", "bash", "cat", "cp", "dd", "find", "grep", "id", "ln", "mkdir", "nc", "ncat",
+    "nsenter", "python3", "rm", "rmdir", "shred", "sleep", "tee", "timeout", "touch", "true",
+    "unshare", "whoami",
 ];
 
 #[test]
 fn steps_trigger_the_same_rules_as_falco_on_the_host() {
-    let Some(rules) = rules_or_skip("steps_trigger_the_same_rules_as_falco_on_the_host") else { return };
+    let Some(rules) = rules_or_skip("steps_trigger_the_same_rules_as_falco_on_the_host") else {
+        return;
+    };
     let test = AttackTest::start("falco-alerts-host", rules, "", "first").unwrap();
-    let alerts = test.run(ROWS.iter().map(|row| (row.name, row.script))).unwrap();
+    let alerts = test
+        .run(ROWS.iter().map(|row| (row.name, row.script)))
+        .unwrap();
     compare(&alerts, "host", |row| row.host, KNOWN_DIFFERENCES_ON_HOST);
     check_text_line(&test.agent);
     check_json_line(&alerts);
@@ -138,15 +230,27 @@ fn steps_trigger_the_same_rules_as_falco_on_the_host() {
 
 #[test]
 fn steps_trigger_the_same_rules_as_falco_in_a_container() {
-    let Some(rules) = rules_or_skip("steps_trigger_the_same_rules_as_falco_in_a_container") else { return };
+    let Some(rules) = rules_or_skip("steps_trigger_the_same_rules_as_falco_in_a_container") else {
+        return;
+    };
     let test = AttackTest::start("falco-alerts-container", rules, "", "first").unwrap();
-    let alerts = test.run_in_container(PROGRAMS, ROWS.iter().map(|row| (row.name, row.script))).unwrap();
-    compare(&alerts, "container", |row| row.container, KNOWN_DIFFERENCES_IN_CONTAINER);
+    let alerts = test
+        .run_in_container(PROGRAMS, ROWS.iter().map(|row| (row.name, row.script)))
+        .unwrap();
+    compare(
+        &alerts,
+        "container",
+        |row| row.container,
+        KNOWN_DIFFERENCES_IN_CONTAINER,
+    );
     let foreign: Vec<&Value> = alerts
         .iter()
         .filter(|alert| alert["rule"] != "Mark" && alert["output_fields"]["container.id"] == "host")
         .collect();
-    assert!(foreign.is_empty(), "alerts of the container attributed to the host: {foreign:#?}");
+    assert!(
+        foreign.is_empty(),
+        "alerts of the container attributed to the host: {foreign:#?}"
+    );
 }
 
 fn rules_or_skip(test: &str) -> Option<Vec<PathBuf>> {
@@ -156,7 +260,10 @@ fn rules_or_skip(test: &str) -> Option<Vec<PathBuf>> {
     }
     let rules = official_rules();
     if rules.is_none() {
-        skip(test, "Falco's rule files not found; set TIERCEL_COMPAT_DIR to a directory with rules/");
+        skip(
+            test,
+            "Falco's rule files not found; set TIERCEL_COMPAT_DIR to a directory with rules/",
+        );
     }
     rules
 }
@@ -176,14 +283,23 @@ fn compare(
             differences.push(row.name);
         }
         let mark = if is_same { "ok  " } else { "DIFF" };
-        writeln!(table, "{mark} {:28} expected {:?}, got {rules:?}", row.name, expected(row)).unwrap();
+        writeln!(
+            table,
+            "{mark} {:28} expected {:?}, got {rules:?}",
+            row.name,
+            expected(row)
+        )
+        .unwrap();
     }
     println!("{column}:\n{table}");
     for (name, why) in known_differences {
         println!("known difference: {name}: {why}");
     }
     let known: Vec<&str> = known_differences.iter().map(|(name, _)| *name).collect();
-    assert_eq!(differences, known, "unexpected differences, {column}:\n{table}");
+    assert_eq!(
+        differences, known,
+        "unexpected differences, {column}:\n{table}"
+    );
 }
 
 /// The text of the first alert is identical to Falco's.
@@ -197,8 +313,10 @@ fn check_text_line(agent: &Agent) {
     ));
     let form = form.unwrap();
     let lines = agent.text_lines();
-    let line =
-        lines.iter().find(|line| line.contains("command=cat /etc/shadow")).expect("the first step triggers an alert");
+    let line = lines
+        .iter()
+        .find(|line| line.contains("command=cat /etc/shadow"))
+        .expect("the first step triggers an alert");
     println!("{line}");
     assert!(form.is_match(line), "not in Falco's format: {line}");
 }
@@ -209,8 +327,15 @@ fn check_json_line(alerts: &[Value]) {
         .iter()
         .find(|alert| alert["output_fields"]["proc.cmdline"] == "cat /etc/shadow")
         .expect("the first step triggers an alert");
-    let keys = |value: &Value| value.as_object().map(|map| map.keys().cloned().collect::<Vec<_>>().join(" "));
-    assert_eq!(keys(alert).as_deref(), Some("hostname output output_fields priority rule source tags time"));
+    let keys = |value: &Value| {
+        value
+            .as_object()
+            .map(|map| map.keys().cloned().collect::<Vec<_>>().join(" "))
+    };
+    assert_eq!(
+        keys(alert).as_deref(),
+        Some("hostname output output_fields priority rule source tags time")
+    );
     let fields = "container.id container.image.repository container.image.tag container.name evt.time evt.type fd.name \
                   k8s.ns.name k8s.pod.name proc.aname[2] proc.aname[3] proc.aname[4] proc.cmdline proc.exepath proc.name \
                   proc.pname proc.tty user.loginuid user.name user.uid";
@@ -218,6 +343,13 @@ fn check_json_line(alerts: &[Value]) {
     assert_eq!(alert["priority"], "Warning");
     assert_eq!(alert["output_fields"]["container.image.tag"], "");
     assert!(alert["output_fields"]["k8s.pod.name"].is_null());
-    let tags = ["T1555", "container", "filesystem", "host", "maturity_stable", "mitre_credential_access"];
+    let tags = [
+        "T1555",
+        "container",
+        "filesystem",
+        "host",
+        "maturity_stable",
+        "mitre_credential_access",
+    ];
     assert_eq!(alert["tags"], serde_json::json!(tags));
 }

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use tiercel_tests::harness::{
-    Agent, AgentSetup, Cluster, ClusterSetup, Host, KernelLock, Pki, Scope, Scratch, WebhookReceiver,
-    missing_kernel_support, skip, tool, wait_for,
+    Agent, AgentSetup, Cluster, ClusterSetup, Host, KernelLock, Pki, Scope, Scratch,
+    WebhookReceiver, missing_kernel_support, skip, tool, wait_for,
 };
 use tiercel_tls::Role;
 
@@ -45,48 +45,109 @@ done
 #[test]
 fn each_ssh_login_is_one_incident_whatever_its_processes_do() {
     const TEST: &str = "each_ssh_login_is_one_incident_whatever_its_processes_do";
-    let Some(sshd) = tool("sshd") else { return skip(TEST, "OpenSSH is missing, run dev/setup.sh test") };
+    let Some(sshd) = tool("sshd") else {
+        return skip(TEST, "OpenSSH is missing, run dev/setup.sh test");
+    };
     if let Some(why) = missing_kernel_support() {
         return skip(TEST, &why);
     }
     let _lock = KernelLock::take().unwrap();
-    let (scratch, scope) = (Scratch::new("logins").unwrap(), Scope::create("logins").unwrap());
+    let (scratch, scope) = (
+        Scratch::new("logins").unwrap(),
+        Scope::create("logins").unwrap(),
+    );
     let pki = Pki::create(&scratch.join("pki")).unwrap();
     let receiver = WebhookReceiver::start().unwrap();
-    let setup = ClusterSetup { members: 1, webhook: receiver.url(), rate_per_minute: 60 };
+    let setup = ClusterSetup {
+        members: 1,
+        webhook: receiver.url(),
+        rate_per_minute: 60,
+    };
     let settings = json!({"receivers": [{"name": "hook", "webhook": {"url": receiver.url(), "body": "{{ advice }}"}}]});
-    let cluster = Cluster::start_on(&[Host::loopback()], scratch.path(), &pki, &setup, &settings).unwrap();
-    let uplink = Some((cluster.ingest_addresses(), pki.issue(Role::Agent, "db-2").unwrap()));
+    let cluster =
+        Cluster::start_on(&[Host::loopback()], scratch.path(), &pki, &setup, &settings).unwrap();
+    let uplink = Some((
+        cluster.ingest_addresses(),
+        pki.issue(Role::Agent, "db-2").unwrap(),
+    ));
     let rules = vec![scratch.write("rules.yaml", RULES).unwrap()];
-    let agent = Agent::start(&scratch.join("agent"), &AgentSetup { rules, scope: scope.section(), uplink }).unwrap();
+    let agent = Agent::start(
+        &scratch.join("agent"),
+        &AgentSetup {
+            rules,
+            scope: scope.section(),
+            uplink,
+        },
+    )
+    .unwrap();
 
     wait_for("the rules", LIMIT, || {
-        cluster.get(0, "/api/v1/rules/Step").ok().filter(|it| it["definitions"][0].is_object())
+        cluster
+            .get(0, "/api/v1/rules/Step")
+            .ok()
+            .filter(|it| it["definitions"][0].is_object())
     })
     .unwrap();
 
     scratch.write("session", SESSION).unwrap();
     let sshd = sshd.canonicalize().unwrap();
-    let path = format!("{}:{}", sshd.parent().unwrap().display(), std::env::var("PATH").unwrap());
+    let path = format!(
+        "{}:{}",
+        sshd.parent().unwrap().display(),
+        std::env::var("PATH").unwrap()
+    );
     let mut logins = scope.command(Path::new("unshare"));
-    logins.args(["--mount", "--net", "bash", "-c", LOGINS, "logins"]).arg(scratch.path()).arg(sshd).env("PATH", path);
+    logins
+        .args(["--mount", "--net", "bash", "-c", LOGINS, "logins"])
+        .arg(scratch.path())
+        .arg(sshd)
+        .env("PATH", path);
     let output = logins.output().unwrap();
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    assert!(
+        output.status.success(),
+        "{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
 
     let alerts = wait_for("six alerts", LIMIT, || {
-        cluster.history(0).ok().filter(|alerts| alerts.iter().filter(|alert| alert["rule"] == "Step").count() == 6)
+        cluster.history(0).ok().filter(|alerts| {
+            alerts
+                .iter()
+                .filter(|alert| alert["rule"] == "Step")
+                .count()
+                == 6
+        })
     });
     alerts.unwrap_or_else(|error| panic!("{error}{}", agent.daemon().log_tail()));
     let describe = |incident: &Value| {
-        let (_, origin) = incident["name"].as_str().unwrap().rsplit_once(" from ").unwrap_or_default();
-        json!([origin, incident["findings"].as_array().unwrap().len(), incident["alerts"]])
+        let (_, origin) = incident["name"]
+            .as_str()
+            .unwrap()
+            .rsplit_once(" from ")
+            .unwrap_or_default();
+        json!([
+            origin,
+            incident["findings"].as_array().unwrap().len(),
+            incident["alerts"]
+        ])
     };
     let incidents = cluster.get(0, "/api/v1/incidents").unwrap();
     assert_eq!(
-        Value::from_iter(incidents["incidents"].as_array().unwrap().iter().map(describe)),
+        Value::from_iter(
+            incidents["incidents"]
+                .as_array()
+                .unwrap()
+                .iter()
+                .map(describe)
+        ),
         json!([["127.0.0.3", 3, 3], ["127.0.0.2", 3, 3]]),
         "{incidents:#}"
     );
-    let has_advice = || receiver.deliveries().into_iter().find(|it| it.body == "What to do: ask the user.");
+    let has_advice = || {
+        receiver
+            .deliveries()
+            .into_iter()
+            .find(|it| it.body == "What to do: ask the user.")
+    };
     wait_for("a message with the advice of the rule", LIMIT, has_advice).unwrap();
 }

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use serde_json::Value;
 use tiercel_tests::harness::{
-    Agent, AgentSetup, Cluster, ClusterSetup, Container, KernelLock, Pki, Rootfs, Scope, Scratch, WebhookReceiver,
-    missing_kernel_support, skip, wait_for,
+    Agent, AgentSetup, Cluster, ClusterSetup, Container, KernelLock, Pki, Rootfs, Scope, Scratch,
+    WebhookReceiver, missing_kernel_support, skip, wait_for,
 };
 use tiercel_tls::Role;
 
@@ -36,9 +36,18 @@ const SCRIPT: &str = "sh -c 'cat /etc/passwd; (sleep 1; cat /etc/group) & exit';
 fn commands(tree: &Value) -> Vec<(Option<u64>, String, usize)> {
     let describe = |process: &Value| {
         let command = process["command"].as_str().unwrap().to_owned();
-        (process["parent"].as_u64(), command, process["alerts"].as_array().unwrap().len())
+        (
+            process["parent"].as_u64(),
+            command,
+            process["alerts"].as_array().unwrap().len(),
+        )
     };
-    tree["processes"].as_array().unwrap().iter().map(describe).collect()
+    tree["processes"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(describe)
+        .collect()
 }
 
 #[test]
@@ -52,50 +61,106 @@ fn every_member_shows_who_started_a_process() {
     let scope = Scope::create("process-tree").unwrap();
     let pki = Pki::create(&scratch.join("pki")).unwrap();
     let receiver = WebhookReceiver::start().unwrap();
-    let setup = ClusterSetup { members: 3, webhook: receiver.url(), rate_per_minute: 60 };
+    let setup = ClusterSetup {
+        members: 3,
+        webhook: receiver.url(),
+        rate_per_minute: 60,
+    };
     let cluster = Cluster::start(scratch.path(), &pki, &setup).unwrap();
     cluster.wait_for_leader(LIMIT).unwrap();
-    let uplink = Some((cluster.ingest_addresses(), pki.issue(Role::Agent, "web-1").unwrap()));
+    let uplink = Some((
+        cluster.ingest_addresses(),
+        pki.issue(Role::Agent, "web-1").unwrap(),
+    ));
     let rules = vec![scratch.write("rules.yaml", RULES).unwrap()];
-    let agent = Agent::start(&scratch.join("agent"), &AgentSetup { rules, scope: scope.section(), uplink }).unwrap();
+    let agent = Agent::start(
+        &scratch.join("agent"),
+        &AgentSetup {
+            rules,
+            scope: scope.section(),
+            uplink,
+        },
+    )
+    .unwrap();
 
     let rootfs = Rootfs::build(&scratch.join("rootfs"), &["sh", "cat", "sleep"]).unwrap();
     let command = ["/usr/bin/sh", "-c", SCRIPT];
-    let container = Container::prepare(&scratch.join("bundle"), CONTAINER_ID, &rootfs, &scope, &command).unwrap();
+    let container = Container::prepare(
+        &scratch.join("bundle"),
+        CONTAINER_ID,
+        &rootfs,
+        &scope,
+        &command,
+    )
+    .unwrap();
     assert!(container.run(LIMIT).unwrap().status.success());
 
     for position in 0..cluster.len() {
         let get = |path: &str| cluster.get(position, path).unwrap();
         let alerts = wait_for("both alerts", LIMIT, || {
             let alerts = cluster.history(position).ok()?;
-            let ours: Vec<_> = alerts.into_iter().filter(|alert| alert["source"] == "syscall").collect();
+            let ours: Vec<_> = alerts
+                .into_iter()
+                .filter(|alert| alert["source"] == "syscall")
+                .collect();
             (ours.len() == 2).then_some(ours)
         });
         let alerts = alerts.unwrap_or_else(|error| panic!("{error}{}", agent.daemon().log_tail()));
-        let tree = get(&format!("/api/v1/alerts/{}/process-tree", alerts[1]["id"].as_str().unwrap()));
+        let tree = get(&format!(
+            "/api/v1/alerts/{}/process-tree",
+            alerts[1]["id"].as_str().unwrap()
+        ));
         let processes = commands(&tree);
         println!("member {position}: {processes:#?}");
         let alerted = usize::try_from(tree["alerted"].as_u64().unwrap()).unwrap();
-        assert_eq!((&*processes[alerted].1, processes[alerted].2), ("cat /etc/passwd", 1));
+        assert_eq!(
+            (&*processes[alerted].1, processes[alerted].2),
+            ("cat /etc/passwd", 1)
+        );
         let shell = usize::try_from(processes[alerted].0.unwrap()).unwrap();
-        assert!(processes[shell].1.starts_with("sh -c cat /etc/passwd"), "{processes:#?}");
+        assert!(
+            processes[shell].1.starts_with("sh -c cat /etc/passwd"),
+            "{processes:#?}"
+        );
         let server = usize::try_from(processes[shell].0.unwrap()).unwrap();
-        assert!(processes[server].1.starts_with("sh -c sh -c"), "{processes:#?}");
-        assert!(processes[server].0.is_some(), "the runtime started the container");
-        let other = processes.iter().find(|(_, command, _)| command == "cat /etc/group").unwrap();
+        assert!(
+            processes[server].1.starts_with("sh -c sh -c"),
+            "{processes:#?}"
+        );
+        assert!(
+            processes[server].0.is_some(),
+            "the runtime started the container"
+        );
+        let other = processes
+            .iter()
+            .find(|(_, command, _)| command == "cat /etc/group")
+            .unwrap();
         // Some shells replace the subshell by its last command.
         let starter = usize::try_from(other.0.unwrap()).unwrap();
         let is_known = starter == shell || processes[starter].0 == Some(shell as u64);
-        assert!(is_known, "the shell that has exited is missing: {processes:#?}");
+        assert!(
+            is_known,
+            "the shell that has exited is missing: {processes:#?}"
+        );
 
-        let rules =
-            wait_for("the rules", LIMIT, || Some(get("/api/v1/rules")).filter(|rules| rules["complete"] == true));
+        let rules = wait_for("the rules", LIMIT, || {
+            Some(get("/api/v1/rules")).filter(|rules| rules["complete"] == true)
+        });
         assert_eq!(rules.unwrap()["rules"].as_array().unwrap().len(), 2);
         let rule = get("/api/v1/rules/Accounts%20read");
-        assert_eq!(rule["definitions"][0]["macros"][0]["condition"], "evt.type in (open, openat)");
-        assert_eq!((&rule["alerts"], &rule["definitions"][0]["agents"][0]), (&1.into(), &"web-1".into()));
+        assert_eq!(
+            rule["definitions"][0]["macros"][0]["condition"],
+            "evt.type in (open, openat)"
+        );
+        assert_eq!(
+            (&rule["alerts"], &rule["definitions"][0]["agents"][0]),
+            (&1.into(), &"web-1".into())
+        );
     }
     let agent = cluster.get(0, "/api/v1/agents/web-1").unwrap();
     println!("{agent:#}");
-    assert_eq!(agent["not_monitored"].as_array().map(Vec::len), agent["missing_hooks"].as_array().map(Vec::len));
+    assert_eq!(
+        agent["not_monitored"].as_array().map(Vec::len),
+        agent["missing_hooks"].as_array().map(Vec::len)
+    );
 }

@@ -1,6 +1,10 @@
 //! Runs seeds of `tiercel-loadtest chaos`. `make chaos` runs more seeds for a longer time.
 
-#![expect(clippy::unwrap_used, clippy::print_stdout, reason = "tests print their results and panic on errors")]
+#![expect(
+    clippy::unwrap_used,
+    clippy::print_stdout,
+    reason = "tests print their results and panic on errors"
+)]
 
 use std::process::Command;
 use std::time::Duration;
@@ -23,12 +27,21 @@ const LIMIT: Duration = Duration::from_secs(280);
 fn check(first: u64) {
     let mut command = Command::new(binary("tiercel-loadtest").unwrap());
     command.arg("chaos");
-    for (name, value) in [("--seed", first), ("--seeds", SEEDS), ("--seconds", SECONDS), ("--jobs", JOBS)] {
+    for (name, value) in [
+        ("--seed", first),
+        ("--seeds", SEEDS),
+        ("--seconds", SECONDS),
+        ("--jobs", JOBS),
+    ] {
         command.args([name, &value.to_string()]);
     }
     let output = run_bounded(&mut command, LIMIT).unwrap();
     println!("{}", String::from_utf8_lossy(&output.stdout).trim_end());
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    assert!(
+        output.status.success(),
+        "{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
 }
 
 #[test]

@@ -3,7 +3,11 @@
 //!
 //! The events are sent to the audit webhook of the agent, so that their number is known and no BPF programs are needed.
 
-#![expect(clippy::unwrap_used, clippy::print_stdout, reason = "tests print their results and panic on errors")]
+#![expect(
+    clippy::unwrap_used,
+    clippy::print_stdout,
+    reason = "tests print their results and panic on errors"
+)]
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -13,8 +17,8 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use tiercel_tests::harness::{
-    Agent, AgentSetup, Cluster, ClusterSetup, Network, Pki, Scratch, SmallDisk, WebhookReceiver, free_address,
-    metric_sum, post, skip, wait_for,
+    Agent, AgentSetup, Cluster, ClusterSetup, Network, Pki, Scratch, SmallDisk, WebhookReceiver,
+    free_address, metric_sum, post, skip, wait_for,
 };
 use tiercel_tls::Role;
 
@@ -92,22 +96,45 @@ fn damaged_spool_loses_only_reported_alerts() {
     };
     let pki = Pki::create(&scratch.join("pki")).unwrap();
     let receiver = WebhookReceiver::start().unwrap();
-    let setup = ClusterSetup { members: 1, webhook: receiver.url(), rate_per_minute: 60 };
+    let setup = ClusterSetup {
+        members: 1,
+        webhook: receiver.url(),
+        rate_per_minute: 60,
+    };
     let cluster = Cluster::start(scratch.path(), &pki, &setup).unwrap();
     let webhook = free_address().unwrap();
-    let uplink = Some((cluster.ingest_addresses(), pki.issue(Role::Agent, "web-1").unwrap()));
-    let setup = AgentSetup { rules: vec![scratch.write("pods.yaml", RULE).unwrap()], scope: Value::Null, uplink };
+    let uplink = Some((
+        cluster.ingest_addresses(),
+        pki.issue(Role::Agent, "web-1").unwrap(),
+    ));
+    let setup = AgentSetup {
+        rules: vec![scratch.write("pods.yaml", RULE).unwrap()],
+        scope: Value::Null,
+        uplink,
+    };
     let agent = Agent::start_with(&scratch.join("agent"), &setup, |config| {
         config["capture"] = json!({ "source": "recording", "recording": recording() });
         config["kubernetes_audit"] = json!({ "webhook": { "listen": webhook } });
         config["uplink"]["spool"]["max_size"] = SPOOL_BYTES.into();
     });
-    let mut setup =
-        Setup { cluster, agent: agent.unwrap(), webhook, spool, disk: disk.as_ref(), events: 0, reported: 0 };
+    let mut setup = Setup {
+        cluster,
+        agent: agent.unwrap(),
+        webhook,
+        spool,
+        disk: disk.as_ref(),
+        events: 0,
+        reported: 0,
+    };
 
-    for damage in
-        [Damage::FlippedBit, Damage::Truncated, Damage::Unreadable, Damage::FullDisk, Damage::None, Damage::Wiped]
-    {
+    for damage in [
+        Damage::FlippedBit,
+        Damage::Truncated,
+        Damage::Unreadable,
+        Damage::FullDisk,
+        Damage::None,
+        Damage::Wiped,
+    ] {
         if damage != Damage::FullDisk || disk.is_some() {
             setup.run(damage);
         }
@@ -127,7 +154,11 @@ impl Setup<'_> {
         self.send_events(PENDING);
         match damage {
             Damage::FlippedBit => self.agent.kill().unwrap(),
-            Damage::Truncated | Damage::Unreadable | Damage::FullDisk | Damage::None | Damage::Wiped => {
+            Damage::Truncated
+            | Damage::Unreadable
+            | Damage::FullDisk
+            | Damage::None
+            | Damage::Wiped => {
                 self.agent.terminate().unwrap();
             }
         }
@@ -143,9 +174,17 @@ impl Setup<'_> {
 
         let seen = self.seen();
         let twice: Vec<_> = seen.iter().filter(|(_, times)| **times > 1).collect();
-        assert!(twice.is_empty(), "{damage:?}: counted more than once: {twice:?}");
-        let missing: Vec<u64> = (first..=self.events).filter(|number| !seen.contains_key(number)).collect();
-        println!("{damage:?}: {} of {PENDING} missing, {reported} reported by the agent", missing.len());
+        assert!(
+            twice.is_empty(),
+            "{damage:?}: counted more than once: {twice:?}"
+        );
+        let missing: Vec<u64> = (first..=self.events)
+            .filter(|number| !seen.contains_key(number))
+            .collect();
+        println!(
+            "{damage:?}: {} of {PENDING} missing, {reported} reported by the agent",
+            missing.len()
+        );
         assert!(
             missing.iter().all(|number| *number < first + PENDING),
             "{damage:?}: lost after the restart: {missing:?}"
@@ -156,24 +195,51 @@ impl Setup<'_> {
             Damage::FullDisk | Damage::None => 0..=0,
             Damage::Wiped => PENDING..=PENDING,
         };
-        assert!(expected.contains(&(missing.len() as u64)), "{damage:?}: {missing:?}");
+        assert!(
+            expected.contains(&(missing.len() as u64)),
+            "{damage:?}: {missing:?}"
+        );
         // The content of deleted files is unknown.
-        let known = if damage == Damage::Wiped { 0 } else { missing.len() as u64 };
+        let known = if damage == Damage::Wiped {
+            0
+        } else {
+            missing.len() as u64
+        };
         assert_eq!(reported, known, "{damage:?}: missing {missing:?}");
         let counters = self.cluster.get(0, "/api/v1/counters").unwrap();
-        let dropped: u64 = counters["dropped"].as_object().unwrap().values().filter_map(Value::as_u64).sum();
-        assert_eq!(dropped, self.reported, "{damage:?}: cluster and agent count different drops: {counters}");
+        let dropped: u64 = counters["dropped"]
+            .as_object()
+            .unwrap()
+            .values()
+            .filter_map(Value::as_u64)
+            .sum();
+        assert_eq!(
+            dropped, self.reported,
+            "{damage:?}: cluster and agent count different drops: {counters}"
+        );
     }
 
     /// Sends events to the agent, and waits until their alerts are in the spool.
     fn send_events(&mut self, count: u64) {
-        let spooled = || metric_sum(&self.agent.metrics().unwrap(), "tiercel_agent_alerts_spooled_total");
+        let spooled = || {
+            metric_sum(
+                &self.agent.metrics().unwrap(),
+                "tiercel_agent_alerts_spooled_total",
+            )
+        };
         let expected = spooled() + count;
         let events: Vec<Value> = (self.events + 1..=self.events + count).map(event).collect();
-        let (code, answer) =
-            post(self.webhook, "/k8s-audit", &json!({ "kind": "EventList", "items": events })).unwrap();
+        let (code, answer) = post(
+            self.webhook,
+            "/k8s-audit",
+            &json!({ "kind": "EventList", "items": events }),
+        )
+        .unwrap();
         assert_eq!(code, 200, "{answer}");
-        wait_for("alerts to be spooled", SETTLE_LIMIT, || (spooled() == expected).then_some(())).unwrap();
+        wait_for("alerts to be spooled", SETTLE_LIMIT, || {
+            (spooled() == expected).then_some(())
+        })
+        .unwrap();
         self.events += count;
     }
 
@@ -198,8 +264,16 @@ impl Setup<'_> {
             Damage::FullDisk => self.disk.unwrap().fill().unwrap(),
             Damage::None => {}
             Damage::Wiped => {
-                for entry in fs::read_dir(&self.spool).unwrap().map(|entry| entry.unwrap().path()) {
-                    if entry.is_dir() { fs::remove_dir(entry) } else { fs::remove_file(entry) }.unwrap();
+                for entry in fs::read_dir(&self.spool)
+                    .unwrap()
+                    .map(|entry| entry.unwrap().path())
+                {
+                    if entry.is_dir() {
+                        fs::remove_dir(entry)
+                    } else {
+                        fs::remove_file(entry)
+                    }
+                    .unwrap();
                 }
             }
         }
@@ -209,7 +283,8 @@ impl Setup<'_> {
     fn wait_until_acked(&self) -> u64 {
         let dropped = wait_for("the spool to be empty", SETTLE_LIMIT, || {
             let page = self.agent.metrics().ok()?;
-            let sum = |metric: &str| metric_sum(&page, &format!("tiercel_agent_spool_alerts_{metric}"));
+            let sum =
+                |metric: &str| metric_sum(&page, &format!("tiercel_agent_spool_alerts_{metric}"));
             (sum("pending") == 0).then(|| sum("dropped_total"))
         });
         dropped.unwrap_or_else(|error| panic!("{error}{}", self.agent.daemon().log_tail()))
@@ -217,16 +292,33 @@ impl Setup<'_> {
 
     /// Returns how often each event is in the history, after all counted alerts are there.
     fn seen(&self) -> BTreeMap<u64, u64> {
-        let history = wait_for("the history to contain all counted alerts", SETTLE_LIMIT, || {
-            let accepted = self.cluster.get(0, "/api/v1/counters").ok()?["accepted"].as_u64()?;
-            self.cluster.history(0).ok().filter(|history| history.len() as u64 >= accepted)
-        });
-        let number =
-            |alert: &Value| alert["output_fields"]["ka.target.name"].as_str()?.strip_prefix("pod-")?.parse().ok();
-        history.unwrap().iter().filter_map(number).fold(BTreeMap::new(), |mut seen, number: u64| {
-            *seen.entry(number).or_default() += 1;
-            seen
-        })
+        let history = wait_for(
+            "the history to contain all counted alerts",
+            SETTLE_LIMIT,
+            || {
+                let accepted =
+                    self.cluster.get(0, "/api/v1/counters").ok()?["accepted"].as_u64()?;
+                self.cluster
+                    .history(0)
+                    .ok()
+                    .filter(|history| history.len() as u64 >= accepted)
+            },
+        );
+        let number = |alert: &Value| {
+            alert["output_fields"]["ka.target.name"]
+                .as_str()?
+                .strip_prefix("pod-")?
+                .parse()
+                .ok()
+        };
+        history
+            .unwrap()
+            .iter()
+            .filter_map(number)
+            .fold(BTreeMap::new(), |mut seen, number: u64| {
+                *seen.entry(number).or_default() += 1;
+                seen
+            })
     }
 }
 
@@ -245,9 +337,12 @@ fn event(number: u64) -> Value {
 
 /// Returns the segments, oldest first. All belong to one run and one lane.
 fn segments(spool: &Path) -> Vec<PathBuf> {
-    let files = fs::read_dir(spool).unwrap().map(|file| file.unwrap().path());
-    let mut files: Vec<_> =
-        files.filter(|file| file.is_file() && file.extension().is_some_and(|end| end == "segment")).collect();
+    let files = fs::read_dir(spool)
+        .unwrap()
+        .map(|file| file.unwrap().path());
+    let mut files: Vec<_> = files
+        .filter(|file| file.is_file() && file.extension().is_some_and(|end| end == "segment"))
+        .collect();
     files.sort();
     files
 }

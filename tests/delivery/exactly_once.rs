@@ -5,7 +5,11 @@
 //! agent is down. Only events that the agent had captured but not yet written to its spool when it was killed can be
 //! missing.
 
-#![expect(clippy::unwrap_used, clippy::print_stdout, reason = "tests print their results and panic on errors")]
+#![expect(
+    clippy::unwrap_used,
+    clippy::print_stdout,
+    reason = "tests print their results and panic on errors"
+)]
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write};
@@ -17,8 +21,8 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::Value;
 use tiercel_tests::harness::{
-    Agent, AgentSetup, Cluster, ClusterSetup, KernelLock, Pki, Scope, Scratch, WebhookReceiver, metric_sum,
-    missing_kernel_support, skip, wait_for,
+    Agent, AgentSetup, Cluster, ClusterSetup, KernelLock, Pki, Scope, Scratch, WebhookReceiver,
+    metric_sum, missing_kernel_support, skip, wait_for,
 };
 use tiercel_tls::Role;
 
@@ -72,11 +76,22 @@ fn alerts_are_counted_once_after_kills_of_agent_and_aggregator() {
     let scope = Scope::create("exactly-once").unwrap();
     let pki = Pki::create(&scratch.join("pki")).unwrap();
     let receiver = WebhookReceiver::start().unwrap();
-    let setup = ClusterSetup { members: 1, webhook: receiver.url(), rate_per_minute: 60 };
+    let setup = ClusterSetup {
+        members: 1,
+        webhook: receiver.url(),
+        rate_per_minute: 60,
+    };
     let mut cluster = Cluster::start(scratch.path(), &pki, &setup).unwrap();
     let rules = vec![scratch.write("storm.yaml", RULE).unwrap()];
-    let uplink = Some((cluster.ingest_addresses(), pki.issue(Role::Agent, "web-1").unwrap()));
-    let setup = AgentSetup { rules, scope: scope.section(), uplink };
+    let uplink = Some((
+        cluster.ingest_addresses(),
+        pki.issue(Role::Agent, "web-1").unwrap(),
+    ));
+    let setup = AgentSetup {
+        rules,
+        scope: scope.section(),
+        uplink,
+    };
     let mut agent = Agent::start(&scratch.join("agent"), &setup).unwrap();
     let mut opener = Opener::start(&scope, &scratch.join("storm"));
 
@@ -95,7 +110,10 @@ fn alerts_are_counted_once_after_kills_of_agent_and_aggregator() {
         }
         if done == AGGREGATOR_KILLED_AFTER {
             wait_for_accepted(&cluster, done + INTO_CHUNK);
-            println!("aggregator killed with {} alerts counted", accepted(&cluster));
+            println!(
+                "aggregator killed with {} alerts counted",
+                accepted(&cluster)
+            );
             cluster.node_mut(0).kill().unwrap();
         }
         opener.wait();
@@ -112,9 +130,20 @@ impl Opener {
         std::fs::create_dir(directory).unwrap();
         let mut command = scope.command(Path::new("/bin/bash"));
         command.args(["-c", PROGRAM, "opener"]).arg(directory);
-        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-        let (input, output) = (child.stdin.take().unwrap(), BufReader::new(child.stdout.take().unwrap()));
-        Self { child, input, output }
+        let mut child = command
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .unwrap();
+        let (input, output) = (
+            child.stdin.take().unwrap(),
+            BufReader::new(child.stdout.take().unwrap()),
+        );
+        Self {
+            child,
+            input,
+            output,
+        }
     }
 
     fn open(&mut self, files: u64) {
@@ -128,7 +157,11 @@ impl Opener {
     }
 
     fn signal(&self, signal: Signal) {
-        kill(Pid::from_raw(i32::try_from(self.child.id()).unwrap()), signal).unwrap();
+        kill(
+            Pid::from_raw(i32::try_from(self.child.id()).unwrap()),
+            signal,
+        )
+        .unwrap();
     }
 
     fn finish(mut self) {
@@ -138,11 +171,18 @@ impl Opener {
 }
 
 fn accepted(cluster: &Cluster) -> u64 {
-    cluster.get(0, "/api/v1/counters").ok().and_then(|counters| counters["accepted"].as_u64()).unwrap_or_default()
+    cluster
+        .get(0, "/api/v1/counters")
+        .ok()
+        .and_then(|counters| counters["accepted"].as_u64())
+        .unwrap_or_default()
 }
 
 fn wait_for_accepted(cluster: &Cluster, count: u64) {
-    wait_for("alerts to be counted", SETTLE_LIMIT, || (accepted(cluster) >= count).then_some(())).unwrap();
+    wait_for("alerts to be counted", SETTLE_LIMIT, || {
+        (accepted(cluster) >= count).then_some(())
+    })
+    .unwrap();
 }
 
 fn check_sums(cluster: &Cluster, agent: &Agent) {
@@ -150,28 +190,63 @@ fn check_sums(cluster: &Cluster, agent: &Agent) {
     let counters = cluster.get(0, "/api/v1/counters").unwrap();
     println!("cluster: {counters}");
     let accepted = counters["accepted"].as_u64().unwrap();
-    let history = wait_for("the history to contain all counted alerts", SETTLE_LIMIT, || {
-        cluster.history(0).ok().filter(|history| history.len() as u64 >= accepted)
-    });
+    let history = wait_for(
+        "the history to contain all counted alerts",
+        SETTLE_LIMIT,
+        || {
+            cluster
+                .history(0)
+                .ok()
+                .filter(|history| history.len() as u64 >= accepted)
+        },
+    );
     let history = history.unwrap();
-    let own: Vec<_> =
-        history.iter().filter(|alert| alert["source"] == "internal").map(|alert| &alert["rule"]).collect();
-    assert_eq!(own, ["Tiercel internal: monitoring gap"], "the agent reports the kill once");
+    let own: Vec<_> = history
+        .iter()
+        .filter(|alert| alert["source"] == "internal")
+        .map(|alert| &alert["rule"])
+        .collect();
+    assert_eq!(
+        own,
+        ["Tiercel internal: monitoring gap"],
+        "the agent reports the kill once"
+    );
     let counted = accepted - 1;
     let seen = seen(&history);
     let twice: Vec<_> = seen.iter().filter(|(_, times)| **times > 1).collect();
     assert!(twice.is_empty(), "counted more than once: {twice:?}");
-    assert_eq!(seen.len() as u64, counted, "the counter and the history differ");
-    assert_eq!(counters["imbalance"], 0, "inconsistent counters: {counters}");
-    assert!(counters["dropped"].as_object().unwrap().is_empty(), "{counters}");
+    assert_eq!(
+        seen.len() as u64,
+        counted,
+        "the counter and the history differ"
+    );
+    assert_eq!(
+        counters["imbalance"], 0,
+        "inconsistent counters: {counters}"
+    );
+    assert!(
+        counters["dropped"].as_object().unwrap().is_empty(),
+        "{counters}"
+    );
 
-    let unseen: Vec<u64> = (1..=EVENTS).filter(|event| !seen.contains_key(event)).collect();
+    let unseen: Vec<u64> = (1..=EVENTS)
+        .filter(|event| !seen.contains_key(event))
+        .collect();
     let first_run = accepted - agent_sums.spooled;
-    println!("events {EVENTS} = counted {counted} + in memory of the killed agent {}", unseen.len());
-    println!("counted {accepted} = spooled by the first run {first_run} + by the second run {}", agent_sums.spooled);
+    println!(
+        "events {EVENTS} = counted {counted} + in memory of the killed agent {}",
+        unseen.len()
+    );
+    println!(
+        "counted {accepted} = spooled by the first run {first_run} + by the second run {}",
+        agent_sums.spooled
+    );
     assert_eq!(counted + unseen.len() as u64, EVENTS);
     let kill = AGENT_KILLED_AFTER + 1..=AGENT_KILLED_AFTER + CHUNK;
-    assert!(unseen.iter().all(|act| kill.contains(act)), "missing events not explained by the kill: {unseen:?}");
+    assert!(
+        unseen.iter().all(|act| kill.contains(act)),
+        "missing events not explained by the kill: {unseen:?}"
+    );
     assert!(agent_sums.recovered <= first_run, "{agent_sums:?}");
 }
 
@@ -187,7 +262,8 @@ fn wait_until_acked(agent: &Agent) -> SpoolCounters {
     let empty = wait_for("the spool to be empty", SETTLE_LIMIT, || {
         let page = agent.metrics().ok()?;
         let sum = |metric: &str| metric_sum(&page, &format!("tiercel_agent_{metric}"));
-        let is_settled = sum("spool_alerts_pending") == 0 && sum("alerts_total") == sum("alerts_spooled_total");
+        let is_settled =
+            sum("spool_alerts_pending") == 0 && sum("alerts_total") == sum("alerts_spooled_total");
         is_settled.then(|| {
             let [recovered, spooled, acked, dropped] = [
                 "spool_alerts_recovered_total",
@@ -206,7 +282,9 @@ fn wait_until_acked(agent: &Agent) -> SpoolCounters {
 
 /// Returns how often each event is in the history.
 fn seen(history: &[Value]) -> BTreeMap<u64, u64> {
-    let numbers = history.iter().filter_map(|alert| alert["output_fields"]["fd.filename"].as_str()?.parse().ok());
+    let numbers = history
+        .iter()
+        .filter_map(|alert| alert["output_fields"]["fd.filename"].as_str()?.parse().ok());
     numbers.fold(BTreeMap::new(), |mut seen, number: u64| {
         *seen.entry(number).or_default() += 1;
         seen

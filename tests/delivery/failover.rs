@@ -1,7 +1,11 @@
 //! Kills the leader of three aggregators under load: no acked alert is lost or counted twice, and repeated
 //! notifications are marked.
 
-#![expect(clippy::unwrap_used, clippy::print_stdout, reason = "tests print their results and panic on errors")]
+#![expect(
+    clippy::unwrap_used,
+    clippy::print_stdout,
+    reason = "tests print their results and panic on errors"
+)]
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -32,19 +36,30 @@ fn killed_leader_loses_nothing_and_counts_nothing_twice() {
     let scratch = Scratch::new("failover").unwrap();
     let pki = Pki::create(&scratch.join("pki")).unwrap();
     let receiver = WebhookReceiver::start().unwrap();
-    let setup = ClusterSetup { members: 3, webhook: receiver.url(), rate_per_minute: 60 };
+    let setup = ClusterSetup {
+        members: 3,
+        webhook: receiver.url(),
+        rate_per_minute: 60,
+    };
     let mut cluster = Cluster::start(scratch.path(), &pki, &setup).unwrap();
     let leader = cluster.wait_for_leader(SETTLE_LIMIT).unwrap();
 
     // The agent is connected to the leader, so that it loses its connection.
     let mut addresses = cluster.ingest_addresses();
     addresses.rotate_left(leader);
-    let mut storm = start_storm(&scratch, &addresses, &pki.issue(Role::Agent, "storm").unwrap());
+    let mut storm = start_storm(
+        &scratch,
+        &addresses,
+        &pki.issue(Role::Agent, "storm").unwrap(),
+    );
     wait_for_acked(&cluster, &storm, KILL_AFTER);
     let before = acked(&storm);
     cluster.node_mut(leader).kill().unwrap();
     let killed_at = Instant::now();
-    println!("killed node {} (the leader) with {before} alerts acked", cluster.node(leader).id());
+    println!(
+        "killed node {} (the leader) with {before} alerts acked",
+        cluster.node(leader).id()
+    );
     wait_for_acked(&cluster, &storm, before + 1);
     println!("time until the next ack: {:?}", killed_at.elapsed());
     let new_leader = cluster.wait_for_leader(SETTLE_LIMIT).unwrap();
@@ -53,7 +68,10 @@ fn killed_leader_loses_nothing_and_counts_nothing_twice() {
     let sums = wait_for_sums(&mut storm);
     println!("storm: {sums:?}");
     assert_eq!(sums.acked, ALERTS, "not all alerts were acked");
-    assert!(sums.reconnections > 0, "the agent was not connected to the leader");
+    assert!(
+        sums.reconnections > 0,
+        "the agent was not connected to the leader"
+    );
 
     cluster.node_mut(leader).restart().unwrap();
     for position in 0..cluster.len() {
@@ -64,39 +82,73 @@ fn killed_leader_loses_nothing_and_counts_nothing_twice() {
 
 fn start_storm(scratch: &Scratch, addresses: &[SocketAddr], tls: &TlsFiles) -> Daemon {
     let text = |path: &Path| path.to_str().unwrap().to_owned();
-    let mut arguments = vec!["storm".to_owned(), "--server-name".to_owned(), "localhost".to_owned()];
-    for (name, value) in [("--ca", text(&tls.ca)), ("--certificate", text(&tls.certificate)), ("--key", text(&tls.key))]
-    {
+    let mut arguments = vec![
+        "storm".to_owned(),
+        "--server-name".to_owned(),
+        "localhost".to_owned(),
+    ];
+    for (name, value) in [
+        ("--ca", text(&tls.ca)),
+        ("--certificate", text(&tls.certificate)),
+        ("--key", text(&tls.key)),
+    ] {
         arguments.extend([name.to_owned(), value]);
     }
-    for (name, value) in [("--alerts", ALERTS), ("--rate", RATE), ("--timeout", STORM_LIMIT.as_secs())] {
+    for (name, value) in [
+        ("--alerts", ALERTS),
+        ("--rate", RATE),
+        ("--timeout", STORM_LIMIT.as_secs()),
+    ] {
         arguments.extend([name.to_owned(), value.to_string()]);
     }
-    arguments.extend(addresses.iter().flat_map(|address| ["--aggregator".to_owned(), address.to_string()]));
+    arguments.extend(
+        addresses
+            .iter()
+            .flat_map(|address| ["--aggregator".to_owned(), address.to_string()]),
+    );
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
-    Daemon::start("storm", &binary("tiercel-loadtest").unwrap(), &arguments, scratch.path()).unwrap()
+    Daemon::start(
+        "storm",
+        &binary("tiercel-loadtest").unwrap(),
+        &arguments,
+        scratch.path(),
+    )
+    .unwrap()
 }
 
 /// Returns the progress reported by the agent.
 fn acked(storm: &Daemon) -> u64 {
     let output = storm.output();
-    let numbers = output.lines().filter_map(|line| line.strip_prefix("acked ")?.parse().ok());
+    let numbers = output
+        .lines()
+        .filter_map(|line| line.strip_prefix("acked ")?.parse().ok());
     numbers.max().unwrap_or_default()
 }
 
 fn wait_for_acked(cluster: &Cluster, storm: &Daemon, count: u64) {
-    let reached = wait_for("acks", STORM_LIMIT, || (acked(storm) >= count).then_some(()));
+    let reached = wait_for("acks", STORM_LIMIT, || {
+        (acked(storm) >= count).then_some(())
+    });
     reached.unwrap_or_else(|error| {
         let logs = (0..cluster.len()).map(|position| cluster.node(position).daemon().log_tail());
-        panic!("{error}: {} of {count}{}{}", acked(storm), storm.log_tail(), logs.collect::<String>())
+        panic!(
+            "{error}: {} of {count}{}{}",
+            acked(storm),
+            storm.log_tail(),
+            logs.collect::<String>()
+        )
     });
 }
 
 fn wait_for_sums(storm: &mut Daemon) -> Counters {
-    let ended = wait_for("the agent to finish", STORM_LIMIT, || (!storm.is_running()).then_some(()));
+    let ended = wait_for("the agent to finish", STORM_LIMIT, || {
+        (!storm.is_running()).then_some(())
+    });
     ended.unwrap_or_else(|error| panic!("{error}{}", storm.log_tail()));
     let output = storm.output();
-    let sums = output.lines().find_map(|line| serde_json::from_str(line).ok());
+    let sums = output
+        .lines()
+        .find_map(|line| serde_json::from_str(line).ok());
     sums.unwrap_or_else(|| panic!("the agent printed no counters{}", storm.log_tail()))
 }
 
@@ -107,25 +159,51 @@ fn check_node(cluster: &Cluster, position: usize, sums: &Counters) {
         (counters["accepted"] == sums.alerts).then_some(counters)
     });
     let counters = counters.unwrap_or_else(|error| {
-        panic!("{error}: {:?}{}", cluster.get(position, "/api/v1/counters"), cluster.node(position).daemon().log_tail())
+        panic!(
+            "{error}: {:?}{}",
+            cluster.get(position, "/api/v1/counters"),
+            cluster.node(position).daemon().log_tail()
+        )
     });
     println!("node {} counts {counters}", cluster.node(position).id());
-    assert_eq!(counters["imbalance"], 0, "inconsistent counters: {counters}");
-    assert_eq!(counters["dropped"].as_object().map_or(0, serde_json::Map::len), 0, "{counters}");
+    assert_eq!(
+        counters["imbalance"], 0,
+        "inconsistent counters: {counters}"
+    );
+    assert_eq!(
+        counters["dropped"]
+            .as_object()
+            .map_or(0, serde_json::Map::len),
+        0,
+        "{counters}"
+    );
     let history = wait_for("the history of a member", SETTLE_LIMIT, || {
         let history = cluster.history(position).ok()?;
         (history.len() as u64 >= sums.alerts).then_some(history)
     });
     let history = history.unwrap();
     let numbers: BTreeSet<u64> = history.iter().filter_map(number).collect();
-    assert_eq!(history.len() as u64, sums.alerts, "duplicate alerts in the history");
-    assert_eq!(numbers.len() as u64, sums.alerts, "missing alerts in the history");
+    assert_eq!(
+        history.len() as u64,
+        sums.alerts,
+        "duplicate alerts in the history"
+    );
+    assert_eq!(
+        numbers.len() as u64,
+        sums.alerts,
+        "missing alerts in the history"
+    );
     assert_eq!(numbers.last(), Some(&sums.alerts));
 }
 
 /// Returns the sequence in the output of an alert.
 fn number(alert: &Value) -> Option<u64> {
-    alert["output"].as_str()?.rsplit_once("number=")?.1.parse().ok()
+    alert["output"]
+        .as_str()?
+        .rsplit_once("number=")?
+        .1
+        .parse()
+        .ok()
 }
 
 /// Checks that repeated deliveries are marked as possible duplicates.
@@ -133,20 +211,38 @@ fn check_deliveries(cluster: &Cluster, leader: usize, receiver: &WebhookReceiver
     wait_for("all notifications to be delivered", SETTLE_LIMIT, || {
         let counters = cluster.get(leader, "/api/v1/counters").ok()?;
         let notifications = &counters["notifications"];
-        (notifications["total"].as_u64()? > 0 && notifications["total"] == notifications["delivered"]).then_some(())
+        (notifications["total"].as_u64()? > 0
+            && notifications["total"] == notifications["delivered"])
+            .then_some(())
     })
     .unwrap_or_else(|error| panic!("{error}: {:?}", cluster.get(leader, "/api/v1/counters")));
     let mut by_id: BTreeMap<String, Vec<Delivery>> = BTreeMap::new();
     for delivery in receiver.deliveries() {
-        let id = delivery.header("webhook-id").expect("notifications have an ID").to_owned();
+        let id = delivery
+            .header("webhook-id")
+            .expect("notifications have an ID")
+            .to_owned();
         by_id.entry(id).or_default().push(delivery);
     }
-    let repeated: Vec<_> = by_id.iter().filter(|(_, deliveries)| deliveries.len() > 1).collect();
-    println!("{} notifications delivered, {} of them repeated and marked", by_id.len(), repeated.len());
+    let repeated: Vec<_> = by_id
+        .iter()
+        .filter(|(_, deliveries)| deliveries.len() > 1)
+        .collect();
+    println!(
+        "{} notifications delivered, {} of them repeated and marked",
+        by_id.len(),
+        repeated.len()
+    );
     for (id, deliveries) in repeated {
-        let unmarked =
-            deliveries.iter().skip(1).filter(|delivery| delivery.header("x-possible-duplicate") != Some("true"));
-        assert_eq!(unmarked.count(), 0, "notification {id} was repeated without mark: {deliveries:?}");
+        let unmarked = deliveries
+            .iter()
+            .skip(1)
+            .filter(|delivery| delivery.header("x-possible-duplicate") != Some("true"));
+        assert_eq!(
+            unmarked.count(),
+            0,
+            "notification {id} was repeated without mark: {deliveries:?}"
+        );
     }
     assert!(!by_id.is_empty(), "no notification was delivered");
 }

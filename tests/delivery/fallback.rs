@@ -11,8 +11,8 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::{Value, json};
 use tiercel_tests::harness::{
-    Agent, AgentSetup, Cluster, ClusterSetup, KernelLock, Pki, Scope, Scratch, WebhookReceiver, metric_sum,
-    missing_kernel_support, run_bounded, skip, wait_for,
+    Agent, AgentSetup, Cluster, ClusterSetup, KernelLock, Pki, Scope, Scratch, WebhookReceiver,
+    metric_sum, missing_kernel_support, run_bounded, skip, wait_for,
 };
 use tiercel_tls::Role;
 
@@ -40,15 +40,31 @@ struct Setup {
 impl Setup {
     fn read(&self, file: &str) {
         let path = self.scratch.write(file, "").unwrap();
-        assert!(run_bounded(self.scope.command(Path::new("/bin/cat")).arg(path), LIMIT).unwrap().status.success());
+        assert!(
+            run_bounded(self.scope.command(Path::new("/bin/cat")).arg(path), LIMIT)
+                .unwrap()
+                .status
+                .success()
+        );
     }
 
     /// Returns file name and alert ID of each alert in the fallback output.
     fn alerts(&self) -> Vec<(String, String)> {
-        let texts = [self.rotated(), self.output.clone()].map(|path| std::fs::read_to_string(path).unwrap_or_default());
-        let alerts = texts.iter().flat_map(|text| text.lines()).filter_map(|line| serde_json::from_str(line).ok());
+        let texts = [self.rotated(), self.output.clone()]
+            .map(|path| std::fs::read_to_string(path).unwrap_or_default());
+        let alerts = texts
+            .iter()
+            .flat_map(|text| text.lines())
+            .filter_map(|line| serde_json::from_str(line).ok());
         let alerts = alerts.filter(|alert: &Value| alert["source"] == "syscall");
-        alerts.map(|alert| (field(&alert, "fd.filename"), field(&alert, "tiercel.alert_id"))).collect()
+        alerts
+            .map(|alert| {
+                (
+                    field(&alert, "fd.filename"),
+                    field(&alert, "tiercel.alert_id"),
+                )
+            })
+            .collect()
     }
 
     fn rotated(&self) -> PathBuf {
@@ -56,13 +72,18 @@ impl Setup {
     }
 
     fn wait_for_alerts(&self, count: usize, agent: &Agent) {
-        let written = wait_for("alerts in the fallback output", LIMIT, || (self.alerts().len() >= count).then_some(()));
+        let written = wait_for("alerts in the fallback output", LIMIT, || {
+            (self.alerts().len() >= count).then_some(())
+        });
         written.unwrap_or_else(|error| panic!("{error}{}", agent.daemon().log_tail()));
     }
 }
 
 fn field(alert: &Value, name: &str) -> String {
-    alert["output_fields"][name].as_str().unwrap_or_default().to_owned()
+    alert["output_fields"][name]
+        .as_str()
+        .unwrap_or_default()
+        .to_owned()
 }
 
 #[test]
@@ -80,17 +101,34 @@ fn critical_alerts_go_to_fallback_output_while_cluster_is_down() {
     }
     let pki = Pki::create(&scratch.join("pki")).unwrap();
     let receiver = WebhookReceiver::start().unwrap();
-    let setup = ClusterSetup { members: 1, webhook: receiver.url(), rate_per_minute: 60 };
+    let setup = ClusterSetup {
+        members: 1,
+        webhook: receiver.url(),
+        rate_per_minute: 60,
+    };
     let mut cluster = Cluster::start(scratch.path(), &pki, &setup).unwrap();
     cluster.node_mut(0).kill().unwrap();
 
     let rules = vec![scratch.write("rules.yaml", RULES).unwrap()];
-    let uplink = Some((cluster.ingest_addresses(), pki.issue(Role::Agent, "web-1").unwrap()));
-    let setup = AgentSetup { rules, scope: scope.section(), uplink };
+    let uplink = Some((
+        cluster.ingest_addresses(),
+        pki.issue(Role::Agent, "web-1").unwrap(),
+    ));
+    let setup = AgentSetup {
+        rules,
+        scope: scope.section(),
+        uplink,
+    };
     let fallback = json!({ "after": "1s", "file": { "enabled": true, "path": output } });
-    let agent = Agent::start_with(&scratch.join("agent"), &setup, |config| config["uplink"]["fallback"] = fallback);
+    let agent = Agent::start_with(&scratch.join("agent"), &setup, |config| {
+        config["uplink"]["fallback"] = fallback
+    });
     let mut agent = agent.unwrap();
-    let setup = Setup { scope, scratch, output };
+    let setup = Setup {
+        scope,
+        scratch,
+        output,
+    };
     setup.read("other/1");
     setup.read("critical/1");
     setup.wait_for_alerts(1, &agent);
@@ -99,10 +137,18 @@ fn critical_alerts_go_to_fallback_output_while_cluster_is_down() {
 
     // After rotation the agent opens a new file. The signal of logrotate does not end it.
     std::fs::rename(&setup.output, setup.rotated()).unwrap();
-    kill(Pid::from_raw(i32::try_from(agent.daemon().pid()).unwrap()), Signal::SIGUSR1).unwrap();
+    kill(
+        Pid::from_raw(i32::try_from(agent.daemon().pid()).unwrap()),
+        Signal::SIGUSR1,
+    )
+    .unwrap();
     let mut count = 1;
     while !setup.output.exists() {
-        assert!(count < 10, "the file was not reopened{}", agent.daemon().log_tail());
+        assert!(
+            count < 10,
+            "the file was not reopened{}",
+            agent.daemon().log_tail()
+        );
         count += 1;
         setup.read(&format!("critical/{count}"));
         setup.wait_for_alerts(count, &agent);
@@ -117,18 +163,37 @@ fn critical_alerts_go_to_fallback_output_while_cluster_is_down() {
     let written = setup.alerts();
     println!("fallback output: {written:?}");
     let files: Vec<_> = written.iter().map(|(file, _)| file.clone()).collect();
-    assert_eq!(files, (1..=count).map(|file| file.to_string()).collect::<Vec<_>>(), "once each, in order");
-    assert_eq!(metric_sum(&page, "tiercel_agent_fallback_alerts_failed_total"), 0);
+    assert_eq!(
+        files,
+        (1..=count).map(|file| file.to_string()).collect::<Vec<_>>(),
+        "once each, in order"
+    );
+    assert_eq!(
+        metric_sum(&page, "tiercel_agent_fallback_alerts_failed_total"),
+        0
+    );
 
     let counted = wait_for("the alerts in the history", LIMIT, || {
         let history = cluster.history(0).ok()?;
-        let criticals = history.iter().filter(|alert| alert["rule"] == "Critical file read");
-        let counted: Vec<_> = criticals.map(|alert| (field(alert, "fd.filename"), text(&alert["id"]))).collect();
+        let criticals = history
+            .iter()
+            .filter(|alert| alert["rule"] == "Critical file read");
+        let counted: Vec<_> = criticals
+            .map(|alert| (field(alert, "fd.filename"), text(&alert["id"])))
+            .collect();
         (counted.len() >= written.len()).then_some(counted)
     });
     let counted = counted.unwrap();
-    assert_eq!(counted.len(), written.len(), "the cluster counts each once: {counted:?}");
-    assert_eq!(counted.into_iter().collect::<BTreeMap<_, _>>(), written.into_iter().collect(), "under the same IDs");
+    assert_eq!(
+        counted.len(),
+        written.len(),
+        "the cluster counts each once: {counted:?}"
+    );
+    assert_eq!(
+        counted.into_iter().collect::<BTreeMap<_, _>>(),
+        written.into_iter().collect(),
+        "under the same IDs"
+    );
 }
 
 fn text(value: &Value) -> String {

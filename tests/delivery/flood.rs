@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use tiercel_tests::harness::{
-    Agent, AgentSetup, Cluster, ClusterSetup, Daemon, KernelLock, Pki, Scope, Scratch, WebhookReceiver, get,
-    metric_sum, missing_kernel_support, skip, wait_for,
+    Agent, AgentSetup, Cluster, ClusterSetup, Daemon, KernelLock, Pki, Scope, Scratch,
+    WebhookReceiver, get, metric_sum, missing_kernel_support, skip, wait_for,
 };
 use tiercel_tls::Role;
 
@@ -27,7 +27,8 @@ const RULES: &str = "
   priority: CRITICAL
 ";
 
-const FLOOD: &str = "import os, signal\nsignal.alarm(180)\nwhile True: os.close(os.open('/dev/zero', 0))";
+const FLOOD: &str =
+    "import os, signal\nsignal.alarm(180)\nwhile True: os.close(os.open('/dev/zero', 0))";
 
 #[test]
 fn critical_alerts_and_heartbeats_arrive_during_a_flood() {
@@ -38,19 +39,45 @@ fn critical_alerts_and_heartbeats_arrive_during_a_flood() {
     let scratch = Scratch::new("flood").unwrap();
     let pki = Pki::create(&scratch.join("pki")).unwrap();
     let receiver = WebhookReceiver::start().unwrap();
-    let setup = ClusterSetup { members: 1, webhook: receiver.url(), rate_per_minute: 6_000 };
+    let setup = ClusterSetup {
+        members: 1,
+        webhook: receiver.url(),
+        rate_per_minute: 6_000,
+    };
     let mut cluster = Cluster::start(scratch.path(), &pki, &setup).unwrap();
     let mut agent = start_agent(&scratch, &cluster, &pki);
     let rules = || get(agent.status(), "/rules").unwrap().1;
     let old_rules = rules();
-    let digest = || Some(cluster.get(0, "/api/v1/agents").ok()?["agents"][0]["rules_sha256"].as_str()?.to_owned());
+    let digest = || {
+        Some(
+            cluster.get(0, "/api/v1/agents").ok()?["agents"][0]["rules_sha256"]
+                .as_str()?
+                .to_owned(),
+        )
+    };
 
-    let mut flood = Daemon::start("flood", Path::new("python3"), &["-c", FLOOD], scratch.path()).unwrap();
+    let mut flood = Daemon::start(
+        "flood",
+        Path::new("python3"),
+        &["-c", FLOOD],
+        scratch.path(),
+    )
+    .unwrap();
     let started = Instant::now();
-    let count = |name: &str| metric_sum(&agent.metrics().unwrap(), &format!("tiercel_agent_{name}_total"));
-    wait_for("the flood", LIMIT, || (count("alerts") > 5_000).then_some(())).unwrap();
+    let count = |name: &str| {
+        metric_sum(
+            &agent.metrics().unwrap(),
+            &format!("tiercel_agent_{name}_total"),
+        )
+    };
+    wait_for("the flood", LIMIT, || {
+        (count("alerts") > 5_000).then_some(())
+    })
+    .unwrap();
     // Only a heartbeat that detection has updated during the flood contains the digest of these rules.
-    scratch.write("rules.yaml", &RULES.replace("NOTICE", "WARNING")).unwrap();
+    scratch
+        .write("rules.yaml", &RULES.replace("NOTICE", "WARNING"))
+        .unwrap();
     let mut delays = Vec::new();
     let heartbeat = wait_for("the next heartbeat", LIMIT, || {
         delays.push(delay_of_critical_alert(delays.len(), &receiver));
@@ -62,9 +89,15 @@ fn critical_alerts_and_heartbeats_arrive_during_a_flood() {
 
     delays.sort_unstable();
     let [alerts, acked, dropped] = ["alerts", "alerts_acked", "events_dropped"].map(count);
-    println!("flood of {:.1?}: {alerts} alerts, {acked} acked, {dropped} events dropped", started.elapsed());
+    println!(
+        "flood of {:.1?}: {alerts} alerts, {acked} acked, {dropped} events dropped",
+        started.elapsed()
+    );
     let (median, longest) = (delays[delays.len() / 2], delays[delays.len() - 1]);
-    println!("{} critical alerts, from exec to webhook: median {median:.2?}, at most {longest:.2?}", delays.len());
+    println!(
+        "{} critical alerts, from exec to webhook: median {median:.2?}, at most {longest:.2?}",
+        delays.len()
+    );
     // A clean shutdown would wait for the acks of the flood.
     agent.kill().unwrap();
     cluster.node_mut(0).kill().unwrap();
@@ -72,8 +105,15 @@ fn critical_alerts_and_heartbeats_arrive_during_a_flood() {
 
 fn start_agent(scratch: &Scratch, cluster: &Cluster, pki: &Pki) -> Agent {
     let rules = vec![scratch.write("rules.yaml", RULES).unwrap()];
-    let uplink = Some((cluster.ingest_addresses(), pki.issue(Role::Agent, "web-1").unwrap()));
-    let setup = AgentSetup { rules, scope: Scope::ProcessTree.section(), uplink };
+    let uplink = Some((
+        cluster.ingest_addresses(),
+        pki.issue(Role::Agent, "web-1").unwrap(),
+    ));
+    let setup = AgentSetup {
+        rules,
+        scope: Scope::ProcessTree.section(),
+        uplink,
+    };
     let change = |config: &mut Value| {
         config["rules"]["watch"] = true.into();
         config["outputs"] = json!({ "stdout": { "enabled": false } });
@@ -83,7 +123,21 @@ fn start_agent(scratch: &Scratch, cluster: &Cluster, pki: &Pki) -> Agent {
 
 fn delay_of_critical_alert(number: usize, receiver: &WebhookReceiver) -> Duration {
     let (argument, started) = (format!("urgent-{number}-"), Instant::now());
-    assert!(std::process::Command::new("true").arg(&argument).status().unwrap().success());
-    let is_notified = || receiver.deliveries().iter().any(|delivery| delivery.body.to_string().contains(&argument));
-    wait_for(&argument, LIMIT, || is_notified().then(|| started.elapsed())).unwrap()
+    assert!(
+        std::process::Command::new("true")
+            .arg(&argument)
+            .status()
+            .unwrap()
+            .success()
+    );
+    let is_notified = || {
+        receiver
+            .deliveries()
+            .iter()
+            .any(|delivery| delivery.body.to_string().contains(&argument))
+    };
+    wait_for(&argument, LIMIT, || {
+        is_notified().then(|| started.elapsed())
+    })
+    .unwrap()
 }

@@ -3,7 +3,9 @@
 use std::path::Path;
 use std::time::Duration;
 
-use tiercel_tests::harness::{Container, Rootfs, Scope, Scratch, missing_kernel_support, run_bounded, skip};
+use tiercel_tests::harness::{
+    Container, Rootfs, Scope, Scratch, missing_kernel_support, run_bounded, skip,
+};
 
 const LIMIT: Duration = Duration::from_secs(30);
 
@@ -18,18 +20,48 @@ fn commands_and_containers_run_inside_the_scope() {
     let scratch = Scratch::new("harness").unwrap();
     let scope = Scope::create("harness").unwrap();
     let Scope::Cgroup { name, .. } = &scope else {
-        return skip("commands_and_containers_run_inside_the_scope", "cannot create cgroups (version 2)");
+        return skip(
+            "commands_and_containers_run_inside_the_scope",
+            "cannot create cgroups (version 2)",
+        );
     };
-    let output = run_bounded(scope.command(Path::new("/bin/cat")).arg("/proc/self/cgroup"), LIMIT).unwrap();
+    let output = run_bounded(
+        scope
+            .command(Path::new("/bin/cat"))
+            .arg("/proc/self/cgroup"),
+        LIMIT,
+    )
+    .unwrap();
     let cgroups = String::from_utf8_lossy(&output.stdout).into_owned();
-    assert!(cgroups.lines().any(|line| line == format!("0::/{name}")), "{cgroups}");
+    assert!(
+        cgroups.lines().any(|line| line == format!("0::/{name}")),
+        "{cgroups}"
+    );
 
     let rootfs = Rootfs::build(&scratch.join("rootfs"), &["cat"]).unwrap();
     let command = ["/usr/bin/cat", "/proc/self/cgroup", "/etc/passwd"];
-    let container = Container::prepare(&scratch.join("bundle"), CONTAINER_ID, &rootfs, &scope, &command).unwrap();
+    let container = Container::prepare(
+        &scratch.join("bundle"),
+        CONTAINER_ID,
+        &rootfs,
+        &scope,
+        &command,
+    )
+    .unwrap();
     let output = container.run(LIMIT).unwrap();
     let seen = String::from_utf8_lossy(&output.stdout).into_owned();
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    assert!(seen.lines().any(|line| line == format!("0::/{name}/docker-{CONTAINER_ID}.scope")), "{seen}");
-    assert!(seen.lines().any(|line| line.starts_with("root:x:0:0")), "{seen}");
+    assert!(
+        output.status.success(),
+        "{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
+    assert!(
+        seen.lines()
+            .any(|line| line == format!("0::/{name}/docker-{CONTAINER_ID}.scope")),
+        "{seen}"
+    );
+    assert!(
+        seen.lines().any(|line| line.starts_with("root:x:0:0")),
+        "{seen}"
+    );
 }

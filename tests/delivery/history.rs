@@ -10,7 +10,8 @@ use std::time::{Duration, Instant};
 use anyhow::ensure;
 use serde_json::{Value, json};
 use tiercel_tests::harness::{
-    Cluster, ClusterSetup, Host, Pki, Scratch, WebhookReceiver, binary, run_bounded, wait_for, wait_for_success,
+    Cluster, ClusterSetup, Host, Pki, Scratch, WebhookReceiver, binary, run_bounded, wait_for,
+    wait_for_success,
 };
 use tiercel_tls::Role;
 
@@ -26,20 +27,34 @@ impl Members {
     fn start(name: &str, members: u64, settings: impl FnOnce(&Scratch) -> Value) -> Self {
         let scratch = Scratch::new(name).unwrap();
         let receiver = WebhookReceiver::start().unwrap();
-        let setup = ClusterSetup { members, webhook: receiver.url(), rate_per_minute: 60 };
+        let setup = ClusterSetup {
+            members,
+            webhook: receiver.url(),
+            rate_per_minute: 60,
+        };
         let hosts: Vec<_> = (0..members).map(|_| Host::loopback()).collect();
         let pki = Pki::create(&scratch.join("pki")).unwrap();
         pki.issue(Role::Client, "ada").unwrap();
-        let cluster = Cluster::start_on(&hosts, scratch.path(), &pki, &setup, &settings(&scratch)).unwrap();
-        Self { cluster, _receiver: receiver, scratch }
+        let cluster =
+            Cluster::start_on(&hosts, scratch.path(), &pki, &setup, &settings(&scratch)).unwrap();
+        Self {
+            cluster,
+            _receiver: receiver,
+            scratch,
+        }
     }
 
     fn post(&self, member: usize, numbers: Range<usize>, bytes: usize) {
         for number in numbers {
             let fields = json!({"number": number, "evt.time": "x".repeat(bytes)});
             let alert = json!({"rule": "Test", "priority": "Notice", "output": "test", "output_fields": fields});
-            wait_for("an ack", LIMIT, || self.cluster.post_alert(member, &alert).ok().filter(|status| *status < 300))
-                .unwrap();
+            wait_for("an ack", LIMIT, || {
+                self.cluster
+                    .post_alert(member, &alert)
+                    .ok()
+                    .filter(|status| *status < 300)
+            })
+            .unwrap();
         }
     }
 
@@ -47,23 +62,46 @@ impl Members {
     fn warnings(&self, arguments: &str) -> String {
         let server = format!("--server=https://{}", self.cluster.api_addresses()[0]);
         let mut ctl = Command::new("timeout");
-        ctl.arg("3").arg(binary("tiercelctl").unwrap()).arg(server).current_dir(self.scratch.join("pki"));
-        ctl.args(["--ca=ca.pem", "--cert=client-ada.pem", "--key=client-ada.key"]).args(arguments.split(' '));
+        ctl.arg("3")
+            .arg(binary("tiercelctl").unwrap())
+            .arg(server)
+            .current_dir(self.scratch.join("pki"));
+        ctl.args([
+            "--ca=ca.pem",
+            "--cert=client-ada.pem",
+            "--key=client-ada.key",
+        ])
+        .args(arguments.split(' '));
         String::from_utf8(run_bounded(&mut ctl, LIMIT).unwrap().stderr).unwrap()
     }
 
     /// Returns the number of test alerts that a member finds, and what it says that it lacks.
     fn find(&self, member: usize) -> anyhow::Result<(u64, Value)> {
-        let facets = self.cluster.get(member, "/api/v1/facets?field=rule&condition=rule%3DTest")?;
+        let facets = self
+            .cluster
+            .get(member, "/api/v1/facets?field=rule&condition=rule%3DTest")?;
         Ok((facets["alerts"].as_u64().unwrap(), facets["reason"].clone()))
     }
 
     fn wait_for_all(&self, member: usize, alerts: u64) {
         let has_all = || {
-            let (found, status) = (self.find(member)?, self.cluster.get(member, "/api/v1/status")?);
+            let (found, status) = (
+                self.find(member)?,
+                self.cluster.get(member, "/api/v1/status")?,
+            );
             ensure!(found == (alerts, Value::Null), "{found:?}");
-            let is_bad = |it: &&Value| it["name"].as_str().unwrap().starts_with("history") && it["state"] != "ok";
-            ensure!(!status["components"].as_array().unwrap().iter().any(|it| is_bad(&it)), "{}", status["components"]);
+            let is_bad = |it: &&Value| {
+                it["name"].as_str().unwrap().starts_with("history") && it["state"] != "ok"
+            };
+            ensure!(
+                !status["components"]
+                    .as_array()
+                    .unwrap()
+                    .iter()
+                    .any(|it| is_bad(&it)),
+                "{}",
+                status["components"]
+            );
             Ok(())
         };
         wait_for_success("all alerts", LIMIT, has_all).unwrap();
@@ -71,7 +109,9 @@ impl Members {
 
     /// Writes a snapshot, so that the log is not applied again, and changes the last byte of each segment.
     fn damage(&self, member: usize) {
-        self.cluster.post(member, "/api/v1/cluster/snapshot", &json!({})).unwrap();
+        self.cluster
+            .post(member, "/api/v1/cluster/snapshot", &json!({}))
+            .unwrap();
         for file in fs::read_dir(self.cluster.node(member).data().join("history")).unwrap() {
             let path = file.unwrap().path();
             let mut bytes = fs::read(&path).unwrap();
@@ -83,14 +123,30 @@ impl Members {
 
 #[test]
 fn damaged_segment_is_found_without_a_search_and_copied_again() {
-    let members = Members::start("damaged-segment", 3, |_| json!({"cluster": {"checksum_interval": "1s"}}));
+    let members = Members::start(
+        "damaged-segment",
+        3,
+        |_| json!({"cluster": {"checksum_interval": "1s"}}),
+    );
     members.post(0, 0..50, 10);
     for member in 0..3 {
         members.wait_for_all(member, 50);
         members.damage(member);
         let log = || members.cluster.node(member).daemon().log();
-        wait_for("the repair", LIMIT, || log().contains("history is complete again").then_some(())).unwrap();
-        assert_eq!(members.cluster.history(member).unwrap().iter().filter(|it| it["rule"] == "Test").count(), 50);
+        wait_for("the repair", LIMIT, || {
+            log().contains("history is complete again").then_some(())
+        })
+        .unwrap();
+        assert_eq!(
+            members
+                .cluster
+                .history(member)
+                .unwrap()
+                .iter()
+                .filter(|it| it["rule"] == "Test")
+                .count(),
+            50
+        );
     }
 }
 
@@ -99,13 +155,27 @@ fn follower_whose_history_stalls_for_a_minute_says_so_and_loses_nothing() {
     let members = Members::start("stalled-history", 3, |_| Value::Null);
     let leader = members.cluster.wait_for_leader(LIMIT).unwrap();
     let follower = (leader + 1) % 3;
-    let (stalled, since) =
-        (members.cluster.node(follower).daemon().pause_thread("history-writer").unwrap(), Instant::now());
+    let (stalled, since) = (
+        members
+            .cluster
+            .node(follower)
+            .daemon()
+            .pause_thread("history-writer")
+            .unwrap(),
+        Instant::now(),
+    );
     // More than its queue holds.
     members.post(leader, 0..200, 200_000);
     std::thread::sleep(Duration::from_secs(60).saturating_sub(since.elapsed()));
     let (found, reason) = members.find(follower).unwrap();
-    assert!(found == 0 && reason.as_str().unwrap().starts_with("the history of this node lacks "), "{found}: {reason}");
+    assert!(
+        found == 0
+            && reason
+                .as_str()
+                .unwrap()
+                .starts_with("the history of this node lacks "),
+        "{found}: {reason}"
+    );
     drop(stalled);
     members.wait_for_all(follower, 200);
     let dropped = &members.cluster.get(follower, "/api/v1/status").unwrap()["history"]["dropped"];
@@ -119,26 +189,61 @@ fn single_node_says_what_it_has_lost_and_gets_it_back_from_a_backup() {
     // The first backup is written ten seconds after a start.
     members.post(0, 0..20, 10);
     let is_backup = |path: &std::path::PathBuf| path.extension().is_some_and(|it| it == "backup");
-    let files = || fs::read_dir(members.scratch.join("backups")).ok()?.map(|it| it.unwrap().path()).find(is_backup);
+    let files = || {
+        fs::read_dir(members.scratch.join("backups"))
+            .ok()?
+            .map(|it| it.unwrap().path())
+            .find(is_backup)
+    };
     let backup = wait_for("a backup", LIMIT, files).unwrap();
 
     members.damage(0);
     let page = members.cluster.get(0, "/api/v1/alerts").unwrap();
-    assert!(page["missing"].as_str().unwrap().starts_with("the history of this node lacks up to 20 alerts"), "{page}");
+    assert!(
+        page["missing"]
+            .as_str()
+            .unwrap()
+            .starts_with("the history of this node lacks up to 20 alerts"),
+        "{page}"
+    );
     for command in ["alerts list", "alerts tail --interval 100ms"] {
         let warnings = members.warnings(command);
-        assert_eq!(warnings.matches("the history of this node lacks up to 20 alerts").count(), 1, "{warnings}");
+        assert_eq!(
+            warnings
+                .matches("the history of this node lacks up to 20 alerts")
+                .count(),
+            1,
+            "{warnings}"
+        );
     }
-    let doctor = || members.cluster.get(0, "/api/v1/cluster/doctor").unwrap().to_string();
-    wait_for("a warning", LIMIT, || doctor().contains("no member has up to 20 alerts").then_some(())).unwrap();
+    let doctor = || {
+        members
+            .cluster
+            .get(0, "/api/v1/cluster/doctor")
+            .unwrap()
+            .to_string()
+    };
+    wait_for("a warning", LIMIT, || {
+        doctor()
+            .contains("no member has up to 20 alerts")
+            .then_some(())
+    })
+    .unwrap();
 
     let node = members.cluster.node_mut(0);
     node.kill().unwrap();
     fs::remove_dir_all(node.data()).unwrap();
     let mut restore = Command::new(binary("tiercel-aggregator").unwrap());
-    restore.arg("restore").arg(backup).arg("--config").arg(members.scratch.join("aggregator-1/aggregator.yaml"));
+    restore
+        .arg("restore")
+        .arg(backup)
+        .arg("--config")
+        .arg(members.scratch.join("aggregator-1/aggregator.yaml"));
     let output = run_bounded(&mut restore, LIMIT).unwrap();
-    assert!(String::from_utf8_lossy(&output.stdout).contains("alerts in the history: 20\n"), "{output:?}");
+    assert!(
+        String::from_utf8_lossy(&output.stdout).contains("alerts in the history: 20\n"),
+        "{output:?}"
+    );
     node.restart().unwrap();
     members.post(0, 20..25, 10);
     members.wait_for_all(0, 25);
@@ -150,7 +255,16 @@ fn backup_of_a_history_with_a_gap_says_so() {
     let members = Members::start("history-backup-gap", 1, backup);
     members.post(0, 0..20, 10);
     members.damage(0);
-    let doctor = || members.cluster.get(0, "/api/v1/cluster/doctor").unwrap().to_string();
+    let doctor = || {
+        members
+            .cluster
+            .get(0, "/api/v1/cluster/doctor")
+            .unwrap()
+            .to_string()
+    };
     let warning = "the backup of the history lacks up to 20 alerts";
-    wait_for("a warning", LIMIT, || doctor().contains(warning).then_some(())).unwrap();
+    wait_for("a warning", LIMIT, || {
+        doctor().contains(warning).then_some(())
+    })
+    .unwrap();
 }

@@ -6,7 +6,9 @@
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use tiercel_tests::harness::{Cluster, ClusterSetup, Delivery, Host, Pki, Scratch, WebhookReceiver, wait_for};
+use tiercel_tests::harness::{
+    Cluster, ClusterSetup, Delivery, Host, Pki, Scratch, WebhookReceiver, wait_for,
+};
 
 const LIMIT: Duration = Duration::from_secs(90);
 
@@ -27,24 +29,40 @@ impl Setup {
         let scratch = Scratch::new("no-quorum").unwrap();
         let pki = Pki::create(&scratch.join("pki")).unwrap();
         let receiver = WebhookReceiver::start().unwrap();
-        let setup = ClusterSetup { members: 3, webhook: receiver.url(), rate_per_minute: 60 };
+        let setup = ClusterSetup {
+            members: 3,
+            webhook: receiver.url(),
+            rate_per_minute: 60,
+        };
         let settings = json!({
             "no_quorum": { "receivers": ["hook"], "after": "10s" },
             "watchdog": { "receiver": "hook", "interval": "1s" },
         });
         let hosts = [(); 3].map(|()| Host::loopback());
         let cluster = Cluster::start_on(&hosts, scratch.path(), &pki, &setup, &settings).unwrap();
-        Self { cluster, receiver, _scratch: scratch }
+        Self {
+            cluster,
+            receiver,
+            _scratch: scratch,
+        }
     }
 
     fn notifications(&self, rule: &str) -> Vec<Delivery> {
-        self.receiver.deliveries().into_iter().filter(|delivery| delivery.body["rule"] == rule).collect()
+        self.receiver
+            .deliveries()
+            .into_iter()
+            .filter(|delivery| delivery.body["rule"] == rule)
+            .collect()
     }
 
     #[track_caller]
     fn wait_for<T>(&self, what: &str, condition: impl FnMut() -> Option<T>) -> T {
-        wait_for(what, LIMIT, condition)
-            .unwrap_or_else(|error| panic!("{error}{}", self.cluster.node(REMAINING).daemon().log_tail()))
+        wait_for(what, LIMIT, condition).unwrap_or_else(|error| {
+            panic!(
+                "{error}{}",
+                self.cluster.node(REMAINING).daemon().log_tail()
+            )
+        })
     }
 }
 
@@ -57,15 +75,25 @@ fn alert(rule: &str, priority: &str) -> Value {
 
 #[test]
 fn only_critical_alerts_are_notified_without_quorum() {
-    let (critical, warning) = (alert("Container escape", "Critical"), alert("Odd file", "Warning"));
+    let (critical, warning) = (
+        alert("Container escape", "Critical"),
+        alert("Odd file", "Warning"),
+    );
     let mut setup = Setup::start();
-    setup.wait_for("a watchdog notification", || (!setup.notifications(WATCHDOG).is_empty()).then_some(()));
+    setup.wait_for("a watchdog notification", || {
+        (!setup.notifications(WATCHDOG).is_empty()).then_some(())
+    });
     for position in (0..3).filter(|position| *position != REMAINING) {
         setup.cluster.node_mut(position).kill().unwrap();
     }
 
     // The producer repeats alerts until they are accepted, which needs a quorum.
-    let post = |alert| assert_ne!(setup.cluster.post_alert(REMAINING, alert).unwrap_or(503), 200);
+    let post = |alert| {
+        assert_ne!(
+            setup.cluster.post_alert(REMAINING, alert).unwrap_or(503),
+            200
+        )
+    };
     setup.wait_for("the critical alert", || {
         post(&warning);
         post(&critical);
@@ -77,22 +105,41 @@ fn only_critical_alerts_are_notified_without_quorum() {
         post(&critical);
         std::thread::sleep(Duration::from_millis(500));
     }
-    assert_eq!(setup.notifications(WATCHDOG).len(), watchdogs, "the watchdog must stop without quorum");
+    assert_eq!(
+        setup.notifications(WATCHDOG).len(),
+        watchdogs,
+        "the watchdog must stop without quorum"
+    );
     let notifications = setup.notifications("Container escape");
     assert_eq!(notifications.len(), 1, "{notifications:?}");
-    assert_eq!(notifications[0].body["tiercel"]["without_quorum"], true, "{notifications:?}");
+    assert_eq!(
+        notifications[0].body["tiercel"]["without_quorum"], true,
+        "{notifications:?}"
+    );
     assert_eq!(setup.notifications("Odd file").len(), 0);
 
     for position in (0..3).filter(|position| *position != REMAINING) {
         setup.cluster.node_mut(position).restart().unwrap();
     }
     for alert in [&critical, &warning] {
-        setup.wait_for("a quorum", || (setup.cluster.post_alert(REMAINING, alert).ok()? == 200).then_some(()));
+        setup.wait_for("a quorum", || {
+            (setup.cluster.post_alert(REMAINING, alert).ok()? == 200).then_some(())
+        });
     }
-    setup.wait_for("the report", || (!setup.notifications(REPORT).is_empty()).then_some(()));
-    setup.wait_for("the other alert", || (!setup.notifications("Odd file").is_empty()).then_some(()));
-    setup.wait_for("a new watchdog notification", || (setup.notifications(WATCHDOG).len() > watchdogs).then_some(()));
-    assert_eq!(setup.notifications("Container escape").len(), 1, "the receiver was already notified");
+    setup.wait_for("the report", || {
+        (!setup.notifications(REPORT).is_empty()).then_some(())
+    });
+    setup.wait_for("the other alert", || {
+        (!setup.notifications("Odd file").is_empty()).then_some(())
+    });
+    setup.wait_for("a new watchdog notification", || {
+        (setup.notifications(WATCHDOG).len() > watchdogs).then_some(())
+    });
+    assert_eq!(
+        setup.notifications("Container escape").len(),
+        1,
+        "the receiver was already notified"
+    );
     let report = &setup.notifications(REPORT)[0].body["output_fields"];
     assert_eq!(report["no_quorum.notifications"], 1, "{report}");
     let counters = setup.cluster.get(REMAINING, "/api/v1/counters").unwrap();

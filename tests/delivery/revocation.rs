@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use tiercel_tests::harness::{
-    Agent, AgentSetup, Cluster, ClusterSetup, Host, Pki, Scratch, WebhookReceiver, binary, run_bounded, wait_for,
+    Agent, AgentSetup, Cluster, ClusterSetup, Host, Pki, Scratch, WebhookReceiver, binary,
+    run_bounded, wait_for,
 };
 use tiercel_tls::{Role, TlsFiles};
 
@@ -30,16 +31,28 @@ impl Fleet {
         let scratch = Scratch::new(name).unwrap();
         let pki = Pki::create(&scratch.join("pki")).unwrap();
         let receiver = WebhookReceiver::start().unwrap();
-        scratch.write("shared", &format!("{:032x}", std::process::id())).unwrap();
-        let [cert, key, token] = ["pki/agent-ca.pem", "pki/agent-ca.key", "shared"].map(|name| scratch.join(name));
-        let settings = json!({"agent_ca": {"cert_file": cert, "key_file": key, "token_file": token}});
-        let setup = ClusterSetup { members: 3, webhook: receiver.url(), rate_per_minute: 60 };
+        scratch
+            .write("shared", &format!("{:032x}", std::process::id()))
+            .unwrap();
+        let [cert, key, token] =
+            ["pki/agent-ca.pem", "pki/agent-ca.key", "shared"].map(|name| scratch.join(name));
+        let settings =
+            json!({"agent_ca": {"cert_file": cert, "key_file": key, "token_file": token}});
+        let setup = ClusterSetup {
+            members: 3,
+            webhook: receiver.url(),
+            rate_per_minute: 60,
+        };
         let hosts = [(); 3].map(|()| Host::loopback());
         let cluster = Cluster::start_on(&hosts, scratch.path(), &pki, &setup, &settings).unwrap();
         for name in ["ada", "eve"] {
             pki.issue(Role::Client, name).unwrap();
         }
-        Self { cluster, _receiver: receiver, scratch }
+        Self {
+            cluster,
+            _receiver: receiver,
+            scratch,
+        }
     }
 
     /// Runs shell commands as `ada` until they succeed, and print this text. `$server` is the first member.
@@ -47,10 +60,19 @@ impl Fleet {
     fn expect(&self, commands: &str, expected: &str) {
         let programs = binary("tiercelctl").unwrap().with_file_name("");
         let server = self.cluster.api_addresses()[0];
-        let script = format!("exec 2>&1; PATH={}:$PATH server={server}\n{commands}", programs.display());
+        let script = format!(
+            "exec 2>&1; PATH={}:$PATH server={server}\n{commands}",
+            programs.display()
+        );
         let mut shell = Command::new("sh");
-        shell.args(["-ec", &script]).current_dir(self.scratch.path()).env("TIERCEL_CA", "pki/ca.pem");
-        shell.envs([("TIERCEL_CERT", "pki/client-ada.pem"), ("TIERCEL_KEY", "pki/client-ada.key")]);
+        shell
+            .args(["-ec", &script])
+            .current_dir(self.scratch.path())
+            .env("TIERCEL_CA", "pki/ca.pem");
+        shell.envs([
+            ("TIERCEL_CERT", "pki/client-ada.pem"),
+            ("TIERCEL_KEY", "pki/client-ada.key"),
+        ]);
         shell.env("TIERCEL_SERVER", format!("https://{server}"));
         let mut text = String::new();
         let result = wait_for(expected, LIMIT, || {
@@ -64,11 +86,20 @@ impl Fleet {
     /// Starts an agent named `web` whose certificate is `DIRECTORY.pem`, and that first connects to this member.
     fn agent(&self, directory: &str, member: usize, join: Value) -> Agent {
         let own = self.scratch.join(&format!("{directory}.pem"));
-        let tls = TlsFiles { ca: self.scratch.join("pki/ca.pem"), certificate: own.clone(), key: own };
+        let tls = TlsFiles {
+            ca: self.scratch.join("pki/ca.pem"),
+            certificate: own.clone(),
+            key: own,
+        };
         let uplink = Some((vec![self.cluster.ingest_addresses()[member]], tls));
-        let setup = AgentSetup { rules: Vec::new(), scope: json!({}), uplink };
+        let setup = AgentSetup {
+            rules: Vec::new(),
+            scope: json!({}),
+            uplink,
+        };
         Agent::start_with(&self.scratch.join(directory), &setup, |config| {
-            (config["node"], config["capture"]) = (json!({"name": "web"}), json!({"source": "none"}));
+            (config["node"], config["capture"]) =
+                (json!({"name": "web"}), json!({"source": "none"}));
             config["uplink"]["join"] = join;
         })
         .unwrap()
@@ -79,41 +110,76 @@ impl Fleet {
 fn revoked_agent_is_shut_out_of_every_member_until_it_joins_with_a_new_token() {
     let mut fleet = Fleet::start("revoke-agent");
     let join = json!({"server": fleet.cluster.api_addresses()[0], "token_file": fleet.scratch.join("token")});
-    fleet.expect("cp shared token; tiercelctl agents token create --uses 9 -o json > old.json", "");
+    fleet.expect(
+        "cp shared token; tiercelctl agents token create --uses 9 -o json > old.json",
+        "",
+    );
     let node = fleet.agent("node", 0, join);
     fleet.expect("tiercelctl agents list", "connected");
-    fleet.expect("for copy in first second; do cp node.pem $copy.pem; done", "");
-    let thieves = [fleet.agent("first", 1, Value::Null), fleet.agent("second", 2, Value::Null)];
+    fleet.expect(
+        "for copy in first second; do cp node.pem $copy.pem; done",
+        "",
+    );
+    let thieves = [
+        fleet.agent("first", 1, Value::Null),
+        fleet.agent("second", 2, Value::Null),
+    ];
     for thief in &thieves {
-        wait_for("the thief", LIMIT, || thief.daemon().log().contains("connected to aggregator").then_some(()))
-            .unwrap();
+        wait_for("the thief", LIMIT, || {
+            thief
+                .daemon()
+                .log()
+                .contains("connected to aggregator")
+                .then_some(())
+        })
+        .unwrap();
     }
 
     fleet.expect("! tiercelctl agents revoke wbe", "use --force");
-    fleet.expect("tiercelctl agents revoke web --reason 'found a miner'", "revoked");
-    thieves.iter().for_each(|thief| wait_for_state(thief, REFUSED));
+    fleet.expect(
+        "tiercelctl agents revoke web --reason 'found a miner'",
+        "revoked",
+    );
+    thieves
+        .iter()
+        .for_each(|thief| wait_for_state(thief, REFUSED));
     wait_for_state(&node, "this token is not known to be newer");
     fleet.expect("tiercelctl agents list", "stopped");
     fleet.expect(
         "tiercelctl revocations | grep ada | grep miner; tiercelctl cluster audit | grep miner",
         "revoke agent",
     );
-    let rejoin =
-        "unshare --map-root-user --mount sh -c \"mount -t tmpfs tmpfs /run; tiercel-agent join --server $server";
+    let rejoin = "unshare --map-root-user --mount sh -c \"mount -t tmpfs tmpfs /run; tiercel-agent join --server $server";
     let token = |file| format!("$(sed -n 's/.*\"token\": *\"\\([^\"]*\\).*/\\1/p' {file})");
     fleet.expect(
-        &format!("! {rejoin} --config first/agent.yaml --token {}\"", token("old.json")),
+        &format!(
+            "! {rejoin} --config first/agent.yaml --token {}\"",
+            token("old.json")
+        ),
         "this token is not known to be newer",
     );
 
-    fleet.expect("tiercelctl agents token create -o json > new.json; tiercelctl cluster snapshot", "");
-    fleet.expect(&format!("{rejoin} --config node/agent.yaml --token {}\"", token("new.json")), "joined as web");
+    fleet.expect(
+        "tiercelctl agents token create -o json > new.json; tiercelctl cluster snapshot",
+        "",
+    );
+    fleet.expect(
+        &format!(
+            "{rejoin} --config node/agent.yaml --token {}\"",
+            token("new.json")
+        ),
+        "joined as web",
+    );
     fleet.expect("tiercelctl agents list", "connected");
 
     drop(thieves);
     fleet.cluster.node_mut(0).terminate().unwrap();
     fleet.cluster.node_mut(0).restart().unwrap();
-    fs::copy(fleet.scratch.join("first.pem"), fleet.scratch.join("third.pem")).unwrap();
+    fs::copy(
+        fleet.scratch.join("first.pem"),
+        fleet.scratch.join("third.pem"),
+    )
+    .unwrap();
     wait_for_state(&fleet.agent("third", 0, Value::Null), REFUSED);
 }
 
@@ -127,12 +193,19 @@ fn revoked_client_loses_its_open_stream_and_all_members() {
     let event = r#"{"event": {"rule": "Forged", "priority": "Critical", "output": "o", "source": "syscall"}}"#;
     let post = "curl -sS --cacert pki/ca.pem --cert pki/client-eve.pem --key pki/client-eve.key -X POST -T - \
                 -H content-type:application/json https://$server/api/v1/events/add";
-    let script =
-        format!("{eve} alerts tail & (printf ' '; sleep 2; {revoke} >&2; echo '{event}') | {post} >answer; ! wait $!");
+    let script = format!(
+        "{eve} alerts tail & (printf ' '; sleep 2; {revoke} >&2; echo '{event}') | {post} >answer; ! wait $!"
+    );
     fleet.expect(&script, "the client certificate is revoked");
-    fleet.expect("cat answer", "the permissions have changed during the request");
+    fleet.expect(
+        "cat answer",
+        "the permissions have changed during the request",
+    );
     for member in fleet.cluster.api_addresses() {
-        fleet.expect(&format!("! {eve} --server https://{member} agents list"), "the client certificate is revoked");
+        fleet.expect(
+            &format!("! {eve} --server https://{member} agents list"),
+            "the client certificate is revoked",
+        );
     }
     fleet.expect("tiercelctl revocations", "client");
 }
@@ -140,15 +213,24 @@ fn revoked_client_loses_its_open_stream_and_all_members() {
 #[test]
 fn removed_member_is_revoked_and_cannot_ask_the_others_anything() {
     let mut fleet = Fleet::start("revoke-member");
-    fleet.expect("! tiercelctl cluster revoke aggregator-3", "remove or replace it first");
+    fleet.expect(
+        "! tiercelctl cluster revoke aggregator-3",
+        "remove or replace it first",
+    );
     fleet.cluster.node_mut(2).kill().unwrap();
     fleet.expect("tiercelctl cluster remove aggregator-3", "removed node 3");
     fleet.expect("! tiercelctl cluster revoke agregator-3", "use --force");
     let ask = "raft=$(tiercelctl cluster status | awk '$2 == \"aggregator-2\" { print $5 }'); \
                curl -si --http2 --cacert pki/ca.pem --cert pki/*aggregator-3.pem --key pki/*aggregator-3.key -X POST \
                -H content-type:application/grpc https://$raft/tiercel.v1.Raft/PeerInfo | tr -d '\\r'";
-    fleet.expect(&format!("{ask} | grep grpc-message | grep -v revoked"), "grpc-message");
-    fleet.expect("tiercelctl cluster revoke aggregator-3 --reason stolen; tiercelctl revocations", "stolen");
+    fleet.expect(
+        &format!("{ask} | grep grpc-message | grep -v revoked"),
+        "grpc-message",
+    );
+    fleet.expect(
+        "tiercelctl cluster revoke aggregator-3 --reason stolen; tiercelctl revocations",
+        "stolen",
+    );
     fleet.expect(ask, "revoked");
     fleet.expect("tiercelctl cluster wait", "aggregator-1, aggregator-2");
 }

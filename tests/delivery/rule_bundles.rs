@@ -10,8 +10,9 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use tiercel_tests::harness::{
-    Agent, AgentSetup, Cluster, ClusterSetup, Daemon, Host, KernelLock, Pki, Scope, Scratch, WebhookReceiver, binary,
-    free_address, get, metric_sum, missing_kernel_support, run_bounded, skip, wait_for,
+    Agent, AgentSetup, Cluster, ClusterSetup, Daemon, Host, KernelLock, Pki, Scope, Scratch,
+    WebhookReceiver, binary, free_address, get, metric_sum, missing_kernel_support, run_bounded,
+    skip, wait_for,
 };
 use tiercel_tls::{Role, TlsFiles};
 
@@ -36,9 +37,19 @@ impl Fleet {
         let scratch = Scratch::new(name).unwrap();
         let pki = Pki::create(&scratch.join("pki")).unwrap();
         let receiver = WebhookReceiver::start().unwrap();
-        let setup = ClusterSetup { members, webhook: receiver.url(), rate_per_minute: 60 };
+        let setup = ClusterSetup {
+            members,
+            webhook: receiver.url(),
+            rate_per_minute: 60,
+        };
         let cluster = Cluster::start(scratch.path(), &pki, &setup).unwrap();
-        let fleet = Self { cluster, receiver, operator: pki.issue(Role::Client, "ada").unwrap(), pki, scratch };
+        let fleet = Self {
+            cluster,
+            receiver,
+            operator: pki.issue(Role::Client, "ada").unwrap(),
+            pki,
+            scratch,
+        };
         fleet.run("tiercelctl rules keygen rules.key; mkdir rules; rule Local > local.yaml");
         fleet
     }
@@ -49,9 +60,18 @@ impl Fleet {
         let programs = binary("tiercelctl").unwrap().with_file_name("");
         let mut shell = Command::new("sh");
         shell
-            .args(["-ec", &format!("exec 2>&1; PATH={}:$PATH\n{FUNCTIONS}\n{commands}", programs.display())])
+            .args([
+                "-ec",
+                &format!(
+                    "exec 2>&1; PATH={}:$PATH\n{FUNCTIONS}\n{commands}",
+                    programs.display()
+                ),
+            ])
             .current_dir(self.scratch.path())
-            .env("TIERCEL_SERVER", format!("https://{}", self.cluster.api_addresses()[0]))
+            .env(
+                "TIERCEL_SERVER",
+                format!("https://{}", self.cluster.api_addresses()[0]),
+            )
             .env("TIERCEL_CA", &self.operator.ca)
             .env("TIERCEL_CERT", &self.operator.certificate)
             .env("TIERCEL_KEY", &self.operator.key)
@@ -65,16 +85,27 @@ impl Fleet {
     #[track_caller]
     fn check(&self, commands: &str, expected: &str) {
         let output = self.run(commands);
-        assert!(output.contains(expected), "{commands}\nexpected: {expected}\n{output}");
+        assert!(
+            output.contains(expected),
+            "{commands}\nexpected: {expected}\n{output}"
+        );
     }
 
     /// Starts an agent that connects to this member first.
     fn agent(&self, name: &str, member: usize, labels: Value, scope: &Scope) -> Agent {
-        let uplink = Some((vec![self.cluster.ingest_addresses()[member]], self.pki.issue(Role::Agent, name).unwrap()));
-        let setup = AgentSetup { rules: vec![self.scratch.join("local.yaml")], scope: scope.section(), uplink };
+        let uplink = Some((
+            vec![self.cluster.ingest_addresses()[member]],
+            self.pki.issue(Role::Agent, name).unwrap(),
+        ));
+        let setup = AgentSetup {
+            rules: vec![self.scratch.join("local.yaml")],
+            scope: scope.section(),
+            uplink,
+        };
         Agent::start_with(&self.scratch.join(name), &setup, |config| {
             config["node"] = json!({"name": name, "labels": labels});
-            config["rules"]["public_keys"] = json!([self.run("tiercelctl rules keygen rules.key").trim()]);
+            config["rules"]["public_keys"] =
+                json!([self.run("tiercelctl rules keygen rules.key").trim()]);
         })
         .unwrap()
     }
@@ -82,21 +113,40 @@ impl Fleet {
     /// Waits until the heartbeats of `canary`, `web` and `gpu` name these versions.
     #[track_caller]
     fn wait_for_versions(&self, expected: [u64; 3]) {
-        let version = |name| self.cluster.get(0, &format!("/api/v1/agents/{name}")).ok()?["rule_bundle"].as_u64();
-        let are_active = || (["canary", "web", "gpu"].map(version) == expected.map(Some)).then_some(());
+        let version = |name| {
+            self.cluster
+                .get(0, &format!("/api/v1/agents/{name}"))
+                .ok()?["rule_bundle"]
+                .as_u64()
+        };
+        let are_active =
+            || (["canary", "web", "gpu"].map(version) == expected.map(Some)).then_some(());
         let is_ok = wait_for("the versions", LIMIT, are_active).is_ok();
-        assert!(is_ok, "{expected:?}\n{}", self.run("tiercelctl rules status; tiercelctl agents list"));
+        assert!(
+            is_ok,
+            "{expected:?}\n{}",
+            self.run("tiercelctl rules status; tiercelctl agents list")
+        );
     }
 
     fn serve(&self, program: &str, arguments: &[&str], address: SocketAddr) -> Daemon {
-        let daemon = Daemon::start(program, Path::new(program), arguments, self.scratch.path()).unwrap();
-        assert!(wait_for(program, LIMIT, || TcpStream::connect(address).ok()).is_ok(), "{}", daemon.log_tail());
+        let daemon =
+            Daemon::start(program, Path::new(program), arguments, self.scratch.path()).unwrap();
+        assert!(
+            wait_for(program, LIMIT, || TcpStream::connect(address).ok()).is_ok(),
+            "{}",
+            daemon.log_tail()
+        );
         daemon
     }
 }
 
 fn alerts(agent: &Agent, rule: &str) -> usize {
-    agent.alerts().iter().filter(|alert| alert["rule"] == rule).count()
+    agent
+        .alerts()
+        .iter()
+        .filter(|alert| alert["rule"] == rule)
+        .count()
 }
 
 /// Runs `env RULE` until the agent detects it.
@@ -107,13 +157,20 @@ fn detect(agent: &Agent, rule: &str, scope: &Scope) {
         scope.command(Path::new("env")).arg(rule).output().unwrap();
         (alerts(agent, rule) > before).then_some(())
     };
-    assert!(wait_for(rule, LIMIT, is_detected).is_ok(), "{}", agent.daemon().log_tail());
+    assert!(
+        wait_for(rule, LIMIT, is_detected).is_ok(),
+        "{}",
+        agent.daemon().log_tail()
+    );
 }
 
 #[test]
 fn bad_bundle_reaches_only_canary_nodes_and_is_withdrawn() {
     if let Some(reason) = missing_kernel_support() {
-        return skip("bad_bundle_reaches_only_canary_nodes_and_is_withdrawn", &reason);
+        return skip(
+            "bad_bundle_reaches_only_canary_nodes_and_is_withdrawn",
+            &reason,
+        );
     }
     let _lock = KernelLock::take().unwrap();
     let scope = Scope::create("bundles").unwrap();
@@ -128,30 +185,66 @@ fn bad_bundle_reaches_only_canary_nodes_and_is_withdrawn() {
 
     // All agents see the same files being opened, for at most a minute.
     let opens = "for round in $(seq 600); do cat $(yes /dev/null | head -n 20); sleep 0.1; done";
-    let mut load = scope.command(Path::new("sh")).args(["-c", opens]).spawn().unwrap();
+    let mut load = scope
+        .command(Path::new("sh"))
+        .args(["-c", opens])
+        .spawn()
+        .unwrap();
     let pushed_at = Instant::now();
     let output = fleet.run(
         "rule 'Every open' 'evt.type in (open, openat, openat2)' > rules/b.yaml
          ! tiercelctl rules push rules --canary canary=true --wait",
     );
-    println!("{output}withdrawn {:.1?} after the push", pushed_at.elapsed());
+    println!(
+        "{output}withdrawn {:.1?} after the push",
+        pushed_at.elapsed()
+    );
     let reason = "alerts of the rule 'Every open'";
-    assert!(output.contains("version 3 was withdrawn: failed on canary") && output.contains(reason), "{output}");
-    let says_why = |body: &String| body.contains("Tiercel internal: rule bundle failed") && body.contains(reason);
-    let notification = || fleet.receiver.deliveries().iter().map(|it| it.body.to_string()).find(says_why);
+    assert!(
+        output.contains("version 3 was withdrawn: failed on canary") && output.contains(reason),
+        "{output}"
+    );
+    let says_why = |body: &String| {
+        body.contains("Tiercel internal: rule bundle failed") && body.contains(reason)
+    };
+    let notification = || {
+        fleet
+            .receiver
+            .deliveries()
+            .iter()
+            .map(|it| it.body.to_string())
+            .find(says_why)
+    };
     wait_for("the notification", LIMIT, notification).unwrap();
     fleet.wait_for_versions([1, 1, 2]);
     detect(&canary, "First", &scope);
     let flood = alerts(&canary, "Every open");
 
-    fleet.run("rule Second > rules/b.yaml; tiercelctl rules push rules --canary canary=true --trial 1s");
+    fleet.run(
+        "rule Second > rules/b.yaml; tiercelctl rules push rules --canary canary=true --trial 1s",
+    );
     fleet.run("tiercelctl rules rollback 2");
     fleet.wait_for_versions([4, 4, 4]);
     load.kill().and_then(|()| load.wait()).unwrap();
-    assert_eq!([&canary, &web, &gpu].map(|agent| alerts(agent, "Every open")), [flood, 0, 0]);
-    assert_eq!(metric_sum(&canary.metrics().unwrap(), "tiercel_agent_rule_bundle_failures_total"), 1);
+    assert_eq!(
+        [&canary, &web, &gpu].map(|agent| alerts(agent, "Every open")),
+        [flood, 0, 0]
+    );
+    assert_eq!(
+        metric_sum(
+            &canary.metrics().unwrap(),
+            "tiercel_agent_rule_bundle_failures_total"
+        ),
+        1
+    );
 
-    let has_passed = || fleet.cluster.get(0, "/api/v1/rule-bundles").ok().filter(|it| it["bundles"][0]["remark"] == "");
+    let has_passed = || {
+        fleet
+            .cluster
+            .get(0, "/api/v1/rule-bundles")
+            .ok()
+            .filter(|it| it["bundles"][0]["remark"] == "")
+    };
     wait_for("the end of all trials", LIMIT, has_passed).unwrap();
     println!("{}", fleet.run("tiercelctl rules status"));
     (0..3).for_each(|member| fleet.cluster.node_mut(member).kill().unwrap());
@@ -162,29 +255,60 @@ fn bad_bundle_reaches_only_canary_nodes_and_is_withdrawn() {
 #[test]
 fn only_valid_changes_become_versions() {
     let fleet = Fleet::start("bundle-versions", 1);
-    let rejected = |file: &str, error| fleet.check(&format!("{file} > a.yaml; ! tiercelctl rules push a.yaml"), error);
+    let rejected = |file: &str, error| {
+        fleet.check(
+            &format!("{file} > a.yaml; ! tiercelctl rules push a.yaml"),
+            error,
+        )
+    };
     rejected("rule A 'proc.nmae = a'", "a.yaml:1:");
     rejected("rule A '' 'examples: {fires: [{evt.type: open}]}'", "fires");
     rejected("rule A '' 'enabled: false'", "no rule is enabled");
     rejected("true", "a.yaml is empty");
     rejected("rule A 'program_started and proc.name = a'", "--builtin");
-    fleet.check("env -u TIERCEL_SIGNING_KEY tiercelctl rules push a.yaml --builtin --dry-run", "the bundle is valid");
+    fleet.check(
+        "env -u TIERCEL_SIGNING_KEY tiercelctl rules push a.yaml --builtin --dry-run",
+        "the bundle is valid",
+    );
     fleet.check("! tiercelctl rules push rules", "contains no files");
-    fleet.check("! tiercelctl rules push local.yaml local.yaml", "two files have the name local.yaml");
-    fleet.check("! tiercelctl rules push local.yaml --selector gpu", "pool=gpu");
+    fleet.check(
+        "! tiercelctl rules push local.yaml local.yaml",
+        "two files have the name local.yaml",
+    );
+    fleet.check(
+        "! tiercelctl rules push local.yaml --selector gpu",
+        "pool=gpu",
+    );
 
-    fleet.check("rule A > a.yaml; ln -s ../a.yaml rules; tiercelctl rules push rules", "pushed version 1");
+    fleet.check(
+        "rule A > a.yaml; ln -s ../a.yaml rules; tiercelctl rules push rules",
+        "pushed version 1",
+    );
     let config_map = r"printf 'kind: ConfigMap\ndata:\n  README: text\n  a.yaml: |\n    '; rule A";
-    fleet.check(&format!("({config_map}) | tiercelctl rules push -"), "no changes since version 1");
-    fleet.run("openssl pkey -in rules.key -noout; openssl genpkey -algorithm ed25519 -out rules.key");
+    fleet.check(
+        &format!("({config_map}) | tiercelctl rules push -"),
+        "no changes since version 1",
+    );
+    fleet.run(
+        "openssl pkey -in rules.key -noout; openssl genpkey -algorithm ed25519 -out rules.key",
+    );
     fleet.check("tiercelctl rules push rules", "pushed version 2");
     fleet.run("rule B > a.yaml; tiercelctl rules push rules --canary canary=true");
-    fleet.check("tiercelctl rules diff 3 | cut -c -11", "+++ a.yaml\n@@ -1 +1 @@\n-- {rule: A\n+- {rule: B\n");
+    fleet.check(
+        "tiercelctl rules diff 3 | cut -c -11",
+        "+++ a.yaml\n@@ -1 +1 @@\n-- {rule: A\n+- {rule: B\n",
+    );
 
     let states = "tiercelctl rules status | awk '{print $3}' | xargs";
     fleet.check(states, "canary trial replaced");
-    fleet.check(&format!("tiercelctl rules release 3; {states}"), "trial replaced replaced");
-    fleet.check(&format!("tiercelctl rules rollback 3 --pool; {states}"), "withdrawn withdrawn withdrawn");
+    fleet.check(
+        &format!("tiercelctl rules release 3; {states}"),
+        "trial replaced replaced",
+    );
+    fleet.check(
+        &format!("tiercelctl rules rollback 3 --pool; {states}"),
+        "withdrawn withdrawn withdrawn",
+    );
     fleet.check("! tiercelctl rules rollback 3", "already withdrawn");
     fleet.check("tiercelctl cluster audit", "withdraw rule bundle");
 }
@@ -192,7 +316,10 @@ fn only_valid_changes_become_versions() {
 #[test]
 fn bundle_brings_correlations_and_sigma_rules_from_subdirectories() {
     if let Some(reason) = missing_kernel_support() {
-        return skip("bundle_brings_correlations_and_sigma_rules_from_subdirectories", &reason);
+        return skip(
+            "bundle_brings_correlations_and_sigma_rules_from_subdirectories",
+            &reason,
+        );
     }
     let _lock = KernelLock::take().unwrap();
     let scope = Scope::create("sigma").unwrap();
@@ -203,12 +330,21 @@ fn bundle_brings_correlations_and_sigma_rules_from_subdirectories() {
           detection: {s: {CommandLine: env Sigma}, condition: s}}' > rules/linux/a/sigma.yml
         echo '- {correlation: Twice, desc: d, output: o, priority: INFO, within: 1m, by: [],
           steps: [{condition: evt.type = execve and proc.args = Twice, count: 2}]}' > rules/twice.yaml"#;
-    fleet.check(&format!("{files}; tiercel-agent rules check rules"), "ok, 2 rules");
+    fleet.check(
+        &format!("{files}; tiercel-agent rules check rules"),
+        "ok, 2 rules",
+    );
     fleet.check("tiercelctl rules push rules", "pushed version 1");
-    ["Sigma", "Twice"].into_iter().for_each(|rule| detect(&agent, rule, &scope));
+    ["Sigma", "Twice"]
+        .into_iter()
+        .for_each(|rule| detect(&agent, rule, &scope));
     let alerts = || fleet.run("tiercelctl alerts list -o json");
     let has_author = || alerts().contains("author=Ann").then_some(());
-    assert!(wait_for("the alert in the cluster", LIMIT, has_author).is_ok(), "{}", alerts());
+    assert!(
+        wait_for("the alert in the cluster", LIMIT, has_author).is_ok(),
+        "{}",
+        alerts()
+    );
 }
 
 /// Uploads `$file` to `$repository` as falcoctl does, with the header `$login`.
@@ -229,12 +365,20 @@ send -T manifest -H 'Content-Type: application/vnd.oci.image.manifest.v1+json' "
 /// As ghcr.io, the registry requires a token and redirects downloads to another host.
 #[test]
 fn artifact_of_falcoctl_is_pulled_from_a_registry() {
-    if Command::new("docker-registry").arg("--version").output().is_err() {
-        return skip("artifact_of_falcoctl_is_pulled_from_a_registry", "docker-registry is not installed");
+    if Command::new("docker-registry")
+        .arg("--version")
+        .output()
+        .is_err()
+    {
+        return skip(
+            "artifact_of_falcoctl_is_pulled_from_a_registry",
+            "docker-registry is not installed",
+        );
     }
     let fleet = Fleet::start("bundle-registry", 1);
     let [registry, files] = [(); 2].map(|()| free_address().unwrap());
-    let [storage, config] = ["storage", "registry.yaml"].map(|name| fleet.scratch.join(name).display().to_string());
+    let [storage, config] =
+        ["storage", "registry.yaml"].map(|name| fleet.scratch.join(name).display().to_string());
     let port = files.port().to_string();
     let settings = json!({
         "version": "0.1",
@@ -245,33 +389,70 @@ fn artifact_of_falcoctl_is_pulled_from_a_registry() {
     });
     fs::write(&config, settings.to_string()).unwrap();
     fleet.run(r#"mkdir storage; echo '{"token": "any"}' > storage/token"#);
-    let files = fleet.serve("python3", &["-m", "http.server", "-b", "127.0.0.1", "-d", &storage, &port], files);
+    let files = fleet.serve(
+        "python3",
+        &[
+            "-m",
+            "http.server",
+            "-b",
+            "127.0.0.1",
+            "-d",
+            &storage,
+            &port,
+        ],
+        files,
+    );
     let _registry = fleet.serve("docker-registry", &["serve", &config], registry);
-    fleet.run(&format!("file=local.yaml login='Bearer any' repository=http://{registry}/v2/team/rules{UPLOAD}"));
+    fleet.run(&format!(
+        "file=local.yaml login='Bearer any' repository=http://{registry}/v2/team/rules{UPLOAD}"
+    ));
 
     let push = format!("tiercelctl rules push oci://{registry}/team/rules");
-    fleet.check(&format!("{push}:5; tiercelctl rules diff 1"), "+- {rule: Local");
+    fleet.check(
+        &format!("{push}:5; tiercelctl rules diff 1"),
+        "+- {rule: Local",
+    );
     let requests = files.log();
-    assert!(requests.contains("scope=repository%3Ateam%2Frules%3Apull") && requests.contains("/blobs/"), "{requests}");
-    fleet.check(&format!("{push}@sha256:$(sha256sum manifest | cut -c -64)"), "no changes since version 1");
+    assert!(
+        requests.contains("scope=repository%3Ateam%2Frules%3Apull") && requests.contains("/blobs/"),
+        "{requests}"
+    );
+    fleet.check(
+        &format!("{push}@sha256:$(sha256sum manifest | cut -c -64)"),
+        "no changes since version 1",
+    );
     fleet.check(&format!("! {push}:6"), "404");
-    fleet.run("cp config storage/docker/registry/v2/blobs/sha256/*/$(sha256sum layer | cut -c -64)/data");
+    fleet.run(
+        "cp config storage/docker/registry/v2/blobs/sha256/*/$(sha256sum layer | cut -c -64)/data",
+    );
     fleet.check(&format!("! {push}:5"), "the layer does not have the digest");
 }
 
 /// Waits until `/readyz` of the agent contains a text.
 #[track_caller]
 pub(crate) fn wait_for_state(agent: &Agent, text: &str) {
-    let state = || get(agent.status(), "/readyz").map(|(_, body)| body).unwrap_or_default();
-    assert!(wait_for(text, LIMIT, || state().contains(text).then_some(())).is_ok(), "{text}: {}", state());
+    let state = || {
+        get(agent.status(), "/readyz")
+            .map(|(_, body)| body)
+            .unwrap_or_default()
+    };
+    assert!(
+        wait_for(text, LIMIT, || state().contains(text).then_some(())).is_ok(),
+        "{text}: {}",
+        state()
+    );
 }
 
 #[test]
 fn agent_pulls_and_follows_the_rules_of_falco_and_works_without_the_registry() {
     const TEST: &str = "agent_pulls_and_follows_the_rules_of_falco_and_works_without_the_registry";
-    let official = std::env::var("TIERCEL_COMPAT_DIR").map(|data| format!("{data}/rules/falco_rules.yaml"));
+    let official =
+        std::env::var("TIERCEL_COMPAT_DIR").map(|data| format!("{data}/rules/falco_rules.yaml"));
     let Some(official) = official.ok().filter(|file| Path::new(file).exists()) else {
-        return skip(TEST, "Falco's rule files not found; set TIERCEL_COMPAT_DIR to a directory with rules/");
+        return skip(
+            TEST,
+            "Falco's rule files not found; set TIERCEL_COMPAT_DIR to a directory with rules/",
+        );
     };
     if let Some(reason) = missing_kernel_support() {
         return skip(TEST, &reason);
@@ -280,7 +461,8 @@ fn agent_pulls_and_follows_the_rules_of_falco_and_works_without_the_registry() {
     let scope = Scope::create("pull").unwrap();
     let fleet = Fleet::start("pull", 1);
     let address = free_address().unwrap();
-    let [storage, users, config] = ["storage", "users", "registry.yaml"].map(|name| fleet.scratch.join(name));
+    let [storage, users, config] =
+        ["storage", "users", "registry.yaml"].map(|name| fleet.scratch.join(name));
     let settings = json!({
         "version": "0.1",
         "http": {"addr": address},
@@ -294,14 +476,25 @@ fn agent_pulls_and_follows_the_rules_of_falco_and_works_without_the_registry() {
         echo "{address},ann,$(cat password)" > credentials
         rule Local 'spawned_process and proc.args = Local' > local.yaml"#
     ));
-    let start_registry = || fleet.serve("docker-registry", &["serve", config.to_str().unwrap()], address);
+    let start_registry = || {
+        fleet.serve(
+            "docker-registry",
+            &["serve", config.to_str().unwrap()],
+            address,
+        )
+    };
     let upload = |commands: &str| {
         let repository = format!("http://{address}/v2/mirror/falcosecurity/rules/falco-rules");
         let login = "\"Basic $(printf ann:%s $(cat password) | base64)\"";
-        fleet.run(&format!("file=falco_rules.yaml login={login} repository={repository}; {commands}{UPLOAD}"));
+        fleet.run(&format!(
+            "file=falco_rules.yaml login={login} repository={repository}; {commands}{UPLOAD}"
+        ));
     };
     let start_agent = |name: &str, files: Vec<_>| {
-        let uplink = Some((fleet.cluster.ingest_addresses(), fleet.pki.issue(Role::Agent, name).unwrap()));
+        let uplink = Some((
+            fleet.cluster.ingest_addresses(),
+            fleet.pki.issue(Role::Agent, name).unwrap(),
+        ));
         Agent::start_with(
             &fleet.scratch.join(name),
             &AgentSetup { rules: files, scope: scope.section(), uplink },
@@ -325,8 +518,15 @@ fn agent_pulls_and_follows_the_rules_of_falco_and_works_without_the_registry() {
     };
     let read_shadow = |agent: &Agent, rule: &str| {
         let is_detected = || {
-            scope.command(Path::new("cat")).arg("/etc/shadow").output().unwrap();
-            agent.alerts().into_iter().find(|alert| alert["rule"] == rule)
+            scope
+                .command(Path::new("cat"))
+                .arg("/etc/shadow")
+                .output()
+                .unwrap();
+            agent
+                .alerts()
+                .into_iter()
+                .find(|alert| alert["rule"] == rule)
         };
         wait_for(rule, LIMIT, is_detected).unwrap()
     };
@@ -335,15 +535,33 @@ fn agent_pulls_and_follows_the_rules_of_falco_and_works_without_the_registry() {
     upload("");
     let mut agent = start_agent("first", vec![fleet.scratch.join("local.yaml")]);
     detect(&agent, "Local", &scope);
-    assert_eq!(read_shadow(&agent, "Read sensitive file untrusted")["output_fields"]["by"], "cat");
+    assert_eq!(
+        read_shadow(&agent, "Read sensitive file untrusted")["output_fields"]["by"],
+        "cat"
+    );
     let rules: Value = serde_json::from_str(&get(agent.status(), "/rules").unwrap().1).unwrap();
-    assert!(rules["inactive"].get("Read sensitive file trusted after startup").is_some(), "{rules}");
-    assert!(agent.alerts().iter().all(|alert| alert["source"] != "internal"), "{:?}", agent.alerts());
+    assert!(
+        rules["inactive"]
+            .get("Read sensitive file trusted after startup")
+            .is_some(),
+        "{rules}"
+    );
+    assert!(
+        agent
+            .alerts()
+            .iter()
+            .all(|alert| alert["source"] != "internal"),
+        "{:?}",
+        agent.alerts()
+    );
 
     upload("rule Newer >> $file");
     detect(&agent, "Newer", &scope);
     upload("echo '- required_engine_version: 99.0.0' >> $file");
-    wait_for_state(&agent, "the last copy is active: the pulled rules are invalid");
+    wait_for_state(
+        &agent,
+        "the last copy is active: the pulled rules are invalid",
+    );
     upload("sed -i '$d' $file");
 
     drop(registry);
@@ -353,22 +571,44 @@ fn agent_pulls_and_follows_the_rules_of_falco_and_works_without_the_registry() {
     wait_for_state(&agent, "the last copy is active: failed to pull");
     // If the first heartbeat preceded the failure, the cluster records the change only 10 s after that one.
     let agents = || fleet.run("tiercelctl agents list");
-    assert!(wait_for("the cluster", LIMIT, || agents().contains("degraded").then_some(())).is_ok(), "{}", agents());
+    assert!(
+        wait_for("the cluster", LIMIT, || agents()
+            .contains("degraded")
+            .then_some(()))
+        .is_ok(),
+        "{}",
+        agents()
+    );
 
     let mut new = start_agent("second", Vec::new());
     wait_for_state(&new, "the built-in rules are active: failed to pull");
-    assert!(get(new.status(), "/rules").unwrap().1.contains("Sensitive file read by unexpected program"));
+    assert!(
+        get(new.status(), "/rules")
+            .unwrap()
+            .1
+            .contains("Sensitive file read by unexpected program")
+    );
     let mut doctor = Command::new(binary("tiercel-agent").unwrap());
-    let doctor = doctor.args(["doctor", "--config"]).arg(fleet.scratch.join("second/agent.yaml")).output().unwrap();
+    let doctor = doctor
+        .args(["doctor", "--config"])
+        .arg(fleet.scratch.join("second/agent.yaml"))
+        .output()
+        .unwrap();
     let table = String::from_utf8_lossy(&doctor.stdout);
-    assert!(table.contains("limited  rule artifacts") && table.contains("agent can capture"), "{doctor:?}");
+    assert!(
+        table.contains("limited  rule artifacts") && table.contains("agent can capture"),
+        "{doctor:?}"
+    );
     let _registry = start_registry();
     detect(&new, "Newer", &scope);
     wait_for_state(&new, "no artifact contains absent.yaml");
     new.terminate().unwrap();
     new.restart().unwrap();
     wait_for_state(&new, "no artifact contains absent.yaml");
-    wait_for_state(&new, "no rule is named `Absent`, a switch has no effect: no rule has the tag `absent`");
+    wait_for_state(
+        &new,
+        "no rule is named `Absent`, a switch has no effect: no rule has the tag `absent`",
+    );
 }
 
 #[test]
@@ -383,22 +623,50 @@ fn agent_detects_and_spools_before_it_has_joined() {
     let path = |name: &str| fleet.scratch.join(name);
     fleet.run("od -An -N16 -tx8 /dev/urandom | tr -d ' \n' > known-token");
     let settings = json!({"agent_ca": {"cert_file": path("other/agent-ca.pem"), "key_file": path("other/agent-ca.key"), "token_file": path("known-token")}});
-    let setup = ClusterSetup { members: 1, webhook: fleet.receiver.url(), rate_per_minute: 60 };
-    let mut cluster = Cluster::start_on(&[Host::loopback()], &path("late"), &pki, &setup, &settings).unwrap();
+    let setup = ClusterSetup {
+        members: 1,
+        webhook: fleet.receiver.url(),
+        rate_per_minute: 60,
+    };
+    let mut cluster =
+        Cluster::start_on(&[Host::loopback()], &path("late"), &pki, &setup, &settings).unwrap();
     cluster.node_mut(0).terminate().unwrap();
 
     // As in a pod whose Secret does not exist yet.
-    let tls = TlsFiles { ca: path("ca.pem"), certificate: path("agent.pem"), key: path("agent.pem") };
+    let tls = TlsFiles {
+        ca: path("ca.pem"),
+        certificate: path("agent.pem"),
+        key: path("agent.pem"),
+    };
     let uplink = Some((cluster.ingest_addresses(), tls));
-    let setup = AgentSetup { rules: vec![path("local.yaml")], scope: scope.section(), uplink };
+    let setup = AgentSetup {
+        rules: vec![path("local.yaml")],
+        scope: scope.section(),
+        uplink,
+    };
     let join = json!({"server": cluster.api_addresses()[0], "token_file": path("token")});
-    let agent = Agent::start_with(&path("agent"), &setup, |config| config["uplink"]["join"] = join).unwrap();
+    let agent = Agent::start_with(&path("agent"), &setup, |config| {
+        config["uplink"]["join"] = join
+    })
+    .unwrap();
     detect(&agent, "Local", &scope);
     wait_for_state(&agent, "the agent has not joined yet");
     fleet.run("cp other/ca.pem ca.pem; cp known-token token");
     wait_for_state(&agent, "failed to join: failed to send request");
 
     cluster.node_mut(0).restart().unwrap();
-    let stored = || Some(cluster.history(0).ok()?.into_iter().filter(|alert| alert["rule"] == "Local").count());
-    wait_for("the spooled alerts", LIMIT, || stored().filter(|stored| *stored == alerts(&agent, "Local"))).unwrap();
+    let stored = || {
+        Some(
+            cluster
+                .history(0)
+                .ok()?
+                .into_iter()
+                .filter(|alert| alert["rule"] == "Local")
+                .count(),
+        )
+    };
+    wait_for("the spooled alerts", LIMIT, || {
+        stored().filter(|stored| *stored == alerts(&agent, "Local"))
+    })
+    .unwrap();
 }

@@ -2,7 +2,11 @@
 //! events are counted, and the cgroup of the storm is named.
 
 #![cfg(target_arch = "x86_64")]
-#![expect(clippy::unwrap_used, clippy::print_stdout, reason = "tests print their results and panic on errors")]
+#![expect(
+    clippy::unwrap_used,
+    clippy::print_stdout,
+    reason = "tests print their results and panic on errors"
+)]
 
 use std::collections::BTreeSet;
 use std::io::Write as _;
@@ -13,7 +17,8 @@ use std::time::Duration;
 use nix::libc;
 use serde_json::{Value, json};
 use tiercel_tests::harness::{
-    Agent, AgentSetup, EventCounts, KernelLock, Scope, Scratch, StaticProgram, missing_kernel_support, skip, wait_for,
+    Agent, AgentSetup, EventCounts, KernelLock, Scope, Scratch, StaticProgram,
+    missing_kernel_support, skip, wait_for,
 };
 
 const RULES: &str = "
@@ -83,7 +88,11 @@ fn storm_does_not_hide_events_of_another_cgroup() {
         return skip(NAME, "cannot create cgroups (version 2)");
     };
     let rules = vec![scratch.write("storm.yaml", RULES).unwrap()];
-    let setup = AgentSetup { rules, scope: scope.section(), uplink: None };
+    let setup = AgentSetup {
+        rules,
+        scope: scope.section(),
+        uplink: None,
+    };
     // Otherwise the BPF programs would filter the opens by path before they reach a ring buffer.
     let small_ring = |config: &mut Value| {
         config["capture"]["ring_buffer_size"] = json!(RING);
@@ -101,32 +110,51 @@ fn storm_does_not_hide_events_of_another_cgroup() {
     std::thread::sleep(DETECTION_PAUSE);
     drop(busy);
     for mut child in children {
-        assert!(wait_for("exit", LIMIT, || child.try_wait().unwrap()).unwrap().success());
+        assert!(
+            wait_for("exit", LIMIT, || child.try_wait().unwrap())
+                .unwrap()
+                .success()
+        );
     }
     let records = EventCounts::settled(&agent).unwrap();
     println!("{records:?}");
     check_victim(&agent.alerts());
-    assert!(records.dropped_other + records.rate_limited > 0, "the storm must fill the bulk ring buffer: {records:?}");
+    assert!(
+        records.dropped_other + records.rate_limited > 0,
+        "the storm must fill the bulk ring buffer: {records:?}"
+    );
     check_drops(agent);
 }
 
 /// Creates a child cgroup in the scope of the agent.
 fn below(scope: &Scope, name: &str) -> Option<Scope> {
-    let Scope::Cgroup { directory, name: parent } = scope else { return None };
+    let Scope::Cgroup {
+        directory,
+        name: parent,
+    } = scope
+    else {
+        return None;
+    };
     let directory = directory.join(name);
     std::fs::create_dir(&directory).ok()?;
     // Only if the controller is enabled for this cgroup.
     if name == "stormy" && directory.join("pids.max").exists() {
         std::fs::write(directory.join("pids.max"), PROCESSES_MAX).unwrap();
     }
-    Some(Scope::Cgroup { directory, name: format!("{parent}/{name}") })
+    Some(Scope::Cgroup {
+        directory,
+        name: format!("{parent}/{name}"),
+    })
 }
 
 fn start(program: StaticProgram, path: &Path, scope: &Scope) -> Child {
     program.write(path).unwrap();
     let child = scope.command(path).stdin(Stdio::piped()).spawn().unwrap();
     let exe = format!("/proc/{}/exe", child.id());
-    wait_for("a program", LIMIT, || (std::fs::read_link(&exe).ok()? == path).then_some(())).unwrap();
+    wait_for("a program", LIMIT, || {
+        (std::fs::read_link(&exe).ok()? == path).then_some(())
+    })
+    .unwrap();
     child
 }
 
@@ -156,9 +184,14 @@ fn victim(scratch: &Scratch) -> StaticProgram {
     let marked = scratch.join("marked");
     StaticProgram::default().write(&marked).unwrap();
     let mut program = StaticProgram::default();
-    let (path, nowhere) = (program.text(marked.to_str().unwrap()), program.text("/no/such/place"));
-    let (environment, millisecond) =
-        (program.list(&[]), program.bytes(&[[0; 8], 1_000_000_u64.to_le_bytes()].concat()));
+    let (path, nowhere) = (
+        program.text(marked.to_str().unwrap()),
+        program.text("/no/such/place"),
+    );
+    let (environment, millisecond) = (
+        program.list(&[]),
+        program.bytes(&[[0; 8], 1_000_000_u64.to_le_bytes()].concat()),
+    );
     program.wait_for_start();
     for round in 0..ROUNDS {
         program.call(libc::SYS_ptrace, &[16, 0x7fff_ffff, 0, 0]);
@@ -168,7 +201,8 @@ fn victim(scratch: &Scratch) -> StaticProgram {
         for exec in 0..EXECS_PER_ROUND {
             let number = program.text(&(round * EXECS_PER_ROUND + exec).to_string());
             let arguments = program.list(&[path, number]);
-            program.child(|program| program.call(libc::SYS_execve, &[path, arguments, environment]));
+            program
+                .child(|program| program.call(libc::SYS_execve, &[path, arguments, environment]));
             program.wait_for_child(0);
             program.call(libc::SYS_nanosleep, &[millisecond, 0]);
         }
@@ -177,13 +211,23 @@ fn victim(scratch: &Scratch) -> StaticProgram {
 }
 
 fn check_victim(alerts: &[Value]) {
-    let of = |rule: &str| alerts.iter().filter(|alert| alert["rule"] == rule).collect::<Vec<_>>();
+    let of = |rule: &str| {
+        alerts
+            .iter()
+            .filter(|alert| alert["rule"] == rule)
+            .collect::<Vec<_>>()
+    };
     let marks: BTreeSet<u64> = of("Marked exec")
         .iter()
         .filter_map(|alert| alert["output_fields"]["proc.args"].as_str()?.parse().ok())
         .collect();
-    let missing: Vec<u64> = (0..ROUNDS * EXECS_PER_ROUND).filter(|mark| !marks.contains(mark)).collect();
-    assert!(missing.is_empty(), "execs that were not reported: {missing:?}");
+    let missing: Vec<u64> = (0..ROUNDS * EXECS_PER_ROUND)
+        .filter(|mark| !marks.contains(mark))
+        .collect();
+    assert!(
+        missing.is_empty(),
+        "execs that were not reported: {missing:?}"
+    );
     for rule in PROBES {
         assert_eq!(of(rule).len() as u64, ROUNDS, "{rule}");
     }
@@ -193,15 +237,29 @@ fn check_victim(alerts: &[Value]) {
 fn check_drops(mut agent: Agent) {
     agent.terminate().unwrap();
     let alerts = agent.alerts();
-    let of = |rule: &str| alerts.iter().filter(|alert| alert["rule"] == rule).collect::<Vec<_>>();
+    let of = |rule: &str| {
+        alerts
+            .iter()
+            .filter(|alert| alert["rule"] == rule)
+            .collect::<Vec<_>>()
+    };
     let drops = of("Tiercel internal: syscall event drop");
-    let reported: u64 = drops.iter().filter_map(|alert| alert["output_fields"]["n_drops"].as_u64()).sum();
+    let reported: u64 = drops
+        .iter()
+        .filter_map(|alert| alert["output_fields"]["n_drops"].as_u64())
+        .sum();
     let since_start = drops.last().unwrap()["output_fields"]["n_drops_since_start"].as_u64();
-    println!("reported {reported} of {since_start:?} dropped events in {} alerts", drops.len());
+    println!(
+        "reported {reported} of {since_start:?} dropped events in {} alerts",
+        drops.len()
+    );
     assert_eq!(Some(reported), since_start, "each drop is reported once");
     let named = of("Tiercel internal: event rate limit exceeded")
         .iter()
         .filter_map(|alert| alert["output_fields"]["cgroup.path"].as_str())
         .collect::<BTreeSet<_>>();
-    assert!(!named.is_empty() && named.iter().all(|path| path.ends_with("/stormy")), "{named:?}");
+    assert!(
+        !named.is_empty() && named.iter().all(|path| path.ends_with("/stormy")),
+        "{named:?}"
+    );
 }

@@ -29,9 +29,18 @@ impl Setup {
     fn new(name: &str) -> Self {
         let scratch = Scratch::new(name).unwrap();
         let pki = Pki::create(&scratch.join("pki")).unwrap();
-        let setup = ClusterSetup { members: 1, webhook: "http://127.0.0.1:9/".to_owned(), rate_per_minute: 60 };
+        let setup = ClusterSetup {
+            members: 1,
+            webhook: "http://127.0.0.1:9/".to_owned(),
+            rate_per_minute: 60,
+        };
         let cluster = Cluster::start(scratch.path(), &pki, &setup).unwrap();
-        Self { scratch, pki, cluster, runtime: Runtime::new().unwrap() }
+        Self {
+            scratch,
+            pki,
+            cluster,
+            runtime: Runtime::new().unwrap(),
+        }
     }
 
     fn ca(&self) -> std::path::PathBuf {
@@ -43,10 +52,31 @@ impl Setup {
     }
 
     /// Issues a certificate with any CA and validity.
-    fn forge(&self, ca: &Ca, directory: &str, role: Role, name: &str, validity: Validity) -> TlsFiles {
-        let request = Request { role, name: name.to_owned(), dns_names: vec![], addresses: vec![], validity };
-        let files = ca.issue(&request).unwrap().save(&self.scratch.join(directory), role, name).unwrap();
-        TlsFiles { ca: self.ca(), certificate: files.certificate, key: files.key }
+    fn forge(
+        &self,
+        ca: &Ca,
+        directory: &str,
+        role: Role,
+        name: &str,
+        validity: Validity,
+    ) -> TlsFiles {
+        let request = Request {
+            role,
+            name: name.to_owned(),
+            dns_names: vec![],
+            addresses: vec![],
+            validity,
+        };
+        let files = ca
+            .issue(&request)
+            .unwrap()
+            .save(&self.scratch.join(directory), role, name)
+            .unwrap();
+        TlsFiles {
+            ca: self.ca(),
+            certificate: files.certificate,
+            key: files.key,
+        }
     }
 
     /// Sends an alert, which must be rejected.
@@ -63,7 +93,10 @@ impl Setup {
     fn check_logged(&self, lines_before: usize, reason: &str) {
         let rejections = wait_for(&format!("a log line with {reason:?}"), LOG_LIMIT, || {
             let lines = self.log_lines().split_off(lines_before);
-            let rejections: Vec<_> = lines.into_iter().filter(|line| line.contains("rejected connection")).collect();
+            let rejections: Vec<_> = lines
+                .into_iter()
+                .filter(|line| line.contains("rejected connection"))
+                .collect();
             (!rejections.is_empty()).then_some(rejections)
         })
         .unwrap_or_else(|error| panic!("{error}{}", self.cluster.node(0).daemon().log_tail()));
@@ -75,7 +108,13 @@ impl Setup {
     }
 
     fn log_lines(&self) -> Vec<String> {
-        self.cluster.node(0).daemon().log().lines().map(str::to_owned).collect()
+        self.cluster
+            .node(0)
+            .daemon()
+            .log()
+            .lines()
+            .map(str::to_owned)
+            .collect()
     }
 }
 
@@ -85,21 +124,39 @@ fn client(files: TlsFiles, role: Role) -> ClientTls {
 
 /// Sends one alert and waits for its ack.
 async fn send_alert(client: &ClientTls, address: SocketAddr) -> anyhow::Result<v1::Ack> {
-    let channel = client.connect(&address.to_string(), Some("localhost")).await?;
-    let alert = v1::Alert { rule: "Test".to_owned(), priority: 4, source: "syscall".to_owned(), ..Default::default() };
+    let channel = client
+        .connect(&address.to_string(), Some("localhost"))
+        .await?;
+    let alert = v1::Alert {
+        rule: "Test".to_owned(),
+        priority: 4,
+        source: "syscall".to_owned(),
+        ..Default::default()
+    };
     let batch = v1::Batch {
         spool_id: vec![7; 16].into(),
         generation: 1,
         lane: 1,
         first_sequence: 1,
-        items: vec![v1::Item { kind: Some(item::Kind::Alert(alert)) }],
+        items: vec![v1::Item {
+            kind: Some(item::Kind::Alert(alert)),
+        }],
     };
-    let request = v1::ForwardRequest { kind: Some(forward_request::Kind::Batch(batch)) };
+    let request = v1::ForwardRequest {
+        kind: Some(forward_request::Kind::Batch(batch)),
+    };
     // The stream must stay open until the response.
     let requests = tokio_stream::once(request).chain(tokio_stream::pending());
-    let mut responses = IngestClient::new(channel).forward(requests).await?.into_inner();
+    let mut responses = IngestClient::new(channel)
+        .forward(requests)
+        .await?
+        .into_inner();
     loop {
-        match responses.message().await?.and_then(|response| response.kind) {
+        match responses
+            .message()
+            .await?
+            .and_then(|response| response.kind)
+        {
             Some(forward_response::Kind::Ack(ack)) => return Ok(ack),
             // Sent after each membership change.
             Some(forward_response::Kind::Members(_)) => {}
@@ -121,27 +178,45 @@ fn ingest_accepts_only_agents_of_the_installation() {
         &wrong_role,
         "certificate of spiffe://tiercel/client/admin/ops has the wrong role, expected agent",
     );
-    let unknown = client(setup.forge(&stranger, "stranger", Role::Agent, "web-1", valid), Role::Agent);
+    let unknown = client(
+        setup.forge(&stranger, "stranger", Role::Agent, "web-1", valid),
+        Role::Agent,
+    );
     setup.check_rejected(&unknown, "certificate was issued by an unknown CA");
     let over = Validity::ended(now, 3);
-    let expired = client(setup.forge(&own, "expired", Role::Agent, "web-1", over), Role::Agent);
+    let expired = client(
+        setup.forge(&own, "expired", Role::Agent, "web-1", over),
+        Role::Agent,
+    );
     setup.check_rejected(&expired, "certificate expired 3 days ago");
     let anonymous = ClientTls::anonymous(&setup.ca()).unwrap();
     setup.check_rejected(&anonymous, "no certificate presented");
 
-    for greeting in ["PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", "POST / HTTP/1.1\r\nHost: aggregator\r\n\r\n"] {
+    for greeting in [
+        "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n",
+        "POST / HTTP/1.1\r\nHost: aggregator\r\n\r\n",
+    ] {
         let lines_before = setup.log_lines().len();
         let mut socket = TcpStream::connect(setup.ingest()).unwrap();
         socket.write_all(greeting.as_bytes()).unwrap();
         setup.check_logged(lines_before, "peer does not use TLS");
     }
-    assert_eq!(setup.cluster.get(0, "/api/v1/counters").unwrap()["accepted"], 0);
+    assert_eq!(
+        setup.cluster.get(0, "/api/v1/counters").unwrap()["accepted"],
+        0
+    );
 
     // The same alert is accepted with a valid certificate.
     let agent = client(setup.pki.issue(Role::Agent, "web-1").unwrap(), Role::Agent);
-    let ack = setup.runtime.block_on(send_alert(&agent, setup.ingest())).unwrap();
+    let ack = setup
+        .runtime
+        .block_on(send_alert(&agent, setup.ingest()))
+        .unwrap();
     assert_eq!(ack.sequence, 1);
-    assert_eq!(setup.cluster.get(0, "/api/v1/counters").unwrap()["accepted"], 1);
+    assert_eq!(
+        setup.cluster.get(0, "/api/v1/counters").unwrap()["accepted"],
+        1
+    );
 }
 
 #[test]
@@ -150,7 +225,9 @@ fn raft_listener_rejects_agents() {
     let agent = client(setup.pki.issue(Role::Agent, "web-1").unwrap(), Role::Agent);
     let lines_before = setup.log_lines().len();
     let raft = raft_address(&setup.scratch.join("aggregator-1/aggregator.yaml"));
-    let connection = setup.runtime.block_on(agent.connect(&raft, Some("localhost")));
+    let connection = setup
+        .runtime
+        .block_on(agent.connect(&raft, Some("localhost")));
     assert!(connection.is_err(), "an agent was accepted as member");
     setup.check_logged(
         lines_before,
@@ -159,6 +236,7 @@ fn raft_listener_rejects_agents() {
 }
 
 fn raft_address(config: &Path) -> String {
-    let config: serde_json::Value = serde_json::from_str(&std::fs::read_to_string(config).unwrap()).unwrap();
+    let config: serde_json::Value =
+        serde_json::from_str(&std::fs::read_to_string(config).unwrap()).unwrap();
     config["listen"]["raft"].as_str().unwrap().to_owned()
 }

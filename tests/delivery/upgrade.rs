@@ -27,15 +27,31 @@ impl Setup {
         let scratch = Scratch::new("upgrade").unwrap();
         let pki = Pki::create(&scratch.join("pki")).unwrap();
         let webhook = format!("http://{}/", free_address().unwrap());
-        let setup = ClusterSetup { members: 3, webhook, rate_per_minute: 60 };
+        let setup = ClusterSetup {
+            members: 3,
+            webhook,
+            rate_per_minute: 60,
+        };
         let cluster = Cluster::start(scratch.path(), &pki, &setup).unwrap();
-        let mut setup = Self { cluster, alerts: 0, _scratch: scratch };
+        let mut setup = Self {
+            cluster,
+            alerts: 0,
+            _scratch: scratch,
+        };
         setup.alert(0);
         let fingerprint = setup.wait_for("the alert in the history", || {
-            setup.cluster.history(0).ok()?.first().map(|alert| alert["fingerprint"].clone())
+            setup
+                .cluster
+                .history(0)
+                .ok()?
+                .first()
+                .map(|alert| alert["fingerprint"].clone())
         });
         let status = json!({ "fingerprints": [fingerprint], "status": "acknowledged", "idle_timeout": "24h" });
-        setup.cluster.post(0, "/api/v1/findings/status", &status).unwrap();
+        setup
+            .cluster
+            .post(0, "/api/v1/findings/status", &status)
+            .unwrap();
         let silence = json!({ "matchers": ["rule=Silenced"], "endsAt": "2099-01-01T00:00:00Z" });
         setup.cluster.post(0, "/api/v2/silences", &silence).unwrap();
         setup
@@ -61,7 +77,9 @@ impl Setup {
             (self.cluster.post_alert(position, &alert).ok()? == 200).then_some(())
         });
         for member in 0..3 {
-            self.wait_for("a member to have all data", || self.has_all_data(member).then_some(()));
+            self.wait_for("a member to have all data", || {
+                self.has_all_data(member).then_some(())
+            });
         }
     }
 
@@ -71,15 +89,18 @@ impl Setup {
         let is_complete = get("/api/v1/counters")["accepted"].as_u64() >= Some(self.alerts)
             && get("/api/v1/notifications")["total"].as_u64() >= Some(self.alerts);
         // Both were created after the first alert.
-        let has_decisions =
-            len(&get("/api/v2/silences")) == 1 && get("/api/v1/findings?status=acknowledged")["total"] == 1;
+        let has_decisions = len(&get("/api/v2/silences")) == 1
+            && get("/api/v1/findings?status=acknowledged")["total"] == 1;
         is_complete && (has_decisions || self.alerts == 1)
     }
 
     /// Installs a release on a member and checks that the cluster works.
     #[track_caller]
     fn install(&mut self, position: usize, program: &Path) {
-        self.cluster.node_mut(position).replace_program(program).unwrap();
+        self.cluster
+            .node_mut(position)
+            .replace_program(program)
+            .unwrap();
         self.cluster.wait_until_ready(position, STEP_LIMIT).unwrap();
         for member in 0..3 {
             self.alert(member);
@@ -87,14 +108,19 @@ impl Setup {
     }
 
     fn finalize(&self) -> anyhow::Result<Value> {
-        self.cluster.post(0, "/api/v1/cluster/finalize-upgrade", &json!({}))
+        self.cluster
+            .post(0, "/api/v1/cluster/finalize-upgrade", &json!({}))
     }
 }
 
 fn build_next_release() -> PathBuf {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("upgrade/build.sh");
     let output = run_bounded(&mut Command::new(script), BUILD_LIMIT).unwrap();
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    assert!(
+        output.status.success(),
+        "{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
     PathBuf::from(String::from_utf8(output.stdout).unwrap().trim())
 }
 
@@ -116,12 +142,12 @@ fn upgrade_loses_nothing_and_can_be_undone_until_it_is_finalized() {
     setup.alert(0);
 
     setup.cluster.node_mut(0).replace_program(&current).unwrap();
-    let ended =
-        wait_for("the old release to exit", STEP_LIMIT, || (!setup.cluster.node_mut(0).is_running()).then_some(()));
+    let ended = wait_for("the old release to exit", STEP_LIMIT, || {
+        (!setup.cluster.node_mut(0).is_running()).then_some(())
+    });
     ended.unwrap();
     let log = setup.cluster.node(0).daemon().log();
-    let reason =
-        "it has format 5, but this release (0.1.0) reads formats up to 4; install release 0.2.0 or a newer release";
+    let reason = "it has format 5, but this release (0.1.0) reads formats up to 4; install release 0.2.0 or a newer release";
     assert!(log.contains(reason), "{log}");
     setup.install(0, &next);
 }

@@ -8,11 +8,23 @@ use tiercel_tests::harness::{binary, run_bounded, skip};
 
 #[test]
 fn documented_commands_work() {
-    if !Command::new("unshare").args(["--map-root-user", "--net", "true"]).status().unwrap().success() {
-        return skip("documented_commands_work", "network namespaces are not permitted");
+    if !Command::new("unshare")
+        .args(["--map-root-user", "--net", "true"])
+        .status()
+        .unwrap()
+        .success()
+    {
+        return skip(
+            "documented_commands_work",
+            "network namespaces are not permitted",
+        );
     }
-    let mut script = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("../dev/docs/test.sh"));
-    script.env("TIERCEL_BIN_DIR", binary("tiercelctl").unwrap().parent().unwrap());
+    let mut script =
+        Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("../dev/docs/test.sh"));
+    script.env(
+        "TIERCEL_BIN_DIR",
+        binary("tiercelctl").unwrap().parent().unwrap(),
+    );
     let output = run_bounded(&mut script, Duration::from_secs(240)).unwrap();
     let text = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{text}");

@@ -12,13 +12,20 @@ use std::{fs, thread};
 use anyhow::ensure;
 use serde_json::{Value, json};
 use tiercel_ports::free_address;
-use tiercel_tests::harness::{Cluster, ClusterSetup, Host, Pki, Scratch, WebhookReceiver, wait_for_success};
+use tiercel_tests::harness::{
+    Cluster, ClusterSetup, Host, Pki, Scratch, WebhookReceiver, wait_for_success,
+};
 
 const LIMIT: Duration = Duration::from_secs(60);
 
 /// Each is the path of a receiver and of an archive, with a part of the reason. Nothing listens for the first.
-const FAULTS: [(&str, &str); 5] =
-    [("refused", "refused"), ("400", "400"), ("401", "401"), ("500", "500"), ("hangs", "time")];
+const FAULTS: [(&str, &str); 5] = [
+    ("refused", "refused"),
+    ("400", "400"),
+    ("401", "401"),
+    ("500", "500"),
+    ("hangs", "time"),
+];
 
 #[derive(Default)]
 struct Server {
@@ -40,41 +47,93 @@ fn serve(address: SocketAddr, server: &Arc<Mutex<Server>>) {
 
 fn answer(mut stream: &TcpStream, server: &Mutex<Server>) -> Option<()> {
     let mut reader = BufReader::new(stream);
-    let head: Vec<_> = (&mut reader).lines().map_while(Result::ok).take_while(|line| !line.is_empty()).collect();
+    let head: Vec<_> = (&mut reader)
+        .lines()
+        .map_while(Result::ok)
+        .take_while(|line| !line.is_empty())
+        .collect();
     let path = head.first()?.split([' ', '/']).nth(2)?;
-    let mut body = vec![0; head.iter().find_map(|line| line.strip_prefix("content-length: "))?.parse().ok()?];
+    let mut body = vec![
+        0;
+        head.iter()
+            .find_map(|line| line.strip_prefix("content-length: "))?
+            .parse()
+            .ok()?
+    ];
     reader.read_exact(&mut body).ok()?;
-    let rule = serde_json::from_slice::<Value>(&body).ok()?["rule"].as_str()?.to_owned();
+    let rule = serde_json::from_slice::<Value>(&body).ok()?["rule"]
+        .as_str()?
+        .to_owned();
     let mut server = server.lock().unwrap();
     let status = match (server.is_repaired, path.split('-').nth(1)?) {
         (true, _) if server.rejects_poison && rule == "Poison" => "400",
         (true, _) => "200",
         (false, fault) => fault,
     };
-    server.stored.extend((status == "200").then(|| (path.to_owned(), rule)));
+    server
+        .stored
+        .extend((status == "200").then(|| (path.to_owned(), rule)));
     drop(server);
     if status == "hangs" {
         return reader.read(&mut [0]).ok().map(drop);
     }
-    write!(stream, "HTTP/1.1 {status} X\r\nconnection: close\r\ncontent-length: 0\r\n\r\n").ok()
+    write!(
+        stream,
+        "HTTP/1.1 {status} X\r\nconnection: close\r\ncontent-length: 0\r\n\r\n"
+    )
+    .ok()
 }
 
 /// Checks the state of a component in all places of one member.
-fn check(cluster: &Cluster, position: usize, name: &str, state: &str, reason: &str) -> anyhow::Result<()> {
-    let list = |path: &str, key: &str| anyhow::Ok(cluster.get(position, path)?[key].as_array().unwrap().clone());
-    let is_right = |found: &Value| found["state"] == state && found["reason"].as_str().unwrap().contains(reason);
+fn check(
+    cluster: &Cluster,
+    position: usize,
+    name: &str,
+    state: &str,
+    reason: &str,
+) -> anyhow::Result<()> {
+    let list = |path: &str, key: &str| {
+        anyhow::Ok(
+            cluster.get(position, path)?[key]
+                .as_array()
+                .unwrap()
+                .clone(),
+        )
+    };
+    let is_right = |found: &Value| {
+        found["state"] == state && found["reason"].as_str().unwrap().contains(reason)
+    };
     let ready = &cluster.get(position, "/readyz")?["checks"][name];
-    ensure!(ready["state"] == if state == "ok" { "ok" } else { "warn" }, "{name}: /readyz has {ready}");
-    let metric = format!("tiercel_aggregator_component_state{{component=\"{name}\",state=\"{state}\"}} 1");
+    ensure!(
+        ready["state"] == if state == "ok" { "ok" } else { "warn" },
+        "{name}: /readyz has {ready}"
+    );
+    let metric =
+        format!("tiercel_aggregator_component_state{{component=\"{name}\",state=\"{state}\"}} 1");
     ensure!(cluster.metrics(position)?.contains(&metric), "no {metric}");
     let components = list("/api/v1/status", "components")?;
-    ensure!(components.iter().any(|it| it["name"] == name && is_right(it)), "{name}: the status has {components:?}");
+    ensure!(
+        components
+            .iter()
+            .any(|it| it["name"] == name && is_right(it)),
+        "{name}: the status has {components:?}"
+    );
     let receivers = list("/api/v1/receivers", "receivers")?;
     let receiver = receivers.iter().find(|it| it["health"]["name"] == name);
-    ensure!(!name.starts_with("receiver/") || receiver.is_some_and(|it| is_right(&it["health"])), "{receiver:?}");
+    ensure!(
+        !name.starts_with("receiver/") || receiver.is_some_and(|it| is_right(&it["health"])),
+        "{receiver:?}"
+    );
     let warnings = list("/api/v1/cluster/doctor", "warnings")?;
-    let warning = warnings.iter().filter_map(Value::as_str).find(|warning| warning.starts_with(name));
-    ensure!(warning.map_or(state == "ok", |it| it.contains(state) && it.contains(reason)), "{name}: {warnings:?}");
+    let warning = warnings
+        .iter()
+        .filter_map(Value::as_str)
+        .find(|warning| warning.starts_with(name));
+    ensure!(
+        warning.map_or(state == "ok", |it| it.contains(state)
+            && it.contains(reason)),
+        "{name}: {warnings:?}"
+    );
     Ok(())
 }
 
@@ -87,9 +146,13 @@ fn expect(cluster: &Cluster, components: &[(usize, String, &str, &str)]) {
         let alerts = cluster.history(0)?;
         while let Some((position, name, state, reason)) = pending.last() {
             check(cluster, *position, name, state, reason)?;
-            let rule = format!("Tiercel internal: component {}", state.replace("ok", "recovered"));
-            let is_raised =
-                alerts.iter().any(|it| it["rule"] == rule && it["output_fields"]["component.name"] == **name);
+            let rule = format!(
+                "Tiercel internal: component {}",
+                state.replace("ok", "recovered")
+            );
+            let is_raised = alerts
+                .iter()
+                .any(|it| it["rule"] == rule && it["output_fields"]["component.name"] == **name);
             ensure!(is_raised, "no alert `{rule}` about {name}");
             pending.pop();
         }
@@ -105,10 +168,21 @@ fn fault_of_each_component_is_shown_until_its_repair() {
     let [listening, refusing] = [(); 2].map(|()| free_address().unwrap());
     serve(listening, &server);
     let (mut receivers, mut routes, mut faults) = (Vec::new(), Vec::new(), Vec::new());
-    for (mode, (fault, reason)) in ["notify", "archive"].into_iter().flat_map(|mode| FAULTS.map(|it| (mode, it))) {
+    for (mode, (fault, reason)) in ["notify", "archive"]
+        .into_iter()
+        .flat_map(|mode| FAULTS.map(|it| (mode, it)))
+    {
         let name = format!("{mode}-{fault}");
-        let url = format!("http://{}/{name}", if fault == "refused" { refusing } else { listening });
-        receivers.push(json!({"name": name, "mode": mode, "webhook": {"url": url, "timeout": "3s"}}));
+        let url = format!(
+            "http://{}/{name}",
+            if fault == "refused" {
+                refusing
+            } else {
+                listening
+            }
+        );
+        receivers
+            .push(json!({"name": name, "mode": mode, "webhook": {"url": url, "timeout": "3s"}}));
         routes.extend(
             (mode == "notify")
                 .then(|| json!({"receiver": name, "continue": true, "matchers": ["rule =~ \"A|Poison|D|E\""]})),
@@ -116,70 +190,146 @@ fn fault_of_each_component_is_shown_until_its_repair() {
         faults.push((format!("receiver/{name}"), reason));
     }
     receivers.push(json!({"name": "hook", "mode": "notify", "file": {"path": "/dev/null"}}));
-    let backups = scratch.write("backups", "a file instead of a directory").unwrap();
+    let backups = scratch
+        .write("backups", "a file instead of a directory")
+        .unwrap();
     let settings = json!({
         "receivers": receivers,
         "route": {"receiver": "hook", "routes": routes},
         "backup": {"directory": backups, "interval": "1h"},
     });
-    let setup = ClusterSetup { members: 3, webhook: format!("http://{listening}/"), rate_per_minute: 600 };
+    let setup = ClusterSetup {
+        members: 3,
+        webhook: format!("http://{listening}/"),
+        rate_per_minute: 600,
+    };
     let pki = Pki::create(&scratch.join("pki")).unwrap();
-    let cluster = Cluster::start_on(&vec![Host::loopback(); 3], scratch.path(), &pki, &setup, &settings).unwrap();
+    let cluster = Cluster::start_on(
+        &vec![Host::loopback(); 3],
+        scratch.path(),
+        &pki,
+        &setup,
+        &settings,
+    )
+    .unwrap();
     let leader = cluster.leader().unwrap();
     let follower = (leader + 1) % 3;
     let post = |rule: &str| {
-        let alert = json!({"hostname": "web-1", "output": "x", "priority": "Warning", "rule": rule});
+        let alert =
+            json!({"hostname": "web-1", "output": "x", "priority": "Warning", "rule": rule});
         assert_eq!(cluster.post_alert(follower, &alert).unwrap(), 200);
     };
     ["A", "B", "A", "C"].into_iter().for_each(post);
     let file = scratch.join(&format!("aggregator-{}/aggregator.yaml", follower + 1));
     let valid = fs::read_to_string(&file).unwrap();
     let mut invalid: Value = serde_json::from_str(&valid).unwrap();
-    invalid["receivers"].as_array_mut().unwrap().push(json!({"name": "bucket", "s3": {"region": "eu-west-1"}}));
+    invalid["receivers"]
+        .as_array_mut()
+        .unwrap()
+        .push(json!({"name": "bucket", "s3": {"region": "eu-west-1"}}));
     fs::write(&file, invalid.to_string()).unwrap();
 
-    let mut states: Vec<_> = faults.into_iter().map(|(name, reason)| (follower, name, "failed", reason)).collect();
+    let mut states: Vec<_> = faults
+        .into_iter()
+        .map(|(name, reason)| (follower, name, "failed", reason))
+        .collect();
     states.push((follower, "config".to_owned(), "degraded", "missing key"));
     states.push((leader, "backups".to_owned(), "failed", "failed to create"));
     expect(&cluster, &states);
     let findings = cluster.get(follower, "/api/v1/findings?rule=A").unwrap();
-    assert_eq!(findings["findings"][0]["undelivered"].as_array().unwrap().len(), FAULTS.len(), "{findings}");
+    assert_eq!(
+        findings["findings"][0]["undelivered"]
+            .as_array()
+            .unwrap()
+            .len(),
+        FAULTS.len(),
+        "{findings}"
+    );
 
-    *server.lock().unwrap() = Server { is_repaired: true, ..Server::default() };
+    *server.lock().unwrap() = Server {
+        is_repaired: true,
+        ..Server::default()
+    };
     serve(refusing, &server);
     fs::write(&file, valid).unwrap();
     fs::remove_file(backups).unwrap();
-    expect(&cluster, &states.into_iter().map(|(position, name, ..)| (position, name, "ok", "")).collect::<Vec<_>>());
+    expect(
+        &cluster,
+        &states
+            .into_iter()
+            .map(|(position, name, ..)| (position, name, "ok", ""))
+            .collect::<Vec<_>>(),
+    );
 
     server.lock().unwrap().rejects_poison = true;
     post("Poison");
     let failed = || check(&cluster, follower, "receiver/notify-400", "failed", "400");
     wait_for_success("a notification to be rejected", LIMIT, failed).unwrap();
     post("D");
-    let given_up = || check(&cluster, follower, "receiver/notify-400", "failed", "notifications resend");
+    let given_up = || {
+        check(
+            &cluster,
+            follower,
+            "receiver/notify-400",
+            "failed",
+            "notifications resend",
+        )
+    };
     wait_for_success("the rejected notification to be given up", LIMIT, given_up).unwrap();
     post("E");
-    let degraded = || check(&cluster, follower, "receiver/notify-400", "degraded", "notifications resend");
+    let degraded = || {
+        check(
+            &cluster,
+            follower,
+            "receiver/notify-400",
+            "degraded",
+            "notifications resend",
+        )
+    };
     wait_for_success("the next notification", LIMIT, degraded).unwrap();
-    let degraded = || check(&cluster, follower, "receiver/archive-400", "degraded", "receiver resend archive-400");
+    let degraded = || {
+        check(
+            &cluster,
+            follower,
+            "receiver/archive-400",
+            "degraded",
+            "receiver resend archive-400",
+        )
+    };
     wait_for_success("an alert to be given up", LIMIT, degraded).unwrap();
     let stored = |path: &str| -> Vec<String> {
         let server = server.lock().unwrap();
-        let own = server.stored.iter().filter(|(found, rule)| found == path && !rule.starts_with("Tiercel internal"));
+        let own = server
+            .stored
+            .iter()
+            .filter(|(found, rule)| found == path && !rule.starts_with("Tiercel internal"));
         own.map(|(_, rule)| rule.clone()).collect()
     };
     for (fault, _) in FAULTS {
         let all = || {
             let found = stored(&format!("archive-{fault}"));
-            ensure!(found == ["A", "B", "A", "C", "D", "E"], "archive-{fault} has {found:?}");
+            ensure!(
+                found == ["A", "B", "A", "C", "D", "E"],
+                "archive-{fault} has {found:?}"
+            );
             let found = BTreeSet::from_iter(stored(&format!("notify-{fault}")));
-            ensure!(found.iter().eq(["A", "D", "E"]), "notify-{fault} has {found:?}");
+            ensure!(
+                found.iter().eq(["A", "D", "E"]),
+                "notify-{fault} has {found:?}"
+            );
             Ok(())
         };
         wait_for_success("all alerts in their order", LIMIT, all).unwrap();
     }
-    let poison = cluster.get(follower, "/api/v1/alerts?rule=Poison").unwrap()["alerts"][0]["id"].clone();
-    let resend = || cluster.post(follower, "/api/v1/receivers/archive-400/resend", &json!({"alerts": [poison]}));
+    let poison =
+        cluster.get(follower, "/api/v1/alerts?rule=Poison").unwrap()["alerts"][0]["id"].clone();
+    let resend = || {
+        cluster.post(
+            follower,
+            "/api/v1/receivers/archive-400/resend",
+            &json!({"alerts": [poison]}),
+        )
+    };
     assert!(format!("{:#}", resend().unwrap_err()).contains("did not accept"));
     server.lock().unwrap().rejects_poison = false;
     assert_eq!(resend().unwrap()["resent"], 1);
@@ -193,16 +343,33 @@ fn stuck_thread_is_shown_and_costs_the_leadership() {
     }
     let scratch = Scratch::new("stuck").unwrap();
     let hook = WebhookReceiver::start().unwrap();
-    let setup = ClusterSetup { members: 3, webhook: hook.url(), rate_per_minute: 600 };
-    let cluster = Cluster::start(scratch.path(), &Pki::create(&scratch.join("pki")).unwrap(), &setup).unwrap();
+    let setup = ClusterSetup {
+        members: 3,
+        webhook: hook.url(),
+        rate_per_minute: 600,
+    };
+    let cluster = Cluster::start(
+        scratch.path(),
+        &Pki::create(&scratch.join("pki")).unwrap(),
+        &setup,
+    )
+    .unwrap();
     let is_notified = |name: &str, rule: &str| {
-        let is_it = |body: &Value| body.to_string().contains(name) && body.to_string().contains(rule);
-        ensure!(hook.deliveries().iter().any(|delivery| is_it(&delivery.body)), "nobody was told: {name} {rule}");
+        let is_it =
+            |body: &Value| body.to_string().contains(name) && body.to_string().contains(rule);
+        ensure!(
+            hook.deliveries()
+                .iter()
+                .any(|delivery| is_it(&delivery.body)),
+            "nobody was told: {name} {rule}"
+        );
         Ok(())
     };
-    for (thread, name) in
-        [("actix-rt|system", "batcher"), ("tiercel-aggrega", "dispatcher"), ("history-writer", "history")]
-    {
+    for (thread, name) in [
+        ("actix-rt|system", "batcher"),
+        ("tiercel-aggrega", "dispatcher"),
+        ("history-writer", "history"),
+    ] {
         let stuck = cluster.wait_for_leader(LIMIT).unwrap();
         let stopped = cluster.node(stuck).daemon().pause_thread(thread).unwrap();
         let is_fatal = name != "history";
@@ -210,10 +377,17 @@ fn stuck_thread_is_shown_and_costs_the_leadership() {
             let other = (stuck + 1) % 3;
             let status = cluster.get(other, "/api/v1/status")?;
             let is_it = |it: &Value| it["name"] == name && it["state"] == "failed";
-            ensure!(status["components"].as_array().unwrap().iter().any(is_it), "{}", status["components"]);
+            ensure!(
+                status["components"].as_array().unwrap().iter().any(is_it),
+                "{}",
+                status["components"]
+            );
             let warnings = cluster.get(other, "/api/v1/cluster/doctor")?.to_string();
             ensure!(warnings.contains("no progress"), "{warnings}");
-            ensure!(!is_fatal || cluster.leader().is_some_and(|leader| leader != stuck), "it still leads");
+            ensure!(
+                !is_fatal || cluster.leader().is_some_and(|leader| leader != stuck),
+                "it still leads"
+            );
             is_notified(name, "component failed")
         };
         wait_for_success(name, LIMIT, shown).unwrap();
@@ -221,8 +395,10 @@ fn stuck_thread_is_shown_and_costs_the_leadership() {
         let metric = format!("component=\"{name}\",state=\"failed\"}} 1");
         assert!(cluster.metrics(stuck).unwrap().contains(&metric), "{name}");
         drop(stopped);
-        let repaired =
-            || check(&cluster, stuck, name, "ok", "").and_then(|()| is_notified(name, "component recovered"));
+        let repaired = || {
+            check(&cluster, stuck, name, "ok", "")
+                .and_then(|()| is_notified(name, "component recovered"))
+        };
         wait_for_success(name, LIMIT, repaired).unwrap();
     }
 }
@@ -231,29 +407,56 @@ fn stuck_thread_is_shown_and_costs_the_leadership() {
 fn object_is_written_when_it_is_full_or_its_interval_has_passed() {
     let scratch = Scratch::new("objects").unwrap();
     let store = WebhookReceiver::start().unwrap();
-    let bucket = json!({"url": store.url(), "bucket": "b", "batch_size": 5, "batch_interval": "15s"});
+    let bucket =
+        json!({"url": store.url(), "bucket": "b", "batch_size": 5, "batch_interval": "15s"});
     let receivers = json!([
         {"name": "hook", "mode": "notify", "file": {"path": "/dev/null"}},
         {"name": "bucket", "gcp_storage": bucket, "matchers": ["rule = A"]},
     ]);
-    let setup = ClusterSetup { members: 1, webhook: store.url(), rate_per_minute: 600 };
+    let setup = ClusterSetup {
+        members: 1,
+        webhook: store.url(),
+        rate_per_minute: 600,
+    };
     let pki = Pki::create(&scratch.join("pki")).unwrap();
     let settings = json!({"receivers": receivers});
-    let cluster = Cluster::start_on(&[Host::loopback()], scratch.path(), &pki, &setup, &settings).unwrap();
+    let cluster =
+        Cluster::start_on(&[Host::loopback()], scratch.path(), &pki, &setup, &settings).unwrap();
     let post = |rule: &str| {
-        let alert = json!({"hostname": "web-1", "output": "x", "priority": "Warning", "rule": rule});
+        let alert =
+            json!({"hostname": "web-1", "output": "x", "priority": "Warning", "rule": rule});
         assert_eq!(cluster.post_alert(0, &alert).unwrap(), 200);
     };
     let archived = |expected: u64| {
         let receivers = cluster.get(0, "/api/v1/receivers")?;
-        ensure!(receivers["receivers"][1]["archived"] == expected, "{receivers}");
+        ensure!(
+            receivers["receivers"][1]["archived"] == expected,
+            "{receivers}"
+        );
         Ok(store.deliveries_len())
     };
-    ["A", "A", "A", "A", "A", "A", "B"].into_iter().for_each(post);
-    assert_eq!(wait_for_success("a full object", LIMIT, || archived(5)).unwrap(), 1);
-    assert_eq!(wait_for_success("the interval", LIMIT, || archived(7)).unwrap(), 2);
+    ["A", "A", "A", "A", "A", "A", "B"]
+        .into_iter()
+        .for_each(post);
+    assert_eq!(
+        wait_for_success("a full object", LIMIT, || archived(5)).unwrap(),
+        1
+    );
+    assert_eq!(
+        wait_for_success("the interval", LIMIT, || archived(7)).unwrap(),
+        2
+    );
 
     let excluded = cluster.get(0, "/api/v1/alerts?rule=B").unwrap()["alerts"][0]["id"].clone();
-    let error = cluster.post(0, "/api/v1/receivers/bucket/resend", &json!({"alerts": [excluded]})).unwrap_err();
-    assert!(format!("{error:#}").contains("the matchers of `bucket` exclude"), "{error:#}");
+    let error = cluster
+        .post(
+            0,
+            "/api/v1/receivers/bucket/resend",
+            &json!({"alerts": [excluded]}),
+        )
+        .unwrap_err();
+    assert!(
+        format!("{error:#}").contains("the matchers of `bucket` exclude"),
+        "{error:#}"
+    );
 }

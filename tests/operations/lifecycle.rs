@@ -13,8 +13,14 @@ const LIMIT_SECONDS: &str = "270";
 #[test]
 fn no_alert_is_lost_during_the_life_cycle() {
     let is_installed = |program: &str| Command::new(program).arg("--version").output().is_ok();
-    if let Some(missing) = ["jq", "curl"].into_iter().find(|program| !is_installed(program)) {
-        return skip("the life cycle of a cluster", &format!("{missing} is not installed"));
+    if let Some(missing) = ["jq", "curl"]
+        .into_iter()
+        .find(|program| !is_installed(program))
+    {
+        return skip(
+            "the life cycle of a cluster",
+            &format!("{missing} is not installed"),
+        );
     }
     let scratch = Scratch::new("lifecycle").unwrap();
     let programs = binary("tiercel-aggregator").unwrap();
@@ -27,7 +33,13 @@ fn no_alert_is_lost_during_the_life_cycle() {
         .env("TIERCEL_LIFECYCLE_DIR", scratch.join("files"));
     let output = run_bounded(&mut command, Duration::from_secs(285)).unwrap();
     let text = String::from_utf8_lossy(&output.stdout);
-    assert!(output.status.success(), "{text}\n{}", String::from_utf8_lossy(&output.stderr));
-    let sums = text.find("audit events").expect("the script prints a summary");
+    assert!(
+        output.status.success(),
+        "{text}\n{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
+    let sums = text
+        .find("audit events")
+        .expect("the script prints a summary");
     println!("{}", text[sums..].trim_end());
 }

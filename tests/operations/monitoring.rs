@@ -12,8 +12,9 @@ use std::time::Duration;
 use regex::Regex;
 use serde_json::{Value, json};
 use tiercel_tests::harness::{
-    Agent, AgentSetup, Cluster, ClusterSetup, Daemon, Host, KernelLock, Pki, Scratch, WebhookReceiver, default_rules,
-    free_address, get, metric_sum, missing_kernel_support, run_bounded, skip, wait_for,
+    Agent, AgentSetup, Cluster, ClusterSetup, Daemon, Host, KernelLock, Pki, Scratch,
+    WebhookReceiver, default_rules, free_address, get, metric_sum, missing_kernel_support,
+    run_bounded, skip, wait_for,
 };
 use tiercel_tls::Role;
 
@@ -29,14 +30,24 @@ fn directory() -> PathBuf {
 fn used_metrics(pattern: &str) -> [BTreeSet<String>; 2] {
     let rules = fs::read_to_string(directory().join("tiercel-rules.yaml")).unwrap();
     let end = Regex::new("labels:|record:").unwrap();
-    let expressions: String = rules.split("expr:").skip(1).map(|rule| end.split(rule).next().unwrap()).collect();
+    let expressions: String = rules
+        .split("expr:")
+        .skip(1)
+        .map(|rule| end.split(rule).next().unwrap())
+        .collect();
     let names = |pattern: String| -> BTreeSet<String> {
         let found = Regex::new(&pattern).unwrap();
-        let names: BTreeSet<_> = found.captures_iter(&expressions).map(|found| found[1].to_owned()).collect();
+        let names: BTreeSet<_> = found
+            .captures_iter(&expressions)
+            .map(|found| found[1].to_owned())
+            .collect();
         assert!(!names.is_empty(), "{found}");
         names
     };
-    [names(format!(r"\b({pattern})\b")), names(format!(r"\bincrease\(({pattern})\b"))]
+    [
+        names(format!(r"\b({pattern})\b")),
+        names(format!(r"\bincrease\(({pattern})\b")),
+    ]
 }
 
 /// Returns metrics that are not exported. Metrics used with `increase` also need an initial sample.
@@ -45,29 +56,51 @@ fn missing(page: &str, [named, increasing]: &[BTreeSet<String>; 2]) -> Vec<Strin
         let family = name.strip_suffix("_bucket").unwrap_or(name);
         page.contains(&format!("# TYPE {family} "))
     };
-    let has_sample = |name: &&String| page.lines().any(|line| line.split(['{', ' ']).next() == Some(name));
+    let has_sample = |name: &&String| {
+        page.lines()
+            .any(|line| line.split(['{', ' ']).next() == Some(name))
+    };
     let undeclared = named.iter().filter(|name| !is_declared(name));
-    undeclared.chain(increasing.iter().filter(|name| !has_sample(name))).cloned().collect()
+    undeclared
+        .chain(increasing.iter().filter(|name| !has_sample(name)))
+        .cloned()
+        .collect()
 }
 
 #[test]
 fn every_alert_has_a_test_case_and_a_runbook() {
     let mut promtool = Command::new("promtool");
-    promtool.args(["test", "rules"]).arg(directory().join("tiercel-rules.test.yaml"));
+    promtool
+        .args(["test", "rules"])
+        .arg(directory().join("tiercel-rules.test.yaml"));
     let output = run_bounded(&mut promtool, PROMTOOL_LIMIT).unwrap();
-    let text = [output.stdout, output.stderr].map(|text| String::from_utf8_lossy(&text).into_owned()).concat();
+    let text = [output.stdout, output.stderr]
+        .map(|text| String::from_utf8_lossy(&text).into_owned())
+        .concat();
     assert!(output.status.success(), "{text}");
 
     let tests = fs::read_to_string(directory().join("tiercel-rules.test.yaml")).unwrap();
     let rules = fs::read_to_string(directory().join("tiercel-rules.yaml")).unwrap();
-    let alerts: Vec<&str> = rules.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")).collect();
+    let alerts: Vec<&str> = rules
+        .lines()
+        .filter_map(|line| line.trim().strip_prefix("- alert: "))
+        .collect();
     let runbooks = fs::read_to_string(directory().join("../../docs/alerts.md")).unwrap();
     assert!(!alerts.is_empty());
     for alert in alerts {
-        assert!(tests.contains(&format!("alertname=\"{alert}\"")), "no test case for {alert}");
-        assert!(runbooks.contains(&format!("\n## {alert}\n")), "no runbook for {alert}");
         assert!(
-            rules.contains(&format!("runbook_url: docs/alerts.md#{}\n", alert.to_lowercase())),
+            tests.contains(&format!("alertname=\"{alert}\"")),
+            "no test case for {alert}"
+        );
+        assert!(
+            runbooks.contains(&format!("\n## {alert}\n")),
+            "no runbook for {alert}"
+        );
+        assert!(
+            rules.contains(&format!(
+                "runbook_url: docs/alerts.md#{}\n",
+                alert.to_lowercase()
+            )),
             "no link for {alert}"
         );
     }
@@ -80,14 +113,32 @@ const STOCK_METRICS: [(&str, &[&str]); 16] = [
     ("falcosecurity_falco_memory_rss_bytes", &["pod"]),
     ("falcosecurity_falco_memory_vsz_bytes", &["pod"]),
     ("falcosecurity_falco_n_evts_total", &["pod"]),
-    ("falcosecurity_falco_outputs_queue_num_drops_total", &["pod"]),
-    ("falcosecurity_falco_rules_matches_total", &["rule_name", "source", "priority", "namespace", "pod"]),
+    (
+        "falcosecurity_falco_outputs_queue_num_drops_total",
+        &["pod"],
+    ),
+    (
+        "falcosecurity_falco_rules_matches_total",
+        &["rule_name", "source", "priority", "namespace", "pod"],
+    ),
     ("falcosecurity_falco_version_info", &["version", "pod"]),
-    ("falcosecurity_falcosidekick_falco_events_total", &["rule", "source", "priority", "namespace", "pod"]),
-    ("falcosecurity_falcosidekick_outputs_total", &["destination", "status"]),
-    ("falcosecurity_scap_engine_name_info", &["engine_name", "pod"]),
+    (
+        "falcosecurity_falcosidekick_falco_events_total",
+        &["rule", "source", "priority", "namespace", "pod"],
+    ),
+    (
+        "falcosecurity_falcosidekick_outputs_total",
+        &["destination", "status"],
+    ),
+    (
+        "falcosecurity_scap_engine_name_info",
+        &["engine_name", "pod"],
+    ),
     ("falcosecurity_scap_n_drops_cpu_total", &["pod"]),
-    ("falcosecurity_scap_n_drops_full_threadtable_total", &["pod"]),
+    (
+        "falcosecurity_scap_n_drops_full_threadtable_total",
+        &["pod"],
+    ),
     ("falcosecurity_scap_n_drops_scratch_map_total", &["pod"]),
     ("falcosecurity_scap_n_drops_total", &["pod"]),
     ("falcosecurity_scap_n_evts_total", &["pod"]),
@@ -97,27 +148,50 @@ const STOCK_METRICS: [(&str, &[&str]); 16] = [
 fn dashboard_queries() -> Vec<String> {
     let mut queries = vec!["rate(falco_events[5m]) > 0".to_owned()];
     for (metric, labels) in STOCK_METRICS {
-        queries.extend(labels.iter().map(|label| format!("{metric}{{{label}!=\"\"}}")));
+        queries.extend(
+            labels
+                .iter()
+                .map(|label| format!("{metric}{{{label}!=\"\"}}")),
+        );
     }
     for dir in ["enter", "exit"] {
-        for drop in ["clone_fork", "connect", "dir_file", "execve", "open", "other_interest"] {
-            queries.push(format!("falcosecurity_scap_n_drops_buffer_total{{dir=\"{dir}\", drop=\"{drop}\"}}"));
+        for drop in [
+            "clone_fork",
+            "connect",
+            "dir_file",
+            "execve",
+            "open",
+            "other_interest",
+        ] {
+            queries.push(format!(
+                "falcosecurity_scap_n_drops_buffer_total{{dir=\"{dir}\", drop=\"{drop}\"}}"
+            ));
         }
     }
     let label_values = Regex::new(r"^label_values\((\w+), (\w+)\)$").unwrap();
     for file in fs::read_dir(directory().join("../helm/tiercel/dashboards")).unwrap() {
-        let dashboard: Value = serde_json::from_slice(&fs::read(file.unwrap().path()).unwrap()).unwrap();
+        let dashboard: Value =
+            serde_json::from_slice(&fs::read(file.unwrap().path()).unwrap()).unwrap();
         let panels = dashboard["panels"].as_array().unwrap().iter();
-        let targets = panels.filter_map(|panel| panel["targets"].as_array()).flatten();
+        let targets = panels
+            .filter_map(|panel| panel["targets"].as_array())
+            .flatten();
         queries.extend(targets.map(|target| target["expr"].as_str().unwrap().to_owned()));
         let variables = dashboard["templating"]["list"].as_array().unwrap().iter();
-        let variables = variables.filter_map(|variable| label_values.captures(variable["query"].as_str()?));
+        let variables =
+            variables.filter_map(|variable| label_values.captures(variable["query"].as_str()?));
         queries.extend(variables.map(|found| format!("{}{{{}!=\"\"}}", &found[1], &found[2])));
     }
     let variable = Regex::new(r"\$\w+").unwrap();
-    let intervals = [("$__rate_interval", "20s"), ("$__interval", "20s"), ("$__range", "1m")];
+    let intervals = [
+        ("$__rate_interval", "20s"),
+        ("$__interval", "20s"),
+        ("$__range", "1m"),
+    ];
     let fill = |query: String| {
-        let query = intervals.iter().fold(query, |query, (name, value)| query.replace(name, value));
+        let query = intervals
+            .iter()
+            .fold(query, |query, (name, value)| query.replace(name, value));
         variable.replace_all(&query, ".*").into_owned()
     };
     queries.into_iter().map(fill).collect()
@@ -128,7 +202,9 @@ fn has_data(prometheus: SocketAddr, query: &str) -> bool {
     match get(prometheus, &format!("/api/v1/query?query={encoded}")) {
         Ok((200, body)) => {
             let response: Value = serde_json::from_str(&body).unwrap();
-            response["data"]["result"].as_array().is_some_and(|series| !series.is_empty())
+            response["data"]["result"]
+                .as_array()
+                .is_some_and(|series| !series.is_empty())
         }
         Ok((400, body)) => panic!("{query}: {body}"),
         // Prometheus is starting.
@@ -144,7 +220,11 @@ fn start_cluster(
     webhook: &WebhookReceiver,
     [prometheus, silent]: [SocketAddr; 2],
 ) -> Cluster {
-    let setup = ClusterSetup { members: 3, webhook: webhook.url(), rate_per_minute: 600 };
+    let setup = ClusterSetup {
+        members: 3,
+        webhook: webhook.url(),
+        rate_per_minute: 600,
+    };
     let settings = json!({
         "backup": { "interval": "1h", "directory": scratch.path(), "keep": 1 },
         "route": { "receiver": "working", "routes": [
@@ -166,7 +246,12 @@ fn start_cluster(
     Cluster::start_on(&hosts, &scratch.join("cluster"), pki, &setup, &settings).unwrap()
 }
 
-fn start_prometheus(scratch: &Scratch, listen: SocketAddr, cluster: &Cluster, agent: &Agent) -> Daemon {
+fn start_prometheus(
+    scratch: &Scratch,
+    listen: SocketAddr,
+    cluster: &Cluster,
+    agent: &Agent,
+) -> Daemon {
     let job = |name: &str, targets: Vec<SocketAddr>| {
         let labels = json!({ "namespace": "tiercel", "pod": name });
         json!({ "job_name": name, "static_configs": [{ "targets": targets, "labels": labels }] })
@@ -176,14 +261,25 @@ fn start_prometheus(scratch: &Scratch, listen: SocketAddr, cluster: &Cluster, ag
         "rule_files": [directory().join("tiercel-rules.yaml")],
         "scrape_configs": [job("aggregator", cluster.http_input_addresses()), job("agent", vec![agent.status()])],
     });
-    let config = scratch.write("prometheus.yaml", &config.to_string()).unwrap();
+    let config = scratch
+        .write("prometheus.yaml", &config.to_string())
+        .unwrap();
     let arguments = [
         format!("--config.file={}", config.display()),
-        format!("--storage.tsdb.path={}", scratch.join("prometheus").display()),
+        format!(
+            "--storage.tsdb.path={}",
+            scratch.join("prometheus").display()
+        ),
         format!("--web.listen-address={listen}"),
     ];
     let arguments = arguments.each_ref().map(String::as_str);
-    Daemon::start("prometheus", Path::new("prometheus"), &arguments, scratch.path()).unwrap()
+    Daemon::start(
+        "prometheus",
+        Path::new("prometheus"),
+        &arguments,
+        scratch.path(),
+    )
+    .unwrap()
 }
 
 /// Causes an alert of the agent, alerts for each receiver, and a rejected connection.
@@ -210,22 +306,43 @@ fn alerts_and_dashboards_find_their_metrics() {
     let webhook = WebhookReceiver::start().unwrap();
     let prometheus = free_address().unwrap();
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let cluster = start_cluster(&scratch, &pki, &webhook, [prometheus, silent.local_addr().unwrap()]);
+    let cluster = start_cluster(
+        &scratch,
+        &pki,
+        &webhook,
+        [prometheus, silent.local_addr().unwrap()],
+    );
     let page = cluster.metrics(0).unwrap();
-    assert_eq!(missing(&page, &used_metrics(r"tiercel_aggregator_\w+")), [""; 0], "{page}");
+    assert_eq!(
+        missing(&page, &used_metrics(r"tiercel_aggregator_\w+")),
+        [""; 0],
+        "{page}"
+    );
 
     if let Some(why) = missing_kernel_support() {
         return skip(TEST, &why);
     }
     let _lock = KernelLock::take().unwrap();
-    let uplink = Some((cluster.ingest_addresses(), pki.issue(Role::Agent, "web-1").unwrap()));
+    let uplink = Some((
+        cluster.ingest_addresses(),
+        pki.issue(Role::Agent, "web-1").unwrap(),
+    ));
     let scope = json!({ "process_tree": std::process::id() });
-    let agent =
-        Agent::start(&scratch.join("agent"), &AgentSetup { rules: vec![default_rules()], scope, uplink }).unwrap();
+    let agent = Agent::start(
+        &scratch.join("agent"),
+        &AgentSetup {
+            rules: vec![default_rules()],
+            scope,
+            uplink,
+        },
+    )
+    .unwrap();
     let used = used_metrics(r"tiercel_agent_\w+");
     // Some metrics are updated periodically.
     wait_for("the metrics of the agent", METRICS_LIMIT, || {
-        missing(&agent.metrics().unwrap(), &used).is_empty().then_some(())
+        missing(&agent.metrics().unwrap(), &used)
+            .is_empty()
+            .then_some(())
     })
     .unwrap_or_else(|error| panic!("{error}: {:?}", missing(&agent.metrics().unwrap(), &used)));
 
@@ -245,16 +362,30 @@ fn sum_of_events_is_right_whichever_members_are_scraped() {
     let scratch = Scratch::new("one-exporter").unwrap();
     let pki = Pki::create(&scratch.join("pki")).unwrap();
     let webhook = WebhookReceiver::start().unwrap();
-    let setup = ClusterSetup { members: 3, webhook: webhook.url(), rate_per_minute: 600 };
+    let setup = ClusterSetup {
+        members: 3,
+        webhook: webhook.url(),
+        rate_per_minute: 600,
+    };
     let mut cluster = Cluster::start(scratch.path(), &pki, &setup).unwrap();
     let alert = json!({"rule": "R", "priority": "Notice", "output": "o", "time": jiff::Timestamp::now().to_string()});
     assert_eq!(cluster.post_alert(0, &alert).unwrap(), 200);
     for member in 0..3 {
-        wait_for("the history", METRICS_LIMIT, || cluster.history(member).ok()?.pop()).unwrap();
+        wait_for("the history", METRICS_LIMIT, || {
+            cluster.history(member).ok()?.pop()
+        })
+        .unwrap();
     }
     let sum = |cluster: &Cluster, members: &[usize]| {
-        let pages: String = members.iter().map(|member| cluster.metrics(*member).unwrap()).collect();
-        ["falco_events", "falcosecurity_falcosidekick_falco_events_total"].map(|name| metric_sum(&pages, name))
+        let pages: String = members
+            .iter()
+            .map(|member| cluster.metrics(*member).unwrap())
+            .collect();
+        [
+            "falco_events",
+            "falcosecurity_falcosidekick_falco_events_total",
+        ]
+        .map(|name| metric_sum(&pages, name))
     };
     let leader = cluster.leader().unwrap();
     let [first, second] = [1, 2].map(|step| (leader + step) % 3);
@@ -263,15 +394,45 @@ fn sum_of_events_is_right_whichever_members_are_scraped() {
     }
     // Behind a load balancer, each member is the only target.
     let mut curl = Command::new("curl");
-    curl.args(["-s", "--noproxy", "*", "-H", &format!("Host: {}", cluster.http_input_addresses()[first])]);
-    let page = run_bounded(curl.arg(format!("{}/metrics", cluster.http_input_addresses()[leader])), METRICS_LIMIT);
-    assert_eq!(metric_sum(&String::from_utf8(page.unwrap().stdout).unwrap(), "falco_events"), 1);
+    curl.args([
+        "-s",
+        "--noproxy",
+        "*",
+        "-H",
+        &format!("Host: {}", cluster.http_input_addresses()[first]),
+    ]);
+    let page = run_bounded(
+        curl.arg(format!(
+            "{}/metrics",
+            cluster.http_input_addresses()[leader]
+        )),
+        METRICS_LIMIT,
+    );
+    assert_eq!(
+        metric_sum(
+            &String::from_utf8(page.unwrap().stdout).unwrap(),
+            "falco_events"
+        ),
+        1
+    );
 
     cluster.node_mut(leader).kill().unwrap();
-    assert_eq!(sum(&cluster, &[second, first]), [1, 1], "during the election");
+    assert_eq!(
+        sum(&cluster, &[second, first]),
+        [1, 1],
+        "during the election"
+    );
     cluster.node_mut(leader).restart().unwrap();
     cluster.wait_until_ready(leader, METRICS_LIMIT).unwrap();
-    assert_eq!(sum(&cluster, &[leader, second, first]), [1, 1], "after the election");
+    assert_eq!(
+        sum(&cluster, &[leader, second, first]),
+        [1, 1],
+        "after the election"
+    );
     cluster.node_mut(first).kill().unwrap();
-    assert_eq!(sum(&cluster, &[leader, second]), [1, 1], "without the member that has exported them");
+    assert_eq!(
+        sum(&cluster, &[leader, second]),
+        [1, 1],
+        "without the member that has exported them"
+    );
 }

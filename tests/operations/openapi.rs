@@ -14,22 +14,52 @@ const OPTIONS: &str = "--checks not_a_server_error,status_code_conformance,conte
 #[test]
 fn responses_match_the_document_and_are_no_server_errors() {
     let Some(schemathesis) = tool("schemathesis") else {
-        return skip("responses_match_the_document_and_are_no_server_errors", "run dev/setup.sh test");
+        return skip(
+            "responses_match_the_document_and_are_no_server_errors",
+            "run dev/setup.sh test",
+        );
     };
     let scratch = Scratch::new("openapi").unwrap();
     let pki = Pki::create(&scratch.join("pki")).unwrap();
     let receiver = WebhookReceiver::start().unwrap();
-    let setup = ClusterSetup { members: 1, webhook: receiver.url(), rate_per_minute: 60 };
+    let setup = ClusterSetup {
+        members: 1,
+        webhook: receiver.url(),
+        rate_per_minute: 60,
+    };
     let cluster = Cluster::start(scratch.path(), &pki, &setup).unwrap();
     let alert = json!({ "rule": "Shell", "priority": "Error", "output": "sh", "output_fields": { "proc.name": "sh" } });
     assert_eq!(cluster.post_alert(0, &alert).unwrap(), 200);
-    std::fs::write(scratch.join("openapi.json"), cluster.fetch(0, "/api/v1/openapi.json").unwrap()).unwrap();
+    std::fs::write(
+        scratch.join("openapi.json"),
+        cluster.fetch(0, "/api/v1/openapi.json").unwrap(),
+    )
+    .unwrap();
     let admin = pki.issue(Role::Client, "fuzzer").unwrap();
     let mut command = Command::new(schemathesis);
-    command.args(["run", "openapi.json", "--url", &format!("https://{}", cluster.api_addresses()[0])]);
+    command.args([
+        "run",
+        "openapi.json",
+        "--url",
+        &format!("https://{}", cluster.api_addresses()[0]),
+    ]);
     command.arg("--tls-verify").arg(admin.ca);
-    command.arg("--request-cert").arg(admin.certificate).arg("--request-cert-key").arg(admin.key);
+    command
+        .arg("--request-cert")
+        .arg(admin.certificate)
+        .arg("--request-cert-key")
+        .arg(admin.key);
     let more = std::env::var("TIERCEL_SCHEMATHESIS").unwrap_or_default();
-    command.args(OPTIONS.split_whitespace()).args(more.split_whitespace());
-    assert!(command.current_dir(scratch.path()).status().unwrap().success(), "{}", cluster.node(0).daemon().log_tail());
+    command
+        .args(OPTIONS.split_whitespace())
+        .args(more.split_whitespace());
+    assert!(
+        command
+            .current_dir(scratch.path())
+            .status()
+            .unwrap()
+            .success(),
+        "{}",
+        cluster.node(0).daemon().log_tail()
+    );
 }

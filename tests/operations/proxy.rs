@@ -4,7 +4,9 @@ use std::process::Command;
 use std::time::Duration;
 
 use serde_json::json;
-use tiercel_tests::harness::{Cluster, ClusterSetup, Host, Pki, Scratch, WebhookReceiver, free_address, run_bounded};
+use tiercel_tests::harness::{
+    Cluster, ClusterSetup, Host, Pki, Scratch, WebhookReceiver, free_address, run_bounded,
+};
 
 #[test]
 fn plain_http_is_only_for_proxies_and_notes_are_warnings() {
@@ -12,10 +14,14 @@ fn plain_http_is_only_for_proxies_and_notes_are_warnings() {
     let pki = Pki::create(&scratch.join("pki")).unwrap();
     let webhook = WebhookReceiver::start().unwrap();
     let plain = free_address().unwrap();
-    let settings =
-        json!({"listen": {"api_http": plain}, "api": {"proxy": {"addresses": ["127.0.0.7"]}}, "notes": ["a note"]});
-    let setup = ClusterSetup { members: 1, webhook: webhook.url(), rate_per_minute: 60 };
-    let cluster = Cluster::start_on(&[Host::loopback()], scratch.path(), &pki, &setup, &settings).unwrap();
+    let settings = json!({"listen": {"api_http": plain}, "api": {"proxy": {"addresses": ["127.0.0.7"]}}, "notes": ["a note"]});
+    let setup = ClusterSetup {
+        members: 1,
+        webhook: webhook.url(),
+        rate_per_minute: 60,
+    };
+    let cluster =
+        Cluster::start_on(&[Host::loopback()], scratch.path(), &pki, &setup, &settings).unwrap();
     let request = |from: &str, url: String| {
         let mut curl = Command::new("curl");
         curl.args([
@@ -30,13 +36,27 @@ fn plain_http_is_only_for_proxies_and_notes_are_warnings() {
             from,
             &url,
         ]);
-        String::from_utf8(run_bounded(&mut curl, Duration::from_secs(20)).unwrap().stdout).unwrap()
+        String::from_utf8(
+            run_bounded(&mut curl, Duration::from_secs(20))
+                .unwrap()
+                .stdout,
+        )
+        .unwrap()
     };
     assert_eq!(request("127.0.0.7", format!("http://{plain}/")), "200 ");
-    assert_eq!(request("127.0.0.7", format!("http://{plain}/api/v1/status")), "401 ");
+    assert_eq!(
+        request("127.0.0.7", format!("http://{plain}/api/v1/status")),
+        "401 "
+    );
     assert_eq!(request("127.0.0.8", format!("http://{plain}/")), "403 ");
     let tls = cluster.api_addresses()[0];
-    assert_eq!(request("127.0.0.8", format!("http://{tls}/alerts?a=b")), format!("307 https://{tls}/alerts?a=b"));
+    assert_eq!(
+        request("127.0.0.8", format!("http://{tls}/alerts?a=b")),
+        format!("307 https://{tls}/alerts?a=b")
+    );
     let warnings = cluster.get(0, "/api/v1/cluster/doctor").unwrap()["warnings"].take();
-    assert!(warnings.as_array().unwrap().contains(&json!("a note")), "{warnings}");
+    assert!(
+        warnings.as_array().unwrap().contains(&json!("a note")),
+        "{warnings}"
+    );
 }

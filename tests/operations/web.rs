@@ -8,8 +8,8 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 use tiercel_tests::harness::{
-    Agent, AgentSetup, Cluster, ClusterSetup, Host, Pki, Scratch, WebhookReceiver, binary, default_rules, free_address,
-    skip,
+    Agent, AgentSetup, Cluster, ClusterSetup, Host, Pki, Scratch, WebhookReceiver, binary,
+    default_rules, free_address, skip,
 };
 use tiercel_tls::Role;
 
@@ -22,23 +22,35 @@ fn sources() -> PathBuf {
 /// Returns what is missing to run scripts of the UI that need this package, or `None`.
 fn missing_tools(package: &str) -> Option<&'static str> {
     let version = Command::new("node").arg("--version").output().ok();
-    let version = version.and_then(|output| String::from_utf8(output.stdout).ok()).unwrap_or_default();
-    let major: Option<u32> = version.trim_start_matches('v').split('.').next().and_then(|major| major.parse().ok());
+    let version = version
+        .and_then(|output| String::from_utf8(output.stdout).ok())
+        .unwrap_or_default();
+    let major: Option<u32> = version
+        .trim_start_matches('v')
+        .split('.')
+        .next()
+        .and_then(|major| major.parse().ok());
     if major.is_none_or(|major| major < 20) {
         return Some("Node 20 or newer is not installed");
     }
-    (!sources().join("node_modules").join(package).exists()).then_some("packages are missing, run dev/setup.sh test")
+    (!sources().join("node_modules").join(package).exists())
+        .then_some("packages are missing, run dev/setup.sh test")
 }
 
 fn chromium() -> Option<PathBuf> {
     let paths = std::env::var_os("PATH")?;
     let names = ["chromium", "chromium-browser", "google-chrome"];
-    std::env::split_paths(&paths).flat_map(|path| names.map(|name| path.join(name))).find(|path| path.is_file())
+    std::env::split_paths(&paths)
+        .flat_map(|path| names.map(|name| path.join(name)))
+        .find(|path| path.is_file())
 }
 
 #[track_caller]
 fn run(command: &mut Command) {
-    assert!(command.current_dir(sources()).status().unwrap().success(), "{command:?} failed");
+    assert!(
+        command.current_dir(sources()).status().unwrap().success(),
+        "{command:?} failed"
+    );
 }
 
 #[test]
@@ -51,7 +63,8 @@ fn sources_of_the_web_ui_are_valid_and_built() {
 
 /// Starts a cluster with three users, unless a browser is missing.
 fn start(test: &str, members: u64) -> Option<(Scratch, Pki, WebhookReceiver, Cluster)> {
-    let missing = missing_tools("vitest").or_else(|| chromium().is_none().then_some("Chromium is not installed"));
+    let missing = missing_tools("vitest")
+        .or_else(|| chromium().is_none().then_some("Chromium is not installed"));
     if let Some(reason) = missing {
         skip(test, reason);
         return None;
@@ -59,10 +72,24 @@ fn start(test: &str, members: u64) -> Option<(Scratch, Pki, WebhookReceiver, Clu
     let scratch = Scratch::new("web").unwrap();
     let pki = Pki::create(&scratch.join("pki")).unwrap();
     let receiver = WebhookReceiver::start().unwrap();
-    let setup = ClusterSetup { members, webhook: receiver.url(), rate_per_minute: 60 };
+    let setup = ClusterSetup {
+        members,
+        webhook: receiver.url(),
+        rate_per_minute: 60,
+    };
     let cluster = Cluster::start(scratch.path(), &pki, &setup).unwrap();
-    for (name, role) in [("operator", "admin"), ("analyst", "analyst"), ("viewer", "viewer")] {
-        cluster.post(0, "/api/v1/users", &json!({ "name": name, "role": role, "password": PASSWORD })).unwrap();
+    for (name, role) in [
+        ("operator", "admin"),
+        ("analyst", "analyst"),
+        ("viewer", "viewer"),
+    ] {
+        cluster
+            .post(
+                0,
+                "/api/v1/users",
+                &json!({ "name": name, "role": role, "password": PASSWORD }),
+            )
+            .unwrap();
     }
     Some((scratch, pki, receiver, cluster))
 }
@@ -70,35 +97,69 @@ fn start(test: &str, members: u64) -> Option<(Scratch, Pki, WebhookReceiver, Clu
 /// With `TIERCEL_BENCH`, the cluster gets fifty days, and the load times of the pages are printed.
 #[test]
 fn analyst_finds_the_attacks_of_a_day_in_a_browser() {
-    let Some((scratch, pki, _receiver, cluster)) = start("analyst_finds_the_attacks_of_a_day_in_a_browser", 1) else {
+    let Some((scratch, pki, _receiver, cluster)) =
+        start("analyst_finds_the_attacks_of_a_day_in_a_browser", 1)
+    else {
         return;
     };
     let output = Command::new(binary("tiercel-loadtest").unwrap())
-        .args(["day", "--server-name=localhost", "--aggregator", &cluster.ingest_addresses()[0].to_string()])
-        .args(["--http-input", &format!("http://{}/", cluster.http_input_addresses()[0])])
-        .args(["--days", if std::env::var_os("TIERCEL_BENCH").is_some() { "50" } else { "1" }, "--certs"])
+        .args([
+            "day",
+            "--server-name=localhost",
+            "--aggregator",
+            &cluster.ingest_addresses()[0].to_string(),
+        ])
+        .args([
+            "--http-input",
+            &format!("http://{}/", cluster.http_input_addresses()[0]),
+        ])
+        .args([
+            "--days",
+            if std::env::var_os("TIERCEL_BENCH").is_some() {
+                "50"
+            } else {
+                "1"
+            },
+            "--certs",
+        ])
         .arg(scratch.join("pki"))
         .output()
         .unwrap();
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    assert!(
+        output.status.success(),
+        "{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
     let days = String::from_utf8(output.stdout).unwrap();
     run(browser_tests("day", &cluster, &pki).env("TIERCEL_DAY", days.lines().next().unwrap()));
 }
 
 #[test]
 fn web_ui_works_in_a_browser() {
-    let Some((scratch, pki, _receiver, cluster)) = start("web_ui_works_in_a_browser", 3) else { return };
+    let Some((scratch, pki, _receiver, cluster)) = start("web_ui_works_in_a_browser", 3) else {
+        return;
+    };
     // The agent replays an attack, and receives further events from the pages' test.
     let audit_webhook = free_address().unwrap();
-    let uplink = Some((cluster.ingest_addresses(), pki.issue(Role::Agent, "web-1").unwrap()));
-    let setup = AgentSetup { rules: vec![default_rules()], scope: Value::Null, uplink };
+    let uplink = Some((
+        cluster.ingest_addresses(),
+        pki.issue(Role::Agent, "web-1").unwrap(),
+    ));
+    let setup = AgentSetup {
+        rules: vec![default_rules()],
+        scope: Value::Null,
+        uplink,
+    };
     let _agent = Agent::start_with(&scratch.join("agent"), &setup, |config| {
         config["capture"] = json!({ "source": "recording", "recording": sources().join("../../dev/demo/demo.tcap") });
         config["kubernetes_audit"] = json!({ "webhook": { "listen": audit_webhook } });
     })
     .unwrap();
     run(browser_tests("pages", &cluster, &pki)
-        .env("TIERCEL_AUDIT_WEBHOOK", format!("http://{audit_webhook}/k8s-audit"))
+        .env(
+            "TIERCEL_AUDIT_WEBHOOK",
+            format!("http://{audit_webhook}/k8s-audit"),
+        )
         .env("TIERCEL_SIGNING_KEY", scratch.join("rules.key")));
 }
 
@@ -117,9 +178,15 @@ fn browser_tests(file: &str, cluster: &Cluster, pki: &Pki) -> Command {
         .args(["test", "--silent", &format!("tests/browser/{file}.test.ts")])
         .env("TIERCEL_MEMBERS", Value::from_iter(members).to_string())
         .env("TIERCEL_PASSWORD", PASSWORD)
-        .env("TIERCEL_PICTURES", Path::new(env!("CARGO_TARGET_TMPDIR")).join("web"))
+        .env(
+            "TIERCEL_PICTURES",
+            Path::new(env!("CARGO_TARGET_TMPDIR")).join("web"),
+        )
         .env("TIERCELCTL", binary("tiercelctl").unwrap())
-        .env("TIERCEL_SERVER_CERT", client.ca.with_file_name("aggregator-1.pem"))
+        .env(
+            "TIERCEL_SERVER_CERT",
+            client.ca.with_file_name("aggregator-1.pem"),
+        )
         .env("TIERCEL_CA", client.ca)
         .env("TIERCEL_CERT", client.certificate)
         .env("TIERCEL_KEY", client.key)
@@ -135,7 +202,11 @@ fn check_oidc(case: &str, oidc: &Value) {
     }
     let scratch = Scratch::new("oidc").unwrap();
     let pki = Pki::create(&scratch.join("pki")).unwrap();
-    let setup = ClusterSetup { members: 1, webhook: "http://127.0.0.1:9/".to_owned(), rate_per_minute: 60 };
+    let setup = ClusterSetup {
+        members: 1,
+        webhook: "http://127.0.0.1:9/".to_owned(),
+        rate_per_minute: 60,
+    };
     let external_url = "https://tiercel.example";
     let issuer_url = format!("http://{}", free_address().unwrap());
     // Characters that the client has to encode.
@@ -157,22 +228,43 @@ fn check_oidc(case: &str, oidc: &Value) {
             },
         },
     });
-    settings["api"]["oidc"].as_object_mut().unwrap().extend(oidc.as_object().unwrap().clone());
-    let cluster = Cluster::start_on(&[Host::loopback()], scratch.path(), &pki, &setup, &settings).unwrap();
+    settings["api"]["oidc"]
+        .as_object_mut()
+        .unwrap()
+        .extend(oidc.as_object().unwrap().clone());
+    let cluster =
+        Cluster::start_on(&[Host::loopback()], scratch.path(), &pki, &setup, &settings).unwrap();
     let output = Command::new("node")
         .args(["tests/oidc/cases.mjs", case])
         .current_dir(sources())
-        .env("AGGREGATOR", format!("https://{}", cluster.api_addresses()[0]))
-        .envs([("EXTERNAL_URL", external_url), ("ISSUER_URL", &issuer_url), ("CLIENT_SECRET", secret)])
+        .env(
+            "AGGREGATOR",
+            format!("https://{}", cluster.api_addresses()[0]),
+        )
+        .envs([
+            ("EXTERNAL_URL", external_url),
+            ("ISSUER_URL", &issuer_url),
+            ("CLIENT_SECRET", secret),
+        ])
         .env("NODE_EXTRA_CA_CERTS", scratch.join("pki/ca.pem"))
         .envs(chromium().map(|path| ("CHROMIUM", path)))
         .output()
         .unwrap();
     let log = cluster.node(0).daemon().log();
-    let logged: Vec<_> = log.lines().filter(|line| line.contains("login with OpenID Connect failed")).collect();
-    assert!(output.status.success(), "{}\n{logged:#?}", String::from_utf8_lossy(&output.stderr));
+    let logged: Vec<_> = log
+        .lines()
+        .filter(|line| line.contains("login with OpenID Connect failed"))
+        .collect();
+    assert!(
+        output.status.success(),
+        "{}\n{logged:#?}",
+        String::from_utf8_lossy(&output.stderr)
+    );
     let stdout = String::from_utf8(output.stdout).unwrap();
-    let reasons: Vec<_> = stdout.lines().filter_map(|line| line.strip_prefix("rejected: ")).collect();
+    let reasons: Vec<_> = stdout
+        .lines()
+        .filter_map(|line| line.strip_prefix("rejected: "))
+        .collect();
     assert_eq!(logged.len(), reasons.len(), "{logged:#?}");
     for (line, reason) in logged.iter().zip(reasons) {
         assert!(line.contains(reason), "expected `{reason}` in {line}");
@@ -202,7 +294,10 @@ fn unverified_address_is_no_oidc_name() {
 #[test]
 fn unverified_address_is_no_oidc_group() {
     let roles = json!([{ "group": "kim@example.org", "role": "admin" }]);
-    check_oidc("groupsClaim", &json!({ "groups_claim": "email", "roles": roles }));
+    check_oidc(
+        "groupsClaim",
+        &json!({ "groups_claim": "email", "roles": roles }),
+    );
 }
 
 #[test]
@@ -213,8 +308,13 @@ fn only_several_oidc_audiences_need_an_authorized_party() {
 #[test]
 fn claims_of_common_oidc_providers_are_accepted() {
     let groups = ["staff", "/staff", "5f0c2b1e-7d3a-4c58-9e61-0a4b8c2d7e93"];
-    let roles = groups.iter().map(|group| json!({ "group": group, "role": "analyst" }));
-    check_oidc("providers", &json!({ "roles": Value::from_iter(roles.chain([json!({ "role": "viewer" })])) }));
+    let roles = groups
+        .iter()
+        .map(|group| json!({ "group": group, "role": "analyst" }));
+    check_oidc(
+        "providers",
+        &json!({ "roles": Value::from_iter(roles.chain([json!({ "role": "viewer" })])) }),
+    );
 }
 
 #[test]

@@ -43,7 +43,16 @@ const RULES: &[Rule] = &[
         invariant: "detection does not depend on runtimes, kernel interfaces or protocols",
         places: &["detection/Cargo.toml"],
         except: &[],
-        words: &["tokio", "actix", "aya", "tonic", "prost", "openraft", "tiercel-proto", "tiercel-ebpf"],
+        words: &[
+            "tokio",
+            "actix",
+            "aya",
+            "tonic",
+            "prost",
+            "openraft",
+            "tiercel-proto",
+            "tiercel-ebpf",
+        ],
     },
     Rule {
         invariant: "libs/config reads no files, and only one module reads the environment",
@@ -55,13 +64,25 @@ const RULES: &[Rule] = &[
         invariant: "state does not depend on runtimes, the consensus library or receivers",
         places: &["aggregator/state/Cargo.toml"],
         except: &[],
-        words: &["tokio", "actix", "openraft", "reqwest", "tiercel-aggregator", "tiercel-notify"],
+        words: &[
+            "tokio",
+            "actix",
+            "openraft",
+            "reqwest",
+            "tiercel-aggregator",
+            "tiercel-notify",
+        ],
     },
     Rule {
         invariant: "notify does not depend on the consensus library or actors",
         places: &["aggregator/notify/src", "aggregator/notify/Cargo.toml"],
         except: &[],
-        words: &["openraft", "actix::", "tiercel_aggregator", "tiercel-aggregator"],
+        words: &[
+            "openraft",
+            "actix::",
+            "tiercel_aggregator",
+            "tiercel-aggregator",
+        ],
     },
     Rule {
         invariant: "proto does not depend on the rules engine, the consensus library or actors",
@@ -81,13 +102,24 @@ const RULES: &[Rule] = &[
         invariant: "the agent does not depend on the consensus library or receivers",
         places: &["node-agent/src", "node-agent/Cargo.toml"],
         except: &[],
-        words: &["openraft", "redb", "tiercel_aggregator", "tiercel-aggregator"],
+        words: &[
+            "openraft",
+            "redb",
+            "tiercel_aggregator",
+            "tiercel-aggregator",
+        ],
     },
     Rule {
         invariant: "the aggregator does not depend on kernel interfaces",
         places: &["aggregator/src", "aggregator/Cargo.toml"],
         except: &[],
-        words: &["aya", "tiercel_ebpf", "tiercel-ebpf", "tiercel_agent", "tiercel-agent"],
+        words: &[
+            "aya",
+            "tiercel_ebpf",
+            "tiercel-ebpf",
+            "tiercel_agent",
+            "tiercel-agent",
+        ],
     },
     Rule {
         invariant: "only the crate raft uses openraft",
@@ -125,7 +157,12 @@ const RULES: &[Rule] = &[
             "libs",
         ],
         except: &["libs/tls", "libs/http-client/src/tls.rs"],
-        words: &["ServerConfig::builder", "ClientConfig::builder", "dangerous()", "danger_accept_invalid"],
+        words: &[
+            "ServerConfig::builder",
+            "ClientConfig::builder",
+            "dangerous()",
+            "danger_accept_invalid",
+        ],
     },
     Rule {
         invariant: "only libs/http-client sends HTTP requests to other hosts",
@@ -181,7 +218,12 @@ const RULES: &[Rule] = &[
         invariant: "tiercelctl uses only the public API",
         places: &["ctl/Cargo.toml"],
         except: &[],
-        words: &["tiercel-aggregator", "tiercel-agent", "tiercel-detection", "openraft"],
+        words: &[
+            "tiercel-aggregator",
+            "tiercel-agent",
+            "tiercel-detection",
+            "openraft",
+        ],
     },
 ];
 
@@ -191,8 +233,16 @@ fn dependencies_follow_the_architecture() {
     let mut errors = String::new();
     let mut files_read = 0_usize;
     for rule in RULES {
-        for file in rule.places.iter().flat_map(|place| files_below(&root.join(place))) {
-            if rule.except.iter().any(|exception| file.starts_with(root.join(exception))) {
+        for file in rule
+            .places
+            .iter()
+            .flat_map(|place| files_below(&root.join(place)))
+        {
+            if rule
+                .except
+                .iter()
+                .any(|exception| file.starts_with(root.join(exception)))
+            {
                 continue;
             }
             if is_test(&file) {
@@ -201,14 +251,24 @@ fn dependencies_follow_the_architecture() {
             files_read += 1;
             for (number, line) in code_lines(&read(&file)) {
                 for word in rule.words.iter().filter(|word| contains_word(line, word)) {
-                    let shown = file.strip_prefix(root).expect("files are below the root").display();
-                    writeln!(errors, "{shown}:{number}: `{word}` violates: {}", rule.invariant)
-                        .expect("writing to a string");
+                    let shown = file
+                        .strip_prefix(root)
+                        .expect("files are below the root")
+                        .display();
+                    writeln!(
+                        errors,
+                        "{shown}:{number}: `{word}` violates: {}",
+                        rule.invariant
+                    )
+                    .expect("writing to a string");
                 }
             }
         }
     }
-    assert!(files_read > 50, "read only {files_read} files: update the list of places");
+    assert!(
+        files_read > 50,
+        "read only {files_read} files: update the list of places"
+    );
     assert!(errors.is_empty(), "\n{errors}");
 }
 
@@ -235,10 +295,22 @@ const DEPENDENCIES: &[(&str, &str)] = &[
         "alert certs cli config detection ebpf health http-client http-server oci proto read-buffer rest scap tls",
     ),
     ("node-agent/scap", "alert config detection read-buffer"),
-    ("aggregator/state", "alert config detection health proto tls"),
-    ("aggregator/notify", "alert config detection health http-client proto state tls"),
-    ("aggregator/raft", "alert config detection disk health proto state tls"),
-    ("aggregator/history", "alert config detection disk health http-client proto rest state tls"),
+    (
+        "aggregator/state",
+        "alert config detection health proto tls",
+    ),
+    (
+        "aggregator/notify",
+        "alert config detection health http-client proto state tls",
+    ),
+    (
+        "aggregator/raft",
+        "alert config detection disk health proto state tls",
+    ),
+    (
+        "aggregator/history",
+        "alert config detection disk health http-client proto rest state tls",
+    ),
     (
         "aggregator/config",
         "alert certs cli config detection disk health history http-client notify proto raft rest state tls",
@@ -255,7 +327,10 @@ const DEPENDENCIES: &[(&str, &str)] = &[
     ("tests/interpose", ""),
     ("tests/ports", ""),
     ("tests/skip", ""),
-    ("loadtest", "alert certs cli http-client ports proto skip tests tls"),
+    (
+        "loadtest",
+        "alert certs cli http-client ports proto skip tests tls",
+    ),
 ];
 
 #[test]
@@ -264,61 +339,97 @@ fn crates_depend_only_on_those_below_them() {
     let mut direct = BTreeMap::new();
     for member in members() {
         let manifest = read(&root().join(&member).join("Cargo.toml"));
-        let name = manifest.lines().find_map(|line| line.strip_prefix("name = ")).expect("a crate has a name");
-        let name = name.trim_matches('"').trim_start_matches("tiercel-").to_owned();
-        let section = manifest.lines().skip_while(|line| *line != "[dependencies]").skip(1);
+        let name = manifest
+            .lines()
+            .find_map(|line| line.strip_prefix("name = "))
+            .expect("a crate has a name");
+        let name = name
+            .trim_matches('"')
+            .trim_start_matches("tiercel-")
+            .to_owned();
+        let section = manifest
+            .lines()
+            .skip_while(|line| *line != "[dependencies]")
+            .skip(1);
         let section = section.take_while(|line| !line.starts_with('['));
-        let for_tests = section.clone().find(|line| line.starts_with("proptest") || line.starts_with("expect-test"));
+        let for_tests = section
+            .clone()
+            .find(|line| line.starts_with("proptest") || line.starts_with("expect-test"));
         assert_eq!(for_tests, None, "move it to [dev-dependencies] of {member}");
         let ours = section.filter_map(|line| line.strip_prefix("tiercel-"));
-        let ours: Vec<String> = ours.filter_map(|rest| rest.split(['.', ' ']).next()).map(str::to_owned).collect();
+        let ours: Vec<String> = ours
+            .filter_map(|rest| rest.split(['.', ' ']).next())
+            .map(str::to_owned)
+            .collect();
         direct.insert(name.clone(), ours);
         names.insert(member, name);
     }
     let mut errors = String::new();
     for (member, name) in &names {
         let allowed = DEPENDENCIES.iter().find(|(known, _)| known == member);
-        let (_, allowed) = allowed.unwrap_or_else(|| panic!("add {member} to DEPENDENCIES and to ARCHITECTURE.md"));
+        let (_, allowed) = allowed
+            .unwrap_or_else(|| panic!("add {member} to DEPENDENCIES and to ARCHITECTURE.md"));
         let mut seen = BTreeSet::new();
         let mut pending = vec![name];
         while let Some(user) = pending.pop() {
             for used in direct[user].iter().filter(|used| seen.insert(*used)) {
                 if !allowed.split(' ').any(|allowed| allowed == used) {
-                    writeln!(errors, "{member} must not depend on {used}, which {user} uses")
-                        .expect("writing to a string");
+                    writeln!(
+                        errors,
+                        "{member} must not depend on {used}, which {user} uses"
+                    )
+                    .expect("writing to a string");
                 }
                 pending.push(used);
             }
         }
     }
-    assert!(errors.is_empty(), "\n{errors}each crate uses only crates below it: see DEPENDENCIES");
+    assert!(
+        errors.is_empty(),
+        "\n{errors}each crate uses only crates below it: see DEPENDENCIES"
+    );
 }
 
 /// Limit for the source files in a folder.
 const FILES_MAX: usize = 20;
 
 /// Folders with one file for each of many like things.
-const LISTS: [&str; 4] = ["aggregator/web/src/components", "aggregator/api/src/v1", "ebpf/src/bpf", "ctl/src/commands"];
+const LISTS: [&str; 4] = [
+    "aggregator/web/src/components",
+    "aggregator/api/src/v1",
+    "ebpf/src/bpf",
+    "ctl/src/commands",
+];
 
 #[test]
 fn folders_are_small() {
     let patterns = ["*.rs", "*.c", "*.h", "*.ts", "*.tsx", "*.css"];
-    let listed =
-        Command::new("git").arg("ls-files").args(patterns).current_dir(root()).output().expect("git is installed");
+    let listed = Command::new("git")
+        .arg("ls-files")
+        .args(patterns)
+        .current_dir(root())
+        .output()
+        .expect("git is installed");
     let mut files = BTreeMap::<PathBuf, usize>::new();
     for file in String::from_utf8_lossy(&listed.stdout).lines() {
         *files.entry(Path::new(file).with_file_name("")).or_default() += 1;
     }
     assert!(files.len() > 100, "found only {files:?}");
-    files.retain(|folder, files| *files > FILES_MAX && !LISTS.iter().any(|list| folder == Path::new(list)));
-    assert!(files.is_empty(), "divide folders with more than {FILES_MAX} files by subject: {files:?}");
+    files.retain(|folder, files| {
+        *files > FILES_MAX && !LISTS.iter().any(|list| folder == Path::new(list))
+    });
+    assert!(
+        files.is_empty(),
+        "divide folders with more than {FILES_MAX} files by subject: {files:?}"
+    );
 }
 
 /// Returns whether a line contains a whole word.
 fn contains_word(line: &str, word: &str) -> bool {
     line.match_indices(word).any(|(at, _)| {
-        let continues =
-            word.ends_with(char::is_alphanumeric) && line[at + word.len()..].starts_with(char::is_alphanumeric);
-        !continues && !line[..at].ends_with(|before: char| before.is_alphanumeric() || before == '_')
+        let continues = word.ends_with(char::is_alphanumeric)
+            && line[at + word.len()..].starts_with(char::is_alphanumeric);
+        !continues
+            && !line[..at].ends_with(|before: char| before.is_alphanumeric() || before == '_')
     })
 }

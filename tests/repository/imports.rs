@@ -10,23 +10,50 @@ use crate::sources::{code_lines, files_below, is_test, members, read, root};
 
 #[test]
 fn folders_do_not_import_each_other_in_a_circle() {
-    let sources = members().into_iter().map(|member| root().join(member).join("src"));
+    let sources = members()
+        .into_iter()
+        .map(|member| root().join(member).join("src"));
     let circles: Vec<String> = sources
         .flat_map(|source| {
-            circles(&source).into_iter().map(move |it| format!("{}:\n    {}", source.display(), it.join("\n    ")))
+            circles(&source)
+                .into_iter()
+                .map(move |it| format!("{}:\n    {}", source.display(), it.join("\n    ")))
         })
         .collect();
-    assert!(circles.is_empty(), "\nmove what both need to a module below both:\n{}", circles.join("\n"));
+    assert!(
+        circles.is_empty(),
+        "\nmove what both need to a module below both:\n{}",
+        circles.join("\n")
+    );
 }
 
 #[test]
 fn handlers_do_not_use_each_other() {
     let imports = imports(&root().join("aggregator/api/src"));
-    let handler = |module: &Module| module.get(..2).filter(|it| it[0] == "v1" || it[0] == "compat").map(<[_]>::to_vec);
-    assert!(imports.iter().any(|import| handler(&import.from).is_some()), "found no handlers");
-    let is_between = |it: &&Import| handler(&it.from).zip(handler(&it.to)).is_some_and(|(from, to)| from != to);
-    let places: Vec<_> = imports.iter().filter(is_between).map(|import| &import.place).collect();
-    assert!(places.is_empty(), "move what several handlers need to `resources` or `server`: {places:?}");
+    let handler = |module: &Module| {
+        module
+            .get(..2)
+            .filter(|it| it[0] == "v1" || it[0] == "compat")
+            .map(<[_]>::to_vec)
+    };
+    assert!(
+        imports.iter().any(|import| handler(&import.from).is_some()),
+        "found no handlers"
+    );
+    let is_between = |it: &&Import| {
+        handler(&it.from)
+            .zip(handler(&it.to))
+            .is_some_and(|(from, to)| from != to)
+    };
+    let places: Vec<_> = imports
+        .iter()
+        .filter(is_between)
+        .map(|import| &import.place)
+        .collect();
+    assert!(
+        places.is_empty(),
+        "move what several handlers need to `resources` or `server`: {places:?}"
+    );
 }
 
 #[test]
@@ -38,29 +65,54 @@ fn planted_circles_are_reported_with_file_and_line() {
         fs::write(path, text).expect("a file");
         circles(directory.path()).concat()
     };
-    write("lib.rs", "mod log;\nmod state;\nmod wire;\npub use wire::Message;\n");
-    write("log.rs", "// crate::state is below\nuse crate::state::{\n    Entry,\n};\n");
+    write(
+        "lib.rs",
+        "mod log;\nmod state;\nmod wire;\npub use wire::Message;\n",
+    );
+    write(
+        "log.rs",
+        "// crate::state is below\nuse crate::state::{\n    Entry,\n};\n",
+    );
     write(
         "state/mod.rs",
         "mod apply;\npub use self::store::rows::Row as Line;\n#[cfg(test)]\nmod tests {\n    use crate::log;\n}\n",
     );
-    write("state/apply.rs", "use super::Entry;\nuse super::super::wire::encode;\n");
+    write(
+        "state/apply.rs",
+        "use super::Entry;\nuse super::super::wire::encode;\n",
+    );
     assert_eq!(write("wire.rs", "fn encode() {}\n"), [""; 0]);
     assert_eq!(
         write("wire.rs", "\nuse crate::{state::apply, log::write};\n"),
-        ["state/apply.rs:2: state imports wire", "wire.rs:2: wire imports state"]
+        [
+            "state/apply.rs:2: state imports wire",
+            "wire.rs:2: wire imports state"
+        ]
     );
     write("state/apply.rs", "use crate::Message;\n");
-    assert_eq!(write("wire.rs", "fn encode() { super::log::write() }\n").len(), 3, "a re-export hides no import");
+    assert_eq!(
+        write("wire.rs", "fn encode() { super::log::write() }\n").len(),
+        3,
+        "a re-export hides no import"
+    );
     write("wire.rs", "");
 
     // Two folders deep in the tree, with other files in each direction.
     write("state/store/rows.rs", "");
     write("state/index/tree.rs", "");
-    assert_eq!(write("state/store/file.rs", "use crate::state::index::{self, tree::Tree};\n"), [""; 0]);
+    assert_eq!(
+        write(
+            "state/store/file.rs",
+            "use crate::state::index::{self, tree::Tree};\n"
+        ),
+        [""; 0]
+    );
     assert_eq!(
         write("state/index/search.rs", "use crate::state::Line;\n"),
-        ["state/index/search.rs:1: index imports store", "state/store/file.rs:1: store imports index"]
+        [
+            "state/index/search.rs:1: index imports store",
+            "state/store/file.rs:1: store imports index"
+        ]
     );
 }
 
@@ -84,13 +136,22 @@ fn circles(source: &Path) -> Vec<Vec<String>> {
     let imports = imports(source);
     let mut graphs = BTreeMap::<&[String], Graph<'_>>::new();
     for Import { from, to, place } in &imports {
-        let Some(depth) = from.iter().zip(to).position(|(from, to)| from != to) else { continue };
-        graphs.entry(&from[..depth]).or_default().entry((&from[depth], &to[depth])).or_insert(place);
+        let Some(depth) = from.iter().zip(to).position(|(from, to)| from != to) else {
+            continue;
+        };
+        graphs
+            .entry(&from[..depth])
+            .or_default()
+            .entry((&from[depth], &to[depth]))
+            .or_insert(place);
     }
     let shortest = |(parent, graph): (&[String], Graph<'_>)| {
-        let matters = |name: &str| parent.is_empty() || source.join(parent.join("/")).join(name).is_dir();
+        let matters =
+            |name: &str| parent.is_empty() || source.join(parent.join("/")).join(name).is_dir();
         let starts = graph.keys().filter(|(start, _)| matters(start));
-        starts.filter_map(|(start, next)| circle(&graph, start, next)).min_by_key(Vec::len)
+        starts
+            .filter_map(|(start, next)| circle(&graph, start, next))
+            .min_by_key(Vec::len)
     };
     graphs.into_iter().filter_map(shortest).collect()
 }
@@ -119,42 +180,70 @@ fn circle<'a>(graph: &Graph<'a>, start: &'a str, next: &'a str) -> Option<Vec<St
 
 /// Returns the imports within a crate, tests excluded. What a module re-exports belongs to the module that defines it.
 fn imports(source: &Path) -> Vec<Import> {
-    let mention =
-        Regex::new(r"(?m)^ *(?:pub\S* )?use ([^;]+);|\b((?:crate|super)(?:::\w+)+)").expect("the pattern is valid");
+    let mention = Regex::new(r"(?m)^ *(?:pub\S* )?use ([^;]+);|\b((?:crate|super)(?:::\w+)+)")
+        .expect("the pattern is valid");
     let is_module = |path: &[String]| {
         let path = source.join(path.join("/"));
         path.is_dir() || path.with_extension("rs").is_file()
     };
     let mut imports = Vec::new();
     let mut aliases = BTreeMap::new();
-    for file in files_below(source).into_iter().filter(|file| !is_test(file)) {
-        let shown = file.strip_prefix(source).expect("files are below the source");
+    for file in files_below(source)
+        .into_iter()
+        .filter(|file| !is_test(file))
+    {
+        let shown = file
+            .strip_prefix(source)
+            .expect("files are below the source");
         let names = shown.with_extension("");
         let names = names.iter().map(|name| name.to_string_lossy().into_owned());
-        let from: Module = names.filter(|name| !["lib", "main", "mod"].contains(&name.as_str())).collect();
+        let from: Module = names
+            .filter(|name| !["lib", "main", "mod"].contains(&name.as_str()))
+            .collect();
         let text = read(&file);
         // Line numbers stay as they are.
-        let code = code_lines(&text).map(|(_, line)| line).collect::<Vec<_>>().join("\n");
+        let code = code_lines(&text)
+            .map(|(_, line)| line)
+            .collect::<Vec<_>>()
+            .join("\n");
         for found in mention.captures_iter(&code) {
-            let tree = found.get(1).or(found.get(2)).expect("one alternative has matched");
-            let place = format!("{}:{}", shown.display(), code[..tree.start()].matches('\n').count() + 1);
+            let tree = found
+                .get(1)
+                .or(found.get(2))
+                .expect("one alternative has matched");
+            let place = format!(
+                "{}:{}",
+                shown.display(),
+                code[..tree.start()].matches('\n').count() + 1
+            );
             let is_at_top = found.get(1).is_some() && !found[0].starts_with(' ');
             for (path, name) in flatten(tree.as_str()) {
                 let to = absolute(&from, &path);
-                if !is_module(&to[..to.len().min(from.len() + 1)]) && !["crate", "super"].contains(&path[0]) {
+                if !is_module(&to[..to.len().min(from.len() + 1)])
+                    && !["crate", "super"].contains(&path[0])
+                {
                     continue;
                 }
                 if is_at_top && !is_module(&[&from[..], &[name.to_owned()]].concat()) {
                     aliases.insert([&from[..], &[name.to_owned()]].concat(), to.clone());
                 }
-                imports.push(Import { from: from.clone(), to, place: place.clone() });
+                imports.push(Import {
+                    from: from.clone(),
+                    to,
+                    place: place.clone(),
+                });
             }
         }
     }
     for Import { to, .. } in &mut imports {
         for depth in 0.. {
-            assert!(depth < 20, "the re-exports of {to:?} in {} do not end", source.display());
-            let Some((length, target)) = (1..=to.len()).find_map(|length| Some((length, aliases.get(&to[..length])?)))
+            assert!(
+                depth < 20,
+                "the re-exports of {to:?} in {} do not end",
+                source.display()
+            );
+            let Some((length, target)) =
+                (1..=to.len()).find_map(|length| Some((length, aliases.get(&to[..length])?)))
             else {
                 break;
             };
@@ -174,8 +263,13 @@ fn flatten(tree: &str) -> Vec<(Vec<&str>, &str)> {
     let mut prefixes = vec![0];
     for part in tree.split_inclusive(['{', '}', ',']) {
         let text = part.trim_end_matches(['{', '}', ',']).trim();
-        let (text, alias) = text.split_once(" as ").map_or((text, None), |(text, alias)| (text, Some(alias)));
-        path.extend(text.split("::").filter(|name| !name.is_empty() && *name != "self"));
+        let (text, alias) = text
+            .split_once(" as ")
+            .map_or((text, None), |(text, alias)| (text, Some(alias)));
+        path.extend(
+            text.split("::")
+                .filter(|name| !name.is_empty() && *name != "self"),
+        );
         if part.ends_with('{') {
             prefixes.push(path.len());
         } else if let Some(last) = path.last().filter(|_| !text.is_empty()) {

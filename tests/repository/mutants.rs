@@ -10,7 +10,9 @@ const EXTERNAL: &str = "openraft/";
 fn patches(root: &Path) -> Vec<PathBuf> {
     let files = fs::read_dir(root.join("tests/mutants")).expect("the directory of mutants exists");
     let files = files.map(|file| file.expect("the directory can be read").path());
-    let mut patches: Vec<_> = files.filter(|path| path.extension().is_some_and(|end| end == "patch")).collect();
+    let mut patches: Vec<_> = files
+        .filter(|path| path.extension().is_some_and(|end| end == "patch"))
+        .collect();
     patches.sort();
     patches
 }
@@ -28,15 +30,35 @@ fn every_mutant_applies_and_names_an_existing_test() {
             .current_dir(root)
             .output()
             .unwrap();
-        assert!(check.status.success(), "{name}: {}", String::from_utf8_lossy(&check.stderr));
+        assert!(
+            check.status.success(),
+            "{name}: {}",
+            String::from_utf8_lossy(&check.stderr)
+        );
 
         let text = fs::read_to_string(&patch).unwrap();
-        let test = text.lines().find_map(|line| line.strip_prefix("Test: ")).expect("a patch contains its test");
+        let test = text
+            .lines()
+            .find_map(|line| line.strip_prefix("Test: "))
+            .expect("a patch contains its test");
         let package = test.split(' ').next().expect("a line has a first word");
-        let test = test.rsplit(' ').next().expect("format is `Test: PACKAGE OPTIONS TEST`");
-        let directory = if package == "tiercel-agent" { "node-agent" } else { "aggregator" };
-        let found =
-            Command::new("grep").args(["-rqw", &format!("fn {test}"), directory]).current_dir(root).status().unwrap();
-        assert!(found.success(), "{name}: test {test} does not exist in {package}");
+        let test = test
+            .rsplit(' ')
+            .next()
+            .expect("format is `Test: PACKAGE OPTIONS TEST`");
+        let directory = if package == "tiercel-agent" {
+            "node-agent"
+        } else {
+            "aggregator"
+        };
+        let found = Command::new("grep")
+            .args(["-rqw", &format!("fn {test}"), directory])
+            .current_dir(root)
+            .status()
+            .unwrap();
+        assert!(
+            found.success(),
+            "{name}: test {test} does not exist in {package}"
+        );
     }
 }

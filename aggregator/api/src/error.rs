@@ -84,8 +84,15 @@ pub enum ApiError {
 
 impl ApiError {
     /// Creates an error for an invalid parameter.
-    pub(crate) fn parameter(name: &str, reason: impl std::fmt::Display, hint: impl Into<String>) -> Self {
-        Self::InvalidParameter { message: format!("parameter {name}: {reason}"), hint: hint.into() }
+    pub(crate) fn parameter(
+        name: &str,
+        reason: impl std::fmt::Display,
+        hint: impl Into<String>,
+    ) -> Self {
+        Self::InvalidParameter {
+            message: format!("parameter {name}: {reason}"),
+            hint: hint.into(),
+        }
     }
 
     fn code(&self) -> &'static str {
@@ -111,13 +118,21 @@ impl ApiError {
             Self::Unauthorized { .. } => {
                 "log in, use a certificate from `tiercel-certs issue client NAME`, or send `Authorization: Bearer TOKEN` with a token from `tiercelctl token create` or api.tokens"
             }
-            Self::LoginFailed { .. } => "for a new link, ask an admin to run `tiercelctl user reset-password NAME`",
-            Self::PasswordChangeRequired => "log in to the web UI, or add `new_password` to POST /api/v1/session",
-            Self::TooManyLogins { .. } => "the limit is for this address and user; other addresses can log in",
+            Self::LoginFailed { .. } => {
+                "for a new link, ask an admin to run `tiercelctl user reset-password NAME`"
+            }
+            Self::PasswordChangeRequired => {
+                "log in to the web UI, or add `new_password` to POST /api/v1/session"
+            }
+            Self::TooManyLogins { .. } => {
+                "the limit is for this address and user; other addresses can log in"
+            }
             Self::NotFound { hint, .. } | Self::DatabaseUnavailable { hint, .. } => hint,
             Self::MethodNotAllowed { .. } => "see GET /api/v1/openapi.json",
             Self::Forbidden { hint, .. } | Self::Rejected { hint, .. } => hint,
-            Self::Unavailable { .. } => "check that a quorum is running: `tiercelctl cluster status`",
+            Self::Unavailable { .. } => {
+                "check that a quorum is running: `tiercelctl cluster status`"
+            }
             Self::UnknownOutcome => "check `tiercelctl cluster status` before you retry",
             Self::Internal { .. } => "see the log of this node",
         }
@@ -130,13 +145,17 @@ impl From<HistoryError> for ApiError {
         if let HistoryError::Database { message, hint } = error {
             return Self::DatabaseUnavailable { message, hint };
         }
-        Self::Internal { message: "failed to read the history" }
+        Self::Internal {
+            message: "failed to read the history",
+        }
     }
 }
 
 impl From<ProposeError> for ApiError {
     fn from(error: ProposeError) -> Self {
-        Self::Unavailable { message: format!("failed to commit the change: {error}") }
+        Self::Unavailable {
+            message: format!("failed to commit the change: {error}"),
+        }
     }
 }
 
@@ -144,17 +163,36 @@ impl From<UserActionError> for ApiError {
     fn from(error: UserActionError) -> Self {
         let message = error.to_string();
         match error {
-            UserActionError::Unknown => {
-                Self::NotFound { message, hint: "the `list` commands of `tiercelctl` show names and IDs" }
-            }
-            UserActionError::Over => Self::NotFound { message, hint: "nothing has changed" },
-            UserActionError::Exists => Self::Rejected { message, hint: "use another name".to_owned() },
-            UserActionError::UsesOidc => Self::Rejected { message, hint: "change it at the provider".to_owned() },
-            UserActionError::ExceedsRole => Self::Forbidden { message, hint: "choose a lower role".to_owned() },
-            UserActionError::Outdated => Self::Rejected { message, hint: "repeat the request".to_owned() },
-            UserActionError::EndsTooEarly | UserActionError::Unchangeable | UserActionError::TooMany => {
-                Self::InvalidParameter { message, hint: "nothing has changed".to_owned() }
-            }
+            UserActionError::Unknown => Self::NotFound {
+                message,
+                hint: "the `list` commands of `tiercelctl` show names and IDs",
+            },
+            UserActionError::Over => Self::NotFound {
+                message,
+                hint: "nothing has changed",
+            },
+            UserActionError::Exists => Self::Rejected {
+                message,
+                hint: "use another name".to_owned(),
+            },
+            UserActionError::UsesOidc => Self::Rejected {
+                message,
+                hint: "change it at the provider".to_owned(),
+            },
+            UserActionError::ExceedsRole => Self::Forbidden {
+                message,
+                hint: "choose a lower role".to_owned(),
+            },
+            UserActionError::Outdated => Self::Rejected {
+                message,
+                hint: "repeat the request".to_owned(),
+            },
+            UserActionError::EndsTooEarly
+            | UserActionError::Unchangeable
+            | UserActionError::TooMany => Self::InvalidParameter {
+                message,
+                hint: "nothing has changed".to_owned(),
+            },
         }
     }
 }
@@ -170,7 +208,9 @@ impl ResponseError for ApiError {
             Self::MethodNotAllowed { .. } => StatusCode::METHOD_NOT_ALLOWED,
             Self::Forbidden { .. } | Self::PasswordChangeRequired => StatusCode::FORBIDDEN,
             Self::Rejected { .. } => StatusCode::CONFLICT,
-            Self::Unavailable { .. } | Self::DatabaseUnavailable { .. } => StatusCode::SERVICE_UNAVAILABLE,
+            Self::Unavailable { .. } | Self::DatabaseUnavailable { .. } => {
+                StatusCode::SERVICE_UNAVAILABLE
+            }
             Self::UnknownOutcome => StatusCode::GATEWAY_TIMEOUT,
             Self::Internal { .. } => StatusCode::INTERNAL_SERVER_ERROR,
         }
@@ -187,6 +227,12 @@ impl ResponseError for ApiError {
         if let Self::TooManyLogins { retry_after } = self {
             response.insert_header((RETRY_AFTER, retry_after.as_secs().max(1)));
         }
-        response.json(ErrorResponse { error: ErrorDetails { code, message, hint } })
+        response.json(ErrorResponse {
+            error: ErrorDetails {
+                code,
+                message,
+                hint,
+            },
+        })
     }
 }

@@ -68,7 +68,12 @@ pub struct Api {
 impl Api {
     /// Adds those of the alerts that exist and match the filter. The history of this node comes first: it works without the
     /// database, which gets the alerts later. Call it where blocking is permitted.
-    fn find_alerts(&self, ids: &[AlertId], filter: &Filter, found: &mut Vec<HistoryAlert>) -> Result<(), HistoryError> {
+    fn find_alerts(
+        &self,
+        ids: &[AlertId],
+        filter: &Filter,
+        found: &mut Vec<HistoryAlert>,
+    ) -> Result<(), HistoryError> {
         if ids.is_empty() {
             return Ok(());
         }
@@ -84,30 +89,59 @@ impl Api {
 
 impl std::fmt::Debug for Api {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        formatter.debug_struct("Api").field("auth", &self.auth).finish_non_exhaustive()
+        formatter
+            .debug_struct("Api")
+            .field("auth", &self.auth)
+            .finish_non_exhaustive()
     }
 }
 
 /// Searches run on the blocking pool, so two workers are enough.
-const SETTINGS: Settings =
-    Settings { key: "listen.api", workers: 2, connections_max: PENDING_MAX, cancels_requests: true };
+const SETTINGS: Settings = Settings {
+    key: "listen.api",
+    workers: 2,
+    connections_max: PENDING_MAX,
+    cancels_requests: true,
+};
 
 /// Serves the API on a bound socket until the returned server is stopped.
 ///
 /// `tls` must accept only certificates with role client.
 pub fn serve(listener: TcpListener, tls: &ServerTls, api: Api) -> io::Result<Server> {
     let api = web::Data::new(api);
-    let app = move || App::new().app_data(api.clone()).wrap(server::assets::headers()).configure(routes::register);
-    tiercel_http_server::serve_tls(listener, SETTINGS, tls.web_handshakes().with_redirect(), auth::record_peer, app)
+    let app = move || {
+        App::new()
+            .app_data(api.clone())
+            .wrap(server::assets::headers())
+            .configure(routes::register)
+    };
+    tiercel_http_server::serve_tls(
+        listener,
+        SETTINGS,
+        tls.web_handshakes().with_redirect(),
+        auth::record_peer,
+        app,
+    )
 }
 
 /// Serves the API without TLS, for a proxy that ends it. Cookies stay secure, so browsers must use HTTPS.
 pub fn serve_proxies(listener: TcpListener, api: Api) -> io::Result<Server> {
     let api = web::Data::new(api);
-    tiercel_http_server::serve(listener, Settings { key: "listen.api_http", ..SETTINGS }, None, move || {
-        let app = App::new().app_data(api.clone()).wrap(from_fn(auth::require_proxy));
-        app.wrap(server::assets::headers()).configure(routes::register)
-    })
+    tiercel_http_server::serve(
+        listener,
+        Settings {
+            key: "listen.api_http",
+            ..SETTINGS
+        },
+        None,
+        move || {
+            let app = App::new()
+                .app_data(api.clone())
+                .wrap(from_fn(auth::require_proxy));
+            app.wrap(server::assets::headers())
+                .configure(routes::register)
+        },
+    )
 }
 
 /// Returns a JSON document as response.

@@ -6,8 +6,8 @@ use actix_web::{Scope, web};
 use serde_json::{Map, Value};
 
 use crate::auth::Permission::{
-    Acknowledge, AddAlerts, Backup, FinalizeUpgrade, ManageAgents, ManageConfig, ManageMembers, ManageNotifications,
-    ManageOwnAccount, ManageRules, ManageUsers, Public, Read, Silence,
+    Acknowledge, AddAlerts, Backup, FinalizeUpgrade, ManageAgents, ManageConfig, ManageMembers,
+    ManageNotifications, ManageOwnAccount, ManageRules, ManageUsers, Public, Read, Silence,
 };
 use crate::compat::{events, pagerduty, silences};
 use crate::server::assets::{self, elsewhere};
@@ -15,9 +15,9 @@ use crate::server::body::body;
 use crate::server::endpoint::{Endpoint, route};
 use crate::server::{openapi, readiness};
 use crate::v1::{
-    action_links, agent_tokens, agents, alerts, audit, bundles, cluster, conditions, config, exceptions, explain,
-    export, findings, incidents, notes, notifications, processes, queue, receivers, revocations, rules, search,
-    session, sso, status, stream, users, views,
+    action_links, agent_tokens, agents, alerts, audit, bundles, cluster, conditions, config,
+    exceptions, explain, export, findings, incidents, notes, notifications, processes, queue,
+    receivers, revocations, rules, search, session, sso, status, stream, users, views,
 };
 use crate::{ApiError, auth};
 
@@ -47,33 +47,87 @@ pub(crate) fn v1() -> Vec<Endpoint> {
         ("session", session()),
         ("users", users()),
     ];
-    tags.into_iter().flat_map(|(tag, all)| all.into_iter().map(move |it| Endpoint { tag, ..it })).collect()
+    tags.into_iter()
+        .flat_map(|(tag, all)| all.into_iter().map(move |it| Endpoint { tag, ..it }))
+        .collect()
 }
 
 fn alerts() -> Vec<Endpoint> {
     vec![
-        route(GET, "/alerts", "List alerts", Read, alerts::list).paged().obeying_scope(),
-        route(GET, "/alerts/export", "Export alerts", Read, export::export).obeying_scope(),
-        route(GET, "/alerts/{id:.+}/process-tree", "Get process tree", Read, processes::tree).obeying_scope(),
-        route(GET, "/alerts/{id:.+}/notifications", "List alert notifications", Read, notifications::about)
+        route(GET, "/alerts", "List alerts", Read, alerts::list)
+            .paged()
             .obeying_scope(),
+        route(GET, "/alerts/export", "Export alerts", Read, export::export).obeying_scope(),
+        route(
+            GET,
+            "/alerts/{id:.+}/process-tree",
+            "Get process tree",
+            Read,
+            processes::tree,
+        )
+        .obeying_scope(),
+        route(
+            GET,
+            "/alerts/{id:.+}/notifications",
+            "List alert notifications",
+            Read,
+            notifications::about,
+        )
+        .obeying_scope(),
         // After the longer paths, which its ID would match too.
         route(GET, "/alerts/{id:.+}", "Get alert", Read, alerts::show).obeying_scope(),
         route(GET, "/stream", "Stream events", Read, stream::stream).obeying_scope(),
-        route(GET, "/facets", "Count alerts by field", Read, search::facets).obeying_scope(),
-        route(GET, "/histogram", "Count alerts over time", Read, search::histogram).obeying_scope(),
+        route(
+            GET,
+            "/facets",
+            "Count alerts by field",
+            Read,
+            search::facets,
+        )
+        .obeying_scope(),
+        route(
+            GET,
+            "/histogram",
+            "Count alerts over time",
+            Read,
+            search::histogram,
+        )
+        .obeying_scope(),
         route(GET, "/fields", "List fields", Read, conditions::fields).obeying_scope(),
-        route(POST, "/conditions/check", "Check condition", Read, conditions::check).obeying_scope(),
+        route(
+            POST,
+            "/conditions/check",
+            "Check condition",
+            Read,
+            conditions::check,
+        )
+        .obeying_scope(),
     ]
 }
 
 fn findings() -> Vec<Endpoint> {
     vec![
-        route(GET, "/findings", "List findings", Read, findings::list).paged().obeying_scope(),
-        route(POST, "/findings/status", "Set status of findings", Acknowledge, findings::set_status).obeying_scope(),
+        route(GET, "/findings", "List findings", Read, findings::list)
+            .paged()
+            .obeying_scope(),
+        route(
+            POST,
+            "/findings/status",
+            "Set status of findings",
+            Acknowledge,
+            findings::set_status,
+        )
+        .obeying_scope(),
         route(GET, "/notes", "List notes", Read, notes::list),
         route(POST, "/notes", "Add note", Acknowledge, notes::add),
-        route(GET, "/silences/preview", "Preview silence", Read, silences::preview).obeying_scope(),
+        route(
+            GET,
+            "/silences/preview",
+            "Preview silence",
+            Read,
+            silences::preview,
+        )
+        .obeying_scope(),
     ]
 }
 
@@ -81,27 +135,100 @@ fn incidents() -> Vec<Endpoint> {
     let all = [
         route(GET, "/queue", "Get queue", Read, queue::show),
         route(GET, "/incidents", "List incidents", Read, incidents::list).paged(),
-        route(GET, "/incidents/{id:.+}/artifacts", "List incident artifacts", Read, incidents::list_artifacts),
-        route(GET, "/incidents/{id:.+}/export", "Export incident", Read, incidents::export),
-        route(POST, "/incidents/{id:.+}/status", "Set status of incident", Acknowledge, incidents::set_status),
+        route(
+            GET,
+            "/incidents/{id:.+}/artifacts",
+            "List incident artifacts",
+            Read,
+            incidents::list_artifacts,
+        ),
+        route(
+            GET,
+            "/incidents/{id:.+}/export",
+            "Export incident",
+            Read,
+            incidents::export,
+        ),
+        route(
+            POST,
+            "/incidents/{id:.+}/status",
+            "Set status of incident",
+            Acknowledge,
+            incidents::set_status,
+        ),
         // After the longer paths, which its ID would match too.
-        route(GET, "/incidents/{id:.+}", "Get incident", Read, incidents::show),
+        route(
+            GET,
+            "/incidents/{id:.+}",
+            "Get incident",
+            Read,
+            incidents::show,
+        ),
     ];
     all.map(Endpoint::obeying_scope).into()
 }
 
 fn notifications() -> Vec<Endpoint> {
     vec![
-        route(GET, "/notifications", "List notifications", Read, notifications::list),
-        route(POST, "/notifications/held", "Decide on held notifications", ManageNotifications, cluster::decide_held),
-        route(POST, "/notifications/resend", "Resend notifications", ManageNotifications, notifications::resend),
+        route(
+            GET,
+            "/notifications",
+            "List notifications",
+            Read,
+            notifications::list,
+        ),
+        route(
+            POST,
+            "/notifications/held",
+            "Decide on held notifications",
+            ManageNotifications,
+            cluster::decide_held,
+        ),
+        route(
+            POST,
+            "/notifications/resend",
+            "Resend notifications",
+            ManageNotifications,
+            notifications::resend,
+        ),
         route(GET, "/receivers", "List receivers", Read, receivers::list),
-        route(POST, "/receivers/{name}/incidents", "Report PagerDuty incident", Public, pagerduty::report),
-        route(POST, "/receivers/{name}/resend", "Resend alerts to archive", ManageNotifications, receivers::resend),
-        route(POST, "/receivers/{name}/retry", "Retry receiver", ManageNotifications, receivers::retry),
-        route(POST, "/receivers/{name}/test", "Test receiver", ManageNotifications, receivers::test),
+        route(
+            POST,
+            "/receivers/{name}/incidents",
+            "Report PagerDuty incident",
+            Public,
+            pagerduty::report,
+        ),
+        route(
+            POST,
+            "/receivers/{name}/resend",
+            "Resend alerts to archive",
+            ManageNotifications,
+            receivers::resend,
+        ),
+        route(
+            POST,
+            "/receivers/{name}/retry",
+            "Retry receiver",
+            ManageNotifications,
+            receivers::retry,
+        ),
+        route(
+            POST,
+            "/receivers/{name}/test",
+            "Test receiver",
+            ManageNotifications,
+            receivers::test,
+        ),
         route(GET, "/routes", "List routes", Read, explain::list),
-        route(GET, "/routes/test", "Test routes with stored alert", Read, explain::past).obeying_scope(),
+        route(
+            GET,
+            "/routes/test",
+            "Test routes with stored alert",
+            Read,
+            explain::past,
+        )
+        .obeying_scope(),
         route(POST, "/routes/test", "Test routes", Read, explain::posted).obeying_scope(),
     ]
 }
@@ -111,11 +238,41 @@ fn agents() -> Vec<Endpoint> {
         route(GET, "/agents", "List agents", Read, agents::list),
         route(POST, "/agents", "Join as agent", Public, agent_tokens::join),
         route(GET, "/agents/{name}", "Get agent", Read, agents::show),
-        route(DELETE, "/agents/{name}", "Remove agent", ManageAgents, agents::remove),
-        route(POST, "/agents/{name}/revoke", "Revoke agent", ManageAgents, revocations::revoke_agent),
-        route(GET, "/agent-tokens", "List agent tokens", ManageAgents, agent_tokens::list),
-        route(POST, "/agent-tokens", "Create agent token", ManageAgents, agent_tokens::create),
-        route(DELETE, "/agent-tokens/{id}", "Revoke agent token", ManageAgents, agent_tokens::revoke),
+        route(
+            DELETE,
+            "/agents/{name}",
+            "Remove agent",
+            ManageAgents,
+            agents::remove,
+        ),
+        route(
+            POST,
+            "/agents/{name}/revoke",
+            "Revoke agent",
+            ManageAgents,
+            revocations::revoke_agent,
+        ),
+        route(
+            GET,
+            "/agent-tokens",
+            "List agent tokens",
+            ManageAgents,
+            agent_tokens::list,
+        ),
+        route(
+            POST,
+            "/agent-tokens",
+            "Create agent token",
+            ManageAgents,
+            agent_tokens::create,
+        ),
+        route(
+            DELETE,
+            "/agent-tokens/{id}",
+            "Revoke agent token",
+            ManageAgents,
+            agent_tokens::revoke,
+        ),
     ]
 }
 
@@ -123,16 +280,70 @@ fn rules() -> Vec<Endpoint> {
     vec![
         route(GET, "/rules", "List rules", Read, rules::list),
         route(GET, "/rules/{name}", "Get rule", Read, rules::show),
-        route(GET, "/exceptions", "List exceptions", Read, exceptions::list),
-        route(POST, "/exceptions", "Propose exception", Acknowledge, exceptions::propose),
-        route(POST, "/exceptions/preview", "Preview exception", Read, exceptions::preview),
-        route(POST, "/exceptions/{id}/accept", "Accept exception", ManageRules, exceptions::accept),
-        route(DELETE, "/exceptions/{id}", "Remove exception", ManageRules, exceptions::remove),
+        route(
+            GET,
+            "/exceptions",
+            "List exceptions",
+            Read,
+            exceptions::list,
+        ),
+        route(
+            POST,
+            "/exceptions",
+            "Propose exception",
+            Acknowledge,
+            exceptions::propose,
+        ),
+        route(
+            POST,
+            "/exceptions/preview",
+            "Preview exception",
+            Read,
+            exceptions::preview,
+        ),
+        route(
+            POST,
+            "/exceptions/{id}/accept",
+            "Accept exception",
+            ManageRules,
+            exceptions::accept,
+        ),
+        route(
+            DELETE,
+            "/exceptions/{id}",
+            "Remove exception",
+            ManageRules,
+            exceptions::remove,
+        ),
         route(GET, "/rule-bundles", "List bundles", Read, bundles::list),
-        route(POST, "/rule-bundles", "Push bundle", ManageRules, bundles::push),
-        route(GET, "/rule-bundles/{version}/diff", "Get bundle diff", Read, bundles::diff),
-        route(POST, "/rule-bundles/{version}/release", "Release bundle", ManageRules, bundles::release),
-        route(POST, "/rule-bundles/{version}/rollback", "Withdraw bundle", ManageRules, bundles::rollback),
+        route(
+            POST,
+            "/rule-bundles",
+            "Push bundle",
+            ManageRules,
+            bundles::push,
+        ),
+        route(
+            GET,
+            "/rule-bundles/{version}/diff",
+            "Get bundle diff",
+            Read,
+            bundles::diff,
+        ),
+        route(
+            POST,
+            "/rule-bundles/{version}/release",
+            "Release bundle",
+            ManageRules,
+            bundles::release,
+        ),
+        route(
+            POST,
+            "/rule-bundles/{version}/rollback",
+            "Withdraw bundle",
+            ManageRules,
+            bundles::rollback,
+        ),
     ]
 }
 
@@ -141,22 +352,118 @@ fn cluster() -> Vec<Endpoint> {
         route(GET, "/status", "Get status", Read, status::status).obeying_scope(),
         route(GET, "/counters", "Get counters", Read, status::counters),
         route(GET, "/audit", "Get audit log", Read, audit::list),
-        route(GET, "/revocations", "List revocations", Read, revocations::list),
-        route(POST, "/aggregators/{name}/revoke", "Revoke member", ManageMembers, revocations::revoke_member),
-        route(POST, "/clients/{name}/revoke", "Revoke client", ManageUsers, revocations::revoke_client),
-        route(GET, "/config", "Get configuration", ManageConfig, config::show),
-        route(POST, "/config", "Apply configuration", ManageConfig, config::apply),
-        route(GET, "/config/versions", "List configuration versions", Read, config::versions),
-        route(GET, "/cluster/doctor", "Check cluster health", Read, cluster::doctor),
-        route(GET, "/cluster/backup", "Download backup", Backup, cluster::backup),
-        route(POST, "/cluster/snapshot", "Write snapshot", Backup, cluster::snapshot),
-        route(POST, "/cluster/finalize-upgrade", "Finalize upgrade", FinalizeUpgrade, cluster::finalize_upgrade),
-        route(POST, "/cluster/transfer-leadership", "Transfer leadership", ManageMembers, cluster::transfer),
-        route(POST, "/cluster/members", "Add member", ManageMembers, cluster::add),
-        route(DELETE, "/cluster/members/{node}", "Remove member", ManageMembers, cluster::remove),
-        route(POST, "/cluster/members/{node}/addresses", "Update member", ManageMembers, cluster::change_address),
-        route(POST, "/cluster/members/{node}/promote", "Promote member", ManageMembers, cluster::promote),
-        route(POST, "/cluster/members/{node}/replace", "Replace member", ManageMembers, cluster::replace),
+        route(
+            GET,
+            "/revocations",
+            "List revocations",
+            Read,
+            revocations::list,
+        ),
+        route(
+            POST,
+            "/aggregators/{name}/revoke",
+            "Revoke member",
+            ManageMembers,
+            revocations::revoke_member,
+        ),
+        route(
+            POST,
+            "/clients/{name}/revoke",
+            "Revoke client",
+            ManageUsers,
+            revocations::revoke_client,
+        ),
+        route(
+            GET,
+            "/config",
+            "Get configuration",
+            ManageConfig,
+            config::show,
+        ),
+        route(
+            POST,
+            "/config",
+            "Apply configuration",
+            ManageConfig,
+            config::apply,
+        ),
+        route(
+            GET,
+            "/config/versions",
+            "List configuration versions",
+            Read,
+            config::versions,
+        ),
+        route(
+            GET,
+            "/cluster/doctor",
+            "Check cluster health",
+            Read,
+            cluster::doctor,
+        ),
+        route(
+            GET,
+            "/cluster/backup",
+            "Download backup",
+            Backup,
+            cluster::backup,
+        ),
+        route(
+            POST,
+            "/cluster/snapshot",
+            "Write snapshot",
+            Backup,
+            cluster::snapshot,
+        ),
+        route(
+            POST,
+            "/cluster/finalize-upgrade",
+            "Finalize upgrade",
+            FinalizeUpgrade,
+            cluster::finalize_upgrade,
+        ),
+        route(
+            POST,
+            "/cluster/transfer-leadership",
+            "Transfer leadership",
+            ManageMembers,
+            cluster::transfer,
+        ),
+        route(
+            POST,
+            "/cluster/members",
+            "Add member",
+            ManageMembers,
+            cluster::add,
+        ),
+        route(
+            DELETE,
+            "/cluster/members/{node}",
+            "Remove member",
+            ManageMembers,
+            cluster::remove,
+        ),
+        route(
+            POST,
+            "/cluster/members/{node}/addresses",
+            "Update member",
+            ManageMembers,
+            cluster::change_address,
+        ),
+        route(
+            POST,
+            "/cluster/members/{node}/promote",
+            "Promote member",
+            ManageMembers,
+            cluster::promote,
+        ),
+        route(
+            POST,
+            "/cluster/members/{node}/replace",
+            "Replace member",
+            ManageMembers,
+            cluster::replace,
+        ),
         route(GET, "/openapi.json", "Get OpenAPI document", Read, openapi).obeying_scope(),
     ]
 }
@@ -165,12 +472,44 @@ fn session() -> Vec<Endpoint> {
     vec![
         route(GET, "/session", "Get session", Read, session::show).obeying_scope(),
         route(POST, "/session", "Log in", Public, session::log_in),
-        route(DELETE, "/session", "Log out", ManageOwnAccount, session::log_out).obeying_scope(),
-        route(POST, "/session/link", "Log in with link", Public, session::log_in_with_link),
-        route(POST, "/session/password", "Change password", ManageOwnAccount, session::change_password).obeying_scope(),
+        route(
+            DELETE,
+            "/session",
+            "Log out",
+            ManageOwnAccount,
+            session::log_out,
+        )
+        .obeying_scope(),
+        route(
+            POST,
+            "/session/link",
+            "Log in with link",
+            Public,
+            session::log_in_with_link,
+        ),
+        route(
+            POST,
+            "/session/password",
+            "Change password",
+            ManageOwnAccount,
+            session::change_password,
+        )
+        .obeying_scope(),
         route(GET, "/login", "Get login options", Public, sso::options),
-        route(GET, "/login/oidc", "Start single sign-on", Public, sso::start),
-        route(GET, "/login/oidc/callback", "Finish single sign-on", Public, sso::finish),
+        route(
+            GET,
+            "/login/oidc",
+            "Start single sign-on",
+            Public,
+            sso::start,
+        ),
+        route(
+            GET,
+            "/login/oidc/callback",
+            "Finish single sign-on",
+            Public,
+            sso::finish,
+        ),
     ]
 }
 
@@ -178,12 +517,51 @@ fn users() -> Vec<Endpoint> {
     vec![
         route(GET, "/users", "List users", ManageUsers, users::list),
         route(POST, "/users", "Add user", ManageUsers, users::add),
-        route(PATCH, "/users/{name}", "Update user", ManageUsers, users::update),
-        route(DELETE, "/users/{name}", "Delete user", ManageUsers, users::remove),
-        route(POST, "/users/{name}/reset-password", "Reset password", ManageUsers, users::reset_password),
-        route(GET, "/tokens", "List tokens", ManageOwnAccount, users::tokens).obeying_scope(),
-        route(POST, "/tokens", "Create token", ManageOwnAccount, users::add_token).obeying_scope(),
-        route(DELETE, "/tokens/{user}/{name}", "Revoke token", ManageOwnAccount, users::remove_token).obeying_scope(),
+        route(
+            PATCH,
+            "/users/{name}",
+            "Update user",
+            ManageUsers,
+            users::update,
+        ),
+        route(
+            DELETE,
+            "/users/{name}",
+            "Delete user",
+            ManageUsers,
+            users::remove,
+        ),
+        route(
+            POST,
+            "/users/{name}/reset-password",
+            "Reset password",
+            ManageUsers,
+            users::reset_password,
+        ),
+        route(
+            GET,
+            "/tokens",
+            "List tokens",
+            ManageOwnAccount,
+            users::tokens,
+        )
+        .obeying_scope(),
+        route(
+            POST,
+            "/tokens",
+            "Create token",
+            ManageOwnAccount,
+            users::add_token,
+        )
+        .obeying_scope(),
+        route(
+            DELETE,
+            "/tokens/{user}/{name}",
+            "Revoke token",
+            ManageOwnAccount,
+            users::remove_token,
+        )
+        .obeying_scope(),
         route(GET, "/views", "List views", Read, views::list).obeying_scope(),
         route(PUT, "/views/{name}", "Save view", Read, views::save).obeying_scope(),
         route(DELETE, "/views/{name}", "Delete view", Read, views::remove).obeying_scope(),
@@ -220,16 +598,31 @@ pub(crate) fn register(config: &mut web::ServiceConfig) {
     let v1 = web::scope(V1).app_data(body::<ApiError>());
     let v2 = web::scope(V2).app_data(body::<silences::PlainError>());
     let events = web::scope(EVENTS).app_data(body::<ApiError>());
-    config.route("/healthz", web::get().to(status::healthz)).route("/readyz", web::get().to(status::readyz));
-    config.configure(action_links::routes).default_service(web::to(assets::serve));
+    config
+        .route("/healthz", web::get().to(status::healthz))
+        .route("/readyz", web::get().to(status::readyz));
+    config
+        .configure(action_links::routes)
+        .default_service(web::to(assets::serve));
     // Before `v1`, whose prefix matches the same paths.
     config.service(scope(events, self::events()));
-    config.service(scope(v1, self::v1())).service(scope(v2, self::v2()));
+    config
+        .service(scope(v1, self::v1()))
+        .service(scope(v2, self::v2()));
 }
 
 fn scope(scope: Scope, endpoints: Vec<Endpoint>) -> impl actix_web::dev::HttpServiceFactory {
-    let add = |scope: Scope, Endpoint { method, path, permission, obeys_scope, route, .. }: Endpoint| {
-        let authorize = from_fn(move |request, next| auth::authorize(permission, obeys_scope, request, next));
+    let add = |scope: Scope,
+               Endpoint {
+                   method,
+                   path,
+                   permission,
+                   obeys_scope,
+                   route,
+                   ..
+               }: Endpoint| {
+        let authorize =
+            from_fn(move |request, next| auth::authorize(permission, obeys_scope, request, next));
         scope.route(path, route.method(method).wrap(authorize))
     };
     endpoints
@@ -242,5 +635,9 @@ fn scope(scope: Scope, endpoints: Vec<Endpoint>) -> impl actix_web::dev::HttpSer
 }
 
 fn invalid_parameter(error: impl ToString) -> actix_web::Error {
-    ApiError::InvalidParameter { message: error.to_string(), hint: "see GET /api/v1/openapi.json".to_owned() }.into()
+    ApiError::InvalidParameter {
+        message: error.to_string(),
+        hint: "see GET /api/v1/openapi.json".to_owned(),
+    }
+    .into()
 }

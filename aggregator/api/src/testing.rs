@@ -10,12 +10,13 @@ use tiercel_history::{History, Retention};
 use tiercel_notify::Receivers;
 use tiercel_proto::{AlertId, Generation, Lane, Sequence, SpoolId, v1};
 use tiercel_raft::{
-    BackupRecord, ClusterStatus, DiskSpace, Health, HealthReport, Member, MemberStatus, Operation, OperationError,
-    Outcome, ProposeError, Role, WriteStats,
+    BackupRecord, ClusterStatus, DiskSpace, Health, HealthReport, Member, MemberStatus, Operation,
+    OperationError, Outcome, ProposeError, Role, WriteStats,
 };
 use tiercel_state::{
-    Admission, AgentState, AlertOutcome, Author, Backlog, Batch, Command, Counters, Item, LastError, Origin, Policy,
-    Record, Reply, Sender, SenderKind, State, StoredAlert, Target, UnixMillis, UserAction, UserActionError,
+    Admission, AgentState, AlertOutcome, Author, Backlog, Batch, Command, Counters, Item,
+    LastError, Origin, Policy, Record, Reply, Sender, SenderKind, State, StoredAlert, Target,
+    UnixMillis, UserAction, UserActionError,
 };
 
 use crate::{ClusterView, Operations, ReplicatedCounters, StoreAlerts};
@@ -51,13 +52,34 @@ impl FakeCluster {
 
     /// Adds the alerts of [`records`] to the state.
     pub fn admit(&self, count: u64) {
-        let AlertId { spool, generation, lane, sequence: first } = alert_id(1);
-        let origin = Origin::Spool { node: "web-1".into(), spool, generation, lane, first };
-        let items = records(count).into_iter().map(|record| Item::Alert(record.alert)).collect();
-        let policy =
-            Policy { dedup_window_ms: 300_000, rule_rate_per_minute: 9, rule_burst: 9, summary_interval_ms: 1_000 };
-        let admission =
-            Admission { received_at: UnixMillis(1_795_430_000_001), policy, batches: vec![Batch { origin, items }] };
+        let AlertId {
+            spool,
+            generation,
+            lane,
+            sequence: first,
+        } = alert_id(1);
+        let origin = Origin::Spool {
+            node: "web-1".into(),
+            spool,
+            generation,
+            lane,
+            first,
+        };
+        let items = records(count)
+            .into_iter()
+            .map(|record| Item::Alert(record.alert))
+            .collect();
+        let policy = Policy {
+            dedup_window_ms: 300_000,
+            rule_rate_per_minute: 9,
+            rule_burst: 9,
+            summary_interval_ms: 1_000,
+        };
+        let admission = Admission {
+            received_at: UnixMillis(1_795_430_000_001),
+            policy,
+            batches: vec![Batch { origin, items }],
+        };
         self.state.lock().unwrap().apply(Command::Admit(admission));
     }
 }
@@ -95,8 +117,19 @@ impl ClusterView for FakeCluster {
         Box::pin(async move {
             let error = self.error.lock().unwrap().clone();
             error.map_or(Ok(()), Err)?;
-            let reply = self.state.lock().unwrap().apply(Command::UserAction { at: NOW, author, action }).reply;
-            let Reply::UserAction(result) = reply else { panic!("{reply}") };
+            let reply = self
+                .state
+                .lock()
+                .unwrap()
+                .apply(Command::UserAction {
+                    at: NOW,
+                    author,
+                    action,
+                })
+                .reply;
+            let Reply::UserAction(result) = reply else {
+                panic!("{reply}")
+            };
             Ok(result)
         })
     }
@@ -104,9 +137,17 @@ impl ClusterView for FakeCluster {
 
 impl Operations for FakeCluster {
     /// Returns the operation and its author as text.
-    fn operate(&self, author: Author, operation: Operation) -> BoxFuture<'_, Result<Outcome, OperationError>> {
+    fn operate(
+        &self,
+        author: Author,
+        operation: Operation,
+    ) -> BoxFuture<'_, Result<Outcome, OperationError>> {
         let error = self.error.lock().unwrap().clone();
-        let outcome = Outcome { message: format!("{author}: {operation:?}"), node: None, token: None };
+        let outcome = Outcome {
+            message: format!("{author}: {operation:?}"),
+            node: None,
+            token: None,
+        };
         Box::pin(async move { error.map_or(Ok(outcome), |error| Err(error.into())) })
     }
 
@@ -120,12 +161,20 @@ impl Operations for FakeCluster {
 
     fn check_health(&self) -> BoxFuture<'_, HealthReport> {
         let (nodes, voters, warnings) = Default::default();
-        Box::pin(std::future::ready(HealthReport { by: 1, nodes, voters, majority: 1, warnings }))
+        Box::pin(std::future::ready(HealthReport {
+            by: 1,
+            nodes,
+            voters,
+            majority: 1,
+            warnings,
+        }))
     }
 
     fn catch_up(&self) -> BoxFuture<'_, Result<(), OperationError>> {
         let error = self.error.lock().unwrap().clone();
-        Box::pin(std::future::ready(error.map_or(Ok(()), |error| Err(error.into()))))
+        Box::pin(std::future::ready(
+            error.map_or(Ok(()), |error| Err(error.into())),
+        ))
     }
 }
 
@@ -134,7 +183,10 @@ impl StoreAlerts for FakeCluster {
         Box::pin(async move {
             let error = self.error.lock().unwrap().clone();
             error.map_or(Ok(()), Err)?;
-            self.taken.lock().unwrap().extend(alerts.iter().map(|alert| alert.decode().unwrap()));
+            self.taken
+                .lock()
+                .unwrap()
+                .extend(alerts.iter().map(|alert| alert.decode().unwrap()));
             Ok(())
         })
     }
@@ -170,16 +222,26 @@ pub fn health() -> Health {
         now,
         certificate_ends_at: now.plus_ms(30 * 24 * 3_600_000),
         certificate_error: None,
-        disk: Some(DiskSpace { free_bytes: 60, total_bytes: 100 }),
+        disk: Some(DiskSpace {
+            free_bytes: 60,
+            total_bytes: 100,
+        }),
         log_bytes: 7,
         is_known: true,
         quarantine: None,
         writes: WriteStats::default(),
         leader_changes: 1,
         proposals_failed: 0,
-        backups: Some(BackupRecord { every_ms: 3_600_000, succeeded_at: Some(now), failure: None }),
+        backups: Some(BackupRecord {
+            every_ms: 3_600_000,
+            succeeded_at: Some(now),
+            failure: None,
+        }),
         peers: std::collections::BTreeMap::new(),
-        components: vec![tiercel_health::Component { name: "config".to_owned(), ..Default::default() }],
+        components: vec![tiercel_health::Component {
+            name: "config".to_owned(),
+            ..Default::default()
+        }],
     }
 }
 
@@ -209,7 +271,11 @@ fn replicated_counters() -> ReplicatedCounters {
         backlogs: vec![backlog],
         last_errors: [(
             "audit".into(),
-            LastError { at: UnixMillis(1_795_430_001_000), error: "disk full".into(), retry_requested_at: None },
+            LastError {
+                at: UnixMillis(1_795_430_001_000),
+                error: "disk full".into(),
+                retry_requested_at: None,
+            },
         )]
         .into(),
         agents: vec![(AgentState::Offline, 2)],
@@ -227,7 +293,10 @@ pub fn falco_json(number: u64, hostname: &str) -> String {
 
 /// An agent with this certificate.
 pub fn agent(name: &str) -> Sender {
-    Sender { kind: SenderKind::Agent, name: name.into() }
+    Sender {
+        kind: SenderKind::Agent,
+        name: name.into(),
+    }
 }
 
 /// Records of alerts 1 to `count`, all sent to `audit`.
@@ -253,7 +322,9 @@ pub fn records(count: u64) -> Vec<Record> {
                 processes: Vec::new().into(),
                 incident: None,
             },
-            outcome: AlertOutcome::Notified { receivers: Arc::from(["audit".into()]) },
+            outcome: AlertOutcome::Notified {
+                receivers: Arc::from(["audit".into()]),
+            },
             seen: 1,
             incident: None,
         }
@@ -262,13 +333,21 @@ pub fn records(count: u64) -> Vec<Record> {
 }
 
 pub fn alert_id(number: u64) -> AlertId {
-    AlertId { spool: SpoolId([0xab; 16]), generation: Generation(1), lane: Lane::Important, sequence: Sequence(number) }
+    AlertId {
+        spool: SpoolId([0xab; 16]),
+        generation: Generation(1),
+        lane: Lane::Important,
+        sequence: Sequence(number),
+    }
 }
 
 /// A history in a temporary directory that contains alerts 1 to `count`.
 pub fn history(count: u64) -> (tempfile::TempDir, Arc<History>) {
     let directory = tempfile::tempdir().unwrap();
-    let forever = Retention { age_max: std::time::Duration::MAX, bytes_max: u64::MAX };
+    let forever = Retention {
+        age_max: std::time::Duration::MAX,
+        bytes_max: u64::MAX,
+    };
     let history = Arc::new(History::open(directory.path(), forever).unwrap());
     tiercel_state::AlertSink::record(&*history, 1, records(count));
     assert!(tiercel_state::AlertSink::flush(&*history));

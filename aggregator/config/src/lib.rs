@@ -221,11 +221,19 @@ impl Config {
         text: &str,
         variables: impl IntoIterator<Item = (String, String)>,
     ) -> Result<Self, ConfigErrors> {
-        let mut document = Document::parse(&path.display().to_string(), text, "TIERCEL_AGGREGATOR__", variables);
+        let mut document = Document::parse(
+            &path.display().to_string(),
+            text,
+            "TIERCEL_AGGREGATOR__",
+            variables,
+        );
         let raw = document.read_both(&document.root());
         let config = raw.map(|(raw, shared)| {
             let shared = validate::validate_shared(shared, &mut document);
-            Config { text: text.to_owned(), ..validate::validate(raw, shared, &mut document) }
+            Config {
+                text: text.to_owned(),
+                ..validate::validate(raw, shared, &mut document)
+            }
         });
         document.finish(config)
     }
@@ -235,13 +243,18 @@ impl Config {
         for warning in &self.warnings {
             warn!(warning = warning.line, "configuration has a warning");
         }
-        self.notes.iter().for_each(|note| warn!(note, "configuration has a note"));
+        self.notes
+            .iter()
+            .for_each(|note| warn!(note, "configuration has a note"));
     }
 }
 
 /// Reads the sections that all members share, and ignores all others. With errors in the section of a receiver, for example
 /// because this node lacks a file, the rest of the configuration can be used.
-pub fn read_shared(file: &str, text: &str) -> (Option<SharedConfig>, ConfigErrors, Vec<ConfigWarning>) {
+pub fn read_shared(
+    file: &str,
+    text: &str,
+) -> (Option<SharedConfig>, ConfigErrors, Vec<ConfigWarning>) {
     let mut document = Document::parse(file, text, "", []);
     let raw = document.read_part::<RawSharedConfig, RawConfig>(&document.root());
     let config = raw.map(|raw| validate::validate_shared(raw, &mut document));

@@ -367,8 +367,15 @@ pub(super) enum RawBackend {
 
 fn clickhouse(generator: &mut SchemaGenerator) -> Schema {
     let mut schema = HttpOptions::json_schema(generator);
-    if let Some(properties) = schema.ensure_object().get_mut("properties").and_then(Value::as_object_mut) {
-        properties.insert("table".to_owned(), json!({"type": "string", "description": "Default: falco."}));
+    if let Some(properties) = schema
+        .ensure_object()
+        .get_mut("properties")
+        .and_then(Value::as_object_mut)
+    {
+        properties.insert(
+            "table".to_owned(),
+            json!({"type": "string", "description": "Default: falco."}),
+        );
     }
     schema
 }

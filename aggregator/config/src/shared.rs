@@ -8,7 +8,10 @@ use tiercel_alert::{Alert, Identity, ProcessSummary, Tactics, Text};
 use tiercel_config::Part;
 use tiercel_notify::{InstrumentedNotifier, Receivers};
 use tiercel_proto::{ConvertError, v1};
-use tiercel_state::{IncidentLabels, InhibitRule, Policy, Route, Sender, SenderKind, StoredAlert, Targets, UnixMillis};
+use tiercel_state::{
+    IncidentLabels, InhibitRule, Policy, Route, Sender, SenderKind, StoredAlert, Targets,
+    UnixMillis,
+};
 use tokio::sync::watch;
 use uuid::Uuid;
 
@@ -91,19 +94,47 @@ impl SharedConfig {
         now: UnixMillis,
     ) -> Result<StoredAlert, ConvertError> {
         message.truncate();
-        let processes = v1::AlertProcesses { processes: std::mem::take(&mut message.processes) };
+        let processes = v1::AlertProcesses {
+            processes: std::mem::take(&mut message.processes),
+        };
         let body = message.encode_to_vec();
         let alert = Alert::try_from(message)?;
         // The address of a client of the HTTP input says little: Falco may send through a proxy.
         let is_named = sender.kind == SenderKind::Agent || alert.hostname.is_empty();
-        let (kind, name) = (sender.kind.name(), if is_named { &*sender.name } else { "" });
-        let Identity { resource, fingerprint, spread_key } = alert.identity(kind, name);
-        let inhibitions = self.inhibit_rules.iter().filter_map(|rule| rule.evaluate(&alert, sender.kind)).collect();
-        let Targets { receivers, muted_by, with_incidents } = self.route.targets(&alert, now);
+        let (kind, name) = (
+            sender.kind.name(),
+            if is_named { &*sender.name } else { "" },
+        );
+        let Identity {
+            resource,
+            fingerprint,
+            spread_key,
+        } = alert.identity(kind, name);
+        let inhibitions = self
+            .inhibit_rules
+            .iter()
+            .filter_map(|rule| rule.evaluate(&alert, sender.kind))
+            .collect();
+        let Targets {
+            receivers,
+            muted_by,
+            with_incidents,
+        } = self.route.targets(&alert, now);
         let encoded = processes.encode_to_vec();
-        let process = processes.processes.into_iter().next().map(ProcessSummary::from);
-        let labels = |scope| IncidentLabels { scope, tactics: Tactics::of(alert.tactics()), receivers: with_incidents };
-        let incident = alert.scope(kind, name, process.as_ref()).map(labels).map(Arc::new);
+        let process = processes
+            .processes
+            .into_iter()
+            .next()
+            .map(ProcessSummary::from);
+        let labels = |scope| IncidentLabels {
+            scope,
+            tactics: Tactics::of(alert.tactics()),
+            receivers: with_incidents,
+        };
+        let incident = alert
+            .scope(kind, name, process.as_ref())
+            .map(labels)
+            .map(Arc::new);
         Ok(StoredAlert {
             sender,
             resource,
@@ -125,7 +156,11 @@ impl SharedConfig {
     /// if this node cannot use it.
     pub fn notifier(&self, name: &str) -> Option<&InstrumentedNotifier> {
         let is_removed = self.receivers.get(name).is_none() && !self.receivers.is_unavailable(name);
-        self.receivers.get(if is_removed { &self.route.receiver } else { name })
+        self.receivers.get(if is_removed {
+            &self.route.receiver
+        } else {
+            name
+        })
     }
 }
 
@@ -161,7 +196,10 @@ impl<T: Into<SharedConfig>> From<T> for CurrentConfig {
 impl CurrentConfig {
     /// Starts with the configuration in the file of this node.
     pub fn new(config: Arc<SharedConfig>) -> Self {
-        Self(Arc::new(Inner { config: watch::Sender::new(config), status: Mutex::default() }))
+        Self(Arc::new(Inner {
+            config: watch::Sender::new(config),
+            status: Mutex::default(),
+        }))
     }
 
     /// Returns the configuration. Whoever has started to work with it can finish with it.

@@ -49,12 +49,22 @@ pub fn start(
         unsubmitted: Some(config.shared.clone()),
     };
     report(cluster, current);
-    tokio::spawn(follow_versions(cluster.clone(), current.clone(), hangup()?, stop.clone()));
+    tokio::spawn(follow_versions(
+        cluster.clone(),
+        current.clone(),
+        hangup()?,
+        stop.clone(),
+    ));
     tokio::spawn(watcher.run(hangup()?, stop.clone()));
     Ok(())
 }
 
-async fn follow_versions(cluster: Cluster, current: CurrentConfig, mut hangup: Signal, stop: CancellationToken) {
+async fn follow_versions(
+    cluster: Cluster,
+    current: CurrentConfig,
+    mut hangup: Signal,
+    stop: CancellationToken,
+) {
     let mut version = cluster.config_version();
     // It may have changed since the start of the node.
     version.mark_changed();
@@ -76,18 +86,39 @@ fn report(cluster: &Cluster, current: &CurrentConfig) {
     // Held until the state is set, because both tasks report.
     let status = current.status();
     let (state, reason) = if let Some(error) = status.file_errors.first() {
-        (State::Degraded, format!("the configuration file is invalid and not used: {error}"))
+        (
+            State::Degraded,
+            format!("the configuration file is invalid and not used: {error}"),
+        )
     } else if let Some(error) = status.errors.first() {
-        (State::Degraded, format!("this node cannot use all receivers: {error}"))
+        (
+            State::Degraded,
+            format!("this node cannot use all receivers: {error}"),
+        )
     } else if !status.changed_keys.is_empty() {
-        (State::Degraded, format!("restart this node to use the changes of {}", status.changed_keys))
+        (
+            State::Degraded,
+            format!(
+                "restart this node to use the changes of {}",
+                status.changed_keys
+            ),
+        )
     } else if is_outdated {
         (
             State::Degraded,
-            format!("the configuration file differs from version {}, which the cluster uses", status.version),
+            format!(
+                "the configuration file differs from version {}, which the cluster uses",
+                status.version
+            ),
         )
     } else {
-        (State::Ok, format!("version {} of the shared configuration is in use", status.version))
+        (
+            State::Ok,
+            format!(
+                "version {} of the shared configuration is in use",
+                status.version
+            ),
+        )
     };
     cluster.components().set(COMPONENT, state, &reason);
 }
@@ -95,12 +126,16 @@ fn report(cluster: &Cluster, current: &CurrentConfig) {
 /// Uses the current version of the cluster, if there is one. `is_reload` creates its receivers again even if nothing has
 /// changed, for new contents of files with secrets.
 pub async fn use_version(cluster: &Cluster, current: &CurrentConfig, is_reload: bool) {
-    let Some(version) = cluster.read(|state| state.config().current().cloned()) else { return };
+    let Some(version) = cluster.read(|state| state.config().current().cloned()) else {
+        return;
+    };
     let number = version.number;
     let text = version.text.unwrap_or_default();
     let name = format!("version {number} of the shared configuration");
     let read = tokio::task::spawn_blocking(move || crate::read_shared(&name, &text)).await;
-    let Ok((config, errors, _)) = read else { return };
+    let Ok((config, errors, _)) = read else {
+        return;
+    };
     let errors = errors.lines();
     let before = std::mem::replace(&mut current.status().errors, errors.clone());
     // A text that cannot be read at all is from a newer release.
@@ -109,7 +144,10 @@ pub async fn use_version(cluster: &Cluster, current: &CurrentConfig, is_reload: 
         return;
     }
     for error in errors {
-        error!(error, "this node cannot use a part of the shared configuration, retrying");
+        error!(
+            error,
+            "this node cannot use a part of the shared configuration, retrying"
+        );
     }
     let Some(config) = config else { return };
     current.set(config);
@@ -134,8 +172,14 @@ struct FileWatcher {
 impl FileWatcher {
     async fn run(mut self, mut hangup: Signal, stop: CancellationToken) {
         loop {
-            self.cluster.components().progress(COMPONENT, PROGRESS_TIMEOUT);
-            let pause = if self.unsubmitted.is_some() { RETRY_INTERVAL } else { POLL_INTERVAL };
+            self.cluster
+                .components()
+                .progress(COMPONENT, PROGRESS_TIMEOUT);
+            let pause = if self.unsubmitted.is_some() {
+                RETRY_INTERVAL
+            } else {
+                POLL_INTERVAL
+            };
             let is_reload = tokio::select! {
                 () = sleep(pause) => false,
                 Some(()) = hangup.recv() => true,
@@ -157,7 +201,10 @@ impl FileWatcher {
             }
             Err(error) => {
                 self.is_read = false;
-                return self.reject(vec![format!("failed to read {}: {error}", self.file.display())]);
+                return self.reject(vec![format!(
+                    "failed to read {}: {error}",
+                    self.file.display()
+                )]);
             }
         }
         if !self.is_read {
@@ -174,7 +221,8 @@ impl FileWatcher {
     async fn read(&mut self) {
         let file = self.file.clone();
         let text = self.text.clone();
-        let read = tokio::task::spawn_blocking(move || Config::parse(&file, &text, environment())).await;
+        let read =
+            tokio::task::spawn_blocking(move || Config::parse(&file, &text, environment())).await;
         let config = match read {
             Ok(Ok(config)) => config,
             Ok(Err(errors)) => return self.reject(errors.lines()),
@@ -195,7 +243,10 @@ impl FileWatcher {
         let mut status = self.current.status();
         if status.file_errors != errors {
             for error in &errors {
-                error!(error, "configuration file is invalid: keeping the configuration in use");
+                error!(
+                    error,
+                    "configuration file is invalid: keeping the configuration in use"
+                );
             }
             status.file_errors = errors;
         }
@@ -207,18 +258,36 @@ impl FileWatcher {
         let digest = config.digest();
         let (has_version, is_known) = self.cluster.read(|state| {
             let versions = state.config();
-            (versions.current().is_some(), versions.file_of(node) == Some(digest))
+            (
+                versions.current().is_some(),
+                versions.file_of(node) == Some(digest),
+            )
         });
         if !is_known {
             if !has_version && self.cluster.leads().is_err() {
                 // The first version is the file of the first leader.
                 return false;
             }
-            let changes = self.current.get().source.keys.changed(&config.source.keys).join(", ");
+            let changes = self
+                .current
+                .get()
+                .source
+                .keys
+                .changed(&config.source.keys)
+                .join(", ");
             let text = config.source.text.as_str().into();
-            let new = NewConfig { text, digest, changes: changes.into(), file_of: Some(node) };
+            let new = NewConfig {
+                text,
+                digest,
+                changes: changes.into(),
+                file_of: Some(node),
+            };
             let author = Author::new(AuthorKind::Member, self.cluster.name());
-            if let Err(error) = self.cluster.apply_user_action(author, UserAction::ApplyConfig(new)).await {
+            if let Err(error) = self
+                .cluster
+                .apply_user_action(author, UserAction::ApplyConfig(new))
+                .await
+            {
                 debug!(%error, "failed to submit the configuration file, retrying");
                 return false;
             }

@@ -14,7 +14,9 @@ receivers: [{name: default, stdout: {}}]
 ";
 
 fn parse(text: &str, variables: &[(&str, &str)]) -> Result<Config, ConfigErrors> {
-    let variables = variables.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
+    let variables = variables
+        .iter()
+        .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
     Config::parse(Path::new("aggregator.yaml"), text, variables)
 }
 
@@ -25,9 +27,24 @@ fn smallest_configuration_is_one_node_on_loopback() {
     assert_eq!(config.listen.ingest, "127.0.0.1:5050");
     assert_eq!(config.listen.api, "127.0.0.1:2802");
     assert!(config.cluster.members.is_empty());
-    assert_eq!(config.cluster.heartbeat_interval, Duration::from_millis(250));
-    assert_eq!((config.shared.policy.dedup_window_ms, config.shared.policy.summary_interval_ms), (300_000, 60_000));
-    assert_eq!((config.shared.policy.rule_rate_per_minute, config.shared.policy.rule_burst), (60, 60));
+    assert_eq!(
+        config.cluster.heartbeat_interval,
+        Duration::from_millis(250)
+    );
+    assert_eq!(
+        (
+            config.shared.policy.dedup_window_ms,
+            config.shared.policy.summary_interval_ms
+        ),
+        (300_000, 60_000)
+    );
+    assert_eq!(
+        (
+            config.shared.policy.rule_rate_per_minute,
+            config.shared.policy.rule_burst
+        ),
+        (60, 60)
+    );
     assert_eq!(config.shared.agents_offline_after, Duration::from_secs(60));
     assert_eq!(config.retention, Retention::default());
 }
@@ -39,30 +56,62 @@ fn backups_are_kept_by_number_or_age() {
         parse(&text, &[]).map(|config| config.backups.unwrap().keep)
     };
     assert_eq!(keep("3").unwrap(), BackupRetention::Newest(3));
-    assert_eq!(keep("30d").unwrap(), BackupRetention::For(Duration::from_hours(720)));
-    assert!(keep("0").unwrap_err().to_string().contains("expected a number such as 14 or an age such as 30d"));
+    assert_eq!(
+        keep("30d").unwrap(),
+        BackupRetention::For(Duration::from_hours(720))
+    );
+    assert!(
+        keep("0")
+            .unwrap_err()
+            .to_string()
+            .contains("expected a number such as 14 or an age such as 30d")
+    );
 }
 
 #[test]
 fn alerts_can_be_searched_in_clickhouse() {
-    let parse = |more: &str| parse(&format!("{SMALLEST}history: {{backend: clickhouse{more}}}\n"), &[]);
-    let options = parse(", clickhouse: {url: 'http://db:8123', table: alerts}").unwrap().clickhouse.unwrap();
-    assert_eq!((&*options.table, options.http.url.as_deref()), ("alerts", Some("http://db:8123")));
+    let parse = |more: &str| {
+        parse(
+            &format!("{SMALLEST}history: {{backend: clickhouse{more}}}\n"),
+            &[],
+        )
+    };
+    let options = parse(", clickhouse: {url: 'http://db:8123', table: alerts}")
+        .unwrap()
+        .clickhouse
+        .unwrap();
+    assert_eq!(
+        (&*options.table, options.http.url.as_deref()),
+        ("alerts", Some("http://db:8123"))
+    );
     let error = parse("").unwrap_err().to_string();
-    assert!(error.contains("`history.clickhouse` is required"), "{error}");
-    let error = parse(", clickhouse: {table: alerts}").unwrap_err().to_string();
+    assert!(
+        error.contains("`history.clickhouse` is required"),
+        "{error}"
+    );
+    let error = parse(", clickhouse: {table: alerts}")
+        .unwrap_err()
+        .to_string();
     assert!(error.contains("`url` or `url_file` is required"), "{error}");
 }
 
 #[test]
 fn tokens_have_a_name_and_a_role() {
     let parse = |tokens: &str| parse(&format!("{SMALLEST}api: {{tokens: [{tokens}]}}\n"), &[]);
-    let config = parse("{name: ui, role: analyst, token_file: a}, {name: ci, token_file: b}").unwrap();
+    let config =
+        parse("{name: ui, role: analyst, token_file: a}, {name: ci, token_file: b}").unwrap();
     assert_eq!(
-        config.api.tokens.iter().map(|it| it.role).collect::<Vec<_>>(),
+        config
+            .api
+            .tokens
+            .iter()
+            .map(|it| it.role)
+            .collect::<Vec<_>>(),
         [ClientRole::Analyst, ClientRole::Viewer]
     );
-    let error = parse("{name: ci, token_file: a}, {name: ci, token_file: b}").unwrap_err().to_string();
+    let error = parse("{name: ci, token_file: a}, {name: ci, token_file: b}")
+        .unwrap_err()
+        .to_string();
     assert!(error.contains("token `ci` is listed twice"), "{error}");
 }
 
@@ -75,10 +124,18 @@ fn identity_provider_needs_tls() {
         ("http://127.0.0.1@evil.example", false),
         ("sso.example", false),
     ] {
-        let text =
-            format!("{SMALLEST}api: {{oidc: {{issuer_url: '{url}', client_id: a, roles: [{{role: viewer}}]}}}}\n");
-        let error = parse(&text, &[]).err().map(|errors| errors.to_string()).unwrap_or_default();
-        assert_eq!(error.contains("expected an https URL"), !is_valid, "{url}: {error}");
+        let text = format!(
+            "{SMALLEST}api: {{oidc: {{issuer_url: '{url}', client_id: a, roles: [{{role: viewer}}]}}}}\n"
+        );
+        let error = parse(&text, &[])
+            .err()
+            .map(|errors| errors.to_string())
+            .unwrap_or_default();
+        assert_eq!(
+            error.contains("expected an https URL"),
+            !is_valid,
+            "{url}: {error}"
+        );
     }
 }
 
@@ -90,7 +147,10 @@ fn example_is_valid() {
     let text = text.replace("/var/log/tiercel/aggregator", logs.path().to_str().unwrap());
     let config = Config::parse(&path, &text, []).unwrap();
     assert_eq!(config.cluster.members.len(), 3);
-    assert_eq!((config.shared.route.children.len(), config.warnings), (2, Vec::new()));
+    assert_eq!(
+        (config.shared.route.children.len(), config.warnings),
+        (2, Vec::new())
+    );
 }
 
 #[test]
@@ -114,13 +174,22 @@ fn environment_overrides_the_file() {
     let variables = [
         ("TIERCEL_AGGREGATOR__LISTEN__API", "0.0.0.0:9"),
         ("TIERCEL_AGGREGATOR__NODE__ID", "3"),
-        ("TIERCEL_AGGREGATOR__RATE_LIMIT", "{per_minute: 7, burst: 9}"),
+        (
+            "TIERCEL_AGGREGATOR__RATE_LIMIT",
+            "{per_minute: 7, burst: 9}",
+        ),
         ("TIERCEL_AGENT__NODE__ID", "4"),
     ];
     let config = parse(SMALLEST, &variables).unwrap();
     assert_eq!(config.listen.api, "0.0.0.0:9");
     assert_eq!(config.node_id, Some(3));
-    assert_eq!((config.shared.policy.rule_rate_per_minute, config.shared.policy.rule_burst), (7, 9));
+    assert_eq!(
+        (
+            config.shared.policy.rule_rate_per_minute,
+            config.shared.policy.rule_burst
+        ),
+        (7, 9)
+    );
 }
 
 #[test]
@@ -291,7 +360,11 @@ receivers:
       body: '{"text": {{ output_fields["proc.nmae"] }}, "host": {{ output_fields.hostname }}, "id": {{ output_fields["ct.id"] }}}'
 "#;
     let config = parse(text, &[]).unwrap();
-    let lines: Vec<_> = config.warnings.iter().map(|warning| warning.line.as_str()).collect();
+    let lines: Vec<_> = config
+        .warnings
+        .iter()
+        .map(|warning| warning.line.as_str())
+        .collect();
     expect![[r#"
         aggregator.yaml:6:19: unknown label `severity`; did you mean `priority`?
         aggregator.yaml:6:42: unknown label `proc.nmae`; did you mean `proc.name`?
@@ -315,7 +388,10 @@ receivers:
 }
 
 #[test]
-#[expect(clippy::single_range_in_vec_init, reason = "a list of ranges with one element")]
+#[expect(
+    clippy::single_range_in_vec_init,
+    reason = "a list of ranges with one element"
+)]
 fn routes_have_conditions_and_time_intervals() {
     let text = r#"node: {id: 1}
 tls: {ca_file: ca.pem, cert_file: a.pem, key_file: a.key}
@@ -336,11 +412,20 @@ receivers: [{name: chat, stdout: {}}]
 "#;
     let config = parse(text, &[]).unwrap();
     let route = &config.shared.route.children[0];
-    assert_eq!(route.condition.as_ref().unwrap().to_string(), "k8s.ns.name = prod and proc.name in (shells)");
+    assert_eq!(
+        route.condition.as_ref().unwrap().to_string(),
+        "k8s.ns.name = prod and proc.name in (shells)"
+    );
     let office = &route.active_time_intervals[0].periods[0];
-    assert_eq!((&*office.times, &*office.weekdays), (&[540..1050][..], &[1..=5][..]));
+    assert_eq!(
+        (&*office.times, &*office.weekdays),
+        (&[540..1050][..], &[1..=5][..])
+    );
     let summer = &route.mute_time_intervals[0].periods[0];
-    assert_eq!((&*summer.months, &*summer.days_of_month), (&[6..=8, 12..=12][..], &[1..=5, -1..=-1][..]));
+    assert_eq!(
+        (&*summer.months, &*summer.days_of_month),
+        (&[6..=8, 12..=12][..], &[1..=5, -1..=-1][..])
+    );
     let errors = text
         .replace("proc.name in", "proc.nmae in")
         .replace("monday:friday", "friday:monday")
@@ -398,16 +483,37 @@ fn changed_keys_are_named() {
     let changed = |from: &str, to: &str| {
         let new = parse(&SMALLEST.replace(from, to), &[]).unwrap();
         let shared = start.shared.source.keys.changed(&new.shared.source.keys);
-        assert_eq!(shared.is_empty(), start.shared.digest() == new.shared.digest());
+        assert_eq!(
+            shared.is_empty(),
+            start.shared.digest() == new.shared.digest()
+        );
         (start.keys.changed(&new.keys).join(" "), shared.join(" "))
     };
     let keys = |own: &str, shared: &str| (own.to_owned(), shared.to_owned());
-    assert_eq!(changed("\nroute:", "\n# A comment.\nroute:  "), keys("", ""));
-    assert_eq!(changed("{receiver: default}", "{receiver: default, routes: []}"), keys("", "route.routes"));
-    assert_eq!(changed("{id: 1}", "{name: a}\ndedup: {window: 1m}"), keys("node.id node.name", "dedup.window"));
+    assert_eq!(
+        changed("\nroute:", "\n# A comment.\nroute:  "),
+        keys("", "")
+    );
+    assert_eq!(
+        changed("{receiver: default}", "{receiver: default, routes: []}"),
+        keys("", "route.routes")
+    );
+    assert_eq!(
+        changed("{id: 1}", "{name: a}\ndedup: {window: 1m}"),
+        keys("node.id node.name", "dedup.window")
+    );
     let replaced = "receivers[default].stdout receivers[default].webhook.url";
-    assert_eq!(changed("stdout: {}", "webhook: {url: http://a}"), keys("", replaced));
-    assert_eq!(changed("stdout: {}}", "stdout: {}}, {name: b, webhook: {url: http://b}}"), keys("", "receivers[b]"));
+    assert_eq!(
+        changed("stdout: {}", "webhook: {url: http://a}"),
+        keys("", replaced)
+    );
+    assert_eq!(
+        changed(
+            "stdout: {}}",
+            "stdout: {}}, {name: b, webhook: {url: http://b}}"
+        ),
+        keys("", "receivers[b]")
+    );
 }
 
 #[test]
@@ -440,7 +546,10 @@ receivers:
     "#]]
     .assert_eq(&source.text);
     let (read, errors, _) = read_shared("version 1", &source.text);
-    assert_eq!((read.unwrap().digest(), errors.lines()), (config.shared.digest(), Vec::new()));
+    assert_eq!(
+        (read.unwrap().digest(), errors.lines()),
+        (config.shared.digest(), Vec::new())
+    );
 
     let variables = [("TIERCEL_AGGREGATOR__DEDUP__WINDOW", "2m")];
     expect![[r#"
@@ -453,19 +562,32 @@ receivers:
 
 #[test]
 fn node_without_a_file_uses_the_other_receivers() {
-    let text =
-        "route: {receiver: a}\nreceivers:\n  - {name: a, stdout: {}}\n  - {name: b, webhook: {url_file: /nowhere}}\n";
+    let text = "route: {receiver: a}\nreceivers:\n  - {name: a, stdout: {}}\n  - {name: b, webhook: {url_file: /nowhere}}\n";
     let (config, errors, _) = read_shared("version 1", text);
     let config = config.unwrap();
     assert!(config.notifier("a").is_some() && config.notifier("b").is_none());
-    let target = config.notifier("removed").map(tiercel_notify::Receiver::target);
-    assert_eq!(target.as_deref(), Some("standard output"), "that of the top route");
+    let target = config
+        .notifier("removed")
+        .map(tiercel_notify::Receiver::target);
+    assert_eq!(
+        target.as_deref(),
+        Some("standard output"),
+        "that of the top route"
+    );
     assert_eq!(errors.lines().len(), 1, "{errors}");
-    let (_, errors, _) =
-        read_shared("posted", "route: {receiver: a}\nrout: {}\nnode: {id: 1}\nreceivers: [{name: a, stdout: {}}]");
-    assert!(errors.to_string().contains("did you mean `route`?"), "{errors}");
+    let (_, errors, _) = read_shared(
+        "posted",
+        "route: {receiver: a}\nrout: {}\nnode: {id: 1}\nreceivers: [{name: a, stdout: {}}]",
+    );
+    assert!(
+        errors.to_string().contains("did you mean `route`?"),
+        "{errors}"
+    );
     let (_, errors, _) = read_shared("posted", &format!("{text}# {}\n", "x".repeat(300_000)));
-    assert!(errors.to_string().contains("expected at most 131072"), "{errors}");
+    assert!(
+        errors.to_string().contains("expected at most 131072"),
+        "{errors}"
+    );
 }
 
 #[test]
@@ -488,13 +610,37 @@ inhibit_rules:
     let config = parse(&text, &[]).unwrap();
     let group_by = |labels: &[&str], wait_ms, repeat_interval_ms| {
         let labels = labels.iter().map(|label| (*label).into()).collect();
-        Some(GroupBy { labels, wait_ms, interval_ms: 300_000, repeat_interval_ms })
+        Some(GroupBy {
+            labels,
+            wait_ms,
+            interval_ms: 300_000,
+            repeat_interval_ms,
+        })
     };
-    assert_eq!(config.shared.route.group_by, group_by(&["rule"], 30_000, 14_400_000));
-    let children: Vec<_> = config.shared.route.children.iter().map(|child| child.group_by.clone()).collect();
-    assert_eq!(children, [group_by(&["rule"], 0, 3_600_000), group_by(&[], 30_000, 14_400_000), None]);
     assert_eq!(
-        (config.shared.inhibit_rules[0].for_ms, config.shared.inhibit_rules[0].equal_if_missing),
+        config.shared.route.group_by,
+        group_by(&["rule"], 30_000, 14_400_000)
+    );
+    let children: Vec<_> = config
+        .shared
+        .route
+        .children
+        .iter()
+        .map(|child| child.group_by.clone())
+        .collect();
+    assert_eq!(
+        children,
+        [
+            group_by(&["rule"], 0, 3_600_000),
+            group_by(&[], 30_000, 14_400_000),
+            None
+        ]
+    );
+    assert_eq!(
+        (
+            config.shared.inhibit_rules[0].for_ms,
+            config.shared.inhibit_rules[0].equal_if_missing
+        ),
         (300_000, false)
     );
 }
@@ -506,15 +652,28 @@ fn regular_expression_that_yaml_has_folded_is_a_warning() {
         ("condition: |\n      proc.name regex 'a|\n      b'", 1),
         ("matchers:\n    - >-\n      proc.name =~ a|\n      b", 1),
         ("matchers:\n    - proc.name !~ \"é|\n      é\"", 1),
-        ("condition: >\n      proc.name regex \"a b\" and\n      proc.pname regex\n      \"c d\"", 0),
+        (
+            "condition: >\n      proc.name regex \"a b\" and\n      proc.pname regex\n      \"c d\"",
+            0,
+        ),
         ("matchers:\n    - >\n      proc.name =~\n      a b\n", 0),
         ("matchers:\n    - \"proc.name =~ a|\\\n      b\"", 0),
         ("matchers:\n    - rule = a\n      b", 0),
     ] {
         let route = format!("route:\n  receiver: default\n  routes:\n  - {route}\n");
-        let warnings = parse(&SMALLEST.replace("route: {receiver: default}\n", &route), &[]).unwrap().warnings;
+        let warnings = parse(
+            &SMALLEST.replace("route: {receiver: default}\n", &route),
+            &[],
+        )
+        .unwrap()
+        .warnings;
         assert_eq!(warnings.len(), expected, "{route}");
-        assert!(warnings.iter().all(|it| it.to_string().contains("continues in the next line")), "{warnings:?}");
+        assert!(
+            warnings
+                .iter()
+                .all(|it| it.to_string().contains("continues in the next line")),
+            "{warnings:?}"
+        );
     }
 }
 
@@ -531,7 +690,9 @@ fn each_key_can_be_removed_misspelt_and_of_the_wrong_type() {
         }
     }
     let example =
-        tiercel_config::yaml::parse(include_str!("../../../deploy/config/aggregator.yaml")).unwrap()[0].to_json();
+        tiercel_config::yaml::parse(include_str!("../../../deploy/config/aggregator.yaml"))
+            .unwrap()[0]
+            .to_json();
     let mut keys = Vec::new();
     pointers(&example, "", &mut keys);
     assert!(keys.len() > 50, "found only {} keys", keys.len());
@@ -539,21 +700,41 @@ fn each_key_can_be_removed_misspelt_and_of_the_wrong_type() {
     for (parent, key) in keys {
         let with = |key_and_value: Option<(&str, Value)>| {
             let mut changed = example.clone();
-            let entries = changed.pointer_mut(&parent).unwrap().as_object_mut().unwrap();
+            let entries = changed
+                .pointer_mut(&parent)
+                .unwrap()
+                .as_object_mut()
+                .unwrap();
             entries.remove(&key);
             entries.extend(key_and_value.map(|(key, value)| (key.to_owned(), value)));
-            let text = serde_json::to_string_pretty(&changed).unwrap().replace("\"WRONG\"", "[[\"WRONG\"]]");
-            let line = text.lines().position(|line| line.contains("WRONG")).unwrap_or_default() + 1;
+            let text = serde_json::to_string_pretty(&changed)
+                .unwrap()
+                .replace("\"WRONG\"", "[[\"WRONG\"]]");
+            let line = text
+                .lines()
+                .position(|line| line.contains("WRONG"))
+                .unwrap_or_default()
+                + 1;
             (
                 format!("aggregator.yaml:{line}:"),
-                parse(&text, &[]).err().map(|errors| errors.lines()).unwrap_or_default(),
+                parse(&text, &[])
+                    .err()
+                    .map(|errors| errors.lines())
+                    .unwrap_or_default(),
             )
         };
-        problems.extend(with(None).1.into_iter().filter(|error| !error.starts_with("aggregator.yaml:")));
+        problems.extend(
+            with(None)
+                .1
+                .into_iter()
+                .filter(|error| !error.starts_with("aggregator.yaml:")),
+        );
         for name in [key.clone(), format!("{key}x")] {
             let (place, errors) = with(Some((&name, json!("WRONG"))));
             if !errors.iter().any(|error| error.starts_with(&place)) {
-                problems.push(format!("{parent}/{name}: expected {place}, found {errors:?}"));
+                problems.push(format!(
+                    "{parent}/{name}: expected {place}, found {errors:?}"
+                ));
             }
         }
     }

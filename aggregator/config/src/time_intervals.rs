@@ -9,7 +9,15 @@ use tiercel_state::{Period, TimeInterval};
 
 use super::raw::{RawPeriod, RawTimeInterval, RawTimes};
 
-const WEEKDAYS: [&str; 7] = ["sunday", "monday", "tuesday", "wednesday", "thursday", "friday", "saturday"];
+const WEEKDAYS: [&str; 7] = [
+    "sunday",
+    "monday",
+    "tuesday",
+    "wednesday",
+    "thursday",
+    "friday",
+    "saturday",
+];
 const MONTHS: [&str; 12] = [
     "january",
     "february",
@@ -25,14 +33,30 @@ const MONTHS: [&str; 12] = [
     "december",
 ];
 
-pub(super) fn time_intervals(raw: Vec<RawTimeInterval>, document: &mut Document) -> Vec<Arc<TimeInterval>> {
+pub(super) fn time_intervals(
+    raw: Vec<RawTimeInterval>,
+    document: &mut Document,
+) -> Vec<Arc<TimeInterval>> {
     let mut intervals: Vec<Arc<TimeInterval>> = Vec::new();
-    for RawTimeInterval { name, time_intervals } in raw {
+    for RawTimeInterval {
+        name,
+        time_intervals,
+    } in raw
+    {
         if intervals.iter().any(|known| *known.name == *name.value) {
-            document.error(&name, format!("time interval `{}` is listed twice", name.value));
+            document.error(
+                &name,
+                format!("time interval `{}` is listed twice", name.value),
+            );
         }
-        let periods = time_intervals.into_iter().map(|raw| period(raw, document)).collect();
-        intervals.push(Arc::new(TimeInterval { name: name.value.into(), periods }));
+        let periods = time_intervals
+            .into_iter()
+            .map(|raw| period(raw, document))
+            .collect();
+        intervals.push(Arc::new(TimeInterval {
+            name: name.value.into(),
+            periods,
+        }));
     }
     intervals
 }
@@ -44,7 +68,9 @@ pub(super) fn find(
     document: &mut Document,
 ) -> Vec<Arc<TimeInterval>> {
     let find = |name: &Located<String>| {
-        let found = intervals.iter().find(|interval| *interval.name == *name.value);
+        let found = intervals
+            .iter()
+            .find(|interval| *interval.name == *name.value);
         if found.is_none() {
             let known: Vec<&str> = intervals.iter().map(|interval| &*interval.name).collect();
             document.unknown_name(name, "time interval", &known);
@@ -55,33 +81,79 @@ pub(super) fn find(
 }
 
 fn period(raw: RawPeriod, document: &mut Document) -> Period {
-    let number = |min: i16, max: i16| move |text: &str| text.parse().ok().filter(|it| (min..=max).contains(it));
+    let number = |min: i16, max: i16| {
+        move |text: &str| text.parse().ok().filter(|it| (min..=max).contains(it))
+    };
     let day = |text: &str| number(-31, 31)(text).filter(|day| *day != 0);
-    let month = |text: &str| position(&MONTHS, text).map(|index| index + 1).or_else(|| number(1, 12)(text));
+    let month = |text: &str| {
+        position(&MONTHS, text)
+            .map(|index| index + 1)
+            .or_else(|| number(1, 12)(text))
+    };
     Period {
-        times: raw.times.iter().map(|times| minutes(times, document)).collect(),
-        weekdays: ranges(&raw.weekdays, "`monday` or `monday:friday`", |it| position(&WEEKDAYS, it), document),
-        days_of_month: ranges(&raw.days_of_month, "days such as `1:5` or `-3:-1`", day, document),
-        months: ranges(&raw.months, "months such as `may:august` or `5:8`", month, document),
-        years: ranges(&raw.years, "years such as `2026` or `2026:2028`", number(1970, 9999), document),
-        time_zone: raw.location.map_or(TimeZone::UTC, |name| time_zone(&name, document)),
+        times: raw
+            .times
+            .iter()
+            .map(|times| minutes(times, document))
+            .collect(),
+        weekdays: ranges(
+            &raw.weekdays,
+            "`monday` or `monday:friday`",
+            |it| position(&WEEKDAYS, it),
+            document,
+        ),
+        days_of_month: ranges(
+            &raw.days_of_month,
+            "days such as `1:5` or `-3:-1`",
+            day,
+            document,
+        ),
+        months: ranges(
+            &raw.months,
+            "months such as `may:august` or `5:8`",
+            month,
+            document,
+        ),
+        years: ranges(
+            &raw.years,
+            "years such as `2026` or `2026:2028`",
+            number(1970, 9999),
+            document,
+        ),
+        time_zone: raw
+            .location
+            .map_or(TimeZone::UTC, |name| time_zone(&name, document)),
     }
 }
 
 fn minutes(times: &RawTimes, document: &mut Document) -> std::ops::Range<i16> {
     let mut minute = |time: &Located<String>| {
-        let parts = time.value.split_once(':').filter(|(hour, minute)| hour.len() == 2 && minute.len() == 2);
-        let parsed = parts.and_then(|(hour, minute)| Some((hour.parse::<i16>().ok()?, minute.parse::<i16>().ok()?)));
+        let parts = time
+            .value
+            .split_once(':')
+            .filter(|(hour, minute)| hour.len() == 2 && minute.len() == 2);
+        let parsed = parts.and_then(|(hour, minute)| {
+            Some((hour.parse::<i16>().ok()?, minute.parse::<i16>().ok()?))
+        });
         let parsed = parsed.filter(|time| matches!(time, (0..=23, 0..=59) | (24, 0)));
         if parsed.is_none() {
-            document.error(time, format!("expected a time from 00:00 to 24:00, found `{}`", time.value));
+            document.error(
+                time,
+                format!(
+                    "expected a time from 00:00 to 24:00, found `{}`",
+                    time.value
+                ),
+            );
         }
         parsed.map(|(hour, minute)| hour * 60 + minute)
     };
     let start = minute(&times.start_time);
     let end = minute(&times.end_time);
     if start.zip(end).is_some_and(|(start, end)| start >= end) {
-        document.error(&times.end_time, "expected a time after `start_time`; for a night, add one range for each day");
+        document.error(
+            &times.end_time,
+            "expected a time after `start_time`; for a night, add one range for each day",
+        );
     }
     start.unwrap_or_default()..end.unwrap_or_default()
 }
@@ -95,7 +167,10 @@ fn ranges(
 ) -> Vec<RangeInclusive<i16>> {
     let mut ranges = Vec::new();
     for text in texts {
-        let (start, end) = text.value.split_once(':').unwrap_or((&text.value, &text.value));
+        let (start, end) = text
+            .value
+            .split_once(':')
+            .unwrap_or((&text.value, &text.value));
         let range = parse(start.trim()).zip(parse(end.trim()));
         // A negative day after a positive one depends on the month: `28:-1`.
         match range.filter(|(start, end)| start <= end || (*start > 0 && *end < 0)) {
@@ -107,7 +182,9 @@ fn ranges(
 }
 
 fn position(names: &[&str], text: &str) -> Option<i16> {
-    let index = names.iter().position(|name| name.eq_ignore_ascii_case(text))?;
+    let index = names
+        .iter()
+        .position(|name| name.eq_ignore_ascii_case(text))?;
     i16::try_from(index).ok()
 }
 

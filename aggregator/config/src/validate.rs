@@ -19,14 +19,14 @@ use tiercel_state::{Access, GroupBy, InhibitRule, Policy, Route, TimeInterval};
 use tiercel_tls::ClientRole;
 
 use crate::raw::{
-    RawApiProxy, RawBackend, RawBackup, RawClientRole, RawCluster, RawConfig, RawDedup, RawHistory, RawInhibitRule,
-    RawListen, RawMember, RawNoQuorum, RawOidc, RawOidcRole, RawRateLimit, RawRoute, RawSharedConfig, RawToken,
-    RawWatchdog,
+    RawApiProxy, RawBackend, RawBackup, RawClientRole, RawCluster, RawConfig, RawDedup, RawHistory,
+    RawInhibitRule, RawListen, RawMember, RawNoQuorum, RawOidc, RawOidcRole, RawRateLimit,
+    RawRoute, RawSharedConfig, RawToken, RawWatchdog,
 };
 use crate::time_intervals::{find, time_intervals};
 use crate::{
-    ApiProxy, ApiSettings, ApiToken, BackupRetention, Cluster, Config, HttpInputTls, Listen, NoQuorum, OidcRole,
-    OidcSettings, Schedule, SharedConfig, TlsFiles, Watchdog,
+    ApiProxy, ApiSettings, ApiToken, BackupRetention, Cluster, Config, HttpInputTls, Listen,
+    NoQuorum, OidcRole, OidcSettings, Schedule, SharedConfig, TlsFiles, Watchdog,
 };
 
 const fn seconds(seconds: u64) -> TimeSpan {
@@ -89,7 +89,9 @@ pub(super) fn validate(raw: RawConfig, shared: SharedConfig, document: &mut Docu
     Config {
         node_id: raw.node.id.map(|id| id.value),
         node_name: raw.node.name,
-        data_dir: raw.data_dir.unwrap_or_else(|| "/var/lib/tiercel/aggregator".into()),
+        data_dir: raw
+            .data_dir
+            .unwrap_or_else(|| "/var/lib/tiercel/aggregator".into()),
         listen: listen(raw.listen, document),
         http_input_tls: raw.http_input.tls.map(|tls| HttpInputTls {
             cert_file: tls.cert_file,
@@ -101,24 +103,35 @@ pub(super) fn validate(raw: RawConfig, shared: SharedConfig, document: &mut Docu
         templated_fields: templated_fields(raw.http_input.templated_fields, document),
         bracket_replacer: raw.http_input.bracket_replacer,
         http_input_token_file: raw.http_input.token_file,
-        tls: TlsFiles { ca: raw.tls.ca_file, certificate: raw.tls.cert_file, key: raw.tls.key_file },
+        tls: TlsFiles {
+            ca: raw.tls.ca_file,
+            certificate: raw.tls.cert_file,
+            key: raw.tls.key_file,
+        },
         cluster: cluster(raw.cluster, document),
         clickhouse: clickhouse(&raw.history, document),
         retention: retention(raw.history, document),
         backups: raw.backup.map(|backup| schedule(backup, document)),
         api: ApiSettings {
             tokens: tokens(raw.api.tokens, document),
-            agent_token: raw.agent_ca.as_ref().and_then(|ca| ca.token_file.clone()).map(|token_file| ApiToken {
-                name: "agent_ca.token_file".to_owned(),
-                role: ClientRole::Viewer,
-                token_file,
-            }),
+            agent_token: raw
+                .agent_ca
+                .as_ref()
+                .and_then(|ca| ca.token_file.clone())
+                .map(|token_file| ApiToken {
+                    name: "agent_ca.token_file".to_owned(),
+                    role: ClientRole::Viewer,
+                    token_file,
+                }),
             admin_name: raw.api.admin_name,
             admin_password_file: raw.api.admin_password_file,
             proxy: api_proxy(raw.api.proxy, document),
             oidc: raw.api.oidc.map(|oidc| self::oidc(oidc, document)),
         },
-        agent_ca: raw.agent_ca.map(|ca| KeyPairFiles { certificate: ca.cert_file, key: ca.key_file }),
+        agent_ca: raw.agent_ca.map(|ca| KeyPairFiles {
+            certificate: ca.cert_file,
+            key: ca.key_file,
+        }),
         notes: raw.notes,
         text: String::new(),
         shared: Arc::new(shared),
@@ -139,19 +152,42 @@ pub(super) fn validate_shared(raw: RawSharedConfig, document: &mut Document) -> 
         document.error(&document.root(), message);
     }
     let external_url = raw.external_url.map(|url| external_url(url, document));
-    let (receivers, names) = tiercel_notify::build(document, &raw.receivers, external_url.as_deref());
-    let names = ReceiverNames { names: names.iter().map(String::as_str).collect(), receivers: &receivers };
+    let (receivers, names) =
+        tiercel_notify::build(document, &raw.receivers, external_url.as_deref());
+    let names = ReceiverNames {
+        names: names.iter().map(String::as_str).collect(),
+        receivers: &receivers,
+    };
     let time_intervals = time_intervals(raw.time_intervals, document);
-    let definitions = Definitions { receivers: &names, time_intervals, lists: raw.lists };
+    let definitions = Definitions {
+        receivers: &names,
+        time_intervals,
+        lists: raw.lists,
+    };
     SharedConfig {
         policy: policy(raw.dedup, raw.rate_limit, document),
         agents_offline_after: document
-            .in_range(raw.agents.offline_after, OFFLINE_AFTER_MIN..=LONGEST, OFFLINE_AFTER_DEFAULT)
+            .in_range(
+                raw.agents.offline_after,
+                OFFLINE_AFTER_MIN..=LONGEST,
+                OFFLINE_AFTER_DEFAULT,
+            )
             .0,
-        honor_hostnames: raw.agents.honor_hostnames.iter().map(|name| name.as_str().into()).collect(),
+        honor_hostnames: raw
+            .agents
+            .honor_hostnames
+            .iter()
+            .map(|name| name.as_str().into())
+            .collect(),
         route: root_route(raw.route, &definitions, document),
-        inhibit_rules: raw.inhibit_rules.into_iter().map(|rule| inhibit_rule(rule, document)).collect(),
-        watchdog: raw.watchdog.map(|watchdog| self::watchdog(watchdog, &names, document)),
+        inhibit_rules: raw
+            .inhibit_rules
+            .into_iter()
+            .map(|rule| inhibit_rule(rule, document))
+            .collect(),
+        watchdog: raw
+            .watchdog
+            .map(|watchdog| self::watchdog(watchdog, &names, document)),
         no_quorum: no_quorum(raw.no_quorum, &names, document),
         receivers,
         external_url,
@@ -160,8 +196,14 @@ pub(super) fn validate_shared(raw: RawSharedConfig, document: &mut Document) -> 
 }
 
 fn external_url(url: Located<String>, document: &mut Document) -> String {
-    if !["http://", "https://"].iter().any(|scheme| url.value.starts_with(scheme)) {
-        document.error(&url, "expected http://host[:port][/path] or https://host[:port][/path]");
+    if !["http://", "https://"]
+        .iter()
+        .any(|scheme| url.value.starts_with(scheme))
+    {
+        document.error(
+            &url,
+            "expected http://host[:port][/path] or https://host[:port][/path]",
+        );
     }
     url.value
 }
@@ -169,13 +211,24 @@ fn external_url(url: Located<String>, document: &mut Document) -> String {
 fn node_id(id: Option<&Located<NodeId>>, cluster: &RawCluster, document: &mut Document) {
     match (id, cluster.members.first()) {
         (Some(id), _) if cluster.join.is_some() => {
-            document.error(id, "a node that joins receives its ID from the cluster; remove `node.id`");
+            document.error(
+                id,
+                "a node that joins receives its ID from the cluster; remove `node.id`",
+            );
         }
-        (Some(id), Some(_)) if cluster.members.iter().all(|member| member.value.id != id.value) => {
+        (Some(id), Some(_))
+            if cluster
+                .members
+                .iter()
+                .all(|member| member.value.id != id.value) =>
+        {
             document.error(id, format!("node {} is not in `cluster.members`", id.value));
         }
         (None, Some(first)) if cluster.join.is_none() => {
-            document.error(first, "`node.id` is required with `cluster.members`: the ID of this node in the list");
+            document.error(
+                first,
+                "`node.id` is required with `cluster.members`: the ID of this node in the list",
+            );
         }
         (_, _) => {}
     }
@@ -183,19 +236,39 @@ fn node_id(id: Option<&Located<NodeId>>, cluster: &RawCluster, document: &mut Do
 
 fn listen(raw: RawListen, document: &mut Document) -> Listen {
     let raw = [raw.ingest, raw.raft, raw.http_input, raw.api, raw.api_http];
-    let defaults = ["127.0.0.1:5050", "127.0.0.1:5051", "127.0.0.1:2801", "127.0.0.1:2802", ""];
+    let defaults = [
+        "127.0.0.1:5050",
+        "127.0.0.1:5051",
+        "127.0.0.1:2801",
+        "127.0.0.1:2802",
+        "",
+    ];
     let mut addresses = defaults.map(str::to_owned);
     for (used, address) in addresses.iter_mut().zip(&raw) {
-        address.iter().for_each(|address| used.clone_from(&address.value));
+        address
+            .iter()
+            .for_each(|address| used.clone_from(&address.value));
     }
     for address in raw.into_iter().flatten() {
-        if !address.value.ends_with(":0") && addresses.iter().filter(|used| **used == address.value).count() > 1 {
+        if !address.value.ends_with(":0")
+            && addresses
+                .iter()
+                .filter(|used| **used == address.value)
+                .count()
+                > 1
+        {
             document.error(&address, "another listener has the same address");
         }
         self::address(address, document);
     }
     let [ingest, raft, http_input, api, api_http] = addresses;
-    Listen { ingest, raft, http_input, api, api_http: Some(api_http).filter(|address| !address.is_empty()) }
+    Listen {
+        ingest,
+        raft,
+        http_input,
+        api,
+        api_http: Some(api_http).filter(|address| !address.is_empty()),
+    }
 }
 
 fn address(address: Located<String>, document: &mut Document) -> String {
@@ -220,17 +293,31 @@ fn templated_fields(
 }
 
 fn cluster(raw: RawCluster, document: &mut Document) -> Cluster {
-    let interval = document.in_range(raw.heartbeat_interval, SHORTEST.., HEARTBEAT_INTERVAL_DEFAULT).0;
+    let interval = document
+        .in_range(
+            raw.heartbeat_interval,
+            SHORTEST..,
+            HEARTBEAT_INTERVAL_DEFAULT,
+        )
+        .0;
     let timeout = raw.election_timeout;
     let place = timeout.min.clone().or_else(|| timeout.max.clone());
-    let min = document.in_range(timeout.min, SHORTEST.., ELECTION_TIMEOUT_DEFAULT.0).0;
-    let max = document.in_range(timeout.max, SHORTEST.., ELECTION_TIMEOUT_DEFAULT.1).0;
+    let min = document
+        .in_range(timeout.min, SHORTEST.., ELECTION_TIMEOUT_DEFAULT.0)
+        .0;
+    let max = document
+        .in_range(timeout.max, SHORTEST.., ELECTION_TIMEOUT_DEFAULT.1)
+        .0;
     if let Some(place) = place {
         if min >= max {
-            document.error(&place, "`min` must be below `max`, or all nodes become candidates at the same time");
+            document.error(
+                &place,
+                "`min` must be below `max`, or all nodes become candidates at the same time",
+            );
         }
         if min < interval * HEARTBEATS_PER_ELECTION_MIN {
-            let message = format!("`min` must be at least {HEARTBEATS_PER_ELECTION_MIN} heartbeat intervals");
+            let message =
+                format!("`min` must be at least {HEARTBEATS_PER_ELECTION_MIN} heartbeat intervals");
             document.error(&place, message);
         }
     }
@@ -241,7 +328,9 @@ fn cluster(raw: RawCluster, document: &mut Document) -> Cluster {
         heartbeat_interval: interval,
         election_timeout_min: min,
         election_timeout_max: max,
-        checksum_interval: document.in_range(raw.checksum_interval, SHORTEST.., CHECKSUM_INTERVAL_DEFAULT).0,
+        checksum_interval: document
+            .in_range(raw.checksum_interval, SHORTEST.., CHECKSUM_INTERVAL_DEFAULT)
+            .0,
     }
 }
 
@@ -252,17 +341,28 @@ fn members(raw: Vec<Located<RawMember>>, document: &mut Document) -> BTreeMap<No
             document.error(&member, format!("node {} is listed twice", member.value.id));
         }
         let RawMember { id, raft, ingest } = member.value;
-        members.insert(id, Member::at(address(raft, document), address(ingest, document)));
+        members.insert(
+            id,
+            Member::at(address(raft, document), address(ingest, document)),
+        );
     }
     members
 }
 
 fn policy(dedup: RawDedup, limit: RawRateLimit, document: &mut Document) -> Policy {
     Policy {
-        dedup_window_ms: milliseconds(document.in_range(dedup.window, WINDOWS, DEDUP_WINDOW_DEFAULT)),
+        dedup_window_ms: milliseconds(document.in_range(
+            dedup.window,
+            WINDOWS,
+            DEDUP_WINDOW_DEFAULT,
+        )),
         rule_rate_per_minute: document.in_range(limit.per_minute, 1.., RATE_LIMIT_DEFAULT),
         rule_burst: document.in_range(limit.burst, 1.., RATE_LIMIT_DEFAULT),
-        summary_interval_ms: milliseconds(document.in_range(limit.summary_interval, WINDOWS, SUMMARY_INTERVAL_DEFAULT)),
+        summary_interval_ms: milliseconds(document.in_range(
+            limit.summary_interval,
+            WINDOWS,
+            SUMMARY_INTERVAL_DEFAULT,
+        )),
     }
 }
 
@@ -277,7 +377,11 @@ impl ReceiverNames<'_> {
     fn find(&self, name: &Located<String>, document: &mut Document) -> Text {
         if !self.names.contains(&name.value.as_str()) {
             document.unknown_name(name, "receiver", &self.names);
-        } else if self.receivers.archives().any(|(archive, _)| archive == name.value) {
+        } else if self
+            .receivers
+            .archives()
+            .any(|(archive, _)| archive == name.value)
+        {
             let message = format!(
                 "receiver `{}` is an archive, which gets every alert without a route; for notifications, set `mode: notify`",
                 name.value
@@ -308,7 +412,11 @@ struct Inherited {
     incidents: Option<bool>,
 }
 
-fn root_route(raw: Located<RawRoute>, definitions: &Definitions<'_>, document: &mut Document) -> Route {
+fn root_route(
+    raw: Located<RawRoute>,
+    definitions: &Definitions<'_>,
+    document: &mut Document,
+) -> Route {
     if raw.value.receiver.is_none() {
         document.error(&raw, "missing key `route.receiver`");
     }
@@ -337,14 +445,18 @@ fn route(
     document: &mut Document,
 ) -> Route {
     if depth > ROUTE_DEPTH_MAX {
-        document.error(&raw, format!("routes are nested more than {ROUTE_DEPTH_MAX} deep"));
+        document.error(
+            &raw,
+            format!("routes are nested more than {ROUTE_DEPTH_MAX} deep"),
+        );
         return Route::root(parent.receiver.clone(), Vec::new());
     }
     let raw = raw.value;
     let own = Inherited {
-        receiver: raw
-            .receiver
-            .map_or_else(|| parent.receiver.clone(), |name| definitions.receivers.find(&name, document)),
+        receiver: raw.receiver.map_or_else(
+            || parent.receiver.clone(),
+            |name| definitions.receivers.find(&name, document),
+        ),
         labels: match raw.group_by {
             None => parent.labels.clone(),
             // `...` means all labels, as in Alertmanager, and no two findings are equal in all of them.
@@ -356,40 +468,72 @@ fn route(
         repeat: document.in_range(raw.repeat_interval, WINDOWS, parent.repeat),
         incidents: raw.incidents.or(parent.incidents),
     };
-    let children = raw.routes.into_iter().map(|child| route(child, &own, depth + 1, definitions, document)).collect();
+    let children = raw
+        .routes
+        .into_iter()
+        .map(|child| route(child, &own, depth + 1, definitions, document))
+        .collect();
     Route {
         matchers: read_matchers(&raw.matchers, document),
-        condition: raw.condition.and_then(|text| condition(&text, &definitions.lists, document)),
-        active_time_intervals: find(&raw.active_time_intervals, &definitions.time_intervals, document),
-        mute_time_intervals: find(&raw.mute_time_intervals, &definitions.time_intervals, document),
+        condition: raw
+            .condition
+            .and_then(|text| condition(&text, &definitions.lists, document)),
+        active_time_intervals: find(
+            &raw.active_time_intervals,
+            &definitions.time_intervals,
+            document,
+        ),
+        mute_time_intervals: find(
+            &raw.mute_time_intervals,
+            &definitions.time_intervals,
+            document,
+        ),
         group_by: own.labels.map(|labels| GroupBy {
             labels,
             wait_ms: milliseconds(own.wait),
             interval_ms: milliseconds(own.interval),
             repeat_interval_ms: milliseconds(own.repeat),
         }),
-        incidents: own.incidents.unwrap_or_else(|| definitions.receivers.receivers.is_for_people(&own.receiver)),
+        incidents: own
+            .incidents
+            .unwrap_or_else(|| definitions.receivers.receivers.is_for_people(&own.receiver)),
         receiver: own.receiver,
         continue_matching: raw.r#continue,
         children,
     }
 }
 
-fn condition(text: &Located<String>, lists: &Lists, document: &mut Document) -> Option<Arc<SearchCondition>> {
+fn condition(
+    text: &Located<String>,
+    lists: &Lists,
+    document: &mut Document,
+) -> Option<Arc<SearchCondition>> {
     for (start, operator) in text.value.match_indices("regex") {
         let pattern = text.value[start + operator.len()..].trim_start();
-        let quote = pattern.chars().next().filter(|first| matches!(first, '"' | '\''));
-        let mut ends = quote.into_iter().flat_map(|quote| pattern.match_indices(quote).skip(1));
+        let quote = pattern
+            .chars()
+            .next()
+            .filter(|first| matches!(first, '"' | '\''));
+        let mut ends = quote
+            .into_iter()
+            .flat_map(|quote| pattern.match_indices(quote).skip(1));
         if let Some((end, _)) = ends.find(|(end, _)| !pattern[..*end].ends_with('\\')) {
             let start = text.value.len() - pattern.len();
             document.warn_of_folding(text, start..start + end + 1);
         }
     }
     let error = match SearchCondition::with_lists(&text.value, lists) {
-        Ok(condition) => match condition.fields().iter().find(|field| RESULTS.contains(&field.name())) {
+        Ok(condition) => match condition
+            .fields()
+            .iter()
+            .find(|field| RESULTS.contains(&field.name()))
+        {
             None => return Some(Arc::new(condition)),
             Some(field) => {
-                document.error(text, format!("`{}` is known only after routing", field.name()));
+                document.error(
+                    text,
+                    format!("`{}` is known only after routing", field.name()),
+                );
                 return None;
             }
         },
@@ -400,12 +544,20 @@ fn condition(text: &Located<String>, lists: &Lists, document: &mut Document) -> 
 }
 
 fn labels(names: &[Located<String>], document: &mut Document) -> Vec<Text> {
-    names.iter().for_each(|name| check_label(name, &name.value, document));
-    names.iter().map(|name| name.value.as_str().into()).collect()
+    names
+        .iter()
+        .for_each(|name| check_label(name, &name.value, document));
+    names
+        .iter()
+        .map(|name| name.value.as_str().into())
+        .collect()
 }
 
 fn inhibit_rule(raw: RawInhibitRule, document: &mut Document) -> InhibitRule {
-    for matchers in [&raw.source_matchers, &raw.target_matchers].into_iter().filter(|it| it.value.is_empty()) {
+    for matchers in [&raw.source_matchers, &raw.target_matchers]
+        .into_iter()
+        .filter(|it| it.value.is_empty())
+    {
         document.error(matchers, "expected at least one matcher");
     }
     InhibitRule {
@@ -413,35 +565,54 @@ fn inhibit_rule(raw: RawInhibitRule, document: &mut Document) -> InhibitRule {
         target: read_matchers(&raw.target_matchers.value, document),
         equal: labels(&raw.equal, document),
         equal_if_missing: raw.equal_if_missing,
-        for_ms: milliseconds(document.in_range(raw.resolve_timeout, WINDOWS, RESOLVE_TIMEOUT_DEFAULT)),
+        for_ms: milliseconds(document.in_range(
+            raw.resolve_timeout,
+            WINDOWS,
+            RESOLVE_TIMEOUT_DEFAULT,
+        )),
     }
 }
 
 fn retention(raw: RawHistory, document: &mut Document) -> Retention {
     let default = Retention::default();
     Retention {
-        age_max: document.in_range(raw.retention_time, SHORTEST.., TimeSpan(default.age_max)).0,
-        bytes_max: raw.retention_size.map_or(default.bytes_max, |ByteSize(bytes)| bytes),
+        age_max: document
+            .in_range(raw.retention_time, SHORTEST.., TimeSpan(default.age_max))
+            .0,
+        bytes_max: raw
+            .retention_size
+            .map_or(default.bytes_max, |ByteSize(bytes)| bytes),
     }
 }
 
 fn clickhouse(raw: &RawHistory, document: &mut Document) -> Option<ClickHouseOptions> {
-    let backend = raw.backend.as_ref().filter(|backend| backend.value == RawBackend::ClickHouse)?;
+    let backend = raw
+        .backend
+        .as_ref()
+        .filter(|backend| backend.value == RawBackend::ClickHouse)?;
     let Some(section) = &raw.clickhouse else {
-        document.error(backend, "`history.clickhouse` is required, with the URL of ClickHouse");
+        document.error(
+            backend,
+            "`history.clickhouse` is required, with the URL of ClickHouse",
+        );
         return None;
     };
     let (http, given) = document.read_with_further_keys::<HttpOptions>(section, &["table"])?;
     if let Err(OptionError { key, reason }) = http.client(&[]) {
         document.error_in(section, key, reason);
     }
-    let table = given.get("table").and_then(|table| document.read(table)).unwrap_or_else(|| "falco".to_owned());
+    let table = given
+        .get("table")
+        .and_then(|table| document.read(table))
+        .unwrap_or_else(|| "falco".to_owned());
     Some(ClickHouseOptions { http, table })
 }
 
 fn schedule(raw: RawBackup, document: &mut Document) -> Schedule {
     let keep = raw.keep.map_or(BACKUPS_KEPT_DEFAULT, |text| {
-        let age = || TimeSpan::try_from(text.value.clone()).map(|TimeSpan(age)| BackupRetention::For(age));
+        let age = || {
+            TimeSpan::try_from(text.value.clone()).map(|TimeSpan(age)| BackupRetention::For(age))
+        };
         let keep = text
             .value
             .parse()
@@ -450,36 +621,77 @@ fn schedule(raw: RawBackup, document: &mut Document) -> Schedule {
             .ok()
             .filter(|keep| *keep != BackupRetention::Newest(0));
         keep.unwrap_or_else(|| {
-            document
-                .error(&text, format!("expected a number such as 14 or an age such as 30d, found `{}`", text.value));
+            document.error(
+                &text,
+                format!(
+                    "expected a number such as 14 or an age such as 30d, found `{}`",
+                    text.value
+                ),
+            );
             BACKUPS_KEPT_DEFAULT
         })
     });
-    let interval = document.in_range(raw.interval, BACKUP_INTERVAL_MIN.., BACKUP_INTERVAL_DEFAULT).0;
-    Schedule { interval, directory: raw.directory, keep, include_history: raw.include_history }
+    let interval = document
+        .in_range(raw.interval, BACKUP_INTERVAL_MIN.., BACKUP_INTERVAL_DEFAULT)
+        .0;
+    Schedule {
+        interval,
+        directory: raw.directory,
+        keep,
+        include_history: raw.include_history,
+    }
 }
 
 fn watchdog(raw: RawWatchdog, receivers: &ReceiverNames<'_>, document: &mut Document) -> Watchdog {
-    let interval = document.in_range(raw.interval, WATCHDOG_INTERVAL_MIN.., WATCHDOG_INTERVAL_DEFAULT).0;
-    Watchdog { receiver: receivers.find(&raw.receiver, document), interval }
+    let interval = document
+        .in_range(
+            raw.interval,
+            WATCHDOG_INTERVAL_MIN..,
+            WATCHDOG_INTERVAL_DEFAULT,
+        )
+        .0;
+    Watchdog {
+        receiver: receivers.find(&raw.receiver, document),
+        interval,
+    }
 }
 
-fn no_quorum(raw: Option<RawNoQuorum>, receivers: &ReceiverNames<'_>, document: &mut Document) -> NoQuorum {
-    let (names, after) = raw.map(|raw| (raw.receivers, raw.after)).unwrap_or_default();
+fn no_quorum(
+    raw: Option<RawNoQuorum>,
+    receivers: &ReceiverNames<'_>,
+    document: &mut Document,
+) -> NoQuorum {
+    let (names, after) = raw
+        .map(|raw| (raw.receivers, raw.after))
+        .unwrap_or_default();
     NoQuorum {
-        after: document.in_range(after, NO_QUORUM_AFTER_MIN.., NO_QUORUM_AFTER_DEFAULT).0,
-        receivers: names.iter().map(|name| receivers.find(name, document)).collect(),
+        after: document
+            .in_range(after, NO_QUORUM_AFTER_MIN.., NO_QUORUM_AFTER_DEFAULT)
+            .0,
+        receivers: names
+            .iter()
+            .map(|name| receivers.find(name, document))
+            .collect(),
     }
 }
 
 /// Names identify authors in the audit log.
 fn tokens(raw: Vec<RawToken>, document: &mut Document) -> Vec<ApiToken> {
     let mut tokens: Vec<ApiToken> = Vec::new();
-    for RawToken { name, role, token_file } in raw {
+    for RawToken {
+        name,
+        role,
+        token_file,
+    } in raw
+    {
         if tokens.iter().any(|token| token.name == name.value) {
             document.error(&name, format!("token `{}` is listed twice", name.value));
         }
-        tokens.push(ApiToken { name: name.value, role: client_role(role), token_file });
+        tokens.push(ApiToken {
+            name: name.value,
+            role: client_role(role),
+            token_file,
+        });
     }
     tokens
 }
@@ -494,16 +706,29 @@ fn client_role(raw: RawClientRole) -> ClientRole {
 
 fn oidc(raw: RawOidc, document: &mut Document) -> OidcSettings {
     // TLS proves that the keys come from the provider.
-    if !raw.issuer_url.value.parse().is_ok_and(|url| is_confidential(&url)) {
+    if !raw
+        .issuer_url
+        .value
+        .parse()
+        .is_ok_and(|url| is_confidential(&url))
+    {
         document.error(&raw.issuer_url, "expected an https URL");
     }
     let mut role = |RawOidcRole { group, role, scope }| {
-        if let Some((scope, error)) = scope.as_ref().and_then(|it| Some((it, SearchCondition::parse(&it.value).err()?)))
+        if let Some((scope, error)) = scope
+            .as_ref()
+            .and_then(|it| Some((it, SearchCondition::parse(&it.value).err()?)))
         {
             document.error(scope, error.message);
         }
         let scope = scope.map_or_else(Text::default, |scope| scope.value.into());
-        OidcRole { group, access: Access { role: client_role(role), scope } }
+        OidcRole {
+            group,
+            access: Access {
+                role: client_role(role),
+                scope,
+            },
+        }
     };
     let roles = raw.roles.into_iter().map(&mut role).collect();
     OidcSettings {
@@ -512,7 +737,9 @@ fn oidc(raw: RawOidc, document: &mut Document) -> OidcSettings {
         ca_file: raw.ca_file,
         client_id: raw.client_id,
         client_secret_file: raw.client_secret_file,
-        scopes: raw.scopes.unwrap_or_else(|| ["openid", "profile", "email"].map(str::to_owned).into()),
+        scopes: raw
+            .scopes
+            .unwrap_or_else(|| ["openid", "profile", "email"].map(str::to_owned).into()),
         user_claim: raw.user_claim,
         groups_claim: raw.groups_claim.unwrap_or_else(|| "groups".to_owned()),
         roles,
@@ -520,18 +747,34 @@ fn oidc(raw: RawOidc, document: &mut Document) -> OidcSettings {
 }
 
 fn api_proxy(raw: RawApiProxy, document: &mut Document) -> ApiProxy {
-    let RawApiProxy { addresses: texts, user_header } = raw;
+    let RawApiProxy {
+        addresses: texts,
+        user_header,
+    } = raw;
     let mut addresses = Vec::new();
     for text in &texts {
-        match text.value.parse::<IpNet>().or_else(|_| text.value.parse::<IpAddr>().map(IpNet::from)) {
+        match text
+            .value
+            .parse::<IpNet>()
+            .or_else(|_| text.value.parse::<IpAddr>().map(IpNet::from))
+        {
             Ok(network) => addresses.push(network),
-            Err(_) => document.error(text, "expected an address such as 10.0.0.7 or a network such as 10.1.0.0/16"),
+            Err(_) => document.error(
+                text,
+                "expected an address such as 10.0.0.7 or a network such as 10.1.0.0/16",
+            ),
         }
     }
     if let Some(header) = user_header.as_ref().filter(|_| texts.is_empty()) {
-        document.error(header, "`api.proxy.addresses` is required: only these proxies can send the header");
+        document.error(
+            header,
+            "`api.proxy.addresses` is required: only these proxies can send the header",
+        );
     }
-    ApiProxy { addresses, user_header: user_header.map(|header| header.value) }
+    ApiProxy {
+        addresses,
+        user_header: user_header.map(|header| header.value),
+    }
 }
 
 fn milliseconds(TimeSpan(duration): TimeSpan) -> u64 {

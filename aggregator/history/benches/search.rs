@@ -15,7 +15,9 @@ use tiercel_alert::{Alert, FieldValue, Priority, Timestamp};
 use tiercel_detection::search::SearchCondition;
 use tiercel_history::{FacetQuery, Filter, History, Query, Retention};
 use tiercel_proto::{AlertId, Generation, Lane, Sequence, SpoolId, v1};
-use tiercel_state::{AlertOutcome, AlertSink as _, Record, Sender, SenderKind, StoredAlert, UnixMillis};
+use tiercel_state::{
+    AlertOutcome, AlertSink as _, Record, Sender, SenderKind, StoredAlert, UnixMillis,
+};
 
 /// Number of alerts unless given as argument.
 const ALERTS: u64 = 1_000_000;
@@ -34,18 +36,30 @@ const GOAL: Duration = Duration::from_millis(300);
 
 fn main() {
     let mut numbers = std::env::args().filter_map(|argument| argument.parse().ok());
-    let (alerts, repetitions) = (numbers.next().unwrap_or(ALERTS), numbers.next().unwrap_or(REPETITIONS));
+    let (alerts, repetitions) = (
+        numbers.next().unwrap_or(ALERTS),
+        numbers.next().unwrap_or(REPETITIONS),
+    );
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let retention = Retention { age_max: Duration::MAX, bytes_max: (250 * alerts).max(1 << 30) };
-    let (history, mut writer) = History::open_idle(directory.path(), retention).expect("a new history");
+    let retention = Retention {
+        age_max: Duration::MAX,
+        bytes_max: (250 * alerts).max(1 << 30),
+    };
+    let (history, mut writer) =
+        History::open_idle(directory.path(), retention).expect("a new history");
     let mut writing = Duration::ZERO;
     let mut random = StdRng::seed_from_u64(7);
-    let newest_at = SystemTime::now().duration_since(UNIX_EPOCH).expect("a clock after 1970").as_millis();
+    let newest_at = SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .expect("a clock after 1970")
+        .as_millis();
     let newest_at = u64::try_from(newest_at).expect("a clock before the year 584 million");
     for first in (0..alerts).step_by(ALERTS_PER_ENTRY) {
         let numbers = first + 1..=(first + ALERTS_PER_ENTRY as u64).min(alerts);
         let received_at = |number| newest_at - RANGE_MS + number * RANGE_MS / alerts;
-        let records = numbers.map(|number| record(number, received_at(number), &mut random)).collect();
+        let records = numbers
+            .map(|number| record(number, received_at(number), &mut random))
+            .collect();
         history.record(first + 1, records);
         let began_at = Instant::now();
         writer.catch_up(false);
@@ -59,16 +73,29 @@ fn main() {
         totals.records,
         totals.bytes / alerts
     );
-    println!("{:<12} {:<60} {:>8} {:>8} {:>8}", "search", "condition", "median", "p95", "longest");
+    println!(
+        "{:<12} {:<60} {:>8} {:>8} {:>8}",
+        "search", "condition", "median", "p95", "longest"
+    );
 
     let history = history.backend();
     let until = UnixMillis(newest_at + 1);
     let fields = ["hostname", "rule", "proc.name", "k8s.ns.name", "outcome"].map(str::to_owned);
-    let facets = FacetQuery { fields: fields.into(), by: None, prefix: String::new(), top: 5 };
+    let facets = FacetQuery {
+        fields: fields.into(),
+        by: None,
+        prefix: String::new(),
+        top: 5,
+    };
     let conditions: [fn(u64) -> String; 7] = [
         |_| "rule exists".to_owned(),
         |n| format!("hostname = host-{n} and priority <= warning"),
-        |n| format!("proc.name = tool-{} and not user.name in (root, user-{n})", n % 12),
+        |n| {
+            format!(
+                "proc.name = tool-{} and not user.name in (root, user-{n})",
+                n % 12
+            )
+        },
         |n| format!("proc.cmdline contains \"app-{n}7.log\" or fd.name startswith /etc/{n}"),
         |n| format!("\"item-{n}99\""),
         |_| "\"no alert contains this\"".to_owned(),
@@ -78,9 +105,16 @@ fn main() {
     for condition in conditions {
         let mut measure = |name: &str, search: &dyn Fn(&Query)| {
             let duration = |n| {
-                let conditions = vec![SearchCondition::parse(&condition(n)).expect("a valid condition")];
-                let query =
-                    Query { filter: Filter { conditions, ..Filter::default() }, limit: 100, ..Query::default() };
+                let conditions =
+                    vec![SearchCondition::parse(&condition(n)).expect("a valid condition")];
+                let query = Query {
+                    filter: Filter {
+                        conditions,
+                        ..Filter::default()
+                    },
+                    limit: 100,
+                    ..Query::default()
+                };
                 let began_at = Instant::now();
                 search(&query);
                 began_at.elapsed()
@@ -89,14 +123,19 @@ fn main() {
             durations.sort_unstable();
             let [median, p95, longest] =
                 [50, 95, 100].map(|part| durations[(durations.len() * part).div_ceil(100) - 1]);
-            println!("{name:<12} {:<60} {median:>8.0?} {p95:>8.0?} {longest:>8.0?}", condition(1));
+            println!(
+                "{name:<12} {:<60} {median:>8.0?} {p95:>8.0?} {longest:>8.0?}",
+                condition(1)
+            );
             is_slow |= p95 > GOAL;
         };
         measure("list", &|query| {
             history.query(query).expect("a readable history");
         });
         measure("histogram", &|query| {
-            history.histogram(query, until, 180, true).expect("a readable history");
+            history
+                .histogram(query, until, 180, true)
+                .expect("a readable history");
         });
         measure("facets", &|query| {
             history.facets(query, &facets).expect("a readable history");
@@ -105,33 +144,72 @@ fn main() {
     println!(
         "\nfalcosidekick-ui keeps all alerts in the memory of Redis, has no conditions, and exports 10,000 at most."
     );
-    println!("Goal: p95 below {GOAL:?}. {}", if is_slow { "Missed." } else { "Reached." });
+    println!(
+        "Goal: p95 below {GOAL:?}. {}",
+        if is_slow { "Missed." } else { "Reached." }
+    );
 }
 
 fn record(number: u64, received_at: u64, random: &mut StdRng) -> Record {
     // The smaller of two numbers: some rules, hosts and programs are more frequent than others.
-    let mut choose = |count: usize| random.random_range(0..count).min(random.random_range(0..count));
-    let (rule, host, user, tool, item) = (choose(40), choose(200), choose(50), choose(30), choose(20_000));
+    let mut choose = |count: usize| {
+        random
+            .random_range(0..count)
+            .min(random.random_range(0..count))
+    };
+    let (rule, host, user, tool, item) = (
+        choose(40),
+        choose(200),
+        choose(50),
+        choose(30),
+        choose(20_000),
+    );
     let priority = Priority::ALL[3 + rule % 4];
-    let command = format!("tool-{tool} --user user-{user} --input /var/log/app-{}.log item-{item}", item % 900);
+    let command = format!(
+        "tool-{tool} --user user-{user} --input /var/log/app-{}.log item-{item}",
+        item % 900
+    );
     let values = [
         ("container.id", format!("{:012x}", host * 7_919 + tool)),
-        ("container.image.repository", format!("registry.example/team/service-{tool}")),
+        (
+            "container.image.repository",
+            format!("registry.example/team/service-{tool}"),
+        ),
         ("container.name", format!("service-{tool}")),
-        ("evt.type", ["openat", "execve", "connect"][rule % 3].to_owned()),
+        (
+            "evt.type",
+            ["openat", "execve", "connect"][rule % 3].to_owned(),
+        ),
         ("fd.name", format!("/etc/{}/settings.conf", item % 3_000)),
         ("k8s.ns.name", format!("team-{}", tool % 8)),
-        ("k8s.pod.name", format!("service-{tool}-{:x}", host * 31 + tool)),
+        (
+            "k8s.pod.name",
+            format!("service-{tool}-{:x}", host * 31 + tool),
+        ),
         ("proc.cmdline", command),
         ("proc.exepath", format!("/usr/local/bin/tool-{tool}")),
         ("proc.name", format!("tool-{tool}")),
         ("proc.pname", format!("tool-{}", (tool + rule) % 30)),
-        ("user.name", if user == 0 { "root".to_owned() } else { format!("user-{user}") }),
+        (
+            "user.name",
+            if user == 0 {
+                "root".to_owned()
+            } else {
+                format!("user-{user}")
+            },
+        ),
     ];
-    let listed: Vec<String> =
-        values.iter().map(|(name, value)| format!("{}={value}", name.replace('.', "_"))).collect();
-    let message = format!("Unexpected activity number {rule} was detected in a workload | {}", listed.join(" "));
-    let mut fields: Vec<_> = values.map(|(name, value)| (name.into(), FieldValue::Text(value.into()))).into();
+    let listed: Vec<String> = values
+        .iter()
+        .map(|(name, value)| format!("{}={value}", name.replace('.', "_")))
+        .collect();
+    let message = format!(
+        "Unexpected activity number {rule} was detected in a workload | {}",
+        listed.join(" ")
+    );
+    let mut fields: Vec<_> = values
+        .map(|(name, value)| (name.into(), FieldValue::Text(value.into())))
+        .into();
     fields.push(("user.uid".into(), FieldValue::Unsigned(user as u64)));
     let alert = Alert {
         time: Timestamp(received_at * 1_000_000),
@@ -145,7 +223,9 @@ fn record(number: u64, received_at: u64, random: &mut StdRng) -> Record {
         processes: Vec::new(),
     };
     let outcome = match item % 5 {
-        0 => AlertOutcome::Notified { receivers: Arc::from(["pager".into(), "chat".into()]) },
+        0 => AlertOutcome::Notified {
+            receivers: Arc::from(["pager".into(), "chat".into()]),
+        },
         1 => AlertOutcome::RateLimited,
         _ => AlertOutcome::NoRoute,
     };
@@ -163,7 +243,10 @@ fn record(number: u64, received_at: u64, random: &mut StdRng) -> Record {
             rule: alert.rule.clone(),
             priority,
             hostname: alert.hostname.clone(),
-            sender: Sender { kind: SenderKind::Agent, name: alert.hostname.clone() },
+            sender: Sender {
+                kind: SenderKind::Agent,
+                name: alert.hostname.clone(),
+            },
             resource: alert.hostname.clone(),
             fingerprint: (rule * 1_000 + host) as u128,
             spread_key: 0,

@@ -22,7 +22,9 @@ pub(crate) struct AlertCache {
 impl AlertCache {
     /// Returns `None` unless it has all of them.
     pub(crate) fn get(&self, positions: impl Iterator<Item = Key>) -> Option<Vec<HistoryAlert>> {
-        positions.map(|position| self.alerts.get(&position).cloned()).collect()
+        positions
+            .map(|position| self.alerts.get(&position).cloned())
+            .collect()
     }
 
     /// Adds alerts of one block, and returns how many were evicted.
@@ -31,15 +33,26 @@ impl AlertCache {
             return 0;
         }
         for alert in alerts {
-            if self.alerts.insert(alert.cursor.key(), alert.clone()).is_none() {
+            if self
+                .alerts
+                .insert(alert.cursor.key(), alert.clone())
+                .is_none()
+            {
                 self.bytes += size(alert);
             }
         }
-        if self.bytes > BYTES_MAX { std::mem::take(self).alerts.len() as u64 } else { 0 }
+        if self.bytes > BYTES_MAX {
+            std::mem::take(self).alerts.len() as u64
+        } else {
+            0
+        }
     }
 }
 
 fn size(alert: &HistoryAlert) -> usize {
-    let processes = alert.processes.iter().map(|it| size_of_val(it) + it.exe_path.len() + it.command_line.len());
+    let processes = alert
+        .processes
+        .iter()
+        .map(|it| size_of_val(it) + it.exe_path.len() + it.command_line.len());
     size_of_val(alert) + alert.alert_json.capacity() + processes.sum::<usize>()
 }

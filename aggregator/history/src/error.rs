@@ -38,6 +38,9 @@ pub enum HistoryError {
 
 impl HistoryError {
     pub(crate) fn file(path: &Path, source: impl Into<DiskError>) -> Self {
-        Self::File { path: path.to_owned(), source: source.into() }
+        Self::File {
+            path: path.to_owned(),
+            source: source.into(),
+        }
     }
 }

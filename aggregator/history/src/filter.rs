@@ -30,11 +30,19 @@ pub struct ProcessFilter {
 impl ProcessFilter {
     /// Tests a value of the column [`PROCESSES`].
     fn matches(&self, value: &Option<Value<'_>>) -> bool {
-        let Some(Value::List(items)) = value else { return false };
-        let Some((Value::Text(agent), processes)) = items.split_first() else { return false };
+        let Some(Value::List(items)) = value else {
+            return false;
+        };
+        let Some((Value::Text(agent), processes)) = items.split_first() else {
+            return false;
+        };
         let is_wanted = |process: &[Value<'_>]| {
-            let [Value::Unsigned(pid), Value::Unsigned(started_at)] = process else { return false };
-            self.processes.iter().any(|it| u64::from(it.pid) == *pid && it.started_near(Timestamp(*started_at)))
+            let [Value::Unsigned(pid), Value::Unsigned(started_at)] = process else {
+                return false;
+            };
+            self.processes
+                .iter()
+                .any(|it| u64::from(it.pid) == *pid && it.started_near(Timestamp(*started_at)))
         };
         **agent == *self.sender.name && processes.chunks_exact(2).any(is_wanted)
     }
@@ -43,7 +51,10 @@ impl ProcessFilter {
 impl Filter {
     /// Whether a condition tests the field.
     pub fn tests(&self, name: &str) -> bool {
-        self.conditions.iter().flat_map(SearchCondition::fields).any(|field| field.name() == name)
+        self.conditions
+            .iter()
+            .flat_map(SearchCondition::fields)
+            .any(|field| field.name() == name)
     }
 
     /// Whether all alerts match.
@@ -54,15 +65,21 @@ impl Filter {
     /// Names of the columns that the filter needs.
     pub(super) fn columns(&self) -> impl Iterator<Item = &str> {
         let fields = self.conditions.iter().flat_map(SearchCondition::fields);
-        fields.flat_map(names_of).chain(self.processes.iter().map(|_| PROCESSES))
+        fields
+            .flat_map(names_of)
+            .chain(self.processes.iter().map(|_| PROCESSES))
     }
 
     /// Returns those of the rows that match.
     pub(super) fn select(&self, part: &Part, mut rows: Vec<u32>) -> Vec<u32> {
         if let Some(processes) = &self.processes {
-            retain(&mut rows, &part.column(PROCESSES), |value| processes.matches(value));
+            retain(&mut rows, &part.column(PROCESSES), |value| {
+                processes.matches(value)
+            });
         }
-        self.conditions.iter().fold(rows, |rows, condition| self.test(part, condition, rows))
+        self.conditions
+            .iter()
+            .fold(rows, |rows, condition| self.test(part, condition, rows))
     }
 
     /// Returns those of the rows that match a condition.
@@ -72,10 +89,17 @@ impl Filter {
         }
         // Parts with different fields are tested separately, because there are far more combinations of values.
         match condition.independent_parts() {
-            Some(Parts::All(parts)) => return parts.iter().fold(rows, |rows, it| self.test(part, it, rows)),
+            Some(Parts::All(parts)) => {
+                return parts
+                    .iter()
+                    .fold(rows, |rows, it| self.test(part, it, rows));
+            }
             Some(Parts::Any(parts)) => {
                 let mut is_found = vec![false; part.keys.len()];
-                for row in parts.iter().flat_map(|it| self.test(part, it, rows.clone())) {
+                for row in parts
+                    .iter()
+                    .flat_map(|it| self.test(part, it, rows.clone()))
+                {
                     is_found[row as usize] = true;
                 }
                 rows.retain(|row| is_found[*row as usize]);
@@ -83,10 +107,15 @@ impl Filter {
             }
             None => {}
         }
-        let columns: Vec<_> =
-            condition.fields().iter().map(|field| part.search_column(field, &self.findings)).collect();
+        let columns: Vec<_> = condition
+            .fields()
+            .iter()
+            .map(|field| part.search_column(field, &self.findings))
+            .collect();
         let (groups, examples) = group(&columns, &rows);
-        let matches = condition.matches(examples.len(), |alert, field| columns[field].value(examples[alert]));
+        let matches = condition.matches(examples.len(), |alert, field| {
+            columns[field].value(examples[alert])
+        });
         let mut groups = groups.into_iter();
         rows.retain(|_| groups.next().is_some_and(|group| matches[group as usize]));
         rows
@@ -121,10 +150,12 @@ fn group(columns: &[Column<'_>], rows: &[u32]) -> (Vec<u32>, Vec<u32>) {
         let mut known = FxHashMap::default();
         let mut next = 0_u32;
         for (group, row) in groups.iter_mut().zip(rows) {
-            *group = *known.entry((*group, column.numbers[*row as usize])).or_insert_with(|| {
-                next += 1;
-                next - 1
-            });
+            *group = *known
+                .entry((*group, column.numbers[*row as usize]))
+                .or_insert_with(|| {
+                    next += 1;
+                    next - 1
+                });
         }
     }
     let mut examples = Vec::new();

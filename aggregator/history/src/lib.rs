@@ -107,23 +107,47 @@ impl History {
     /// Fails if the files cannot be opened, are in use by another process, or have a later format.
     pub fn open(data_dir: &Path, retention: Retention) -> Result<Self, HistoryError> {
         let (history, writer) = Self::open_idle(data_dir, retention)?;
-        let thread = std::thread::Builder::new().name("history-writer".to_owned()).spawn(move || writer.run());
-        *lock(&history.writer) = Some(thread.map_err(|source| HistoryError::StartWriter { source })?);
+        let thread = std::thread::Builder::new()
+            .name("history-writer".to_owned())
+            .spawn(move || writer.run());
+        *lock(&history.writer) =
+            Some(thread.map_err(|source| HistoryError::StartWriter { source })?);
         Ok(history)
     }
 
     /// Opens the history without a writer thread. The test calls [`Writer::catch_up`].
-    pub fn open_idle(data_dir: &Path, retention: Retention) -> Result<(Self, Writer), HistoryError> {
+    pub fn open_idle(
+        data_dir: &Path,
+        retention: Retention,
+    ) -> Result<(Self, Writer), HistoryError> {
         let store = Arc::new(Store::open(data_dir, retention)?);
-        let writer = Writer { store: Arc::clone(&store), logged_at: None };
-        Ok((Self { store, writer: Mutex::default() }, writer))
+        let writer = Writer {
+            store: Arc::clone(&store),
+            logged_at: None,
+        };
+        Ok((
+            Self {
+                store,
+                writer: Mutex::default(),
+            },
+            writer,
+        ))
     }
 
     /// Prepares the history in `data_dir` for a new log whose clock begins at `now`. Alerts are ordered by time, so those
     /// that a wrong clock has dated later would make the alerts of the new log look stored already.
-    pub fn prepare_for_new_log(data_dir: &Path, retention: Retention, now: UnixMillis) -> Result<(), HistoryError> {
-        if Store::open(data_dir, retention)?.segments.set_aside_after(now)? {
-            drop(std::fs::remove_file(data_dir.join(DIRECTORY).join(series::FILE_NAME)));
+    pub fn prepare_for_new_log(
+        data_dir: &Path,
+        retention: Retention,
+        now: UnixMillis,
+    ) -> Result<(), HistoryError> {
+        if Store::open(data_dir, retention)?
+            .segments
+            .set_aside_after(now)?
+        {
+            drop(std::fs::remove_file(
+                data_dir.join(DIRECTORY).join(series::FILE_NAME),
+            ));
         }
         Ok(())
     }
@@ -134,7 +158,13 @@ impl History {
         let latest = self.store.queue.latest();
         // What the writer cannot add is missing in the result.
         self.store.queue.flush();
-        copy(&self.store.blocks(), latest, backups, self.store.segments.retention, progress)
+        copy(
+            &self.store.blocks(),
+            latest,
+            backups,
+            self.store.segments.retention,
+            progress,
+        )
     }
 
     /// Adds the alerts of a backup to the history in `data_dir`. `latest` is the position of the restored state.
@@ -144,7 +174,13 @@ impl History {
         data_dir: &Path,
         retention: Retention,
     ) -> Result<Contents, HistoryError> {
-        copy(&Segments::open(&backups.join(DIRECTORY), retention)?.blocks(), latest, data_dir, retention, || {})
+        copy(
+            &Segments::open(&backups.join(DIRECTORY), retention)?.blocks(),
+            latest,
+            data_dir,
+            retention,
+            || {},
+        )
     }
 
     /// Returns whether the writer works but is far behind, so that the state machine would soon wait for it.
@@ -158,7 +194,10 @@ impl History {
     }
 
     pub fn replica<M>(&self, members: M) -> Replica<M> {
-        Replica { store: Arc::clone(&self.store), members }
+        Replica {
+            store: Arc::clone(&self.store),
+            members,
+        }
     }
 
     /// Responds to the [`Replica`] of another member. Reads from disk, so call it where blocking is permitted.
@@ -199,7 +238,11 @@ impl History {
 
 impl AlertSink for History {
     fn record(&self, log_index: u64, records: Vec<Record>) {
-        self.store.queue.push((0..).zip(records).map(|(offset, record)| Row::new(log_index, offset, record)));
+        self.store.queue.push(
+            (0..)
+                .zip(records)
+                .map(|(offset, record)| Row::new(log_index, offset, record)),
+        );
     }
 
     fn skip_to(&self, latest: ArchiveCursor) {
@@ -217,13 +260,19 @@ impl AlertSink for History {
         }
         let is_overflowing = self.store.queue.is_overflowing();
         if is_overflowing {
-            tracing::warn!("history is not written, but the snapshot cannot wait: a restart loses its newest alerts");
+            tracing::warn!(
+                "history is not written, but the snapshot cannot wait: a restart loses its newest alerts"
+            );
         }
         is_overflowing
     }
 
     fn missing(&self) -> Vec<Range<u64>> {
-        self.store.unavailable().iter().map(|gap| gap.after.number + 1..gap.through.number + 1).collect()
+        self.store
+            .unavailable()
+            .iter()
+            .map(|gap| gap.after.number + 1..gap.through.number + 1)
+            .collect()
     }
 }
 
@@ -253,9 +302,19 @@ fn copy(
     }
     segments.trim(SystemTime::now().into(), 0)?;
     let blocks = segments.blocks();
-    let is_behind = blocks.last().is_none_or(|last| last.span().through.number < latest.number);
-    let gaps = retention.gaps_between(blocks.iter().map(|it| it.span()).chain(is_behind.then_some(Span::at(latest))));
-    Ok(Contents { alerts: blocks.iter().map(|block| block.summary.rows).sum(), missing: Span::describe(&gaps) })
+    let is_behind = blocks
+        .last()
+        .is_none_or(|last| last.span().through.number < latest.number);
+    let gaps = retention.gaps_between(
+        blocks
+            .iter()
+            .map(|it| it.span())
+            .chain(is_behind.then_some(Span::at(latest))),
+    );
+    Ok(Contents {
+        alerts: blocks.iter().map(|block| block.summary.rows).sum(),
+        missing: Span::describe(&gaps),
+    })
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

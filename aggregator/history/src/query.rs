@@ -47,17 +47,20 @@ impl Query {
     pub(super) fn rows_within(&self, keys: &[Key]) -> Vec<u32> {
         let start = keys.partition_point(|key| self.is_before(Cursor::from_key(*key)));
         let end = keys.partition_point(|key| !self.is_after(Cursor::from_key(*key)));
-        let [start, end] = [start, end].map(|row| u32::try_from(row).expect("a block has some thousand rows"));
+        let [start, end] =
+            [start, end].map(|row| u32::try_from(row).expect("a block has some thousand rows"));
         (start..end).collect()
     }
 
     /// Whether this position and all later ones are outside of the query.
     pub(super) fn is_after(&self, cursor: Cursor) -> bool {
-        self.until.is_some_and(|until| cursor.received_at >= until) || self.cursor.is_some_and(|end| cursor >= end)
+        self.until.is_some_and(|until| cursor.received_at >= until)
+            || self.cursor.is_some_and(|end| cursor >= end)
     }
 
     /// Whether this position and all earlier ones are outside of the query.
     pub(super) fn is_before(&self, cursor: Cursor) -> bool {
-        self.after.is_some_and(|after| cursor <= after) || self.since.is_some_and(|since| cursor.received_at < since)
+        self.after.is_some_and(|after| cursor <= after)
+            || self.since.is_some_and(|since| cursor.received_at < since)
     }
 }

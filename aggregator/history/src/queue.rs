@@ -60,7 +60,14 @@ pub(crate) struct Work {
 impl Queue {
     /// Creates the queue for the alerts after `latest`.
     pub(crate) fn new(latest: ArchiveCursor, progress_at: Arc<Mutex<Instant>>) -> Self {
-        Self { state: Mutex::new(QueueState { latest, ..QueueState::default() }), changed: Condvar::new(), progress_at }
+        Self {
+            state: Mutex::new(QueueState {
+                latest,
+                ..QueueState::default()
+            }),
+            changed: Condvar::new(),
+            progress_at,
+        }
     }
 
     /// Adds the alerts of a log entry, unless the history already has them, as after a restart.
@@ -96,25 +103,42 @@ impl Queue {
     /// Returns the latest position if searches lack alerts up to there for longer than it takes to add them.
     pub(crate) fn out_of_reach(&self) -> Option<ArchiveCursor> {
         let state = lock(&self.state);
-        (state.requested.skips > state.done.skips || self.is_stalled(&state)).then_some(state.latest)
+        (state.requested.skips > state.done.skips || self.is_stalled(&state))
+            .then_some(state.latest)
     }
 
     /// Returns the work of the writer. Waits for `pause`, so that more alerts share a round, and then for at most `timeout`.
     pub(crate) fn take(&self, pause: Duration, timeout: Duration) -> Work {
-        let is_urgent =
-            |state: &QueueState| state.is_closed || state.requested != state.done || state.bytes >= CONGESTED_BYTES;
+        let is_urgent = |state: &QueueState| {
+            state.is_closed || state.requested != state.done || state.bytes >= CONGESTED_BYTES
+        };
         let state = self.wait(lock(&self.state), pause, is_urgent);
-        let mut state = self.wait(state, timeout, |state| is_urgent(state) || !state.rows.is_empty());
+        let mut state = self.wait(state, timeout, |state| {
+            is_urgent(state) || !state.rows.is_empty()
+        });
         *lock(&self.progress_at) = Instant::now();
         state.bytes = 0;
         let (latest, requests, is_last) = (state.latest, state.requested, state.is_closed);
         let must_flush = is_last || requests.flushes > state.done.flushes;
-        Work { rows: std::mem::take(&mut state.rows), latest, must_flush, is_last, requests }
+        Work {
+            rows: std::mem::take(&mut state.rows),
+            latest,
+            must_flush,
+            is_last,
+            requests,
+        }
     }
 
     pub(crate) fn finish(&self, work: &Work) {
-        let flushes = if work.is_last { u64::MAX } else { work.requests.flushes };
-        lock(&self.state).done = Requests { flushes, ..work.requests };
+        let flushes = if work.is_last {
+            u64::MAX
+        } else {
+            work.requests.flushes
+        };
+        lock(&self.state).done = Requests {
+            flushes,
+            ..work.requests
+        };
         self.changed.notify_all();
     }
 
@@ -125,10 +149,13 @@ impl Queue {
         let goal = state.requested.flushes;
         self.changed.notify_all();
         loop {
-            state = self.wait(state, Duration::from_secs(1), |state| state.done.flushes >= goal);
+            state = self.wait(state, Duration::from_secs(1), |state| {
+                state.done.flushes >= goal
+            });
             if state.done.flushes >= goal || self.is_stalled(&state) {
                 // The writer gives up when the node stops.
-                return state.done.flushes >= goal && !(state.is_closed && state.write_error.is_some());
+                return state.done.flushes >= goal
+                    && !(state.is_closed && state.write_error.is_some());
             }
         }
     }
@@ -184,6 +211,9 @@ impl Queue {
         is_over: impl Fn(&QueueState) -> bool,
     ) -> MutexGuard<'a, QueueState> {
         let must_wait = |state: &mut QueueState| !timeout.is_zero() && !is_over(state);
-        self.changed.wait_timeout_while(state, timeout, must_wait).unwrap_or_else(PoisonError::into_inner).0
+        self.changed
+            .wait_timeout_while(state, timeout, must_wait)
+            .unwrap_or_else(PoisonError::into_inner)
+            .0
     }
 }

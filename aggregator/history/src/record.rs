@@ -8,7 +8,9 @@ use prost::Message as _;
 use serde::{Deserialize, Serialize};
 use tiercel_alert::{Alert, Fingerprint, Priority, ProcessSummary};
 use tiercel_proto::{AlertId, v1};
-use tiercel_state::{AlertOutcome, ArchiveAlert, ArchiveCursor, Record, Sender, UnixMillis, rfc3339};
+use tiercel_state::{
+    AlertOutcome, ArchiveAlert, ArchiveCursor, Record, Sender, UnixMillis, rfc3339,
+};
 use uuid::Uuid;
 
 /// Position of an alert in the Raft log; the same on every member.
@@ -38,8 +40,21 @@ pub(crate) struct Row {
 
 impl Row {
     pub(crate) fn new(log_index: u64, offset: u32, record: Record) -> Self {
-        let Record { id: alert_id, number, received_at, alert, outcome, seen, incident } = record;
-        let cursor = ArchiveCursor { received_at, log_index, offset, number };
+        let Record {
+            id: alert_id,
+            number,
+            received_at,
+            alert,
+            outcome,
+            seen,
+            incident,
+        } = record;
+        let cursor = ArchiveCursor {
+            received_at,
+            log_index,
+            offset,
+            number,
+        };
         let (fingerprint, sender) = (alert.fingerprint, alert.sender);
         Self {
             cursor,
@@ -66,7 +81,11 @@ impl Row {
             ..
         } = alert;
         let mut message = v1::Alert::from(&*alert);
-        let processes = v1::AlertProcesses { processes: std::mem::take(&mut message.processes) }.encode_to_vec().into();
+        let processes = v1::AlertProcesses {
+            processes: std::mem::take(&mut message.processes),
+        }
+        .encode_to_vec()
+        .into();
         Self {
             cursor,
             alert_id,
@@ -87,9 +106,19 @@ impl Row {
 
     /// Returns a position between the previous alert of the cluster and this one.
     pub(crate) fn before(&self) -> ArchiveCursor {
-        let ArchiveCursor { received_at, log_index, offset, number } = self.cursor;
+        let ArchiveCursor {
+            received_at,
+            log_index,
+            offset,
+            number,
+        } = self.cursor;
         let log_index = log_index.saturating_sub(u64::from(offset == 0));
-        ArchiveCursor { received_at, log_index, offset: offset.wrapping_sub(1), number: number.saturating_sub(1) }
+        ArchiveCursor {
+            received_at,
+            log_index,
+            offset: offset.wrapping_sub(1),
+            number: number.saturating_sub(1),
+        }
     }
 }
 
@@ -103,13 +132,26 @@ pub(crate) struct Span {
 
 impl Span {
     pub(crate) const ALL: Self = Self {
-        after: ArchiveCursor { received_at: UnixMillis(0), log_index: 0, offset: 0, number: 0 },
-        through: ArchiveCursor { received_at: UnixMillis(u64::MAX), log_index: 0, offset: 0, number: u64::MAX },
+        after: ArchiveCursor {
+            received_at: UnixMillis(0),
+            log_index: 0,
+            offset: 0,
+            number: 0,
+        },
+        through: ArchiveCursor {
+            received_at: UnixMillis(u64::MAX),
+            log_index: 0,
+            offset: 0,
+            number: u64::MAX,
+        },
     };
 
     /// Returns the empty span at a position.
     pub(crate) fn at(position: ArchiveCursor) -> Self {
-        Self { after: position, through: position }
+        Self {
+            after: position,
+            through: position,
+        }
     }
 
     /// Returns the spans before and between these that contain alerts, oldest first. Numbers can also decrease, in a
@@ -118,7 +160,10 @@ impl Span {
         spans.sort_unstable();
         let mut after = Self::ALL.after;
         let before = |span: Self| {
-            let gap = Self { after, through: span.after };
+            let gap = Self {
+                after,
+                through: span.after,
+            };
             after = after.max(span.through);
             (gap.after < gap.through && gap.after.number != gap.through.number).then_some(gap)
         };
@@ -140,11 +185,17 @@ impl Span {
 
     /// Returns such as "300 alerts received between … and …" for spans in ascending order; `None` if there are none.
     pub(crate) fn describe(spans: &[Self]) -> Option<String> {
-        let (from, until) = (spans.first()?.after.received_at, rfc3339(spans.last()?.through.received_at));
+        let (from, until) = (
+            spans.first()?.after.received_at,
+            rfc3339(spans.last()?.through.received_at),
+        );
         let alerts: u64 = spans.iter().map(|span| span.alerts()).sum();
         Some(match from {
             UnixMillis(0) => format!("up to {alerts} alerts received until {until}"),
-            from => format!("{alerts} alerts received between {} and {until}", rfc3339(from)),
+            from => format!(
+                "{alerts} alerts received between {} and {until}",
+                rfc3339(from)
+            ),
         })
     }
 }
@@ -164,17 +215,34 @@ pub(crate) type Key = (u64, u64, u32);
 
 impl Cursor {
     pub(crate) fn key(self) -> Key {
-        (self.received_at.0, self.position.log_index, self.position.offset)
+        (
+            self.received_at.0,
+            self.position.log_index,
+            self.position.offset,
+        )
     }
 
     pub(crate) fn from_key((received_at, log_index, offset): Key) -> Self {
-        Self { received_at: UnixMillis(received_at), position: Position { log_index, offset } }
+        Self {
+            received_at: UnixMillis(received_at),
+            position: Position { log_index, offset },
+        }
     }
 }
 
 impl From<ArchiveCursor> for Cursor {
-    fn from(ArchiveCursor { received_at, log_index, offset, .. }: ArchiveCursor) -> Self {
-        Self { received_at, position: Position { log_index, offset } }
+    fn from(
+        ArchiveCursor {
+            received_at,
+            log_index,
+            offset,
+            ..
+        }: ArchiveCursor,
+    ) -> Self {
+        Self {
+            received_at,
+            position: Position { log_index, offset },
+        }
     }
 }
 
@@ -199,7 +267,10 @@ impl FromStr for Cursor {
             let received_at = u64::from_str_radix(parts.next()?, 16).ok()?;
             let log_index = u64::from_str_radix(parts.next()?, 16).ok()?;
             let offset = u32::from_str_radix(parts.next()?, 16).ok()?;
-            parts.next().is_none().then_some(Self::from_key((received_at, log_index, offset)))
+            parts
+                .next()
+                .is_none()
+                .then_some(Self::from_key((received_at, log_index, offset)))
         };
         parse().ok_or_else(|| ParseCursorError(text.to_owned()))
     }
@@ -241,17 +312,27 @@ impl HistoryAlert {
             seen: self.seen,
             outcome: self.outcome,
             sender: self.sender,
-            alert: Alert { processes: self.processes, ..alert }.into(),
+            alert: Alert {
+                processes: self.processes,
+                ..alert
+            }
+            .into(),
         })
     }
 }
 
 impl From<ArchiveAlert> for HistoryAlert {
     fn from(archived: ArchiveAlert) -> Self {
-        let position = Position { log_index: archived.log_index, offset: archived.log_offset };
+        let position = Position {
+            log_index: archived.log_index,
+            offset: archived.log_offset,
+        };
         Self {
             alert_id: archived.alert_id,
-            cursor: Cursor { received_at: archived.received_at, position },
+            cursor: Cursor {
+                received_at: archived.received_at,
+                position,
+            },
             fingerprint: archived.fingerprint,
             incident: archived.incident,
             sender: archived.sender,
@@ -283,7 +364,9 @@ pub(crate) enum StoredOutcome<'a> {
 impl<'a> StoredOutcome<'a> {
     pub(crate) fn of(outcome: &'a AlertOutcome) -> Self {
         match outcome {
-            AlertOutcome::Notified { receivers } => Self::Notified(receivers.iter().map(AsRef::as_ref).collect()),
+            AlertOutcome::Notified { receivers } => {
+                Self::Notified(receivers.iter().map(AsRef::as_ref).collect())
+            }
             AlertOutcome::Duplicate { of } => Self::Duplicate(*of),
             AlertOutcome::RateLimited => Self::RateLimited,
             AlertOutcome::NoRoute => Self::NoRoute,
@@ -297,13 +380,16 @@ impl<'a> StoredOutcome<'a> {
 
     pub(crate) fn to_outcome(&self) -> AlertOutcome {
         match self {
-            Self::Notified(receivers) => {
-                AlertOutcome::Notified { receivers: receivers.iter().map(|name| (*name).into()).collect() }
-            }
+            Self::Notified(receivers) => AlertOutcome::Notified {
+                receivers: receivers.iter().map(|name| (*name).into()).collect(),
+            },
             Self::Duplicate(of) => AlertOutcome::Duplicate { of: *of },
             Self::RateLimited => AlertOutcome::RateLimited,
             Self::NoRoute => AlertOutcome::NoRoute,
-            Self::Silenced(by, author) => AlertOutcome::Silenced { by: *by, author: (*author).into() },
+            Self::Silenced(by, author) => AlertOutcome::Silenced {
+                by: *by,
+                author: (*author).into(),
+            },
             Self::Acknowledged(by) => AlertOutcome::Acknowledged { by: (*by).into() },
             Self::Inhibited(by) => AlertOutcome::Inhibited { by: *by },
             Self::Muted(by) => AlertOutcome::Muted { by: (*by).into() },

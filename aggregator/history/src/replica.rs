@@ -32,7 +32,10 @@ pub trait Members: Send + Sync {
     fn ask(&self, node: u64, request: Bytes) -> impl Future<Output = Result<Bytes, String>> + Send;
 
     /// Runs work that waits for the disk.
-    fn blocking<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> impl Future<Output = T> + Send;
+    fn blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> impl Future<Output = T> + Send;
 }
 
 /// New variants must be appended: members of two releases talk to each other.
@@ -98,16 +101,23 @@ impl<M: Members> Replica<M> {
     /// Copies a few megabytes into the newest gap for which another member has alerts.
     pub async fn repair(&self) -> Result<Repair, HistoryError> {
         let gaps = self.on_store(Store::gaps).await;
-        let Some(missing) = Span::describe(&gaps) else { return Ok(Repair::Complete) };
+        let Some(missing) = Span::describe(&gaps) else {
+            return Ok(Repair::Complete);
+        };
         let mut failure = None;
         // A member that hangs would cost a timeout for each gap.
         let mut others = self.members.others();
         for gap in gaps.into_iter().rev() {
             let mut found: Vec<Arc<Block>> = Vec::new();
             for node in others.clone() {
-                match self.ask_for_blocks(node, Request::NewestBlocks(gap), gap).await {
+                match self
+                    .ask_for_blocks(node, Request::NewestBlocks(gap), gap)
+                    .await
+                {
                     // Another member may have evicted less.
-                    Ok(Some(blocks)) if !blocks.is_empty() && blocks.iter().all(|block| block.is_complete()) => {
+                    Ok(Some(blocks))
+                        if !blocks.is_empty() && blocks.iter().all(|block| block.is_complete()) =>
+                    {
                         found = blocks;
                         break;
                     }
@@ -137,30 +147,51 @@ impl<M: Members> Replica<M> {
         let after = check.through;
         let verify = move |store: &Store| {
             // The last block grows, so it is not checked again for its new alerts.
-            let Some(block) =
-                store.blocks().into_iter().find(|it| it.span().after >= after && it.span().through > after)
+            let Some(block) = store
+                .blocks()
+                .into_iter()
+                .find(|it| it.span().after >= after && it.span().through > after)
             else {
                 return Ok(None);
             };
             block.read(|reader| reader.verify())?;
             // The alert that remains after others were removed must be on each member that has removed none.
-            let newest = block.summary.ends.filter(|_| !block.is_complete()).map(|(_, through)| Span {
-                after: ArchiveCursor { number: through.number.saturating_sub(1), ..through },
-                through,
-            });
+            let newest = block
+                .summary
+                .ends
+                .filter(|_| !block.is_complete())
+                .map(|(_, through)| Span {
+                    after: ArchiveCursor {
+                        number: through.number.saturating_sub(1),
+                        ..through
+                    },
+                    through,
+                });
             let span = newest.unwrap_or(block.span());
-            let own = if block.summary.rows == 0 { None } else { digest(&[&block], span)? };
+            let own = if block.summary.rows == 0 {
+                None
+            } else {
+                digest(&[&block], span)?
+            };
             Ok(Some((block.span().through, span, own)))
         };
-        let Some((through, span, own)) = self.on_store(verify).await? else { return Ok(false) };
+        let Some((through, span, own)) = self.on_store(verify).await? else {
+            return Ok(false);
+        };
         check.through = through;
         let mut others = self.members.others();
         others.retain(|node| own.is_some() && !check.failures.contains_key(node));
         for node in others {
-            match self.ask::<Option<(u64, u64)>>(node, Request::Digest(span)).await {
+            match self
+                .ask::<Option<(u64, u64)>>(node, Request::Digest(span))
+                .await
+            {
                 Ok(Some(other)) if Some(other) != own && check.difference.is_none() => {
                     let alerts = Span::describe(&[span]).unwrap_or_default();
-                    let difference = format!("it has {alerts}, but node {node} has {} other ones", other.0);
+                    let difference = format!(
+                        "it has {alerts}, but node {node} has {} other ones",
+                        other.0
+                    );
                     tracing::warn!(difference, "history differs from that of another member");
                     check.difference = Some(difference);
                 }
@@ -173,11 +204,22 @@ impl<M: Members> Replica<M> {
 
     /// Returns the next alerts after a position, also those that only other members have. Fails rather than skipping a gap
     /// for which a member that does not respond may have alerts.
-    pub async fn read_after(&self, mut after: ArchiveCursor, alerts_max: usize) -> Result<ArchivePage, HistoryError> {
+    pub async fn read_after(
+        &self,
+        mut after: ArchiveCursor,
+        alerts_max: usize,
+    ) -> Result<ArchivePage, HistoryError> {
         let (blocks, gaps) = self.on_store(|store| (store.blocks(), store.gaps())).await;
         let head = blocks.last().map_or(after, |block| block.span().through);
         while after < head {
-            let mut page = PageBuilder { span: Span { after, through: head }, alerts_max, alerts: BTreeMap::new() };
+            let mut page = PageBuilder {
+                span: Span {
+                    after,
+                    through: head,
+                },
+                alerts_max,
+                alerts: BTreeMap::new(),
+            };
             let blocks = blocks.clone();
             page = self.members.blocking(move || page.add(&blocks)).await?;
             let mut failure = None;
@@ -185,21 +227,31 @@ impl<M: Members> Replica<M> {
                 if page.is_complete() {
                     break;
                 }
-                match self.ask_for_blocks(node, Request::OldestBlock(page.span), page.span).await {
+                match self
+                    .ask_for_blocks(node, Request::OldestBlock(page.span), page.span)
+                    .await
+                {
                     Ok(None) => failure = Some(not_applied(node)),
                     Ok(Some(blocks)) => {
-                        page.span.through = blocks.iter().fold(page.span.through, |end, it| end.min(it.span().through));
+                        page.span.through = blocks
+                            .iter()
+                            .fold(page.span.through, |end, it| end.min(it.span().through));
                         page = self.members.blocking(move || page.add(&blocks)).await?;
                     }
                     Err(reason) => failure = Some(reason),
                 }
             }
-            let gap = gaps.iter().find(|gap| gap.overlaps(page.span)).filter(|_| !page.is_complete());
+            let gap = gaps
+                .iter()
+                .find(|gap| gap.overlaps(page.span))
+                .filter(|_| !page.is_complete());
             if let Some((gap, reason)) = gap.zip(failure) {
                 page.alerts.retain(|cursor, _| *cursor <= gap.after);
                 if page.alerts.is_empty() {
                     let missing = Span::describe(&[*gap]).unwrap_or_default();
-                    return Err(HistoryError::Unavailable { reason: format!("waiting for {missing}: {reason}") });
+                    return Err(HistoryError::Unavailable {
+                        reason: format!("waiting for {missing}: {reason}"),
+                    });
                 }
             }
             if let Some(through) = page.alerts.keys().next_back().copied() {
@@ -215,7 +267,10 @@ impl<M: Members> Replica<M> {
         Ok(ArchivePage::default())
     }
 
-    async fn on_store<T: Send + 'static>(&self, work: impl FnOnce(&Store) -> T + Send + 'static) -> T {
+    async fn on_store<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Store) -> T + Send + 'static,
+    ) -> T {
         let store = Arc::clone(&self.store);
         self.members.blocking(move || work(&store)).await
     }
@@ -223,18 +278,31 @@ impl<M: Members> Replica<M> {
     async fn ask<T: DeserializeOwned>(&self, node: u64, request: Request) -> Result<T, String> {
         let request = postcard::to_stdvec(&request).expect("numbers can be encoded");
         let response = self.members.ask(node, request.into()).await;
-        let decoded = response.and_then(|bytes| postcard::from_bytes(&bytes).map_err(|error| error.to_string()));
+        let decoded = response
+            .and_then(|bytes| postcard::from_bytes(&bytes).map_err(|error| error.to_string()));
         decoded.map_err(|error| format!("failed to ask node {node}: {error}"))
     }
 
-    async fn ask_for_blocks(&self, node: u64, request: Request, span: Span) -> Result<Option<Vec<Arc<Block>>>, String> {
-        let Some(blocks) = self.ask::<Option<Vec<Bytes>>>(node, request).await? else { return Ok(None) };
+    async fn ask_for_blocks(
+        &self,
+        node: u64,
+        request: Request,
+        span: Span,
+    ) -> Result<Option<Vec<Arc<Block>>>, String> {
+        let Some(blocks) = self.ask::<Option<Vec<Bytes>>>(node, request).await? else {
+            return Ok(None);
+        };
         let blocks = blocks.into_iter().map(|it| Block::decode(it).map(Arc::new));
-        let blocks: Vec<_> =
-            blocks.collect::<Result<_, _>>().map_err(|it| format!("node {node} sent a damaged block: {it}"))?;
+        let blocks: Vec<_> = blocks
+            .collect::<Result<_, _>>()
+            .map_err(|it| format!("node {node} sent a damaged block: {it}"))?;
         let is_valid = blocks.iter().all(|block| block.span().overlaps(span))
             && blocks.is_sorted_by(|left, right| left.span().through <= right.span().after);
-        if is_valid { Ok(Some(blocks)) } else { Err(format!("node {node} sent other alerts than requested")) }
+        if is_valid {
+            Ok(Some(blocks))
+        } else {
+            Err(format!("node {node} sent other alerts than requested"))
+        }
     }
 }
 
@@ -252,7 +320,8 @@ struct PageBuilder {
 
 impl PageBuilder {
     fn add(mut self, blocks: &[Arc<Block>]) -> Result<Self, HistoryError> {
-        let bytes_max = ARCHIVE_PAGE_BYTES_MAX.max(self.alerts_max.saturating_mul(ARCHIVE_ALERT_BYTES)) as u64;
+        let bytes_max =
+            ARCHIVE_PAGE_BYTES_MAX.max(self.alerts_max.saturating_mul(ARCHIVE_ALERT_BYTES)) as u64;
         let (mut count, mut bytes) = (0, 0);
         for block in blocks {
             if !block.span().overlaps(self.span) {
@@ -272,7 +341,9 @@ impl PageBuilder {
                 reader.alerts(&rows)
             })?;
             // The next attempt knows the gap.
-            let damaged = || HistoryError::Unavailable { reason: "a block of the history is damaged".to_owned() };
+            let damaged = || HistoryError::Unavailable {
+                reason: "a block of the history is damaged".to_owned(),
+            };
             self.alerts.extend(alerts.ok_or_else(damaged)?);
         }
         let last = self.alerts.keys().nth(self.alerts_max.saturating_sub(1));
@@ -288,10 +359,15 @@ impl PageBuilder {
 
 /// Returns the blocks of a span if they have all its alerts.
 fn whole(blocks: &[Arc<Block>], span: Span) -> Option<Vec<&Block>> {
-    let blocks: Vec<&Block> = blocks.iter().map(|block| &**block).filter(|block| block.span().overlaps(span)).collect();
+    let blocks: Vec<&Block> = blocks
+        .iter()
+        .map(|block| &**block)
+        .filter(|block| block.span().overlaps(span))
+        .collect();
     let is_whole = blocks.first()?.span().after <= span.after
         && blocks.last()?.span().through >= span.through
-        && blocks.is_sorted_by(|left, right| left.span().through.number == right.span().after.number)
+        && blocks
+            .is_sorted_by(|left, right| left.span().through.number == right.span().after.number)
         && blocks.iter().all(|block| block.is_complete());
     is_whole.then_some(blocks)
 }
@@ -300,11 +376,15 @@ fn whole(blocks: &[Arc<Block>], span: Span) -> Option<Vec<&Block>> {
 fn digest(blocks: &[&Block], span: Span) -> Result<Option<(u64, u64)>, HistoryError> {
     let (mut count, mut sum) = (0, 0_u64);
     for block in blocks {
-        let Some(alerts) = block.read(|it| Ok(it.cursors()?.into_iter().zip(it.id_hashes()?)))? else {
+        let Some(alerts) = block.read(|it| Ok(it.cursors()?.into_iter().zip(it.id_hashes()?)))?
+        else {
             return Ok(None);
         };
         for (cursor, id) in alerts.filter(|(cursor, _)| span.contains(*cursor)) {
-            (count, sum) = (count + 1, sum.wrapping_add(cursor.number.wrapping_mul(id.into()) ^ cursor.log_index));
+            (count, sum) = (
+                count + 1,
+                sum.wrapping_add(cursor.number.wrapping_mul(id.into()) ^ cursor.log_index),
+            );
         }
     }
     Ok(Some((count, sum)))
@@ -312,11 +392,17 @@ fn digest(blocks: &[&Block], span: Span) -> Result<Option<(u64, u64)>, HistoryEr
 
 /// Responds to the request of another member.
 pub(crate) fn respond(store: &Store, request: &[u8]) -> Result<Bytes, String> {
-    let request = postcard::from_bytes(request).map_err(|error| format!("failed to decode request: {error}"))?;
+    let request = postcard::from_bytes(request)
+        .map_err(|error| format!("failed to decode request: {error}"))?;
     let mut blocks = store.blocks();
-    let head = blocks.last().map(|block| block.span().through).unwrap_or_default();
+    let head = blocks
+        .last()
+        .map(|block| block.span().through)
+        .unwrap_or_default();
     let failed = |error: HistoryError| tiercel_proto::error::Chain(&error).to_string();
-    let encoded = |result: postcard::Result<Vec<u8>>| result.map(Bytes::from).map_err(|error| error.to_string());
+    let encoded = |result: postcard::Result<Vec<u8>>| {
+        result.map(Bytes::from).map_err(|error| error.to_string())
+    };
     let (span, bytes_max) = match request {
         Request::Digest(span) => {
             let digest = whole(&blocks, span).map_or(Ok(None), |blocks| digest(&blocks, span));
@@ -329,7 +415,9 @@ pub(crate) fn respond(store: &Store, request: &[u8]) -> Result<Bytes, String> {
         }
     };
     let (mut found, mut bytes) = (BTreeMap::new(), 0);
-    for block in blocks.iter().filter(|block| block.span().overlaps(span) && block.span().after < block.span().through)
+    for block in blocks
+        .iter()
+        .filter(|block| block.span().overlaps(span) && block.span().after < block.span().through)
     {
         if bytes > 0 && bytes + block.length > bytes_max {
             break;
@@ -339,6 +427,9 @@ pub(crate) fn respond(store: &Store, request: &[u8]) -> Result<Bytes, String> {
             found.insert(block.span(), encoded);
         }
     }
-    let is_applied = !found.is_empty() || head >= span.through || head.number == span.through.number;
-    encoded(postcard::to_stdvec(&is_applied.then(|| found.into_values().collect::<Vec<_>>())))
+    let is_applied =
+        !found.is_empty() || head >= span.through || head.number == span.through.number;
+    encoded(postcard::to_stdvec(
+        &is_applied.then(|| found.into_values().collect::<Vec<_>>()),
+    ))
 }

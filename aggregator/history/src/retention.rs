@@ -27,7 +27,10 @@ pub struct Retention {
 
 impl Default for Retention {
     fn default() -> Self {
-        Self { age_max: Duration::from_secs(30 * 24 * 3600), bytes_max: 1 << 30 }
+        Self {
+            age_max: Duration::from_secs(30 * 24 * 3600),
+            bytes_max: 1 << 30,
+        }
     }
 }
 
@@ -41,7 +44,10 @@ impl Retention {
     /// Returns the spans before and between these whose alerts have not expired, oldest first.
     pub(crate) fn gaps_between(&self, spans: impl Iterator<Item = Span>) -> Vec<Span> {
         let oldest_kept = self.oldest_kept(SystemTime::now().into());
-        Span::between(spans.collect()).into_iter().filter(|gap| gap.through.received_at >= oldest_kept).collect()
+        Span::between(spans.collect())
+            .into_iter()
+            .filter(|gap| gap.through.received_at >= oldest_kept)
+            .collect()
     }
 
     /// Whether an alert of this time must be removed now.
@@ -56,6 +62,8 @@ impl Retention {
 
     /// Size of a block before compression. It fits into a segment even if it cannot be compressed.
     pub(crate) fn block_bytes(&self) -> usize {
-        usize::try_from(self.segment_bytes()).unwrap_or(usize::MAX).min(block::BYTES_MAX)
+        usize::try_from(self.segment_bytes())
+            .unwrap_or(usize::MAX)
+            .min(block::BYTES_MAX)
     }
 }

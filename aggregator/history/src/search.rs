@@ -44,13 +44,19 @@ impl Backend for Store {
     }
 
     /// IDs without a spool can repeat after a new log has started. The later alert is returned.
-    fn find(&self, alert_ids: &[AlertId], filter: &Filter) -> Result<Vec<HistoryAlert>, HistoryError> {
+    fn find(
+        &self,
+        alert_ids: &[AlertId],
+        filter: &Filter,
+    ) -> Result<Vec<HistoryAlert>, HistoryError> {
         let mut wanted: FxHashSet<AlertId> = alert_ids.iter().copied().collect();
         let hashes: FxHashSet<u32> = alert_ids.iter().map(id_hash).collect();
         let mut found = Vec::new();
         for block in self.blocks().iter().rev() {
             let alerts = block.read(|reader| {
-                let rows = (0..).zip(reader.id_hashes()?).filter(|(_, hash)| hashes.contains(hash));
+                let rows = (0..)
+                    .zip(reader.id_hashes()?)
+                    .filter(|(_, hash)| hashes.contains(hash));
                 let rows: Vec<u32> = rows.map(|(row, _)| row).collect();
                 if rows.is_empty() {
                     return Ok(Vec::new());
@@ -58,7 +64,13 @@ impl Backend for Store {
                 let part = reader.part(&filter.columns().collect::<Vec<_>>())?;
                 self.read_rows(reader, &filter.select(&part, rows), part)
             })?;
-            found.extend(alerts.into_iter().flatten().rev().filter(|alert| wanted.remove(&alert.alert_id)));
+            found.extend(
+                alerts
+                    .into_iter()
+                    .flatten()
+                    .rev()
+                    .filter(|alert| wanted.remove(&alert.alert_id)),
+            );
             if wanted.is_empty() {
                 break;
             }
@@ -70,12 +82,19 @@ impl Backend for Store {
         let wanted: BTreeSet<Key> = positions.iter().map(|position| position.key()).collect();
         let keys = |(oldest, newest)| Cursor::from(oldest).key()..=Cursor::from(newest).key();
         let mut blocks = self.blocks();
-        blocks.retain(|block| block.summary.ends.is_some_and(|ends| wanted.range(keys(ends)).next().is_some()));
+        blocks.retain(|block| {
+            block
+                .summary
+                .ends
+                .is_some_and(|ends| wanted.range(keys(ends)).next().is_some())
+        });
         let mut found = Vec::new();
         for block in blocks {
             let alerts = block.read(|reader| {
                 let part = reader.part(&[])?;
-                let rows = wanted.iter().filter_map(|key| u32::try_from(part.keys.binary_search(key).ok()?).ok());
+                let rows = wanted
+                    .iter()
+                    .filter_map(|key| u32::try_from(part.keys.binary_search(key).ok()?).ok());
                 self.read_rows(reader, &Vec::from_iter(rows), part)
             })?;
             found.extend(alerts.into_iter().flatten());
@@ -84,7 +103,11 @@ impl Backend for Store {
     }
 
     fn oldest_at(&self) -> Result<Option<UnixMillis>, HistoryError> {
-        Ok(self.blocks().iter().find_map(|block| block.summary.ends).map(|(oldest, _)| oldest.received_at))
+        Ok(self
+            .blocks()
+            .iter()
+            .find_map(|block| block.summary.ends)
+            .map(|(oldest, _)| oldest.received_at))
     }
 
     fn missing(&self, query: &Query) -> Option<String> {
@@ -108,7 +131,11 @@ impl Backend for Store {
             let at = rfc3339(at.received_at);
             format!("the search was stopped after {limit} s: alerts before {at} are not counted")
         });
-        Ok(self.missing_in(&blocks, query).into_iter().chain(stopped).reduce(|left, right| left + "; " + &right))
+        Ok(self
+            .missing_in(&blocks, query)
+            .into_iter()
+            .chain(stopped)
+            .reduce(|left, right| left + "; " + &right))
     }
 }
 
@@ -118,30 +145,70 @@ impl Store {
         let mut alerts: Vec<HistoryAlert> = Vec::new();
         let stopped_at = search(&blocks, query, &[], time_max, |block, part, rows| {
             let count = rows.len().min(query.limit - alerts.len());
-            let rows = if query.is_oldest_first { &rows[..count] } else { &rows[rows.len() - count..] };
-            let mut found = block.read(|reader| self.read_rows(reader, rows, part))?.unwrap_or_default();
+            let rows = if query.is_oldest_first {
+                &rows[..count]
+            } else {
+                &rows[rows.len() - count..]
+            };
+            let mut found = block
+                .read(|reader| self.read_rows(reader, rows, part))?
+                .unwrap_or_default();
             if !query.is_oldest_first {
                 found.reverse();
             }
             alerts.extend(found);
-            Ok(if alerts.len() < query.limit { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
+            Ok(if alerts.len() < query.limit {
+                ControlFlow::Continue(())
+            } else {
+                ControlFlow::Break(())
+            })
         })?;
-        let next_cursor = alerts.last().filter(|_| alerts.len() >= query.limit).map(|it| it.cursor).or(stopped_at);
+        let next_cursor = alerts
+            .last()
+            .filter(|_| alerts.len() >= query.limit)
+            .map(|it| it.cursor)
+            .or(stopped_at);
         let searched = match query.is_oldest_first {
-            true => Query { cursor: next_cursor.or(query.cursor), ..query.clone() },
-            false => Query { after: next_cursor.or(query.after), ..query.clone() },
+            true => Query {
+                cursor: next_cursor.or(query.cursor),
+                ..query.clone()
+            },
+            false => Query {
+                after: next_cursor.or(query.after),
+                ..query.clone()
+            },
         };
         let missing = self.missing_in(&blocks, &searched);
-        let head = blocks.iter().rev().find_map(|block| block.summary.ends).map(|(_, newest)| newest.into());
-        Ok(Page { alerts, next_cursor, head, missing })
+        let head = blocks
+            .iter()
+            .rev()
+            .find_map(|block| block.summary.ends)
+            .map(|(_, newest)| newest.into());
+        Ok(Page {
+            alerts,
+            next_cursor,
+            head,
+            missing,
+        })
     }
 
     /// Returns the alerts in these rows of a block, which are in ascending order.
-    fn read_rows(&self, reader: &mut Reader, rows: &[u32], part: Part) -> io::Result<Vec<HistoryAlert>> {
-        if let Some(alerts) = lock(&self.cache).get(rows.iter().map(|row| part.keys[*row as usize])) {
+    fn read_rows(
+        &self,
+        reader: &mut Reader,
+        rows: &[u32],
+        part: Part,
+    ) -> io::Result<Vec<HistoryAlert>> {
+        if let Some(alerts) = lock(&self.cache).get(rows.iter().map(|row| part.keys[*row as usize]))
+        {
             return Ok(alerts);
         }
-        let alerts = Vec::from_iter(reader.alerts_of(part, rows)?.into_iter().map(|(_, alert)| alert.into()));
+        let alerts = Vec::from_iter(
+            reader
+                .alerts_of(part, rows)?
+                .into_iter()
+                .map(|(_, alert)| alert.into()),
+        );
         let evicted = lock(&self.cache).add(&alerts);
         lock(&self.stats).cache_evictions += evicted;
         Ok(alerts)
@@ -149,8 +216,16 @@ impl Store {
 
     /// Describes the alerts that a search in these blocks has lacked, also because it found them damaged.
     fn missing_in(&self, blocks: &[Arc<Block>], query: &Query) -> Option<String> {
-        let intact = blocks.iter().filter(|block| !block.is_damaged()).map(|block| block.span());
-        describe(self.segments.retention.gaps_between(intact.chain(self.queue.out_of_reach().map(Span::at))), query)
+        let intact = blocks
+            .iter()
+            .filter(|block| !block.is_damaged())
+            .map(|block| block.span());
+        describe(
+            self.segments
+                .retention
+                .gaps_between(intact.chain(self.queue.out_of_reach().map(Span::at))),
+            query,
+        )
     }
 }
 
@@ -173,15 +248,27 @@ fn search(
     let names: Vec<_> = query.filter.columns().collect();
     let wanted = blocks.iter().rev().filter_map(|block| {
         let (oldest, newest) = block.summary.ends?;
-        let last = Cursor::from(if query.is_oldest_first { newest } else { oldest });
+        let last = Cursor::from(if query.is_oldest_first {
+            newest
+        } else {
+            oldest
+        });
         (!query.is_before(newest.into()) && !query.is_after(oldest.into())).then_some((block, last))
     });
-    let wanted: &[_] = &if query.is_oldest_first { Vec::from_iter(wanted.rev()) } else { Vec::from_iter(wanted) };
+    let wanted: &[_] = &if query.is_oldest_first {
+        Vec::from_iter(wanted.rev())
+    } else {
+        Vec::from_iter(wanted)
+    };
     let read = &|block: &Block| {
         block.read(|reader| {
             let part = reader.part(&names)?;
             let rows = query.filter.select(&part, query.rows_within(&part.keys));
-            Ok(if rows.is_empty() { None } else { Some((rows, reader.add_columns(part, columns)?)) })
+            Ok(if rows.is_empty() {
+                None
+            } else {
+                Some((rows, reader.add_columns(part, columns)?))
+            })
         })
     };
     thread::scope(|scope| {

@@ -40,9 +40,19 @@ pub(crate) struct Segment {
 impl Segment {
     fn new(file: Arc<BlockFile>, blocks: Vec<Arc<Block>>, is_intact: bool) -> Arc<Self> {
         let ends = blocks.first().zip(blocks.last());
-        let span = ends.map(|(first, last)| Span { after: first.span().after, through: last.span().through });
+        let span = ends.map(|(first, last)| Span {
+            after: first.span().after,
+            through: last.span().through,
+        });
         let bytes = blocks.iter().map(|block| block.length).sum();
-        Arc::new(Self { span: span.unwrap_or_default(), blocks, bytes, usage: OnceLock::new(), file, is_intact })
+        Arc::new(Self {
+            span: span.unwrap_or_default(),
+            blocks,
+            bytes,
+            usage: OnceLock::new(),
+            file,
+            is_intact,
+        })
     }
 }
 
@@ -66,7 +76,9 @@ impl Segments {
     /// after a crash.
     pub(crate) fn open(directory: &Path, retention: Retention) -> Result<Self, HistoryError> {
         let failed = |error| HistoryError::file(directory, error);
-        let locked = fs::create_dir_all(directory).and_then(|()| File::open(directory)).map_err(failed)?;
+        let locked = fs::create_dir_all(directory)
+            .and_then(|()| File::open(directory))
+            .map_err(failed)?;
         // Some network file systems lock no directories.
         if let Err(TryLockError::WouldBlock) = locked.try_lock() {
             return Err(HistoryError::file(directory, DiskError::InUse));
@@ -75,7 +87,9 @@ impl Segments {
         for entry in fs::read_dir(directory).map_err(failed)? {
             let path = entry.map_err(failed)?.path();
             match path.extension().and_then(|extension| extension.to_str()) {
-                Some(EXTENSION) => found.push(scan(&path).map_err(|error| HistoryError::file(&path, error))?),
+                Some(EXTENSION) => {
+                    found.push(scan(&path).map_err(|error| HistoryError::file(&path, error))?)
+                }
                 // A backup may be read-only.
                 Some(PARTIAL) => drop(fs::remove_file(&path)),
                 Some(_) | None => {}
@@ -84,8 +98,14 @@ impl Segments {
         found.sort_by_key(|segment| (segment.span.after, std::cmp::Reverse(segment.span.through)));
         let (mut list, mut others) = (Vec::<Arc<Segment>>::new(), Vec::new());
         for segment in found {
-            let is_next = list.last().is_none_or(|last| last.span.through <= segment.span.after);
-            if is_next { list.push(segment) } else { others.push(segment) }
+            let is_next = list
+                .last()
+                .is_none_or(|last| last.span.through <= segment.span.after);
+            if is_next {
+                list.push(segment)
+            } else {
+                others.push(segment)
+            }
         }
         let (list, progress_at) = (Mutex::new(list), Arc::new(Mutex::new(Instant::now())));
         let segments = Self {
@@ -114,22 +134,39 @@ impl Segments {
 
     /// Returns the blocks that are not known to be damaged, oldest first.
     pub(crate) fn blocks(&self) -> Vec<Arc<Block>> {
-        lock(&self.list).iter().flat_map(|it| &it.blocks).filter(|block| !block.is_damaged()).cloned().collect()
+        lock(&self.list)
+            .iter()
+            .flat_map(|it| &it.blocks)
+            .filter(|block| !block.is_damaged())
+            .cloned()
+            .collect()
     }
 
     /// Adds those alerts of the blocks that lie neither in a segment nor in one of the `reserved` spans.
-    pub(crate) fn insert(&self, blocks: &[Arc<Block>], reserved: &[Span]) -> Result<(), HistoryError> {
+    pub(crate) fn insert(
+        &self,
+        blocks: &[Arc<Block>],
+        reserved: &[Span],
+    ) -> Result<(), HistoryError> {
         let _changing = lock(&self.changing);
         self.remove_damaged_blocks()?;
         let end = Span::at(Span::ALL.through);
-        let known = self.list().into_iter().map(|segment| segment.span).chain(reserved.iter().copied()).chain([end]);
+        let known = self
+            .list()
+            .into_iter()
+            .map(|segment| segment.span)
+            .chain(reserved.iter().copied())
+            .chain([end]);
         for hole in Span::between(known.collect()) {
             let (mut new, mut bytes) = (Vec::new(), 0);
             for block in blocks.iter().filter(|block| block.span().overlaps(hole)) {
                 new.push(Arc::clone(block));
                 bytes += block.length;
                 if bytes >= self.retention.segment_bytes() {
-                    self.replace(&[], &self.rewrite(&std::mem::take(&mut new), hole, |_| true)?)?;
+                    self.replace(
+                        &[],
+                        &self.rewrite(&std::mem::take(&mut new), hole, |_| true)?,
+                    )?;
                     bytes = 0;
                 }
             }
@@ -140,9 +177,12 @@ impl Segments {
 
     /// Call it with `changing` locked.
     pub(crate) fn remove_damaged_blocks(&self) -> Result<(), HistoryError> {
-        let mut damaged =
-            self.list().into_iter().filter(|it| !it.is_intact || it.blocks.iter().any(|it| it.is_damaged()));
-        damaged.try_for_each(|segment| self.replace(std::slice::from_ref(&segment), &segment.blocks))
+        let mut damaged = self
+            .list()
+            .into_iter()
+            .filter(|it| !it.is_intact || it.blocks.iter().any(|it| it.is_damaged()));
+        damaged
+            .try_for_each(|segment| self.replace(std::slice::from_ref(&segment), &segment.blocks))
     }
 
     /// Returns blocks with those alerts of the span that are kept.
@@ -155,22 +195,33 @@ impl Segments {
         let mut writer = BlockWriter::new(ArchiveCursor::default(), self.retention.block_bytes());
         for block in blocks {
             *lock(&self.progress_at) = Instant::now();
-            let Some(entries) = block.read(|reader| reader.entries())? else { continue };
-            let kept = (0..).zip(&entries).filter(|(_, entry)| span.contains(entry.cursor) && is_kept(entry));
+            let Some(entries) = block.read(|reader| reader.entries())? else {
+                continue;
+            };
+            let kept = (0..)
+                .zip(&entries)
+                .filter(|(_, entry)| span.contains(entry.cursor) && is_kept(entry));
             let rows: Vec<u32> = kept.map(|(row, _)| row).collect();
-            let part =
-                Span { after: block.span().after.max(span.after), through: block.span().through.min(span.through) };
+            let part = Span {
+                after: block.span().after.max(span.after),
+                through: block.span().through.min(span.through),
+            };
             let is_small = block.length < SMALL_BLOCK_BYTES && rows.len() < ROWS_MAX / 4;
             if rows.len() == entries.len() && part == block.span() && !is_small {
                 writer.jump_to(part.through);
                 writer.blocks.push(Arc::clone(block));
                 continue;
             }
-            let Some(alerts) = block.read(|reader| reader.alerts(&rows))? else { continue };
-            if writer.span() == Span::default() || writer.span().through.number != part.after.number {
+            let Some(alerts) = block.read(|reader| reader.alerts(&rows))? else {
+                continue;
+            };
+            if writer.span() == Span::default() || writer.span().through.number != part.after.number
+            {
                 writer.jump_to(part.after);
             }
-            alerts.into_iter().for_each(|(cursor, alert)| drop(writer.push(&Row::of_alert(cursor, alert))));
+            alerts
+                .into_iter()
+                .for_each(|(cursor, alert)| drop(writer.push(&Row::of_alert(cursor, alert))));
             writer.extend_to(part.through);
         }
         writer.finish_block();
@@ -179,27 +230,49 @@ impl Segments {
 
     /// Writes the blocks that are intact, which are in ascending order, and then removes the old segments. Call it with
     /// `changing` locked.
-    pub(crate) fn replace(&self, old: &[Arc<Segment>], blocks: &[Arc<Block>]) -> Result<(), HistoryError> {
+    pub(crate) fn replace(
+        &self,
+        old: &[Arc<Segment>],
+        blocks: &[Arc<Block>],
+    ) -> Result<(), HistoryError> {
         let mut intact = Vec::new();
         for block in blocks {
-            intact.extend(block.read(|reader| reader.verify())?.map(|bytes| (block, bytes)));
+            intact.extend(
+                block
+                    .read(|reader| reader.verify())?
+                    .map(|bytes| (block, bytes)),
+            );
         }
         let mut new = Vec::new();
-        for run in intact.chunk_by(|(left, _), (right, _)| left.span().through.number == right.span().after.number) {
+        for run in intact.chunk_by(|(left, _), (right, _)| {
+            left.span().through.number == right.span().after.number
+        }) {
             let UnixMillis(after) = run[0].0.span().after.received_at;
-            let path = self.directory.join(format!("{after:013}-{}.{EXTENSION}", uuid::Uuid::new_v4().simple()));
+            let path = self.directory.join(format!(
+                "{after:013}-{}.{EXTENSION}",
+                uuid::Uuid::new_v4().simple()
+            ));
             // Until all files are written, an error deletes them.
-            let file = Arc::new(BlockFile { path, is_obsolete: AtomicBool::new(true) });
+            let file = Arc::new(BlockFile {
+                path,
+                is_obsolete: AtomicBool::new(true),
+            });
             self.write_file(&file.path, run.iter().map(|(_, bytes)| &**bytes))?;
             let mut end = 0;
             let blocks = run.iter().map(|(block, _)| {
                 end += block.length;
-                Arc::new(Block::at(block.summary, block.length, Location::File(Arc::clone(&file), end - block.length)))
+                Arc::new(Block::at(
+                    block.summary,
+                    block.length,
+                    Location::File(Arc::clone(&file), end - block.length),
+                ))
             });
             new.push(Segment::new(Arc::clone(&file), blocks.collect(), true));
         }
-        new.iter().for_each(|segment| segment.file.is_obsolete.store(false, Ordering::Relaxed));
-        old.iter().for_each(|segment| segment.file.is_obsolete.store(true, Ordering::Relaxed));
+        new.iter()
+            .for_each(|segment| segment.file.is_obsolete.store(false, Ordering::Relaxed));
+        old.iter()
+            .for_each(|segment| segment.file.is_obsolete.store(true, Ordering::Relaxed));
         let mut list = lock(&self.list);
         list.retain(|segment| !old.iter().any(|old| Arc::ptr_eq(old, segment)));
         list.extend(new);
@@ -235,7 +308,11 @@ impl Segments {
 
     /// Renames the segments with alerts of a later time, so that the history ignores them. Returns whether there were any.
     pub(crate) fn set_aside_after(self, now: UnixMillis) -> Result<bool, HistoryError> {
-        let later: Vec<_> = self.list().into_iter().filter(|it| it.span.through.received_at > now).collect();
+        let later: Vec<_> = self
+            .list()
+            .into_iter()
+            .filter(|it| it.span.through.received_at > now)
+            .collect();
         for path in later.iter().map(|segment| &segment.file.path) {
             let aside = path.with_added_extension("later");
             fs::rename(path, &aside).map_err(|error| HistoryError::file(path, error))?;
@@ -247,7 +324,10 @@ impl Segments {
 
 /// Reads the headers in a file.
 fn scan(path: &Path) -> io::Result<Arc<Segment>> {
-    let file = Arc::new(BlockFile { path: path.to_owned(), is_obsolete: AtomicBool::new(false) });
+    let file = Arc::new(BlockFile {
+        path: path.to_owned(),
+        is_obsolete: AtomicBool::new(false),
+    });
     let length = fs::metadata(path)?.len();
     let (mut blocks, mut offset, mut content) = (Vec::new(), 0, None);
     while offset < length {
@@ -259,7 +339,8 @@ fn scan(path: &Path) -> io::Result<Arc<Segment>> {
             Err(error) if block::is_damage(&error) => {
                 tracing::error!(path = %path.display(), offset, %error, "a block of the history is damaged");
                 let content = content.get_or_insert_with(|| fs::read(path).unwrap_or_default());
-                let mut starts = memchr::memmem::find_iter(content, &MAGIC).map(|start| start as u64);
+                let mut starts =
+                    memchr::memmem::find_iter(content, &MAGIC).map(|start| start as u64);
                 offset = starts.find(|start| *start > offset).unwrap_or(length);
             }
             Err(error) => return Err(error),

@@ -53,11 +53,21 @@ impl SeriesLabels {
 
     fn without_places(self) -> Self {
         let other = || OTHER.to_owned();
-        Self { hostname: other(), k8s_ns_name: other(), k8s_pod_name: other(), tags: other(), ..self }
+        Self {
+            hostname: other(),
+            k8s_ns_name: other(),
+            k8s_pod_name: other(),
+            tags: other(),
+            ..self
+        }
     }
 
     fn without_names(self) -> Self {
-        Self { rule: OTHER.to_owned(), source: OTHER.to_owned(), ..self.without_places() }
+        Self {
+            rule: OTHER.to_owned(),
+            source: OTHER.to_owned(),
+            ..self.without_places()
+        }
     }
 }
 
@@ -91,14 +101,20 @@ pub(crate) struct SeriesTable {
 impl SeriesTable {
     /// Begins at zero if the file is missing or damaged, because it only affects dashboards.
     pub(crate) fn read(path: &Path) -> Self {
-        let Ok(bytes) = std::fs::read(path) else { return Self::default() };
-        let intact =
-            bytes.split_last_chunk().filter(|(rest, checksum)| crc32fast::hash(rest).to_le_bytes() == **checksum);
+        let Ok(bytes) = std::fs::read(path) else {
+            return Self::default();
+        };
+        let intact = bytes
+            .split_last_chunk()
+            .filter(|(rest, checksum)| crc32fast::hash(rest).to_le_bytes() == **checksum);
         let table = intact.and_then(|(bytes, _)| postcard::from_bytes(bytes).ok()).unwrap_or_else(|| {
             tracing::warn!(path = %path.display(), "counts of alerts are damaged, and begin at zero");
             Self::default()
         });
-        Self { file_bytes: bytes.len() as u64, ..table }
+        Self {
+            file_bytes: bytes.len() as u64,
+            ..table
+        }
     }
 
     pub(crate) fn encode(&mut self) -> Vec<u8> {
@@ -111,17 +127,41 @@ impl SeriesTable {
     /// Counts the next alerts, unless that was done before a crash.
     pub(crate) fn count(&mut self, alerts: &[(ArchiveCursor, AlertView<'_>)]) {
         let mut counts = FxHashMap::<_, SeriesCount>::default();
-        for (cursor, alert) in &alerts[alerts.partition_point(|(cursor, _)| *cursor <= self.through)..] {
-            let texts =
-                [alert.rule, alert.hostname, alert.source, alert.text("k8s.ns.name"), alert.text("k8s.pod.name")];
-            let count = counts.entry((texts, alert.priority.number(), &alert.tags)).or_default();
-            *count = SeriesCount { alerts: count.alerts + 1, last_at: cursor.received_at };
+        for (cursor, alert) in
+            &alerts[alerts.partition_point(|(cursor, _)| *cursor <= self.through)..]
+        {
+            let texts = [
+                alert.rule,
+                alert.hostname,
+                alert.source,
+                alert.text("k8s.ns.name"),
+                alert.text("k8s.pod.name"),
+            ];
+            let count = counts
+                .entry((texts, alert.priority.number(), &alert.tags))
+                .or_default();
+            *count = SeriesCount {
+                alerts: count.alerts + 1,
+                last_at: cursor.received_at,
+            };
             self.through = *cursor;
         }
         for ((texts, priority, tags), more) in counts {
             let [rule, hostname, source, k8s_ns_name, k8s_pod_name] = texts.map(label);
-            let tags = if tags.is_empty() { String::new() } else { label(&[",", &tags.join(","), ","].concat()) };
-            let labels = SeriesLabels { rule, priority, hostname, source, k8s_ns_name, k8s_pod_name, tags };
+            let tags = if tags.is_empty() {
+                String::new()
+            } else {
+                label(&[",", &tags.join(","), ","].concat())
+            };
+            let labels = SeriesLabels {
+                rule,
+                priority,
+                hostname,
+                source,
+                k8s_ns_name,
+                k8s_pod_name,
+                tags,
+            };
             let count = match self.counts.get_mut(&labels) {
                 Some(count) => count,
                 None => {
@@ -129,7 +169,10 @@ impl SeriesTable {
                     self.counts.entry(labels).or_default()
                 }
             };
-            *count = SeriesCount { alerts: count.alerts + more.alerts, last_at: count.last_at.max(more.last_at) };
+            *count = SeriesCount {
+                alerts: count.alerts + more.alerts,
+                last_at: count.last_at.max(more.last_at),
+            };
         }
     }
 
@@ -139,7 +182,11 @@ impl SeriesTable {
         }
         self.overflow += alerts;
         let labels = labels.without_places();
-        if self.has_room_for(&labels, SERIES_WITH_OVERFLOW_MAX) { labels } else { labels.without_names() }
+        if self.has_room_for(&labels, SERIES_WITH_OVERFLOW_MAX) {
+            labels
+        } else {
+            labels.without_names()
+        }
     }
 
     fn has_room_for(&self, labels: &SeriesLabels, series_max: usize) -> bool {
@@ -148,7 +195,9 @@ impl SeriesTable {
 
     /// Removes the series without new alerts for too long.
     pub(crate) fn remove_idle(&mut self, now: UnixMillis) {
-        self.counts.retain(|_, count| Duration::from_millis(now.since_ms(count.last_at)) <= SERIES_IDLE_MAX);
+        self.counts.retain(|_, count| {
+            Duration::from_millis(now.since_ms(count.last_at)) <= SERIES_IDLE_MAX
+        });
     }
 }
 
@@ -173,7 +222,13 @@ mod tests {
             ],
             tags: vec!["a", "b"],
         };
-        table.count(&[(ArchiveCursor { received_at: at, ..ArchiveCursor::default() }, alert)]);
+        table.count(&[(
+            ArchiveCursor {
+                received_at: at,
+                ..ArchiveCursor::default()
+            },
+            alert,
+        )]);
     }
 
     #[test]
@@ -188,8 +243,20 @@ mod tests {
             tags: ",a,b,".to_owned(),
         };
         let mut table = SeriesTable::default();
-        [1, 2, 1, 2].into_iter().for_each(|at| count(&mut table, UnixMillis(at), "Shell", "web-0"));
-        assert_eq!(table.counts, [(expected, SeriesCount { alerts: 2, last_at: UnixMillis(2) })].into());
+        [1, 2, 1, 2]
+            .into_iter()
+            .for_each(|at| count(&mut table, UnixMillis(at), "Shell", "web-0"));
+        assert_eq!(
+            table.counts,
+            [(
+                expected,
+                SeriesCount {
+                    alerts: 2,
+                    last_at: UnixMillis(2)
+                }
+            )]
+            .into()
+        );
     }
 
     #[test]
@@ -197,11 +264,28 @@ mod tests {
         let mut table = SeriesTable::default();
         let total = SERIES_WITH_OVERFLOW_MAX as u64 + 500;
         for (at, n) in (1..).zip((0..total).chain([0])) {
-            count(&mut table, UnixMillis(at), &format!("rule {n}"), &format!("pod {n}"));
+            count(
+                &mut table,
+                UnixMillis(at),
+                &format!("rule {n}"),
+                &format!("pod {n}"),
+            );
         }
         assert_eq!(table.counts.len(), SERIES_WITH_OVERFLOW_MAX + 1);
-        assert_eq!(table.counts.values().map(|count| count.alerts).sum::<u64>(), total + 1);
-        assert_eq!(table.counts.iter().find(|(labels, _)| labels.k8s_pod_name == "pod 0").unwrap().1.alerts, 2);
+        assert_eq!(
+            table.counts.values().map(|count| count.alerts).sum::<u64>(),
+            total + 1
+        );
+        assert_eq!(
+            table
+                .counts
+                .iter()
+                .find(|(labels, _)| labels.k8s_pod_name == "pod 0")
+                .unwrap()
+                .1
+                .alerts,
+            2
+        );
         assert_eq!(table.overflow, total - SERIES_MAX as u64);
     }
 
@@ -211,6 +295,13 @@ mod tests {
         count(&mut table, UnixMillis(1), "old", "");
         count(&mut table, UnixMillis(1).plus(SERIES_IDLE_MAX), "new", "");
         table.remove_idle(UnixMillis(2).plus(SERIES_IDLE_MAX));
-        assert_eq!(table.counts.keys().map(|labels| &*labels.rule).collect::<Vec<_>>(), ["new"]);
+        assert_eq!(
+            table
+                .counts
+                .keys()
+                .map(|labels| &*labels.rule)
+                .collect::<Vec<_>>(),
+            ["new"]
+        );
     }
 }

@@ -18,7 +18,9 @@ impl Usage {
 
     /// Subtracts an alert. Returns false if nothing was left of its sender.
     pub(super) fn take(&mut self, entry: &Entry) -> bool {
-        let Some(bytes) = self.0.get_mut(&entry.sender) else { return false };
+        let Some(bytes) = self.0.get_mut(&entry.sender) else {
+            return false;
+        };
         let left = &mut bytes[class(entry)];
         let is_taken = *left > 0;
         *left = left.saturating_sub(entry.size);
@@ -28,7 +30,10 @@ impl Usage {
     fn merge(&mut self, other: &Self) {
         for (sender, more) in &other.0 {
             let bytes = self.0.entry(sender.clone()).or_default();
-            bytes.iter_mut().zip(more).for_each(|(bytes, more)| *bytes += more);
+            bytes
+                .iter_mut()
+                .zip(more)
+                .for_each(|(bytes, more)| *bytes += more);
         }
     }
 
@@ -37,7 +42,10 @@ impl Usage {
     }
 
     pub(super) fn largest_sender(&self) -> Option<&Sender> {
-        self.0.iter().max_by_key(|(_, bytes)| bytes.iter().sum::<u64>()).map(|(sender, _)| sender)
+        self.0
+            .iter()
+            .max_by_key(|(_, bytes)| bytes.iter().sum::<u64>())
+            .map(|(sender, _)| sender)
     }
 }
 
@@ -50,7 +58,10 @@ fn class(entry: &Entry) -> usize {
 pub(super) fn excess(parts: &[&Usage], bytes_max: u64) -> Vec<Usage> {
     let mut total = Usage::default();
     parts.iter().for_each(|part| total.merge(part));
-    let share = fair_share(total.0.values().map(|bytes| bytes.iter().sum()).collect(), bytes_max);
+    let share = fair_share(
+        total.0.values().map(|bytes| bytes.iter().sum()).collect(),
+        bytes_max,
+    );
     let mut left = total.0;
     for bytes in left.values_mut() {
         let mut excess = bytes.iter().sum::<u64>().saturating_sub(share);
@@ -62,10 +73,15 @@ pub(super) fn excess(parts: &[&Usage], bytes_max: u64) -> Vec<Usage> {
     let mut excess_of = |(sender, bytes): (&Sender, &[u64; 2])| {
         let left = left.get_mut(sender)?;
         let taken = [left[0].min(bytes[0]), left[1].min(bytes[1])];
-        left.iter_mut().zip(taken).for_each(|(left, taken)| *left -= taken);
+        left.iter_mut()
+            .zip(taken)
+            .for_each(|(left, taken)| *left -= taken);
         (taken != [0, 0]).then(|| (sender.clone(), taken))
     };
-    parts.iter().map(|part| Usage(part.0.iter().filter_map(&mut excess_of).collect())).collect()
+    parts
+        .iter()
+        .map(|part| Usage(part.0.iter().filter_map(&mut excess_of).collect()))
+        .collect()
 }
 
 /// The largest share with which the sum of all usages, each limited to this share, is at most `bytes_max`.
@@ -93,7 +109,10 @@ mod tests {
         let entry = |text: &str| {
             let (sender, bytes) = text.split_once(':').unwrap();
             let (other, critical) = bytes.split_once('+').unwrap();
-            (agent(sender), [other.parse().unwrap(), critical.parse().unwrap()])
+            (
+                agent(sender),
+                [other.parse().unwrap(), critical.parse().unwrap()],
+            )
         };
         Usage(part.split_whitespace().map(entry).collect())
     }
@@ -102,15 +121,26 @@ mod tests {
     fn check(parts: &[&str], bytes_max: u64, expected: &[&str]) {
         let parts: Vec<_> = parts.iter().map(|part| usage(part)).collect();
         let expected: Vec<_> = expected.iter().map(|part| usage(part)).collect();
-        assert_eq!(excess(&parts.iter().collect::<Vec<_>>(), bytes_max), expected);
+        assert_eq!(
+            excess(&parts.iter().collect::<Vec<_>>(), bytes_max),
+            expected
+        );
     }
 
     #[test]
     fn largest_senders_lose_their_oldest_alerts() {
         check(&["a:50+0 b:50+0"], 100, &[""]);
         check(&["a:50+0 b:5+0", "a:50+0 b:5+0"], 60, &["a:50+0", ""]);
-        check(&["b:9+0", "a:90+0", "a:90+0 c:9+0"], 98, &["", "a:90+0", "a:10+0"]);
-        check(&["a:40+0 b:40+0 c:10+0", "a:40+0 b:20+0"], 90, &["a:40+0 b:20+0", ""]);
+        check(
+            &["b:9+0", "a:90+0", "a:90+0 c:9+0"],
+            98,
+            &["", "a:90+0", "a:10+0"],
+        );
+        check(
+            &["a:40+0 b:40+0 c:10+0", "a:40+0 b:20+0"],
+            90,
+            &["a:40+0 b:20+0", ""],
+        );
         check(&["a:10+0", "b:10+0"], 0, &["a:10+0", "b:10+0"]);
     }
 

@@ -43,11 +43,17 @@ impl Store {
     pub(crate) fn open(data_dir: &Path, retention: Retention) -> Result<Self, HistoryError> {
         let segments = Segments::open(&data_dir.join(DIRECTORY), retention)?;
         conversion::convert(data_dir, &segments)?;
-        let head = segments.list().last().map(|segment| segment.span.through).unwrap_or_default();
+        let head = segments
+            .list()
+            .last()
+            .map(|segment| segment.span.through)
+            .unwrap_or_default();
         let store = Self {
             recent: Mutex::new(BlockWriter::new(head, retention.block_bytes())),
             queue: Queue::new(head, Arc::clone(&segments.progress_at)),
-            series: Mutex::new(SeriesTable::read(&segments.directory.join(series::FILE_NAME))),
+            series: Mutex::new(SeriesTable::read(
+                &segments.directory.join(series::FILE_NAME),
+            )),
             cache: Mutex::default(),
             stats: Mutex::default(),
             segments,
@@ -61,7 +67,9 @@ impl Store {
         let mut recent = lock(&self.recent);
         let mut skipped = 0;
         let alerts = rows.iter().filter_map(|row| {
-            if recent.span() == Span::default() || row.before().number > recent.span().through.number {
+            if recent.span() == Span::default()
+                || row.before().number > recent.span().through.number
+            {
                 skipped += row.before().number - recent.span().through.number;
                 recent.jump_to(row.before());
             }
@@ -76,7 +84,10 @@ impl Store {
     /// Continues after this position, and returns the number of alerts that are missing up to there.
     pub(crate) fn skip_to(&self, latest: ArchiveCursor) -> u64 {
         let mut recent = lock(&self.recent);
-        let skipped = Span { after: recent.span().through, through: latest };
+        let skipped = Span {
+            after: recent.span().through,
+            through: latest,
+        };
         if skipped.after < latest && skipped.after.number < latest.number {
             recent.jump_to(latest);
             return skipped.alerts();
@@ -93,11 +104,18 @@ impl Store {
     pub(crate) fn write(&self, must_flush: bool, now: UnixMillis) -> Result<(), HistoryError> {
         let retention = &self.segments.retention;
         let mut recent = lock(&self.recent);
-        let oldest = recent.blocks.iter().find_map(|block| block.summary.ends).map(|(oldest, _)| oldest);
+        let oldest = recent
+            .blocks
+            .iter()
+            .find_map(|block| block.summary.ends)
+            .map(|(oldest, _)| oldest);
         let oldest = oldest.or(recent.cursors().first().copied());
-        if must_flush || oldest.is_some_and(|oldest| retention.is_overdue(oldest.received_at, now)) {
+        if must_flush || oldest.is_some_and(|oldest| retention.is_overdue(oldest.received_at, now))
+        {
             recent.finish_block();
-        } else if recent.blocks.iter().map(|block| block.length).sum::<u64>() < retention.segment_bytes() {
+        } else if recent.blocks.iter().map(|block| block.length).sum::<u64>()
+            < retention.segment_bytes()
+        {
             return Ok(());
         }
         let blocks = recent.blocks.clone();
@@ -107,7 +125,8 @@ impl Store {
         }
         // First the counts: alerts in a segment are not counted again after a crash.
         let series = lock(&self.series).encode();
-        self.segments.write_file(&self.segments.directory.join(series::FILE_NAME), [&*series])?;
+        self.segments
+            .write_file(&self.segments.directory.join(series::FILE_NAME), [&*series])?;
         let _changing = lock(&self.segments.changing);
         self.segments.replace(&[], &blocks)?;
         lock(&self.recent).blocks.clear();
@@ -127,8 +146,16 @@ impl Store {
     /// Adds the alerts of these blocks that lie in gaps.
     pub(crate) fn fill_gaps(&self, blocks: &[Arc<Block>]) -> Result<(), HistoryError> {
         let recent = lock(&self.recent);
-        let later = Span { after: recent.span().after, through: Span::ALL.through };
-        let reserved: Vec<_> = recent.blocks.iter().map(|block| block.span()).chain([later]).collect();
+        let later = Span {
+            after: recent.span().after,
+            through: Span::ALL.through,
+        };
+        let reserved: Vec<_> = recent
+            .blocks
+            .iter()
+            .map(|block| block.span())
+            .chain([later])
+            .collect();
         drop(recent);
         self.segments.insert(blocks, &reserved)?;
         self.trim(std::time::SystemTime::now().into())?;
@@ -167,20 +194,44 @@ impl Store {
     fn gaps_until(&self, latest: Option<ArchiveCursor>) -> Vec<Span> {
         let recent = lock(&self.recent);
         let blocks = self.finished_blocks(&recent);
-        let spans = blocks.iter().map(|block| block.span()).chain([recent.span()]).chain(latest.map(Span::at));
+        let spans = blocks
+            .iter()
+            .map(|block| block.span())
+            .chain([recent.span()])
+            .chain(latest.map(Span::at));
         drop(recent);
         self.segments.retention.gaps_between(spans)
     }
 
     pub(crate) fn update_totals(&self) {
-        let bytes =
-            self.segments.list().iter().map(|segment| segment.bytes).sum::<u64>() + lock(&self.series).file_bytes;
+        let bytes = self
+            .segments
+            .list()
+            .iter()
+            .map(|segment| segment.bytes)
+            .sum::<u64>()
+            + lock(&self.series).file_bytes;
         let missing = self.gaps().iter().map(|gap| gap.alerts()).sum();
         let recent = lock(&self.recent);
         let blocks = self.finished_blocks(&recent);
-        let records = blocks.iter().map(|block| block.summary.rows).sum::<u64>() + recent.cursors().len() as u64;
-        let newest = blocks.iter().rev().find_map(|block| block.summary.ends).map(|(_, newest)| newest);
-        let head = recent.cursors().last().copied().or(newest).map(Cursor::from);
-        lock(&self.stats).totals = Totals { records, bytes, head, missing };
+        let records = blocks.iter().map(|block| block.summary.rows).sum::<u64>()
+            + recent.cursors().len() as u64;
+        let newest = blocks
+            .iter()
+            .rev()
+            .find_map(|block| block.summary.ends)
+            .map(|(_, newest)| newest);
+        let head = recent
+            .cursors()
+            .last()
+            .copied()
+            .or(newest)
+            .map(Cursor::from);
+        lock(&self.stats).totals = Totals {
+            records,
+            bytes,
+            head,
+            missing,
+        };
     }
 }

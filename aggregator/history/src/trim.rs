@@ -40,7 +40,8 @@ impl Segments {
             self.remove_damaged_blocks()?;
             let segments = self.list();
             if let Some(segment) = segments.iter().find(is_overdue) {
-                let is_kept = |entry: &Entry| entry.cursor.received_at >= self.retention.oldest_kept(now);
+                let is_kept =
+                    |entry: &Entry| entry.cursor.received_at >= self.retention.oldest_kept(now);
                 removed.expired += self.retain(std::slice::from_ref(segment), is_kept)?;
             } else if let Some((at, mut excess)) = self.next_eviction(&segments, other_bytes)? {
                 removed.top_sender = excess.largest_sender().cloned();
@@ -60,23 +61,42 @@ impl Segments {
         other_bytes: u64,
     ) -> Result<Option<(usize, Usage)>, HistoryError> {
         // A new segment exists together with the two that it replaces, and the next one can be twice as large.
-        let bytes_max = self.retention.bytes_max.saturating_sub(other_bytes + 4 * self.retention.segment_bytes());
+        let bytes_max = self
+            .retention
+            .bytes_max
+            .saturating_sub(other_bytes + 4 * self.retention.segment_bytes());
         let bytes: u64 = segments.iter().map(|segment| segment.bytes).sum();
         if bytes <= bytes_max {
             return Ok(None);
         }
-        let usages = segments.iter().map(|segment| usage(segment)).collect::<Result<Vec<_>, _>>()?;
+        let usages = segments
+            .iter()
+            .map(|segment| usage(segment))
+            .collect::<Result<Vec<_>, _>>()?;
         // Shares are measured before compression. With less than the possible share, there are segments that lose much.
         let total: u64 = usages.iter().map(|usage| usage.total()).sum();
-        let total_max = u128::from(total) * u128::from(bytes_max - bytes_max / 8) / u128::from(bytes);
+        let total_max =
+            u128::from(total) * u128::from(bytes_max - bytes_max / 8) / u128::from(bytes);
         let excess = shares::excess(&usages, total_max.try_into().unwrap_or(u64::MAX));
-        let losers = excess.into_iter().enumerate().filter(|(_, excess)| excess.total() > 0);
-        Ok(losers.rev().max_by_key(|(at, excess)| excess.total() * 1000 / usages[*at].total()))
+        let losers = excess
+            .into_iter()
+            .enumerate()
+            .filter(|(_, excess)| excess.total() > 0);
+        Ok(losers
+            .rev()
+            .max_by_key(|(at, excess)| excess.total() * 1000 / usages[*at].total()))
     }
 
     /// Replaces segments by one without the alerts that are not kept, and returns their number.
-    fn retain(&self, old: &[Arc<Segment>], mut is_kept: impl FnMut(&Entry) -> bool) -> Result<u64, HistoryError> {
-        let blocks: Vec<_> = old.iter().flat_map(|segment| segment.blocks.clone()).collect();
+    fn retain(
+        &self,
+        old: &[Arc<Segment>],
+        mut is_kept: impl FnMut(&Entry) -> bool,
+    ) -> Result<u64, HistoryError> {
+        let blocks: Vec<_> = old
+            .iter()
+            .flat_map(|segment| segment.blocks.clone())
+            .collect();
         let mut removed = 0;
         let kept = self.rewrite(&blocks, Span::ALL, |entry| {
             let is_kept = is_kept(entry);
@@ -93,7 +113,11 @@ fn usage(segment: &Segment) -> Result<&Usage, HistoryError> {
     }
     let mut usage = Usage::default();
     for block in &segment.blocks {
-        block.read(|reader| reader.entries())?.iter().flatten().for_each(|entry| usage.add(entry));
+        block
+            .read(|reader| reader.entries())?
+            .iter()
+            .flatten()
+            .for_each(|entry| usage.add(entry));
     }
     Ok(segment.usage.get_or_init(|| usage))
 }

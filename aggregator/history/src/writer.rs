@@ -76,7 +76,10 @@ impl Writer {
             *lock(&self.store.segments.progress_at) = Instant::now();
             let written = self.store.write(must_flush, now);
             let must_retry = written.is_err() && !self.store.queue.is_closed();
-            let trimmed = self.store.trim(now).map(|removed| self.log_eviction(removed));
+            let trimmed = self
+                .store
+                .trim(now)
+                .map(|removed| self.log_eviction(removed));
             self.report(written.and(trimmed));
             if !must_retry {
                 return;
@@ -95,8 +98,13 @@ impl Writer {
     }
 
     fn log_eviction(&mut self, removed: Removed) {
-        let Some(sender) = removed.top_sender else { return };
-        if self.logged_at.is_none_or(|logged_at| logged_at.elapsed() >= EVICTION_LOG_INTERVAL) {
+        let Some(sender) = removed.top_sender else {
+            return;
+        };
+        if self
+            .logged_at
+            .is_none_or(|logged_at| logged_at.elapsed() >= EVICTION_LOG_INTERVAL)
+        {
             let evicted = lock(&self.store.stats).evicted_records;
             tracing::info!(
                 kind = sender.kind.name(),

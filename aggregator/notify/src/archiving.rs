@@ -30,10 +30,19 @@ pub async fn store_or_give_up(
     archive: &dyn Archive,
     alerts: &[ArchiveAlert],
 ) -> Result<Vec<RejectedAlert>, DeliveryError> {
-    let mut alerts: Vec<_> = alerts.iter().filter(|alert| archive.selects(alert)).cloned().collect();
+    let mut alerts: Vec<_> = alerts
+        .iter()
+        .filter(|alert| archive.selects(alert))
+        .cloned()
+        .collect();
     let rejected = store_once(archive, &alerts).await?;
-    let Some(RejectedAlert { alert_id, reason }) = rejected.first() else { return Ok(rejected) };
-    if store_out_of_order(archive, &test_alert(&alerts[0], alert_id)).await?.is_some() {
+    let Some(RejectedAlert { alert_id, reason }) = rejected.first() else {
+        return Ok(rejected);
+    };
+    if store_out_of_order(archive, &test_alert(&alerts[0], alert_id))
+        .await?
+        .is_some()
+    {
         return Err(DeliveryError::retryable(false, anyhow!("{reason}")));
     }
     let ids: BTreeSet<_> = rejected.iter().map(|alert| &alert.alert_id).collect();
@@ -49,11 +58,24 @@ pub async fn store_out_of_order(
     archive: &dyn Archive,
     alert: &ArchiveAlert,
 ) -> Result<Option<RejectedAlert>, DeliveryError> {
-    Ok(rejected_by(archive, std::slice::from_ref(alert), archive.store_out_of_order(alert)).await?.pop())
+    Ok(rejected_by(
+        archive,
+        std::slice::from_ref(alert),
+        archive.store_out_of_order(alert),
+    )
+    .await?
+    .pop())
 }
 
-async fn store_once(archive: &dyn Archive, alerts: &[ArchiveAlert]) -> Result<Vec<RejectedAlert>, DeliveryError> {
-    if alerts.is_empty() { Ok(Vec::new()) } else { rejected_by(archive, alerts, archive.store(alerts)).await }
+async fn store_once(
+    archive: &dyn Archive,
+    alerts: &[ArchiveAlert],
+) -> Result<Vec<RejectedAlert>, DeliveryError> {
+    if alerts.is_empty() {
+        Ok(Vec::new())
+    } else {
+        rejected_by(archive, alerts, archive.store(alerts)).await
+    }
 }
 
 /// Waits for an attempt to store `alerts`, within the time limit of the archive.
@@ -62,11 +84,18 @@ async fn rejected_by(
     alerts: &[ArchiveAlert],
     attempt: impl Future<Output = Result<Vec<RejectedAlert>, DeliveryError>>,
 ) -> Result<Vec<RejectedAlert>, DeliveryError> {
-    match (tokio::time::timeout(archive.timeout(), attempt).await, alerts) {
-        (Err(_), _) => Err(DeliveryError::retryable(true, anyhow!("the archive did not respond in time"))),
-        (Ok(Err(DeliveryError::Permanent { source })), [alert]) => {
-            Ok(vec![RejectedAlert { alert_id: alert.alert_id.to_string(), reason: format!("{source:#}") }])
-        }
+    match (
+        tokio::time::timeout(archive.timeout(), attempt).await,
+        alerts,
+    ) {
+        (Err(_), _) => Err(DeliveryError::retryable(
+            true,
+            anyhow!("the archive did not respond in time"),
+        )),
+        (Ok(Err(DeliveryError::Permanent { source })), [alert]) => Ok(vec![RejectedAlert {
+            alert_id: alert.alert_id.to_string(),
+            reason: format!("{source:#}"),
+        }]),
         (Ok(result), _) => result,
     }
 }
@@ -76,18 +105,31 @@ async fn rejected_by(
 /// It has the current time, because some services reject old alerts; and the fields that nearly all alerts have, because a
 /// server that rejects those accepts nothing.
 fn test_alert(first: &ArchiveAlert, rejected: &str) -> ArchiveAlert {
-    let message = format!("This archive has rejected alert {rejected}. If it is missing, the history has it.");
+    let message = format!(
+        "This archive has rejected alert {rejected}. If it is missing, the history has it."
+    );
     let now = UnixMillis::from(SystemTime::now());
     let mut alert = internal_alert(TEST_RULE, Priority::Informational, &message, now);
     let fields = &mut alert.fields;
-    fields.extend(COMMON_TEXTS.split(' ').map(|name| (name.into(), FieldValue::Text("tiercel".into()))));
-    fields.extend(COMMON_NUMBERS.split(' ').map(|name| (name.into(), FieldValue::Unsigned(0))));
+    fields.extend(
+        COMMON_TEXTS
+            .split(' ')
+            .map(|name| (name.into(), FieldValue::Text("tiercel".into()))),
+    );
+    fields.extend(
+        COMMON_NUMBERS
+            .split(' ')
+            .map(|name| (name.into(), FieldValue::Unsigned(0))),
+    );
     fields.push(("evt.time".into(), FieldValue::Unsigned(alert.time.0)));
     fields.sort_by(|(left, _), (right, _)| left.cmp(right));
     (alert.hostname, alert.tags) = ("tiercel".into(), ["test".into()].into());
     ArchiveAlert {
         incident: None,
-        alert_id: AlertId { spool: SpoolId(Uuid::new_v4().into_bytes()), ..first.alert_id },
+        alert_id: AlertId {
+            spool: SpoolId(Uuid::new_v4().into_bytes()),
+            ..first.alert_id
+        },
         received_at: now,
         log_index: 0,
         log_offset: 0,
@@ -110,15 +152,20 @@ mod tests {
 
     /// Sends alerts 1 to 3 one by one to a server that answers 400 to some requests, counted from 1. Returns what happened to
     /// each, and what the server has stored.
-    async fn check(is_rejected: fn(usize, &str, &ArchiveAlert) -> bool) -> (Vec<&'static str>, String) {
+    async fn check(
+        is_rejected: fn(usize, &str, &ArchiveAlert) -> bool,
+    ) -> (Vec<&'static str>, String) {
         let seen = Arc::new(Mutex::new((0, String::new())));
         let keep = seen.clone();
         let url = testing::serve(0, move |_, body| {
             let (requests, stored) = &mut *keep.lock().unwrap();
             *requests += 1;
             let alert = ArchiveAlert::from_json(body).unwrap();
-            let name =
-                if &*alert.alert.rule == TEST_RULE { "t".to_owned() } else { alert.alert_id.sequence.0.to_string() };
+            let name = if &*alert.alert.rule == TEST_RULE {
+                "t".to_owned()
+            } else {
+                alert.alert_id.sequence.0.to_string()
+            };
             if is_rejected(*requests, &name, &alert) {
                 return HttpResponse::BadRequest().body("Incorrect index");
             }
@@ -128,31 +175,48 @@ mod tests {
         let archive = testing::archive("webhook", &format!("url: '{url}'"));
         let mut results = Vec::new();
         for sequence in 1..=3 {
-            results.push(match store_or_give_up(&*archive, &[examples::archived(sequence)]).await {
-                Ok(rejected) if rejected.is_empty() => "stored",
-                Ok(_) => "given up",
-                Err(DeliveryError::Retryable { source, .. }) if source.to_string().contains("Incorrect index") => {
-                    "waits"
-                }
-                Err(error) => panic!("{error}"),
-            });
+            results.push(
+                match store_or_give_up(&*archive, &[examples::archived(sequence)]).await {
+                    Ok(rejected) if rejected.is_empty() => "stored",
+                    Ok(_) => "given up",
+                    Err(DeliveryError::Retryable { source, .. })
+                        if source.to_string().contains("Incorrect index") =>
+                    {
+                        "waits"
+                    }
+                    Err(error) => panic!("{error}"),
+                },
+            );
         }
         (results, seen.lock().unwrap().1.clone())
     }
 
     #[actix_web::test]
     async fn alert_is_given_up_only_if_the_server_accepts_others() {
-        assert_eq!(check(|_, _, _| true).await, (vec!["waits"; 3], String::new()));
-        assert_eq!(check(|_, name, _| name == "2").await, (vec!["stored", "given up", "stored"], "1t3".to_owned()));
+        assert_eq!(
+            check(|_, _, _| true).await,
+            (vec!["waits"; 3], String::new())
+        );
+        assert_eq!(
+            check(|_, name, _| name == "2").await,
+            (vec!["stored", "given up", "stored"], "1t3".to_owned())
+        );
         // The server is repaired between the alert and the test, or breaks after it has accepted an alert.
-        assert_eq!(check(|request, _, _| request == 1).await, (vec!["stored"; 3], "t123".to_owned()));
-        assert_eq!(check(|request, _, _| request > 1).await, (vec!["stored", "waits", "waits"], "1".to_owned()));
+        assert_eq!(
+            check(|request, _, _| request == 1).await,
+            (vec!["stored"; 3], "t123".to_owned())
+        );
+        assert_eq!(
+            check(|request, _, _| request > 1).await,
+            (vec!["stored", "waits", "waits"], "1".to_owned())
+        );
     }
 
     #[actix_web::test]
     async fn old_alerts_block_nothing_but_a_rejected_common_field_does() {
-        let is_old =
-            |_, _: &str, alert: &ArchiveAlert| (1..=3).any(|n| examples::archived(n).received_at == alert.received_at);
+        let is_old = |_, _: &str, alert: &ArchiveAlert| {
+            (1..=3).any(|n| examples::archived(n).received_at == alert.received_at)
+        };
         assert_eq!(check(is_old).await, (vec!["given up"; 3], "ttt".to_owned()));
         let has_field = |_, _: &str, alert: &ArchiveAlert| alert.to_json().contains("\"fd.name\":");
         assert_eq!(check(has_field).await, (vec!["waits"; 3], String::new()));

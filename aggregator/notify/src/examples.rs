@@ -5,8 +5,8 @@ use std::sync::Arc;
 use tiercel_alert::{Alert, Fingerprint, Priority, Text};
 use tiercel_proto::{AlertId, Generation, Lane, Sequence, SpoolId};
 use tiercel_state::{
-    Content, Finding, FindingGroup, FindingSpread, HostAlerts, Notification, NotificationEvent, NotificationId,
-    RateLimitSummary, Sender, SenderKind, UnixMillis,
+    Content, Finding, FindingGroup, FindingSpread, HostAlerts, Notification, NotificationEvent,
+    NotificationId, RateLimitSummary, Sender, SenderKind, UnixMillis,
 };
 use uuid::Uuid;
 
@@ -34,7 +34,12 @@ fn notification(content: Content) -> Notification {
 fn alert_id(sequence: u64) -> AlertId {
     let generation = Generation(3);
     let sequence = Sequence(sequence);
-    AlertId { spool: SpoolId([0xab; 16]), generation, lane: Lane::Important, sequence }
+    AlertId {
+        spool: SpoolId([0xab; 16]),
+        generation,
+        lane: Lane::Important,
+        sequence,
+    }
 }
 
 /// One notification of each kind.
@@ -85,7 +90,9 @@ pub(super) fn summary() -> Notification {
         since: UnixMillis(1_795_430_000_000),
         until: UnixMillis(1_795_430_030_250),
         alerts: 1234,
-        hosts: [("web-1", 34), ("web-2", 1200)].map(|(name, alerts)| host(name, alerts)).into(),
+        hosts: [("web-1", 34), ("web-2", 1200)]
+            .map(|(name, alerts)| host(name, alerts))
+            .into(),
         alerts_of_other_hosts: 0,
         samples: vec![alert_id(1), alert_id(2)],
         examples: vec!["cat /etc/shadow".to_owned()],
@@ -93,15 +100,31 @@ pub(super) fn summary() -> Notification {
 }
 
 fn host(name: &str, alerts: u64) -> ((Sender, Text), HostAlerts) {
-    ((agent(name), name.into()), HostAlerts { alerts, is_notified: true })
+    (
+        (agent(name), name.into()),
+        HostAlerts {
+            alerts,
+            is_notified: true,
+        },
+    )
 }
 
 pub(super) fn agent(name: &str) -> Sender {
-    Sender { kind: SenderKind::Agent, name: name.into() }
+    Sender {
+        kind: SenderKind::Agent,
+        name: name.into(),
+    }
 }
 
 pub(super) fn archived(sequence: u64) -> tiercel_state::ArchiveAlert {
-    let Finding { alert_id, fingerprint, received_at, sender, alert, .. } = found(sequence);
+    let Finding {
+        alert_id,
+        fingerprint,
+        received_at,
+        sender,
+        alert,
+        ..
+    } = found(sequence);
     let outcome = tiercel_state::AlertOutcome::NoRoute;
     tiercel_state::ArchiveAlert {
         alert_id,

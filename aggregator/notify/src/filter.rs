@@ -19,7 +19,11 @@ pub fn read_matchers(texts: &[Located<String>], document: &mut Document) -> Vec<
             Ok(matcher) => {
                 let (label, operator, _) = matcher.parts();
                 check_label(text, label, document);
-                if let Some((_, pattern)) = text.value.split_once('~').filter(|_| operator.ends_with('~')) {
+                if let Some((_, pattern)) = text
+                    .value
+                    .split_once('~')
+                    .filter(|_| operator.ends_with('~'))
+                {
                     let start = text.value.len() - pattern.trim_start().len();
                     document.warn_of_folding(text, start..text.value.trim_end().len());
                 }
@@ -56,7 +60,10 @@ impl Receiver for FilteredArchive {
 }
 
 impl Archive for FilteredArchive {
-    fn store<'a>(&'a self, alerts: &'a [ArchiveAlert]) -> BoxFuture<'a, Result<Vec<RejectedAlert>, DeliveryError>> {
+    fn store<'a>(
+        &'a self,
+        alerts: &'a [ArchiveAlert],
+    ) -> BoxFuture<'a, Result<Vec<RejectedAlert>, DeliveryError>> {
         self.archive.store(alerts)
     }
 
@@ -76,7 +83,9 @@ impl Archive for FilteredArchive {
     }
 
     fn selects(&self, alert: &ArchiveAlert) -> bool {
-        self.matchers.iter().all(|matcher| matcher.matches(&alert.alert))
+        self.matchers
+            .iter()
+            .all(|matcher| matcher.matches(&alert.alert))
     }
 
     fn gets_earlier_alerts(&self) -> bool {
@@ -95,19 +104,35 @@ mod tests {
     async fn archive_gets_only_matching_alerts() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let path = file.path().display();
-        let entry = format!("matchers: [priority <= error, hostname = web-1], file: {{path: {path}}}");
+        let entry =
+            format!("matchers: [priority <= error, hostname = web-1], file: {{path: {path}}}");
         let archive = testing::receivers(&entry).archive("test").unwrap().clone();
-        let alerts = [(1, Priority::Warning, "web-1"), (2, Priority::Error, "web-1"), (3, Priority::Alert, "db-1")];
+        let alerts = [
+            (1, Priority::Warning, "web-1"),
+            (2, Priority::Error, "web-1"),
+            (3, Priority::Alert, "db-1"),
+        ];
         let alerts = alerts.map(|(sequence, priority, hostname)| {
             let example = examples::archived(sequence);
-            let alert = Alert { priority, hostname: hostname.into(), ..Alert::clone(&example.alert) };
-            ArchiveAlert { alert: alert.into(), ..example }
+            let alert = Alert {
+                priority,
+                hostname: hostname.into(),
+                ..Alert::clone(&example.alert)
+            };
+            ArchiveAlert {
+                alert: alert.into(),
+                ..example
+            }
         });
-        crate::store_or_give_up(&*archive, &alerts[..1]).await.unwrap();
+        crate::store_or_give_up(&*archive, &alerts[..1])
+            .await
+            .unwrap();
         crate::store_or_give_up(&*archive, &alerts).await.unwrap();
         let stored = std::fs::read_to_string(&file).unwrap();
-        let stored: Vec<_> =
-            stored.lines().map(|line| crate::ArchiveAlert::from_json(line).unwrap().alert_id).collect();
+        let stored: Vec<_> = stored
+            .lines()
+            .map(|line| crate::ArchiveAlert::from_json(line).unwrap().alert_id)
+            .collect();
         assert_eq!(stored, [alerts[1].alert_id]);
     }
 }

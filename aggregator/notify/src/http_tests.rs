@@ -97,33 +97,57 @@ impl TestServer {
             let head = String::from_utf8(received.drain(..end).collect()).unwrap();
             // `policy_report` first asks whether its report exists.
             if head.starts_with("GET ") {
-                stream.write_all(b"HTTP/1.1 404 Not Found\r\ncontent-length: 0\r\n\r\n").await?;
+                stream
+                    .write_all(b"HTTP/1.1 404 Not Found\r\ncontent-length: 0\r\n\r\n")
+                    .await?;
                 continue;
             }
             // Many services reject bodies without a length.
-            let length: usize = header(&head, "content-length").expect("a length").parse().unwrap();
+            let length: usize = header(&head, "content-length")
+                .expect("a length")
+                .parse()
+                .unwrap();
             while received.len() < length {
                 if stream.read_buf(&mut received).await? == 0 {
                     return Ok(());
                 }
             }
             let has_moved = head.contains(" /moved ");
-            self.requests.lock().unwrap().push((head, received.drain(..length).collect()));
+            self.requests
+                .lock()
+                .unwrap()
+                .push((head, received.drain(..length).collect()));
             let respond = |status: &str, headers: &str, body: &str| {
-                format!("HTTP/1.1 {status}\r\n{headers}content-length: {}\r\n\r\n{body}", body.len())
+                format!(
+                    "HTTP/1.1 {status}\r\n{headers}content-length: {}\r\n\r\n{body}",
+                    body.len()
+                )
             };
             let response = match behaviour {
                 _ if has_moved => respond("200 OK", "", ACCEPTED),
-                Behaviour::Accepts => respond("200 OK", "content-type: application/json\r\n", ACCEPTED),
-                Behaviour::IsBusy => respond("429 Too Many Requests", "retry-after: 7\r\n", "slow down"),
+                Behaviour::Accepts => {
+                    respond("200 OK", "content-type: application/json\r\n", ACCEPTED)
+                }
+                Behaviour::IsBusy => {
+                    respond("429 Too Many Requests", "retry-after: 7\r\n", "slow down")
+                }
                 Behaviour::Fails => respond("500 Internal Server Error", "", "{}"),
                 Behaviour::IsUnavailable => respond("503 Service Unavailable", "", ""),
-                Behaviour::Moved => respond("307 Temporary Redirect", "location: http://other.example/\r\n", ""),
-                Behaviour::MovedOnHost => respond("307 Temporary Redirect", "location: /moved\r\n", ""),
+                Behaviour::Moved => respond(
+                    "307 Temporary Redirect",
+                    "location: http://other.example/\r\n",
+                    "",
+                ),
+                Behaviour::MovedOnHost => {
+                    respond("307 Temporary Redirect", "location: /moved\r\n", "")
+                }
                 Behaviour::Hangs => return std::future::pending().await,
                 Behaviour::Closes => return Ok(()),
                 Behaviour::TalksForever => {
-                    let head = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{ACCEPTED}", usize::MAX >> 2);
+                    let head = format!(
+                        "HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{ACCEPTED}",
+                        usize::MAX >> 2
+                    );
                     stream.write_all(head.as_bytes()).await?;
                     loop {
                         stream.write_all(&[b' '; 65536]).await?;
@@ -138,39 +162,75 @@ impl TestServer {
 
 fn header<'a>(head: &'a str, name: &str) -> Option<&'a str> {
     let mut headers = head.lines().filter_map(|line| line.split_once(": "));
-    headers.find(|(known, _)| known.eq_ignore_ascii_case(name)).map(|(_, value)| value)
+    headers
+        .find(|(known, _)| known.eq_ignore_ascii_case(name))
+        .map(|(_, value)| value)
 }
 
 async fn send(receivers: &Receivers, alert: &Arc<Alert>) -> String {
     let result = if let Some(notifier) = receivers.get("test") {
-        let Content::Finding(finding) = examples::finding().content else { unreachable!("the example is a finding") };
-        let content = Content::Finding(Finding { alert: alert.clone(), ..finding });
-        notifier.deliver(&Notification { content, ..examples::finding() }).await.map(drop)
+        let Content::Finding(finding) = examples::finding().content else {
+            unreachable!("the example is a finding")
+        };
+        let content = Content::Finding(Finding {
+            alert: alert.clone(),
+            ..finding
+        });
+        notifier
+            .deliver(&Notification {
+                content,
+                ..examples::finding()
+            })
+            .await
+            .map(drop)
     } else {
-        let alerts = [1, 2].map(|sequence| ArchiveAlert { alert: alert.clone(), ..examples::archived(sequence) });
-        receivers.archives().next().unwrap().1.store(&alerts).await.map(|rejected| assert_eq!(rejected, []))
+        let alerts = [1, 2].map(|sequence| ArchiveAlert {
+            alert: alert.clone(),
+            ..examples::archived(sequence)
+        });
+        receivers
+            .archives()
+            .next()
+            .unwrap()
+            .1
+            .store(&alerts)
+            .await
+            .map(|rejected| assert_eq!(rejected, []))
     };
     match result {
         Ok(()) => "delivered".to_owned(),
         Err(DeliveryError::Permanent { source }) => format!("failed: {source:#}"),
-        Err(DeliveryError::Retryable { after: Some(after), .. }) => format!("retry after {after:?}"),
-        Err(DeliveryError::Retryable { may_have_arrived: true, .. }) => "retry, may have arrived".to_owned(),
+        Err(DeliveryError::Retryable {
+            after: Some(after), ..
+        }) => format!("retry after {after:?}"),
+        Err(DeliveryError::Retryable {
+            may_have_arrived: true,
+            ..
+        }) => "retry, may have arrived".to_owned(),
         Err(DeliveryError::Retryable { .. }) => "retry".to_owned(),
     }
 }
 
 /// Texts that break markup, JSON, mentions, templates and lengths, in an alert of 64 KiB.
 fn hostile_alert() -> Arc<Alert> {
-    let hostile =
-        "\"\\ </script> <!channel> @all ${x} {{ rule }} \u{1}\u{7f}\r\n\u{2028}\u{202e}漢字 \u{1f600}&amp; *_~`|";
+    let hostile = "\"\\ </script> <!channel> @all ${x} {{ rule }} \u{1}\u{7f}\r\n\u{2028}\u{202e}漢字 \u{1f600}&amp; *_~`|";
     let text = |bytes: usize| hostile.repeat(bytes / hostile.len() + 1);
-    let Content::Finding(finding) = examples::finding().content else { unreachable!("the example is a finding") };
-    let field = |index: usize| (format!("proc.aname[{index:02}]").into(), FieldValue::Text(text(1200).into()));
+    let Content::Finding(finding) = examples::finding().content else {
+        unreachable!("the example is a finding")
+    };
+    let field = |index: usize| {
+        (
+            format!("proc.aname[{index:02}]").into(),
+            FieldValue::Text(text(1200).into()),
+        )
+    };
     Arc::new(Alert {
         rule: text(300).into(),
         output: text(8192).into(),
         fields: (10..50).map(field).collect(),
-        tags: (10..40).map(|index| format!("{index}{}", text(100)).into()).collect(),
+        tags: (10..40)
+            .map(|index| format!("{index}{}", text(100)).into())
+            .collect(),
         ..(*finding.alert).clone()
     })
 }
@@ -207,7 +267,10 @@ fn characters(value: &Value) -> usize {
     match value {
         Value::String(text) => text.chars().count(),
         Value::Array(items) => items.iter().map(characters).sum(),
-        Value::Object(entries) => entries.iter().map(|(key, value)| key.chars().count() + characters(value)).sum(),
+        Value::Object(entries) => entries
+            .iter()
+            .map(|(key, value)| key.chars().count() + characters(value))
+            .sum(),
         Value::Null | Value::Bool(_) | Value::Number(_) => 0,
     }
 }
@@ -217,28 +280,46 @@ fn values(head: &str, body: &[u8]) -> Result<Vec<Value>, String> {
     let mut text = String::from_utf8_lossy(body).into_owned();
     if body.starts_with(&[0x1f, 0x8b]) {
         text.clear();
-        GzDecoder::new(body).read_to_string(&mut text).map_err(|error| error.to_string())?;
+        GzDecoder::new(body)
+            .read_to_string(&mut text)
+            .map_err(|error| error.to_string())?;
     }
-    let others = ["application/x-www-form-urlencoded", "application/vnd.apache.parquet", "text/"];
-    if header(head, "content-type").is_some_and(|kind| others.iter().any(|other| kind.starts_with(other))) {
+    let others = [
+        "application/x-www-form-urlencoded",
+        "application/vnd.apache.parquet",
+        "text/",
+    ];
+    if header(head, "content-type")
+        .is_some_and(|kind| others.iter().any(|other| kind.starts_with(other)))
+    {
         return Ok(Vec::new());
     }
     let values = serde_json::Deserializer::from_str(&text).into_iter();
-    values.collect::<Result<_, _>>().map_err(|error| format!("{error}: {head}{text}"))
+    values
+        .collect::<Result<_, _>>()
+        .map_err(|error| format!("{error}: {head}{text}"))
 }
 
 /// Returns where the credentials of the example are.
 fn credentials(head: &str, body: &str, secrets: &[String]) -> String {
     let authorization = header(head, "authorization").unwrap_or_default();
-    let basic = authorization.strip_prefix("Basic ").map(|encoded| STANDARD.decode(encoded).unwrap());
-    if basic.is_some_and(|basic| secrets.iter().any(|secret| basic.ends_with(secret.as_bytes()))) {
+    let basic = authorization
+        .strip_prefix("Basic ")
+        .map(|encoded| STANDARD.decode(encoded).unwrap());
+    if basic.is_some_and(|basic| {
+        secrets
+            .iter()
+            .any(|secret| basic.ends_with(secret.as_bytes()))
+    }) {
         return "basic".to_owned();
     }
     if authorization.starts_with("AWS4-HMAC-SHA256 Credential=") {
         return "signature".to_owned();
     }
     // The URL of a service with one address is made from examples.
-    let has_secret = |text: &str| text.contains("my-token") || secrets.iter().any(|secret| text.contains(secret));
+    let has_secret = |text: &str| {
+        text.contains("my-token") || secrets.iter().any(|secret| text.contains(secret))
+    };
     let found = head.lines().find(|line| has_secret(line));
     match found.map(|line| line.split_once(": ").map_or("URL", |(name, _)| name)) {
         Some(place) => place.to_owned(),
@@ -250,28 +331,49 @@ fn credentials(head: &str, body: &str, secrets: &[String]) -> String {
 
 /// Returns whether a resolved finding causes a request.
 async fn resolves(receivers: &Receivers, server: &TestServer) -> bool {
-    let Some(notifier) = receivers.get("test") else { return false };
-    let event = NotificationEvent::Resolved { by: "ada".into(), note: "".into() };
+    let Some(notifier) = receivers.get("test") else {
+        return false;
+    };
+    let event = NotificationEvent::Resolved {
+        by: "ada".into(),
+        note: "".into(),
+    };
     server.requests.lock().unwrap().clear();
     // The tests of the presets check the response of the service.
-    drop(notifier.deliver(&Notification { event, reference: Some("1".into()), ..examples::finding() }).await);
+    drop(
+        notifier
+            .deliver(&Notification {
+                event,
+                reference: Some("1".into()),
+                ..examples::finding()
+            })
+            .await,
+    );
     !server.requests.lock().unwrap().is_empty()
 }
 
 fn http_kinds() -> impl Iterator<Item = &'static dyn Kind> {
-    kinds().filter(|kind| properties(&mut kind.schema(&mut SchemaGenerator::default())).contains_key("proxy_url"))
+    kinds().filter(|kind| {
+        properties(&mut kind.schema(&mut SchemaGenerator::default())).contains_key("proxy_url")
+    })
 }
 
 /// Returns the options with which the first request has the alerts.
 fn options(kind: &dyn Kind) -> &'static [&'static str] {
-    if kind.name() == "elasticsearch" { &["create_index_template: false"] } else { &[] }
+    if kind.name() == "elasticsearch" {
+        &["create_index_template: false"]
+    } else {
+        &[]
+    }
 }
 
 /// Returns a line of the table, and what is not as expected.
 async fn check(kind: &dyn Kind) -> (String, String) {
     let name = kind.name();
     let mut problems = String::new();
-    let Content::Finding(finding) = examples::finding().content else { unreachable!("the example is a finding") };
+    let Content::Finding(finding) = examples::finding().content else {
+        unreachable!("the example is a finding")
+    };
     let (url, server) = TestServer::start(Behaviour::Accepts).await;
     let keys = properties(&mut kind.schema(&mut SchemaGenerator::default())).clone();
     let has_text = keys.contains_key("text");
@@ -285,33 +387,61 @@ async fn check(kind: &dyn Kind) -> (String, String) {
             writeln!(problems, "{name}: {what}: {found}, expected {expected}").unwrap();
         }
     };
-    expect("accepted", &send(&receivers, &finding.alert).await, "delivered");
-    let secrets = std::fs::read_dir(directory.path()).unwrap().map(|entry| entry.unwrap().file_name());
-    let secrets: Vec<String> = secrets.map(|secret| secret.into_string().unwrap()).collect();
+    expect(
+        "accepted",
+        &send(&receivers, &finding.alert).await,
+        "delivered",
+    );
+    let secrets = std::fs::read_dir(directory.path())
+        .unwrap()
+        .map(|entry| entry.unwrap().file_name());
+    let secrets: Vec<String> = secrets
+        .map(|secret| secret.into_string().unwrap())
+        .collect();
     let (head, body) = server.requests.lock().unwrap().pop().unwrap_or_default();
     let text = String::from_utf8_lossy(&body).into_owned();
-    let request = head.split(['?', '\r']).next().unwrap_or_default().trim_end_matches(" HTTP/1.1").to_owned();
+    let request = head
+        .split(['?', '\r'])
+        .next()
+        .unwrap_or_default()
+        .trim_end_matches(" HTTP/1.1")
+        .to_owned();
     // The signature of a body proves the secret without containing it.
     let auth = match header(&head, "webhook-signature") {
         Some(_) => "signature".to_owned(),
         None if kind.example().contains("url_file: ") => "URL".to_owned(),
         None => credentials(&head, &text, &secrets),
     };
-    expect("template", &text.contains("MINE Read sensitive file").to_string(), &has_text.to_string());
-    expect("credentials", &auth.starts_with("missing").to_string(), "false");
+    expect(
+        "template",
+        &text.contains("MINE Read sensitive file").to_string(),
+        &has_text.to_string(),
+    );
+    expect(
+        "credentials",
+        &auth.starts_with("missing").to_string(),
+        "false",
+    );
     let content = values(&head, &body);
-    expect("body", content.as_ref().err().map_or("", String::as_str), "");
+    expect(
+        "body",
+        content.as_ref().err().map_or("", String::as_str),
+        "",
+    );
     let content = content.unwrap_or_default();
     let ids = [
         examples::finding().key.to_string(),
         examples::archived(1).alert_id.to_string(),
         finding.fingerprint.to_string(),
     ];
-    let has_id = ids.iter().any(|id| format!("{text}{content:?}").contains(id));
+    let has_id = ids
+        .iter()
+        .any(|id| format!("{text}{content:?}").contains(id));
     let content = content.len();
-    let is_batch = receivers.archive("test").is_some() && server.requests.lock().unwrap().is_empty();
-    let [batch, id, resolve] =
-        [is_batch, has_id, resolves(&receivers, &server).await].map(|is| if is { "yes" } else { "-" });
+    let is_batch =
+        receivers.archive("test").is_some() && server.requests.lock().unwrap().is_empty();
+    let [batch, id, resolve] = [is_batch, has_id, resolves(&receivers, &server).await]
+        .map(|is| if is { "yes" } else { "-" });
 
     for (behaviour, expected) in EXPECTED {
         let (url, server) = TestServer::start(behaviour).await;
@@ -327,15 +457,28 @@ async fn check(kind: &dyn Kind) -> (String, String) {
             expect("same body after a redirect", &is_same.to_string(), "true");
         }
         let sent_bytes = server.sent_bytes.load(Ordering::Relaxed);
-        expect("reads an endless response", &(sent_bytes > READ_BYTES_MAX).to_string(), "false");
+        expect(
+            "reads an endless response",
+            &(sent_bytes > READ_BYTES_MAX).to_string(),
+            "false",
+        );
     }
 
     let (url, server) = TestServer::start(Behaviour::Accepts).await;
     let (_directory, receivers) = from_example(kind, &url, options);
-    expect("64 KiB of hostile text", &send(&receivers, &hostile_alert()).await, "delivered");
+    expect(
+        "64 KiB of hostile text",
+        &send(&receivers, &hostile_alert()).await,
+        "delivered",
+    );
     let (head, body) = server.requests.lock().unwrap().pop().unwrap_or_default();
     let sent = values(&head, &body);
-    let invalid: String = sent.as_ref().err().into_iter().flat_map(|error| error.chars().take(200)).collect();
+    let invalid: String = sent
+        .as_ref()
+        .err()
+        .into_iter()
+        .flat_map(|error| error.chars().take(200))
+        .collect();
     expect("body with hostile text", &invalid, "");
     let sent = sent.unwrap_or_default();
     let mut size = format!("{} KiB", body.len().div_ceil(1024));
@@ -347,7 +490,11 @@ async fn check(kind: &dyn Kind) -> (String, String) {
             None => usize::MAX,
         };
         if length > limit {
-            expect(&format!("length of {pointer}"), &length.to_string(), &format!("at most {limit}"));
+            expect(
+                &format!("length of {pointer}"),
+                &length.to_string(),
+                &format!("at most {limit}"),
+            );
         }
         let part = if pointer.is_empty() { "body" } else { pointer };
         write!(size, ", {part} {length} of {limit}").unwrap();
@@ -363,7 +510,9 @@ async fn check(kind: &dyn Kind) -> (String, String) {
 async fn every_http_receiver_survives_what_servers_do() {
     // Not all at once, so that none is slow because of the others.
     let checks = futures::stream::iter(http_kinds().map(check)).buffered(8);
-    let checked = tokio::time::timeout(Duration::from_secs(300), checks.collect::<Vec<_>>()).await.unwrap();
+    let checked = tokio::time::timeout(Duration::from_secs(300), checks.collect::<Vec<_>>())
+        .await
+        .unwrap();
     let (lines, problems): (Vec<_>, Vec<_>) = checked.into_iter().unzip();
     let header = [
         "receiver",
@@ -371,7 +520,14 @@ async fn every_http_receiver_survives_what_servers_do() {
         "JSON",
         "retry  Retry-After  auth          template  batch  ID in body  resolve  size of 64 KiB",
     ];
-    println!("{:16}{:76}{}  {}\n{}", header[0], header[1], header[2], header[3], lines.concat());
+    println!(
+        "{:16}{:76}{}  {}\n{}",
+        header[0],
+        header[1],
+        header[2],
+        header[3],
+        lines.concat()
+    );
     assert!(lines.len() > 40, "found only {} receivers", lines.len());
     assert_eq!(problems.concat(), "");
 }
@@ -380,11 +536,21 @@ async fn every_http_receiver_survives_what_servers_do() {
 #[tokio::test]
 async fn every_http_receiver_gives_up_on_a_server_that_hangs() {
     let (url, server) = TestServer::start(Behaviour::Hangs).await;
-    let Content::Finding(finding) = examples::finding().content else { unreachable!("the example is a finding") };
-    let all: Vec<_> = http_kinds().map(|kind| (kind.name(), from_example(kind, &url, options(kind)))).collect();
+    let Content::Finding(finding) = examples::finding().content else {
+        unreachable!("the example is a finding")
+    };
+    let all: Vec<_> = http_kinds()
+        .map(|kind| (kind.name(), from_example(kind, &url, options(kind))))
+        .collect();
     let checks = all.iter().map(async |(name, (_, receivers))| {
-        assert_eq!(send(receivers, &finding.alert).await, "retry, may have arrived", "{name}");
+        assert_eq!(
+            send(receivers, &finding.alert).await,
+            "retry, may have arrived",
+            "{name}"
+        );
     });
-    tokio::time::timeout(Duration::from_secs(120), futures::future::join_all(checks)).await.unwrap();
+    tokio::time::timeout(Duration::from_secs(120), futures::future::join_all(checks))
+        .await
+        .unwrap();
     assert!(server.requests.lock().unwrap().len() >= all.len());
 }

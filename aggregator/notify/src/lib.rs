@@ -76,7 +76,10 @@ pub trait Receiver: fmt::Debug + Send + Sync {
 pub trait Notifier: Receiver {
     /// Delivers one notification once. Returns how the receiver identifies the message if it can update it: later
     /// notifications about the same finding contain this reference.
-    fn deliver<'a>(&'a self, notification: &'a Notification) -> BoxFuture<'a, Result<Option<Text>, DeliveryError>>;
+    fn deliver<'a>(
+        &'a self,
+        notification: &'a Notification,
+    ) -> BoxFuture<'a, Result<Option<Text>, DeliveryError>>;
 
     /// Whether [`Self::deliver`] contacts the receiver. If not, its success says nothing about the receiver.
     fn sends(&self, notification: &Notification) -> bool {
@@ -98,7 +101,10 @@ pub trait Notifier: Receiver {
 pub trait Archive: Receiver {
     /// Stores a batch once and returns the alerts that the service rejected. A batch can be sent again, completely or in
     /// part: services that support it get the alert ID as the key.
-    fn store<'a>(&'a self, alerts: &'a [ArchiveAlert]) -> BoxFuture<'a, Result<Vec<RejectedAlert>, DeliveryError>>;
+    fn store<'a>(
+        &'a self,
+        alerts: &'a [ArchiveAlert],
+    ) -> BoxFuture<'a, Result<Vec<RejectedAlert>, DeliveryError>>;
 
     /// As [`Self::store`], for an alert that does not continue the last batch. It must not replace or skip anything.
     fn store_out_of_order<'a>(
@@ -140,7 +146,10 @@ pub struct Batching {
 impl Default for Batching {
     /// About 2 MiB, at once.
     fn default() -> Self {
-        Self { alerts_max: 1_000, interval: Duration::ZERO }
+        Self {
+            alerts_max: 1_000,
+            interval: Duration::ZERO,
+        }
     }
 }
 
@@ -172,16 +181,30 @@ pub enum DeliveryError {
 impl DeliveryError {
     /// A retry may succeed, at any time.
     pub(crate) fn retryable(may_have_arrived: bool, source: impl Into<anyhow::Error>) -> Self {
-        Self::Retryable { after: None, may_have_arrived, source: source.into() }
+        Self::Retryable {
+            after: None,
+            may_have_arrived,
+            source: source.into(),
+        }
     }
 }
 
 impl From<RequestError> for DeliveryError {
     fn from(error: RequestError) -> Self {
         if !error.retryable {
-            return Self::Permanent { source: error.into() };
+            return Self::Permanent {
+                source: error.into(),
+            };
         }
-        let RequestError { retry_after, may_have_arrived, .. } = error;
-        Self::Retryable { after: retry_after, may_have_arrived, source: error.into() }
+        let RequestError {
+            retry_after,
+            may_have_arrived,
+            ..
+        } = error;
+        Self::Retryable {
+            after: retry_after,
+            may_have_arrived,
+            source: error.into(),
+        }
     }
 }

@@ -29,7 +29,11 @@ pub(crate) trait ReceiverConfig: DeserializeOwned + JsonSchema {
     const IS_FOR_PEOPLE: bool = false;
 
     /// Builds the receiver in one of its modes. Reads files, but opens no connection.
-    fn build(self, shared: Self::Shared, context: &Context<'_>) -> Result<BuiltReceiver, OptionError>;
+    fn build(
+        self,
+        shared: Self::Shared,
+        context: &Context<'_>,
+    ) -> Result<BuiltReceiver, OptionError>;
 }
 
 /// A kind of receiver.
@@ -44,7 +48,12 @@ pub(crate) trait Kind: Sync {
     fn is_for_people(&self) -> bool;
 
     /// Builds a receiver, or reports the errors in its section.
-    fn build(&self, document: &mut Document, section: &Section, context: &Context<'_>) -> Option<BuiltReceiver>;
+    fn build(
+        &self,
+        document: &mut Document,
+        section: &Section,
+        context: &Context<'_>,
+    ) -> Option<BuiltReceiver>;
 
     /// The JSON schema of its section.
     fn schema(&self, generator: &mut SchemaGenerator) -> Schema;
@@ -97,6 +106,11 @@ pub enum DeliveryGuarantee {
 }
 
 pub(crate) fn properties(schema: &mut Schema) -> &mut serde_json::Map<String, Value> {
-    let properties = schema.ensure_object().entry("properties").or_insert_with(|| json!({}));
-    properties.as_object_mut().expect("the properties of a schema are an object")
+    let properties = schema
+        .ensure_object()
+        .entry("properties")
+        .or_insert_with(|| json!({}));
+    properties
+        .as_object_mut()
+        .expect("the properties of a schema are an object")
 }

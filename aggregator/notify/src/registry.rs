@@ -14,7 +14,9 @@ use tiercel_http_client::OptionError;
 
 use crate::filter::{FilteredArchive, read_matchers};
 use crate::message::output_fields;
-use crate::options::{BuiltReceiver, Context, DeliveryGuarantee, Kind, Mode, ReceiverConfig, properties};
+use crate::options::{
+    BuiltReceiver, Context, DeliveryGuarantee, Kind, Mode, ReceiverConfig, properties,
+};
 use crate::{Receivers, presets, receivers};
 
 /// Returns all kinds: one line for each that is written in Rust, and the presets.
@@ -51,7 +53,10 @@ pub(crate) fn kinds() -> impl Iterator<Item = &'static dyn Kind> {
         &Coded::<receivers::syslog::SyslogConfig>(PhantomData),
         &Coded::<receivers::webhook::WebhookConfig>(PhantomData),
     ];
-    coded.iter().copied().chain(presets::all().iter().map(|preset| preset as &dyn Kind))
+    coded
+        .iter()
+        .copied()
+        .chain(presets::all().iter().map(|preset| preset as &dyn Kind))
 }
 
 /// What an entry has besides the section of its kind.
@@ -81,11 +86,22 @@ struct Coded<C>(PhantomData<fn() -> C>);
 
 /// Builds the receivers of a configuration and reports all errors to `document`. Also returns the names of all entries,
 /// with those that could not be built. `external_url` is the URL of the web UI for links.
-pub fn build(document: &mut Document, entries: &[Section], external_url: Option<&str>) -> (Receivers, Vec<String>) {
+pub fn build(
+    document: &mut Document,
+    entries: &[Section],
+    external_url: Option<&str>,
+) -> (Receivers, Vec<String>) {
     let mut receivers = Receivers::default();
     let mut names = Vec::new();
     for entry in entries {
-        let Some(CommonOptions { name, delivery, mode, action_links, matchers }) = document.read(entry) else {
+        let Some(CommonOptions {
+            name,
+            delivery,
+            mode,
+            action_links,
+            matchers,
+        }) = document.read(entry)
+        else {
             continue;
         };
         if name.value.is_empty() {
@@ -100,17 +116,31 @@ pub fn build(document: &mut Document, entries: &[Section], external_url: Option<
         match built.and_then(|(_, receiver)| receiver) {
             Some(BuiltReceiver::Notifier(notifier)) => {
                 if let Some(matcher) = matchers.iter().flatten().next() {
-                    document.error(matcher, "only archives have `matchers`; move them to a route with this receiver");
+                    document.error(
+                        matcher,
+                        "only archives have `matchers`; move them to a route with this receiver",
+                    );
                 }
                 let delivery = delivery.map(|delivery| delivery.value).unwrap_or_default();
-                receivers.insert_with(name.value.clone(), notifier, delivery, action_links.unwrap_or(true));
+                receivers.insert_with(
+                    name.value.clone(),
+                    notifier,
+                    delivery,
+                    action_links.unwrap_or(true),
+                );
             }
             Some(BuiltReceiver::Archive(mut archive)) => {
                 if let Some(delivery) = delivery {
-                    document.error(&delivery, "an archive gets every alert at least once; remove `delivery`");
+                    document.error(
+                        &delivery,
+                        "an archive gets every alert at least once; remove `delivery`",
+                    );
                 }
                 if let Some(matchers) = matchers {
-                    archive = Arc::new(FilteredArchive { archive, matchers: read_matchers(&matchers, document) });
+                    archive = Arc::new(FilteredArchive {
+                        archive,
+                        matchers: read_matchers(&matchers, document),
+                    });
                 }
                 receivers.insert_archive(name.value.clone(), archive);
             }
@@ -149,24 +179,50 @@ fn build_entry(
 ) -> Option<(&'static dyn Kind, Option<BuiltReceiver>)> {
     let mut sections: BTreeMap<String, Section> = document.read(entry)?;
     sections.retain(|key, _| !COMMON_KEYS.contains(&key.as_str()));
-    let known: Vec<&str> = COMMON_KEYS.into_iter().chain(kinds().map(Kind::name)).collect();
+    let known: Vec<&str> = COMMON_KEYS
+        .into_iter()
+        .chain(kinds().map(Kind::name))
+        .collect();
     let mut found = None;
     for (key, section) in &sections {
         match kinds().find(|kind| kind.name() == key) {
             None => document.unknown_key(section, &known),
             Some(kind) if found.is_none() => found = Some((kind, section)),
-            Some(_) => document.error(section, "a receiver has exactly one kind; define another receiver for this one"),
+            Some(_) => document.error(
+                section,
+                "a receiver has exactly one kind; define another receiver for this one",
+            ),
         }
     }
     if sections.is_empty() {
-        document.error(name, format!("receiver `{}` has no kind: add one, such as `webhook` or `slack`", name.value));
+        document.error(
+            name,
+            format!(
+                "receiver `{}` has no kind: add one, such as `webhook` or `slack`",
+                name.value
+            ),
+        );
     }
     let (kind, section) = found?;
-    if let Some(mode) = mode.as_ref().filter(|mode| !kind.modes().contains(&mode.value)) {
-        document.error(mode, format!("`{}` does not support this mode; remove `mode`", kind.name()));
+    if let Some(mode) = mode
+        .as_ref()
+        .filter(|mode| !kind.modes().contains(&mode.value))
+    {
+        document.error(
+            mode,
+            format!(
+                "`{}` does not support this mode; remove `mode`",
+                kind.name()
+            ),
+        );
     }
-    let mode = mode.map(|mode| mode.value).or(kind.modes().first().copied())?;
-    Some((kind, kind.build(document, section, &Context { mode, external_url })))
+    let mode = mode
+        .map(|mode| mode.value)
+        .or(kind.modes().first().copied())?;
+    Some((
+        kind,
+        kind.build(document, section, &Context { mode, external_url }),
+    ))
 }
 
 impl<C: ReceiverConfig> Kind for Coded<C> {
@@ -182,10 +238,17 @@ impl<C: ReceiverConfig> Kind for Coded<C> {
         C::IS_FOR_PEOPLE
     }
 
-    fn build(&self, document: &mut Document, section: &Section, context: &Context<'_>) -> Option<BuiltReceiver> {
+    fn build(
+        &self,
+        document: &mut Document,
+        section: &Section,
+        context: &Context<'_>,
+    ) -> Option<BuiltReceiver> {
         let (config, shared) = document.read_both::<C, C::Shared>(section)?;
         let built = config.build(shared, context);
-        built.map_err(|OptionError { key, reason }| document.error_in(section, key, reason)).ok()
+        built
+            .map_err(|OptionError { key, reason }| document.error_in(section, key, reason))
+            .ok()
     }
 
     fn schema(&self, generator: &mut SchemaGenerator) -> Schema {
@@ -206,12 +269,18 @@ pub fn schema(generator: &mut SchemaGenerator) -> Schema {
     let kinds = kinds().map(|kind| {
         let mut schema = kind.schema(generator);
         let example = yaml::parse(kind.example()).expect("a test reads every example");
-        schema.insert("examples".to_owned(), example.iter().map(Node::to_json).collect());
+        schema.insert(
+            "examples".to_owned(),
+            example.iter().map(Node::to_json).collect(),
+        );
         (kind.name().to_owned(), Value::from(schema))
     });
     properties(&mut schema).extend(kinds);
     schema.insert("additionalProperties".to_owned(), json!(false));
-    schema.insert("description".to_owned(), json!("A name and exactly one kind of receiver."));
+    schema.insert(
+        "description".to_owned(),
+        json!("A name and exactly one kind of receiver."),
+    );
     schema
 }
 
@@ -233,8 +302,16 @@ mod tests {
         let (receivers, _) = build(&mut document, &entries, None);
         let result = document.finish(Some(receivers));
         let names = |receivers: Receivers| {
-            let notifiers = receivers.iter().map(|(name, _)| format!("{name} notifies\n"));
-            notifiers.chain(receivers.archives().map(|(name, _)| format!("{name} archives\n"))).collect()
+            let notifiers = receivers
+                .iter()
+                .map(|(name, _)| format!("{name} notifies\n"));
+            notifiers
+                .chain(
+                    receivers
+                        .archives()
+                        .map(|(name, _)| format!("{name} archives\n")),
+                )
+                .collect()
         };
         expected.assert_eq(&result.map_or_else(|errors| errors.to_string(), names));
     }
@@ -242,12 +319,20 @@ mod tests {
     /// Returns what the doc comments of tests say about a kind: "Tests `a`, `b` against a server."
     fn tested_against(kind: &str) -> String {
         let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
-        let folders = fs::read_dir(source.join("receivers")).unwrap().map(|entry| entry.unwrap().path());
-        let files = folders.chain([source.join("presets")]).map(|folder| fs::read_to_string(folder.join("tests.rs")));
+        let folders = fs::read_dir(source.join("receivers"))
+            .unwrap()
+            .map(|entry| entry.unwrap().path());
+        let files = folders
+            .chain([source.join("presets")])
+            .map(|folder| fs::read_to_string(folder.join("tests.rs")));
         let text: String = files.flatten().collect();
-        let claims = text.lines().filter_map(|line| line.strip_prefix("/// Tests ")?.split_once(" against "));
+        let claims = text
+            .lines()
+            .filter_map(|line| line.strip_prefix("/// Tests ")?.split_once(" against "));
         let claims = claims.filter(|(kinds, _)| kinds.contains(&format!("`{kind}`")));
-        let servers: Vec<_> = claims.map(|(_, server)| server.trim_end_matches('.')).collect();
+        let servers: Vec<_> = claims
+            .map(|(_, server)| server.trim_end_matches('.'))
+            .collect();
         match kind {
             "file" | "stdout" => String::new(),
             _ if servers.is_empty() => " Tested against a fake.".to_owned(),
@@ -275,19 +360,48 @@ documentation of the service. No test uses an account of a hosted service.
         all.sort_by_key(|kind| kind.name());
         for kind in all {
             let (name, schema) = (kind.name(), kind.schema(&mut generator));
-            let about = |value: &Value| value["description"].as_str().unwrap_or_default().replace('\n', " ");
-            let modes: Vec<_> = kind.modes().iter().map(|mode| format!("{mode:?}").to_lowercase()).collect();
+            let about = |value: &Value| {
+                value["description"]
+                    .as_str()
+                    .unwrap_or_default()
+                    .replace('\n', " ")
+            };
+            let modes: Vec<_> = kind
+                .modes()
+                .iter()
+                .map(|mode| format!("{mode:?}").to_lowercase())
+                .collect();
             let schema = Value::from(schema);
             let tested = tested_against(name);
-            write!(text, "## {name}\n\n{} Mode: {}.{tested}\n\n", about(&schema), modes.join(" or ")).unwrap();
+            write!(
+                text,
+                "## {name}\n\n{} Mode: {}.{tested}\n\n",
+                about(&schema),
+                modes.join(" or ")
+            )
+            .unwrap();
             let shared = HttpOptions::json_schema(&mut generator);
             let is_http = name != "webhook" && schema["properties"].get("url").is_some();
-            let is_own = |key: &str| !is_http || shared.get("properties").is_none_or(|it| it.get(key).is_none());
-            for (key, option) in schema["properties"].as_object().into_iter().flatten().filter(|(key, _)| is_own(key)) {
+            let is_own = |key: &str| {
+                !is_http
+                    || shared
+                        .get("properties")
+                        .is_none_or(|it| it.get(key).is_none())
+            };
+            for (key, option) in schema["properties"]
+                .as_object()
+                .into_iter()
+                .flatten()
+                .filter(|(key, _)| is_own(key))
+            {
                 writeln!(text, "* `{key}`: {}", about(option)).unwrap();
             }
             let example = kind.example().replace('\n', "\n    ");
-            write!(text, "\n```yaml\n- name: example\n  {name}:\n    {example}\n```\n\n").unwrap();
+            write!(
+                text,
+                "\n```yaml\n- name: example\n  {name}:\n    {example}\n```\n\n"
+            )
+            .unwrap();
         }
         expect_test::expect_file!["../../../docs/receivers.md"].assert_eq(text.trim_end());
     }
@@ -297,10 +411,20 @@ documentation of the service. No test uses an account of a hosted service.
         let text = format!("- name: test\n  {kind}:\n    {}\n", options.join("\n    "));
         let mut document = Document::parse("receivers.yaml", &text, "RECEIVERS__", []);
         let entries: Vec<Section> = document.read(&document.root()).unwrap();
-        let is_unavailable = build(&mut document, &entries, None).0.is_unavailable("test");
+        let is_unavailable = build(&mut document, &entries, None)
+            .0
+            .is_unavailable("test");
         let errors = document.into_errors().lines();
-        assert!(!is_unavailable || !errors.is_empty(), "no receiver and no error:\n{text}");
-        assert!(errors.iter().all(|error| error.split(':').nth(1).unwrap().parse::<u32>().is_ok()), "{errors:?}");
+        assert!(
+            !is_unavailable || !errors.is_empty(),
+            "no receiver and no error:\n{text}"
+        );
+        assert!(
+            errors
+                .iter()
+                .all(|error| error.split(':').nth(1).unwrap().parse::<u32>().is_ok()),
+            "{errors:?}"
+        );
         errors
     }
 
@@ -309,16 +433,29 @@ documentation of the service. No test uses an account of a hosted service.
         let (mut keys, mut problems) = (0, Vec::new());
         for kind in kinds() {
             let lines: Vec<String> = kind.example().lines().map(str::to_owned).collect();
-            for (index, line) in lines.iter().enumerate().filter(|(_, line)| line.starts_with(char::is_alphabetic)) {
+            for (index, line) in lines
+                .iter()
+                .enumerate()
+                .filter(|(_, line)| line.starts_with(char::is_alphabetic))
+            {
                 let (key, _) = line.split_once(':').unwrap();
-                let end =
-                    (index + 1..).find(|next| lines.get(*next).is_none_or(|it| it.starts_with(char::is_alphabetic)));
+                let end = (index + 1..).find(|next| {
+                    lines
+                        .get(*next)
+                        .is_none_or(|it| it.starts_with(char::is_alphabetic))
+                });
                 let with = |new: &[String]| [&lines[..index], new, &lines[end.unwrap()..]].concat();
                 errors_in(kind.name(), &with(&[]));
-                for (wrong, expected) in [(format!("{key}x: a"), "unknown key"), (format!("{key}: [[]]"), "expected")] {
+                for (wrong, expected) in [
+                    (format!("{key}x: a"), "unknown key"),
+                    (format!("{key}: [[]]"), "expected"),
+                ] {
                     let errors = errors_in(kind.name(), &with(std::slice::from_ref(&wrong)));
                     let place = format!("receivers.yaml:{}:", index + 3);
-                    if !errors.iter().any(|error| error.starts_with(&place) && error.contains(expected)) {
+                    if !errors
+                        .iter()
+                        .any(|error| error.starts_with(&place) && error.contains(expected))
+                    {
                         problems.push(format!("{}: {wrong}: {errors:?}", kind.name()));
                     }
                 }

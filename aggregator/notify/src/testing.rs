@@ -28,12 +28,21 @@ pub(crate) struct Server(Child);
 
 impl Server {
     /// Starts a program and waits until it accepts connections. Without the program, prints why the test is skipped.
-    pub(crate) fn start(program: &str, args: impl IntoIterator<Item = impl AsRef<OsStr>>, port: u16) -> Option<Self> {
+    pub(crate) fn start(
+        program: &str,
+        args: impl IntoIterator<Item = impl AsRef<OsStr>>,
+        port: u16,
+    ) -> Option<Self> {
         let test = std::thread::current().name().unwrap_or_default().to_owned();
-        assert!(test.ends_with("_with_server"), "add `_with_server` to the name, for `make test-unit` and retries");
+        assert!(
+            test.ends_with("_with_server"),
+            "add `_with_server` to the name, for `make test-unit` and retries"
+        );
         let spawned = command(program).args(args).stdin(Stdio::null()).spawn();
         let Ok(child) = spawned else {
-            tiercel_skip::skip(format!("{program} is not installed; `dev/setup.sh test` installs it"));
+            tiercel_skip::skip(format!(
+                "{program} is not installed; `dev/setup.sh test` installs it"
+            ));
             return None;
         };
         let mut server = Self(child);
@@ -41,7 +50,10 @@ impl Server {
         let deadline = Instant::now() + Duration::from_secs(120);
         while TcpStream::connect(("127.0.0.1", port)).is_err() {
             assert!(server.0.try_wait().unwrap().is_none(), "{program} exited");
-            assert!(Instant::now() < deadline, "{program} does not accept connections");
+            assert!(
+                Instant::now() < deadline,
+                "{program} does not accept connections"
+            );
             sleep(Duration::from_millis(20));
         }
         Some(server)
@@ -57,8 +69,14 @@ impl Drop for Server {
 
 /// Returns the command for a program of `dev/setup.sh` or of the system.
 pub(crate) fn command(program: &str) -> Command {
-    let installed = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../.tools/bin").join(program);
-    Command::new(if installed.exists() { installed } else { program.into() })
+    let installed = Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("../../.tools/bin")
+        .join(program);
+    Command::new(if installed.exists() {
+        installed
+    } else {
+        program.into()
+    })
 }
 
 /// Serves HTTP on this port, or on a free one if it is 0, and returns the URL.
@@ -83,9 +101,15 @@ pub(crate) async fn proxy_with_tls(directory: &Path, host: &str, port: u16) -> H
     let pair = rcgen::generate_simple_self_signed([host.to_owned()]).unwrap();
     let ca_file = directory.join(format!("{host}.crt"));
     fs::write(&ca_file, pair.cert.pem()).unwrap();
-    let config = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
-    let config = config.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
-    let config = config.with_single_cert(vec![pair.cert.der().clone()], pair.signing_key.into()).unwrap();
+    let config =
+        ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+    let config = config
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_no_client_auth();
+    let config = config
+        .with_single_cert(vec![pair.cert.der().clone()], pair.signing_key.into())
+        .unwrap();
     let acceptor = TlsAcceptor::from(Arc::new(config));
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let proxy_url = format!("http://{}", listener.local_addr().unwrap());
@@ -104,18 +128,37 @@ pub(crate) async fn proxy_with_tls(directory: &Path, host: &str, port: u16) -> H
         }
     });
     let timeout = Some("60s".to_owned());
-    HttpOptions { ca_file: Some(ca_file), proxy_url: Some(proxy_url), timeout, ..HttpOptions::default() }
+    HttpOptions {
+        ca_file: Some(ca_file),
+        proxy_url: Some(proxy_url),
+        timeout,
+        ..HttpOptions::default()
+    }
 }
 
 /// Returns an environment with only these variables.
 pub(crate) fn environment(variables: &[(&str, &str)]) -> Environment {
-    let variables = variables.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
-    Environment { variables, http: HttpOptions { timeout: Some("60s".to_owned()), ..HttpOptions::default() } }
+    let variables = variables
+        .iter()
+        .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
+        .collect();
+    Environment {
+        variables,
+        http: HttpOptions {
+            timeout: Some("60s".to_owned()),
+            ..HttpOptions::default()
+        },
+    }
 }
 
 /// Returns the response to a GET request.
 pub(crate) async fn get(url: String) -> Result<String, RequestError> {
-    let client = HttpOptions { url: Some(url.clone()), ..HttpOptions::default() }.client(&[]).unwrap();
+    let client = HttpOptions {
+        url: Some(url.clone()),
+        ..HttpOptions::default()
+    }
+    .client(&[])
+    .unwrap();
     read_text(client.send(client.get(url.parse().unwrap())).await?).await
 }
 
@@ -128,22 +171,44 @@ pub(crate) fn free_port() -> u16 {
 /// own names, and its server is `url`.
 pub(crate) fn from_example(kind: &dyn Kind, url: &str, more: &[&str]) -> (TempDir, Receivers) {
     let directory = tempfile::tempdir().unwrap();
-    let preset = presets::all().iter().find(|preset| Kind::name(*preset) == kind.name());
+    let preset = presets::all()
+        .iter()
+        .find(|preset| Kind::name(*preset) == kind.name());
     // The path of the service stays.
     let path = preset.and_then(Preset::service_path).unwrap_or_default();
     let mut lines = vec![format!("url: {url}{path}"), "timeout: 5s".to_owned()];
-    if ["cloudwatch_logs", "kinesis", "lambda", "s3", "security_lake", "sns", "sqs"].contains(&kind.name()) {
+    if [
+        "cloudwatch_logs",
+        "kinesis",
+        "lambda",
+        "s3",
+        "security_lake",
+        "sns",
+        "sqs",
+    ]
+    .contains(&kind.name())
+    {
         lines.push("credentials_file: /etc/tiercel/secrets/aws-credentials".to_owned());
     }
-    let example = kind.example().lines().chain(more.iter().copied()).map(str::to_owned);
-    let is_replaced = |line: &String| ["url: ", "url_file: ", "timeout: "].iter().any(|key| line.starts_with(key));
+    let example = kind
+        .example()
+        .lines()
+        .chain(more.iter().copied())
+        .map(str::to_owned);
+    let is_replaced = |line: &String| {
+        ["url: ", "url_file: ", "timeout: "]
+            .iter()
+            .any(|key| line.starts_with(key))
+    };
     lines.extend(example.filter(|line| !is_replaced(line)));
     for line in &mut lines {
         while let Some((start, rest)) = line.split_once("/etc/tiercel/secrets/") {
             let (name, end) = rest.split_at(rest.find(['}', ',']).unwrap_or(rest.len()));
             let path = directory.path().join(name);
             let content = match name {
-                "aws-credentials" => "[default]\naws_access_key_id = id\naws_secret_access_key = secret\n",
+                "aws-credentials" => {
+                    "[default]\naws_access_key_id = id\naws_secret_access_key = secret\n"
+                }
                 "webhook-secret" => "0123456789abcdef",
                 _ => name,
             };
@@ -151,16 +216,29 @@ pub(crate) fn from_example(kind: &dyn Kind, url: &str, more: &[&str]) -> (TempDi
             *line = format!("{start}{}{end}", path.display());
         }
     }
-    let text = format!("- name: test\n  {}:\n    {}\n", kind.name(), lines.join("\n    "));
+    let text = format!(
+        "- name: test\n  {}:\n    {}\n",
+        kind.name(),
+        lines.join("\n    ")
+    );
     let mut document = Document::parse("receivers.yaml", &text, "RECEIVERS__", []);
     let entries: Vec<Section> = document.read(&document.root()).unwrap();
-    let (receivers, _) = registry::build(&mut document, &entries, Some("https://tiercel.example.org"));
-    (directory, document.finish(Some(receivers)).unwrap_or_else(|errors| panic!("{errors}")))
+    let (receivers, _) =
+        registry::build(&mut document, &entries, Some("https://tiercel.example.org"));
+    (
+        directory,
+        document
+            .finish(Some(receivers))
+            .unwrap_or_else(|errors| panic!("{errors}")),
+    )
 }
 
 /// Builds an archive from its options.
 pub(crate) fn archive(kind: &str, options: &str) -> Arc<dyn Archive> {
-    receivers(&format!("mode: archive, {kind}: {{{options}}}")).archive("test").unwrap().clone()
+    receivers(&format!("mode: archive, {kind}: {{{options}}}"))
+        .archive("test")
+        .unwrap()
+        .clone()
 }
 
 /// Builds a receiver with the name `test` from the other keys of its entry.
@@ -173,7 +251,9 @@ pub(crate) fn try_receivers(entry: &str) -> Result<Receivers, String> {
     let mut document = Document::parse("receivers.yaml", &text, "RECEIVERS__", []);
     let entries: Vec<Section> = document.read(&document.root()).unwrap();
     let (receivers, _) = registry::build(&mut document, &entries, None);
-    document.finish(Some(receivers)).map_err(|errors| errors.to_string())
+    document
+        .finish(Some(receivers))
+        .map_err(|errors| errors.to_string())
 }
 
 /// Builds an archive from its options in JSON.
@@ -182,7 +262,10 @@ pub(crate) fn archive_of(kind: &str, options: &Value) -> Arc<dyn Archive> {
 }
 
 /// Stores examples. An error is one after which they are sent again.
-pub(crate) async fn store(archive: &dyn Archive, sequences: impl IntoIterator<Item = u64>) -> Result<(), String> {
+pub(crate) async fn store(
+    archive: &dyn Archive,
+    sequences: impl IntoIterator<Item = u64>,
+) -> Result<(), String> {
     let alerts: Vec<_> = sequences.into_iter().map(examples::archived).collect();
     match archive.store(&alerts).await {
         Ok(rejected) => assert_eq!(rejected, []),
@@ -196,7 +279,11 @@ pub(crate) async fn store(archive: &dyn Archive, sequences: impl IntoIterator<It
 pub(crate) fn certify(directory: &Path) {
     let pair = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
     fs::write(directory.join("server.crt"), pair.cert.pem()).unwrap();
-    fs::write(directory.join("server.key"), pair.signing_key.serialize_pem()).unwrap();
+    fs::write(
+        directory.join("server.key"),
+        pair.signing_key.serialize_pem(),
+    )
+    .unwrap();
 }
 
 /// Serves tokens of OAuth 2 to the client `tiercel`, if its secret is in the body. A token names its grant, its scope and its
@@ -205,14 +292,23 @@ pub(crate) fn certify(directory: &Path) {
 pub(crate) fn serve_oauth(directory: &Path) -> Value {
     let issued = Arc::new(std::sync::atomic::AtomicU32::new(0));
     let url = serve(0, move |_, body| {
-        let form: std::collections::BTreeMap<_, _> = form_urlencoded::parse(body.as_bytes()).collect();
+        let form: std::collections::BTreeMap<_, _> =
+            form_urlencoded::parse(body.as_bytes()).collect();
         let value = |name: &str| form.get(name).map_or("", |value| value);
         if (value("client_id"), value("client_secret")) != ("tiercel", "secret") {
-            return HttpResponse::Unauthorized().json(serde_json::json!({"error": "invalid_client"}));
+            return HttpResponse::Unauthorized()
+                .json(serde_json::json!({"error": "invalid_client"}));
         }
         let number = issued.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
-        let token = format!("{}{}-{}-{number}", value("grant_type"), value("refresh_token"), value("scope"));
-        HttpResponse::Ok().json(serde_json::json!({"access_token": token, "token_type": "Bearer", "expires_in": 3599}))
+        let token = format!(
+            "{}{}-{}-{number}",
+            value("grant_type"),
+            value("refresh_token"),
+            value("scope")
+        );
+        HttpResponse::Ok().json(
+            serde_json::json!({"access_token": token, "token_type": "Bearer", "expires_in": 3599}),
+        )
     });
     let secret = directory.join("client-secret");
     fs::write(&secret, "secret\n").unwrap();

@@ -16,7 +16,10 @@ pub(crate) struct Clock {
 
 impl Clock {
     pub(crate) fn new(started_at: Instant) -> Self {
-        Self { seen: UnixMillis::default(), seen_at: started_at }
+        Self {
+            seen: UnixMillis::default(),
+            seen_at: started_at,
+        }
     }
 
     /// Returns the time for a command that is proposed now, or for comparison with times in the state.
@@ -51,19 +54,34 @@ mod tests {
         assert_eq!(clock.now(wall, log, start), log);
         let later = start + Duration::from_secs(5);
         // No command was proposed in the meantime, so the time of the log is unchanged.
-        assert_eq!(clock.now(wall.plus_ms(5_000), log, later), log.plus_ms(5_000));
+        assert_eq!(
+            clock.now(wall.plus_ms(5_000), log, later),
+            log.plus_ms(5_000)
+        );
         let much_later = start + Duration::from_secs(3_600);
-        assert_eq!(clock.now(wall.plus_ms(HOUR_MS), log.plus_ms(5_000), much_later), log.plus_ms(HOUR_MS));
+        assert_eq!(
+            clock.now(wall.plus_ms(HOUR_MS), log.plus_ms(5_000), much_later),
+            log.plus_ms(HOUR_MS)
+        );
     }
 
     #[test]
     fn wall_clock_counts_when_it_is_ahead() {
         let start = Instant::now();
         let mut clock = Clock::new(start);
-        assert_eq!(clock.now(UnixMillis(HOUR_MS), UnixMillis(7), start), UnixMillis(HOUR_MS));
+        assert_eq!(
+            clock.now(UnixMillis(HOUR_MS), UnixMillis(7), start),
+            UnixMillis(HOUR_MS)
+        );
         // The wall clock was set back, so the clock continues from the time of the log.
-        assert_eq!(clock.now(UnixMillis(0), UnixMillis(HOUR_MS), start), UnixMillis(HOUR_MS));
+        assert_eq!(
+            clock.now(UnixMillis(0), UnixMillis(HOUR_MS), start),
+            UnixMillis(HOUR_MS)
+        );
         let later = start + Duration::from_secs(1);
-        assert_eq!(clock.now(UnixMillis(1_000), UnixMillis(HOUR_MS), later), UnixMillis(HOUR_MS + 1_000));
+        assert_eq!(
+            clock.now(UnixMillis(1_000), UnixMillis(HOUR_MS), later),
+            UnixMillis(HOUR_MS + 1_000)
+        );
     }
 }

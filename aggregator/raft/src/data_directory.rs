@@ -16,8 +16,10 @@ use crate::state_machine::snapshot::{self, SNAPSHOTS, SnapshotError, SnapshotFol
 /// Returns an error if the log is missing or empty, but files exist that are only written after it.
 pub(crate) fn check_log_exists(data: &Path) -> Result<(), LogError> {
     let path = data.join(LOG_FILE);
-    let is_missing = std::fs::metadata(&path)
-        .map_or_else(|error| error.kind() == std::io::ErrorKind::NotFound, |metadata| metadata.len() == 0);
+    let is_missing = std::fs::metadata(&path).map_or_else(
+        |error| error.kind() == std::io::ErrorKind::NotFound,
+        |metadata| metadata.len() == 0,
+    );
     match evidence(data).filter(|_| is_missing) {
         Some(evidence) => Err(LogError::Lost { path, evidence }),
         None => Ok(()),
@@ -28,7 +30,9 @@ pub(crate) fn check_log_exists(data: &Path) -> Result<(), LogError> {
 fn evidence(data: &Path) -> Option<std::path::PathBuf> {
     let marker = marker_path(&data.join(LOG_FILE));
     let is_written = std::fs::metadata(&marker).is_ok_and(|metadata| metadata.len() > 0);
-    is_written.then_some(marker).or_else(|| snapshot::any_in(&data.join(SNAPSHOTS)))
+    is_written
+        .then_some(marker)
+        .or_else(|| snapshot::any_in(&data.join(SNAPSHOTS)))
 }
 
 /// Returns whether the directory contains data of a node, complete or not.
@@ -48,18 +52,28 @@ pub(crate) async fn open(
     let mut machine = StateMachine::open(snapshots.clone(), sink)?;
     let (applied, membership) = machine.applied_state().await.map_err(consensus)?;
     check_no_gap(&log, applied, &snapshots)?;
-    let Some(applied) = applied else { return Ok((log, machine)) };
+    let Some(applied) = applied else {
+        return Ok((log, machine));
+    };
     let membership = membership.membership();
-    let other_disk = membership.get_node(&node).is_some_and(|member| member.disk != log.disk());
+    let other_disk = membership
+        .get_node(&node)
+        .is_some_and(|member| member.disk != log.disk());
     let entry = log.log_id_at(applied.index).await.map_err(consensus)?;
     if other_disk || entry.is_some_and(|entry| entry != applied) {
-        return Err(SnapshotError::OtherNode { path: snapshots.path().to_owned() }.into());
+        return Err(SnapshotError::OtherNode {
+            path: snapshots.path().to_owned(),
+        }
+        .into());
     }
     // A member receives snapshots of later entries from its leader. A single node has only its own, and its log is empty
     // only after a restore.
     let is_alone = membership.voter_ids().eq([node]);
     if is_alone && log.last_at_start().is_some_and(|last| last < applied) {
-        return Err(LogError::Reverted { path: data.join(LOG_FILE) }.into());
+        return Err(LogError::Reverted {
+            path: data.join(LOG_FILE),
+        }
+        .into());
     }
     Ok((log, machine))
 }
@@ -72,8 +86,15 @@ pub(crate) fn check_no_gap(
 ) -> Result<(), SnapshotError> {
     // The terms of another cluster are not comparable.
     let applied = applied.map(|applied| applied.index);
-    match log.purged().map(|purged| purged.index).filter(|purged| Some(*purged) > applied) {
-        Some(purged) => Err(SnapshotError::Lost { path: snapshots.path().to_owned(), purged }),
+    match log
+        .purged()
+        .map(|purged| purged.index)
+        .filter(|purged| Some(*purged) > applied)
+    {
+        Some(purged) => Err(SnapshotError::Lost {
+            path: snapshots.path().to_owned(),
+            purged,
+        }),
         None => Ok(()),
     }
 }

@@ -44,14 +44,29 @@ struct Trend {
 impl DiskTrend {
     /// Returns the last hours, oldest first.
     pub(crate) fn hours(&self) -> Vec<DiskHour> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).hours.iter().copied().collect()
+        self.0
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .hours
+            .iter()
+            .copied()
+            .collect()
     }
 
     /// Records the trend until the node stops.
-    pub(crate) async fn run(self: Arc<Self>, log: LogStore, data: PathBuf, stop: CancellationToken) {
+    pub(crate) async fn run(
+        self: Arc<Self>,
+        log: LogStore,
+        data: PathBuf,
+        stop: CancellationToken,
+    ) {
         loop {
             self.record(wall_clock(), log.writes(), disk_space(&data));
-            if stop.run_until_cancelled(tokio::time::sleep(INTERVAL)).await.is_none() {
+            if stop
+                .run_until_cancelled(tokio::time::sleep(INTERVAL))
+                .await
+                .is_none()
+            {
                 return;
             }
         }
@@ -69,19 +84,28 @@ impl DiskTrend {
         }
         trend.latest = writes;
         let seconds = writes.seconds_total - trend.before.seconds_total;
-        let mean = Duration::from_secs_f64(seconds.max(0.0) / (writes.writes - trend.before.writes).max(1) as f64);
-        let used_percent =
-            disk.map_or(0, |disk| 100 - (disk.free_bytes.saturating_mul(100) / disk.total_bytes.max(1)).min(100));
+        let mean = Duration::from_secs_f64(
+            seconds.max(0.0) / (writes.writes - trend.before.writes).max(1) as f64,
+        );
+        let used_percent = disk.map_or(0, |disk| {
+            100 - (disk.free_bytes.saturating_mul(100) / disk.total_bytes.max(1)).min(100)
+        });
         let write_us = u64::try_from(mean.as_micros()).unwrap_or(u64::MAX);
         if let Some(current) = trend.hours.back_mut() {
-            *current = DiskHour { write_us, used_percent };
+            *current = DiskHour {
+                write_us,
+                used_percent,
+            };
         }
     }
 }
 
 pub(crate) fn disk_space(path: &Path) -> Option<DiskSpace> {
     let found = rustix::fs::statvfs(path).ok()?;
-    Some(DiskSpace { free_bytes: found.f_bavail * found.f_frsize, total_bytes: found.f_blocks * found.f_frsize })
+    Some(DiskSpace {
+        free_bytes: found.f_bavail * found.f_frsize,
+        total_bytes: found.f_blocks * found.f_frsize,
+    })
 }
 
 #[cfg(test)]
@@ -92,15 +116,38 @@ mod tests {
     fn each_hour_has_the_mean_of_its_own_writes() {
         let trend = DiskTrend::default();
         let record = |at_ms, writes, seconds_total, free_bytes| {
-            let stats = WriteStats { writes, seconds_total, ..WriteStats::default() };
-            trend.record(UnixMillis(at_ms), stats, Some(DiskSpace { free_bytes, total_bytes: 200 }));
+            let stats = WriteStats {
+                writes,
+                seconds_total,
+                ..WriteStats::default()
+            };
+            trend.record(
+                UnixMillis(at_ms),
+                stats,
+                Some(DiskSpace {
+                    free_bytes,
+                    total_bytes: 200,
+                }),
+            );
         };
         record(0, 0, 0.0, 200);
         record(60_000, 10, 0.01, 100);
         record(HOUR_MS, 20, 0.11, 50);
-        let hours = [DiskHour { write_us: 1_000, used_percent: 50 }, DiskHour { write_us: 10_000, used_percent: 75 }];
+        let hours = [
+            DiskHour {
+                write_us: 1_000,
+                used_percent: 50,
+            },
+            DiskHour {
+                write_us: 10_000,
+                used_percent: 75,
+            },
+        ];
         assert_eq!(trend.hours(), hours);
         (2..40).for_each(|hour| record(hour * HOUR_MS, 20, 0.11, 50));
-        assert_eq!((trend.hours().len(), trend.hours()[23].write_us), (HOURS, 0));
+        assert_eq!(
+            (trend.hours().len(), trend.hours()[23].write_us),
+            (HOURS, 0)
+        );
     }
 }

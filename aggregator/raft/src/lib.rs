@@ -36,7 +36,8 @@ pub use membership::join::{JoinError, join, owner_of};
 pub use protocol::join_token::{JoinToken, JoinTokenError};
 pub use protocol::operation::{Operation, OperationError, Outcome};
 pub use protocol::peer_info::{
-    BackupFailure, BackupRecord, DiskHour, ExporterClaim, FsyncTimes, MembershipStatus, PeerInfo, StateChecksum,
+    BackupFailure, BackupRecord, DiskHour, ExporterClaim, FsyncTimes, MembershipStatus, PeerInfo,
+    StateChecksum,
 };
 pub use protocol::proposal::{Admitted, ProposalForwarding, ProposeError};
 pub use protocol::snapshot_file::SnapshotFile;

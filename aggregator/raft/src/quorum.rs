@@ -40,7 +40,10 @@ mod tests {
         assert_eq!([1, 2, 3, 4, 5].map(majority), [1, 2, 2, 3, 3]);
         assert_eq!(objection(&[1, 2, 3].into(), &[1, 2].into()), None);
         let reason = objection(&[1, 2].into(), &[1, 3].into()).unwrap();
-        assert_eq!(reason, "the change would need a quorum of 2 of 2 voters, but only 1 respond (not responding: 2)");
+        assert_eq!(
+            reason,
+            "the change would need a quorum of 2 of 2 voters, but only 1 respond (not responding: 2)"
+        );
         assert_eq!(strength(2), "2 voters tolerate no failure");
         assert_eq!(strength(5), "5 voters tolerate 2 failures");
     }

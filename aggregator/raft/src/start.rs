@@ -27,14 +27,24 @@ impl Cluster {
         sink: Arc<dyn AlertSink>,
     ) -> Result<Self, StartError> {
         let settings = Arc::new(config.build()?);
-        std::fs::create_dir_all(&config.data)
-            .map_err(|source| StartError::Folder { path: config.data.clone(), source: source.into() })?;
+        std::fs::create_dir_all(&config.data).map_err(|source| StartError::Folder {
+            path: config.data.clone(),
+            source: source.into(),
+        })?;
         let (log, machine) = data_directory::open(&config.data, config.node, sink).await?;
         let machine = machine.with_checksums(config.checksum_interval);
-        let local_node = LocalNode { node: config.node, disk: log.disk(), state: machine.shared() };
+        let local_node = LocalNode {
+            node: config.node,
+            disk: log.disk(),
+            state: machine.shared(),
+        };
         let peers = Peers::new(local_node, ClientTls::new(credentials));
-        let network = Network { peers: peers.clone() };
-        let raft = Raft::new(config.node, settings, network, log.clone(), machine).await.map_err(consensus)?;
+        let network = Network {
+            peers: peers.clone(),
+        };
+        let raft = Raft::new(config.node, settings, network, log.clone(), machine)
+            .await
+            .map_err(consensus)?;
         let is_new = !raft.is_initialized().await.map_err(consensus)?;
         // A new node has no votes or entries yet, so it need not verify its membership first.
         let (is_known, is_known_seen) = watch::channel(is_new);
@@ -46,11 +56,20 @@ impl Cluster {
         let inner = &cluster.inner;
         let trend = cluster.inner.disk_trend.clone();
         tokio::spawn(trend.run(inner.log.clone(), inner.data.clone(), inner.stop.clone()));
-        tokio::spawn(inner.stop.clone().run_until_cancelled_owned(cluster.clone().schedule_elections()));
+        tokio::spawn(
+            inner
+                .stop
+                .clone()
+                .run_until_cancelled_owned(cluster.clone().schedule_elections()),
+        );
         Ok(cluster)
     }
 
-    fn bootstrap(&self, config: &ClusterConfig, failure: Arc<watch::Sender<Option<Failure>>>) -> Bootstrap {
+    fn bootstrap(
+        &self,
+        config: &ClusterConfig,
+        failure: Arc<watch::Sender<Option<Failure>>>,
+    ) -> Bootstrap {
         Bootstrap {
             raft: self.inner.raft.clone(),
             peers: self.inner.peers.clone(),
@@ -62,7 +81,11 @@ impl Cluster {
         }
     }
 
-    fn peer_monitor(&self, is_known: watch::Sender<bool>, failure: Arc<watch::Sender<Option<Failure>>>) -> PeerMonitor {
+    fn peer_monitor(
+        &self,
+        is_known: watch::Sender<bool>,
+        failure: Arc<watch::Sender<Option<Failure>>>,
+    ) -> PeerMonitor {
         PeerMonitor {
             raft: self.inner.raft.clone(),
             peers: self.inner.peers.clone(),

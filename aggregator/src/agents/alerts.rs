@@ -1,7 +1,9 @@
 //! Alerts that the cluster raises about agents.
 
 use tiercel_alert::{Alert, FieldValue, Priority, Text};
-use tiercel_state::{Agent, AgentChange, AgentState, Sender, StoredAlert, UnixMillis, internal_alert, rfc3339};
+use tiercel_state::{
+    Agent, AgentChange, AgentState, Sender, StoredAlert, UnixMillis, internal_alert, rfc3339,
+};
 
 use crate::ingest::Parser;
 
@@ -32,12 +34,16 @@ impl AgentAlerts {
         let before = rfc3339(known.last_heartbeat_at);
         let last = rfc3339(last_heartbeat_at);
         let (rule, priority, message) = match change {
-            AgentChange::Missed { was: AgentState::Stopped } => (
+            AgentChange::Missed {
+                was: AgentState::Stopped,
+            } => (
                 STOPPED,
                 Priority::Notice,
                 format!("Agent {name} has not restarted after its clean shutdown at {last}."),
             ),
-            AgentChange::Missed { was: AgentState::Connected | AgentState::Offline } => {
+            AgentChange::Missed {
+                was: AgentState::Connected | AgentState::Offline,
+            } => {
                 let message = format!(
                     "Agent {name} is offline: last heartbeat at {last}, no clean shutdown. Check the node and its \
                      network."
@@ -54,11 +60,18 @@ impl AgentAlerts {
         let text = |key: &str, value: &str| (Text::from(key), FieldValue::Text(value.into()));
         let fields = vec![
             text("agent.boot_id", &known.report.boot_id),
-            text("agent.last_heartbeat_at", if known.is_notified { &before } else { &last }),
+            text(
+                "agent.last_heartbeat_at",
+                if known.is_notified { &before } else { &last },
+            ),
             text("agent.name", name),
             text("agent.version", &known.report.version),
         ];
-        let alert = Alert { hostname: name.clone(), fields, ..internal_alert(rule, priority, &message, now) };
+        let alert = Alert {
+            hostname: name.clone(),
+            fields,
+            ..internal_alert(rule, priority, &message, now)
+        };
         match self.parser.validate(&alert, Sender::cluster()) {
             Ok(stored) => Some(stored),
             Err(error) => {

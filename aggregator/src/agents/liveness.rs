@@ -6,7 +6,9 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use tiercel_alert::Text;
-use tiercel_state::{Agent, AgentChange, AgentReport, AgentState, AgentUpdate, Agents, HeartbeatReport, UnixMillis};
+use tiercel_state::{
+    Agent, AgentChange, AgentReport, AgentState, AgentUpdate, Agents, HeartbeatReport, UnixMillis,
+};
 
 use super::alerts::AgentAlerts;
 
@@ -51,7 +53,11 @@ struct LastHeartbeat {
 
 impl LivenessTracker {
     pub(super) fn new(now: Instant) -> Self {
-        Self { since: now, checked_at: None, heartbeats: BTreeMap::new() }
+        Self {
+            since: now,
+            checked_at: None,
+            heartbeats: BTreeMap::new(),
+        }
     }
 
     /// Removes all heartbeats, because another node is the leader.
@@ -61,11 +67,24 @@ impl LivenessTracker {
     }
 
     pub(super) fn record(&mut self, heartbeats: Vec<HeartbeatReport>, now: Instant) {
-        for HeartbeatReport { agent, ago_ms, report, is_stopping, .. } in heartbeats {
-            let at = now.checked_sub(Duration::from_millis(ago_ms)).unwrap_or(now);
+        for HeartbeatReport {
+            agent,
+            ago_ms,
+            report,
+            is_stopping,
+            ..
+        } in heartbeats
+        {
+            let at = now
+                .checked_sub(Duration::from_millis(ago_ms))
+                .unwrap_or(now);
             let known = self.heartbeats.entry(agent).or_default();
             if known.as_ref().is_none_or(|known| known.at <= at) {
-                *known = Some(LastHeartbeat { at, report, is_stopping });
+                *known = Some(LastHeartbeat {
+                    at,
+                    report,
+                    is_stopping,
+                });
             }
         }
     }
@@ -82,9 +101,12 @@ impl LivenessTracker {
         let before = self.checked_at.replace(now.here);
         if before.is_none_or(|before| now.here.saturating_duration_since(before) > GAP_MAX) {
             self.since = now.here;
-            agents.iter().filter(|(_, agent)| !agent.is_notified).for_each(|(name, _)| {
-                self.heartbeats.entry(name.clone()).or_default();
-            });
+            agents
+                .iter()
+                .filter(|(_, agent)| !agent.is_notified)
+                .for_each(|(name, _)| {
+                    self.heartbeats.entry(name.clone()).or_default();
+                });
         }
         let mut updates = Vec::new();
         let since = self.since;
@@ -106,9 +128,18 @@ impl LivenessTracker {
             };
             if let Some(change) = change {
                 let written = known.map_or(UnixMillis(0), |known| known.last_heartbeat_at);
-                let last_heartbeat_at = last.as_ref().map_or(written, |last| last.log_time(now).max(written));
-                let alert = known.and_then(|known| alerts.alert_for(name, known, &change, last_heartbeat_at, now.log));
-                updates.push(AgentUpdate { agent: name.clone(), last_heartbeat_at, change, alert });
+                let last_heartbeat_at = last
+                    .as_ref()
+                    .map_or(written, |last| last.log_time(now).max(written));
+                let alert = known.and_then(|known| {
+                    alerts.alert_for(name, known, &change, last_heartbeat_at, now.log)
+                });
+                updates.push(AgentUpdate {
+                    agent: name.clone(),
+                    last_heartbeat_at,
+                    change,
+                    alert,
+                });
             }
             // An agent that exceeds the limit of the list is reported once for each heartbeat, not for each check.
             known.is_some() || !agents.are_full()
@@ -119,7 +150,8 @@ impl LivenessTracker {
 
 impl LastHeartbeat {
     fn log_time(&self, now: Now) -> UnixMillis {
-        let ago = u64::try_from(now.here.saturating_duration_since(self.at).as_millis()).unwrap_or(u64::MAX);
+        let ago = u64::try_from(now.here.saturating_duration_since(self.at).as_millis())
+            .unwrap_or(u64::MAX);
         UnixMillis(now.log.0.saturating_sub(ago))
     }
 }
@@ -131,8 +163,16 @@ fn is_due(last: &LastHeartbeat, known: Option<&Agent>, now: Now) -> bool {
     let old = &known.report;
     let new = &last.report;
     let dropped_by_class = old.dropped_by_class.clone();
-    let numbers = AgentReport { dropped_by_class, ..new.clone() };
-    let is_same = AgentReport { events: old.events, dropped: old.dropped, alerts: old.alerts, ..numbers } == *old;
+    let numbers = AgentReport {
+        dropped_by_class,
+        ..new.clone()
+    };
+    let is_same = AgentReport {
+        events: old.events,
+        dropped: old.dropped,
+        alerts: old.alerts,
+        ..numbers
+    } == *old;
     known.state != AgentState::Connected && passed > 0
         || passed >= REFRESH_MS
         || passed >= DROPS_MS && (old.dropped != new.dropped || known.rates.is_none())
@@ -159,37 +199,66 @@ mod tests {
         fn new() -> Self {
             let start = Instant::now();
             let alerts = AgentAlerts::new(Parser::new(Route::root("hook".into(), Vec::new())));
-            Self { start, liveness: LivenessTracker::new(start), state: State::default(), alerts }
+            Self {
+                start,
+                liveness: LivenessTracker::new(start),
+                state: State::default(),
+                alerts,
+            }
         }
 
         fn now(&self, second: u64) -> Now {
-            Now { here: self.start + Duration::from_secs(second), log: UnixMillis((1_000 + second) * 1_000) }
+            Now {
+                here: self.start + Duration::from_secs(second),
+                log: UnixMillis((1_000 + second) * 1_000),
+            }
         }
 
         fn record(&mut self, second: u64, agent: &str, is_stopping: bool) {
-            let report = AgentReport { events: second, ..AgentReport::default() };
-            let heartbeat = HeartbeatReport { agent: agent.into(), ago_ms: 0, report, is_stopping, address: None };
+            let report = AgentReport {
+                events: second,
+                ..AgentReport::default()
+            };
+            let heartbeat = HeartbeatReport {
+                agent: agent.into(),
+                ago_ms: 0,
+                report,
+                is_stopping,
+                address: None,
+            };
             self.liveness.record(vec![heartbeat], self.now(second).here);
         }
 
         /// Runs a check and commits its changes; returns them as text.
         fn check(&mut self, second: u64) -> Vec<String> {
             let now = self.now(second);
-            let updates = self.liveness.check(self.state.agents(), OFFLINE_AFTER, now, &self.alerts);
+            let updates =
+                self.liveness
+                    .check(self.state.agents(), OFFLINE_AFTER, now, &self.alerts);
             let describe = |updates: &AgentUpdate| {
                 let change = match &updates.change {
                     AgentChange::Heartbeat(_) => "heartbeat",
                     AgentChange::Stopped => "stopped",
                     AgentChange::Missed { .. } => "missed",
                 };
-                let notified =
-                    updates.alert.as_ref().map(|alert| format!(": {}", alert.rule.rsplit(": ").next().unwrap()));
+                let notified = updates
+                    .alert
+                    .as_ref()
+                    .map(|alert| format!(": {}", alert.rule.rsplit(": ").next().unwrap()));
                 format!("{} {change}{}", updates.agent, notified.unwrap_or_default())
             };
             let notified = updates.iter().map(describe).collect();
-            let policy =
-                Policy { dedup_window_ms: 1, rule_rate_per_minute: 9, rule_burst: 9, summary_interval_ms: 1_000 };
-            self.state.apply(Command::UpdateAgents(AgentUpdates { at: now.log, policy, updates }));
+            let policy = Policy {
+                dedup_window_ms: 1,
+                rule_rate_per_minute: 9,
+                rule_burst: 9,
+                summary_interval_ms: 1_000,
+            };
+            self.state.apply(Command::UpdateAgents(AgentUpdates {
+                at: now.log,
+                policy,
+                updates,
+            }));
             notified
         }
 
@@ -220,7 +289,10 @@ mod tests {
             fixture.record(second, "web-1", false);
             entries += fixture.check(second).len();
         }
-        assert_eq!(entries, 13, "one after a minute, for the event rates, then one in five minutes");
+        assert_eq!(
+            entries, 13,
+            "one after a minute, for the event rates, then one in five minutes"
+        );
     }
 
     #[test]
@@ -236,7 +308,10 @@ mod tests {
         assert_eq!(fixture.check(9), ["web-1 heartbeat"]);
         fixture.check_until(10..=59);
         fixture.record(60, "web-1", false);
-        assert_eq!(fixture.check_until(60..=70), ["web-2 missed: agent stopped"]);
+        assert_eq!(
+            fixture.check_until(60..=70),
+            ["web-2 missed: agent stopped"]
+        );
     }
 
     #[test]
@@ -257,6 +332,14 @@ mod tests {
         fixture.liveness.reset();
         assert_eq!(fixture.check_until(5..=64), [""; 0]);
         assert_eq!(fixture.check(65), ["web-1 missed: agent offline"]);
-        assert_eq!(fixture.state.agents().get("web-1").unwrap().last_heartbeat_at, UnixMillis(1_000_000));
+        assert_eq!(
+            fixture
+                .state
+                .agents()
+                .get("web-1")
+                .unwrap()
+                .last_heartbeat_at,
+            UnixMillis(1_000_000)
+        );
     }
 }

@@ -24,7 +24,15 @@ const UPDATES_MAX: usize = 300;
 pub fn start(cluster: Cluster, submitter: AlertSubmitter, stop: CancellationToken) {
     let liveness = LivenessTracker::new(Instant::now());
     let alerts = AgentAlerts::new(submitter.parser().clone());
-    tokio::spawn(AgentMonitor { cluster, submitter, liveness, alerts }.run(stop));
+    tokio::spawn(
+        AgentMonitor {
+            cluster,
+            submitter,
+            liveness,
+            alerts,
+        }
+        .run(stop),
+    );
 }
 
 struct AgentMonitor {
@@ -53,7 +61,9 @@ impl AgentMonitor {
     async fn round(&mut self) -> Result<(), ProposeError> {
         match self.cluster.leads() {
             Ok(_) => self.lead().await,
-            Err(ProposeError::NotLeader { leader: Some(leader) }) => {
+            Err(ProposeError::NotLeader {
+                leader: Some(leader),
+            }) => {
                 self.liveness.reset();
                 self.forward(&leader).await
             }
@@ -71,7 +81,11 @@ impl AgentMonitor {
                 buffer.reached_leader(taken_at);
                 return Ok(());
             }
-            if let Err(error) = self.cluster.forward_heartbeats(leader.clone(), &heartbeats).await {
+            if let Err(error) = self
+                .cluster
+                .forward_heartbeats(leader.clone(), &heartbeats)
+                .await
+            {
                 buffer.record(heartbeats, taken_at);
                 return Err(error);
             }
@@ -79,23 +93,36 @@ impl AgentMonitor {
     }
 
     async fn lead(&mut self) -> Result<(), ProposeError> {
-        let now = Now { here: Instant::now(), log: self.cluster.now() };
+        let now = Now {
+            here: Instant::now(),
+            log: self.cluster.now(),
+        };
         let buffer = self.submitter.heartbeats();
         buffer.reached_leader(now.here);
         let mut heartbeats = buffer.take(usize::MAX, now.here);
         if self.cluster.read(State::format) < AGENT_HEALTH_FORMAT {
             // The state cannot keep them, so they would always count as a change.
-            heartbeats.iter_mut().for_each(|heartbeat| heartbeat.report.components.clear());
+            heartbeats
+                .iter_mut()
+                .for_each(|heartbeat| heartbeat.report.components.clear());
         }
         self.liveness.record(heartbeats, now.here);
         let config = self.submitter.parser().config().get();
         let offline_after = config.agents_offline_after;
-        let mut updates =
-            self.cluster.read(|state| self.liveness.check(state.agents(), offline_after, now, &self.alerts));
+        let mut updates = self.cluster.read(|state| {
+            self.liveness
+                .check(state.agents(), offline_after, now, &self.alerts)
+        });
         while !updates.is_empty() {
             let rest = updates.split_off(updates.len().min(UPDATES_MAX));
-            let agent_updates = AgentUpdates { at: self.cluster.now(), policy: config.policy, updates };
-            self.cluster.propose(Command::UpdateAgents(agent_updates)).await?;
+            let agent_updates = AgentUpdates {
+                at: self.cluster.now(),
+                policy: config.policy,
+                updates,
+            };
+            self.cluster
+                .propose(Command::UpdateAgents(agent_updates))
+                .await?;
             updates = rest;
         }
         Ok(())

@@ -76,30 +76,52 @@ impl RuleDrift {
         let agents = state.agents();
         self.0.retain(|name, _| agents.get(name).is_some());
         let mut by_digest: BTreeMap<&Text, Vec<&Text>> = BTreeMap::new();
-        for (name, agent) in agents.iter().filter(|(_, agent)| agent.state == AgentState::Connected) {
-            by_digest.entry(&agent.report.rules_sha256).or_default().push(name);
+        for (name, agent) in agents
+            .iter()
+            .filter(|(_, agent)| agent.state == AgentState::Connected)
+        {
+            by_digest
+                .entry(&agent.report.rules_sha256)
+                .or_default()
+                .push(name);
         }
         // An agent has no digest in its first second.
         by_digest.retain(|sha256, _| !sha256.is_empty());
         for names in by_digest.values().filter(|names| names.len() > 1) {
             for (name, next) in names.iter().zip(names.iter().cycle().skip(1)) {
-                self.0.insert(Text::clone(name), Companion { name: Text::clone(next), agreed_at: now });
+                self.0.insert(
+                    Text::clone(name),
+                    Companion {
+                        name: Text::clone(next),
+                        agreed_at: now,
+                    },
+                );
             }
         }
-        let users = |agent: &Agent| by_digest.get(&agent.report.rules_sha256).map_or(0, Vec::len);
+        let users = |agent: &Agent| {
+            by_digest
+                .get(&agent.report.rules_sha256)
+                .map_or(0, Vec::len)
+        };
         let bundle = |name: &str| state.rule_bundles().report_of(name).assigned;
         let mut outliers = Vec::new();
         for (name, companion) in &mut self.0 {
-            let pair =
-                agents.get(name).zip(agents.get(&companion.name)).filter(|_| bundle(name) == bundle(&companion.name));
-            match pair.filter(|(agent, other)| users(agent) == 1 && users(other) > 1 && are_peers(agent, other)) {
+            let pair = agents
+                .get(name)
+                .zip(agents.get(&companion.name))
+                .filter(|_| bundle(name) == bundle(&companion.name));
+            match pair.filter(|(agent, other)| {
+                users(agent) == 1 && users(other) > 1 && are_peers(agent, other)
+            }) {
                 None => companion.agreed_at = now,
-                Some((agent, other)) if now >= companion.agreed_at + grace => outliers.push(Outlier {
-                    name: name.clone(),
-                    sha256: agent.report.rules_sha256.clone(),
-                    companion: companion.name.clone(),
-                    expected_sha256: other.report.rules_sha256.clone(),
-                }),
+                Some((agent, other)) if now >= companion.agreed_at + grace => {
+                    outliers.push(Outlier {
+                        name: name.clone(),
+                        sha256: agent.report.rules_sha256.clone(),
+                        companion: companion.name.clone(),
+                        expected_sha256: other.report.rules_sha256.clone(),
+                    })
+                }
                 Some(_) => {}
             }
         }
@@ -113,27 +135,45 @@ impl RuleDrift {
 
 /// Returns whether nothing explains a difference between the rules of two agents. Each version has its own default rules.
 fn are_peers(agent: &Agent, other: &Agent) -> bool {
-    [agent, other].iter().all(|it| it.state == AgentState::Connected) && agent.report.version == other.report.version
+    [agent, other]
+        .iter()
+        .all(|it| it.state == AgentState::Connected)
+        && agent.report.version == other.report.version
 }
 
 impl Outlier {
     fn alert(&self, now: UnixMillis) -> Alert {
-        let Self { name, sha256, companion, expected_sha256 } = self;
+        let Self {
+            name,
+            sha256,
+            companion,
+            expected_sha256,
+        } = self;
         let message = format!(
             "Agent {name} had the same rules as {companion}, and now differs from all agents. `tiercelctl rules list` \
              shows the difference."
         );
-        let fields = [("agent.expected_sha256", expected_sha256), ("agent.name", name), ("agent.rules_sha256", sha256)];
-        let fields = fields.map(|(key, value)| (key.into(), FieldValue::Text(value.clone()))).into();
-        Alert { hostname: name.clone(), fields, ..internal_alert(RULE, Priority::Warning, &message, now) }
+        let fields = [
+            ("agent.expected_sha256", expected_sha256),
+            ("agent.name", name),
+            ("agent.rules_sha256", sha256),
+        ];
+        let fields = fields
+            .map(|(key, value)| (key.into(), FieldValue::Text(value.clone())))
+            .into();
+        Alert {
+            hostname: name.clone(),
+            fields,
+            ..internal_alert(RULE, Priority::Warning, &message, now)
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use tiercel_state::{
-        AgentChange, AgentReport, AgentUpdate, AgentUpdates, Author, AuthorKind, BundleChange, BundleReport, Command,
-        Policy, UserAction,
+        AgentChange, AgentReport, AgentUpdate, AgentUpdates, Author, AuthorKind, BundleChange,
+        BundleReport, Command, Policy, UserAction,
     };
 
     use super::*;
@@ -141,25 +181,62 @@ mod tests {
     /// Each word is one minute and has the digest of each agent: in upper case with a new version, `-` if it has stopped.
     /// `1` is that of a bundle for this agent. Returns the reported agents with the minute.
     fn reported(minutes: &str) -> String {
-        let (mut state, mut drift, start) = (State::default(), RuleDrift::default(), Instant::now());
+        let (mut state, mut drift, start) =
+            (State::default(), RuleDrift::default(), Instant::now());
         let mut reported = Vec::new();
         for (minute, digests) in (0..).zip(minutes.split(' ')) {
             let at = UnixMillis(minute * 60_000);
             let update = |(agent, digest): (usize, char)| {
-                let (version, rules_sha256) = (digest.is_uppercase().to_string().into(), digest.to_string().into());
-                let report = AgentReport { version, rules_sha256, ..AgentReport::default() };
-                let change = if digest == '-' { AgentChange::Stopped } else { AgentChange::Heartbeat(report) };
-                AgentUpdate { agent: format!("web-{agent}").into(), last_heartbeat_at: at, change, alert: None }
+                let (version, rules_sha256) = (
+                    digest.is_uppercase().to_string().into(),
+                    digest.to_string().into(),
+                );
+                let report = AgentReport {
+                    version,
+                    rules_sha256,
+                    ..AgentReport::default()
+                };
+                let change = if digest == '-' {
+                    AgentChange::Stopped
+                } else {
+                    AgentChange::Heartbeat(report)
+                };
+                AgentUpdate {
+                    agent: format!("web-{agent}").into(),
+                    last_heartbeat_at: at,
+                    change,
+                    alert: None,
+                }
             };
-            let policy = Policy { dedup_window_ms: 1, rule_rate_per_minute: 9, rule_burst: 9, summary_interval_ms: 1 };
+            let policy = Policy {
+                dedup_window_ms: 1,
+                rule_rate_per_minute: 9,
+                rule_burst: 9,
+                summary_interval_ms: 1,
+            };
             let updates = digests.char_indices().map(update).collect();
-            state.apply(Command::UpdateAgents(AgentUpdates { at, policy, updates }));
+            state.apply(Command::UpdateAgents(AgentUpdates {
+                at,
+                policy,
+                updates,
+            }));
             if let Some(agent) = digests.find('1') {
                 let author = Author::new(AuthorKind::Agent, format!("web-{agent}"));
-                let report = BundleChange::Report(BundleReport { assigned: 1, ..BundleReport::default() });
-                state.apply(Command::UserAction { at, author, action: UserAction::ChangeBundles(report) });
+                let report = BundleChange::Report(BundleReport {
+                    assigned: 1,
+                    ..BundleReport::default()
+                });
+                state.apply(Command::UserAction {
+                    at,
+                    author,
+                    action: UserAction::ChangeBundles(report),
+                });
             }
-            for outlier in drift.check(&state, Duration::from_mins(2), start + Duration::from_mins(minute)) {
+            for outlier in drift.check(
+                &state,
+                Duration::from_mins(2),
+                start + Duration::from_mins(minute),
+            ) {
                 drift.set_reported(&outlier.name);
                 reported.push(format!("{}@{minute}", outlier.name));
             }
@@ -170,16 +247,33 @@ mod tests {
     #[test]
     fn agent_that_leaves_its_pool_is_reported_once() {
         assert_eq!(reported("aaa axa axa axa"), "web-1@2");
-        assert_eq!(reported("aaa bba bba"), "web-2@2", "it has missed an update");
-        assert_eq!(reported("aaaabbb aaaaxbb aaaaybb"), "web-4@2", "it is in the smaller pool");
-        assert_eq!(reported("aaa a-a axa axa aaa aya aya"), "web-1@3 web-1@6", "it was restarted");
+        assert_eq!(
+            reported("aaa bba bba"),
+            "web-2@2",
+            "it has missed an update"
+        );
+        assert_eq!(
+            reported("aaaabbb aaaaxbb aaaaybb"),
+            "web-4@2",
+            "it is in the smaller pool"
+        );
+        assert_eq!(
+            reported("aaa a-a axa axa aaa aya aya"),
+            "web-1@3 web-1@6",
+            "it was restarted"
+        );
     }
 
     #[test]
     fn intended_differences_are_not_reported() {
-        for minutes in
-            ["aaab aaab aaab", "aabb aab- aab-", "aaa baa bba bbb bbb", "aaa Baa Baa", "aa ab ab", "aaa a1a a1a"]
-        {
+        for minutes in [
+            "aaab aaab aaab",
+            "aabb aab- aab-",
+            "aaa baa bba bbb bbb",
+            "aaa Baa Baa",
+            "aa ab ab",
+            "aaa a1a a1a",
+        ] {
             assert_eq!(reported(minutes), "", "{minutes}");
         }
     }

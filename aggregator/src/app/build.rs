@@ -47,13 +47,37 @@ pub(super) async fn start(
     identity: NodeIdentity,
     runtimes: &Runtimes,
 ) -> anyhow::Result<Node> {
-    let Secrets { credentials, agent_ca, auth, first_user, http_input_tls, http_input_token } = secrets;
-    let name = config.node_name.clone().unwrap_or_else(|| credentials.identity().name().to_owned());
-    let core = Core::start(config, cluster_config(config, identity, &listeners), &credentials, runtimes).await?;
-    within(&runtimes.consensus, || core.serve_peers(listeners.raft, &credentials))?;
-    let agents = within(&runtimes.ingest, || core.serve_agents(listeners.ingest, &credentials, agent_ca.clone()))?;
-    within(&runtimes.ingest, || core.start_background_tasks(config, file))?;
-    within(&runtimes.ingest, || core.add_first_user(&name, first_user, &listeners.api));
+    let Secrets {
+        credentials,
+        agent_ca,
+        auth,
+        first_user,
+        http_input_tls,
+        http_input_token,
+    } = secrets;
+    let name = config
+        .node_name
+        .clone()
+        .unwrap_or_else(|| credentials.identity().name().to_owned());
+    let core = Core::start(
+        config,
+        cluster_config(config, identity, &listeners),
+        &credentials,
+        runtimes,
+    )
+    .await?;
+    within(&runtimes.consensus, || {
+        core.serve_peers(listeners.raft, &credentials)
+    })?;
+    let agents = within(&runtimes.ingest, || {
+        core.serve_agents(listeners.ingest, &credentials, agent_ca.clone())
+    })?;
+    within(&runtimes.ingest, || {
+        core.start_background_tasks(config, file)
+    })?;
+    within(&runtimes.ingest, || {
+        core.add_first_user(&name, first_user, &listeners.api)
+    });
     let dispatch = dispatch::start(core.cluster.clone(), core.config.clone());
     let archives = within(&runtimes.ingest, || core.start_archives());
 
@@ -63,14 +87,36 @@ pub(super) async fn start(
     let streams = api.streams.clone();
     let input = http_input::serve(listeners.http_input.listener, http_input_tls, input);
     let http_input = spawn(input.context("failed to start HTTP input")?);
-    let api_http = listeners.api_http.map(|it| tiercel_api::serve_proxies(it.listener, api.clone())).transpose();
+    let api_http = listeners
+        .api_http
+        .map(|it| tiercel_api::serve_proxies(it.listener, api.clone()))
+        .transpose();
     let api_http = api_http.context("failed to start API")?.map(spawn);
-    let api = tiercel_api::serve(listeners.api.listener, &ServerTls::new(&credentials, &[Role::Client]), api);
-    let api = api_http.into_iter().chain([spawn(api.context("failed to start API")?)]).collect();
-    agents::report_rule_drift(core.cluster.clone(), core.parser(), spool.clone(), RULE_DRIFT_GRACE, core.stop.clone());
+    let api = tiercel_api::serve(
+        listeners.api.listener,
+        &ServerTls::new(&credentials, &[Role::Client]),
+        api,
+    );
+    let api = api_http
+        .into_iter()
+        .chain([spawn(api.context("failed to start API")?)])
+        .collect();
+    agents::report_rule_drift(
+        core.cluster.clone(),
+        core.parser(),
+        spool.clone(),
+        RULE_DRIFT_GRACE,
+        core.stop.clone(),
+    );
 
     info!(node = identity.node, name, "aggregator started");
-    let Core { cluster, history, submitter, stop, .. } = core;
+    let Core {
+        cluster,
+        history,
+        submitter,
+        stop,
+        ..
+    } = core;
     Ok(Node {
         credentials,
         cluster,
@@ -95,14 +141,21 @@ impl Core {
         runtimes: &Runtimes,
     ) -> anyhow::Result<Self> {
         let history = Arc::new(open_history(config)?);
-        let cluster = start_cluster(settings, credentials, &history, runtimes.consensus.handle()).await?;
+        let cluster =
+            start_cluster(settings, credentials, &history, runtimes.consensus.handle()).await?;
         let custom = custom_data(config);
         // The file applies only until the cluster has a version.
         let config = CurrentConfig::new(config.shared.clone());
         sync::use_version(&cluster, &config, false).await;
         let parser = Parser::new(config.clone()).with_custom_data(custom);
         let submitter = ingest::start(cluster.clone(), parser, Some(history.clone()));
-        Ok(Self { cluster, history, config, submitter, stop: CancellationToken::new() })
+        Ok(Self {
+            cluster,
+            history,
+            config,
+            submitter,
+            stop: CancellationToken::new(),
+        })
     }
 
     fn parser(&self) -> Parser {
@@ -112,7 +165,12 @@ impl Core {
     fn serve_peers(&self, listener: Listener, credentials: &Credentials) -> anyhow::Result<()> {
         let history = self.history.clone();
         let respond = Arc::new(move |request: &[u8]| history.respond(request));
-        self.cluster.serve_peers(listener.into_tokio()?, credentials, Arc::new(self.submitter.clone()), respond);
+        self.cluster.serve_peers(
+            listener.into_tokio()?,
+            credentials,
+            Arc::new(self.submitter.clone()),
+            respond,
+        );
         Ok(())
     }
 
@@ -122,26 +180,64 @@ impl Core {
         credentials: &Credentials,
         agent_ca: Option<Arc<AgentCa>>,
     ) -> anyhow::Result<JoinHandle<()>> {
-        Ok(ingest::serve(self.submitter.clone(), listener.into_tokio()?, credentials, agent_ca, self.stop.clone()))
+        Ok(ingest::serve(
+            self.submitter.clone(),
+            listener.into_tokio()?,
+            credentials,
+            agent_ca,
+            self.stop.clone(),
+        ))
     }
 
     fn start_background_tasks(&self, config: &Config, file: &Path) -> anyhow::Result<()> {
-        let Self { cluster, submitter, stop, .. } = self;
+        let Self {
+            cluster,
+            submitter,
+            stop,
+            ..
+        } = self;
         if let Some(schedule) = config.backups.clone() {
-            backups::start(cluster.clone(), self.history.clone(), schedule, stop.clone());
+            backups::start(
+                cluster.clone(),
+                self.history.clone(),
+                schedule,
+                stop.clone(),
+            );
         }
         agents::start(cluster.clone(), submitter.clone(), stop.clone());
-        health::start(cluster.clone(), self.history.clone(), self.parser(), stop.clone());
-        history::start(cluster.clone(), self.replica(), config.cluster.checksum_interval, stop.clone());
+        health::start(
+            cluster.clone(),
+            self.history.clone(),
+            self.parser(),
+            stop.clone(),
+        );
+        history::start(
+            cluster.clone(),
+            self.replica(),
+            config.cluster.checksum_interval,
+            stop.clone(),
+        );
         watchdog::start(cluster.clone(), self.parser(), stop.clone());
         ingest::report_no_quorum(submitter.clone(), stop.clone());
         sync::start(cluster, &self.config, config, file, stop)
     }
 
     fn add_first_user(&self, node_name: &str, user: FirstUser, api: &Listener) {
-        let Self { cluster, config, stop, .. } = self;
+        let Self {
+            cluster,
+            config,
+            stop,
+            ..
+        } = self;
         let address = api.reachable_address();
-        let add = add_first_user(cluster.clone(), node_name.to_owned(), user, config.clone(), address, stop.clone());
+        let add = add_first_user(
+            cluster.clone(),
+            node_name.to_owned(),
+            user,
+            config.clone(),
+            address,
+            stop.clone(),
+        );
         Handle::current().spawn(add);
     }
 
@@ -153,7 +249,12 @@ impl Core {
         self.history.replica(history::Peers(self.cluster.clone()))
     }
 
-    fn http_input(&self, spool: &MemorySpool, credentials: &Credentials, token: Option<Token>) -> HttpInput {
+    fn http_input(
+        &self,
+        spool: &MemorySpool,
+        credentials: &Credentials,
+        token: Option<Token>,
+    ) -> HttpInput {
         let metrics = Metrics {
             view: Arc::new(self.cluster.clone()),
             history: self.history.clone(),
@@ -164,7 +265,12 @@ impl Core {
             credentials: Some(credentials.clone()),
             cluster: Some(self.cluster.clone()),
         };
-        HttpInput { spool: Arc::new(spool.clone()), parser: self.parser(), token, metrics }
+        HttpInput {
+            spool: Arc::new(spool.clone()),
+            parser: self.parser(),
+            token,
+            metrics,
+        }
     }
 
     fn api(
@@ -177,7 +283,9 @@ impl Core {
     ) -> anyhow::Result<Api> {
         let backend: Arc<dyn Backend> = match &config.clickhouse {
             None => self.history.backend(),
-            Some(options) => Arc::new(ClickHouse::new(options, Handle::current()).context("failed to use ClickHouse")?),
+            Some(options) => Arc::new(
+                ClickHouse::new(options, Handle::current()).context("failed to use ClickHouse")?,
+            ),
         };
         Ok(Api {
             node_name: node_name.into(),
@@ -216,7 +324,11 @@ fn custom_data(config: &Config) -> CustomData {
             .map(|(name, value)| (name.as_str().into(), value.as_str().into()))
             .collect(),
         templated_fields: config.templated_fields.clone(),
-        tags: config.custom_tags.iter().map(|tag| tag.as_str().into()).collect(),
+        tags: config
+            .custom_tags
+            .iter()
+            .map(|tag| tag.as_str().into())
+            .collect(),
         bracket_replacer: config.bracket_replacer.clone(),
     }
 }
@@ -226,7 +338,12 @@ fn cluster_config(config: &Config, identity: NodeIdentity, listeners: &Listeners
     let NodeIdentity { node, has_joined } = identity;
     let cluster = &config.cluster;
     let alone = cluster.members.is_empty() && !has_joined;
-    let here = || Member::at(listeners.raft.address.to_string(), listeners.ingest.address.to_string());
+    let here = || {
+        Member::at(
+            listeners.raft.address.to_string(),
+            listeners.ingest.address.to_string(),
+        )
+    };
     ClusterConfig {
         node,
         data: config.data_dir.clone(),
@@ -252,6 +369,10 @@ async fn start_cluster(
 ) -> anyhow::Result<Cluster> {
     let credentials = credentials.clone();
     let sink = history.clone();
-    let starting = consensus.spawn(async move { Cluster::start(&settings, &credentials, sink).await });
-    starting.await.context("failed to start Raft threads")?.context("failed to start Raft")
+    let starting =
+        consensus.spawn(async move { Cluster::start(&settings, &credentials, sink).await });
+    starting
+        .await
+        .context("failed to start Raft threads")?
+        .context("failed to start Raft")
 }

@@ -21,8 +21,19 @@ pub(super) struct Secrets {
 impl Secrets {
     pub(super) fn load(config: &Config) -> anyhow::Result<Self> {
         let credentials = load_credentials(&config.tls)?;
-        let load_ca = |files| AgentCa::load(files, config.tls.ca.clone(), credentials.identity().trust_domain());
-        let agent_ca = config.agent_ca.as_ref().map(load_ca).transpose().context("failed to load `agent_ca`")?;
+        let load_ca = |files| {
+            AgentCa::load(
+                files,
+                config.tls.ca.clone(),
+                credentials.identity().trust_domain(),
+            )
+        };
+        let agent_ca = config
+            .agent_ca
+            .as_ref()
+            .map(load_ca)
+            .transpose()
+            .context("failed to load `agent_ca`")?;
         Ok(Self {
             agent_ca: agent_ca.map(Arc::new),
             auth: Arc::new(Authenticator::load(&config.api)?),
@@ -42,20 +53,32 @@ pub fn load_credentials(tls: &TlsFiles) -> anyhow::Result<Credentials> {
 /// Returns the configured address at which other members connect to this node.
 pub(super) fn address_for_members(config: &Config) -> Option<&str> {
     let members = &config.cluster.members;
-    config.node_id.and_then(|node| members.get(&node)).filter(|_| members.len() > 1).map(|member| &*member.raft)
+    config
+        .node_id
+        .and_then(|node| members.get(&node))
+        .filter(|_| members.len() > 1)
+        .map(|member| &*member.raft)
 }
 
 /// Loads the certificate of the HTTP input, if it uses TLS.
 fn load_http_input_tls(config: &Config) -> anyhow::Result<Option<ServerConfig>> {
     let tls = config.http_input_tls.as_ref();
-    let tls = tls.map(|tls| https_config(&tls.cert_file, &tls.key_file, tls.client_ca_file.as_deref()));
+    let tls =
+        tls.map(|tls| https_config(&tls.cert_file, &tls.key_file, tls.client_ca_file.as_deref()));
     tls.transpose().context("failed to load `http_input.tls`")
 }
 
 /// Loads the token that senders to the HTTP input must present, if one is configured.
 fn load_http_input_token(config: &Config) -> anyhow::Result<Option<Token>> {
     let token = config.http_input_token_file.clone();
-    let token =
-        token.map(|token_file| ApiToken { name: "http_input".to_owned(), role: ClientRole::Viewer, token_file });
-    token.as_ref().map(Token::read).transpose().context("failed to load `http_input.token_file`")
+    let token = token.map(|token_file| ApiToken {
+        name: "http_input".to_owned(),
+        role: ClientRole::Viewer,
+        token_file,
+    });
+    token
+        .as_ref()
+        .map(Token::read)
+        .transpose()
+        .context("failed to load `http_input.token_file`")
 }

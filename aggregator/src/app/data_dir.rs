@@ -24,7 +24,8 @@ pub fn find_owner(config: &Config) -> anyhow::Result<Option<LogOwner>> {
 
 /// Keeps the history of a previous cluster and prepares it for a new log whose clock begins at `now`.
 pub fn continue_history(config: &Config, now: UnixMillis) -> anyhow::Result<()> {
-    History::prepare_for_new_log(&config.data_dir, config.retention, now).context("failed to open history")
+    History::prepare_for_new_log(&config.data_dir, config.retention, now)
+        .context("failed to open history")
 }
 
 /// Identity of this node in its cluster.
@@ -37,27 +38,50 @@ pub(super) struct NodeIdentity {
 
 /// Returns the node ID from `data_dir`. A new node takes it from its configuration or receives it when it joins a
 /// cluster.
-pub(super) async fn identify(config: &Config, credentials: &Credentials) -> anyhow::Result<NodeIdentity> {
+pub(super) async fn identify(
+    config: &Config,
+    credentials: &Credentials,
+) -> anyhow::Result<NodeIdentity> {
     let owner = find_owner(config)?;
     if owner.is_none() {
         continue_history(config, tiercel_raft::wall_clock())?;
     }
-    if let Some(LogOwner { node: Some(node), has_joined, .. }) = owner {
+    if let Some(LogOwner {
+        node: Some(node),
+        has_joined,
+        ..
+    }) = owner
+    {
         // `recover` and `restore` write a new log, also on a node that is no founder.
         let founders = &config.cluster.members;
         let has_joined = has_joined || !founders.is_empty() && !founders.contains_key(&node);
-        return Ok(NodeIdentity { node: config.node_id.unwrap_or(node), has_joined });
+        return Ok(NodeIdentity {
+            node: config.node_id.unwrap_or(node),
+            has_joined,
+        });
     }
     match &config.cluster.join_token_file {
-        Some(path) => Ok(NodeIdentity { node: join(config, credentials, path).await?, has_joined: true }),
-        None => Ok(NodeIdentity { node: config.node_id.unwrap_or(FIRST_NODE), has_joined: false }),
+        Some(path) => Ok(NodeIdentity {
+            node: join(config, credentials, path).await?,
+            has_joined: true,
+        }),
+        None => Ok(NodeIdentity {
+            node: config.node_id.unwrap_or(FIRST_NODE),
+            has_joined: false,
+        }),
     }
 }
 
 /// Joins the cluster that the join token belongs to, and returns the node ID.
-pub(super) async fn join(config: &Config, credentials: &Credentials, token_file: &Path) -> anyhow::Result<NodeId> {
+pub(super) async fn join(
+    config: &Config,
+    credentials: &Credentials,
+    token_file: &Path,
+) -> anyhow::Result<NodeId> {
     let token = read_join_token(token_file)?;
-    tiercel_raft::join(&config.data_dir, &token, credentials).await.context("failed to join the cluster")
+    tiercel_raft::join(&config.data_dir, &token, credentials)
+        .await
+        .context("failed to join the cluster")
 }
 
 pub(super) fn read_join_token(file: &Path) -> anyhow::Result<JoinToken> {

@@ -35,23 +35,31 @@ impl Listeners {
             raft: Listener::bind("raft", &listen.raft)?,
             http_input: Listener::bind("http_input", &listen.http_input)?,
             api: Listener::bind("api", &listen.api)?,
-            api_http: listen.api_http.as_ref().map(|address| Listener::bind("api_http", address)).transpose()?,
+            api_http: listen
+                .api_http
+                .as_ref()
+                .map(|address| Listener::bind("api_http", address))
+                .transpose()?,
         })
     }
 }
 
 impl Listener {
     fn bind(name: &str, address: &str) -> anyhow::Result<Self> {
-        let listener =
-            tiercel_http_server::bind(address).with_context(|| format!("failed to listen on {address} ({name})"))?;
-        let address = listener.local_addr().with_context(|| format!("failed to read the address of {name}"))?;
+        let listener = tiercel_http_server::bind(address)
+            .with_context(|| format!("failed to listen on {address} ({name})"))?;
+        let address = listener
+            .local_addr()
+            .with_context(|| format!("failed to read the address of {name}"))?;
         info!(name, %address, "listening");
         Ok(Self { listener, address })
     }
 
     /// Returns the address for clients: the host name if the listener accepts connections on all interfaces.
     pub(super) fn reachable_address(&self) -> String {
-        let host = nix::unistd::gethostname().ok().filter(|_| self.address.ip().is_unspecified());
+        let host = nix::unistd::gethostname()
+            .ok()
+            .filter(|_| self.address.ip().is_unspecified());
         host.map_or_else(
             || self.address.to_string(),
             |host| format!("{}:{}", host.to_string_lossy(), self.address.port()),
@@ -60,7 +68,10 @@ impl Listener {
 
     /// Registers the socket with the current tokio runtime.
     pub(super) fn into_tokio(self) -> anyhow::Result<tokio::net::TcpListener> {
-        self.listener.set_nonblocking(true).context("failed to set socket to non-blocking")?;
-        tokio::net::TcpListener::from_std(self.listener).context("failed to register socket with tokio")
+        self.listener
+            .set_nonblocking(true)
+            .context("failed to set socket to non-blocking")?;
+        tokio::net::TcpListener::from_std(self.listener)
+            .context("failed to register socket with tokio")
     }
 }

@@ -36,8 +36,10 @@ struct Runtimes {
 /// configuration file.
 pub fn run(config: Config, file: &Path) -> anyhow::Result<()> {
     raise_open_files_limit();
-    let runtimes =
-        Runtimes { consensus: runtime("consensus", CONSENSUS_THREADS)?, ingest: runtime("ingest", INGEST_THREADS)? };
+    let runtimes = Runtimes {
+        consensus: runtime("consensus", CONSENSUS_THREADS)?,
+        ingest: runtime("ingest", INGEST_THREADS)?,
+    };
     let ended = actix::System::new().block_on(serve(&config, file, &runtimes));
     runtimes.ingest.shutdown_timeout(STEP_TIMEOUT);
     runtimes.consensus.shutdown_timeout(STEP_TIMEOUT);
@@ -60,11 +62,21 @@ async fn serve(config: &Config, file: &Path, runtimes: &Runtimes) -> anyhow::Res
 pub fn check(config: &Config) -> anyhow::Result<()> {
     let backups = config.backups.as_ref().map(|schedule| &schedule.directory);
     for directory in [&config.data_dir].into_iter().chain(backups) {
-        anyhow::ensure!(directory.is_dir() || !directory.exists(), "{} is not a directory", directory.display());
+        anyhow::ensure!(
+            directory.is_dir() || !directory.exists(),
+            "{} is not a directory",
+            directory.display()
+        );
     }
     // A node that has joined does not need its token any more.
-    let is_new = std::fs::read_dir(&config.data_dir).map_or(true, |mut files| files.next().is_none());
-    if let Some(file) = config.cluster.join_token_file.as_ref().filter(|file| is_new || file.exists()) {
+    let is_new =
+        std::fs::read_dir(&config.data_dir).map_or(true, |mut files| files.next().is_none());
+    if let Some(file) = config
+        .cluster
+        .join_token_file
+        .as_ref()
+        .filter(|file| is_new || file.exists())
+    {
         read_join_token(file)?;
     }
     let Secrets { credentials, .. } = Secrets::load(config)?;
@@ -77,14 +89,19 @@ pub fn check(config: &Config) -> anyhow::Result<()> {
 /// only for programs that call `select`.
 fn raise_open_files_limit() {
     let permitted = getrlimit(Resource::RLIMIT_NOFILE);
-    if let Err(error) = permitted.and_then(|(_, permitted)| setrlimit(Resource::RLIMIT_NOFILE, permitted, permitted)) {
+    if let Err(error) = permitted
+        .and_then(|(_, permitted)| setrlimit(Resource::RLIMIT_NOFILE, permitted, permitted))
+    {
         warn!(%error, "failed to raise the limit of open files");
     }
 }
 
 /// Joins this node to a cluster and returns its node ID.
 pub fn join_now(config: &Config, token_file: &Path) -> anyhow::Result<NodeId> {
-    anyhow::ensure!(config.node_id.is_none(), "a node that joins receives its ID from the cluster; remove `node.id`");
+    anyhow::ensure!(
+        config.node_id.is_none(),
+        "a node that joins receives its ID from the cluster; remove `node.id`"
+    );
     if find_owner(config)?.is_none() {
         continue_history(config, tiercel_raft::wall_clock())?;
     }

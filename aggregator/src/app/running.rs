@@ -59,13 +59,19 @@ impl Node {
     async fn stop(self, consensus: &Handle) {
         step("commit archived alerts", self.archives.shutdown()).await;
         let cluster = self.cluster.clone();
-        step("transfer leadership", async { drop(consensus.spawn(async move { cluster.resign().await }).await) }).await;
+        step("transfer leadership", async {
+            drop(consensus.spawn(async move { cluster.resign().await }).await)
+        })
+        .await;
         self.stop.cancel();
         step("close agent connections", async { drop(self.agents.await) }).await;
         step("stop HTTP input", self.http_input.stop(true)).await;
         let bytes = self.spool.pending_bytes();
         if bytes > 0 {
-            warn!(bytes, "alerts from the HTTP input are lost: the cluster did not store them in time");
+            warn!(
+                bytes,
+                "alerts from the HTTP input are lost: the cluster did not store them in time"
+            );
         }
         step("commit pending alerts", self.submitter.drain()).await;
         step("record deliveries", self.dispatch.shutdown()).await;
@@ -74,9 +80,15 @@ impl Node {
             step("stop API", server.stop(true)).await;
         }
         let cluster = self.cluster;
-        step("stop Raft", async { drop(consensus.spawn(async move { cluster.stop().await }).await) }).await;
+        step("stop Raft", async {
+            drop(consensus.spawn(async move { cluster.stop().await }).await)
+        })
+        .await;
         let history = self.history;
-        step("write history", async { drop(tokio::task::spawn_blocking(move || history.close()).await) }).await;
+        step("write history", async {
+            drop(tokio::task::spawn_blocking(move || history.close()).await)
+        })
+        .await;
         info!("aggregator stopped");
     }
 }

@@ -31,7 +31,8 @@ pub(super) fn write(folder: &Path, at: UnixMillis, backup: &[u8]) -> anyhow::Res
         .with_context(|| format!("failed to write {}", partial.display()))
         .and_then(|()| tiercel_raft::verify_backup(&partial).context("failed to verify backup"))
         .and_then(|_| {
-            fs::rename(&partial, &path).with_context(|| format!("failed to rename partial file to {}", path.display()))
+            fs::rename(&partial, &path)
+                .with_context(|| format!("failed to rename partial file to {}", path.display()))
         });
     if written.is_err() {
         // Only frees disk space. The first error is the one to report.
@@ -41,15 +42,25 @@ pub(super) fn write(folder: &Path, at: UnixMillis, backup: &[u8]) -> anyhow::Res
 }
 
 /// Adds the new alerts to the copy of the history.
-pub(super) fn write_history(folder: &Path, history: &History, progress: impl Fn()) -> anyhow::Result<Contents> {
+pub(super) fn write_history(
+    folder: &Path,
+    history: &History,
+    progress: impl Fn(),
+) -> anyhow::Result<Contents> {
     let copy = folder.join(tiercel_history::DIRECTORY);
-    let created = fs::create_dir_all(folder).and_then(|()| DirBuilder::new().recursive(true).mode(0o700).create(&copy));
+    let created = fs::create_dir_all(folder)
+        .and_then(|()| DirBuilder::new().recursive(true).mode(0o700).create(&copy));
     created.with_context(|| format!("failed to create {}", copy.display()))?;
     Ok(history.back_up(folder, progress)?)
 }
 
 fn write_durably(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let mut file = OpenOptions::new().create(true).truncate(true).write(true).mode(FILE_MODE).open(path)?;
+    let mut file = OpenOptions::new()
+        .create(true)
+        .truncate(true)
+        .write(true)
+        .mode(FILE_MODE)
+        .open(path)?;
     file.write_all(bytes)?;
     file.sync_all()?;
     File::open(path.parent().unwrap_or(Path::new(".")))?.sync_all()
@@ -68,7 +79,9 @@ pub(super) fn tidy(folder: &Path, keep: BackupRetention, now: UnixMillis) -> io:
     backups.pop();
     let old = match keep {
         BackupRetention::Newest(count) => backups.len().saturating_sub(count.saturating_sub(1)),
-        BackupRetention::For(age) => backups.partition_point(|(at, _)| Duration::from_millis(now.since_ms(*at)) > age),
+        BackupRetention::For(age) => {
+            backups.partition_point(|(at, _)| Duration::from_millis(now.since_ms(*at)) > age)
+        }
     };
     for (_, path) in &backups[..old] {
         fs::remove_file(path)?;
@@ -106,15 +119,21 @@ mod tests {
     fn folder_of(days: u64) -> tempfile::TempDir {
         let folder = tempfile::tempdir().unwrap();
         for day in 0..days {
-            fs::write(folder.path().join(name(UnixMillis(day * DAY_MS)).unwrap()), "").unwrap();
+            fs::write(
+                folder.path().join(name(UnixMillis(day * DAY_MS)).unwrap()),
+                "",
+            )
+            .unwrap();
         }
         fs::write(folder.path().join("notes.txt"), "").unwrap();
         folder
     }
 
     fn names(folder: &Path) -> Vec<String> {
-        let mut names: Vec<_> =
-            fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
+        let mut names: Vec<_> = fs::read_dir(folder)
+            .unwrap()
+            .map(|entry| entry.unwrap().file_name().into_string().unwrap())
+            .collect();
         names.sort();
         names
     }
@@ -123,8 +142,20 @@ mod tests {
     fn only_old_backups_are_removed() {
         let folder = folder_of(4);
         assert_eq!(newest(folder.path()), Some(UnixMillis(3 * DAY_MS)));
-        assert_eq!(tidy(folder.path(), BackupRetention::Newest(2), UnixMillis(3 * DAY_MS)).unwrap(), 2);
-        let expected = ["notes.txt", "tiercel-19700103T000000Z.backup", "tiercel-19700104T000000Z.backup"];
+        assert_eq!(
+            tidy(
+                folder.path(),
+                BackupRetention::Newest(2),
+                UnixMillis(3 * DAY_MS)
+            )
+            .unwrap(),
+            2
+        );
+        let expected = [
+            "notes.txt",
+            "tiercel-19700103T000000Z.backup",
+            "tiercel-19700104T000000Z.backup",
+        ];
         assert_eq!(names(folder.path()), expected);
     }
 
@@ -132,21 +163,37 @@ mod tests {
     fn newest_backup_is_always_kept() {
         let folder = folder_of(4);
         assert_eq!(
-            tidy(folder.path(), BackupRetention::For(Duration::from_hours(48)), UnixMillis(4 * DAY_MS)).unwrap(),
+            tidy(
+                folder.path(),
+                BackupRetention::For(Duration::from_hours(48)),
+                UnixMillis(4 * DAY_MS)
+            )
+            .unwrap(),
             2
         );
         assert_eq!(
-            tidy(folder.path(), BackupRetention::For(Duration::from_hours(48)), UnixMillis(90 * DAY_MS)).unwrap(),
+            tidy(
+                folder.path(),
+                BackupRetention::For(Duration::from_hours(48)),
+                UnixMillis(90 * DAY_MS)
+            )
+            .unwrap(),
             1
         );
-        assert_eq!(names(folder.path()), ["notes.txt", "tiercel-19700104T000000Z.backup"]);
+        assert_eq!(
+            names(folder.path()),
+            ["notes.txt", "tiercel-19700104T000000Z.backup"]
+        );
     }
 
     #[test]
     fn invalid_backup_leaves_no_file() {
         let folder = tempfile::tempdir().unwrap();
         let error = write(folder.path(), UnixMillis(0), b"nonsense").unwrap_err();
-        assert!(format!("{error:#}").starts_with("failed to verify backup: "), "{error:#}");
+        assert!(
+            format!("{error:#}").starts_with("failed to verify backup: "),
+            "{error:#}"
+        );
         assert!(names(folder.path()).is_empty());
     }
 }

@@ -38,7 +38,12 @@ pub fn start(cluster: Cluster, history: Arc<History>, schedule: Schedule, stop: 
             succeeded_at: folder::newest(&schedule.directory),
             failure: None,
         };
-        let mut scheduler = BackupScheduler { cluster, history, schedule, record };
+        let mut scheduler = BackupScheduler {
+            cluster,
+            history,
+            schedule,
+            record,
+        };
         loop {
             scheduler.report(wall_clock());
             tokio::select! {
@@ -64,20 +69,30 @@ impl BackupScheduler {
         let last = self.last_backup().max(self.record.succeeded_at);
         let age = last.map(|last| Duration::from_secs(now.since_ms(last) / 1000));
         // Another member may have succeeded since.
-        let failure = self.record.failure.as_ref().filter(|failure| Some(failure.at) > last);
+        let failure = self
+            .record
+            .failure
+            .as_ref()
+            .filter(|failure| Some(failure.at) > last);
         let (state, reason) = match (failure, overdue(age, self.schedule.interval)) {
             (Some(failure), _) => (State::Failed, failure.reason.clone()),
             (None, Some(reason)) if self.is_chosen() => (State::Degraded, reason),
             (None, _) => (State::Ok, String::new()),
         };
         self.cluster.components().set(COMPONENT, state, &reason);
-        self.cluster.components().progress(COMPONENT, PROGRESS_TIMEOUT);
+        self.cluster
+            .components()
+            .progress(COMPONENT, PROGRESS_TIMEOUT);
         self.cluster.note_backups(self.record.clone());
     }
 
     /// It may be on another member.
     fn last_backup(&self) -> Option<UnixMillis> {
-        self.cluster.backup_records().values().filter_map(|record| record.succeeded_at).max()
+        self.cluster
+            .backup_records()
+            .values()
+            .filter_map(|record| record.succeeded_at)
+            .max()
     }
 
     /// Whether this member writes the backups: the leader if it has a schedule, because it has the latest state,
@@ -97,7 +112,8 @@ impl BackupScheduler {
             since.is_none_or(|since| Duration::from_millis(now.since_ms(since)) >= pause)
         };
         let failed_at = self.record.failure.as_ref().map(|failure| failure.at);
-        has_passed(self.last_backup(), self.schedule.interval) && has_passed(failed_at, RETRY_INTERVAL)
+        has_passed(self.last_backup(), self.schedule.interval)
+            && has_passed(failed_at, RETRY_INTERVAL)
     }
 
     async fn write(&mut self) {
@@ -109,7 +125,10 @@ impl BackupScheduler {
             }
             Err(error) => {
                 error!(error = format!("{error:#}"), "scheduled backup failed");
-                self.record.failure = Some(BackupFailure { at, reason: format!("{error:#}") });
+                self.record.failure = Some(BackupFailure {
+                    at,
+                    reason: format!("{error:#}"),
+                });
             }
         }
     }
@@ -117,17 +136,27 @@ impl BackupScheduler {
     async fn try_to_write(&self, at: UnixMillis) -> anyhow::Result<()> {
         self.cluster.catch_up().await?;
         let backup = self.cluster.backup().await?;
-        let Schedule { directory, keep, include_history, .. } = self.schedule.clone();
+        let Schedule {
+            directory,
+            keep,
+            include_history,
+            ..
+        } = self.schedule.clone();
         let (history, components) = (self.history.clone(), self.cluster.components().clone());
         let work = move || {
             // First the history: a backup file without it would count as a success after a restart.
             if include_history {
                 let progress = || components.progress(COMPONENT, PROGRESS_TIMEOUT);
-                let Contents { alerts, missing } = folder::write_history(&directory, &history, progress)?;
+                let Contents { alerts, missing } =
+                    folder::write_history(&directory, &history, progress)?;
                 info!(alerts, "history backed up");
                 if let Some(missing) = missing {
                     warn!(missing, "backup of the history lacks alerts");
-                    components.warn(COMPONENT, &format!("the backup of the history lacks {missing}"), LOSS_SHOWN);
+                    components.warn(
+                        COMPONENT,
+                        &format!("the backup of the history lacks {missing}"),
+                        LOSS_SHOWN,
+                    );
                 }
             }
             let path = folder::write(&directory, at, &backup)?;
@@ -136,11 +165,15 @@ impl BackupScheduler {
                 Ok(0) => {}
                 Ok(removed) => info!(removed, "removed old backups"),
                 // The new backup is complete anyway.
-                Err(error) => warn!(%error, directory = %directory.display(), "failed to remove old backups"),
+                Err(error) => {
+                    warn!(%error, directory = %directory.display(), "failed to remove old backups")
+                }
             }
             Ok(())
         };
-        tokio::task::spawn_blocking(work).await.context("backup task panicked")?
+        tokio::task::spawn_blocking(work)
+            .await
+            .context("backup task panicked")?
     }
 }
 
@@ -153,7 +186,10 @@ fn overdue(age: Option<Duration>, interval: Duration) -> Option<String> {
         }
         Some(_) => return None,
     };
-    Some(format!("{last}; the interval is {}", format_duration(interval)))
+    Some(format!(
+        "{last}; the interval is {}",
+        format_duration(interval)
+    ))
 }
 
 #[cfg(test)]
@@ -162,9 +198,13 @@ mod tests {
 
     #[test]
     fn backup_is_overdue_after_two_intervals_or_if_there_is_none() {
-        let check = |hours: Option<u64>| overdue(hours.map(Duration::from_hours), Duration::from_hours(1));
+        let check =
+            |hours: Option<u64>| overdue(hours.map(Duration::from_hours), Duration::from_hours(1));
         assert_eq!(check(None).unwrap(), "no backup exists; the interval is 1h");
         assert_eq!(check(Some(2)), None);
-        assert_eq!(check(Some(3)).unwrap(), "the last backup is 3h old; the interval is 1h");
+        assert_eq!(
+            check(Some(3)).unwrap(),
+            "the last backup is 3h old; the interval is 1h"
+        );
     }
 }

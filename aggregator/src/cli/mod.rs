@@ -138,7 +138,10 @@ fn run(arguments: &ConfigArguments) -> anyhow::Result<()> {
 }
 
 fn join(arguments: &JoinArguments) -> anyhow::Result<()> {
-    let node = app::join_now(&Config::load(&arguments.config.config)?, &arguments.token_file)?;
+    let node = app::join_now(
+        &Config::load(&arguments.config.config)?,
+        &arguments.token_file,
+    )?;
     println!(
         "joined the cluster as node {node}; start it with `tiercel-aggregator run --config {}`",
         arguments.config.config.display()
@@ -146,29 +149,55 @@ fn join(arguments: &JoinArguments) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn restore(RestoreArguments { config, backup, pending }: &RestoreArguments) -> anyhow::Result<()> {
+fn restore(
+    RestoreArguments {
+        config,
+        backup,
+        pending,
+    }: &RestoreArguments,
+) -> anyhow::Result<()> {
     let (summary, history) = recovery::restore(&Config::load(&config.config)?, backup, *pending)?;
     println!("{}", recovery::describe(&summary));
     let hint = match pending {
         PendingPolicy::Hold => "; decide with `tiercelctl notifications held send` or `discard`",
         PendingPolicy::Send | PendingPolicy::Discard => "",
     };
-    println!("notifications pending in the backup: {} ({}{hint})", summary.pending, pending.name());
+    println!(
+        "notifications pending in the backup: {} ({}{hint})",
+        summary.pending,
+        pending.name()
+    );
     match history {
-        Some(Contents { alerts, missing: None }) => println!("alerts in the history: {alerts}"),
-        Some(Contents { alerts, missing: Some(missing) }) => {
+        Some(Contents {
+            alerts,
+            missing: None,
+        }) => println!("alerts in the history: {alerts}"),
+        Some(Contents {
+            alerts,
+            missing: Some(missing),
+        }) => {
             println!("alerts in the history: {alerts}; warning: the backup lacks {missing}");
         }
-        None => println!("no alerts were restored: there is no directory `history` beside the backup"),
+        None => {
+            println!("no alerts were restored: there is no directory `history` beside the backup")
+        }
     }
     Ok(())
 }
 
 fn recover(
-    RecoverArguments { config, force_new_cluster, lost_members, lost_log }: &RecoverArguments,
+    RecoverArguments {
+        config,
+        force_new_cluster,
+        lost_members,
+        lost_log,
+    }: &RecoverArguments,
 ) -> anyhow::Result<()> {
     anyhow::ensure!(*force_new_cluster, "--force-new-cluster is required");
-    let losses = Losses { members: lost_members.iter().copied().collect(), log: *lost_log };
+    let losses = Losses {
+        members: lost_members.iter().copied().collect(),
+        log: *lost_log,
+    };
     let summary = recovery::recover(&Config::load(&config.config)?, &losses)?;
     println!("{}", recovery::describe(&summary));
     Ok(())
@@ -176,7 +205,10 @@ fn recover(
 
 fn check(arguments: &ConfigArguments) -> anyhow::Result<()> {
     let config = Config::load(&arguments.config)?;
-    config.warnings.iter().for_each(|warning| eprintln!("{warning}\n"));
+    config
+        .warnings
+        .iter()
+        .for_each(|warning| eprintln!("{warning}\n"));
     app::check(&config)?;
     println!("{}: ok", arguments.config.display());
     Ok(())

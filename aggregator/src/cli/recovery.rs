@@ -4,7 +4,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::Context as _;
-use tiercel_aggregator::app::{FIRST_NODE, continue_history, find_owner, load_credentials, open_history, runtime};
+use tiercel_aggregator::app::{
+    FIRST_NODE, continue_history, find_owner, load_credentials, open_history, runtime,
+};
 use tiercel_aggregator_config::Config;
 use tiercel_history::{Contents, History};
 use tiercel_raft::{Losses, Member, NodeId, RestoreOptions, RestoreSummary};
@@ -21,11 +23,16 @@ pub(super) fn restore(
         .with_context(|| format!("failed to create {}", config.data_dir.display()))?;
     let options = options(config, config.node_id.unwrap_or(FIRST_NODE))?;
     let summary = tiercel_raft::restore(&options, backup, pending).context("failed to restore")?;
-    let backups = backup.parent().filter(|parent| parent.join(tiercel_history::DIRECTORY).is_dir());
+    let backups = backup
+        .parent()
+        .filter(|parent| parent.join(tiercel_history::DIRECTORY).is_dir());
     let history = backups
-        .map(|backups| History::restore(backups, summary.latest, &config.data_dir, config.retention))
+        .map(|backups| {
+            History::restore(backups, summary.latest, &config.data_dir, config.retention)
+        })
         .transpose();
-    let history = history.context("restored the state, but not the history; empty data_dir before you try again")?;
+    let history = history
+        .context("restored the state, but not the history; empty data_dir before you try again")?;
     continue_history(config, summary.latest.received_at)?;
     Ok((summary, history))
 }
@@ -67,15 +74,25 @@ fn options(config: &Config, node: NodeId) -> anyhow::Result<RestoreOptions> {
     let identity = load_credentials(&config.tls)?.identity();
     let listen = Member::at(&config.listen.raft, &config.listen.ingest);
     // In the chart, `node.id` is the number of the pod, also if it has joined with another ID.
-    let member = config.cluster.members.get(&config.node_id.unwrap_or(node)).cloned().unwrap_or(listen);
+    let member = config
+        .cluster
+        .members
+        .get(&config.node_id.unwrap_or(node))
+        .cloned()
+        .unwrap_or(listen);
     for address in [&member.raft, &member.ingest] {
-        let everywhere = ["0.0.0.0:", "[::]:"].iter().any(|begin| address.starts_with(begin));
+        let everywhere = ["0.0.0.0:", "[::]:"]
+            .iter()
+            .any(|begin| address.starts_with(begin));
         anyhow::ensure!(
             !everywhere && !address.ends_with(":0"),
             "others cannot reach this node at {address}: add it to cluster.members with id {node} and its address"
         );
     }
-    let member = Member { name: identity.name().to_owned(), ..member };
+    let member = Member {
+        name: identity.name().to_owned(),
+        ..member
+    };
     Ok(RestoreOptions {
         data: config.data_dir.clone(),
         node,

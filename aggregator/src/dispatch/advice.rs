@@ -39,8 +39,13 @@ struct Info {
 
 /// Returns the rules of the agent that has sent the alert of a notification.
 pub(super) fn rules_of(state: &State, content: &Content) -> Option<RuleSet> {
-    let Content::Finding(finding) = content else { return None };
-    let agent = state.agents().get(&finding.sender.name).filter(|_| finding.sender.kind == SenderKind::Agent)?;
+    let Content::Finding(finding) = content else {
+        return None;
+    };
+    let agent = state
+        .agents()
+        .get(&finding.sender.name)
+        .filter(|_| finding.sender.kind == SenderKind::Agent)?;
     state.rule_sets().get(&agent.report.rules_sha256).cloned()
 }
 
@@ -50,7 +55,11 @@ impl Advice {
         if known.len() > RULE_SETS_MAX {
             known.clear();
         }
-        known.entry(rules.sha256.clone()).or_insert_with(|| read(&rules.description)).get(rule).cloned()
+        known
+            .entry(rules.sha256.clone())
+            .or_insert_with(|| read(&rules.description))
+            .get(rule)
+            .cloned()
     }
 }
 
@@ -58,12 +67,24 @@ impl Advice {
 fn read(description: &[u8]) -> BTreeMap<String, Text> {
     let text = BufReader::new(GzDecoder::new(description).take(DESCRIPTION_BYTES_MAX));
     let Description { rules } = serde_json::from_reader(text).unwrap_or_default();
-    rules.into_iter().filter_map(|Rule { info }| Some((info.name, first_sentence(&info.description)?.into()))).collect()
+    rules
+        .into_iter()
+        .filter_map(|Rule { info }| Some((info.name, first_sentence(&info.description)?.into())))
+        .collect()
 }
 
 fn first_sentence(description: &str) -> Option<String> {
-    let mut words: Vec<&str> = description.split_once(HEADING)?.1.split_whitespace().collect();
-    words.truncate(words.iter().position(|word| word.ends_with('.')).map_or(words.len(), |last| last + 1));
+    let mut words: Vec<&str> = description
+        .split_once(HEADING)?
+        .1
+        .split_whitespace()
+        .collect();
+    words.truncate(
+        words
+            .iter()
+            .position(|word| word.ends_with('.'))
+            .map_or(words.len(), |last| last + 1),
+    );
     Some(words.join(" ")).filter(|sentence| !sentence.is_empty())
 }
 
@@ -74,7 +95,13 @@ mod tests {
     #[test]
     fn advice_is_the_first_sentence_after_its_heading() {
         let description = "A key was added. What to do: check\n ~/.ssh/authorized_keys and its owner. Then remove it.";
-        assert_eq!(first_sentence(description).unwrap(), "check ~/.ssh/authorized_keys and its owner.");
-        assert_eq!([first_sentence("Nothing."), first_sentence("What to do:")], [None, None]);
+        assert_eq!(
+            first_sentence(description).unwrap(),
+            "check ~/.ssh/authorized_keys and its owner."
+        );
+        assert_eq!(
+            [first_sentence("Nothing."), first_sentence("What to do:")],
+            [None, None]
+        );
     }
 }

@@ -35,8 +35,15 @@ pub struct Archives {
 }
 
 /// Starts the archives, also those that are added to the configuration later. Must be called inside a tokio runtime.
-pub fn start(cluster: Cluster, history: Replica<impl Members + Clone + 'static>, config: CurrentConfig) -> Archives {
-    let archives = Archives { tasks: TaskTracker::new(), stop: CancellationToken::new() };
+pub fn start(
+    cluster: Cluster,
+    history: Replica<impl Members + Clone + 'static>,
+    config: CurrentConfig,
+) -> Archives {
+    let archives = Archives {
+        tasks: TaskTracker::new(),
+        stop: CancellationToken::new(),
+    };
     let tasks = archives.tasks.clone();
     let stop = archives.stop.clone();
     archives.tasks.spawn(async move {
@@ -44,7 +51,9 @@ pub fn start(cluster: Cluster, history: Replica<impl Members + Clone + 'static>,
         let mut running: BTreeMap<Text, CancellationToken> = BTreeMap::new();
         loop {
             let current = changes.borrow_and_update().clone();
-            for (_, removed) in running.extract_if(.., |name, _| current.receivers.archive(name).is_none()) {
+            for (_, removed) in
+                running.extract_if(.., |name, _| current.receivers.archive(name).is_none())
+            {
                 removed.cancel();
             }
             for (name, _) in current.receivers.archives() {
@@ -67,7 +76,10 @@ pub fn start(cluster: Cluster, history: Replica<impl Members + Clone + 'static>,
                 running.insert(name.into(), stop_worker);
             }
             drop(current);
-            if !matches!(stop.run_until_cancelled(changes.changed()).await, Some(Ok(()))) {
+            if !matches!(
+                stop.run_until_cancelled(changes.changed()).await,
+                Some(Ok(()))
+            ) {
                 return;
             }
         }
@@ -102,33 +114,68 @@ impl<M: Members> ArchiveWorker<M> {
     async fn run(mut self, stop: CancellationToken) {
         let mut pause = Duration::ZERO;
         while stop.run_until_cancelled(sleep(pause)).await.is_some() {
-            pause = self.archive_next().await.unwrap_or_else(|error| self.failed(None, &error));
+            pause = self
+                .archive_next()
+                .await
+                .unwrap_or_else(|error| self.failed(None, &error));
         }
     }
 
     /// Archives one batch and returns the pause before the next one.
     async fn archive_next(&mut self) -> anyhow::Result<Duration> {
-        let Ok(term) = self.cluster.leads() else { return Ok(POLL_INTERVAL) };
+        let Ok(term) = self.cluster.leads() else {
+            return Ok(POLL_INTERVAL);
+        };
         if self.current_term != Some(term) {
-            self.cluster.catch_up().await.context("failed to read the cursor")?;
+            self.cluster
+                .catch_up()
+                .await
+                .context("failed to read the cursor")?;
             self.current_term = Some(term);
         }
-        let Some(archive) = self.config.get().receivers.archive(&self.name).cloned() else { return Ok(POLL_INTERVAL) };
+        let Some(archive) = self.config.get().receivers.archive(&self.name).cloned() else {
+            return Ok(POLL_INTERVAL);
+        };
         let receiver = self.name.clone();
-        let (after, accepted) =
-            self.cluster.read(|state| (state.archives().get(&receiver).map(|it| it.cursor), state.counters().accepted));
+        let (after, accepted) = self.cluster.read(|state| {
+            (
+                state.archives().get(&receiver).map(|it| it.cursor),
+                state.counters().accepted,
+            )
+        });
         if after.is_none() {
-            let Some(through) = self.first_cursor(&*archive, accepted).await? else { return Ok(POLL_INTERVAL) };
-            return self.commit(ArchivedBatch { receiver, after, through, archived: 0, rejected: 0 }).await;
+            let Some(through) = self.first_cursor(&*archive, accepted).await? else {
+                return Ok(POLL_INTERVAL);
+            };
+            return self
+                .commit(ArchivedBatch {
+                    receiver,
+                    after,
+                    through,
+                    archived: 0,
+                    rejected: 0,
+                })
+                .await;
         }
-        let Batching { alerts_max, interval } = archive.batching();
+        let Batching {
+            alerts_max,
+            interval,
+        } = archive.batching();
         self.batch_alerts_max = self.batch_alerts_max.min(alerts_max);
         // Reading one alert is cheaper than reading the batch again and again.
-        let is_small = accepted.saturating_sub(after.map_or(0, |after| after.number)) < self.batch_alerts_max as u64;
-        if is_small && !interval.is_zero() && self.must_wait(&self.read(after, 1).await?.alerts, interval) {
+        let is_small = accepted.saturating_sub(after.map_or(0, |after| after.number))
+            < self.batch_alerts_max as u64;
+        if is_small
+            && !interval.is_zero()
+            && self.must_wait(&self.read(after, 1).await?.alerts, interval)
+        {
             return Ok(POLL_INTERVAL);
         }
-        let ArchivePage { alerts, through: Some(through), is_full } = self.read(after, self.batch_alerts_max).await?
+        let ArchivePage {
+            alerts,
+            through: Some(through),
+            is_full,
+        } = self.read(after, self.batch_alerts_max).await?
         else {
             self.succeeded(&[]);
             return Ok(POLL_INTERVAL);
@@ -152,50 +199,99 @@ impl<M: Members> ArchiveWorker<M> {
         self.batch_alerts_max *= 2;
         self.succeeded(&given_up);
         if let Some(warning) = archive.take_warning() {
-            self.cluster.components().warn(&self.component, &warning, LOSS_SHOWN);
+            self.cluster
+                .components()
+                .warn(&self.component, &warning, LOSS_SHOWN);
         }
         let read = alerts.len() as u64;
         if after.is_some_and(|after| through.number > after.number + read) {
             let reason = "it has missed alerts that no member has in its history";
-            self.cluster.components().warn(&self.component, reason, LOSS_SHOWN);
+            self.cluster
+                .components()
+                .warn(&self.component, reason, LOSS_SHOWN);
         }
         let rejected = given_up.len() as u64;
-        self.commit(ArchivedBatch { receiver, after, through, archived: read.saturating_sub(rejected), rejected }).await
+        self.commit(ArchivedBatch {
+            receiver,
+            after,
+            through,
+            archived: read.saturating_sub(rejected),
+            rejected,
+        })
+        .await
     }
 
     /// Returns the position before the first alert of a new archive, so that every later gap counts as missed. `None` while
     /// the history is empty.
-    async fn first_cursor(&self, archive: &dyn Archive, accepted: u64) -> anyhow::Result<Option<ArchiveCursor>> {
-        let at = |received_at, number| ArchiveCursor { received_at, number, ..ArchiveCursor::default() };
+    async fn first_cursor(
+        &self,
+        archive: &dyn Archive,
+        accepted: u64,
+    ) -> anyhow::Result<Option<ArchiveCursor>> {
+        let at = |received_at, number| ArchiveCursor {
+            received_at,
+            number,
+            ..ArchiveCursor::default()
+        };
         if !archive.gets_earlier_alerts() {
             return Ok(Some(at(self.added_at, accepted)));
         }
         let oldest = self.read(None, 1).await?.through;
-        Ok(oldest.map(|it| at(UnixMillis(it.received_at.0.saturating_sub(1)), it.number.saturating_sub(1))))
+        Ok(oldest.map(|it| {
+            at(
+                UnixMillis(it.received_at.0.saturating_sub(1)),
+                it.number.saturating_sub(1),
+            )
+        }))
     }
 
     /// Whether a batch that is not full has to wait for further alerts.
     fn must_wait(&self, alerts: &[ArchiveAlert], interval: Duration) -> bool {
-        !interval.is_zero() && alerts.first().is_some_and(|first| self.cluster.now() < first.received_at.plus(interval))
+        !interval.is_zero()
+            && alerts
+                .first()
+                .is_some_and(|first| self.cluster.now() < first.received_at.plus(interval))
     }
 
-    async fn read(&self, after: Option<ArchiveCursor>, alerts_max: usize) -> anyhow::Result<ArchivePage> {
-        self.history.read_after(after.unwrap_or_default(), alerts_max).await.context("failed to read the history")
+    async fn read(
+        &self,
+        after: Option<ArchiveCursor>,
+        alerts_max: usize,
+    ) -> anyhow::Result<ArchivePage> {
+        self.history
+            .read_after(after.unwrap_or_default(), alerts_max)
+            .await
+            .context("failed to read the history")
     }
 
     async fn commit(&self, batch: ArchivedBatch) -> anyhow::Result<Duration> {
-        let command = Command::AdvanceArchive { at: self.cluster.now(), batch };
-        self.cluster.propose(command).await.context("failed to commit the cursor")?;
+        let command = Command::AdvanceArchive {
+            at: self.cluster.now(),
+            batch,
+        };
+        self.cluster
+            .propose(command)
+            .await
+            .context("failed to commit the cursor")?;
         Ok(Duration::ZERO)
     }
 
     /// Returns the pause after a failure.
     fn failed(&mut self, asked: Option<Duration>, error: &anyhow::Error) -> Duration {
         let error = format!("{error:#}");
-        warn!(receiver = &*self.name, error, "failed to archive alerts, retrying");
-        self.cluster.components().set(&self.component, State::Failed, &error);
-        self.circuit_breaker.failed(asked, Instant::now(), &mut rand::rng());
-        self.circuit_breaker.pause(Instant::now()).unwrap_or_default().max(RETRY_DELAY_MIN)
+        warn!(
+            receiver = &*self.name,
+            error, "failed to archive alerts, retrying"
+        );
+        self.cluster
+            .components()
+            .set(&self.component, State::Failed, &error);
+        self.circuit_breaker
+            .failed(asked, Instant::now(), &mut rand::rng());
+        self.circuit_breaker
+            .pause(Instant::now())
+            .unwrap_or_default()
+            .max(RETRY_DELAY_MIN)
     }
 
     fn succeeded(&mut self, given_up: &[RejectedAlert]) {
@@ -204,12 +300,16 @@ impl<M: Members> ArchiveWorker<M> {
             info!(receiver, "archive is available again");
         }
         self.circuit_breaker.succeeded();
-        self.cluster.components().set(&self.component, State::Ok, "");
+        self.cluster
+            .components()
+            .set(&self.component, State::Ok, "");
         for RejectedAlert { alert_id, reason } in given_up {
             error!(receiver, alert = alert_id, reason, "archive rejected alert");
             let command = format!("tiercelctl receiver resend {receiver} {alert_id}");
             let reason = format!("gave up an alert, which `{command}` sends again: {reason}");
-            self.cluster.components().warn(&self.component, &reason, LOSS_SHOWN);
+            self.cluster
+                .components()
+                .warn(&self.component, &reason, LOSS_SHOWN);
         }
     }
 }

@@ -38,7 +38,9 @@ impl CircuitBreaker {
 
     /// Returns the rest of the current pause.
     pub(super) fn pause(&self, now: Instant) -> Option<Duration> {
-        self.paused_until.map(|until| until.saturating_duration_since(now)).filter(|pause| !pause.is_zero())
+        self.paused_until
+            .map(|until| until.saturating_duration_since(now))
+            .filter(|pause| !pause.is_zero())
     }
 
     /// Ends the pause, because a user asked for a retry. The next failure starts a longer one.
@@ -73,7 +75,9 @@ impl CircuitBreaker {
 /// Returns the delay before attempt `attempts + 1`: random, up to three times longer with each attempt, so that retries are
 /// spread.
 pub(super) fn delay(attempts: u32, random: &mut impl Rng) -> Duration {
-    let longest = DELAY_MIN.saturating_mul(3_u32.saturating_pow(attempts.min(10))).min(DELAY_MAX);
+    let longest = DELAY_MIN
+        .saturating_mul(3_u32.saturating_pow(attempts.min(10)))
+        .min(DELAY_MAX);
     random.random_range(DELAY_MIN..=longest)
 }
 

@@ -10,7 +10,9 @@ use tiercel_aggregator_config::CurrentConfig;
 use tiercel_alert::Text;
 use tiercel_notify::InstrumentedNotifier;
 use tiercel_raft::{Cluster, Leadership, ProposeError};
-use tiercel_state::{Command, Completion, DecodeAlertError, Notification, NotificationId, Owner, Reply, UnixMillis};
+use tiercel_state::{
+    Command, Completion, DecodeAlertError, Notification, NotificationId, Owner, Reply, UnixMillis,
+};
 use tokio::sync::oneshot;
 use tokio_stream::wrappers::WatchStream;
 use tracing::{error, info, warn};
@@ -30,7 +32,11 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Starts the dispatcher on the current actix arbiter. It only sends while this node is the leader.
 pub fn start(cluster: Cluster, config: CurrentConfig) -> Dispatch {
-    let claim_store = ClaimStore { cluster, run: rand::random(), advice: Advice::default() };
+    let claim_store = ClaimStore {
+        cluster,
+        run: rand::random(),
+        advice: Advice::default(),
+    };
     let dispatcher = Dispatcher {
         claim_store,
         config,
@@ -40,7 +46,9 @@ pub fn start(cluster: Cluster, config: CurrentConfig) -> Dispatch {
         warned_at: None,
         shutting_down: false,
     };
-    Dispatch { dispatcher: dispatcher.start() }
+    Dispatch {
+        dispatcher: dispatcher.start(),
+    }
 }
 
 /// The running dispatcher.
@@ -76,7 +84,11 @@ impl ClaimStore {
     /// Returns this node as the owner of claims; `None` if it is not the leader or has no quorum.
     pub(super) fn owner(&self) -> Option<Owner> {
         let term = self.cluster.leads().ok()?;
-        Some(Owner { term, node: self.cluster.node(), run: self.run })
+        Some(Owner {
+            term,
+            node: self.cluster.node(),
+            run: self.run,
+        })
     }
 
     /// Returns the current time of the log.
@@ -86,12 +98,18 @@ impl ClaimStore {
 
     pub(super) fn due(&self, receiver: &Text, count_max: usize) -> Vec<NotificationId> {
         let now = self.now();
-        self.cluster.read(|state| state.due(receiver, now, count_max))
+        self.cluster
+            .read(|state| state.due(receiver, now, count_max))
     }
 
     /// Returns when a user last asked for a retry without a pause.
     pub(super) fn retry_requested_at(&self, receiver: &str) -> Option<UnixMillis> {
-        self.cluster.read(|state| state.last_errors().get(receiver).and_then(|it| it.retry_requested_at))
+        self.cluster.read(|state| {
+            state
+                .last_errors()
+                .get(receiver)
+                .and_then(|it| it.retry_requested_at)
+        })
     }
 
     pub(super) fn claims_of(&self, owner: Owner, receiver: &Text) -> Vec<(NotificationId, u32)> {
@@ -105,10 +123,15 @@ impl ClaimStore {
         id: NotificationId,
         attempt: u32,
     ) -> Option<Result<Notification, DecodeAlertError>> {
-        let notification =
-            self.cluster.read(|state| state.is_claimed(id, attempt, owner).then(|| state.notification(id)))??;
+        let notification = self.cluster.read(|state| {
+            state
+                .is_claimed(id, attempt, owner)
+                .then(|| state.notification(id))
+        })??;
         Some(notification.map(|notification| {
-            let rules = self.cluster.read(|state| advice::rules_of(state, &notification.content));
+            let rules = self
+                .cluster
+                .read(|state| advice::rules_of(state, &notification.content));
             Notification {
                 advice: rules.and_then(|it| self.advice.get(&it, notification.content.rule())),
                 ..notification
@@ -124,11 +147,24 @@ impl ClaimStore {
         ids: Vec<NotificationId>,
     ) -> Vec<(NotificationId, u32)> {
         let valid_ms = u64::try_from(valid.as_millis()).unwrap_or(u64::MAX);
-        match self.cluster.propose(Command::Claim { at: self.now(), owner, valid_ms, ids }).await {
+        match self
+            .cluster
+            .propose(Command::Claim {
+                at: self.now(),
+                owner,
+                valid_ms,
+                ids,
+            })
+            .await
+        {
             Ok((_, Reply::Claimed(granted))) => granted,
-            Ok((_, Reply::Admitted(_) | Reply::Done | Reply::MembershipChanged(_) | Reply::UserAction(_))) => {
-                Vec::new()
-            }
+            Ok((
+                _,
+                Reply::Admitted(_)
+                | Reply::Done
+                | Reply::MembershipChanged(_)
+                | Reply::UserAction(_),
+            )) => Vec::new(),
             Err(error) => {
                 warn!(%error, "failed to claim notifications");
                 Vec::new()
@@ -137,8 +173,16 @@ impl ClaimStore {
     }
 
     /// Commits the results of attempts. Returns them if it is unknown whether they were committed.
-    pub(super) async fn complete(self, owner: Owner, completions: Vec<Completion>) -> Vec<Completion> {
-        let command = Command::Complete { at: self.now(), owner, completions: completions.clone() };
+    pub(super) async fn complete(
+        self,
+        owner: Owner,
+        completions: Vec<Completion>,
+    ) -> Vec<Completion> {
+        let command = Command::Complete {
+            at: self.now(),
+            owner,
+            completions: completions.clone(),
+        };
         match self.cluster.propose(command).await {
             Ok(_) => Vec::new(),
             Err(error) => {
@@ -186,7 +230,10 @@ impl Dispatcher {
     /// Wakes the workers with pending notifications. Notifications to a receiver that this node cannot use stay pending,
     /// because the next leader may have the missing file.
     fn wake_workers(&mut self) {
-        let pending: Vec<Text> = self.claim_store.cluster.read(|state| state.pending_receivers().cloned().collect());
+        let pending: Vec<Text> = self
+            .claim_store
+            .cluster
+            .read(|state| state.pending_receivers().cloned().collect());
         let config = self.config.get();
         for receiver in pending {
             if config.notifier(&receiver).is_none() {
@@ -202,13 +249,21 @@ impl Dispatcher {
     }
 
     fn is_at_most_once(&self, id: NotificationId) -> bool {
-        let receiver = self.claim_store.cluster.read(|state| state.receiver_of(id).cloned());
+        let receiver = self
+            .claim_store
+            .cluster
+            .read(|state| state.receiver_of(id).cloned());
         let config = self.config.get();
-        receiver.and_then(|receiver| config.notifier(&receiver)).is_some_and(InstrumentedNotifier::is_at_most_once)
+        receiver
+            .and_then(|receiver| config.notifier(&receiver))
+            .is_some_and(InstrumentedNotifier::is_at_most_once)
     }
 
     fn warn_unknown_receiver(&mut self, receiver: &str) {
-        if self.warned_at.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
+        if self
+            .warned_at
+            .is_none_or(|at| at.elapsed() >= WARNING_INTERVAL)
+        {
             self.warned_at = Some(Instant::now());
             error!(
                 receiver,
@@ -225,9 +280,18 @@ impl Dispatcher {
         });
         let attempts = self.expired_claims.find(claims, owner, Instant::now());
         let command = if !attempts.is_empty() {
-            info!(count = attempts.len(), "expired claims of the previous leader");
-            let (failed, attempts) = attempts.into_iter().partition(|(id, _)| self.is_at_most_once(*id));
-            Command::ExpireClaims { at, attempts, failed }
+            info!(
+                count = attempts.len(),
+                "expired claims of the previous leader"
+            );
+            let (failed, attempts) = attempts
+                .into_iter()
+                .partition(|(id, _)| self.is_at_most_once(*id));
+            Command::ExpireClaims {
+                at,
+                attempts,
+                failed,
+            }
         } else if tick_due {
             Command::Tick { at }
         } else {
@@ -252,12 +316,19 @@ impl Actor for Dispatcher {
     fn started(&mut self, ctx: &mut Self::Context) {
         ctx.set_mailbox_capacity(MAILBOX_MESSAGES_MAX);
         ctx.add_stream(
-            WatchStream::new(self.claim_store.cluster.notifications_pending()).map(|_| NotificationsPending),
+            WatchStream::new(self.claim_store.cluster.notifications_pending())
+                .map(|_| NotificationsPending),
         );
-        ctx.add_stream(WatchStream::new(self.claim_store.cluster.leadership()).map(LeadershipChanged));
+        ctx.add_stream(
+            WatchStream::new(self.claim_store.cluster.leadership()).map(LeadershipChanged),
+        );
         ctx.run_interval(POLL_INTERVAL, |dispatcher, ctx| dispatcher.poll(ctx));
         // The workers run on the same thread.
-        progress::report(ctx, self.claim_store.cluster.components().clone(), "dispatcher");
+        progress::report(
+            ctx,
+            self.claim_store.cluster.components().clone(),
+            "dispatcher",
+        );
     }
 }
 

@@ -31,7 +31,9 @@ impl ExpiredClaims {
             let seen_at = before.get(&key).copied().unwrap_or(now);
             self.seen.insert(key, seen_at);
             // The claim began before this node saw it, so this waits longer than necessary, never shorter.
-            if now.saturating_duration_since(seen_at) >= grace(Duration::from_millis(claim.valid_ms)) {
+            if now.saturating_duration_since(seen_at)
+                >= grace(Duration::from_millis(claim.valid_ms))
+            {
                 over.push(key);
             }
         }
@@ -50,26 +52,60 @@ mod tests {
 
     #[test]
     fn claim_of_another_is_taken_back_after_its_time() {
-        let own = Owner { term: 2, node: 1, run: 5 };
-        let theirs = Owner { term: 1, node: 2, run: 9 };
-        let claim = |id, owner| OpenClaim { id: NotificationId(id), attempt: 1, owner, valid_ms: 8_000 };
+        let own = Owner {
+            term: 2,
+            node: 1,
+            run: 5,
+        };
+        let theirs = Owner {
+            term: 1,
+            node: 2,
+            run: 9,
+        };
+        let claim = |id, owner| OpenClaim {
+            id: NotificationId(id),
+            attempt: 1,
+            owner,
+            valid_ms: 8_000,
+        };
         let claims = [claim(1, theirs), claim(2, own)];
         let start = Instant::now();
         let mut expired_claims = ExpiredClaims::default();
         assert_eq!(expired_claims.find(claims, own, start), []);
-        assert_eq!(expired_claims.find(claims, own, start + Duration::from_millis(8_799)), []);
-        assert_eq!(expired_claims.find(claims, own, start + Duration::from_millis(8_800)), [(NotificationId(1), 1)]);
+        assert_eq!(
+            expired_claims.find(claims, own, start + Duration::from_millis(8_799)),
+            []
+        );
+        assert_eq!(
+            expired_claims.find(claims, own, start + Duration::from_millis(8_800)),
+            [(NotificationId(1), 1)]
+        );
     }
 
     #[test]
     fn time_before_this_node_led_does_not_count() {
-        let own = Owner { term: 3, node: 1, run: 5 };
-        let claim =
-            OpenClaim { id: NotificationId(1), attempt: 1, owner: Owner { term: 1, node: 2, run: 9 }, valid_ms: 1_000 };
+        let own = Owner {
+            term: 3,
+            node: 1,
+            run: 5,
+        };
+        let claim = OpenClaim {
+            id: NotificationId(1),
+            attempt: 1,
+            owner: Owner {
+                term: 1,
+                node: 2,
+                run: 9,
+            },
+            valid_ms: 1_000,
+        };
         let start = Instant::now();
         let mut expired_claims = ExpiredClaims::default();
         expired_claims.find([claim], own, start);
         expired_claims.clear();
-        assert_eq!(expired_claims.find([claim], own, start + Duration::from_secs(60)), []);
+        assert_eq!(
+            expired_claims.find([claim], own, start + Duration::from_secs(60)),
+            []
+        );
     }
 }

@@ -9,7 +9,9 @@ use tiercel_aggregator_config::{CurrentConfig, SharedConfig};
 use tiercel_alert::Text;
 use tiercel_health::{Component, LOSS_SHOWN, State};
 use tiercel_notify::{DeliveryError, Notifier as _, Receiver as _};
-use tiercel_state::{AttemptResult, Completion, FailureReason, NotificationEvent, NotificationId, Owner, UnixMillis};
+use tiercel_state::{
+    AttemptResult, Completion, FailureReason, NotificationEvent, NotificationId, Owner, UnixMillis,
+};
 use tokio::sync::oneshot;
 use tracing::{debug, info, warn};
 
@@ -109,7 +111,9 @@ impl ReceiverWorker {
         if self.shutdown.is_some() {
             return self.maybe_shut_down();
         }
-        let Some(owner) = self.claim_store.owner() else { return };
+        let Some(owner) = self.claim_store.owner() else {
+            return;
+        };
         self.release_unused(owner);
         self.wait_out_pause(ctx);
         if !self.claiming {
@@ -124,7 +128,11 @@ impl ReceiverWorker {
             self.window = Window::default();
             let unused = std::mem::take(&mut self.ready);
             let now = self.claim_store.now();
-            self.ended.extend(unused.into_iter().map(|claim| (claim.owner, unsent(claim.id, claim.attempt, now), now)));
+            self.ended.extend(
+                unused
+                    .into_iter()
+                    .map(|claim| (claim.owner, unsent(claim.id, claim.attempt, now), now)),
+            );
         }
         while self.under_way.len() < attempts_max
             && let Some(claim) = self.ready.pop_front()
@@ -137,11 +145,17 @@ impl ReceiverWorker {
     /// ones are sent or an attempt could start at once. So many notifications share a log entry.
     fn claim(&mut self, owner: Owner, ctx: &mut Context<Self>) {
         let config = self.config.get();
-        let Some(notifier) = config.notifier(&self.receiver) else { return };
+        let Some(notifier) = config.notifier(&self.receiver) else {
+            return;
+        };
         let attempts_max = self.circuit_breaker.attempts_max(Instant::now());
         // If this node fails, the results of all its claims are unknown.
         let is_careful = attempts_max < ATTEMPTS_MAX || notifier.is_at_most_once();
-        let claims_max = if is_careful { attempts_max } else { self.window.claims_max() };
+        let claims_max = if is_careful {
+            attempts_max
+        } else {
+            self.window.claims_max()
+        };
         let claimed = self.ready.len() + self.under_way.len();
         let room = claims_max.saturating_sub(claimed);
         let could_begin = self.ready.is_empty() && self.under_way.len() < attempts_max;
@@ -160,9 +174,16 @@ impl ReceiverWorker {
         ctx.spawn(claim.into_actor(self).map(move |granted, worker, ctx| {
             worker.claiming = false;
             if is_full {
-                worker.window.granted(worker.ready.len() + worker.under_way.len());
+                worker
+                    .window
+                    .granted(worker.ready.len() + worker.under_way.len());
             }
-            let granted = granted.into_iter().map(|(id, attempt)| Claim { owner, id, attempt, valid_until });
+            let granted = granted.into_iter().map(|(id, attempt)| Claim {
+                owner,
+                id,
+                attempt,
+                valid_until,
+            });
             worker.ready.extend(granted);
             worker.poll(ctx);
         }));
@@ -178,7 +199,11 @@ impl ReceiverWorker {
                 let result = worker.evaluate(key, end);
                 worker.ended.push((
                     claim.owner,
-                    Completion { id: claim.id, attempt: claim.attempt, result },
+                    Completion {
+                        id: claim.id,
+                        attempt: claim.attempt,
+                        result,
+                    },
                     worker.claim_store.now(),
                 ));
             }
@@ -198,7 +223,12 @@ impl ReceiverWorker {
                     info!(receiver, "receiver is available again");
                 }
                 components.set(&component, State::Ok, "");
-                if let Some(warning) = self.config.get().notifier(receiver).and_then(|it| it.take_warning()) {
+                if let Some(warning) = self
+                    .config
+                    .get()
+                    .notifier(receiver)
+                    .and_then(|it| it.take_warning())
+                {
                     components.warn(&component, &warning, LOSS_SHOWN);
                 }
                 self.circuit_breaker.succeeded();
@@ -210,8 +240,14 @@ impl ReceiverWorker {
         };
         let error = cut(failure.to_string());
         let (after, may_have_arrived, rejection) = match failure {
-            DeliveryError::Retryable { after, may_have_arrived, .. } => (after, may_have_arrived, None),
-            DeliveryError::Permanent { .. } if end.is_alert => (None, false, Some(self.rejections.rejected(id))),
+            DeliveryError::Retryable {
+                after,
+                may_have_arrived,
+                ..
+            } => (after, may_have_arrived, None),
+            DeliveryError::Permanent { .. } if end.is_alert => {
+                (None, false, Some(self.rejections.rejected(id)))
+            }
             DeliveryError::Permanent { .. } => (None, false, Some(Rejection::Final)),
         };
         let random = &mut rand::rng();
@@ -220,45 +256,70 @@ impl ReceiverWorker {
         }
         let now = self.claim_store.now();
         let (reason, why) = if rejection == Some(Rejection::Final) {
-            (FailureReason::Rejected, "rejected by the receiver, moved to dead letters")
+            (
+                FailureReason::Rejected,
+                "rejected by the receiver, moved to dead letters",
+            )
         } else if may_have_arrived && end.is_at_most_once {
-            (FailureReason::ResultUnknown, "result unknown, not retried because of at-most-once delivery")
+            (
+                FailureReason::ResultUnknown,
+                "result unknown, not retried because of at-most-once delivery",
+            )
         } else if now >= end.renewed_at.plus(RETRY_AGE_MAX) {
-            (FailureReason::Expired, "not delivered within 24 h, moved to dead letters")
+            (
+                FailureReason::Expired,
+                "not delivered within 24 h, moved to dead letters",
+            )
         } else {
             warn!(receiver, %id, attempt, %error, "failed to deliver notification, retrying");
             components.set(&component, State::Failed, &error);
             let wait = after.unwrap_or_default().max(delay(attempt, random));
-            return AttemptResult::Retry { due: now.plus(wait), may_have_arrived, error };
+            return AttemptResult::Retry {
+                due: now.plus(wait),
+                may_have_arrived,
+                error,
+            };
         };
         warn!(receiver, %id, attempt, %error, "notification failed: {why}");
         self.rejections.given_up(id);
         let command = format!("tiercelctl notifications resend --receiver {receiver}");
-        components.set(&component, State::Failed, &format!("{error}; after a repair, run `{command}`"));
+        components.set(
+            &component,
+            State::Failed,
+            &format!("{error}; after a repair, run `{command}`"),
+        );
         AttemptResult::Failed { reason, error }
     }
 
     /// Commits results, with retries while this node is the leader. Claims of an earlier term expire like those of any other
     /// leader, and are sent again as possible duplicates.
     fn record(&mut self, ctx: &mut Context<Self>) {
-        let Some(owner) = self.claim_store.owner() else { return };
+        let Some(owner) = self.claim_store.owner() else {
+            return;
+        };
         self.ended.retain(|(claimant, _, _)| *claimant == owner);
         if self.recording || self.ended.is_empty() {
             return;
         }
         self.recording = true;
         let now = self.claim_store.now();
-        let completions = Vec::from_iter(self.ended.drain(..).map(|(_, mut completion, scheduled_at)| {
-            // The clock was set back before the log had its time, which would delay the retry by the whole step.
-            if let AttemptResult::Retry { due, .. } = &mut completion.result {
-                due.0 = due.0.saturating_sub(scheduled_at.since_ms(now));
-            }
-            completion
-        }));
+        let completions = Vec::from_iter(self.ended.drain(..).map(
+            |(_, mut completion, scheduled_at)| {
+                // The clock was set back before the log had its time, which would delay the retry by the whole step.
+                if let AttemptResult::Retry { due, .. } = &mut completion.result {
+                    due.0 = due.0.saturating_sub(scheduled_at.since_ms(now));
+                }
+                completion
+            },
+        ));
         let record = self.claim_store.clone().complete(owner, completions);
         ctx.spawn(record.into_actor(self).map(move |unrecorded, worker, ctx| {
             worker.recording = false;
-            worker.ended.extend(unrecorded.into_iter().map(|completion| (owner, completion, now)));
+            worker.ended.extend(
+                unrecorded
+                    .into_iter()
+                    .map(|completion| (owner, completion, now)),
+            );
             worker.poll(ctx);
         }));
     }
@@ -269,7 +330,11 @@ impl ReceiverWorker {
             return;
         }
         let now = self.claim_store.now();
-        let known: BTreeSet<_> = self.ready.iter().map(|claim| (claim.id, claim.attempt)).collect();
+        let known: BTreeSet<_> = self
+            .ready
+            .iter()
+            .map(|claim| (claim.id, claim.attempt))
+            .collect();
         for (id, attempt) in self.claim_store.claims_of(owner, &self.receiver) {
             if !known.contains(&(id, attempt)) && !self.under_way.contains(&(id, attempt)) {
                 self.ended.push((owner, unsent(id, attempt, now), now));
@@ -293,7 +358,8 @@ impl ReceiverWorker {
             // The next leader expires these claims.
             self.ended.clear();
         }
-        let is_done = self.under_way.is_empty() && self.ended.is_empty() && !self.recording && !self.claiming;
+        let is_done =
+            self.under_way.is_empty() && self.ended.is_empty() && !self.recording && !self.claiming;
         if is_done && let Some(shutdown) = self.shutdown.take() {
             // The caller may have timed out.
             shutdown.send(()).ok();
@@ -330,7 +396,15 @@ impl Handler<Shutdown> for ReceiverWorker {
 /// The result of an attempt that never started.
 fn unsent(id: NotificationId, attempt: u32, now: UnixMillis) -> Completion {
     let error = "the claim expired before the attempt started".into();
-    Completion { id, attempt, result: AttemptResult::Retry { due: now, may_have_arrived: false, error } }
+    Completion {
+        id,
+        attempt,
+        result: AttemptResult::Retry {
+            due: now,
+            may_have_arrived: false,
+            error,
+        },
+    }
 }
 
 /// The result of an attempt.
@@ -348,18 +422,31 @@ struct End {
 
 impl End {
     fn unsent(result: Result<Option<Text>, DeliveryError>, renewed_at: UnixMillis) -> Self {
-        Self { result, is_sent: false, is_alert: false, is_at_most_once: false, renewed_at }
+        Self {
+            result,
+            is_sent: false,
+            is_alert: false,
+            is_at_most_once: false,
+            renewed_at,
+        }
     }
 }
 
 /// Sends a claimed notification with one configuration, even if it is replaced meanwhile. Returns `None` if the claim is no
 /// longer valid.
 async fn attempt(claim_store: ClaimStore, config: Arc<SharedConfig>, claim: Claim) -> Option<End> {
-    let Claim { owner, id, attempt, valid_until } = claim;
+    let Claim {
+        owner,
+        id,
+        attempt,
+        valid_until,
+    } = claim;
     let mut notification = match claim_store.notification(owner, id, attempt)? {
         Ok(notification) => notification,
         Err(error) => {
-            let result = Err(DeliveryError::Permanent { source: anyhow::Error::new(error) });
+            let result = Err(DeliveryError::Permanent {
+                source: anyhow::Error::new(error),
+            });
             return Some(End::unsent(result, claim_store.now()));
         }
     };
@@ -372,7 +459,9 @@ async fn attempt(claim_store: ClaimStore, config: Arc<SharedConfig>, claim: Clai
         (notification.reference, notification.thread) = (None, None);
     }
     // Checked last: after the claim has expired, another leader may send the notification.
-    let left = valid_until.saturating_duration_since(Instant::now()).checked_sub(START_MARGIN)?;
+    let left = valid_until
+        .saturating_duration_since(Instant::now())
+        .checked_sub(START_MARGIN)?;
     if claim_store.owner() != Some(owner) {
         return None;
     }
@@ -390,7 +479,10 @@ async fn attempt(claim_store: ClaimStore, config: Arc<SharedConfig>, claim: Clai
 
 fn cut(mut text: String) -> Text {
     if text.len() > ERROR_BYTES_MAX {
-        let end = (0..=ERROR_BYTES_MAX).rev().find(|end| text.is_char_boundary(*end)).unwrap_or(0);
+        let end = (0..=ERROR_BYTES_MAX)
+            .rev()
+            .find(|end| text.is_char_boundary(*end))
+            .unwrap_or(0);
         text.truncate(end);
     }
     text.into()

@@ -25,7 +25,9 @@ pub(super) enum Rejection {
 impl Rejections {
     pub(super) fn accepted(&mut self, id: NotificationId) {
         self.0.remove(&id);
-        self.0.values_mut().for_each(|has_accepted| *has_accepted = true);
+        self.0
+            .values_mut()
+            .for_each(|has_accepted| *has_accepted = true);
     }
 
     pub(super) fn given_up(&mut self, id: NotificationId) {
@@ -35,7 +37,8 @@ impl Rejections {
     pub(super) fn rejected(&mut self, id: NotificationId) -> Rejection {
         if self.0.len() >= WAITING_MAX {
             // Those that were cancelled are never attempted again.
-            self.0.retain(|other, has_accepted| *other == id || !*has_accepted);
+            self.0
+                .retain(|other, has_accepted| *other == id || !*has_accepted);
         }
         let rejection = match self.0.remove(&id) {
             Some(false) => Rejection::Repeated,
@@ -56,16 +59,25 @@ mod tests {
     fn notification_is_given_up_only_after_another_one_was_accepted() {
         let mut rejections = Rejections::default();
         let [poison, other] = [1, 2].map(NotificationId);
-        assert_eq!([poison, other, poison].map(|id| rejections.rejected(id)), [First, First, Repeated]);
+        assert_eq!(
+            [poison, other, poison].map(|id| rejections.rejected(id)),
+            [First, First, Repeated]
+        );
         rejections.accepted(other);
-        assert_eq!([poison, other].map(|id| rejections.rejected(id)), [Final, First]);
+        assert_eq!(
+            [poison, other].map(|id| rejections.rejected(id)),
+            [Final, First]
+        );
     }
 
     #[test]
     fn retried_notifications_are_limited_until_one_is_accepted() {
         let mut rejections = Rejections::default();
         assert!((0..WAITING_MAX as u64).all(|id| rejections.rejected(NotificationId(id)) == First));
-        assert_eq!([1_000, 0].map(|id| rejections.rejected(NotificationId(id))), [Final, Repeated]);
+        assert_eq!(
+            [1_000, 0].map(|id| rejections.rejected(NotificationId(id))),
+            [Final, Repeated]
+        );
         rejections.accepted(NotificationId(2_000));
         assert_eq!(rejections.rejected(NotificationId(1_000)), First);
     }

@@ -51,7 +51,10 @@ mod tests {
 
     #[test]
     fn window_follows_what_the_receiver_takes_during_a_claim() {
-        assert!(settle(0) <= 2 * ATTEMPTS_MAX, "little waits in front of a slow receiver");
+        assert!(
+            settle(0) <= 2 * ATTEMPTS_MAX,
+            "little waits in front of a slow receiver"
+        );
         assert!((40..=80).contains(&settle(20)), "{}", settle(20));
         assert_eq!(settle(10_000), CLAIMS_MAX);
     }

@@ -41,16 +41,30 @@ impl Outages {
         let mut components = BTreeMap::new();
         for ((owner, name), outage) in &self.0 {
             if matches!(owner, Owner::Agent(agent) if agents.get(agent).is_some_and(is_connected)) {
-                let since_ms = if outage.component.state == State::Ok { outage.component.since_ms } else { now.0 };
-                components
-                    .insert((owner.clone(), name), Component { name: name.clone(), since_ms, ..Component::default() });
+                let since_ms = if outage.component.state == State::Ok {
+                    outage.component.since_ms
+                } else {
+                    now.0
+                };
+                components.insert(
+                    (owner.clone(), name),
+                    Component {
+                        name: name.clone(),
+                        since_ms,
+                        ..Component::default()
+                    },
+                );
             }
         }
         for (name, agent) in agents.iter().filter(|(_, agent)| is_connected(agent)) {
             let problems = agent.report.components.iter();
-            components.extend(problems.map(|it| ((Owner::Agent(name.clone()), &it.name), it.clone())));
+            components
+                .extend(problems.map(|it| ((Owner::Agent(name.clone()), &it.name), it.clone())));
         }
-        components.into_iter().map(|((owner, _), component)| (owner, component)).collect()
+        components
+            .into_iter()
+            .map(|((owner, _), component)| (owner, component))
+            .collect()
     }
 
     /// Takes the states of one round. Components that are missing were removed, or their node does not respond.
@@ -58,16 +72,26 @@ impl Outages {
         let mut before = std::mem::take(&mut self.0);
         for (owner, component) in components {
             let key = (owner, component.name.clone());
-            let (rounds, reported) = before.remove(&key).map_or((0, State::Ok), |it| (it.rounds, it.reported));
+            let (rounds, reported) = before
+                .remove(&key)
+                .map_or((0, State::Ok), |it| (it.rounds, it.reported));
             if component.state != State::Ok || rounds >= ROUNDS_MIN {
-                self.0.insert(key, Outage { component, rounds: rounds.saturating_add(1), reported });
+                self.0.insert(
+                    key,
+                    Outage {
+                        component,
+                        rounds: rounds.saturating_add(1),
+                        reported,
+                    },
+                );
             }
         }
     }
 
     pub(super) fn alerts(&self, now: UnixMillis) -> Vec<Alert> {
         let due = self.0.iter().filter(|(_, outage)| outage.is_due());
-        due.map(|((owner, _), outage)| alert(owner, &outage.component, now)).collect()
+        due.map(|((owner, _), outage)| alert(owner, &outage.component, now))
+            .collect()
     }
 
     pub(super) fn mark_reported(&mut self) {
@@ -79,7 +103,8 @@ impl Outages {
     }
 
     pub(super) fn forget_ended(&mut self) {
-        self.0.retain(|_, outage| outage.component.state != State::Ok);
+        self.0
+            .retain(|_, outage| outage.component.state != State::Ok);
     }
 }
 
@@ -91,17 +116,26 @@ fn alert(owner: &Owner, component: &Component, now: UnixMillis) -> Alert {
     };
     let text = |key: &str, value: &str| (Text::from(key), FieldValue::Text(value.into()));
     // With `outage`, the next one is no duplicate of this one.
-    let mut fields =
-        vec![text("component.name", &component.name), text("component.outage", &component.since_ms.to_string())];
+    let mut fields = vec![
+        text("component.name", &component.name),
+        text("component.outage", &component.since_ms.to_string()),
+    ];
     match owner {
         Owner::Node(node) => {
             fields.extend(node.map(|node| text("component.owner", &format!("node {node}"))));
-            Alert { fields, ..internal_alert(rule, priority, &describe_component(*node, component), now) }
+            Alert {
+                fields,
+                ..internal_alert(rule, priority, &describe_component(*node, component), now)
+            }
         }
         Owner::Agent(name) => {
             fields.push(text("component.owner", &format!("agent {name}")));
             let message = format!("Agent {name}, {}", describe_component(None, component));
-            Alert { hostname: name.clone(), fields, ..internal_alert(rule, priority, &message, now) }
+            Alert {
+                hostname: name.clone(),
+                fields,
+                ..internal_alert(rule, priority, &message, now)
+            }
         }
     }
 }
@@ -114,9 +148,24 @@ mod tests {
     fn raised(states: &[(State, usize)]) -> Vec<(usize, Priority)> {
         let mut outages = Outages::default();
         let mut raised = Vec::new();
-        for (round, state) in states.iter().flat_map(|(state, rounds)| vec![*state; *rounds]).enumerate() {
-            outages.update([(Owner::Node(None), Component { state, ..Component::default() })]);
-            raised.extend(outages.alerts(UnixMillis(0)).iter().map(|alert| (round, alert.priority)));
+        for (round, state) in states
+            .iter()
+            .flat_map(|(state, rounds)| vec![*state; *rounds])
+            .enumerate()
+        {
+            outages.update([(
+                Owner::Node(None),
+                Component {
+                    state,
+                    ..Component::default()
+                },
+            )]);
+            raised.extend(
+                outages
+                    .alerts(UnixMillis(0))
+                    .iter()
+                    .map(|alert| (round, alert.priority)),
+            );
             outages.mark_reported();
         }
         raised
@@ -124,23 +173,52 @@ mod tests {
 
     #[test]
     fn only_outages_that_last_are_reported_and_each_once() {
-        assert_eq!(raised(&[(State::Failed, 19), (State::Ok, 1), (State::Failed, 19), (State::Ok, 30)]), []);
-        let long = [(State::Failed, 100), (State::Degraded, 50), (State::Ok, 50), (State::Failed, 20)];
-        let expected =
-            [(19, Priority::Error), (100, Priority::Warning), (150, Priority::Notice), (219, Priority::Error)];
+        assert_eq!(
+            raised(&[
+                (State::Failed, 19),
+                (State::Ok, 1),
+                (State::Failed, 19),
+                (State::Ok, 30)
+            ]),
+            []
+        );
+        let long = [
+            (State::Failed, 100),
+            (State::Degraded, 50),
+            (State::Ok, 50),
+            (State::Failed, 20),
+        ];
+        let expected = [
+            (19, Priority::Error),
+            (100, Priority::Warning),
+            (150, Priority::Notice),
+            (219, Priority::Error),
+        ];
         assert_eq!(raised(&long), expected);
     }
 
     #[test]
     fn each_outage_is_a_finding_of_its_own() {
         let fingerprint = |since_ms, now| {
-            let component =
-                Component { name: "history".to_owned(), state: State::Failed, since_ms, ..Component::default() };
-            alert(&Owner::Node(Some(1)), &component, UnixMillis(now)).identity("cluster", "").fingerprint
+            let component = Component {
+                name: "history".to_owned(),
+                state: State::Failed,
+                since_ms,
+                ..Component::default()
+            };
+            alert(&Owner::Node(Some(1)), &component, UnixMillis(now))
+                .identity("cluster", "")
+                .fingerprint
         };
         let first = 1_795_430_034_000;
-        assert_ne!(fingerprint(first, first), fingerprint(first + 60_000, first + 60_000));
+        assert_ne!(
+            fingerprint(first, first),
+            fingerprint(first + 60_000, first + 60_000)
+        );
         // The next leader reports it again.
-        assert_eq!(fingerprint(first, first), fingerprint(first, first + 60_000));
+        assert_eq!(
+            fingerprint(first, first),
+            fingerprint(first, first + 60_000)
+        );
     }
 }

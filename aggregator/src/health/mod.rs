@@ -31,12 +31,22 @@ const UNAVAILABLE: &str = "the leader cannot use it; its component `config` has 
 
 /// Runs until `stop` is cancelled. Must be called inside a tokio runtime.
 pub fn start(cluster: Cluster, history: Arc<History>, parser: Parser, stop: CancellationToken) {
-    let mut monitor =
-        Monitor { cluster, history, parser, progress_at: None, fatal_rounds: 0, outages: Outages::default() };
+    let mut monitor = Monitor {
+        cluster,
+        history,
+        parser,
+        progress_at: None,
+        fatal_rounds: 0,
+        outages: Outages::default(),
+    };
     tokio::spawn(async move {
         loop {
             monitor.round().await;
-            if stop.run_until_cancelled(tokio::time::sleep(ROUND_INTERVAL)).await.is_none() {
+            if stop
+                .run_until_cancelled(tokio::time::sleep(ROUND_INTERVAL))
+                .await
+                .is_none()
+            {
                 return;
             }
         }
@@ -57,21 +67,36 @@ impl Monitor {
         let health = self.cluster.health();
         self.update_history();
         if let Some(warning) = self.parser.custom_data().take_warning() {
-            self.cluster.components().warn(tiercel_aggregator_config::sync::COMPONENT, &warning, LOSS_SHOWN);
+            self.cluster.components().warn(
+                tiercel_aggregator_config::sync::COMPONENT,
+                &warning,
+                LOSS_SHOWN,
+            );
         }
         self.update_receivers(&health);
         self.warn_of_dead_letters();
         let now = self.cluster.now();
-        let of_agents = self.cluster.read(|state| self.outages.of_agents(state.agents(), now));
-        let own = health.components_of_cluster(self.cluster.node()).into_iter();
-        self.outages.update(own.map(|(node, component)| (Owner::Node(node), component.clone())).chain(of_agents));
+        let of_agents = self
+            .cluster
+            .read(|state| self.outages.of_agents(state.agents(), now));
+        let own = health
+            .components_of_cluster(self.cluster.node())
+            .into_iter();
+        self.outages.update(
+            own.map(|(node, component)| (Owner::Node(node), component.clone()))
+                .chain(of_agents),
+        );
         // The leader raises all alerts, because a member that is stuck cannot raise its own.
         match self.cluster.status().leader {
             Some(leader) if leader != self.cluster.node() => self.outages.forget_ended(),
             Some(_) if self.raise_alerts().await => self.outages.mark_reported(),
             Some(_) | None => {}
         }
-        self.fatal_rounds = if health.components.iter().any(Component::is_fatal) { self.fatal_rounds + 1 } else { 0 };
+        self.fatal_rounds = if health.components.iter().any(Component::is_fatal) {
+            self.fatal_rounds + 1
+        } else {
+            0
+        };
         if self.fatal_rounds >= FATAL_ROUNDS_MAX {
             // Otherwise nobody would be notified, not even of this.
             self.cluster.resign().await;
@@ -95,10 +120,20 @@ impl Monitor {
     fn update_receivers(&self, health: &Health) {
         let components = self.cluster.components();
         let receivers = &self.parser.config().get().receivers;
-        let leader = self.cluster.status().leader.and_then(|leader| health.peers.get(&leader)?.response.as_ref().ok());
-        let copied = leader.iter().flat_map(|leader| &leader.components).filter(|it| it.receiver().is_some());
+        let leader = self
+            .cluster
+            .status()
+            .leader
+            .and_then(|leader| health.peers.get(&leader)?.response.as_ref().ok());
+        let copied = leader
+            .iter()
+            .flat_map(|leader| &leader.components)
+            .filter(|it| it.receiver().is_some());
         copied.for_each(|component| components.adopt(component.clone()));
-        let names = receivers.iter().map(|(name, _)| name).chain(receivers.archives().map(|(name, _)| name));
+        let names = receivers
+            .iter()
+            .map(|(name, _)| name)
+            .chain(receivers.archives().map(|(name, _)| name));
         let names: BTreeSet<&str> = names.chain(receivers.unavailable()).collect();
         components.retain(|it| it.receiver().is_none_or(|name| names.contains(name)));
         let leads = self.cluster.leads().is_ok();
@@ -106,7 +141,12 @@ impl Monitor {
             let name = Component::name_of_receiver(receiver);
             if leads && receivers.is_unavailable(receiver) {
                 components.set(&name, State::Failed, UNAVAILABLE);
-            } else if leads && health.components.iter().any(|it| it.name == name && it.reason == UNAVAILABLE) {
+            } else if leads
+                && health
+                    .components
+                    .iter()
+                    .any(|it| it.name == name && it.reason == UNAVAILABLE)
+            {
                 components.set(&name, State::Ok, "");
             } else {
                 components.add(&name);
@@ -121,13 +161,22 @@ impl Monitor {
         }
         let (now, receivers) = (self.cluster.now(), &self.parser.config().get().receivers);
         let recent: BTreeSet<_> = self.cluster.read(|state| {
-            let recent = state.dead_letter_times().filter(|(_, at)| at.plus(LOSS_SHOWN) > now);
+            let recent = state
+                .dead_letter_times()
+                .filter(|(_, at)| at.plus(LOSS_SHOWN) > now);
             recent.map(|(receiver, _)| receiver.clone()).collect()
         });
-        for receiver in recent.iter().filter(|receiver| receivers.get(receiver).is_some()) {
+        for receiver in recent
+            .iter()
+            .filter(|receiver| receivers.get(receiver).is_some())
+        {
             let command = format!("tiercelctl notifications resend --receiver {receiver}");
             let reason = format!("gave up notifications, which `{command}` sends again");
-            self.cluster.components().warn(&Component::name_of_receiver(receiver), &reason, ROUND_INTERVAL * 5);
+            self.cluster.components().warn(
+                &Component::name_of_receiver(receiver),
+                &reason,
+                ROUND_INTERVAL * 5,
+            );
         }
     }
 
@@ -136,14 +185,26 @@ impl Monitor {
         let config = self.parser.config().get();
         let now = self.cluster.now();
         let alerts = self.outages.alerts(now).into_iter();
-        let alerts = alerts.filter_map(|alert| self.parser.validate(&alert, Sender::cluster()).ok());
+        let alerts =
+            alerts.filter_map(|alert| self.parser.validate(&alert, Sender::cluster()).ok());
         let items: Vec<Item> = alerts.map(Item::Alert).collect();
         if items.is_empty() {
             return true;
         }
-        let batches = vec![Batch { origin: Origin::Direct, items }];
-        let admission = Admission { received_at: now, policy: config.policy, batches };
+        let batches = vec![Batch {
+            origin: Origin::Direct,
+            items,
+        }];
+        let admission = Admission {
+            received_at: now,
+            policy: config.policy,
+            batches,
+        };
         let proposed = self.cluster.propose(Command::Admit(admission)).await;
-        proposed.inspect_err(|error| debug!(%error, "failed to raise alerts about components, retrying")).is_ok()
+        proposed
+            .inspect_err(
+                |error| debug!(%error, "failed to raise alerts about components, retrying"),
+            )
+            .is_ok()
     }
 }

@@ -35,17 +35,33 @@ pub(super) const INVALID_JSON_FIELD: &str = "tiercel.invalid_json";
 /// A JSON document, or why it is invalid.
 pub(super) type Document = Result<Value, String>;
 
-pub(super) async fn read(request: &HttpRequest, payload: web::Payload) -> Result<Vec<Document>, String> {
-    let header = |name| request.headers().get(name).map(|value| value.to_str().unwrap_or("unknown"));
+pub(super) async fn read(
+    request: &HttpRequest,
+    payload: web::Payload,
+) -> Result<Vec<Document>, String> {
+    let header = |name| {
+        request
+            .headers()
+            .get(name)
+            .map(|value| value.to_str().unwrap_or("unknown"))
+    };
     let is_gzip = match header(CONTENT_ENCODING) {
         None | Some("identity") => false,
         Some("gzip") => true,
-        Some(other) => return Err(format!("the body is compressed with {other}, expected gzip or no compression")),
+        Some(other) => {
+            return Err(format!(
+                "the body is compressed with {other}, expected gzip or no compression"
+            ));
+        }
     };
     let bytes: Option<usize> = header(CONTENT_LENGTH).and_then(|text| text.parse().ok());
     let is_small = !is_gzip && bytes.is_some_and(|bytes| bytes <= SMALL_BODY_BYTES_MAX);
     let reading = async {
-        let permit = if is_small { None } else { LARGE_BODIES.acquire().await.ok() };
+        let permit = if is_small {
+            None
+        } else {
+            LARGE_BODIES.acquire().await.ok()
+        };
         (permit, payload.to_bytes_limited(BODY_BYTES_MAX).await)
     };
     let too_large = || format!("the body is larger than {BODY_BYTES_MAX} bytes");
@@ -60,7 +76,9 @@ pub(super) async fn read(request: &HttpRequest, payload: web::Payload) -> Result
     }
     let mut inflated = Vec::new();
     let mut decoder = MultiGzDecoder::new(&*body).take(BODY_BYTES_MAX as u64 + 1);
-    decoder.read_to_end(&mut inflated).map_err(|error| format!("failed to decompress the body: {error}"))?;
+    decoder
+        .read_to_end(&mut inflated)
+        .map_err(|error| format!("failed to decompress the body: {error}"))?;
     if inflated.len() > BODY_BYTES_MAX {
         return Err(too_large());
     }
@@ -70,7 +88,8 @@ pub(super) async fn read(request: &HttpRequest, payload: web::Payload) -> Result
 /// Splits a text into its documents, on lines or in an array. Invalid ones are corrected if possible. Otherwise, it continues
 /// with the next line that begins an object.
 pub(super) fn documents(text: &str) -> Vec<Document> {
-    let is_separator = |character: char| character.is_whitespace() || "[],\u{feff}".contains(character);
+    let is_separator =
+        |character: char| character.is_whitespace() || "[],\u{feff}".contains(character);
     let mut rest = text.trim_start_matches(is_separator);
     // Length of the rest from the next line that begins an object.
     let mut lines_left = usize::MAX;
@@ -91,7 +110,8 @@ pub(super) fn documents(text: &str) -> Vec<Document> {
             }
             end = rest.len() - lines_left;
         }
-        let corrected = lenient_json::correct(&rest[..end]).filter(|it| parsed.is_err() || !it.members.is_empty());
+        let corrected = lenient_json::correct(&rest[..end])
+            .filter(|it| parsed.is_err() || !it.members.is_empty());
         let start = &rest[..rest.floor_char_boundary(QUOTED_BYTES_MAX)];
         let invalid = |error| format!("{error} of: {start}");
         let (document, end) = match corrected {
@@ -135,14 +155,29 @@ mod tests {
         check("", &[]);
         check(" \n", &[]);
         check("{\"a\":1}\n", &["{\"a\":1}"]);
-        check("{\"a\":1}{\"a\":2} {\"a\":3}\r\n\r\n{\"a\":4}", &["{\"a\":1}", "{\"a\":2}", "{\"a\":3}", "{\"a\":4}"]);
-        check("{\"a\":1}\n{\"a\":\n{\"a\":3}\n", &["{\"a\":1}", "invalid", "{\"a\":3}"]);
-        check("{\n  \"a\": {\n    \"b\": 1\n  }\n}\n{\"a\":2}", &["{\"a\":{\"b\":1}}", "{\"a\":2}"]);
+        check(
+            "{\"a\":1}{\"a\":2} {\"a\":3}\r\n\r\n{\"a\":4}",
+            &["{\"a\":1}", "{\"a\":2}", "{\"a\":3}", "{\"a\":4}"],
+        );
+        check(
+            "{\"a\":1}\n{\"a\":\n{\"a\":3}\n",
+            &["{\"a\":1}", "invalid", "{\"a\":3}"],
+        );
+        check(
+            "{\n  \"a\": {\n    \"b\": 1\n  }\n}\n{\"a\":2}",
+            &["{\"a\":{\"b\":1}}", "{\"a\":2}"],
+        );
         check("{\"a\":1} trailing text", &["{\"a\":1}", "invalid"]);
         check("text", &["invalid"]);
         check("[]", &[]);
-        check(" [{\"a\":1}, 2,\n{\"a\":3}]", &["{\"a\":1}", "2", "{\"a\":3}"]);
-        check("[{\"a\":1}, {\"a\":2}, {\"a\":", &["{\"a\":1}", "{\"a\":2}", "invalid"]);
+        check(
+            " [{\"a\":1}, 2,\n{\"a\":3}]",
+            &["{\"a\":1}", "2", "{\"a\":3}"],
+        );
+        check(
+            "[{\"a\":1}, {\"a\":2}, {\"a\":",
+            &["{\"a\":1}", "{\"a\":2}", "invalid"],
+        );
         check("\u{feff}{\"a\":1}", &["{\"a\":1}"]);
     }
 
@@ -163,10 +198,24 @@ mod tests {
         for (text, separator) in [("{}", ""), ("{}", "\n"), ("{", "\n"), ("1", "\n")] {
             let documents = documents(&[text; DOCUMENTS_MAX + 5].join(separator));
             assert_eq!(documents.len(), DOCUMENTS_MAX + 1);
-            assert!(documents.last().unwrap().as_ref().unwrap_err().contains("send the rest"));
+            assert!(
+                documents
+                    .last()
+                    .unwrap()
+                    .as_ref()
+                    .unwrap_err()
+                    .contains("send the rest")
+            );
         }
         let array = documents(&format!("[{}]", ["{}"; DOCUMENTS_MAX + 5].join(",")));
         assert_eq!(array.len(), DOCUMENTS_MAX + 1);
-        assert!(array.last().unwrap().as_ref().unwrap_err().contains("send the rest"));
+        assert!(
+            array
+                .last()
+                .unwrap()
+                .as_ref()
+                .unwrap_err()
+                .contains("send the rest")
+        );
     }
 }

@@ -31,7 +31,11 @@ const EXCERPT_BYTES_MAX: usize = 256;
 const REPORTED_MAX: usize = 20;
 
 /// Stores the valid alerts of a request.
-pub(super) async fn alerts(request: HttpRequest, input: web::Data<HttpInput>, payload: web::Payload) -> HttpResponse {
+pub(super) async fn alerts(
+    request: HttpRequest,
+    input: web::Data<HttpInput>,
+    payload: web::Payload,
+) -> HttpResponse {
     if !is_authorized(&request, &input) {
         return unauthorized(&request, &input);
     }
@@ -56,14 +60,24 @@ pub(super) async fn alerts(request: HttpRequest, input: web::Data<HttpInput>, pa
 }
 
 /// Rejects all methods except POST, as falcosidekick does.
-pub(super) async fn wrong_method(request: HttpRequest, input: web::Data<HttpInput>) -> HttpResponse {
+pub(super) async fn wrong_method(
+    request: HttpRequest,
+    input: web::Data<HttpInput>,
+) -> HttpResponse {
     // Load balancers and browsers send GET and HEAD. Other methods may contain an alert.
     if !matches!(*request.method(), Method::GET | Method::HEAD) {
         let message = format!("method {}, expected POST", request.method());
-        report(&request, &input, vec![rejection(RejectionReason::Method, &message, &Value::Null)]);
+        report(
+            &request,
+            &input,
+            vec![rejection(RejectionReason::Method, &message, &Value::Null)],
+        );
     }
     input.metrics.inputs.count_request(false);
-    text(StatusCode::BAD_REQUEST, "Please send with post http method\n")
+    text(
+        StatusCode::BAD_REQUEST,
+        "Please send with post http method\n",
+    )
 }
 
 /// Accepts a test alert like any other alert.
@@ -71,26 +85,45 @@ pub(super) async fn test(request: HttpRequest, input: web::Data<HttpInput>) -> H
     if !is_authorized(&request, &input) {
         return unauthorized(&request, &input);
     }
-    let alert = input.parser.validate(&test_alert(now(&input)), sender(&request));
+    let alert = input
+        .parser
+        .validate(&test_alert(now(&input)), sender(&request));
     respond(&request, &input, alert.into_iter().collect(), Vec::new()).await
 }
 
 /// Compares the bearer token, or the password of basic authentication: Falco sends only what is in its URL.
 fn is_authorized(request: &HttpRequest, input: &HttpInput) -> bool {
-    let Some(token) = &input.token else { return true };
-    let header = request.headers().get(AUTHORIZATION).and_then(|value| value.to_str().ok());
-    let Some((scheme, credentials)) = header.and_then(|value| value.split_once(' ')) else { return false };
+    let Some(token) = &input.token else {
+        return true;
+    };
+    let header = request
+        .headers()
+        .get(AUTHORIZATION)
+        .and_then(|value| value.to_str().ok());
+    let Some((scheme, credentials)) = header.and_then(|value| value.split_once(' ')) else {
+        return false;
+    };
     if scheme.eq_ignore_ascii_case("bearer") {
         return token.matches(credentials.trim());
     }
-    let decoded = BASE64_STANDARD.decode(credentials.trim()).ok().and_then(|bytes| String::from_utf8(bytes).ok());
-    let password = decoded.as_deref().and_then(|text| text.split_once(':')).map(|(_, password)| password);
+    let decoded = BASE64_STANDARD
+        .decode(credentials.trim())
+        .ok()
+        .and_then(|bytes| String::from_utf8(bytes).ok());
+    let password = decoded
+        .as_deref()
+        .and_then(|text| text.split_once(':'))
+        .map(|(_, password)| password);
     scheme.eq_ignore_ascii_case("basic") && password.is_some_and(|password| token.matches(password))
 }
 
 fn unauthorized(request: &HttpRequest, input: &HttpInput) -> HttpResponse {
     let message = "missing or wrong token: send that of `http_input.token_file`";
-    report(request, input, vec![rejection(RejectionReason::Token, message, &Value::Null)]);
+    report(
+        request,
+        input,
+        vec![rejection(RejectionReason::Token, message, &Value::Null)],
+    );
     input.metrics.inputs.count_request(false);
     text(StatusCode::UNAUTHORIZED, format!("{message}\n"))
 }
@@ -102,7 +135,10 @@ async fn respond(
     mut rejected: Vec<Rejection>,
 ) -> HttpResponse {
     let stored = alerts.len();
-    let first = alerts.first().map(|alert| (alert.rule.clone(), alert.hostname.clone())).unwrap_or_default();
+    let first = alerts
+        .first()
+        .map(|alert| (alert.rule.clone(), alert.hostname.clone()))
+        .unwrap_or_default();
     let response = match input.spool.store(alerts).await {
         Ok(()) if rejected.is_empty() => HttpResponse::Ok().finish(),
         Ok(()) => invalid(stored, &rejected),
@@ -111,12 +147,21 @@ async fn respond(
             let hostname = excerpt(&first.1);
             let reason = RejectionReason::NotStored;
             let message = error.to_string();
-            rejected.push(Rejection { reason, message, rule, hostname, alerts: stored as u64 });
+            rejected.push(Rejection {
+                reason,
+                message,
+                rule,
+                hostname,
+                alerts: stored as u64,
+            });
             unavailable(&error)
         }
     };
     report(request, input, rejected);
-    input.metrics.inputs.count_request(response.status().is_success());
+    input
+        .metrics
+        .inputs
+        .count_request(response.status().is_success());
     response
 }
 
@@ -125,7 +170,13 @@ fn report(request: &HttpRequest, input: &HttpInput, rejected: Vec<Rejection>) {
     let sender = sender(request).name;
     for (index, rejection) in rejected.into_iter().enumerate() {
         if index < REPORTED_MAX {
-            let Rejection { reason, message, rule, hostname, alerts } = &rejection;
+            let Rejection {
+                reason,
+                message,
+                rule,
+                hostname,
+                alerts,
+            } = &rejection;
             tracing::warn!(%sender, reason = reason.name(), rule, hostname, alerts, "rejected alert: {message}");
         }
         input.metrics.inputs.reject(at, &sender, rejection);
@@ -134,13 +185,28 @@ fn report(request: &HttpRequest, input: &HttpInput, rejected: Vec<Rejection>) {
 
 /// The client, by its address without the port.
 fn sender(request: &HttpRequest) -> Sender {
-    let address = request.peer_addr().map(|peer| peer.ip().to_canonical().to_string()).unwrap_or_default();
-    Sender { kind: SenderKind::HttpInput, name: address.into() }
+    let address = request
+        .peer_addr()
+        .map(|peer| peer.ip().to_canonical().to_string())
+        .unwrap_or_default();
+    Sender {
+        kind: SenderKind::HttpInput,
+        name: address.into(),
+    }
 }
 
-fn convert(input: &HttpInput, sender: Sender, document: Document) -> Result<StoredAlert, Rejection> {
-    let document = document
-        .map_err(|error| rejection(RejectionReason::Json, &format!("failed to parse alert: {error}"), &Value::Null))?;
+fn convert(
+    input: &HttpInput,
+    sender: Sender,
+    document: Document,
+) -> Result<StoredAlert, Rejection> {
+    let document = document.map_err(|error| {
+        rejection(
+            RejectionReason::Json,
+            &format!("failed to parse alert: {error}"),
+            &Value::Null,
+        )
+    })?;
     let mut alert = Alert::from_falco_value(&document)
         .map_err(|error| rejection(RejectionReason::Alert, &error.to_string(), &document))?;
     if alert.field(INVALID_JSON_FIELD).is_some() {
@@ -161,23 +227,43 @@ fn convert(input: &HttpInput, sender: Sender, document: Document) -> Result<Stor
 }
 
 fn rejection(reason: RejectionReason, message: &str, document: &Value) -> Rejection {
-    let text = |key: &str| excerpt(document.get(key).and_then(Value::as_str).unwrap_or_default());
-    Rejection { reason, message: excerpt(message), rule: text("rule"), hostname: text("hostname"), alerts: 1 }
+    let text = |key: &str| {
+        excerpt(
+            document
+                .get(key)
+                .and_then(Value::as_str)
+                .unwrap_or_default(),
+        )
+    };
+    Rejection {
+        reason,
+        message: excerpt(message),
+        rule: text("rule"),
+        hostname: text("hostname"),
+        alerts: 1,
+    }
 }
 
 /// Truncates a text and removes control characters, which could forge lines in a log.
 fn excerpt(text: &str) -> String {
     let text = &text[..text.floor_char_boundary(EXCERPT_BYTES_MAX)];
-    text.chars().filter(|character| !character.is_control()).collect()
+    text.chars()
+        .filter(|character| !character.is_control())
+        .collect()
 }
 
 fn invalid(stored: usize, rejected: &[Rejection]) -> HttpResponse {
     let mut body = "Please send a valid request body\n".to_owned();
     for Rejection { message, rule, .. } in rejected.iter().take(REPORTED_MAX) {
-        let rule = if rule.is_empty() { String::new() } else { format!(" (rule {rule})") };
+        let rule = if rule.is_empty() {
+            String::new()
+        } else {
+            format!(" (rule {rule})")
+        };
         writeln!(body, "{message}{rule}").expect("writing to a string");
     }
-    writeln!(body, "stored {stored} alerts, rejected {}", rejected.len()).expect("writing to a string");
+    writeln!(body, "stored {stored} alerts, rejected {}", rejected.len())
+        .expect("writing to a string");
     text(StatusCode::BAD_REQUEST, body)
 }
 
@@ -190,7 +276,9 @@ fn unavailable(error: &ProposeError) -> HttpResponse {
         ProposeError::NotLeader { .. }
         | ProposeError::NoQuorum { .. }
         | ProposeError::Stopping
-        | ProposeError::Unknown => "the alert may have been stored; sending it again may create a duplicate",
+        | ProposeError::Unknown => {
+            "the alert may have been stored; sending it again may create a duplicate"
+        }
     };
     HttpResponse::ServiceUnavailable()
         .insert_header((RETRY_AFTER, RETRY_AFTER_SECONDS))
@@ -218,5 +306,7 @@ fn now(input: &HttpInput) -> Timestamp {
 }
 
 fn text(status: StatusCode, body: impl Into<String>) -> HttpResponse {
-    HttpResponse::build(status).content_type(ContentType::plaintext()).body(body.into())
+    HttpResponse::build(status)
+        .content_type(ContentType::plaintext())
+        .body(body.into())
 }

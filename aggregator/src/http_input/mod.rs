@@ -27,8 +27,12 @@ use crate::ingest::Parser;
 use crate::metrics::{CONTENT_TYPE, Metrics};
 
 /// Twice the number of requests that can wait for the cluster, so that `/healthz` and `/metrics` respond meanwhile.
-const SETTINGS: Settings =
-    Settings { key: "listen.http_input", workers: 2, connections_max: 2048, cancels_requests: false };
+const SETTINGS: Settings = Settings {
+    key: "listen.http_input",
+    workers: 2,
+    connections_max: 2048,
+    cancels_requests: false,
+};
 
 /// Shared data of the request handlers.
 #[derive(Clone)]
@@ -49,7 +53,11 @@ impl std::fmt::Debug for HttpInput {
 }
 
 /// Serves the HTTP input on a bound socket until the returned server is stopped, with TLS if `tls` is set.
-pub fn serve(listener: TcpListener, tls: Option<ServerConfig>, input: HttpInput) -> io::Result<Server> {
+pub fn serve(
+    listener: TcpListener,
+    tls: Option<ServerConfig>,
+    input: HttpInput,
+) -> io::Result<Server> {
     let input = web::Data::new(input);
     tiercel_http_server::serve(listener, SETTINGS, tls, move || {
         App::new()
@@ -74,7 +82,11 @@ async fn reject_web_pages(
     next: Next<impl MessageBody>,
 ) -> Result<ServiceResponse<impl MessageBody>, actix_web::Error> {
     let headers = request.headers();
-    if headers.contains_key(ORIGIN) || headers.get("sec-fetch-site").is_some_and(|site| site != "none") {
+    if headers.contains_key(ORIGIN)
+        || headers
+            .get("sec-fetch-site")
+            .is_some_and(|site| site != "none")
+    {
         return Err(ErrorForbidden("requests of web pages are not accepted\n"));
     }
     next.call(request).await
@@ -82,7 +94,9 @@ async fn reject_web_pages(
 
 /// Liveness probe: reports only that the process responds.
 async fn healthz() -> HttpResponse {
-    HttpResponse::Ok().content_type(ContentType::json()).body("{\"status\": \"ok\"}")
+    HttpResponse::Ok()
+        .content_type(ContentType::json())
+        .body("{\"status\": \"ok\"}")
 }
 
 async fn readyz(input: web::Data<HttpInput>, request: HttpRequest) -> HttpResponse {
@@ -91,6 +105,12 @@ async fn readyz(input: web::Data<HttpInput>, request: HttpRequest) -> HttpRespon
 
 async fn metrics(input: web::Data<HttpInput>, request: HttpRequest) -> HttpResponse {
     // Other members get it with each probe, so it must be short.
-    let target = request.headers().get(HOST).and_then(|host| host.to_str().ok()).filter(|host| host.len() < 300);
-    HttpResponse::Ok().content_type(CONTENT_TYPE).body(input.metrics.scrape(target.unwrap_or_default()).await)
+    let target = request
+        .headers()
+        .get(HOST)
+        .and_then(|host| host.to_str().ok())
+        .filter(|host| host.len() < 300);
+    HttpResponse::Ok()
+        .content_type(CONTENT_TYPE)
+        .body(input.metrics.scrape(target.unwrap_or_default()).await)
 }

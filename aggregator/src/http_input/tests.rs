@@ -43,11 +43,22 @@ impl TestServer {
         let url = format!("{scheme}://{}", listener.local_addr().unwrap());
         let parser = Parser::new(Route::root("audit".into(), Vec::new())).with_custom_data(custom);
         let inputs = metrics.inputs.clone();
-        let input = HttpInput { spool: cluster.clone(), parser, token, metrics };
+        let input = HttpInput {
+            spool: cluster.clone(),
+            parser,
+            token,
+            metrics,
+        };
         actix_web::rt::spawn(serve(listener, tls, input).unwrap());
         drop(rustls::crypto::ring::default_provider().install_default());
         let client = Client::builder().tls_certs_only([]).build().unwrap();
-        Self { url, cluster, client, inputs, _history: directory }
+        Self {
+            url,
+            cluster,
+            client,
+            inputs,
+            _history: directory,
+        }
     }
 
     async fn post(&self, body: impl Into<reqwest::Body>) -> Response {
@@ -55,7 +66,12 @@ impl TestServer {
     }
 
     async fn get(&self, path: &str) -> (StatusCode, String) {
-        let response = self.client.get(format!("{}{path}", self.url)).send().await.unwrap();
+        let response = self
+            .client
+            .get(format!("{}{path}", self.url))
+            .send()
+            .await
+            .unwrap();
         (response.status(), response.text().await.unwrap())
     }
 }
@@ -65,21 +81,40 @@ async fn falco_alert_is_accepted_unchanged() {
     let server = TestServer::open();
     let body = testing::falco_json(1, "web-1");
     let response = server.post(body.clone()).await;
-    assert_eq!((response.status(), response.text().await.unwrap().as_str()), (StatusCode::OK, ""));
-    assert_eq!(server.cluster.taken.lock().unwrap()[0].to_falco_json(), body);
+    assert_eq!(
+        (response.status(), response.text().await.unwrap().as_str()),
+        (StatusCode::OK, "")
+    );
+    assert_eq!(
+        server.cluster.taken.lock().unwrap()[0].to_falco_json(),
+        body
+    );
 }
 
 #[actix_web::test]
 async fn custom_fields_and_tags_are_added_to_each_alert() {
-    let fields = [("cluster", "production"), ("proc.name", "replaced"), ("a", "first")];
+    let fields = [
+        ("cluster", "production"),
+        ("proc.name", "replaced"),
+        ("a", "first"),
+    ];
     let template = |source| Arc::new(AlertTemplate::compile(source).unwrap());
     let templates = [
-        ("team", template("{{ output_fields['k8s.ns.labels.team'] or 'none' }} {{ output_fields.cluster }}")),
+        (
+            "team",
+            template(
+                "{{ output_fields['k8s.ns.labels.team'] or 'none' }} {{ output_fields.cluster }}",
+            ),
+        ),
         ("title", template("{{ rule }} at {{ priority }}")),
     ];
     let custom = CustomData {
-        fields: fields.map(|(name, value)| (name.into(), value.into())).into(),
-        templated_fields: templates.map(|(name, template)| (name.into(), template)).into(),
+        fields: fields
+            .map(|(name, value)| (name.into(), value.into()))
+            .into(),
+        templated_fields: templates
+            .map(|(name, template)| (name.into(), template))
+            .into(),
         tags: vec!["team-a".into(), "host".into()],
         bracket_replacer: Some("_".to_owned()),
     };
@@ -88,8 +123,9 @@ async fn custom_fields_and_tags_are_added_to_each_alert() {
     assert_eq!(server.post(alert).await.status(), StatusCode::OK);
     assert_eq!(server.get("/test").await.0, StatusCode::OK);
     let taken = server.cluster.taken.lock().unwrap();
-    let documents =
-        taken.iter().map(|alert| serde_json::from_str::<serde_json::Value>(&alert.to_falco_json()).unwrap());
+    let documents = taken
+        .iter()
+        .map(|alert| serde_json::from_str::<serde_json::Value>(&alert.to_falco_json()).unwrap());
     let [posted, test] = documents.collect::<Vec<_>>().try_into().unwrap();
     let fields = r#"{"a":"first","cluster":"production","proc.aname_2":"init","proc.name":"replaced","team":"none production","title":"r at Error"}"#;
     assert_eq!(posted["output_fields"].to_string(), fields);
@@ -101,13 +137,26 @@ async fn custom_fields_and_tags_are_added_to_each_alert() {
 async fn senders_need_the_token() {
     let secret = "0123456789abcdef";
     let server = TestServer::open_with(None, CustomData::default(), Some(Token::for_test(secret)));
-    let post = |url: &str| server.client.post(url).body(testing::falco_json(1, "web-1"));
+    let post = |url: &str| {
+        server
+            .client
+            .post(url)
+            .body(testing::falco_json(1, "web-1"))
+    };
     // As Falco does with the URL in its configuration.
-    let falco = server.url.replace("http://", &format!("http://falco:{secret}@"));
+    let falco = server
+        .url
+        .replace("http://", &format!("http://falco:{secret}@"));
     for (request, expected) in [
         (post(&server.url), StatusCode::UNAUTHORIZED),
-        (post(&server.url).bearer_auth("wrong"), StatusCode::UNAUTHORIZED),
-        (post(&server.url).basic_auth(secret, Some("wrong")), StatusCode::UNAUTHORIZED),
+        (
+            post(&server.url).bearer_auth("wrong"),
+            StatusCode::UNAUTHORIZED,
+        ),
+        (
+            post(&server.url).basic_auth(secret, Some("wrong")),
+            StatusCode::UNAUTHORIZED,
+        ),
         (post(&server.url).bearer_auth(secret), StatusCode::OK),
         (post(&falco), StatusCode::OK),
     ] {
@@ -122,9 +171,21 @@ async fn senders_need_the_token() {
 #[actix_web::test]
 async fn web_pages_cannot_send_alerts() {
     let server = TestServer::open();
-    for (name, value) in [("origin", "https://evil.example"), ("origin", "null"), ("sec-fetch-site", "cross-site")] {
-        for request in [server.client.post(&server.url), server.client.get(format!("{}/test", server.url))] {
-            let response = request.header(name, value).body(testing::falco_json(1, "web-1")).send().await.unwrap();
+    for (name, value) in [
+        ("origin", "https://evil.example"),
+        ("origin", "null"),
+        ("sec-fetch-site", "cross-site"),
+    ] {
+        for request in [
+            server.client.post(&server.url),
+            server.client.get(format!("{}/test", server.url)),
+        ] {
+            let response = request
+                .header(name, value)
+                .body(testing::falco_json(1, "web-1"))
+                .send()
+                .await
+                .unwrap();
             assert_eq!(response.status(), StatusCode::FORBIDDEN, "{name}: {value}");
         }
     }
@@ -138,8 +199,18 @@ async fn tls_is_used_with_a_certificate() {
     let authority = Ca::create(DEFAULT_TRUST_DOMAIN, validity).unwrap();
     let issue = |role, name: &str| {
         let addresses = vec![Ipv4Addr::LOCALHOST.into()];
-        let request = Request { role, name: name.to_owned(), dns_names: Vec::new(), addresses, validity };
-        authority.issue(&request).unwrap().save(folder.path(), role, name).unwrap()
+        let request = Request {
+            role,
+            name: name.to_owned(),
+            dns_names: Vec::new(),
+            addresses,
+            validity,
+        };
+        authority
+            .issue(&request)
+            .unwrap()
+            .save(folder.path(), role, name)
+            .unwrap()
     };
     let server = issue(Role::Aggregator, "aggregator-1");
     let falco = issue(Role::Client, "falco");
@@ -147,16 +218,25 @@ async fn tls_is_used_with_a_certificate() {
     std::fs::write(&ca, authority.certificate_pem()).unwrap();
     let certificate = Certificate::from_pem(authority.certificate_pem().as_bytes()).unwrap();
     let client = || Client::builder().tls_certs_only([certificate.clone()]);
-    let identity = [falco.certificate, falco.key].map(|file| std::fs::read_to_string(file).unwrap()).concat();
+    let identity = [falco.certificate, falco.key]
+        .map(|file| std::fs::read_to_string(file).unwrap())
+        .concat();
     let identity = Identity::from_pem(identity.as_bytes()).unwrap();
 
     for client_ca in [None, Some(&*ca)] {
         let tls = https_config(&server.certificate, &server.key, client_ca).unwrap();
         let server = TestServer::open_with(Some(tls), CustomData::default(), None);
-        let post = |client: Client| client.post(&server.url).body(testing::falco_json(1, "web-1")).send();
+        let post = |client: Client| {
+            client
+                .post(&server.url)
+                .body(testing::falco_json(1, "web-1"))
+                .send()
+        };
         let anonymous = post(client().build().unwrap()).await;
         assert_eq!(anonymous.is_ok(), client_ca.is_none(), "{anonymous:?}");
-        let known = post(client().identity(identity.clone()).build().unwrap()).await.unwrap();
+        let known = post(client().identity(identity.clone()).build().unwrap())
+            .await
+            .unwrap();
         assert_eq!(known.status(), StatusCode::OK);
     }
 }
@@ -164,33 +244,71 @@ async fn tls_is_used_with_a_certificate() {
 #[actix_web::test]
 async fn any_path_accepts_an_alert() {
     let server = TestServer::open();
-    let paths = ["/", "//", "/falco/", "/falco?cluster=a", "/api/v1/events", "/%20", "/healthz", "/metrics", "/ping"];
+    let paths = [
+        "/",
+        "//",
+        "/falco/",
+        "/falco?cluster=a",
+        "/api/v1/events",
+        "/%20",
+        "/healthz",
+        "/metrics",
+        "/ping",
+    ];
     for path in paths {
-        let request = server.client.post(format!("{}{path}", server.url)).body(testing::falco_json(1, "web-1"));
-        assert_eq!(request.send().await.unwrap().status(), StatusCode::OK, "{path}");
+        let request = server
+            .client
+            .post(format!("{}{path}", server.url))
+            .body(testing::falco_json(1, "web-1"));
+        assert_eq!(
+            request.send().await.unwrap().status(),
+            StatusCode::OK,
+            "{path}"
+        );
     }
     assert_eq!(server.cluster.taken.lock().unwrap().len(), paths.len());
     for path in ["/", "/falco/", "/api/v1/events"] {
-        let expected = (StatusCode::BAD_REQUEST, "Please send with post http method\n".to_owned());
+        let expected = (
+            StatusCode::BAD_REQUEST,
+            "Please send with post http method\n".to_owned(),
+        );
         assert_eq!(server.get(path).await, expected, "{path}");
     }
-    assert!(server.inputs.latest_rejections().is_empty(), "GET contains no alert");
-    let put = server.client.put(&server.url).body("{}").send().await.unwrap();
+    assert!(
+        server.inputs.latest_rejections().is_empty(),
+        "GET contains no alert"
+    );
+    let put = server
+        .client
+        .put(&server.url)
+        .body("{}")
+        .send()
+        .await
+        .unwrap();
     assert_eq!(put.status(), StatusCode::BAD_REQUEST);
-    assert_eq!(server.inputs.latest_rejections()[0].2.message, "method PUT, expected POST");
+    assert_eq!(
+        server.inputs.latest_rejections()[0].2.message,
+        "method PUT, expected POST"
+    );
 }
 
 #[actix_web::test]
 async fn defaults_match_falcosidekick() {
     let server = TestServer::open();
     for rule in ["r", "Test rule"] {
-        let response = server.post(format!(r#"{{"priority":"info","rule":"{rule}"}}"#)).await;
+        let response = server
+            .post(format!(r#"{{"priority":"info","rule":"{rule}"}}"#))
+            .await;
         assert_eq!(response.status(), StatusCode::OK);
     }
     let taken = server.cluster.taken.lock().unwrap();
     let sources: Vec<&str> = taken.iter().map(|alert| alert.source.as_ref()).collect();
     assert_eq!(sources, ["syscalls", "internal"]);
-    assert_eq!(taken[0].time.0, testing::NOW.0 * 1_000_000, "without a time, that of the request is used");
+    assert_eq!(
+        taken[0].time.0,
+        testing::NOW.0 * 1_000_000,
+        "without a time, that of the request is used"
+    );
 }
 
 #[actix_web::test]
@@ -200,13 +318,26 @@ async fn all_alerts_of_a_request_are_stored() {
     let array = format!("[{},\n{}, {}]", alert(1), alert(2), alert(3));
     let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
     gzip.write_all(lines.as_bytes()).unwrap();
-    for (encoding, body) in
-        [("identity", lines.into_bytes()), ("identity", array.into_bytes()), ("gzip", gzip.finish().unwrap())]
-    {
+    for (encoding, body) in [
+        ("identity", lines.into_bytes()),
+        ("identity", array.into_bytes()),
+        ("gzip", gzip.finish().unwrap()),
+    ] {
         let server = TestServer::open();
-        let request = server.client.post(&server.url).header("content-encoding", encoding).body(body);
+        let request = server
+            .client
+            .post(&server.url)
+            .header("content-encoding", encoding)
+            .body(body);
         assert_eq!(request.send().await.unwrap().status(), StatusCode::OK);
-        let taken: Vec<String> = server.cluster.taken.lock().unwrap().iter().map(Alert::to_falco_json).collect();
+        let taken: Vec<String> = server
+            .cluster
+            .taken
+            .lock()
+            .unwrap()
+            .iter()
+            .map(Alert::to_falco_json)
+            .collect();
         assert_eq!(taken, [alert(1), alert(2), alert(3)]);
     }
 }
@@ -217,7 +348,11 @@ async fn rejected_alerts_are_reported() {
     for (body, reason, error) in [
         ("", "body", "the body is empty"),
         ("[]", "body", "the body is empty"),
-        ("text", "json", "failed to parse alert: expected ident at line 1 column 2 of: text"),
+        (
+            "text",
+            "json",
+            "failed to parse alert: expected ident at line 1 column 2 of: text",
+        ),
         ("[1]", "alert", "expected a JSON object"),
         (
             r#"{"priority":"loud\n","rule":"r","hostname":"web-1"}"#,
@@ -228,29 +363,59 @@ async fn rejected_alerts_are_reported() {
         let response = server.post(body).await;
         assert_eq!(response.status(), StatusCode::BAD_REQUEST, "{body}");
         let text = response.text().await.unwrap();
-        assert!(text.starts_with("Please send a valid request body\n") && text.contains(error), "{text}");
-        assert_eq!(server.inputs.latest_rejections()[0].2.reason.name(), reason, "{body}");
+        assert!(
+            text.starts_with("Please send a valid request body\n") && text.contains(error),
+            "{text}"
+        );
+        assert_eq!(
+            server.inputs.latest_rejections()[0].2.reason.name(),
+            reason,
+            "{body}"
+        );
     }
     assert!(server.cluster.taken.lock().unwrap().is_empty());
 
-    let partly = format!("{}\n{{\"rule\":\n{}", testing::falco_json(1, "web-1"), testing::falco_json(2, "web-1"));
+    let partly = format!(
+        "{}\n{{\"rule\":\n{}",
+        testing::falco_json(1, "web-1"),
+        testing::falco_json(2, "web-1")
+    );
     let text = server.post(partly).await.text().await.unwrap();
     assert!(text.contains("stored 2 alerts, rejected 1"), "{text}");
     assert_eq!(server.cluster.taken.lock().unwrap().len(), 2);
-    assert_eq!(server.inputs.rejected_alerts()[1..5], [("method", 0), ("body", 2), ("json", 2), ("alert", 2)]);
+    assert_eq!(
+        server.inputs.rejected_alerts()[1..5],
+        [("method", 0), ("body", 2), ("json", 2), ("alert", 2)]
+    );
     let metrics = server.get("/metrics").await.1;
-    assert!(metrics.contains("tiercel_aggregator_http_input_alerts_rejected_total{reason=\"json\"} 2"), "{metrics}");
+    assert!(
+        metrics.contains("tiercel_aggregator_http_input_alerts_rejected_total{reason=\"json\"} 2"),
+        "{metrics}"
+    );
 }
 
 #[actix_web::test]
 async fn alert_with_invalid_values_is_stored() {
     let server = TestServer::open();
     let deep = format!("{}1{}", "[".repeat(200), "]".repeat(200));
-    for value in ["NaN", "-Infinity", "[1,]", "\"\\udcff\"", "18446744073709551616", &deep] {
-        let alert = format!(r#"{{"output_fields":{{"a":{value},"b":1}},"priority":"Critical","rule":"r"}}"#);
+    for value in [
+        "NaN",
+        "-Infinity",
+        "[1,]",
+        "\"\\udcff\"",
+        "18446744073709551616",
+        &deep,
+    ] {
+        let alert = format!(
+            r#"{{"output_fields":{{"a":{value},"b":1}},"priority":"Critical","rule":"r"}}"#
+        );
         assert_eq!(server.post(alert).await.status(), StatusCode::OK, "{value}");
         let stored = server.cluster.taken.lock().unwrap().pop().unwrap();
-        assert_eq!(stored.field("tiercel.invalid_json").unwrap().to_string(), "(a)", "{value}");
+        assert_eq!(
+            stored.field("tiercel.invalid_json").unwrap().to_string(),
+            "(a)",
+            "{value}"
+        );
         assert_eq!(stored.field("b").unwrap().to_string(), "1");
     }
     assert_eq!(server.inputs.corrected_alerts(), 6);
@@ -261,22 +426,40 @@ async fn alert_of_any_size_is_stored() {
     let server = TestServer::open();
     let alert = |bytes: usize| {
         let value = "x".repeat(bytes);
-        format!(r#"{{"output_fields":{{"ka.req.configmap.obj":"{value}"}},"priority":"Critical","rule":"Large"}}"#)
+        format!(
+            r#"{{"output_fields":{{"ka.req.configmap.obj":"{value}"}},"priority":"Critical","rule":"Large"}}"#
+        )
     };
     for bytes in [300_000, 1_500_000, 6 << 20] {
         assert_eq!(server.post(alert(bytes)).await.status(), StatusCode::OK);
         let stored = server.cluster.taken.lock().unwrap().pop().unwrap();
-        assert_eq!(stored.field("tiercel.truncated").unwrap().to_string(), "(ka.req.configmap.obj)");
+        assert_eq!(
+            stored.field("tiercel.truncated").unwrap().to_string(),
+            "(ka.req.configmap.obj)"
+        );
     }
-    let response = server.client.post(&server.url).body(alert(BODY_BYTES_MAX)).send().await;
-    assert!(response.is_err() || response.is_ok_and(|response| response.status() == StatusCode::BAD_REQUEST));
-    assert_eq!(server.inputs.latest_rejections()[0].2.message, "the body is larger than 8388608 bytes");
+    let response = server
+        .client
+        .post(&server.url)
+        .body(alert(BODY_BYTES_MAX))
+        .send()
+        .await;
+    assert!(
+        response.is_err()
+            || response.is_ok_and(|response| response.status() == StatusCode::BAD_REQUEST)
+    );
+    assert_eq!(
+        server.inputs.latest_rejections()[0].2.message,
+        "the body is larger than 8388608 bytes"
+    );
 }
 
 #[actix_web::test]
 async fn no_quorum_asks_the_sender_to_retry() {
     let server = TestServer::open();
-    *server.cluster.error.lock().unwrap() = Some(ProposeError::NoQuorum { last_contact_ms: 9000 });
+    *server.cluster.error.lock().unwrap() = Some(ProposeError::NoQuorum {
+        last_contact_ms: 9000,
+    });
     let response = server.post(testing::falco_json(1, "web-1")).await;
     assert_eq!(response.status(), StatusCode::SERVICE_UNAVAILABLE);
     assert_eq!(response.headers()["retry-after"], "3");
@@ -287,17 +470,29 @@ async fn no_quorum_asks_the_sender_to_retry() {
     );
 
     let rejection = &server.inputs.latest_rejections()[0].2;
-    assert_eq!((rejection.reason.name(), &*rejection.rule), ("not_stored", "Read sensitive file"));
+    assert_eq!(
+        (rejection.reason.name(), &*rejection.rule),
+        ("not_stored", "Read sensitive file")
+    );
 }
 
 #[actix_web::test]
 async fn other_paths_match_falcosidekick() {
     let server = TestServer::open();
-    assert_eq!(server.get("/ping").await, (StatusCode::OK, "pong\n".to_owned()));
-    assert_eq!(server.get("/healthz").await, (StatusCode::OK, "{\"status\": \"ok\"}".to_owned()));
+    assert_eq!(
+        server.get("/ping").await,
+        (StatusCode::OK, "pong\n".to_owned())
+    );
+    assert_eq!(
+        server.get("/healthz").await,
+        (StatusCode::OK, "{\"status\": \"ok\"}".to_owned())
+    );
     assert_eq!(server.get("/readyz").await.0, StatusCode::OK);
     assert_eq!(server.get("/test").await, (StatusCode::OK, String::new()));
-    assert_eq!(server.cluster.taken.lock().unwrap()[0].rule.as_ref(), "Test rule");
+    assert_eq!(
+        server.cluster.taken.lock().unwrap()[0].rule.as_ref(),
+        "Test rule"
+    );
 
     {
         let mut status = server.cluster.status.lock().unwrap();
@@ -319,6 +514,9 @@ async fn request_metrics_match_falcosidekick() {
         "falcosecurity_falcosidekick_inputs_total{source=\"requests\",status=\"accepted\"} 1",
         "falcosecurity_falcosidekick_inputs_total{source=\"requests\",status=\"rejected\"} 1",
     ] {
-        assert!(text.lines().any(|found| found == line), "{line} is not in\n{text}");
+        assert!(
+            text.lines().any(|found| found == line),
+            "{line} is not in\n{text}"
+        );
     }
 }

@@ -11,7 +11,9 @@ use tiercel_raft::{Admitted, ProposeError};
 use tiercel_state::Batch;
 use tokio::sync::oneshot;
 
-use super::batcher::{Batcher, FOLLOWING_IN_FLIGHT_MAX, LEADING_IN_FLIGHT_MAX, Submission, Urgency};
+use super::batcher::{
+    Batcher, FOLLOWING_IN_FLIGHT_MAX, LEADING_IN_FLIGHT_MAX, Submission, Urgency,
+};
 use super::proposer::Proposer;
 use super::stats::{Counts, add};
 use crate::progress;
@@ -58,19 +60,38 @@ pub(super) struct BatcherActor {
 }
 
 impl BatcherActor {
-    pub(super) fn new(proposer: Proposer, counts: Arc<Counts>, history: Option<Arc<History>>) -> Self {
-        Self { batcher: Batcher::new(), proposer, counts, history, drains: Vec::new(), will_flush: false }
+    pub(super) fn new(
+        proposer: Proposer,
+        counts: Arc<Counts>,
+        history: Option<Arc<History>>,
+    ) -> Self {
+        Self {
+            batcher: Batcher::new(),
+            proposer,
+            counts,
+            history,
+            drains: Vec::new(),
+            will_flush: false,
+        }
     }
 
     fn flush(&mut self, ctx: &mut Context<Self>) {
         let leads = self.proposer.leads();
         // Archives read the history of the leader. Agents keep their alerts until it has room for them.
-        self.batcher.set_paused(leads && self.history.as_deref().is_some_and(History::is_congested));
-        let in_flight_max = if leads { LEADING_IN_FLIGHT_MAX } else { FOLLOWING_IN_FLIGHT_MAX };
+        self.batcher
+            .set_paused(leads && self.history.as_deref().is_some_and(History::is_congested));
+        let in_flight_max = if leads {
+            LEADING_IN_FLIGHT_MAX
+        } else {
+            FOLLOWING_IN_FLIGHT_MAX
+        };
         while let Some((urgency, taken)) = self.batcher.take(in_flight_max, Instant::now()) {
             self.propose(urgency, taken, ctx);
         }
-        let wait = self.batcher.due_in(Instant::now()).filter(|wait| !wait.is_zero() && !self.will_flush);
+        let wait = self
+            .batcher
+            .due_in(Instant::now())
+            .filter(|wait| !wait.is_zero() && !self.will_flush);
         if let Some(wait) = wait {
             ctx.notify_later(Flush, wait);
             self.will_flush = true;
@@ -81,12 +102,23 @@ impl BatcherActor {
                 drain.send(()).ok();
             }
         }
-        self.counts.pending_bytes.store(self.batcher.pending_bytes() as u64, Ordering::Relaxed);
+        self.counts
+            .pending_bytes
+            .store(self.batcher.pending_bytes() as u64, Ordering::Relaxed);
     }
 
-    fn propose(&mut self, urgency: Urgency, taken: Vec<Submission<ReplyHandle>>, ctx: &mut Context<Self>) {
+    fn propose(
+        &mut self,
+        urgency: Urgency,
+        taken: Vec<Submission<ReplyHandle>>,
+        ctx: &mut Context<Self>,
+    ) {
         add(&self.counts.proposals, 1);
-        let items = taken.iter().flat_map(|submission| &submission.batches).map(|batch| batch.items.len()).sum();
+        let items = taken
+            .iter()
+            .flat_map(|submission| &submission.batches)
+            .map(|batch| batch.items.len())
+            .sum();
         add(&self.counts.proposed_items, items);
         let mut proposal = Box::pin(self.proposer.clone().propose(taken));
         // The first poll submits the proposal, so proposals keep their order regardless of later polling.
@@ -119,7 +151,10 @@ impl Handler<Submit> for BatcherActor {
     type Result = ();
 
     fn handle(&mut self, submit: Submit, ctx: &mut Self::Context) {
-        if let Err(handle) = self.batcher.add(submit.handle, submit.batches, Instant::now()) {
+        if let Err(handle) = self
+            .batcher
+            .add(submit.handle, submit.batches, Instant::now())
+        {
             drop(handle.answer.send(Err(ProposeError::Busy)));
         }
         self.flush(ctx);

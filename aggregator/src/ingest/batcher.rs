@@ -84,14 +84,24 @@ impl<T> Batcher<T> {
 
     /// Adds a submission, or returns its handle if there is no room.
     pub(super) fn add(&mut self, handle: T, batches: Vec<Batch>, now: Instant) -> Result<(), T> {
-        let urgency = if batches.iter().any(is_urgent) { Urgency::Urgent } else { Urgency::Normal };
+        let urgency = if batches.iter().any(is_urgent) {
+            Urgency::Urgent
+        } else {
+            Urgency::Normal
+        };
         self.queue(urgency).add(handle, batches, now)
     }
 
     /// Returns the submissions of the next proposal if it is due. `in_flight_max` applies to each queue.
-    pub(super) fn take(&mut self, in_flight_max: usize, now: Instant) -> Option<(Urgency, Vec<Submission<T>>)> {
+    pub(super) fn take(
+        &mut self,
+        in_flight_max: usize,
+        now: Instant,
+    ) -> Option<(Urgency, Vec<Submission<T>>)> {
         let take = |urgency| Some((urgency, self.queue(urgency).take(in_flight_max, now)?));
-        [Urgency::Urgent, Urgency::Normal].into_iter().find_map(take)
+        [Urgency::Urgent, Urgency::Normal]
+            .into_iter()
+            .find_map(take)
     }
 
     /// Holds back all alerts except critical ones, or stops doing so.
@@ -111,7 +121,9 @@ impl<T> Batcher<T> {
 
     /// Whether there are no pending submissions and no proposals in progress.
     pub(super) fn is_idle(&self) -> bool {
-        [&self.urgent, &self.normal].iter().all(|queue| queue.pending.is_empty() && queue.in_flight == 0)
+        [&self.urgent, &self.normal]
+            .iter()
+            .all(|queue| queue.pending.is_empty() && queue.in_flight == 0)
     }
 
     pub(super) fn pending_bytes(&self) -> usize {
@@ -128,7 +140,14 @@ impl<T> Batcher<T> {
 
 impl<T> Queue<T> {
     fn new(linger: Duration, bytes_max: usize) -> Self {
-        Self { linger, bytes_max, pending: VecDeque::new(), load: Load::default(), in_flight: 0, is_paused: false }
+        Self {
+            linger,
+            bytes_max,
+            pending: VecDeque::new(),
+            load: Load::default(),
+            in_flight: 0,
+            is_paused: false,
+        }
     }
 
     fn add(&mut self, handle: T, batches: Vec<Batch>, now: Instant) -> Result<(), T> {
@@ -138,12 +157,21 @@ impl<T> Queue<T> {
             return Err(handle);
         }
         self.load = self.load.plus(load);
-        self.pending.push_back(Submission { handle, batches, load, came_at: now });
+        self.pending.push_back(Submission {
+            handle,
+            batches,
+            load,
+            came_at: now,
+        });
         Ok(())
     }
 
     fn take(&mut self, in_flight_max: usize, now: Instant) -> Option<Vec<Submission<T>>> {
-        if self.is_paused || self.pending.is_empty() || self.in_flight >= in_flight_max || !self.is_due(now) {
+        if self.is_paused
+            || self.pending.is_empty()
+            || self.in_flight >= in_flight_max
+            || !self.is_due(now)
+        {
             return None;
         }
         let mut taken = Vec::new();
@@ -163,7 +191,11 @@ impl<T> Queue<T> {
 
     fn due_in(&self, now: Instant) -> Option<Duration> {
         let first = self.pending.front()?;
-        Some(if self.is_paused { self.linger } else { (first.came_at + self.linger).saturating_duration_since(now) })
+        Some(if self.is_paused {
+            self.linger
+        } else {
+            (first.came_at + self.linger).saturating_duration_since(now)
+        })
     }
 
     fn is_due(&self, now: Instant) -> bool {
@@ -182,11 +214,17 @@ impl Load {
     }
 
     fn plus(self, other: Self) -> Self {
-        Self { bytes: self.bytes + other.bytes, items: self.items + other.items }
+        Self {
+            bytes: self.bytes + other.bytes,
+            items: self.items + other.items,
+        }
     }
 
     fn minus(self, other: Self) -> Self {
-        Self { bytes: self.bytes - other.bytes, items: self.items - other.items }
+        Self {
+            bytes: self.bytes - other.bytes,
+            items: self.items - other.items,
+        }
     }
 
     fn is_full(self) -> bool {
@@ -205,8 +243,17 @@ const INHIBITION_BYTES: usize = 28;
 
 fn target_bytes(target: &Target) -> usize {
     let text = |text: &Text| text.len() + TEXT_OVERHEAD_BYTES;
-    let labels = |group: &Grouping| group.labels.iter().map(|(name, value)| text(name) + text(value)).sum::<usize>();
-    let group = target.group.as_deref().map_or(0, |group| GROUPING_BYTES + labels(group));
+    let labels = |group: &Grouping| {
+        group
+            .labels
+            .iter()
+            .map(|(name, value)| text(name) + text(value))
+            .sum::<usize>()
+    };
+    let group = target
+        .group
+        .as_deref()
+        .map_or(0, |group| GROUPING_BYTES + labels(group));
     text(&target.receiver) + group
 }
 
@@ -216,8 +263,16 @@ fn item_bytes(item: &Item) -> usize {
             Item::Alert(alert) => {
                 let targets: usize = alert.targets.iter().map(target_bytes).sum();
                 let inhibitions = alert.inhibitions.len() * INHIBITION_BYTES;
-                let names = [&alert.rule, &alert.hostname, &alert.sender.name, &alert.resource];
-                names.map(|name| name.len()).iter().sum::<usize>() + targets + inhibitions + alert.body.len()
+                let names = [
+                    &alert.rule,
+                    &alert.hostname,
+                    &alert.sender.name,
+                    &alert.resource,
+                ];
+                names.map(|name| name.len()).iter().sum::<usize>()
+                    + targets
+                    + inhibitions
+                    + alert.body.len()
             }
             Item::Skip { reason, .. } | Item::Invalid { reason } => reason.len(),
         }
@@ -252,11 +307,20 @@ mod tests {
             lane,
             first: Sequence(1),
         };
-        vec![Batch { origin, items: (0..items).map(|_| Item::Invalid { reason: "".into() }).collect() }]
+        vec![Batch {
+            origin,
+            items: (0..items)
+                .map(|_| Item::Invalid { reason: "".into() })
+                .collect(),
+        }]
     }
 
     fn handles(taken: Option<(Urgency, Vec<Submission<u32>>)>) -> Vec<u32> {
-        taken.into_iter().flat_map(|(_, taken)| taken).map(|submission| submission.handle).collect()
+        taken
+            .into_iter()
+            .flat_map(|(_, taken)| taken)
+            .map(|submission| submission.handle)
+            .collect()
     }
 
     #[test]
@@ -292,8 +356,14 @@ mod tests {
         batcher.take(4, now).unwrap();
         batcher.add(2, batch(Lane::Rest, 1), now).unwrap();
         batcher.add(3, batch(Lane::Critical, 1), now).unwrap();
-        assert_eq!(handles(batcher.take(1, now)), [3], "although no other proposal may start");
-        batcher.add(4, batch(Lane::Critical, 1), now + LINGER).unwrap();
+        assert_eq!(
+            handles(batcher.take(1, now)),
+            [3],
+            "although no other proposal may start"
+        );
+        batcher
+            .add(4, batch(Lane::Critical, 1), now + LINGER)
+            .unwrap();
         assert_eq!(handles(batcher.take(4, now + LINGER)), [4]);
         assert_eq!(handles(batcher.take(4, now + LINGER)), [2]);
     }
@@ -307,7 +377,11 @@ mod tests {
         batcher.add(2, batch(Lane::Critical, 1), now).unwrap();
         assert_eq!(handles(batcher.take(4, now)), [2]);
         assert!(batcher.take(4, now + LINGER).is_none());
-        assert_eq!(batcher.due_in(now + LINGER), Some(LINGER), "the timer continues");
+        assert_eq!(
+            batcher.due_in(now + LINGER),
+            Some(LINGER),
+            "the timer continues"
+        );
         batcher.set_paused(false);
         assert_eq!(handles(batcher.take(4, now + LINGER)), [1]);
     }
@@ -330,15 +404,21 @@ mod tests {
         let now = Instant::now();
         let mut batcher = Batcher::new();
         let per_submission = 20_000 * ITEM_OVERHEAD_BYTES;
-        let fitting = u32::try_from((PENDING_BYTES_MAX - URGENT_BYTES_MAX) / per_submission).unwrap();
+        let fitting =
+            u32::try_from((PENDING_BYTES_MAX - URGENT_BYTES_MAX) / per_submission).unwrap();
         for handle in 0..fitting {
             batcher.add(handle, batch(Lane::Rest, 20_000), now).unwrap();
         }
         assert_eq!(batcher.add(99, batch(Lane::Rest, 20_000), now), Err(99));
         batcher.take(4, now).unwrap();
         assert_eq!(batcher.add(99, batch(Lane::Rest, 20_000), now), Ok(()));
-        let critical = (0..fitting).filter(|_| batcher.add(0, batch(Lane::Critical, 20_000), now).is_ok());
-        assert_eq!(critical.count(), URGENT_BYTES_MAX / per_submission, "critical alerts have their own room");
+        let critical =
+            (0..fitting).filter(|_| batcher.add(0, batch(Lane::Critical, 20_000), now).is_ok());
+        assert_eq!(
+            critical.count(),
+            URGENT_BYTES_MAX / per_submission,
+            "critical alerts have their own room"
+        );
         assert!(batcher.pending_bytes() <= PENDING_BYTES_MAX);
     }
 
@@ -346,7 +426,10 @@ mod tests {
     fn estimated_size_is_at_least_the_encoded_size() {
         let group = Grouping {
             key: u128::MAX,
-            labels: vec![("hostname".into(), "web-1".into()), ("rule".into(), "x".repeat(200).into())],
+            labels: vec![
+                ("hostname".into(), "web-1".into()),
+                ("rule".into(), "x".repeat(200).into()),
+            ],
             wait_ms: 30_000,
             interval_ms: 300_000,
             repeat_interval_ms: 14_400_000,
@@ -354,32 +437,52 @@ mod tests {
         let group = Arc::new(group);
         let target = |n: usize| {
             let receiver = format!("receiver-{n:04}").into();
-            Target { receiver, group: n.is_multiple_of(2).then(|| group.clone()), already_notified: false }
+            Target {
+                receiver,
+                group: n.is_multiple_of(2).then(|| group.clone()),
+                already_notified: false,
+            }
         };
         let alert = StoredAlert {
             rule: "r".repeat(1024).into(),
             priority: tiercel_alert::Priority::Warning,
             hostname: "h".repeat(1024).into(),
-            sender: Sender { kind: SenderKind::Agent, name: "h".repeat(1024).into() },
+            sender: Sender {
+                kind: SenderKind::Agent,
+                name: "h".repeat(1024).into(),
+            },
             resource: "h".repeat(1024).into(),
             fingerprint: u128::MAX,
             spread_key: u128::MAX,
             incident: None,
             targets: (0..200).map(target).collect(),
             muted_by: None,
-            inhibitions: [Inhibition { key: u128::MAX, source_for_ms: Some(300_000), is_target: true }; 9].into(),
+            inhibitions: [Inhibition {
+                key: u128::MAX,
+                source_for_ms: Some(300_000),
+                is_target: true,
+            }; 9]
+                .into(),
             body: vec![0; 5000].into(),
             processes: Vec::new().into(),
         };
         let items = [
             Item::Alert(alert),
-            Item::Skip { count: u64::MAX, reason: "over_quota".into() },
-            Item::Invalid { reason: "x".repeat(500).into() },
+            Item::Skip {
+                count: u64::MAX,
+                reason: "over_quota".into(),
+            },
+            Item::Invalid {
+                reason: "x".repeat(500).into(),
+            },
         ];
         for item in items {
             let stored = postcard::to_stdvec(&item).unwrap().len();
             let estimated = item_bytes(&item);
-            assert!((stored..=stored + ITEM_OVERHEAD_BYTES + 4_000).contains(&estimated), "{estimated} for {stored}");
+            assert!(
+                (stored..=stored + ITEM_OVERHEAD_BYTES + 4_000).contains(&estimated),
+                "{estimated} for {stored}"
+            );
         }
     }
 }

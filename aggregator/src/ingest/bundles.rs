@@ -45,7 +45,9 @@ impl BundleSync {
     }
 
     async fn sync(&self, status: Option<&v1::BundleStatus>) -> anyhow::Result<()> {
-        if status.is_some_and(|status| status.labels.is_empty()) || self.changes(status) == Changes::default() {
+        if status.is_some_and(|status| status.labels.is_empty())
+            || self.changes(status) == Changes::default()
+        {
             return Ok(());
         }
         let _permit = self.permits.acquire().await?;
@@ -53,12 +55,20 @@ impl BundleSync {
         self.cluster.catch_up().await?;
         if let Some(report) = self.changes(status).for_cluster {
             let author = Author::new(AuthorKind::Agent, self.agent.clone());
-            self.cluster.apply_user_action(author, UserAction::ChangeBundles(BundleChange::Report(report))).await??;
+            self.cluster
+                .apply_user_action(
+                    author,
+                    UserAction::ChangeBundles(BundleChange::Report(report)),
+                )
+                .await??;
         }
         // The report may have withdrawn a bundle.
-        if let (Some(bundle), Some(responses)) = (self.changes(status).for_agent, self.responses.upgrade()) {
-            responses
-                .try_send(Ok(v1::ForwardResponse { kind: Some(v1::forward_response::Kind::UseBundle(bundle)) }))?;
+        if let (Some(bundle), Some(responses)) =
+            (self.changes(status).for_agent, self.responses.upgrade())
+        {
+            responses.try_send(Ok(v1::ForwardResponse {
+                kind: Some(v1::forward_response::Kind::UseBundle(bundle)),
+            }))?;
         }
         Ok(())
     }
@@ -71,22 +81,34 @@ impl BundleSync {
             if bundles.iter().next().is_none() {
                 return Changes::default();
             }
-            let if_new = |report| Some(report).filter(|report| *report != bundles.report_of(&self.agent));
+            let if_new =
+                |report| Some(report).filter(|report| *report != bundles.report_of(&self.agent));
             let Some(status) = status else {
-                return Changes { for_agent: None, for_cluster: if_new(BundleReport::default()) };
+                return Changes {
+                    for_agent: None,
+                    for_cluster: if_new(BundleReport::default()),
+                };
             };
             let assigned = bundles.assigned_to(&status.labels);
-            let is_received = *status.received == *assigned.map_or(&[][..], |rollout| &rollout.bundle.signature);
+            let is_received =
+                *status.received == *assigned.map_or(&[][..], |rollout| &rollout.bundle.signature);
             let report = BundleReport {
                 active: status.version,
                 assigned: assigned.map_or(0, |rollout| rollout.bundle.version),
-                result: if is_received { result(status) } else { BundleResult::Pending },
+                result: if is_received {
+                    result(status)
+                } else {
+                    BundleResult::Pending
+                },
             };
             let for_agent = (!is_received).then(|| v1::UseBundle {
                 bundle: assigned.map(|rollout| rollout.bundle.signed()),
                 needs_trial: assigned.is_some_and(|rollout| rollout.is_on_trial(now)),
             });
-            Changes { for_agent, for_cluster: if_new(report) }
+            Changes {
+                for_agent,
+                for_cluster: if_new(report),
+            }
         })
     }
 }
@@ -95,6 +117,8 @@ fn result(status: &v1::BundleStatus) -> BundleResult {
     match status.failure.as_str() {
         "" if status.on_trial => BundleResult::Pending,
         "" => BundleResult::Passed,
-        reason => BundleResult::Failed(reason[..reason.floor_char_boundary(FAILURE_BYTES_MAX)].into()),
+        reason => {
+            BundleResult::Failed(reason[..reason.floor_char_boundary(FAILURE_BYTES_MAX)].into())
+        }
     }
 }

@@ -41,9 +41,16 @@ struct Uses {
 
 impl CertificateUses {
     /// Notes a heartbeat, and adds the fault to its report.
-    pub(super) fn check(&mut self, agent: &Text, address: SocketAddr, report: &mut AgentReport, now: Instant) {
+    pub(super) fn check(
+        &mut self,
+        agent: &Text,
+        address: SocketAddr,
+        report: &mut AgentReport,
+        now: Instant,
+    ) {
         if self.cleaned_at.is_none_or(|at| now > at + REMEMBERED) {
-            self.by_agent.retain(|_, uses| now < uses.seen_at + REMEMBERED);
+            self.by_agent
+                .retain(|_, uses| now < uses.seen_at + REMEMBERED);
             self.cleaned_at = Some(now);
         }
         if self.by_agent.len() >= AGENTS_MAX && !self.by_agent.contains_key(agent) {
@@ -51,11 +58,19 @@ impl CertificateUses {
         }
         let connection = (address, report.boot_id.clone());
         let connections = [connection.clone(), connection.clone()];
-        let new = Uses { connections, seen_at: now, returns: 0, returned_at: now, fault: None };
+        let new = Uses {
+            connections,
+            seen_at: now,
+            returns: 0,
+            returned_at: now,
+            fault: None,
+        };
         let uses = self.by_agent.entry(agent.clone()).or_insert(new);
         uses.see(connection, now);
         if let Some(fault) = &uses.fault {
-            report.components.retain(|component| component.name != COMPONENT);
+            report
+                .components
+                .retain(|component| component.name != COMPONENT);
             report.components.push(fault.clone());
         }
     }
@@ -83,8 +98,12 @@ impl Uses {
                  `tiercelctl agents revoke`",
                 previous.0, latest.0
             );
-            self.fault =
-                Some(Component { name: COMPONENT.to_owned(), state: State::Failed, reason, since_ms: wall_clock().0 });
+            self.fault = Some(Component {
+                name: COMPONENT.to_owned(),
+                state: State::Failed,
+                reason,
+                since_ms: wall_clock().0,
+            });
         }
     }
 }
@@ -98,10 +117,32 @@ mod tests {
     fn faults(heartbeats: &str) -> String {
         let (mut uses, start) = (CertificateUses::default(), Instant::now());
         let fault = |(number, letter): (u64, u8)| {
-            let address = ([10, 0, 0, if letter.is_ascii_uppercase() { letter } else { 1 }], letter.into()).into();
+            let address = (
+                [
+                    10,
+                    0,
+                    0,
+                    if letter.is_ascii_uppercase() {
+                        letter
+                    } else {
+                        1
+                    },
+                ],
+                letter.into(),
+            )
+                .into();
             let mut report = AgentReport::default();
-            uses.check(&"web-1".into(), address, &mut report, start + Duration::from_secs(5 * number));
-            if report.components.is_empty() { '.' } else { '!' }
+            uses.check(
+                &"web-1".into(),
+                address,
+                &mut report,
+                start + Duration::from_secs(5 * number),
+            );
+            if report.components.is_empty() {
+                '.'
+            } else {
+                '!'
+            }
         };
         (0..).zip(heartbeats.bytes()).map(fault).collect()
     }
@@ -110,8 +151,15 @@ mod tests {
     fn only_two_machines_that_keep_alternating_are_a_fault() {
         assert_eq!(faults("aaXaXaXa"), ".....!!!");
         assert_eq!(faults("abababab"), "........", "two agents on one node");
-        assert_eq!(faults("aXYZbUVW"), "........", "an agent whose address changes");
+        assert_eq!(
+            faults("aXYZbUVW"),
+            "........",
+            "an agent whose address changes"
+        );
         assert_eq!(faults("aaXXaXXX"), "........", "a delayed heartbeat");
-        assert_eq!(faults(&format!("aXaXa{}", "a".repeat(26))), format!("....{}..", "!".repeat(25)));
+        assert_eq!(
+            faults(&format!("aXaXa{}", "a".repeat(26))),
+            format!("....{}..", "!".repeat(25))
+        );
     }
 }

@@ -28,7 +28,9 @@ impl CustomData {
 
     /// Returns, once, why an alert lacks a templated field.
     pub(crate) fn take_warning(&self) -> Option<String> {
-        self.templated_fields.iter().find_map(|(_, template)| template.take_warning())
+        self.templated_fields
+            .iter()
+            .find_map(|(_, template)| template.take_warning())
     }
 
     /// Replaces fields of the same name. Fields and tags stay sorted.
@@ -42,10 +44,16 @@ impl CustomData {
             }
         }
         if let Some(replacer) = &self.bracket_replacer {
-            for (name, _) in alert.fields.iter_mut().filter(|(name, _)| name.contains('[')) {
+            for (name, _) in alert
+                .fields
+                .iter_mut()
+                .filter(|(name, _)| name.contains('['))
+            {
                 *name = name.replace('[', replacer).replace(']', "").into();
             }
-            alert.fields.sort_by(|(left, _), (right, _)| left.cmp(right));
+            alert
+                .fields
+                .sort_by(|(left, _), (right, _)| left.cmp(right));
         }
         let tags: BTreeSet<&Text> = alert.tags.iter().chain(&self.tags).collect();
         alert.tags = tags.into_iter().cloned().collect();

@@ -59,16 +59,40 @@ struct LastHeartbeat {
 impl HeartbeatBuffer {
     pub(super) fn new(now: Instant) -> Self {
         let uses = CertificateUses::default();
-        Self(Mutex::new(PendingHeartbeats { heartbeats: BTreeMap::new(), reached_at: now, dropped: 0, uses }))
+        Self(Mutex::new(PendingHeartbeats {
+            heartbeats: BTreeMap::new(),
+            reached_at: now,
+            dropped: 0,
+            uses,
+        }))
     }
 
     /// Adds heartbeats. The latest one of each agent is kept.
     pub fn record(&self, heartbeats: Vec<HeartbeatReport>, now: Instant) {
         let mut pending = self.lock();
-        for HeartbeatReport { agent, ago_ms, mut report, is_stopping, address } in heartbeats {
-            let at = now.checked_sub(Duration::from_millis(ago_ms)).unwrap_or(now);
-            address.into_iter().for_each(|address| pending.uses.check(&agent, address, &mut report, now));
-            pending.add(agent, LastHeartbeat { at, report, is_stopping, address });
+        for HeartbeatReport {
+            agent,
+            ago_ms,
+            mut report,
+            is_stopping,
+            address,
+        } in heartbeats
+        {
+            let at = now
+                .checked_sub(Duration::from_millis(ago_ms))
+                .unwrap_or(now);
+            address
+                .into_iter()
+                .for_each(|address| pending.uses.check(&agent, address, &mut report, now));
+            pending.add(
+                agent,
+                LastHeartbeat {
+                    at,
+                    report,
+                    is_stopping,
+                    address,
+                },
+            );
         }
     }
 
@@ -77,10 +101,26 @@ impl HeartbeatBuffer {
         let mut pending = self.lock();
         std::iter::from_fn(|| pending.heartbeats.pop_first())
             .take(count_max)
-            .map(|(agent, LastHeartbeat { at, report, is_stopping, address })| {
-                let ago = now.saturating_duration_since(at).as_millis();
-                HeartbeatReport { agent, ago_ms: u64::try_from(ago).unwrap_or(u64::MAX), report, is_stopping, address }
-            })
+            .map(
+                |(
+                    agent,
+                    LastHeartbeat {
+                        at,
+                        report,
+                        is_stopping,
+                        address,
+                    },
+                )| {
+                    let ago = now.saturating_duration_since(at).as_millis();
+                    HeartbeatReport {
+                        agent,
+                        ago_ms: u64::try_from(ago).unwrap_or(u64::MAX),
+                        report,
+                        is_stopping,
+                        address,
+                    }
+                },
+            )
             .collect()
     }
 
@@ -127,7 +167,10 @@ impl PendingHeartbeats {
 
 /// Combines the first message of an agent with its heartbeat.
 pub(super) fn report(hello: &v1::Hello, heartbeat: &v1::Heartbeat) -> AgentReport {
-    let failed = heartbeat.capabilities.iter().filter_map(|word| word.strip_suffix(FAILED));
+    let failed = heartbeat
+        .capabilities
+        .iter()
+        .filter_map(|word| word.strip_suffix(FAILED));
     AgentReport {
         version: short(&hello.agent_version),
         kernel: short(&hello.kernel_release),
@@ -135,7 +178,12 @@ pub(super) fn report(hello: &v1::Hello, heartbeat: &v1::Heartbeat) -> AgentRepor
         rules_sha256: short(&heartbeat.rules_sha256),
         programs_sha256: short(&heartbeat.programs_sha256),
         missing: failed.take(MISSING_MAX).map(short).collect(),
-        not_monitored: heartbeat.not_monitored.iter().take(MISSING_MAX).map(|what| short(what)).collect(),
+        not_monitored: heartbeat
+            .not_monitored
+            .iter()
+            .take(MISSING_MAX)
+            .map(|what| short(what))
+            .collect(),
         events: heartbeat.events_total,
         dropped: heartbeat.lost_total,
         dropped_by_class: heartbeat
@@ -145,14 +193,30 @@ pub(super) fn report(hello: &v1::Hello, heartbeat: &v1::Heartbeat) -> AgentRepor
             .map(|row| (short(&row.class), row.dropped))
             .collect(),
         alerts: heartbeat.alerts_total,
-        components: heartbeat.components.iter().take(COMPONENTS_MAX).map(component).collect(),
+        components: heartbeat
+            .components
+            .iter()
+            .take(COMPONENTS_MAX)
+            .map(component)
+            .collect(),
     }
 }
 
-fn component(v1::Component { name, has_failed, reason, since_unix_millis }: &v1::Component) -> Component {
+fn component(
+    v1::Component {
+        name,
+        has_failed,
+        reason,
+        since_unix_millis,
+    }: &v1::Component,
+) -> Component {
     Component {
         name: short(name).to_string(),
-        state: if *has_failed { State::Failed } else { State::Degraded },
+        state: if *has_failed {
+            State::Failed
+        } else {
+            State::Degraded
+        },
         reason: reason[..reason.floor_char_boundary(REASON_BYTES_MAX)].to_owned(),
         since_ms: *since_unix_millis,
     }
@@ -167,14 +231,26 @@ mod tests {
     use super::*;
 
     fn heartbeat(agent: &str, ago_ms: u64, is_stopping: bool) -> HeartbeatReport {
-        HeartbeatReport { agent: agent.into(), ago_ms, report: AgentReport::default(), is_stopping, address: None }
+        HeartbeatReport {
+            agent: agent.into(),
+            ago_ms,
+            report: AgentReport::default(),
+            is_stopping,
+            address: None,
+        }
     }
 
     #[test]
     fn latest_heartbeat_is_kept_regardless_of_order() {
         let buffer = HeartbeatBuffer::new(Instant::now());
         let now = Instant::now() + Duration::from_secs(60);
-        buffer.record(vec![heartbeat("web-1", 1_000, false), heartbeat("web-2", 0, false)], now);
+        buffer.record(
+            vec![
+                heartbeat("web-1", 1_000, false),
+                heartbeat("web-2", 0, false),
+            ],
+            now,
+        );
         buffer.record(vec![heartbeat("web-1", 3_000, true)], now);
         let later = now + Duration::from_secs(1);
         assert_eq!(buffer.take(1, later), [heartbeat("web-1", 2_000, false)]);
@@ -194,10 +270,25 @@ mod tests {
 
     #[test]
     fn report_contains_failed_hooks() {
-        let capabilities = ["sys_exit=tp_btf", "io_uring=failed", "exec=not_needed"].map(str::to_owned).into();
-        let heartbeat = v1::Heartbeat { capabilities, rules_sha256: "é".repeat(100), ..v1::Heartbeat::default() };
-        let report = report(&v1::Hello { agent_version: "1".to_owned(), ..v1::Hello::default() }, &heartbeat);
-        assert_eq!((&*report.version, &report.missing[..]), ("1", &["io_uring".into()][..]));
+        let capabilities = ["sys_exit=tp_btf", "io_uring=failed", "exec=not_needed"]
+            .map(str::to_owned)
+            .into();
+        let heartbeat = v1::Heartbeat {
+            capabilities,
+            rules_sha256: "é".repeat(100),
+            ..v1::Heartbeat::default()
+        };
+        let report = report(
+            &v1::Hello {
+                agent_version: "1".to_owned(),
+                ..v1::Hello::default()
+            },
+            &heartbeat,
+        );
+        assert_eq!(
+            (&*report.version, &report.missing[..]),
+            ("1", &["io_uring".into()][..])
+        );
         assert_eq!(report.rules_sha256.len(), TEXT_BYTES_MAX);
     }
 }

@@ -56,9 +56,17 @@ impl MemorySpool {
     pub fn start(submitter: AlertSubmitter) -> Self {
         let (sender, requests) = mpsc::channel(REQUESTS_MAX);
         let owner = format!("http_input/{}", submitter.cluster.node()).into();
-        let forwarder = Forwarder { submitter, owner, stream: Stream::new(), batch: Vec::new() };
+        let forwarder = Forwarder {
+            submitter,
+            owner,
+            stream: Stream::new(),
+            batch: Vec::new(),
+        };
         tokio::spawn(forwarder.run(requests));
-        Self { requests: sender, room: Arc::new(Semaphore::new(PENDING_KIB_MAX)) }
+        Self {
+            requests: sender,
+            room: Arc::new(Semaphore::new(PENDING_KIB_MAX)),
+        }
     }
 
     /// Size of the pending alerts.
@@ -66,13 +74,26 @@ impl MemorySpool {
         (PENDING_KIB_MAX - self.room.available_permits()) << 10
     }
 
-    fn add(&self, alerts: Vec<StoredAlert>) -> Result<oneshot::Receiver<Result<(), ProposeError>>, ProposeError> {
+    fn add(
+        &self,
+        alerts: Vec<StoredAlert>,
+    ) -> Result<oneshot::Receiver<Result<(), ProposeError>>, ProposeError> {
         let bytes = alerts.iter().map(|alert| alert.body.len()).sum::<usize>();
         let kib = u32::try_from(bytes / 1024 + 1).unwrap_or(u32::MAX);
-        let room = self.room.clone().try_acquire_many_owned(kib).map_err(|_| ProposeError::Busy)?;
+        let room = self
+            .room
+            .clone()
+            .try_acquire_many_owned(kib)
+            .map_err(|_| ProposeError::Busy)?;
         let (result, stored) = oneshot::channel();
         let expires_at = Instant::now() + STORE_TIMEOUT;
-        match self.requests.try_send(Request { alerts, bytes, expires_at, result, _room: room }) {
+        match self.requests.try_send(Request {
+            alerts,
+            bytes,
+            expires_at,
+            result,
+            _room: room,
+        }) {
             Ok(()) => Ok(stored),
             Err(mpsc::error::TrySendError::Full(_)) => Err(ProposeError::Busy),
             Err(mpsc::error::TrySendError::Closed(_)) => Err(ProposeError::Stopping),
@@ -82,7 +103,10 @@ impl MemorySpool {
 
 impl StoreAlerts for MemorySpool {
     fn store(&self, alerts: Vec<StoredAlert>) -> BoxFuture<'_, Result<(), ProposeError>> {
-        let requests: Vec<_> = split(alerts).into_iter().map(|alerts| self.add(alerts)).collect();
+        let requests: Vec<_> = split(alerts)
+            .into_iter()
+            .map(|alerts| self.add(alerts))
+            .collect();
         Box::pin(async move {
             for stored in requests {
                 stored?.await.unwrap_or(Err(ProposeError::Stopping))?;
@@ -126,7 +150,10 @@ struct Stream {
 
 impl Stream {
     fn new() -> Self {
-        Self { generation: Generation(rand::random()), next: Sequence::FIRST }
+        Self {
+            generation: Generation(rand::random()),
+            next: Sequence::FIRST,
+        }
     }
 }
 
@@ -136,7 +163,12 @@ impl Forwarder {
             self.batch.push(request);
             while !self.batch.is_empty() {
                 // A retried batch can grow, because the cluster skips the alerts at its start that are stored.
-                while self.batch.iter().map(|request| request.bytes).sum::<usize>() < BATCH_BYTES_MAX
+                while self
+                    .batch
+                    .iter()
+                    .map(|request| request.bytes)
+                    .sum::<usize>()
+                    < BATCH_BYTES_MAX
                     && let Ok(request) = requests.try_recv()
                 {
                     self.batch.push(request);
@@ -164,7 +196,10 @@ impl Forwarder {
         };
         let alerts = self.batch.iter().flat_map(|request| &request.alerts);
         let items = alerts.cloned().map(Item::Alert).collect();
-        let admitted = self.submitter.submit(vec![Batch { origin, items }], false).await?;
+        let admitted = self
+            .submitter
+            .submit(vec![Batch { origin, items }], false)
+            .await?;
         match admitted.replies.first() {
             Some(BatchReply::Accepted { through }) => {
                 self.stream.next = through.plus(1);
@@ -182,7 +217,10 @@ impl Forwarder {
     /// Fails requests that have waited too long. They may still be committed, so their sequences are not used again.
     fn expire(&mut self, error: &ProposeError) {
         let now = Instant::now();
-        let expired: Vec<_> = self.batch.extract_if(.., |request| request.expires_at <= now).collect();
+        let expired: Vec<_> = self
+            .batch
+            .extract_if(.., |request| request.expires_at <= now)
+            .collect();
         if !expired.is_empty() {
             self.stream = Stream::new();
             finish(expired.into_iter(), &Err(error.clone()));

@@ -18,7 +18,12 @@ use super::CustomData;
 const REASON_BYTES_MAX: usize = 256;
 
 /// Skip reasons that agents use. They become keys of replicated counters, so only known ones are permitted.
-const SKIP_REASONS: [&str; 4] = ["over_quota", "disk_failed", "damaged", "acked_by_previous_cluster"];
+const SKIP_REASONS: [&str; 4] = [
+    "over_quota",
+    "disk_failed",
+    "damaged",
+    "acked_by_previous_cluster",
+];
 /// Replaces unknown reasons.
 const OTHER_REASON: &str = "other";
 
@@ -45,12 +50,19 @@ pub struct Parser {
 impl Parser {
     /// Creates a parser that uses the routes of the current configuration.
     pub fn new(config: impl Into<CurrentConfig>) -> Self {
-        Self { config: config.into(), custom: Arc::default(), replaced_hostnames: Arc::default() }
+        Self {
+            config: config.into(),
+            custom: Arc::default(),
+            replaced_hostnames: Arc::default(),
+        }
     }
 
     /// Adds these fields and tags to each alert, before it is routed.
     pub fn with_custom_data(self, custom: CustomData) -> Self {
-        Self { custom: Arc::new(custom), ..self }
+        Self {
+            custom: Arc::new(custom),
+            ..self
+        }
     }
 
     pub(crate) fn custom_data(&self) -> &CustomData {
@@ -69,16 +81,26 @@ impl Parser {
     /// Converts a batch of the agent with this certificate name. Invalid items keep their sequence, so that the lane
     /// does not get stuck. A batch without a valid position is rejected.
     pub fn batch(&self, node: &Text, message: v1::Batch) -> Result<Batch, WireError> {
-        let spool = SpoolId::from_slice(&message.spool_id).map_err(|error| rejected(error.to_string()))?;
+        let spool =
+            SpoolId::from_slice(&message.spool_id).map_err(|error| rejected(error.to_string()))?;
         if is_reserved(spool) {
-            return Err(rejected(format!("spool ID {spool} is reserved for alerts without a spool")));
+            return Err(rejected(format!(
+                "spool ID {spool} is reserved for alerts without a spool"
+            )));
         }
-        let lane = Lane::from_number(message.lane).ok_or_else(|| rejected(format!("invalid lane {}", message.lane)))?;
+        let lane = Lane::from_number(message.lane)
+            .ok_or_else(|| rejected(format!("invalid lane {}", message.lane)))?;
         if !(Sequence::FIRST.0..=SEQUENCE_MAX).contains(&message.first_sequence) {
-            return Err(rejected(format!("invalid sequence {}", message.first_sequence)));
+            return Err(rejected(format!(
+                "invalid sequence {}",
+                message.first_sequence
+            )));
         }
         if message.items.is_empty() || message.items.len() > ITEMS_MAX {
-            return Err(rejected(format!("batch has {} items, expected 1 to {ITEMS_MAX}", message.items.len())));
+            return Err(rejected(format!(
+                "batch has {} items, expected 1 to {ITEMS_MAX}",
+                message.items.len()
+            )));
         }
         let origin = Origin::Spool {
             node: node.clone(),
@@ -87,9 +109,19 @@ impl Parser {
             lane,
             first: Sequence(message.first_sequence),
         };
-        let sender = Sender { kind: SenderKind::Agent, name: node.clone() };
+        let sender = Sender {
+            kind: SenderKind::Agent,
+            name: node.clone(),
+        };
         let config = self.config.get();
-        Ok(Batch { origin, items: message.items.into_iter().map(|item| self.item(item, &sender, &config)).collect() })
+        Ok(Batch {
+            origin,
+            items: message
+                .items
+                .into_iter()
+                .map(|item| self.item(item, &sender, &config))
+                .collect(),
+        })
     }
 
     /// Converts an alert to its stored form.
@@ -99,12 +131,17 @@ impl Parser {
 
     fn item(&self, item: v1::Item, sender: &Sender, config: &SharedConfig) -> Item {
         match item.kind {
-            Some(v1::item::Kind::Alert(message)) => match self.stored(message, sender.clone(), config) {
-                Ok(alert) => Item::Alert(alert),
-                Err(error) => invalid(&error.to_string()),
-            },
+            Some(v1::item::Kind::Alert(message)) => {
+                match self.stored(message, sender.clone(), config) {
+                    Ok(alert) => Item::Alert(alert),
+                    Err(error) => invalid(&error.to_string()),
+                }
+            }
             Some(v1::item::Kind::SkippedRange(skip)) if (1..=SKIP_MAX).contains(&skip.count) => {
-                Item::Skip { count: skip.count, reason: skip_reason(&skip.reason).into() }
+                Item::Skip {
+                    count: skip.count,
+                    reason: skip_reason(&skip.reason).into(),
+                }
             }
             Some(v1::item::Kind::SkippedRange(skip)) => {
                 invalid(&format!("invalid number of skipped alerts: {}", skip.count))
@@ -142,29 +179,47 @@ impl Parser {
             self.replaced_hostnames.fetch_add(1, Ordering::Relaxed);
             let value = Some(v1::FieldValue::from(&FieldValue::Text(reported.into())));
             // The first of two fields with the same name is kept.
-            message.fields.insert(0, v1::Field { name: REPORTED_HOSTNAME.to_owned(), value });
+            message.fields.insert(
+                0,
+                v1::Field {
+                    name: REPORTED_HOSTNAME.to_owned(),
+                    value,
+                },
+            );
         }
     }
 }
 
 /// Whether the names are equal or one is the beginning of the other, as `web-1` and `web-1.example.org`.
 fn is_same_host(left: &str, right: &str) -> bool {
-    let (short, long) = if left.len() <= right.len() { (left, right) } else { (right, left) };
+    let (short, long) = if left.len() <= right.len() {
+        (left, right)
+    } else {
+        (right, left)
+    };
     let start = long.get(..short.len());
     start.is_some_and(|start| start.eq_ignore_ascii_case(short))
         && matches!(long.as_bytes().get(short.len()), None | Some(b'.'))
 }
 
 fn invalid(reason: &str) -> Item {
-    Item::Invalid { reason: reason[..reason.floor_char_boundary(REASON_BYTES_MAX)].into() }
+    Item::Invalid {
+        reason: reason[..reason.floor_char_boundary(REASON_BYTES_MAX)].into(),
+    }
 }
 
 fn skip_reason(word: &str) -> &'static str {
-    SKIP_REASONS.into_iter().find(|known| *known == word).unwrap_or(OTHER_REASON)
+    SKIP_REASONS
+        .into_iter()
+        .find(|known| *known == word)
+        .unwrap_or(OTHER_REASON)
 }
 
 fn rejected(reason: String) -> WireError {
-    WireError::new(ErrorCode::InvalidRequest, format!("failed to read batch: {reason}"))
+    WireError::new(
+        ErrorCode::InvalidRequest,
+        format!("failed to read batch: {reason}"),
+    )
 }
 
 #[cfg(test)]
@@ -179,14 +234,21 @@ mod tests {
         let parser = Parser::new(Route::root("hook".into(), Vec::new()));
         let mut alert = Alert::from_falco_json(&testing::falco_json(1, "web-1")).unwrap();
         let check = |alert: &Alert, expected: &Alert| {
-            let item = v1::Item { kind: Some(v1::item::Kind::Alert(alert.into())) };
+            let item = v1::Item {
+                kind: Some(v1::item::Kind::Alert(alert.into())),
+            };
             let stored = parser.item(item, &testing::agent("web-1"), &parser.config.get());
-            let Item::Alert(stored) = stored else { panic!("alert is lost") };
+            let Item::Alert(stored) = stored else {
+                panic!("alert is lost")
+            };
             assert_eq!(stored.decode().unwrap(), *expected);
         };
         check(&alert, &alert);
         alert.rule = "x".repeat(2_000).into();
-        alert.fields.push(("user.name".into(), FieldValue::Text("y".repeat(300_000).into())));
+        alert.fields.push((
+            "user.name".into(),
+            FieldValue::Text("y".repeat(300_000).into()),
+        ));
         let mut truncated = v1::Alert::from(&alert);
         truncated.truncate();
         check(&alert, &Alert::try_from(truncated).unwrap());
@@ -194,7 +256,10 @@ mod tests {
 
     #[test]
     fn custom_fields_are_added_to_the_alerts_of_agents() {
-        let custom = CustomData { fields: vec![("cluster".into(), "prod".into())], ..CustomData::default() };
+        let custom = CustomData {
+            fields: vec![("cluster".into(), "prod".into())],
+            ..CustomData::default()
+        };
         let mut alert = Alert::from_falco_json(&testing::falco_json(1, "web-1")).unwrap();
         alert.processes.push(tiercel_alert::ProcessSummary {
             tree: None,
@@ -207,45 +272,86 @@ mod tests {
         });
         let parser = Parser::new(Route::root("hook".into(), Vec::new()));
         let plain = parser.validate(&alert, testing::agent("web-1")).unwrap();
-        let stored = parser.with_custom_data(custom).validate(&alert, testing::agent("web-1")).unwrap();
-        assert_eq!(stored.decode().unwrap().field("cluster"), Some(&FieldValue::Text("prod".into())));
+        let stored = parser
+            .with_custom_data(custom)
+            .validate(&alert, testing::agent("web-1"))
+            .unwrap();
+        assert_eq!(
+            stored.decode().unwrap().field("cluster"),
+            Some(&FieldValue::Text("prod".into()))
+        );
         assert!(!plain.processes.is_empty() && stored.processes == plain.processes);
     }
 
     #[test]
     fn alert_without_a_rule_keeps_its_sequence() {
         let parser = Parser::new(Route::root("hook".into(), Vec::new()));
-        let item = v1::Item { kind: Some(v1::item::Kind::Alert(v1::Alert::default())) };
+        let item = v1::Item {
+            kind: Some(v1::item::Kind::Alert(v1::Alert::default())),
+        };
         let item = parser.item(item, &testing::agent("web-1"), &parser.config.get());
-        assert_eq!(item, Item::Invalid { reason: "alert has no rule name".into() });
+        assert_eq!(
+            item,
+            Item::Invalid {
+                reason: "alert has no rule name".into()
+            }
+        );
     }
 
     #[test]
     fn agent_reports_only_alerts_of_its_own_node() {
         let route = Route::root("hook".into(), Vec::new());
-        let parser = Parser::new(SharedConfig { honor_hostnames: vec!["kubernetes".into()], ..route.into() });
+        let parser = Parser::new(SharedConfig {
+            honor_hostnames: vec!["kubernetes".into()],
+            ..route.into()
+        });
         let check = |sender: Sender, reported: &str, hostname: &str, is_kept: bool| {
             let before = parser.replaced_hostnames();
             let mut alert = Alert::from_falco_json(&testing::falco_json(1, reported)).unwrap();
-            alert.fields.push((REPORTED_HOSTNAME.into(), FieldValue::Text("forged".into())));
+            alert
+                .fields
+                .push((REPORTED_HOSTNAME.into(), FieldValue::Text("forged".into())));
             let stored = parser.validate(&alert, sender).unwrap();
             let alert = stored.decode().unwrap();
             assert_eq!((&*stored.hostname, &*alert.hostname), (hostname, hostname));
             let field = if is_kept { reported } else { "forged" };
-            assert_eq!(alert.field(REPORTED_HOSTNAME), Some(&FieldValue::Text(field.into())));
+            assert_eq!(
+                alert.field(REPORTED_HOSTNAME),
+                Some(&FieldValue::Text(field.into()))
+            );
             assert_eq!(parser.replaced_hostnames() - before, u64::from(is_kept));
         };
-        for reported in ["db-1", "web-10", "web", "localhost", "web-1-db.example.org", "é"] {
+        for reported in [
+            "db-1",
+            "web-10",
+            "web",
+            "localhost",
+            "web-1-db.example.org",
+            "é",
+        ] {
             check(testing::agent("web-1"), reported, "web-1", true);
         }
         for reported in ["web-1", "WEB-1", "web-1.example.org"] {
             check(testing::agent("web-1"), reported, reported, false);
         }
         check(testing::agent("web-1.example.org"), "web-1", "web-1", false);
-        check(testing::agent("web-1.example.org"), "web-1.example.com", "web-1.example.org", true);
+        check(
+            testing::agent("web-1.example.org"),
+            "web-1.example.com",
+            "web-1.example.org",
+            true,
+        );
         check(testing::agent("web-1"), "", "web-1", false);
         check(testing::agent("kubernetes"), "node-7", "node-7", false);
-        check(Sender { kind: SenderKind::HttpInput, name: "10.0.0.5".into() }, "db-1", "db-1", false);
+        check(
+            Sender {
+                kind: SenderKind::HttpInput,
+                name: "10.0.0.5".into(),
+            },
+            "db-1",
+            "db-1",
+            false,
+        );
         check(Sender::cluster(), "db-1", "db-1", false);
     }
 
@@ -253,10 +359,22 @@ mod tests {
     fn unknown_skip_reasons_are_replaced() {
         let parser = Parser::new(Route::root("hook".into(), Vec::new()));
         let check = |written: &str, expected: &str| {
-            let skip = v1::SkippedRange { count: 3, reason: written.to_owned(), ..v1::SkippedRange::default() };
-            let item = v1::Item { kind: Some(v1::item::Kind::SkippedRange(skip)) };
+            let skip = v1::SkippedRange {
+                count: 3,
+                reason: written.to_owned(),
+                ..v1::SkippedRange::default()
+            };
+            let item = v1::Item {
+                kind: Some(v1::item::Kind::SkippedRange(skip)),
+            };
             let item = parser.item(item, &testing::agent("web-1"), &parser.config.get());
-            assert_eq!(item, Item::Skip { count: 3, reason: expected.into() });
+            assert_eq!(
+                item,
+                Item::Skip {
+                    count: 3,
+                    reason: expected.into()
+                }
+            );
         };
         check("over_quota", "over_quota");
         check("acked_by_previous_cluster", "acked_by_previous_cluster");
@@ -265,7 +383,12 @@ mod tests {
 
     #[test]
     fn long_reasons_are_truncated_between_characters() {
-        assert_eq!(invalid(&"é".repeat(300)), Item::Invalid { reason: "é".repeat(128).into() });
+        assert_eq!(
+            invalid(&"é".repeat(300)),
+            Item::Invalid {
+                reason: "é".repeat(128).into()
+            }
+        );
     }
 
     #[test]
@@ -273,13 +396,28 @@ mod tests {
         let parser = Parser::new(Route::root("hook".into(), Vec::new()));
         let parse = |spool: u8| {
             let items = vec![v1::Item {
-                kind: Some(v1::item::Kind::SkippedRange(v1::SkippedRange { count: 1, ..v1::SkippedRange::default() })),
+                kind: Some(v1::item::Kind::SkippedRange(v1::SkippedRange {
+                    count: 1,
+                    ..v1::SkippedRange::default()
+                })),
             }];
             let spool_id = vec![spool; 16].into();
-            parser.batch(&"web-1".into(), v1::Batch { spool_id, generation: 1, lane: 1, first_sequence: 1, items })
+            parser.batch(
+                &"web-1".into(),
+                v1::Batch {
+                    spool_id,
+                    generation: 1,
+                    lane: 1,
+                    first_sequence: 1,
+                    items,
+                },
+            )
         };
         assert!(parse(1).is_ok());
         let error = parse(0).unwrap_err().to_string();
-        assert!(error.contains("is reserved for alerts without a spool"), "{error}");
+        assert!(
+            error.contains("is reserved for alerts without a spool"),
+            "{error}"
+        );
     }
 }

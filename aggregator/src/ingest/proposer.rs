@@ -31,14 +31,22 @@ impl Proposer {
     pub(super) async fn propose(self, mut taken: Vec<Submission<ReplyHandle>>) {
         let leader = match self.cluster.leads() {
             Ok(_) => None,
-            Err(ProposeError::NotLeader { leader: Some(leader) }) => {
-                let error = ProposeError::NotLeader { leader: Some(leader.clone()) };
+            Err(ProposeError::NotLeader {
+                leader: Some(leader),
+            }) => {
+                let error = ProposeError::NotLeader {
+                    leader: Some(leader.clone()),
+                };
                 send_back(&mut taken, |handle| handle.forwarded, &error);
                 Some(leader)
             }
             Err(error) => {
                 let batches = taken.iter().flat_map(|submission| &submission.batches);
-                self.no_quorum.notify(&self.cluster, batches, self.heartbeats.alone_for(Instant::now()));
+                self.no_quorum.notify(
+                    &self.cluster,
+                    batches,
+                    self.heartbeats.alone_for(Instant::now()),
+                );
                 return send_back(&mut taken, |_| true, &error);
             }
         };
@@ -61,19 +69,31 @@ impl Proposer {
 
     async fn admit(&self, batches: Vec<Batch>) -> Result<Admitted, ProposeError> {
         let policy = self.config.get().policy;
-        let command = Command::Admit(Admission { received_at: self.cluster.now(), policy, batches });
+        let command = Command::Admit(Admission {
+            received_at: self.cluster.now(),
+            policy,
+            batches,
+        });
         match self.cluster.propose(command).await? {
             (log_index, Reply::Admitted(replies)) => Ok(Admitted { log_index, replies }),
             // An admission always has this reply. Any other reply belongs to another entry.
-            (_, Reply::Claimed(_) | Reply::Done | Reply::MembershipChanged(_) | Reply::UserAction(_)) => {
-                Err(ProposeError::Unknown)
-            }
+            (
+                _,
+                Reply::Claimed(_)
+                | Reply::Done
+                | Reply::MembershipChanged(_)
+                | Reply::UserAction(_),
+            ) => Err(ProposeError::Unknown),
         }
     }
 }
 
 /// Replies to selected submissions with an error and removes them.
-fn send_back(taken: &mut Vec<Submission<ReplyHandle>>, which: impl Fn(&ReplyHandle) -> bool, error: &ProposeError) {
+fn send_back(
+    taken: &mut Vec<Submission<ReplyHandle>>,
+    which: impl Fn(&ReplyHandle) -> bool,
+    error: &ProposeError,
+) {
     for submission in taken.extract_if(.., |submission| which(&submission.handle)) {
         drop(submission.handle.answer.send(Err(error.clone())));
     }
@@ -86,7 +106,10 @@ fn answer(handles: Vec<(ReplyHandle, usize)>, result: Result<Admitted, ProposeEr
             let mut replies = admitted.replies.into_iter();
             for (handle, count) in handles {
                 let replies: Vec<BatchReply> = replies.by_ref().take(count).collect();
-                let admitted = Admitted { log_index: admitted.log_index, replies };
+                let admitted = Admitted {
+                    log_index: admitted.log_index,
+                    replies,
+                };
                 drop(handle.answer.send(Ok(admitted)));
             }
         }

@@ -23,7 +23,8 @@ impl RuleRequests {
             return false;
         }
         let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_due = last.is_none_or(|last| now.saturating_duration_since(last) >= REQUEST_INTERVAL);
+        let is_due =
+            last.is_none_or(|last| now.saturating_duration_since(last) >= REQUEST_INTERVAL);
         if is_due {
             *last = Some(now);
         }
@@ -34,10 +35,15 @@ impl RuleRequests {
 /// Stores the rules of an agent in the cluster. If that fails, they are requested again after a later heartbeat.
 pub(super) async fn store(cluster: Cluster, agent: Text, sha256: Text, description: Bytes) {
     let author = Author::new(AuthorKind::Agent, agent.clone());
-    let action = UserAction::StoreRules(RuleSet { sha256: sha256.clone(), description });
+    let action = UserAction::StoreRules(RuleSet {
+        sha256: sha256.clone(),
+        description,
+    });
     match cluster.apply_user_action(author, action).await {
         Ok(Ok(())) => tracing::info!(agent = &*agent, sha256 = &*sha256, "stored rules of agent"),
-        Ok(Err(error)) => tracing::debug!(agent = &*agent, %error, "failed to store rules of agent"),
+        Ok(Err(error)) => {
+            tracing::debug!(agent = &*agent, %error, "failed to store rules of agent")
+        }
         Err(error) => tracing::debug!(agent = &*agent, %error, "failed to store rules of agent"),
     }
 }

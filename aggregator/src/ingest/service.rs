@@ -40,8 +40,12 @@ pub fn serve(
     stop: CancellationToken,
 ) -> JoinHandle<()> {
     let incoming = ServerTls::new(credentials, &[Role::Agent]).incoming(listener);
-    let service = IngestServer::new(Service { submitter, agent_ca, stop: stop.clone() })
-        .max_decoding_message_size(MESSAGE_BYTES_MAX);
+    let service = IngestServer::new(Service {
+        submitter,
+        agent_ca,
+        stop: stop.clone(),
+    })
+    .max_decoding_message_size(MESSAGE_BYTES_MAX);
     let server = tonic::transport::Server::builder()
         .http2_keepalive_interval(Some(KEEP_ALIVE_INTERVAL))
         .add_service(service)
@@ -81,15 +85,23 @@ impl Ingest for Service {
         request: Request<v1::RenewCertificateRequest>,
     ) -> Result<Response<v1::RenewCertificateResponse>, Status> {
         let agent = peer(&request)?.identity.name().to_owned();
-        let ca = self.agent_ca.as_ref().ok_or_else(|| Status::unimplemented("`agent_ca` is not configured"))?;
+        let ca = self
+            .agent_ca
+            .as_ref()
+            .ok_or_else(|| Status::unimplemented("`agent_ca` is not configured"))?;
         let cluster = &self.submitter.cluster;
         // A member that is cut off must not give a thief a certificate that is newer than the revocation.
-        cluster.catch_up().await.map_err(|error| Status::unavailable(error.to_string()))?;
+        cluster
+            .catch_up()
+            .await
+            .map_err(|error| Status::unavailable(error.to_string()))?;
         // In this order, so that a revocation in between is not taken for an old one.
-        let revoked_at = cluster.read(|state| state.revocations().get(Role::Agent, &agent).map(|it| it.at));
+        let revoked_at =
+            cluster.read(|state| state.revocations().get(Role::Agent, &agent).map(|it| it.at));
         check_revocation(cluster, peer(&request)?)?;
         let certificate = ca.issue(&agent, &request.get_ref().signing_request, revoked_at);
-        let certificate = certificate.map_err(|error| Status::invalid_argument(error.to_string()))?;
+        let certificate =
+            certificate.map_err(|error| Status::invalid_argument(error.to_string()))?;
         info!(agent, "renewed certificate");
         Ok(Response::new(v1::RenewCertificateResponse { certificate }))
     }

@@ -64,7 +64,11 @@ struct Address {
 }
 
 impl Session {
-    pub(super) fn new(submitter: AlertSubmitter, peer: Peer, responses: mpsc::Sender<Response>) -> Self {
+    pub(super) fn new(
+        submitter: AlertSubmitter,
+        peer: Peer,
+        responses: mpsc::Sender<Response>,
+    ) -> Self {
         Self {
             submitter,
             node: peer.identity.name().into(),
@@ -90,18 +94,29 @@ impl Session {
         };
         tokio::spawn(bundles.run(self.bundle_status.subscribe()));
         let end = self.serve(requests, stop).await;
-        self.submitter.cluster.connected_agents().fetch_sub(1, std::sync::atomic::Ordering::Relaxed);
+        self.submitter
+            .cluster
+            .connected_agents()
+            .fetch_sub(1, std::sync::atomic::Ordering::Relaxed);
         match end {
             Ok(()) => info!(agent = &*self.node, "agent disconnected"),
             Err(status) => {
-                warn!(agent = &*self.node, error = status.message(), "closed stream of agent");
+                warn!(
+                    agent = &*self.node,
+                    error = status.message(),
+                    "closed stream of agent"
+                );
                 // The agent may have disconnected.
                 drop(self.responses.send(Err(status)).await);
             }
         }
     }
 
-    async fn serve(&mut self, mut requests: Requests, stop: CancellationToken) -> Result<(), Status> {
+    async fn serve(
+        &mut self,
+        mut requests: Requests,
+        stop: CancellationToken,
+    ) -> Result<(), Status> {
         let mut ended = false;
         let mut membership = self.submitter.membership();
         let mut revocations = self.submitter.cluster.revocations_version();
@@ -140,14 +155,20 @@ impl Session {
             Some(v1::forward_request::Kind::Hello(hello)) => self.handle_hello(hello),
             Some(v1::forward_request::Kind::Batch(batch)) => self.submit(batch),
             Some(v1::forward_request::Kind::Heartbeat(heartbeat)) => {
-                trace!(agent = &*self.node, dropped = heartbeat.lost_total, "heartbeat");
+                trace!(
+                    agent = &*self.node,
+                    dropped = heartbeat.lost_total,
+                    "heartbeat"
+                );
                 self.report = heartbeats::report(&self.hello, &heartbeat);
                 self.record_heartbeat(false);
                 self.send_members();
                 self.request_rules();
                 self.bundle_status.send_replace(heartbeat.bundle);
                 if self.submitter.heartbeats().is_cut_off(Instant::now()) {
-                    return Err(Status::unavailable("this member cannot reach the leader; connect to another member"));
+                    return Err(Status::unavailable(
+                        "this member cannot reach the leader; connect to another member",
+                    ));
                 }
                 Ok(())
             }
@@ -160,7 +181,12 @@ impl Session {
                 if std::mem::take(&mut self.awaits_rules) {
                     let agent = self.node.clone();
                     let sha256 = self.report.rules_sha256.clone();
-                    tokio::spawn(rules::store(self.submitter.cluster.clone(), agent, sha256, description));
+                    tokio::spawn(rules::store(
+                        self.submitter.cluster.clone(),
+                        agent,
+                        sha256,
+                        description,
+                    ));
                 }
                 Ok(())
             }
@@ -171,17 +197,36 @@ impl Session {
     /// Requests the rules of the agent if the cluster does not know them. If the channel is full, a later heartbeat
     /// triggers it again.
     fn request_rules(&mut self) {
-        let Self { submitter, report, .. } = self;
-        if submitter.rule_requests.is_due(&submitter.cluster, &report.rules_sha256, Instant::now()) {
-            let response = v1::ForwardResponse { kind: Some(v1::forward_response::Kind::SendRules(v1::SendRules {})) };
+        let Self {
+            submitter, report, ..
+        } = self;
+        if submitter
+            .rule_requests
+            .is_due(&submitter.cluster, &report.rules_sha256, Instant::now())
+        {
+            let response = v1::ForwardResponse {
+                kind: Some(v1::forward_response::Kind::SendRules(v1::SendRules {})),
+            };
             self.awaits_rules = self.responses.try_send(Ok(response)).is_ok();
         }
     }
 
     fn record_heartbeat(&self, is_stopping: bool) {
-        let (agent, report, address) = (self.node.clone(), self.report.clone(), Some(self.peer.address));
-        let heartbeat = HeartbeatReport { agent, ago_ms: 0, report, is_stopping, address };
-        self.submitter.heartbeats().record(vec![heartbeat], Instant::now());
+        let (agent, report, address) = (
+            self.node.clone(),
+            self.report.clone(),
+            Some(self.peer.address),
+        );
+        let heartbeat = HeartbeatReport {
+            agent,
+            ago_ms: 0,
+            report,
+            is_stopping,
+            address,
+        };
+        self.submitter
+            .heartbeats()
+            .record(vec![heartbeat], Instant::now());
     }
 
     /// Sends the list of members if it has changed. If the channel is full, the next heartbeat triggers it again.
@@ -190,15 +235,17 @@ impl Session {
         if members == self.members {
             return;
         }
-        let response = v1::ForwardResponse { kind: Some(v1::forward_response::Kind::Members(members.clone())) };
+        let response = v1::ForwardResponse {
+            kind: Some(v1::forward_response::Kind::Members(members.clone())),
+        };
         if self.responses.try_send(Ok(response)).is_ok() {
             self.members = members;
         }
     }
 
     fn handle_hello(&mut self, hello: v1::Hello) -> Result<(), Status> {
-        let spool =
-            SpoolId::from_slice(&hello.spool_id).map_err(|error| Status::invalid_argument(error.to_string()))?;
+        let spool = SpoolId::from_slice(&hello.spool_id)
+            .map_err(|error| Status::invalid_argument(error.to_string()))?;
         let version = &hello.agent_version;
         let generation = Generation(hello.generation);
         info!(agent = &*self.node, version, %spool, %generation, "agent connected");
@@ -208,7 +255,11 @@ impl Session {
     }
 
     fn submit(&mut self, batch: v1::Batch) -> Result<(), Status> {
-        let address = Address { spool_id: batch.spool_id.clone(), generation: batch.generation, lane: batch.lane };
+        let address = Address {
+            spool_id: batch.spool_id.clone(),
+            generation: batch.generation,
+            lane: batch.lane,
+        };
         let batch = self.submitter.parser.batch(&self.node, batch)?;
         let admitted = self.submitter.submit(vec![batch], false);
         let submitter = self.submitter.clone();
@@ -226,10 +277,19 @@ impl Session {
 }
 
 /// Agents take this code for a revocation, and try to join again.
-pub(super) fn check_revocation(cluster: &Cluster, Peer { identity, not_before, address }: &Peer) -> Result<(), Status> {
+pub(super) fn check_revocation(
+    cluster: &Cluster,
+    Peer {
+        identity,
+        not_before,
+        address,
+    }: &Peer,
+) -> Result<(), Status> {
     if cluster.read(|state| state.revocations().contains(identity, *not_before)) {
         warn!(agent = identity.name(), %address, "refused a revoked certificate");
-        return Err(Status::permission_denied("the certificate of this agent is revoked; join again with a new token"));
+        return Err(Status::permission_denied(
+            "the certificate of this agent is revoked; join again with a new token",
+        ));
     }
     Ok(())
 }
@@ -265,7 +325,11 @@ impl Address {
             Ok(admitted) => self.admitted(node, &admitted),
             Err(error) => self.deferred(&error),
         };
-        Answer { response: v1::ForwardResponse { kind: Some(kind) }, busy, unknown }
+        Answer {
+            response: v1::ForwardResponse { kind: Some(kind) },
+            busy,
+            unknown,
+        }
     }
 
     fn admitted(&self, node: &str, admitted: &Admitted) -> v1::forward_response::Kind {
@@ -278,17 +342,29 @@ impl Address {
                 log_index: admitted.log_index,
             }),
             Some(BatchReply::Gap { expected }) => {
-                let retry = self.retry(AT_ONCE, format!("earlier alerts are missing, expected sequence {expected}"));
-                v1::forward_response::Kind::Retry(v1::Retry { expected_sequence: expected.0, ..retry })
+                let retry = self.retry(
+                    AT_ONCE,
+                    format!("earlier alerts are missing, expected sequence {expected}"),
+                );
+                v1::forward_response::Kind::Retry(v1::Retry {
+                    expected_sequence: expected.0,
+                    ..retry
+                })
             }
             Some(BatchReply::Conflict) => {
-                warn!(agent = node, "rejected batch: another agent owns this spool ID");
-                let reason = "another agent owns this spool ID; was the spool copied with the disk?";
+                warn!(
+                    agent = node,
+                    "rejected batch: another agent owns this spool ID"
+                );
+                let reason =
+                    "another agent owns this spool ID; was the spool copied with the disk?";
                 v1::forward_response::Kind::Retry(self.retry(AFTER_CONFLICT, reason.to_owned()))
             }
             Some(BatchReply::Full) => {
                 warn!(agent = node, "rejected batch: limit for spools reached");
-                v1::forward_response::Kind::Retry(self.retry(AFTER_CONFLICT, "limit for spools reached".to_owned()))
+                v1::forward_response::Kind::Retry(
+                    self.retry(AFTER_CONFLICT, "limit for spools reached".to_owned()),
+                )
             }
             // The state returns a reply for each batch. Without one the result is unknown.
             None => self.deferred(&ProposeError::Unknown),
@@ -304,14 +380,19 @@ impl Address {
         };
         let retry = self.retry(after, error.to_string());
         let leader_address = match error {
-            ProposeError::NotLeader { leader: Some((_, member)) } => member.ingest.clone(),
+            ProposeError::NotLeader {
+                leader: Some((_, member)),
+            } => member.ingest.clone(),
             ProposeError::NotLeader { leader: None }
             | ProposeError::NoQuorum { .. }
             | ProposeError::Busy
             | ProposeError::Unknown
             | ProposeError::Stopping => String::new(),
         };
-        v1::forward_response::Kind::Retry(v1::Retry { leader_address, ..retry })
+        v1::forward_response::Kind::Retry(v1::Retry {
+            leader_address,
+            ..retry
+        })
     }
 
     fn retry(&self, after: Duration, reason: String) -> v1::Retry {

@@ -50,21 +50,37 @@ pub fn start_in(
     let heartbeats = Arc::new(HeartbeatBuffer::new(Instant::now()));
     let config = parser.config().clone();
     let no_quorum = Arc::new(NoQuorumNotifier::new(config.clone()));
-    let proposer =
-        Proposer { cluster: cluster.clone(), config, no_quorum: no_quorum.clone(), heartbeats: heartbeats.clone() };
+    let proposer = Proposer {
+        cluster: cluster.clone(),
+        config,
+        no_quorum: no_quorum.clone(),
+        heartbeats: heartbeats.clone(),
+    };
     let actor = BatcherActor::new(proposer, counts.clone(), history);
     let batcher = BatcherActor::start_in_arbiter(arbiter, |_| actor);
     let parser = Arc::new(parser);
     let rule_requests = RuleRequests::default();
     let bundle_permits = Arc::new(Semaphore::new(bundles::CHANGES_MAX));
-    AlertSubmitter { batcher, cluster, parser, counts, heartbeats, rule_requests, bundle_permits, no_quorum }
+    AlertSubmitter {
+        batcher,
+        cluster,
+        parser,
+        counts,
+        heartbeats,
+        rule_requests,
+        bundle_permits,
+        no_quorum,
+    }
 }
 
 impl AlertSubmitter {
     /// Returns the statistics of this process.
     pub fn stats(&self) -> IngestStats {
         IngestStats {
-            streams: self.cluster.connected_agents().load(std::sync::atomic::Ordering::Relaxed),
+            streams: self
+                .cluster
+                .connected_agents()
+                .load(std::sync::atomic::Ordering::Relaxed),
             heartbeats_dropped: self.heartbeats.dropped(),
             replaced_hostnames: self.parser.replaced_hostnames(),
             no_quorum_notifications: self.no_quorum.delivered(),
@@ -85,11 +101,26 @@ impl AlertSubmitter {
     /// Addresses of all members for agents, voters first, and the identity of the cluster.
     pub(super) fn members(&self) -> v1::Members {
         let mut status = self.cluster.status();
-        status.members.sort_by_key(|member| (!member.is_voter, member.node));
+        status
+            .members
+            .sort_by_key(|member| (!member.is_voter, member.node));
         v1::Members {
-            addresses: status.members.into_iter().map(|member| member.member.ingest).collect(),
-            cluster_id: status.cluster_id.map(|id| id.to_string()).unwrap_or_default(),
-            ancestors: self.cluster.read(|state| state.membership().ancestors().map(ToString::to_string).collect()),
+            addresses: status
+                .members
+                .into_iter()
+                .map(|member| member.member.ingest)
+                .collect(),
+            cluster_id: status
+                .cluster_id
+                .map(|id| id.to_string())
+                .unwrap_or_default(),
+            ancestors: self.cluster.read(|state| {
+                state
+                    .membership()
+                    .ancestors()
+                    .map(ToString::to_string)
+                    .collect()
+            }),
         }
     }
 
@@ -114,7 +145,10 @@ impl AlertSubmitter {
     ) -> impl Future<Output = Result<Admitted, ProposeError>> + Send + use<> {
         add(&self.counts.batches, batches.len());
         let (answer, answered) = oneshot::channel();
-        let submit = Submit { batches, handle: ReplyHandle { answer, forwarded } };
+        let submit = Submit {
+            batches,
+            handle: ReplyHandle { answer, forwarded },
+        };
         let sent = self.batcher.try_send(submit).map_err(|error| match error {
             actix::prelude::SendError::Full(_) => ProposeError::Busy,
             actix::prelude::SendError::Closed(_) => ProposeError::Stopping,

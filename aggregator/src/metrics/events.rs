@@ -35,11 +35,20 @@ fn write_sidekick(exposition: &mut Exposition, series: &[(SeriesLabels, SeriesCo
     // falcosidekick has no label for tags, so series that differ only in tags are added up.
     let mut sums: BTreeMap<SeriesLabels, u64> = BTreeMap::new();
     for (labels, count) in series {
-        *sums.entry(SeriesLabels { tags: String::new(), ..labels.clone() }).or_default() += count.alerts;
+        *sums
+            .entry(SeriesLabels {
+                tags: String::new(),
+                ..labels.clone()
+            })
+            .or_default() += count.alerts;
     }
     let mut samples = exposition.family(names::SIDEKICK_EVENTS);
     for (labels, alerts) in sums {
-        let hostname = if labels.hostname.is_empty() { NO_HOST } else { labels.hostname.as_str() };
+        let hostname = if labels.hostname.is_empty() {
+            NO_HOST
+        } else {
+            labels.hostname.as_str()
+        };
         let labels = [
             ("hostname", hostname),
             ("k8s_ns_name", labels.k8s_ns_name.as_str()),

@@ -4,7 +4,9 @@ use std::fmt::Display;
 
 use metrics::{Key, Label};
 use metrics_exporter_prometheus::LabelSet;
-use metrics_exporter_prometheus::formatting::{write_help_line, write_metric_line, write_type_line};
+use metrics_exporter_prometheus::formatting::{
+    write_help_line, write_metric_line, write_type_line,
+};
 
 /// Value of the `Content-Type` header.
 pub(crate) const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
@@ -26,15 +28,27 @@ pub(super) struct Family {
 }
 
 pub(super) const fn counter(name: &'static str, help: &'static str) -> Family {
-    Family { name, kind: FamilyKind::Counter, help }
+    Family {
+        name,
+        kind: FamilyKind::Counter,
+        help,
+    }
 }
 
 pub(super) const fn gauge(name: &'static str, help: &'static str) -> Family {
-    Family { name, kind: FamilyKind::Gauge, help }
+    Family {
+        name,
+        kind: FamilyKind::Gauge,
+        help,
+    }
 }
 
 pub(super) const fn histogram(name: &'static str, help: &'static str) -> Family {
-    Family { name, kind: FamilyKind::Histogram, help }
+    Family {
+        name,
+        kind: FamilyKind::Histogram,
+        help,
+    }
 }
 
 /// Label names and values.
@@ -56,7 +70,10 @@ impl Exposition {
         };
         write_help_line(&mut self.text, family.name, None, None, family.help);
         write_type_line(&mut self.text, family.name, None, None, kind);
-        Samples { exposition: self, name: family.name }
+        Samples {
+            exposition: self,
+            name: family.name,
+        }
     }
 
     pub(super) fn finish(self) -> String {
@@ -76,7 +93,14 @@ impl Samples<'_> {
     }
 
     /// Writes a histogram: `at_most` contains the cumulative count for each bound, `count` the total.
-    pub(super) fn histogram(&mut self, labels: Labels<'_>, bounds: &[f64], at_most: &[u64], count: u64, sum: f64) {
+    pub(super) fn histogram(
+        &mut self,
+        labels: Labels<'_>,
+        bounds: &[f64],
+        at_most: &[u64],
+        count: u64,
+        sum: f64,
+    ) {
         for (bound, count) in bounds.iter().zip(at_most) {
             self.write(Some("bucket"), labels, Some(&bound.to_string()), count);
         }
@@ -85,10 +109,19 @@ impl Samples<'_> {
         self.write(Some("count"), labels, None, count);
     }
 
-    fn write(&mut self, suffix: Option<&'static str>, labels: Labels<'_>, bound: Option<&str>, value: impl Display) {
-        let labels: Vec<Label> =
-            labels.iter().map(|(name, value)| Label::new((*name).to_owned(), (*value).to_owned())).collect();
-        let labels = LabelSet::from_key_and_global(&Key::from_parts(self.name, labels), &Default::default());
+    fn write(
+        &mut self,
+        suffix: Option<&'static str>,
+        labels: Labels<'_>,
+        bound: Option<&str>,
+        value: impl Display,
+    ) {
+        let labels: Vec<Label> = labels
+            .iter()
+            .map(|(name, value)| Label::new((*name).to_owned(), (*value).to_owned()))
+            .collect();
+        let labels =
+            LabelSet::from_key_and_global(&Key::from_parts(self.name, labels), &Default::default());
         write_metric_line(
             &mut self.exposition.text,
             self.name,
@@ -110,7 +143,9 @@ mod tests {
     #[test]
     fn output_is_in_prometheus_format() {
         let mut exposition = Exposition::default();
-        exposition.family(gauge("plain", "Nothing special.")).sample(&[], 7);
+        exposition
+            .family(gauge("plain", "Nothing special."))
+            .sample(&[], 7);
         let mut samples = exposition.family(counter("labelled_total", "With labels."));
         samples.sample(&[("path", "C:\\x \"y\"\nz"), ("empty", "")], 1);
         let mut samples = exposition.family(histogram("took_seconds", "In time."));

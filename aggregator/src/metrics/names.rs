@@ -2,19 +2,25 @@
 
 use super::exposition::{Family, counter, gauge, histogram};
 
-pub(super) const EXPORTS_EVENTS: Family =
-    gauge("tiercel_aggregator_exports_events", "1 on the member that exports falco_events for the whole cluster.");
+pub(super) const EXPORTS_EVENTS: Family = gauge(
+    "tiercel_aggregator_exports_events",
+    "1 on the member that exports falco_events for the whole cluster.",
+);
 // As falco-exporter names it: a counter without `_total`.
-pub(super) const FALCO_EVENTS: Family =
-    counter("falco_events", "Alerts by the labels of falco-exporter. Priority 0 is emergency, 7 is debug.");
+pub(super) const FALCO_EVENTS: Family = counter(
+    "falco_events",
+    "Alerts by the labels of falco-exporter. Priority 0 is emergency, 7 is debug.",
+);
 
 // As falcosidekick names them. Its priorities run the other way.
 pub(super) const SIDEKICK_EVENTS: Family = counter(
     "falcosecurity_falcosidekick_falco_events_total",
     "Alerts by the labels of falcosidekick. Priority 8 is emergency, 1 is debug.",
 );
-pub(super) const SIDEKICK_INPUTS: Family =
-    counter("falcosecurity_falcosidekick_inputs_total", "Requests to the HTTP input of this node.");
+pub(super) const SIDEKICK_INPUTS: Family = counter(
+    "falcosecurity_falcosidekick_inputs_total",
+    "Requests to the HTTP input of this node.",
+);
 pub(super) const INPUT_REJECTED: Family = counter(
     "tiercel_aggregator_http_input_alerts_rejected_total",
     "Alerts that the HTTP input of this node rejected, by reason. Falco does not send them again.",
@@ -27,58 +33,83 @@ pub(super) const INPUT_PENDING_BYTES: Family = gauge(
     "tiercel_aggregator_http_input_pending_bytes",
     "Size of the alerts from the HTTP input of this node that wait for the cluster.",
 );
-pub(super) const SIDEKICK_OUTPUTS: Family =
-    counter("falcosecurity_falcosidekick_outputs_total", "Delivery attempts of this node by type of receiver.");
+pub(super) const SIDEKICK_OUTPUTS: Family = counter(
+    "falcosecurity_falcosidekick_outputs_total",
+    "Delivery attempts of this node by type of receiver.",
+);
 
 // As Alertmanager names them; `integration` is the type of receiver.
-pub(super) const ALERTMANAGER_RECEIVED: Family =
-    counter("alertmanager_alerts_received_total", "Accepted alerts (replicated).");
-pub(super) const ALERTMANAGER_INVALID: Family =
-    counter("alertmanager_alerts_invalid_total", "Items that were no valid alerts (replicated).");
-pub(super) const ALERTMANAGER_NOTIFICATIONS: Family =
-    counter("alertmanager_notifications_total", "Delivery attempts of this node by type of receiver.");
-pub(super) const ALERTMANAGER_FAILED: Family =
-    counter("alertmanager_notifications_failed_total", "Failed delivery attempts of this node by type of receiver.");
+pub(super) const ALERTMANAGER_RECEIVED: Family = counter(
+    "alertmanager_alerts_received_total",
+    "Accepted alerts (replicated).",
+);
+pub(super) const ALERTMANAGER_INVALID: Family = counter(
+    "alertmanager_alerts_invalid_total",
+    "Items that were no valid alerts (replicated).",
+);
+pub(super) const ALERTMANAGER_NOTIFICATIONS: Family = counter(
+    "alertmanager_notifications_total",
+    "Delivery attempts of this node by type of receiver.",
+);
+pub(super) const ALERTMANAGER_FAILED: Family = counter(
+    "alertmanager_notifications_failed_total",
+    "Failed delivery attempts of this node by type of receiver.",
+);
 pub(super) const ALERTMANAGER_LATENCY: Family = histogram(
     "alertmanager_notification_latency_seconds",
     "Duration of delivery attempts of this node by type of receiver.",
 );
-pub(super) const ALERTMANAGER_SILENCES: Family = gauge("alertmanager_silences", "Silences by state (replicated).");
+pub(super) const ALERTMANAGER_SILENCES: Family =
+    gauge("alertmanager_silences", "Silences by state (replicated).");
 
-pub(super) const BUILD_INFO: Family =
-    gauge("tiercel_aggregator_build_info", "Version of the aggregator, as a label with the value 1.");
+pub(super) const BUILD_INFO: Family = gauge(
+    "tiercel_aggregator_build_info",
+    "Version of the aggregator, as a label with the value 1.",
+);
 
 pub(super) const CONFIG_VERSION: Family = gauge(
     "tiercel_aggregator_config_version",
     "Version of the shared configuration that this node uses; 0 until the cluster has one.",
 );
 // As in Alertmanager.
-pub(super) const CONFIG_RELOAD_SUCCESSFUL: Family =
-    gauge("tiercel_aggregator_config_last_reload_successful", "Whether the configuration file of this node is valid.");
+pub(super) const CONFIG_RELOAD_SUCCESSFUL: Family = gauge(
+    "tiercel_aggregator_config_last_reload_successful",
+    "Whether the configuration file of this node is valid.",
+);
 pub(super) const CONFIG_ERRORS: Family = gauge(
     "tiercel_aggregator_config_errors",
     "Errors because of which this node cannot use some receivers of the shared configuration, such as missing files.",
 );
 
 // Replicated: equal on all members at the same log index. Aggregate over members with max, never with sum.
-pub(super) const ACCEPTED: Family =
-    counter("tiercel_aggregator_alerts_accepted_total", "Accepted alerts, without retransmissions (replicated).");
+pub(super) const ACCEPTED: Family = counter(
+    "tiercel_aggregator_alerts_accepted_total",
+    "Accepted alerts, without retransmissions (replicated).",
+);
 pub(super) const OUTCOMES: Family = counter(
     "tiercel_aggregator_alert_outcomes_total",
     "Accepted alerts by outcome. The sum equals alerts_accepted_total (replicated).",
 );
-pub(super) const RETRANSMITTED: Family =
-    counter("tiercel_aggregator_ingest_retransmitted_total", "Alerts received again with the same ID (replicated).");
-pub(super) const INVALID: Family =
-    counter("tiercel_aggregator_ingest_invalid_total", "Received items that are no valid alerts (replicated).");
+pub(super) const RETRANSMITTED: Family = counter(
+    "tiercel_aggregator_ingest_retransmitted_total",
+    "Alerts received again with the same ID (replicated).",
+);
+pub(super) const INVALID: Family = counter(
+    "tiercel_aggregator_ingest_invalid_total",
+    "Received items that are no valid alerts (replicated).",
+);
 pub(super) const ACKED_BY_PREVIOUS_CLUSTER: Family = counter(
     "tiercel_aggregator_ingest_acked_by_previous_cluster_total",
     "Alerts skipped by agents because a previous cluster, whose state was lost, had acked them (replicated).",
 );
-pub(super) const AGENT_ALERTS_DROPPED: Family =
-    counter("tiercel_aggregator_agent_alerts_dropped_total", "Alerts dropped by agents, by reason (replicated).");
-pub(super) const REJECTED_BATCHES: Family =
-    counter("tiercel_aggregator_ingest_batches_rejected_total", "Rejected batches by reason (replicated).");
+pub(super) const AGENT_ALERTS_DROPPED: Family = counter(
+    "tiercel_aggregator_agent_alerts_dropped_total",
+    "Alerts dropped by agents, by reason (replicated).",
+);
+pub(super) const REJECTED_BATCHES: Family = counter(
+    "tiercel_aggregator_ingest_batches_rejected_total",
+    "Rejected batches by reason (replicated).",
+);
 pub(super) const PRODUCERS_EXPIRED: Family = counter(
     "tiercel_aggregator_producers_expired_total",
     "Spool lanes removed because they were inactive (replicated).",
@@ -87,33 +118,50 @@ pub(super) const FINDINGS_EVICTED: Family = counter(
     "tiercel_aggregator_findings_evicted_total",
     "Findings evicted before their deduplication window ended because there were too many (replicated).",
 );
-pub(super) const ROUTED: Family =
-    counter("tiercel_aggregator_routed_alerts_total", "Pairs of alert and receiver by outcome (replicated).");
-pub(super) const NOTIFICATIONS: Family =
-    counter("tiercel_aggregator_notifications_total", "Created notifications (replicated).");
-pub(super) const DELIVERED: Family =
-    counter("tiercel_aggregator_notifications_delivered_total", "Delivered notifications (replicated).");
-pub(super) const FAILED: Family =
-    counter("tiercel_aggregator_notifications_failed_total", "Failed notifications by reason (replicated).");
+pub(super) const ROUTED: Family = counter(
+    "tiercel_aggregator_routed_alerts_total",
+    "Pairs of alert and receiver by outcome (replicated).",
+);
+pub(super) const NOTIFICATIONS: Family = counter(
+    "tiercel_aggregator_notifications_total",
+    "Created notifications (replicated).",
+);
+pub(super) const DELIVERED: Family = counter(
+    "tiercel_aggregator_notifications_delivered_total",
+    "Delivered notifications (replicated).",
+);
+pub(super) const FAILED: Family = counter(
+    "tiercel_aggregator_notifications_failed_total",
+    "Failed notifications by reason (replicated).",
+);
 pub(super) const COALESCED: Family = counter(
     "tiercel_aggregator_notifications_coalesced_total",
     "Alerts, groups and summaries merged into a pending notification about the same subject (replicated).",
 );
-pub(super) const FINDINGS: Family =
-    gauge("tiercel_aggregator_findings", "Findings of the last 30 days by status (replicated).");
+pub(super) const FINDINGS: Family = gauge(
+    "tiercel_aggregator_findings",
+    "Findings of the last 30 days by status (replicated).",
+);
 pub(super) const TRACKED_FINDINGS_EVICTED: Family = counter(
     "tiercel_aggregator_tracked_findings_evicted_total",
     "Findings whose status was removed because there were too many (replicated).",
 );
-pub(super) const INCIDENTS: Family =
-    gauge("tiercel_aggregator_incidents", "Incidents of the last 30 days by status (replicated).");
-pub(super) const INCIDENTS_OPENED: Family =
-    counter("tiercel_aggregator_incidents_opened_total", "Incidents (replicated).");
+pub(super) const INCIDENTS: Family = gauge(
+    "tiercel_aggregator_incidents",
+    "Incidents of the last 30 days by status (replicated).",
+);
+pub(super) const INCIDENTS_OPENED: Family = counter(
+    "tiercel_aggregator_incidents_opened_total",
+    "Incidents (replicated).",
+);
 pub(super) const INCIDENTS_EVICTED: Family = counter(
     "tiercel_aggregator_incidents_evicted_total",
     "Incidents, and records that could have become one, that were ended or removed because there were too many (replicated).",
 );
-pub(super) const GROUPS: Family = gauge("tiercel_aggregator_groups", "Groups of findings (replicated).");
+pub(super) const GROUPS: Family = gauge(
+    "tiercel_aggregator_groups",
+    "Groups of findings (replicated).",
+);
 pub(super) const GROUP_LIMIT_REACHED: Family = counter(
     "tiercel_aggregator_group_limit_reached_total",
     "Findings sent without their group because there were too many groups (replicated).",
@@ -122,8 +170,10 @@ pub(super) const INHIBITION_SOURCES_EVICTED: Family = counter(
     "tiercel_aggregator_inhibition_sources_evicted_total",
     "Source alerts of inhibition rules evicted before their time because there were too many (replicated).",
 );
-pub(super) const DEAD_LETTERS: Family =
-    gauge("tiercel_aggregator_dead_letters", "Failed notifications that can be resent (replicated).");
+pub(super) const DEAD_LETTERS: Family = gauge(
+    "tiercel_aggregator_dead_letters",
+    "Failed notifications that can be resent (replicated).",
+);
 pub(super) const MESSAGES_EVICTED: Family = counter(
     "tiercel_aggregator_messages_evicted_total",
     "Messages that are not updated any more because there were too many (replicated).",
@@ -132,20 +182,30 @@ pub(super) const DEAD_LETTERS_EVICTED: Family = counter(
     "tiercel_aggregator_dead_letters_evicted_total",
     "Dead letters evicted because there were too many (replicated).",
 );
-pub(super) const RESENT: Family =
-    counter("tiercel_aggregator_notifications_resent_total", "Resent dead letters (replicated).");
+pub(super) const RESENT: Family = counter(
+    "tiercel_aggregator_notifications_resent_total",
+    "Resent dead letters (replicated).",
+);
 pub(super) const CANCELLED: Family = counter(
     "tiercel_aggregator_notifications_cancelled_total",
     "Pending notifications cancelled by a silence (replicated).",
 );
-pub(super) const SILENCES: Family = gauge("tiercel_aggregator_silences", "Silences by state (replicated).");
-pub(super) const AGENTS: Family = gauge("tiercel_aggregator_agents", "Listed agents by state (replicated).");
+pub(super) const SILENCES: Family = gauge(
+    "tiercel_aggregator_silences",
+    "Silences by state (replicated).",
+);
+pub(super) const AGENTS: Family = gauge(
+    "tiercel_aggregator_agents",
+    "Listed agents by state (replicated).",
+);
 pub(super) const AGENTS_REJECTED: Family = counter(
     "tiercel_aggregator_agents_rejected_total",
     "Heartbeats of agents that were not listed because there are too many (replicated).",
 );
-pub(super) const RETRIES: Family =
-    counter("tiercel_aggregator_notification_retries_total", "Failed delivery attempts that are retried (replicated).");
+pub(super) const RETRIES: Family = counter(
+    "tiercel_aggregator_notification_retries_total",
+    "Failed delivery attempts that are retried (replicated).",
+);
 pub(super) const RESULT_UNKNOWN: Family = counter(
     "tiercel_aggregator_notification_result_unknown_total",
     "Delivery attempts with an unknown result (replicated).",
@@ -154,8 +214,10 @@ pub(super) const IMBALANCE: Family = gauge(
     "tiercel_aggregator_accounting_imbalance",
     "Difference between counters that must be equal. Any value except 0 is a bug (replicated).",
 );
-pub(super) const PENDING: Family =
-    gauge("tiercel_aggregator_notifications_pending", "Undelivered notifications by receiver and state (replicated).");
+pub(super) const PENDING: Family = gauge(
+    "tiercel_aggregator_notifications_pending",
+    "Undelivered notifications by receiver and state (replicated).",
+);
 pub(super) const OLDEST_PENDING: Family = gauge(
     "tiercel_aggregator_notifications_oldest_pending_timestamp_seconds",
     "Creation time of the oldest undelivered notification (replicated).",
@@ -164,27 +226,40 @@ pub(super) const ARCHIVE_ALERTS: Family = counter(
     "tiercel_aggregator_archive_alerts_total",
     "Alerts by archive and result. Missed alerts were removed from the history before they were archived (replicated).",
 );
-pub(super) const ARCHIVE_LAG: Family =
-    gauge("tiercel_aggregator_archive_lag_alerts", "Accepted alerts that are not archived yet (replicated).");
+pub(super) const ARCHIVE_LAG: Family = gauge(
+    "tiercel_aggregator_archive_lag_alerts",
+    "Accepted alerts that are not archived yet (replicated).",
+);
 
 // Values of this node only.
 pub(super) const ATTEMPTS: Family = counter(
     "tiercel_aggregator_notification_attempts_total",
     "Delivery attempts of this node by receiver and outcome.",
 );
-pub(super) const LATENCY: Family =
-    histogram("tiercel_aggregator_notification_latency_seconds", "Duration of delivery attempts of this node.");
-pub(super) const INGEST_STREAMS: Family = gauge("tiercel_aggregator_ingest_streams", "Agents connected to this node.");
-pub(super) const INGEST_BATCHES: Family =
-    counter("tiercel_aggregator_ingest_batches_total", "Batches received by this node.");
+pub(super) const LATENCY: Family = histogram(
+    "tiercel_aggregator_notification_latency_seconds",
+    "Duration of delivery attempts of this node.",
+);
+pub(super) const INGEST_STREAMS: Family = gauge(
+    "tiercel_aggregator_ingest_streams",
+    "Agents connected to this node.",
+);
+pub(super) const INGEST_BATCHES: Family = counter(
+    "tiercel_aggregator_ingest_batches_total",
+    "Batches received by this node.",
+);
 pub(super) const INGEST_PROPOSALS: Family = counter(
     "tiercel_aggregator_ingest_proposals_total",
     "Proposals of this node. Each contains one or more batches and needs one fsync.",
 );
-pub(super) const INGEST_PROPOSED: Family =
-    counter("tiercel_aggregator_ingest_proposed_items_total", "Items in the proposals of this node.");
-pub(super) const INGEST_ACKED: Family =
-    counter("tiercel_aggregator_ingest_batches_acked_total", "Batches acked by this node.");
+pub(super) const INGEST_PROPOSED: Family = counter(
+    "tiercel_aggregator_ingest_proposed_items_total",
+    "Items in the proposals of this node.",
+);
+pub(super) const INGEST_ACKED: Family = counter(
+    "tiercel_aggregator_ingest_batches_acked_total",
+    "Batches acked by this node.",
+);
 pub(super) const INGEST_DEFERRED: Family = counter(
     "tiercel_aggregator_ingest_batches_deferred_total",
     "Batches deferred by this node. The agent retries them.",
@@ -201,36 +276,59 @@ pub(super) const NO_QUORUM_NOTIFICATIONS: Family = counter(
     "tiercel_aggregator_no_quorum_notifications_total",
     "Notifications that this node sent without a quorum. Other nodes may have sent the same ones.",
 );
-pub(super) const INGEST_PENDING_BYTES: Family =
-    gauge("tiercel_aggregator_ingest_pending_bytes", "Size of the alerts that wait for a proposal on this node.");
-pub(super) const RAFT_ROLE: Family =
-    gauge("tiercel_aggregator_raft_role", "Role of this node: 1 for the current role, else 0.");
+pub(super) const INGEST_PENDING_BYTES: Family = gauge(
+    "tiercel_aggregator_ingest_pending_bytes",
+    "Size of the alerts that wait for a proposal on this node.",
+);
+pub(super) const RAFT_ROLE: Family = gauge(
+    "tiercel_aggregator_raft_role",
+    "Role of this node: 1 for the current role, else 0.",
+);
 pub(super) const RAFT_TERM: Family = gauge("tiercel_aggregator_raft_term", "Current Raft term.");
-pub(super) const RAFT_HAS_LEADER: Family =
-    gauge("tiercel_aggregator_raft_has_leader", "1 if this node has a leader, else 0.");
-pub(super) const RAFT_LEADER: Family =
-    gauge("tiercel_aggregator_raft_leader_id", "Node ID of the leader, 0 without a leader.");
-pub(super) const RAFT_LAST_LOG: Family =
-    gauge("tiercel_aggregator_raft_last_log_index", "Index of the last log entry of this node.");
-pub(super) const RAFT_APPLIED: Family =
-    gauge("tiercel_aggregator_raft_applied_index", "Index of the last log entry applied by this node.");
-pub(super) const RAFT_SNAPSHOT: Family =
-    gauge("tiercel_aggregator_raft_snapshot_index", "Index of the last log entry in the snapshot of this node.");
+pub(super) const RAFT_HAS_LEADER: Family = gauge(
+    "tiercel_aggregator_raft_has_leader",
+    "1 if this node has a leader, else 0.",
+);
+pub(super) const RAFT_LEADER: Family = gauge(
+    "tiercel_aggregator_raft_leader_id",
+    "Node ID of the leader, 0 without a leader.",
+);
+pub(super) const RAFT_LAST_LOG: Family = gauge(
+    "tiercel_aggregator_raft_last_log_index",
+    "Index of the last log entry of this node.",
+);
+pub(super) const RAFT_APPLIED: Family = gauge(
+    "tiercel_aggregator_raft_applied_index",
+    "Index of the last log entry applied by this node.",
+);
+pub(super) const RAFT_SNAPSHOT: Family = gauge(
+    "tiercel_aggregator_raft_snapshot_index",
+    "Index of the last log entry in the snapshot of this node.",
+);
 pub(super) const RAFT_LAST_QUORUM_CONTACT: Family = gauge(
     "tiercel_aggregator_raft_last_quorum_contact_seconds",
     "Time since a quorum last responded to this leader. Absent on followers.",
 );
-pub(super) const RAFT_MEMBERS: Family =
-    gauge("tiercel_aggregator_raft_members", "Members of the cluster, voters and learners.");
+pub(super) const RAFT_MEMBERS: Family = gauge(
+    "tiercel_aggregator_raft_members",
+    "Members of the cluster, voters and learners.",
+);
 pub(super) const RAFT_MATCH_INDEX: Family = gauge(
     "tiercel_aggregator_raft_match_index",
     "Index of the last log entry replicated to each member. Absent on followers.",
 );
-pub(super) const RAFT_LEADER_CHANGES: Family =
-    counter("tiercel_aggregator_raft_leader_changes_total", "Leader changes seen by this node.");
-pub(super) const RAFT_PROPOSALS_FAILED: Family =
-    counter("tiercel_aggregator_raft_proposals_failed_total", "Failed proposals of this leader.");
-pub(super) const RAFT_LOG_BYTES: Family = gauge("tiercel_aggregator_raft_log_size_bytes", "Size of the Raft log.");
+pub(super) const RAFT_LEADER_CHANGES: Family = counter(
+    "tiercel_aggregator_raft_leader_changes_total",
+    "Leader changes seen by this node.",
+);
+pub(super) const RAFT_PROPOSALS_FAILED: Family = counter(
+    "tiercel_aggregator_raft_proposals_failed_total",
+    "Failed proposals of this leader.",
+);
+pub(super) const RAFT_LOG_BYTES: Family = gauge(
+    "tiercel_aggregator_raft_log_size_bytes",
+    "Size of the Raft log.",
+);
 pub(super) const RAFT_LOG_FSYNC: Family = histogram(
     "tiercel_aggregator_raft_log_fsync_duration_seconds",
     "Duration of fsync of the Raft log. Every ack to an agent waits for it.",
@@ -239,8 +337,10 @@ pub(super) const RAFT_PEER_REACHABLE: Family = gauge(
     "tiercel_aggregator_raft_peer_reachable",
     "1 if the member responded to the last probe of this node, else 0.",
 );
-pub(super) const RAFT_PEER_ROUND_TRIP: Family =
-    gauge("tiercel_aggregator_raft_peer_round_trip_time_seconds", "Round-trip time of the last probe to the member.");
+pub(super) const RAFT_PEER_ROUND_TRIP: Family = gauge(
+    "tiercel_aggregator_raft_peer_round_trip_time_seconds",
+    "Round-trip time of the last probe to the member.",
+);
 pub(super) const RAFT_PEER_CLOCK: Family = gauge(
     "tiercel_aggregator_raft_peer_clock_skew_seconds",
     "Clock skew of the member; positive if its clock is ahead. Accurate to the round-trip time.",
@@ -253,8 +353,10 @@ pub(super) const COMPONENT_STATE: Family = gauge(
     "tiercel_aggregator_component_state",
     "1 for the current state of each component of this node, and of each receiver: ok, degraded or failed.",
 );
-pub(super) const BACKUP_INTERVAL: Family =
-    gauge("tiercel_aggregator_backup_interval_seconds", "Configured time between backups. Absent without a schedule.");
+pub(super) const BACKUP_INTERVAL: Family = gauge(
+    "tiercel_aggregator_backup_interval_seconds",
+    "Configured time between backups. Absent without a schedule.",
+);
 pub(super) const BACKUP_SUCCEEDED: Family = gauge(
     "tiercel_aggregator_backup_last_success_timestamp_seconds",
     "Time of the newest backup in the directory of this node, 0 if there is none. Use max over members.",
@@ -263,16 +365,30 @@ pub(super) const BACKUP_FAILED: Family = gauge(
     "tiercel_aggregator_backup_last_failure_timestamp_seconds",
     "Time of the last failed backup of this node, 0 if the last attempt succeeded.",
 );
-pub(super) const DISK_FREE: Family = gauge("tiercel_aggregator_disk_free_bytes", "Free disk space in data_dir.");
-pub(super) const DISK_TOTAL: Family = gauge("tiercel_aggregator_disk_size_bytes", "Size of the disk of data_dir.");
-pub(super) const HISTORY_ALERTS: Family = gauge("tiercel_aggregator_history_alerts", "Alerts in the history.");
-pub(super) const HISTORY_BYTES: Family = gauge("tiercel_aggregator_history_bytes", "Size of the files of the history.");
+pub(super) const DISK_FREE: Family = gauge(
+    "tiercel_aggregator_disk_free_bytes",
+    "Free disk space in data_dir.",
+);
+pub(super) const DISK_TOTAL: Family = gauge(
+    "tiercel_aggregator_disk_size_bytes",
+    "Size of the disk of data_dir.",
+);
+pub(super) const HISTORY_ALERTS: Family = gauge(
+    "tiercel_aggregator_history_alerts",
+    "Alerts in the history.",
+);
+pub(super) const HISTORY_BYTES: Family = gauge(
+    "tiercel_aggregator_history_bytes",
+    "Size of the files of the history.",
+);
 pub(super) const HISTORY_MISSING: Family = gauge(
     "tiercel_aggregator_history_missing_alerts",
     "Alerts that the history lacks, and copies if a member has them.",
 );
-pub(super) const HISTORY_QUEUED: Family =
-    gauge("tiercel_aggregator_history_queued_alerts", "Alerts waiting for the history writer.");
+pub(super) const HISTORY_QUEUED: Family = gauge(
+    "tiercel_aggregator_history_queued_alerts",
+    "Alerts waiting for the history writer.",
+);
 pub(super) const HISTORY_DROPPED: Family = counter(
     "tiercel_aggregator_history_dropped_alerts_total",
     "Alerts that did not reach the history through the log: its disk failed, or this node got a snapshot without them.",
@@ -285,10 +401,14 @@ pub(super) const HISTORY_REMOVED: Family = counter(
     "tiercel_aggregator_history_removed_alerts_total",
     "Alerts removed from the history: expired by retention_time, or evicted by retention_size.",
 );
-pub(super) const HISTORY_ERRORS: Family =
-    counter("tiercel_aggregator_history_write_errors_total", "Failed writes to the history. The writer retries them.");
-pub(super) const HISTORY_NEWEST: Family =
-    gauge("tiercel_aggregator_history_newest_timestamp_seconds", "Time of the newest alert in the history.");
+pub(super) const HISTORY_ERRORS: Family = counter(
+    "tiercel_aggregator_history_write_errors_total",
+    "Failed writes to the history. The writer retries them.",
+);
+pub(super) const HISTORY_NEWEST: Family = gauge(
+    "tiercel_aggregator_history_newest_timestamp_seconds",
+    "Time of the newest alert in the history.",
+);
 pub(super) const SERIES: Family = gauge(
     "tiercel_aggregator_event_series",
     "Series of falco_events. Alerts beyond the limit have the label value other.",

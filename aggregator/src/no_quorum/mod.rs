@@ -32,7 +32,10 @@ pub struct NoQuorumNotifier {
 
 impl NoQuorumNotifier {
     pub fn new(config: CurrentConfig) -> Self {
-        Self { config, state: Mutex::new(NoQuorumState::new(Instant::now())) }
+        Self {
+            config,
+            state: Mutex::new(NoQuorumState::new(Instant::now())),
+        }
     }
 
     /// Notifies receivers about batches that cannot be committed, if this node has been without a leader for long
@@ -43,7 +46,12 @@ impl NoQuorumNotifier {
         batches: impl Iterator<Item = &'a Batch>,
         alone_for: Duration,
     ) {
-        let notifications = self.state().choose(&self.config.get().no_quorum, batches, alone_for, Instant::now());
+        let notifications = self.state().choose(
+            &self.config.get().no_quorum,
+            batches,
+            alone_for,
+            Instant::now(),
+        );
         if notifications.is_empty() {
             return;
         }
@@ -62,7 +70,9 @@ impl NoQuorumNotifier {
     /// Returns an alert about the notifications that the cluster does not know of, once there is a quorum.
     pub(crate) fn unreported(&self, cluster: &Cluster, alone_for: Duration) -> Option<Alert> {
         let now = Instant::now();
-        let summary = self.state().poll(&self.config.get().no_quorum, alone_for, now)?;
+        let summary = self
+            .state()
+            .poll(&self.config.get().no_quorum, alone_for, now)?;
         Some(alert(&summary, cluster, now))
     }
 
@@ -77,7 +87,11 @@ impl NoQuorumNotifier {
     }
 
     async fn run(self: Arc<Self>, pending: PendingNotification, now: UnixMillis, cluster_id: Uuid) {
-        let PendingNotification { receiver, alert_id, alert } = pending;
+        let PendingNotification {
+            receiver,
+            alert_id,
+            alert,
+        } = pending;
         let config = self.config.get();
         let notification = Notification::about(alert_id, &alert, receiver.clone(), now);
         let (Some(notifier), Ok(notification)) = (config.notifier(&receiver), notification) else {
@@ -85,7 +99,11 @@ impl NoQuorumNotifier {
             return;
         };
         let key = key(cluster_id, &alert, &receiver);
-        let notification = Notification { key, without_quorum: true, ..notification };
+        let notification = Notification {
+            key,
+            without_quorum: true,
+            ..notification
+        };
         let delivered = notifier.deliver_within(Duration::MAX, &notification).await;
         let has_arrived = match &delivered {
             Ok(_) => {
@@ -94,11 +112,18 @@ impl NoQuorumNotifier {
             }
             Err(error) => {
                 warn!(%receiver, rule = &*alert.rule, %error, "failed to send notification without quorum");
-                let may_have = matches!(error, DeliveryError::Retryable { may_have_arrived: true, .. });
+                let may_have = matches!(
+                    error,
+                    DeliveryError::Retryable {
+                        may_have_arrived: true,
+                        ..
+                    }
+                );
                 may_have && notifier.is_at_most_once()
             }
         };
-        self.state().done(&alert, &receiver, has_arrived, Instant::now());
+        self.state()
+            .done(&alert, &receiver, has_arrived, Instant::now());
     }
 
     fn state(&self) -> MutexGuard<'_, NoQuorumState> {
@@ -109,7 +134,15 @@ impl NoQuorumNotifier {
 /// The same on every member, so that receivers that detect duplicates by ID process a finding once.
 fn key(cluster_id: Uuid, alert: &StoredAlert, receiver: &str) -> Uuid {
     let priority = [alert.priority.number()];
-    Uuid::new_v5(&cluster_id, &[&alert.fingerprint.to_be_bytes(), &priority[..], receiver.as_bytes()].concat())
+    Uuid::new_v5(
+        &cluster_id,
+        &[
+            &alert.fingerprint.to_be_bytes(),
+            &priority[..],
+            receiver.as_bytes(),
+        ]
+        .concat(),
+    )
 }
 
 /// The alert that reports the notifications of this node.
@@ -130,7 +163,10 @@ fn alert(summary: &Summary, cluster: &Cluster, now: Instant) -> Alert {
     Alert {
         hostname: format!("aggregator {node}").into(),
         fields: vec![
-            ("no_quorum.notifications".into(), FieldValue::Unsigned(messages)),
+            (
+                "no_quorum.notifications".into(),
+                FieldValue::Unsigned(messages),
+            ),
             ("no_quorum.since".into(), FieldValue::Text(since.into())),
             ("no_quorum.until".into(), FieldValue::Text(until.into())),
         ],

@@ -69,7 +69,10 @@ impl NoQuorumState {
     pub(super) fn new(now: Instant) -> Self {
         Self {
             notifications: BTreeMap::new(),
-            token_bucket: TokenBucket::new(f64::from(PER_MINUTE_MAX) / MINUTE.as_secs_f64(), PER_MINUTE_MAX.into()),
+            token_bucket: TokenBucket::new(
+                f64::from(PER_MINUTE_MAX) / MINUTE.as_secs_f64(),
+                PER_MINUTE_MAX.into(),
+            ),
             started_at: now,
             delivered: 0,
             unreported: None,
@@ -90,16 +93,27 @@ impl NoQuorumState {
             return Vec::new();
         }
         self.over_since = None;
-        let time =
-            Timestamp(u64::try_from(now.saturating_duration_since(self.started_at).as_nanos()).unwrap_or(u64::MAX));
+        let time = Timestamp(
+            u64::try_from(now.saturating_duration_since(self.started_at).as_nanos())
+                .unwrap_or(u64::MAX),
+        );
         let mut notifications = Vec::new();
-        for (alert_id, alert) in batches.flat_map(alerts).filter(|(_, alert)| alert.priority <= Priority::Critical) {
-            for target in alert.targets.iter().filter(|target| config.receivers.contains(&target.receiver)) {
+        for (alert_id, alert) in batches
+            .flat_map(alerts)
+            .filter(|(_, alert)| alert.priority <= Priority::Critical)
+        {
+            for target in alert
+                .targets
+                .iter()
+                .filter(|target| config.receivers.contains(&target.receiver))
+            {
                 let key = (alert.fingerprint, alert.priority, target.receiver.clone());
                 let is_due = match self.notifications.get(&key) {
                     None => true,
                     Some(NotificationState::Sending | NotificationState::Delivered) => false,
-                    Some(NotificationState::Failed { at }) => now.saturating_duration_since(*at) >= RETRY_AFTER,
+                    Some(NotificationState::Failed { at }) => {
+                        now.saturating_duration_since(*at) >= RETRY_AFTER
+                    }
                 };
                 if is_due && self.token_bucket.take(time) {
                     self.notifications.insert(key, NotificationState::Sending);
@@ -115,12 +129,27 @@ impl NoQuorumState {
     }
 
     /// Records the result of a notification.
-    pub(super) fn done(&mut self, alert: &StoredAlert, receiver: &Text, has_arrived: bool, now: Instant) {
-        let state = if has_arrived { NotificationState::Delivered } else { NotificationState::Failed { at: now } };
-        self.notifications.insert((alert.fingerprint, alert.priority, receiver.clone()), state);
+    pub(super) fn done(
+        &mut self,
+        alert: &StoredAlert,
+        receiver: &Text,
+        has_arrived: bool,
+        now: Instant,
+    ) {
+        let state = if has_arrived {
+            NotificationState::Delivered
+        } else {
+            NotificationState::Failed { at: now }
+        };
+        self.notifications
+            .insert((alert.fingerprint, alert.priority, receiver.clone()), state);
         if has_arrived {
             self.delivered += 1;
-            let unreported = self.unreported.get_or_insert(Summary { since: now, until: now, messages: 0 });
+            let unreported = self.unreported.get_or_insert(Summary {
+                since: now,
+                until: now,
+                messages: 0,
+            });
             unreported.until = now;
             unreported.messages += 1;
         }
@@ -142,16 +171,27 @@ impl NoQuorumState {
                 let key = (alert.fingerprint, alert.priority, receiver.clone());
                 self.notifications.get(&key) == Some(&NotificationState::Delivered)
             };
-            if alert.targets.iter().any(|target| already_notified(&target.receiver)) {
+            if alert
+                .targets
+                .iter()
+                .any(|target| already_notified(&target.receiver))
+            {
                 let mut targets = alert.targets.to_vec();
-                targets.iter_mut().for_each(|target| target.already_notified = already_notified(&target.receiver));
+                targets.iter_mut().for_each(|target| {
+                    target.already_notified = already_notified(&target.receiver)
+                });
                 alert.targets = Arc::from(targets);
             }
         }
     }
 
     /// Returns the summary to report when there is a quorum again, until [`Self::reported`] is called.
-    pub(super) fn poll(&mut self, config: &NoQuorum, alone_for: Duration, now: Instant) -> Option<Summary> {
+    pub(super) fn poll(
+        &mut self,
+        config: &NoQuorum,
+        alone_for: Duration,
+        now: Instant,
+    ) -> Option<Summary> {
         if self.notifications.is_empty() || alone_for >= config.after {
             return None;
         }
@@ -174,11 +214,22 @@ fn alerts(batch: &Batch) -> impl Iterator<Item = (AlertId, &StoredAlert)> {
     batch.items.iter().filter_map(move |item| {
         let before = passed;
         passed += item.sequences();
-        let Item::Alert(alert) = item else { return None };
+        let Item::Alert(alert) = item else {
+            return None;
+        };
         let id = match &batch.origin {
-            Origin::Spool { spool, generation, lane, first, .. } => {
-                AlertId { spool: *spool, generation: *generation, lane: *lane, sequence: first.plus(before) }
-            }
+            Origin::Spool {
+                spool,
+                generation,
+                lane,
+                first,
+                ..
+            } => AlertId {
+                spool: *spool,
+                generation: *generation,
+                lane: *lane,
+                sequence: first.plus(before),
+            },
             Origin::Direct => direct_id(alert, Sequence(0)),
         };
         Some((id, alert))
@@ -197,7 +248,10 @@ mod tests {
     const AFTER: Duration = Duration::from_secs(90);
 
     fn config() -> NoQuorum {
-        NoQuorum { after: AFTER, receivers: vec!["pager".into()] }
+        NoQuorum {
+            after: AFTER,
+            receivers: vec!["pager".into()],
+        }
     }
 
     /// A batch with a critical alert of each rule.
@@ -209,7 +263,10 @@ mod tests {
             alert.rule = format!("Rule {rule}").into();
             Item::Alert(parser.validate(&alert, testing::agent("web-1")).unwrap())
         };
-        Batch { origin: Origin::Direct, items: rules.map(item).collect() }
+        Batch {
+            origin: Origin::Direct,
+            items: rules.map(item).collect(),
+        }
     }
 
     #[test]
@@ -217,27 +274,58 @@ mod tests {
         let now = Instant::now();
         let (mut state, config) = (NoQuorumState::new(now), config());
         let batch = batch("pager", 0..1);
-        assert_eq!(state.choose(&config, [&batch].into_iter(), AFTER / 2, now), []);
+        assert_eq!(
+            state.choose(&config, [&batch].into_iter(), AFTER / 2, now),
+            []
+        );
         let notifications = state.choose(&config, [&batch].into_iter(), AFTER, now);
-        assert_eq!(notifications.iter().map(|pending| &*pending.receiver).collect::<Vec<_>>(), ["pager"]);
-        assert_eq!(state.choose(&config, [&batch].into_iter(), AFTER, now), [], "the attempt is in progress");
+        assert_eq!(
+            notifications
+                .iter()
+                .map(|pending| &*pending.receiver)
+                .collect::<Vec<_>>(),
+            ["pager"]
+        );
+        assert_eq!(
+            state.choose(&config, [&batch].into_iter(), AFTER, now),
+            [],
+            "the attempt is in progress"
+        );
         let finding = &notifications[0].alert;
         state.done(finding, &"pager".into(), false, now);
-        assert_eq!(state.choose(&config, [&batch].into_iter(), AFTER, now), [], "retried after a delay");
-        assert_eq!(state.choose(&config, [&batch].into_iter(), AFTER, now + RETRY_AFTER), notifications);
+        assert_eq!(
+            state.choose(&config, [&batch].into_iter(), AFTER, now),
+            [],
+            "retried after a delay"
+        );
+        assert_eq!(
+            state.choose(&config, [&batch].into_iter(), AFTER, now + RETRY_AFTER),
+            notifications
+        );
         state.done(finding, &"pager".into(), true, now);
-        assert_eq!(state.choose(&config, [&batch].into_iter(), AFTER, now + AFTER), []);
+        assert_eq!(
+            state.choose(&config, [&batch].into_iter(), AFTER, now + AFTER),
+            []
+        );
     }
 
     #[test]
     fn only_critical_alerts_are_sent_to_configured_receivers() {
         let now = Instant::now();
         let (mut state, config) = (NoQuorumState::new(now), config());
-        assert_eq!(state.choose(&config, [&batch("chat", 0..1)].into_iter(), AFTER, now), []);
+        assert_eq!(
+            state.choose(&config, [&batch("chat", 0..1)].into_iter(), AFTER, now),
+            []
+        );
         let mut harmless = batch("pager", 0..1);
-        let Item::Alert(alert) = &mut harmless.items[0] else { unreachable!() };
+        let Item::Alert(alert) = &mut harmless.items[0] else {
+            unreachable!()
+        };
         alert.priority = Priority::Error;
-        assert_eq!(state.choose(&config, [&harmless].into_iter(), AFTER, now), []);
+        assert_eq!(
+            state.choose(&config, [&harmless].into_iter(), AFTER, now),
+            []
+        );
     }
 
     #[test]
@@ -247,13 +335,28 @@ mod tests {
         let mut batches = [batch("pager", 0..100)];
         let notifications = state.choose(&config, batches.iter(), AFTER, now);
         assert_eq!(notifications.len(), PER_MINUTE_MAX as usize);
-        notifications.iter().for_each(|pending| state.done(&pending.alert, &pending.receiver, true, now));
-        assert_eq!(state.choose(&config, batches.iter(), AFTER, now + MINUTE).len(), PER_MINUTE_MAX as usize);
+        notifications
+            .iter()
+            .for_each(|pending| state.done(&pending.alert, &pending.receiver, true, now));
+        assert_eq!(
+            state
+                .choose(&config, batches.iter(), AFTER, now + MINUTE)
+                .len(),
+            PER_MINUTE_MAX as usize
+        );
 
         state.mark(&mut batches);
-        let already_notified = |item: &Item| matches!(item, Item::Alert(alert) if alert.targets[0].already_notified);
-        let already_notified = batches[0].items.iter().filter(|item| already_notified(item)).count();
-        assert_eq!(already_notified, PER_MINUTE_MAX as usize, "attempts in progress may still fail");
+        let already_notified =
+            |item: &Item| matches!(item, Item::Alert(alert) if alert.targets[0].already_notified);
+        let already_notified = batches[0]
+            .items
+            .iter()
+            .filter(|item| already_notified(item))
+            .count();
+        assert_eq!(
+            already_notified, PER_MINUTE_MAX as usize,
+            "attempts in progress may still fail"
+        );
     }
 
     #[test]
@@ -264,11 +367,22 @@ mod tests {
         let notifications = state.choose(&config, [&batch].into_iter(), AFTER, now);
         state.done(&notifications[0].alert, &"pager".into(), true, now);
         assert_eq!(state.poll(&config, AFTER, now), None);
-        let summary = Summary { since: now, until: now, messages: 1 };
+        let summary = Summary {
+            since: now,
+            until: now,
+            messages: 1,
+        };
         assert_eq!(state.poll(&config, Duration::ZERO, now), Some(summary));
-        assert_eq!(state.poll(&config, Duration::ZERO, now), Some(summary), "not confirmed yet");
+        assert_eq!(
+            state.poll(&config, Duration::ZERO, now),
+            Some(summary),
+            "not confirmed yet"
+        );
         state.reported();
-        assert_eq!((state.poll(&config, Duration::ZERO, now), state.delivered()), (None, 1));
+        assert_eq!(
+            (state.poll(&config, Duration::ZERO, now), state.delivered()),
+            (None, 1)
+        );
         state.poll(&config, Duration::ZERO, now + REMEMBERED_FOR);
         assert_eq!(
             state.choose(&config, [&batch].into_iter(), AFTER, now + REMEMBERED_FOR),

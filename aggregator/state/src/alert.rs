@@ -34,7 +34,10 @@ pub enum SenderKind {
 impl Sender {
     /// The cluster itself.
     pub fn cluster() -> Self {
-        Self { kind: SenderKind::Cluster, name: Text::default() }
+        Self {
+            kind: SenderKind::Cluster,
+            name: Text::default(),
+        }
     }
 }
 
@@ -105,7 +108,11 @@ pub struct Target {
 impl Target {
     /// A receiver that gets a notification for each finding.
     pub fn alone(receiver: impl Into<Text>) -> Self {
-        Self { receiver: receiver.into(), group: None, already_notified: false }
+        Self {
+            receiver: receiver.into(),
+            group: None,
+            already_notified: false,
+        }
     }
 }
 
@@ -178,7 +185,10 @@ impl StoredAlert {
     pub(super) fn originator(&self) -> Sender {
         match self.sender.kind {
             SenderKind::Agent | SenderKind::HttpInput => self.sender.clone(),
-            SenderKind::Cluster => Sender { kind: SenderKind::Cluster, name: self.hostname.clone() },
+            SenderKind::Cluster => Sender {
+                kind: SenderKind::Cluster,
+                name: self.hostname.clone(),
+            },
         }
     }
 
@@ -195,7 +205,13 @@ pub fn decode_alert(body: &[u8]) -> Result<Alert, DecodeAlertError> {
 
 impl fmt::Debug for StoredAlert {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "StoredAlert({} on {}, {} bytes)", self.rule, self.hostname, self.body.len())
+        write!(
+            formatter,
+            "StoredAlert({} on {}, {} bytes)",
+            self.rule,
+            self.hostname,
+            self.body.len()
+        )
     }
 }
 

@@ -60,12 +60,17 @@ impl AuthorKind {
 
 impl Author {
     pub fn new(kind: AuthorKind, name: impl Into<Text>) -> Self {
-        Self { kind, name: name.into() }
+        Self {
+            kind,
+            name: name.into(),
+        }
     }
 
     /// Returns the name without that of the token.
     pub fn person(&self) -> &str {
-        self.name.split_once('/').map_or(&*self.name, |(user, _)| user)
+        self.name
+            .split_once('/')
+            .map_or(&*self.name, |(user, _)| user)
     }
 }
 
@@ -97,8 +102,18 @@ pub struct Change {
 
 impl Change {
     /// Describes a change. Long texts are truncated.
-    pub fn new(action: &str, object: impl fmt::Display, before: impl fmt::Display, after: impl fmt::Display) -> Self {
-        Self { action: action.into(), object: truncated(&object), before: truncated(&before), after: truncated(&after) }
+    pub fn new(
+        action: &str,
+        object: impl fmt::Display,
+        before: impl fmt::Display,
+        after: impl fmt::Display,
+    ) -> Self {
+        Self {
+            action: action.into(),
+            object: truncated(&object),
+            before: truncated(&before),
+            after: truncated(&after),
+        }
     }
 }
 
@@ -137,7 +152,10 @@ impl AuditLog {
             for known in &self.0 {
                 *counts.entry(known.kind()).or_default() += 1;
             }
-            let most = counts.into_iter().max_by_key(|(_, count)| *count).map(|(kind, _)| kind);
+            let most = counts
+                .into_iter()
+                .max_by_key(|(_, count)| *count)
+                .map(|(kind, _)| kind);
             let oldest = self.0.iter().position(|known| Some(known.kind()) == most);
             oldest.and_then(|oldest| self.0.remove(oldest));
         }
@@ -159,11 +177,18 @@ mod tests {
         let mut log = AuditLog::default();
         for number in 0..=ENTRIES_MAX {
             let change = Change::new("create silence", number, "", "é".repeat(TEXT_BYTES_MAX));
-            log.record(AuditEntry { at: UnixMillis(0), author: Author::new(AuthorKind::Token, "ci"), change });
+            log.record(AuditEntry {
+                at: UnixMillis(0),
+                author: Author::new(AuthorKind::Token, "ci"),
+                change,
+            });
         }
         assert_eq!(log.iter().count(), ENTRIES_MAX);
         let latest = log.iter().next().unwrap();
-        assert_eq!((&*latest.change.object, latest.change.after.len()), ("1000", TEXT_BYTES_MAX + 3));
+        assert_eq!(
+            (&*latest.change.object, latest.change.after.len()),
+            ("1000", TEXT_BYTES_MAX + 3)
+        );
         assert_eq!(latest.author.to_string(), "token ci");
 
         let entry = |name: &str, action: &str| AuditEntry {
@@ -173,6 +198,10 @@ mod tests {
         };
         log.record(entry("eve", "create silence"));
         (0..ENTRIES_MAX).for_each(|_| log.record(entry("eve", "save view")));
-        assert!(log.iter().any(|entry| entry.kind() == ("eve", "create silence")), "a flood removes no other entries");
+        assert!(
+            log.iter()
+                .any(|entry| entry.kind() == ("eve", "create silence")),
+            "a flood removes no other entries"
+        );
     }
 }

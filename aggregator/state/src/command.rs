@@ -9,8 +9,8 @@ use uuid::Uuid;
 
 use crate::delivery::attempt::{Completion, Owner};
 use crate::{
-    AgentUpdates, ArchivedBatch, Author, Effect, LinkKey, MembershipChange, MembershipError, NotificationId, Policy,
-    StoredAlert, UnixMillis, UserAction, UserActionError,
+    AgentUpdates, ArchivedBatch, Author, Effect, LinkKey, MembershipChange, MembershipError,
+    NotificationId, Policy, StoredAlert, UnixMillis, UserAction, UserActionError,
 };
 
 /// A command in the Raft log. Changes that a person, a program or a member requested have an [`Author`]; the leader proposes
@@ -98,18 +98,30 @@ impl fmt::Display for Command {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::InitCluster { cluster_id, .. } => write!(formatter, "init cluster {cluster_id}"),
-            Self::Admit(admission) => write!(formatter, "admit {} batches", admission.batches.len()),
+            Self::Admit(admission) => {
+                write!(formatter, "admit {} batches", admission.batches.len())
+            }
             Self::Claim { ids, .. } => write!(formatter, "claim {} notifications", ids.len()),
-            Self::Complete { completions, .. } => write!(formatter, "complete {} attempts", completions.len()),
-            Self::ExpireClaims { attempts, failed, .. } => {
+            Self::Complete { completions, .. } => {
+                write!(formatter, "complete {} attempts", completions.len())
+            }
+            Self::ExpireClaims {
+                attempts, failed, ..
+            } => {
                 write!(formatter, "expire {} claims", attempts.len() + failed.len())
             }
             Self::Tick { at } => write!(formatter, "tick {at}"),
-            Self::ChangeMembership { author, .. } => write!(formatter, "change membership for {author}"),
+            Self::ChangeMembership { author, .. } => {
+                write!(formatter, "change membership for {author}")
+            }
             Self::UserAction { author, .. } => write!(formatter, "user action of {author}"),
-            Self::UpdateAgents(agent_updates) => write!(formatter, "update {} agents", agent_updates.updates.len()),
+            Self::UpdateAgents(agent_updates) => {
+                write!(formatter, "update {} agents", agent_updates.updates.len())
+            }
             Self::SendWatchdog { at, .. } => write!(formatter, "send watchdog at {at}"),
-            Self::AdvanceArchive { batch, .. } => write!(formatter, "advance archive {}", batch.receiver),
+            Self::AdvanceArchive { batch, .. } => {
+                write!(formatter, "advance archive {}", batch.receiver)
+            }
         }
     }
 }

@@ -130,7 +130,11 @@ impl Counters {
             return;
         }
         let known = self.dropped.contains_key(reason) || self.dropped.len() < DROP_REASONS_MAX;
-        let reason = if known { reason.clone() } else { OTHER_REASONS.into() };
+        let reason = if known {
+            reason.clone()
+        } else {
+            OTHER_REASONS.into()
+        };
         let dropped = self.dropped.entry(reason).or_default();
         *dropped = dropped.saturating_add(count);
     }
@@ -151,7 +155,11 @@ impl Counters {
 
     /// Batches that were rejected, by reason.
     pub fn rejected_batches(&self) -> [(&'static str, u64); 3] {
-        [("gap", self.gaps), ("conflict", self.conflicts), ("too_many_producers", self.producers_rejected)]
+        [
+            ("gap", self.gaps),
+            ("conflict", self.conflicts),
+            ("too_many_producers", self.producers_rejected),
+        ]
     }
 
     /// Pairs of alert and receiver, by outcome.
@@ -168,7 +176,9 @@ impl Counters {
 
     /// Alerts dropped by agents, for any reason.
     pub fn dropped_total(&self) -> u64 {
-        self.dropped.values().fold(0, |sum, dropped| sum.saturating_add(*dropped))
+        self.dropped
+            .values()
+            .fold(0, |sum, dropped| sum.saturating_add(*dropped))
     }
 
     /// Failed notifications, for any reason.
@@ -186,7 +196,10 @@ mod tests {
         let mut counters = Counters::default();
         counters.count_skipped(&"acked_by_previous_cluster".into(), 3);
         counters.count_skipped(&"over_quota".into(), 2);
-        assert_eq!((counters.acked_by_previous_cluster, counters.dropped_total()), (3, 2));
+        assert_eq!(
+            (counters.acked_by_previous_cluster, counters.dropped_total()),
+            (3, 2)
+        );
     }
 
     #[test]
@@ -196,6 +209,9 @@ mod tests {
             counters.count_skipped(&reason.into(), u64::MAX);
             counters.count_skipped(&reason.into(), u64::MAX);
         }
-        assert_eq!((counters.acked_by_previous_cluster, counters.dropped_total()), (u64::MAX, u64::MAX));
+        assert_eq!(
+            (counters.acked_by_previous_cluster, counters.dropped_total()),
+            (u64::MAX, u64::MAX)
+        );
     }
 }

@@ -15,7 +15,9 @@ pub enum UserActionError {
     #[error("the end time must be after the start time and in the future")]
     EndsTooEarly,
     /// The silence has expired, or its matchers would change.
-    #[error("the matchers of a silence and an expired silence cannot be changed; create a new silence")]
+    #[error(
+        "the matchers of a silence and an expired silence cannot be changed; create a new silence"
+    )]
     Unchangeable,
     /// The limit for objects of this kind is reached.
     #[error("limit reached; remove or expire some first")]

@@ -29,16 +29,18 @@ mod triage;
 mod user_action;
 
 pub use accounts::{
-    Access, AccountChange, ApiToken, Authenticated, LoginMethod, OidcIdentity, PasswordHash, SecretHash, User,
+    Access, AccountChange, ApiToken, Authenticated, LoginMethod, OidcIdentity, PasswordHash,
+    SecretHash, User,
 };
 use alert::PendingFinding;
 pub use alert::{
-    DecodeAlertError, Grouping, IncidentLabels, Inhibition, Sender, SenderKind, StoredAlert, Target, decode_alert,
-    internal_alert,
+    DecodeAlertError, Grouping, IncidentLabels, Inhibition, Sender, SenderKind, StoredAlert,
+    Target, decode_alert, internal_alert,
 };
 pub use apply::{
-    Attempt, Backlog, DIRECT_SPOOL, Deliveries, Explanation, LastError, LoggedNotification, NewCluster,
-    NotificationInfo, NotificationState, OpenClaim, State, direct_id, is_reserved, member_spool,
+    Attempt, Backlog, DIRECT_SPOOL, Deliveries, Explanation, LastError, LoggedNotification,
+    NewCluster, NotificationInfo, NotificationState, OpenClaim, State, direct_id, is_reserved,
+    member_spool,
 };
 pub use audit::{AuditEntry, Author, AuthorKind, Change};
 pub use cluster::config::{ConfigVersion, ConfigVersions, NewConfig};
@@ -51,15 +53,18 @@ pub use effect::{AlertOutcome, AlertSink, ArchiveCursor, Effect, Record};
 pub use error::UserActionError;
 pub use fleet::agent_tokens::{AgentToken, AgentTokenChange};
 pub use fleet::agents::{
-    Agent, AgentChange, AgentReport, AgentState, AgentUpdate, AgentUpdates, Agents, EventRates, HeartbeatReport,
+    Agent, AgentChange, AgentReport, AgentState, AgentUpdate, AgentUpdates, Agents, EventRates,
+    HeartbeatReport,
 };
 pub use fleet::revocations::{NewRevocation, Revocation, Revocations};
-pub use fleet::rule_bundles::{Bundle, BundleChange, BundleReport, BundleResult, Rollout, RuleBundles, Stage};
+pub use fleet::rule_bundles::{
+    Bundle, BundleChange, BundleReport, BundleResult, Rollout, RuleBundles, Stage,
+};
 pub use fleet::rule_sets::{RuleSet, RuleSets};
 pub use format::{AGENT_HEALTH_FORMAT, INCIDENTS_FORMAT};
 pub use notification::{
-    Content, Finding, FindingGroup, FindingSpread, HostAlerts, IncidentThread, LinkKey, Notification,
-    NotificationEvent, NotificationId, RateLimitSummary,
+    Content, Finding, FindingGroup, FindingSpread, HostAlerts, IncidentThread, LinkKey,
+    Notification, NotificationEvent, NotificationId, RateLimitSummary,
 };
 pub use policy::{PendingPolicy, PendingPolicyError, Policy};
 pub use routing::route::{GroupBy, InhibitRule, Route, RouteResult, Targets};
@@ -68,7 +73,8 @@ pub use suppress::silences::{Matchers, Recurrence, Silence, SilenceState};
 pub use time::{UnixMillis, rfc3339};
 pub use triage::exceptions::{Exception, ExceptionChange, ExceptionField};
 pub use triage::findings::{
-    Acknowledgement, AlertCounts, Classification, Decision, FindingStatus, NewStatus, Resolution, TrackedFinding,
+    Acknowledgement, AlertCounts, Classification, Decision, FindingStatus, NewStatus, Resolution,
+    TrackedFinding,
 };
 pub use triage::incidents::{Incident, IncidentFinding};
 pub use triage::notes::{Note, NoteSubject};

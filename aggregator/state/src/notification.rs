@@ -12,7 +12,9 @@ use uuid::Uuid;
 use super::{DecodeAlertError, Incident, Sender, StoredAlert, UnixMillis};
 
 /// Number of a notification, assigned in the order of creation and never reused.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
+)]
 pub struct NotificationId(pub u64);
 
 impl fmt::Display for NotificationId {
@@ -217,17 +219,28 @@ impl FindingGroup {
     pub fn rule(&self) -> &str {
         let mut rules = self.spreads.iter().map(|spread| &*spread.rule);
         let first = rules.next().unwrap_or(SEVERAL_RULES);
-        if rules.all(|rule| rule == first) { first } else { SEVERAL_RULES }
+        if rules.all(|rule| rule == first) {
+            first
+        } else {
+            SEVERAL_RULES
+        }
     }
 
     /// Number of findings.
     pub fn findings_len(&self) -> u64 {
-        self.spreads.iter().flat_map(|spread| spread.resources.values()).sum::<u64>() + self.omitted
+        self.spreads
+            .iter()
+            .flat_map(|spread| spread.resources.values())
+            .sum::<u64>()
+            + self.omitted
     }
 
     /// Returns the resources of all findings, as far as they are known.
     pub fn resources(&self) -> BTreeSet<&Text> {
-        self.spreads.iter().flat_map(|spread| spread.resources.keys()).collect()
+        self.spreads
+            .iter()
+            .flat_map(|spread| spread.resources.keys())
+            .collect()
     }
 }
 

@@ -6,13 +6,18 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use serde::{Deserialize, Serialize};
 
 /// Milliseconds since the Unix epoch (UTC), stamped by the leader that proposed the command.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
+)]
 pub struct UnixMillis(pub u64);
 
 impl UnixMillis {
     #[must_use]
     pub fn plus(self, duration: Duration) -> Self {
-        Self(self.0.saturating_add(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)))
+        Self(
+            self.0
+                .saturating_add(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)),
+        )
     }
 
     #[must_use]
@@ -27,7 +32,8 @@ impl UnixMillis {
 
     /// Times after the year 9999 become its end.
     pub fn timestamp(self) -> jiff::Timestamp {
-        jiff::Timestamp::from_millisecond(i64::try_from(self.0).unwrap_or(i64::MAX)).unwrap_or(jiff::Timestamp::MAX)
+        jiff::Timestamp::from_millisecond(i64::try_from(self.0).unwrap_or(i64::MAX))
+            .unwrap_or(jiff::Timestamp::MAX)
     }
 }
 
@@ -45,5 +51,8 @@ impl fmt::Display for UnixMillis {
 
 /// Formats a time as in RFC 3339, in UTC with milliseconds.
 pub fn rfc3339(moment: UnixMillis) -> String {
-    moment.timestamp().strftime("%Y-%m-%dT%H:%M:%S.%3fZ").to_string()
+    moment
+        .timestamp()
+        .strftime("%Y-%m-%dT%H:%M:%S.%3fZ")
+        .to_string()
 }

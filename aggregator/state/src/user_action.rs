@@ -5,8 +5,8 @@ use tiercel_alert::Text;
 use uuid::Uuid;
 
 use super::{
-    AccountChange, AgentTokenChange, BundleChange, Change, ExceptionChange, NewConfig, NewRevocation, NewStatus, Note,
-    NotificationId, RuleSet, Silence, View,
+    AccountChange, AgentTokenChange, BundleChange, Change, ExceptionChange, NewConfig,
+    NewRevocation, NewStatus, Note, NotificationId, RuleSet, Silence, View,
 };
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -27,12 +27,20 @@ pub(crate) enum Answer {
     /// A quorum has stored all items up to this sequence.
     Ack(u64),
     /// The agent must retry from the sequence `expected`.
-    Retry { expected: u64, leader: String, reason: String },
+    Retry {
+        expected: u64,
+        leader: String,
+        reason: String,
+    },
 }
 
 impl Agent {
     /// Connects to a node with a certificate of this name, which also identifies the spool.
-    pub(crate) async fn connect(bench: &Bench, node: u64, name: &str) -> Result<Self, tonic::Status> {
+    pub(crate) async fn connect(
+        bench: &Bench,
+        node: u64,
+        name: &str,
+    ) -> Result<Self, tonic::Status> {
         let tls = ClientTls::new(&bench.credentials(Role::Agent, name));
         let channel = tls
             .connect(bench.ingest_address(node), None)
@@ -41,11 +49,25 @@ impl Agent {
         let (requests, stream) = mpsc::channel(64);
         let mut spool = [0; 16];
         spool[..name.len()].copy_from_slice(name.as_bytes());
-        let hello = v1::Hello { spool_id: spool.to_vec().into(), generation: 1, ..v1::Hello::default() };
-        let hello = v1::ForwardRequest { kind: Some(v1::forward_request::Kind::Hello(hello)) };
+        let hello = v1::Hello {
+            spool_id: spool.to_vec().into(),
+            generation: 1,
+            ..v1::Hello::default()
+        };
+        let hello = v1::ForwardRequest {
+            kind: Some(v1::forward_request::Kind::Hello(hello)),
+        };
         requests.send(hello).await.unwrap();
-        let responses = IngestClient::new(channel).forward(ReceiverStream::new(stream)).await?.into_inner();
-        Ok(Self { requests, responses, spool, members: v1::Members::default() })
+        let responses = IngestClient::new(channel)
+            .forward(ReceiverStream::new(stream))
+            .await?
+            .into_inner();
+        Ok(Self {
+            requests,
+            responses,
+            spool,
+            members: v1::Members::default(),
+        })
     }
 
     /// Sends alerts with consecutive sequences and returns the response.
@@ -56,15 +78,25 @@ impl Agent {
 
     /// Sends alerts without waiting for the response.
     pub(crate) async fn submit(&mut self, first: u64, rules: &[&str]) {
-        let items = rules.iter().map(|rule| v1::Item { kind: Some(v1::item::Kind::Alert((&alert(rule)).into())) });
+        let items = rules.iter().map(|rule| v1::Item {
+            kind: Some(v1::item::Kind::Alert((&alert(rule)).into())),
+        });
         self.submit_items(first, items.collect()).await;
     }
 
     /// Sends a batch of any items.
     pub(crate) async fn submit_items(&mut self, first_sequence: u64, items: Vec<v1::Item>) {
         let spool_id = self.spool.to_vec().into();
-        let batch = v1::Batch { spool_id, generation: 1, lane: 1, first_sequence, items };
-        let request = v1::ForwardRequest { kind: Some(v1::forward_request::Kind::Batch(batch)) };
+        let batch = v1::Batch {
+            spool_id,
+            generation: 1,
+            lane: 1,
+            first_sequence,
+            items,
+        };
+        let request = v1::ForwardRequest {
+            kind: Some(v1::forward_request::Kind::Batch(batch)),
+        };
         self.requests.send(request).await.unwrap();
     }
 
@@ -75,45 +107,84 @@ impl Agent {
 
     /// Introduces the agent as running on the machine with this boot ID.
     pub(crate) async fn boot(&self, boot_id: &str) {
-        let hello = v1::Hello { boot_id: boot_id.to_owned(), spool_id: vec![1; 16].into(), ..v1::Hello::default() };
-        self.requests.send(v1::ForwardRequest { kind: Some(v1::forward_request::Kind::Hello(hello)) }).await.unwrap();
+        let hello = v1::Hello {
+            boot_id: boot_id.to_owned(),
+            spool_id: vec![1; 16].into(),
+            ..v1::Hello::default()
+        };
+        self.requests
+            .send(v1::ForwardRequest {
+                kind: Some(v1::forward_request::Kind::Hello(hello)),
+            })
+            .await
+            .unwrap();
     }
 
     /// Sends a heartbeat.
     pub(crate) async fn beat(&self) {
-        let heartbeat = v1::Heartbeat { capabilities: vec!["io_uring=failed".to_owned()], ..v1::Heartbeat::default() };
+        let heartbeat = v1::Heartbeat {
+            capabilities: vec!["io_uring=failed".to_owned()],
+            ..v1::Heartbeat::default()
+        };
         let kind = v1::forward_request::Kind::Heartbeat(heartbeat);
-        self.requests.send(v1::ForwardRequest { kind: Some(kind) }).await.unwrap();
+        self.requests
+            .send(v1::ForwardRequest { kind: Some(kind) })
+            .await
+            .unwrap();
     }
 
     /// Reports the digest of rules in a heartbeat.
     pub(crate) async fn report_rules(&self, sha256: &str) {
-        let heartbeat = v1::Heartbeat { rules_sha256: sha256.to_owned(), ..v1::Heartbeat::default() };
+        let heartbeat = v1::Heartbeat {
+            rules_sha256: sha256.to_owned(),
+            ..v1::Heartbeat::default()
+        };
         let kind = v1::forward_request::Kind::Heartbeat(heartbeat);
-        self.requests.send(v1::ForwardRequest { kind: Some(kind) }).await.unwrap();
+        self.requests
+            .send(v1::ForwardRequest { kind: Some(kind) })
+            .await
+            .unwrap();
     }
 
     /// Reports the digest of rules, and sends them when they are requested.
     pub(crate) async fn send_rules(&mut self, sha256: &str, description: &[u8]) {
         self.report_rules(sha256).await;
-        while !matches!(self.response().await.unwrap(), v1::forward_response::Kind::SendRules(_)) {}
-        let kind = v1::forward_request::Kind::Rules(v1::Rules { description: description.to_vec().into() });
-        self.requests.send(v1::ForwardRequest { kind: Some(kind) }).await.unwrap();
+        while !matches!(
+            self.response().await.unwrap(),
+            v1::forward_response::Kind::SendRules(_)
+        ) {}
+        let kind = v1::forward_request::Kind::Rules(v1::Rules {
+            description: description.to_vec().into(),
+        });
+        self.requests
+            .send(v1::ForwardRequest { kind: Some(kind) })
+            .await
+            .unwrap();
     }
 
     /// Announces a clean shutdown, and waits until the node ends the stream.
     pub(crate) async fn leave(mut self) {
         let kind = v1::forward_request::Kind::Goodbye(v1::Goodbye {});
-        self.requests.send(v1::ForwardRequest { kind: Some(kind) }).await.unwrap();
+        self.requests
+            .send(v1::ForwardRequest { kind: Some(kind) })
+            .await
+            .unwrap();
         drop(std::mem::replace(&mut self.requests, mpsc::channel(1).0));
         while let Ok(Some(_)) = self.responses.message().await {}
     }
 
     /// Waits until the node has reported a member with this address, which it does without a request.
     pub(crate) async fn hear_of(&mut self, address: &str) {
-        while !self.members.addresses.iter().any(|member| member == address) {
+        while !self
+            .members
+            .addresses
+            .iter()
+            .any(|member| member == address)
+        {
             let response = self.response().await.unwrap();
-            let v1::forward_response::Kind::Members(notified) = response else { panic!("answered {response:?}") };
+            let v1::forward_response::Kind::Members(notified) = response else {
+                panic!("answered {response:?}")
+            };
             self.members = notified;
         }
     }
@@ -131,15 +202,21 @@ impl Agent {
                     });
                 }
                 v1::forward_response::Kind::Members(notified) => self.members = notified,
-                v1::forward_response::Kind::SendRules(_) | v1::forward_response::Kind::UseBundle(_) => {}
+                v1::forward_response::Kind::SendRules(_)
+                | v1::forward_response::Kind::UseBundle(_) => {}
             }
         }
     }
 
     async fn response(&mut self) -> Result<v1::forward_response::Kind, String> {
-        let response = tokio::time::timeout(Duration::from_secs(30), self.responses.message()).await;
-        let response = response.map_err(|_| "no answer".to_owned())?.map_err(|status| status.message().to_owned())?;
-        response.and_then(|response| response.kind).ok_or_else(|| "stream ended".to_owned())
+        let response =
+            tokio::time::timeout(Duration::from_secs(30), self.responses.message()).await;
+        let response = response
+            .map_err(|_| "no answer".to_owned())?
+            .map_err(|status| status.message().to_owned())?;
+        response
+            .and_then(|response| response.kind)
+            .ok_or_else(|| "stream ended".to_owned())
     }
 }
 

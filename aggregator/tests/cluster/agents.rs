@@ -14,18 +14,31 @@ use crate::receiver::Receiver;
 const OFFLINE_AFTER: Duration = Duration::from_secs(6);
 
 fn state(bench: &Bench, node: u64, agent: &str) -> Option<AgentState> {
-    bench.node(node).cluster.read(|state| state.agents().get(agent).map(|agent| agent.state))
+    bench
+        .node(node)
+        .cluster
+        .read(|state| state.agents().get(agent).map(|agent| agent.state))
 }
 
 /// Returns the notifications about agents: the end of the rule name, and the agent.
 fn notified(receiver: &Receiver) -> Vec<String> {
     let describe = |content: &Content| match content {
         Content::Finding(finding) => {
-            format!("{} {}", finding.alert.rule.rsplit(' ').next().unwrap(), finding.alert.hostname)
+            format!(
+                "{} {}",
+                finding.alert.rule.rsplit(' ').next().unwrap(),
+                finding.alert.hostname
+            )
         }
-        Content::Group(_) | Content::RateLimitSummary(_) => panic!("expected a single finding: {content:?}"),
+        Content::Group(_) | Content::RateLimitSummary(_) => {
+            panic!("expected a single finding: {content:?}")
+        }
     };
-    let mut notified: Vec<_> = receiver.seen().iter().map(|seen| describe(&seen.content)).collect();
+    let mut notified: Vec<_> = receiver
+        .seen()
+        .iter()
+        .map(|seen| describe(&seen.content))
+        .collect();
     notified.sort();
     notified.dedup();
     notified
@@ -41,7 +54,14 @@ fn only_agents_without_heartbeats_are_reported() {
             bench.start_with(id, receiver.receivers()).await;
         }
         let leader = bench.settle().await;
-        let [one, other] = bench.ids().into_iter().filter(|id| *id != leader).collect::<Vec<_>>()[..] else { panic!() };
+        let [one, other] = bench
+            .ids()
+            .into_iter()
+            .filter(|id| *id != leader)
+            .collect::<Vec<_>>()[..]
+        else {
+            panic!()
+        };
 
         let alive = Agent::connect(&bench, one, "alive").await.unwrap();
         let beating = actix::spawn(async move {
@@ -55,14 +75,18 @@ fn only_agents_without_heartbeats_are_reported() {
         killed.beat().await;
         stopped.beat().await;
         for name in ["alive", "killed", "stopped"] {
-            let is_listed = || (state(&bench, other, name) == Some(AgentState::Connected)).then_some(());
+            let is_listed =
+                || (state(&bench, other, name) == Some(AgentState::Connected)).then_some(());
             wait_until("all nodes to list the agent", is_listed).await;
         }
         drop(killed);
         stopped.leave().await;
 
         let expected = ["offline killed", "stopped stopped"];
-        wait_until("both to be notified", || (notified(&receiver) == expected).then_some(())).await;
+        wait_until("both to be notified", || {
+            (notified(&receiver) == expected).then_some(())
+        })
+        .await;
         assert_eq!(state(&bench, leader, "alive"), Some(AgentState::Connected));
         assert_eq!(state(&bench, leader, "killed"), Some(AgentState::Offline));
 
@@ -71,10 +95,15 @@ fn only_agents_without_heartbeats_are_reported() {
         let killed = Agent::connect(&bench, other, "killed").await.unwrap();
         killed.beat().await;
         let expected = ["offline killed", "online killed", "stopped stopped"];
-        wait_until("the return to be notified", || (notified(&receiver) == expected).then_some(())).await;
+        wait_until("the return to be notified", || {
+            (notified(&receiver) == expected).then_some(())
+        })
+        .await;
         beating.abort();
         wait_until("the new leader to miss one", || {
-            notified(&receiver).contains(&"offline alive".to_owned()).then_some(())
+            notified(&receiver)
+                .contains(&"offline alive".to_owned())
+                .then_some(())
         })
         .await;
     });
@@ -89,20 +118,40 @@ fn agent_that_restarts_with_other_rules_is_reported() {
         }
         let id = bench.settle().await;
         let node = bench.node(id);
-        let (parser, spool) = (node.submitter.parser().clone(), MemorySpool::start(node.submitter.clone()));
-        report_rule_drift(node.cluster.clone(), parser, spool, Duration::from_millis(300), Default::default());
+        let (parser, spool) = (
+            node.submitter.parser().clone(),
+            MemorySpool::start(node.submitter.clone()),
+        );
+        report_rule_drift(
+            node.cluster.clone(),
+            parser,
+            spool,
+            Duration::from_millis(300),
+            Default::default(),
+        );
         let mut agents = Vec::new();
-        for (name, rules) in [("database", "own"), ("web-1", "web"), ("web-2", "web"), ("web-3", "web")] {
+        for (name, rules) in [
+            ("database", "own"),
+            ("web-1", "web"),
+            ("web-2", "web"),
+            ("web-3", "web"),
+        ] {
             let agent = Agent::connect(&bench, id, name).await.unwrap();
             agent.report_rules(rules).await;
             agents.push(agent);
         }
         wait_until("the agents to be listed", || state(&bench, id, "web-3")).await;
         agents.pop().unwrap().leave().await;
-        wait_until("the shutdown", || state(&bench, id, "web-3").filter(|state| *state == AgentState::Stopped)).await;
+        wait_until("the shutdown", || {
+            state(&bench, id, "web-3").filter(|state| *state == AgentState::Stopped)
+        })
+        .await;
         let restarted = Agent::connect(&bench, id, "web-3").await.unwrap();
         restarted.report_rules("harmless").await;
-        wait_until("the notification", || (notified(&receiver) == ["differ web-3"]).then_some(())).await;
+        wait_until("the notification", || {
+            (notified(&receiver) == ["differ web-3"]).then_some(())
+        })
+        .await;
     });
 }
 
@@ -116,7 +165,12 @@ fn rules_of_an_agent_reach_every_member() {
         let mut agent = Agent::connect(&bench, follower, "web-1").await.unwrap();
         agent.send_rules("abc", b"rules").await;
         for id in bench.ids() {
-            let stored = || bench.node(id).cluster.read(|state| state.rule_sets().get("abc").cloned());
+            let stored = || {
+                bench
+                    .node(id)
+                    .cluster
+                    .read(|state| state.rule_sets().get("abc").cloned())
+            };
             assert_eq!(wait_until("the rules", stored).await.description, "rules");
         }
     });

@@ -41,7 +41,10 @@ pub(crate) fn serve(bench: &Bench, node: u64) -> String {
 
 pub(crate) fn client(bench: &Bench, role: ClientRole, name: &str) -> Client {
     let tls = ClientTls::new(&bench.client(role, name));
-    Client::builder().tls_backend_preconfigured(tls.web_config()).build().unwrap()
+    Client::builder()
+        .tls_backend_preconfigured(tls.web_config())
+        .build()
+        .unwrap()
 }
 
 #[test]
@@ -50,39 +53,84 @@ fn session_is_valid_on_every_member_until_it_ends() {
         let mut bench = Bench::new(3);
         bench.has_history = true;
         bench.start_all().await;
-        let urls: Vec<String> = bench.ids().into_iter().map(|id| format!("{}/api/v1", serve(&bench, id))).collect();
+        let urls: Vec<String> = bench
+            .ids()
+            .into_iter()
+            .map(|id| format!("{}/api/v1", serve(&bench, id)))
+            .collect();
         let admin = client(&bench, ClientRole::Admin, "root");
         // A client whose certificate the cluster does not need.
         let browser = client(&bench, ClientRole::Viewer, "browser");
         let user = json!({"name": "ada", "role": "analyst", "password": "correct horse battery"});
-        assert_eq!(admin.post(format!("{}/users", urls[0])).json(&user).send().await.unwrap().status(), StatusCode::OK);
+        assert_eq!(
+            admin
+                .post(format!("{}/users", urls[0]))
+                .json(&user)
+                .send()
+                .await
+                .unwrap()
+                .status(),
+            StatusCode::OK
+        );
 
         let log_in = async |url: &str| {
             let login = json!({"name": "ada", "password": "correct horse battery"});
-            let response = browser.post(format!("{url}/session")).json(&login).send().await.unwrap();
+            let response = browser
+                .post(format!("{url}/session"))
+                .json(&login)
+                .send()
+                .await
+                .unwrap();
             assert_eq!(response.status(), StatusCode::OK);
-            response.headers()["set-cookie"].to_str().unwrap().split(';').next().unwrap().to_owned()
+            response.headers()["set-cookie"]
+                .to_str()
+                .unwrap()
+                .split(';')
+                .next()
+                .unwrap()
+                .to_owned()
         };
         let name = async |url: &str, session: &str| -> Value {
-            let shown = browser.get(format!("{url}/session")).header("cookie", session).send().await.unwrap();
+            let shown = browser
+                .get(format!("{url}/session"))
+                .header("cookie", session)
+                .send()
+                .await
+                .unwrap();
             shown.json::<Value>().await.unwrap()["name"].take()
         };
         // Returns who is logged in on each member, after each has applied all changes.
         let names = async |session: &str| {
             bench.agreed_state().await;
-            [name(&urls[0], session).await, name(&urls[1], session).await, name(&urls[2], session).await]
+            [
+                name(&urls[0], session).await,
+                name(&urls[1], session).await,
+                name(&urls[2], session).await,
+            ]
         };
         let session = log_in(&urls[0]).await;
         for url in &urls {
-            assert_eq!(name(url, &session).await, "ada", "immediately, on every member");
+            assert_eq!(
+                name(url, &session).await,
+                "ada",
+                "immediately, on every member"
+            );
         }
         let other = log_in(&urls[1]).await;
-        let log_out = browser.delete(format!("{}/session?everywhere=true", urls[2])).header("cookie", &other);
+        let log_out = browser
+            .delete(format!("{}/session?everywhere=true", urls[2]))
+            .header("cookie", &other);
         assert_eq!(log_out.send().await.unwrap().status(), StatusCode::OK);
-        assert_eq!(names(&session).await, ["browser"; 3], "only the certificate remains");
+        assert_eq!(
+            names(&session).await,
+            ["browser"; 3],
+            "only the certificate remains"
+        );
 
         let session = log_in(&urls[2]).await;
-        let disable = admin.patch(format!("{}/users/ada", urls[1])).json(&json!({"disabled": true}));
+        let disable = admin
+            .patch(format!("{}/users/ada", urls[1]))
+            .json(&json!({"disabled": true}));
         assert_eq!(disable.send().await.unwrap().status(), StatusCode::OK);
         assert_eq!(names(&session).await, ["browser"; 3]);
     });
@@ -103,24 +151,53 @@ fn changes_need_a_permission_and_have_the_name_of_the_sender() {
         let silence = json!({"matchers": ["rule = x"], "endsAt": "2999-01-01T00:00:00Z", "createdBy": "vera"});
         for (path, body) in [
             ("/api/v2/silences", &silence),
-            ("/api/v1/findings/status", &json!({"fingerprints": ["a"], "status": "acknowledged"})),
-            ("/api/v1/cluster/members", &json!({"name": "four", "raft": "four:1", "ingest": "four:2"})),
+            (
+                "/api/v1/findings/status",
+                &json!({"fingerprints": ["a"], "status": "acknowledged"}),
+            ),
+            (
+                "/api/v1/cluster/members",
+                &json!({"name": "four", "raft": "four:1", "ingest": "four:2"}),
+            ),
         ] {
-            let response = viewer.post(format!("{url}{path}")).json(body).send().await.unwrap();
+            let response = viewer
+                .post(format!("{url}{path}"))
+                .json(body)
+                .send()
+                .await
+                .unwrap();
             assert_eq!(response.status(), StatusCode::FORBIDDEN, "{path}");
         }
-        let made = analyst.post(format!("{url}/api/v2/silences")).json(&silence).send().await.unwrap();
+        let made = analyst
+            .post(format!("{url}/api/v2/silences"))
+            .json(&silence)
+            .send()
+            .await
+            .unwrap();
         assert_eq!(made.status(), StatusCode::OK);
         let made: Value = made.json().await.unwrap();
 
         let get = async |path: &str| -> Value {
-            viewer.get(format!("{url}{path}")).send().await.unwrap().json().await.unwrap()
+            viewer
+                .get(format!("{url}{path}"))
+                .send()
+                .await
+                .unwrap()
+                .json()
+                .await
+                .unwrap()
         };
         assert_eq!(get("/api/v2/silences").await[0]["createdBy"], "ada");
         let audit = get("/api/v1/audit").await;
         let latest = &audit["entries"][0];
-        assert_eq!(latest["author"], json!({"kind": "certificate", "name": "ada"}));
-        assert_eq!((&latest["action"], &latest["object"]), (&json!("create silence"), &made["silenceID"]));
+        assert_eq!(
+            latest["author"],
+            json!({"kind": "certificate", "name": "ada"})
+        );
+        assert_eq!(
+            (&latest["action"], &latest["object"]),
+            (&json!("create silence"), &made["silenceID"])
+        );
     });
 }
 
@@ -128,15 +205,24 @@ fn changes_need_a_permission_and_have_the_name_of_the_sender() {
 async fn next_event(stream: &mut Response, name: &str) -> (Value, String) {
     let (mut text, mut id) = (String::new(), String::new());
     loop {
-        let chunk = tokio::time::timeout(Duration::from_secs(40), stream.chunk()).await.unwrap().unwrap().unwrap();
+        let chunk = tokio::time::timeout(Duration::from_secs(40), stream.chunk())
+            .await
+            .unwrap()
+            .unwrap()
+            .unwrap();
         text.push_str(std::str::from_utf8(&chunk).unwrap());
         let (complete, rest) = text.rsplit_once("\n\n").unwrap_or(("", &text));
         let mut data = None;
         for event in complete.split("\n\n") {
-            let field = |name: &str| event.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(": "));
+            let field = |name: &str| {
+                event
+                    .lines()
+                    .find_map(|line| line.strip_prefix(name)?.strip_prefix(": "))
+            };
             id = field("id").map_or(id, str::to_owned);
             data = data.or_else(|| {
-                (field("event") == Some(name)).then(|| serde_json::from_str(field("data").unwrap()).unwrap())
+                (field("event") == Some(name))
+                    .then(|| serde_json::from_str(field("data").unwrap()).unwrap())
             });
         }
         if let Some(data) = data {
@@ -157,26 +243,53 @@ fn findings_and_streams_continue_on_another_member() {
         let [one, other] = [serve(&bench, followers[0]), serve(&bench, followers[1])];
         let analyst = client(&bench, ClientRole::Analyst, "ada");
         let get = async |url: &str, path: &str| -> Value {
-            analyst.get(format!("{url}{path}")).send().await.unwrap().json().await.unwrap()
+            analyst
+                .get(format!("{url}{path}"))
+                .send()
+                .await
+                .unwrap()
+                .json()
+                .await
+                .unwrap()
         };
         let start = get(&one, "/api/v1/findings").await;
-        let mut stream =
-            analyst.get(format!("{one}/api/v1/stream?after={}", start["head"].as_str().unwrap())).send().await.unwrap();
+        let mut stream = analyst
+            .get(format!(
+                "{one}/api/v1/stream?after={}",
+                start["head"].as_str().unwrap()
+            ))
+            .send()
+            .await
+            .unwrap();
 
         let mut agent = Agent::connect(&bench, leader, "web-1").await.unwrap();
-        assert_eq!(agent.send(1, &["shell", "noise", "noise"]).await, Answer::Ack(3));
+        assert_eq!(
+            agent.send(1, &["shell", "noise", "noise"]).await,
+            Answer::Ack(3)
+        );
         let (alert, _) = next_event(&mut stream, "alert").await;
         assert_eq!(alert["rule"], "shell");
         let open = get(&other, "/api/v1/findings?status=open&sort=alerts").await;
-        assert_eq!((&open["total"], &open["findings"][0]["alerts"]), (&json!(2), &json!(2)), "{open}");
+        assert_eq!(
+            (&open["total"], &open["findings"][0]["alerts"]),
+            (&json!(2), &json!(2)),
+            "{open}"
+        );
 
         let fingerprint = &open["findings"][0]["fingerprint"];
-        let status =
-            json!({"fingerprints": [fingerprint], "status": "resolved", "classification": "benign", "note": "backup"});
-        let set = analyst.post(format!("{one}/api/v1/findings/status")).json(&status).send().await.unwrap();
+        let status = json!({"fingerprints": [fingerprint], "status": "resolved", "classification": "benign", "note": "backup"});
+        let set = analyst
+            .post(format!("{one}/api/v1/findings/status"))
+            .json(&status)
+            .send()
+            .await
+            .unwrap();
         assert_eq!(set.status(), StatusCode::OK);
         let resolved = get(&other, "/api/v1/findings?status=resolved").await;
-        assert_eq!((&resolved["total"], &resolved["findings"][0]["owner"]), (&json!(1), &json!("ada")));
+        assert_eq!(
+            (&resolved["total"], &resolved["findings"][0]["owner"]),
+            (&json!(1), &json!("ada"))
+        );
         let id = loop {
             let (finding, id) = next_event(&mut stream, "finding").await;
             if finding["status"] == "resolved" {
@@ -188,8 +301,14 @@ fn findings_and_streams_continue_on_another_member() {
         let next = bench.settle().await;
         let mut agent = Agent::connect(&bench, next, "web-2").await.unwrap();
         assert_eq!(agent.send(1, &["after failover"]).await, Answer::Ack(1));
-        let stream = analyst.get(format!("{other}/api/v1/stream")).header("last-event-id", id).send();
+        let stream = analyst
+            .get(format!("{other}/api/v1/stream"))
+            .header("last-event-id", id)
+            .send();
         let (alert, _) = next_event(&mut stream.await.unwrap(), "alert").await;
-        assert_eq!(alert["rule"], "after failover", "earlier events are not sent again");
+        assert_eq!(
+            alert["rule"], "after failover",
+            "earlier events are not sent again"
+        );
     });
 }

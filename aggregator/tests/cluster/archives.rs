@@ -69,14 +69,20 @@ impl Receiver for TestArchive {
 }
 
 impl Archive for TestArchive {
-    fn store<'a>(&'a self, alerts: &'a [ArchiveAlert]) -> BoxFuture<'a, Result<Vec<RejectedAlert>, DeliveryError>> {
+    fn store<'a>(
+        &'a self,
+        alerts: &'a [ArchiveAlert],
+    ) -> BoxFuture<'a, Result<Vec<RejectedAlert>, DeliveryError>> {
         async move {
             let behaviour = {
                 let mut content = self.0.lock().unwrap();
                 content.requests += 1;
                 if content.behaviour != Behaviour::Fail {
                     for alert in alerts {
-                        *content.stored.entry(alert.alert_id.to_string()).or_default() += 1;
+                        *content
+                            .stored
+                            .entry(alert.alert_id.to_string())
+                            .or_default() += 1;
                     }
                 }
                 content.behaviour
@@ -84,7 +90,11 @@ impl Archive for TestArchive {
             match behaviour {
                 Behaviour::Fail => {
                     let source = anyhow::anyhow!("connection refused");
-                    Err(DeliveryError::Retryable { after: None, may_have_arrived: false, source })
+                    Err(DeliveryError::Retryable {
+                        after: None,
+                        may_have_arrived: false,
+                        source,
+                    })
                 }
                 Behaviour::Hang => std::future::pending().await,
                 Behaviour::Store => Ok(Vec::new()),
@@ -106,13 +116,22 @@ fn archive_has_every_alert_after_an_outage_and_a_failed_leader() {
         let mut agent = Agent::connect(&bench, leader, "web-1").await.unwrap();
         // Archives also receive duplicates.
         assert_eq!(agent.send(1, &["shell"; 20]).await, Answer::Ack(20));
-        wait_until("a failed attempt", || (archive.requests() > 0).then_some(())).await;
+        wait_until("a failed attempt", || {
+            (archive.requests() > 0).then_some(())
+        })
+        .await;
         archive.set(Behaviour::Store);
-        wait_until("the archive to catch up", || (archive.stored().len() == 20).then_some(())).await;
+        wait_until("the archive to catch up", || {
+            (archive.stored().len() == 20).then_some(())
+        })
+        .await;
 
         archive.set(Behaviour::Hang);
         assert_eq!(agent.send(21, &["read"; 10]).await, Answer::Ack(30));
-        wait_until("a batch without response", || (archive.requests() > 0).then_some(())).await;
+        wait_until("a batch without response", || {
+            (archive.requests() > 0).then_some(())
+        })
+        .await;
         bench.kill(leader);
         archive.set(Behaviour::Store);
         let next = bench.leader().await;
@@ -120,14 +139,20 @@ fn archive_has_every_alert_after_an_outage_and_a_failed_leader() {
         assert_eq!(agent.send(31, &["write"; 10]).await, Answer::Ack(40));
 
         let progress = wait_until("the cursor", || {
-            let progress = bench.node(next).cluster.read(|state| state.archives().get("audit").copied());
+            let progress = bench
+                .node(next)
+                .cluster
+                .read(|state| state.archives().get("audit").copied());
             progress.filter(|progress| progress.lag(40) == 0)
         })
         .await;
         assert_eq!((progress.archived, progress.missed), (40, 0));
         let stored = archive.stored();
         assert_eq!(stored.len(), 40);
-        assert!(stored.values().filter(|times| **times > 1).count() <= 10, "only one batch is repeated: {stored:?}");
+        assert!(
+            stored.values().filter(|times| **times > 1).count() <= 10,
+            "only one batch is repeated: {stored:?}"
+        );
     });
 }
 
@@ -135,7 +160,11 @@ fn archive_has_every_alert_after_an_outage_and_a_failed_leader() {
 #[test]
 fn all_members_are_replaced_under_load_while_the_archive_is_down() {
     run(async {
-        let mut bench = Bench::new(3).with_triggers(SnapshotTriggers { entries: 10, bytes: u64::MAX, bytes_kept: 0 });
+        let mut bench = Bench::new(3).with_triggers(SnapshotTriggers {
+            entries: 10,
+            bytes: u64::MAX,
+            bytes_kept: 0,
+        });
         let archive = TestArchive::default();
         for id in bench.ids() {
             bench.start_with(id, archive.receivers()).await;
@@ -161,23 +190,52 @@ fn all_members_are_replaced_under_load_while_the_archive_is_down() {
             let replace = async {
                 bench.leader().await;
                 let new = bench.add_with(members[0], archive.receivers()).await;
-                bench.operate(members[0], Operation::Replace { old, new, force: false }).await;
+                bench
+                    .operate(
+                        members[0],
+                        Operation::Replace {
+                            old,
+                            new,
+                            force: false,
+                        },
+                    )
+                    .await;
                 new
             };
             let (new, ()) = tokio::join!(replace, send(20));
             members.push(new);
-            wait_until("the copy", || (stats(&bench, new).totals.records == acked).then_some(())).await;
-            assert!(stats(&bench, new).dropped_records > 0, "the log still had all alerts");
+            wait_until("the copy", || {
+                (stats(&bench, new).totals.records == acked).then_some(())
+            })
+            .await;
+            assert!(
+                stats(&bench, new).dropped_records > 0,
+                "the log still had all alerts"
+            );
         }
         archive.set(Behaviour::Store);
         let leader = bench.leader().await;
-        let progress = || bench.node(leader).cluster.read(|state| state.archives().get("audit").copied());
-        wait_until("the archive", || progress().filter(|progress| progress.archived == acked)).await;
+        let progress = || {
+            bench
+                .node(leader)
+                .cluster
+                .read(|state| state.archives().get("audit").copied())
+        };
+        wait_until("the archive", || {
+            progress().filter(|progress| progress.archived == acked)
+        })
+        .await;
         let stored = archive.stored();
         assert!(stored.len() as u64 == acked && stored.values().all(|count| *count == 1));
         for id in members {
             let history = bench.node(id).history.as_ref().unwrap().backend();
-            let (mut query, mut found) = (Query { limit: 500, ..Query::default() }, Vec::new());
+            let (mut query, mut found) = (
+                Query {
+                    limit: 500,
+                    ..Query::default()
+                },
+                Vec::new(),
+            );
             while found.is_empty() || query.cursor.is_some() {
                 let page = history.query(&query).unwrap();
                 assert_eq!(page.missing, None);
@@ -185,7 +243,11 @@ fn all_members_are_replaced_under_load_while_the_archive_is_down() {
                 query.cursor = page.next_cursor;
             }
             found.sort();
-            assert!(found.iter().eq(stored.keys()), "node {id} has {} of {acked} alerts", found.len());
+            assert!(
+                found.iter().eq(stored.keys()),
+                "node {id} has {} of {acked} alerts",
+                found.len()
+            );
         }
     });
 }
@@ -196,21 +258,42 @@ fn last_member_with_the_whole_history_is_not_removed() {
     run(async {
         let mut bench = Bench::new(3);
         for id in bench.ids() {
-            bench.start_with(id, TestArchive::default().receivers()).await;
+            bench
+                .start_with(id, TestArchive::default().receivers())
+                .await;
         }
         let leader = bench.leader().await;
         let node = bench.ids().into_iter().find(|id| *id != leader).unwrap();
         let received_at = tiercel_raft::wall_clock();
         let lose = |id, number| {
-            let latest = ArchiveCursor { received_at, log_index: 99 + number, offset: 0, number };
+            let latest = ArchiveCursor {
+                received_at,
+                log_index: 99 + number,
+                offset: 0,
+                number,
+            };
             bench.node(id).history.as_ref().unwrap().skip_to(latest);
         };
         let remove = Operation::Remove { node, force: false };
-        bench.ids().into_iter().filter(|id| *id != node).for_each(|id| lose(id, 100));
+        bench
+            .ids()
+            .into_iter()
+            .filter(|id| *id != node)
+            .for_each(|id| lose(id, 100));
         for lost in [0, 99] {
             lose(node, lost);
-            let error = bench.node(leader).cluster.operate(&ada(), remove.clone()).await.unwrap_err();
-            assert!(error.to_string().contains("has alerts that no remaining voter has copied yet"), "{error}");
+            let error = bench
+                .node(leader)
+                .cluster
+                .operate(&ada(), remove.clone())
+                .await
+                .unwrap_err();
+            assert!(
+                error
+                    .to_string()
+                    .contains("has alerts that no remaining voter has copied yet"),
+                "{error}"
+            );
         }
         // Alerts that no member has are no reason to keep one.
         lose(node, 100);

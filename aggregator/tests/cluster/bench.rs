@@ -18,8 +18,8 @@ use tiercel_history::{History, Retention};
 use tiercel_notify::Receivers;
 use tiercel_ports::free_address;
 use tiercel_raft::{
-    Cluster, ClusterConfig, Leadership, Losses, Member, NodeId, Operation, RestoreError, RestoreOptions,
-    RestoreSummary, SnapshotTriggers,
+    Cluster, ClusterConfig, Leadership, Losses, Member, NodeId, Operation, RestoreError,
+    RestoreOptions, RestoreSummary, SnapshotTriggers,
 };
 use tiercel_state::{AlertSink, Author, AuthorKind, PendingPolicy, Policy, Record, Route, State};
 use tiercel_tls::{ClientRole, Credentials, Role, TlsFiles};
@@ -78,7 +78,10 @@ pub(crate) struct Node {
 impl Drop for Node {
     fn drop(&mut self) {
         self.stop.cancel();
-        self.runtime.take().into_iter().for_each(Runtime::shutdown_background);
+        self.runtime
+            .take()
+            .into_iter()
+            .for_each(Runtime::shutdown_background);
     }
 }
 
@@ -93,7 +96,8 @@ impl Bench {
     /// Prepares a cluster with this number of nodes, without starting them.
     pub(crate) fn new(nodes: u64) -> Self {
         let folder = tempfile::tempdir().unwrap();
-        let authority = Ca::create(DEFAULT_TRUST_DOMAIN, Validity::days(SystemTime::now(), 2)).unwrap();
+        let authority =
+            Ca::create(DEFAULT_TRUST_DOMAIN, Validity::days(SystemTime::now(), 2)).unwrap();
         authority.save(folder.path()).unwrap();
         let members = (1..=nodes).map(|id| (id, new_member())).collect();
         let triggers = SnapshotTriggers::default();
@@ -127,7 +131,10 @@ impl Bench {
         self.settle().await;
         // A cluster that stops before it has an ID cannot be identified later.
         let has_name = |node: &Node| node.cluster.read(State::cluster_id).is_some();
-        wait_until("all to know the name of the cluster", || self.nodes.values().all(has_name).then_some(())).await;
+        wait_until("all to know the name of the cluster", || {
+            self.nodes.values().all(has_name).then_some(())
+        })
+        .await;
     }
 
     /// Waits until all running nodes agree on the leader, and returns it.
@@ -138,7 +145,10 @@ impl Bench {
             Leadership::Elsewhere { node, .. } => node == leader,
             Leadership::Nowhere => false,
         };
-        wait_until("all to know the leader", || self.nodes.iter().all(knows).then_some(leader)).await
+        wait_until("all to know the leader", || {
+            self.nodes.iter().all(knows).then_some(leader)
+        })
+        .await
     }
 
     /// Starts a node on its data folder.
@@ -161,7 +171,8 @@ impl Bench {
     pub(crate) async fn start_with_file(&mut self, id: NodeId) {
         let file = self.config_file(id);
         let config = Config::load(&file).unwrap();
-        self.start_node(id, CurrentConfig::new(config.shared.clone())).await;
+        self.start_node(id, CurrentConfig::new(config.shared.clone()))
+            .await;
         let node = self.node(id);
         let _entered = node.runtime.as_ref().unwrap().enter();
         sync::start(&node.cluster, node.config(), &config, &file, &node.stop).unwrap();
@@ -177,8 +188,14 @@ impl Bench {
             std::fs::create_dir_all(self.data(id)).unwrap();
             Arc::new(History::open(&self.data(id), Retention::default()).unwrap())
         });
-        let sink: Arc<dyn AlertSink> = history.clone().map_or_else(|| Arc::new(NoSink) as _, |history| history as _);
-        let runtime = Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
+        let sink: Arc<dyn AlertSink> = history
+            .clone()
+            .map_or_else(|| Arc::new(NoSink) as _, |history| history as _);
+        let runtime = Builder::new_multi_thread()
+            .worker_threads(2)
+            .enable_all()
+            .build()
+            .unwrap();
         let credentials = self.credentials(Role::Aggregator, &format!("aggregator-{id}"));
         let config = self.config(id);
         let cluster = {
@@ -207,24 +224,55 @@ impl Bench {
                 Arc::new(submitter.clone()),
                 {
                     let history = history.as_ref().map(Arc::downgrade).unwrap_or_default();
-                    Arc::new(move |request| history.upgrade().ok_or("it has no history")?.respond(request))
+                    Arc::new(move |request| {
+                        history
+                            .upgrade()
+                            .ok_or("it has no history")?
+                            .respond(request)
+                    })
                 },
             );
             let [certificate, key] = ["ca.pem", "ca.key"].map(|name| self.folder.path().join(name));
-            let files = KeyPairFiles { certificate: certificate.clone(), key };
-            let ca = Some(Arc::new(AgentCa::load(&files, certificate, DEFAULT_TRUST_DOMAIN).unwrap()));
-            drop(ingest::serve(submitter.clone(), listener(&member.ingest), &credentials, ca, stop.clone()));
+            let files = KeyPairFiles {
+                certificate: certificate.clone(),
+                key,
+            };
+            let ca = Some(Arc::new(
+                AgentCa::load(&files, certificate, DEFAULT_TRUST_DOMAIN).unwrap(),
+            ));
+            drop(ingest::serve(
+                submitter.clone(),
+                listener(&member.ingest),
+                &credentials,
+                ca,
+                stop.clone(),
+            ));
             agents::start(cluster.clone(), submitter.clone(), stop.clone());
         }
         if let Some(history) = &history {
             let _entered = runtime.enter();
             let replica = history.replica(tiercel_aggregator::history::Peers(cluster.clone()));
-            tiercel_aggregator::history::start(cluster.clone(), replica.clone(), Duration::from_secs(1), stop.clone());
+            tiercel_aggregator::history::start(
+                cluster.clone(),
+                replica.clone(),
+                Duration::from_secs(1),
+                stop.clone(),
+            );
             archives::start(cluster.clone(), replica, current.clone());
         }
         let dispatch = dispatch::start(cluster.clone(), current);
-        self.nodes
-            .insert(id, Node { cluster, dispatch, credentials, submitter, history, stop, runtime: Some(runtime) });
+        self.nodes.insert(
+            id,
+            Node {
+                cluster,
+                dispatch,
+                credentials,
+                submitter,
+                history,
+                stop,
+                runtime: Some(runtime),
+            },
+        );
     }
 
     /// Adds a learner through a running node: creates a join token, joins with it and starts the new node.
@@ -237,11 +285,27 @@ impl Bench {
         let name = format!("aggregator-{expected}");
         let member = new_member();
         let Member { raft, ingest, .. } = member.clone();
-        let add = Operation::Add { name: name.clone(), raft, ingest };
-        let token = self.node(through).cluster.operate(&ada(), add).await.unwrap().token.unwrap();
+        let add = Operation::Add {
+            name: name.clone(),
+            raft,
+            ingest,
+        };
+        let token = self
+            .node(through)
+            .cluster
+            .operate(&ada(), add)
+            .await
+            .unwrap()
+            .token
+            .unwrap();
         assert_eq!(token.node, expected, "ids go up and are never given twice");
-        let node =
-            tiercel_raft::join(&self.data(expected), &token, &self.credentials(Role::Aggregator, &name)).await.unwrap();
+        let node = tiercel_raft::join(
+            &self.data(expected),
+            &token,
+            &self.credentials(Role::Aggregator, &name),
+        )
+        .await
+        .unwrap();
         self.members.insert(node, member);
         self.joined.insert(node);
         self.start_with(node, receivers).await;
@@ -252,7 +316,12 @@ impl Bench {
     pub(crate) async fn operate(&self, through: NodeId, operation: Operation) -> String {
         let since = Instant::now();
         loop {
-            match self.node(through).cluster.operate(&ada(), operation.clone()).await {
+            match self
+                .node(through)
+                .cluster
+                .operate(&ada(), operation.clone())
+                .await
+            {
                 Ok(outcome) => return outcome.message,
                 Err(error) => assert!(since.elapsed() < TIMEOUT_MAX, "{operation:?}: {error:?}"),
             }
@@ -272,7 +341,9 @@ impl Bench {
         std::fs::write(&trusted, format!("{}{old}", next.certificate_pem())).unwrap();
         self.refresh_credentials();
         for id in self.nodes.keys() {
-            let certificate = self.tls_files(Role::Aggregator, &format!("aggregator-{id}")).certificate;
+            let certificate = self
+                .tls_files(Role::Aggregator, &format!("aggregator-{id}"))
+                .certificate;
             tiercel_certs::renew(&next, &certificate, Names::default(), validity).unwrap();
         }
         self.refresh_credentials();
@@ -296,8 +367,16 @@ impl Bench {
         }
         let file = self.folder.path().join("backup");
         std::fs::write(&file, backup).unwrap();
-        let member = Member { name: format!("aggregator-{node}"), ..self.members[&node].clone() };
-        let options = RestoreOptions { data: self.data(node), node, member, author: ada() };
+        let member = Member {
+            name: format!("aggregator-{node}"),
+            ..self.members[&node].clone()
+        };
+        let options = RestoreOptions {
+            data: self.data(node),
+            node,
+            member,
+            author: ada(),
+        };
         tiercel_raft::restore(&options, &file, pending).unwrap();
     }
 
@@ -318,7 +397,8 @@ impl Bench {
         without: &[NodeId],
         log: bool,
     ) -> Result<RestoreSummary, RestoreError> {
-        self.try_recover_as(&format!("aggregator-{node}"), node, without, log).await
+        self.try_recover_as(&format!("aggregator-{node}"), node, without, log)
+            .await
     }
 
     /// Like [`Self::try_recover`], with the certificate of this name.
@@ -329,10 +409,21 @@ impl Bench {
         without: &[NodeId],
         log: bool,
     ) -> Result<RestoreSummary, RestoreError> {
-        let member = Member { name: name.to_owned(), ..self.members[&node].clone() };
-        let options = RestoreOptions { data: self.data(node), node, member, author: ada() };
+        let member = Member {
+            name: name.to_owned(),
+            ..self.members[&node].clone()
+        };
+        let options = RestoreOptions {
+            data: self.data(node),
+            node,
+            member,
+            author: ada(),
+        };
         let credentials = self.credentials(Role::Aggregator, name);
-        let losses = Losses { members: without.iter().copied().collect(), log };
+        let losses = Losses {
+            members: without.iter().copied().collect(),
+            log,
+        };
         tiercel_raft::recover(&options, &losses, &credentials, Arc::new(NoSink)).await
     }
 
@@ -340,9 +431,15 @@ impl Bench {
     /// from a wrong state.
     pub(crate) fn falsify_snapshot(&self, id: NodeId, text: &[u8], other: &[u8]) {
         let folder = self.snapshots(id);
-        let name = files(&folder).into_iter().find(|name| name.ends_with(".snapshot")).unwrap();
+        let name = files(&folder)
+            .into_iter()
+            .find(|name| name.ends_with(".snapshot"))
+            .unwrap();
         let mut bytes = std::fs::read(folder.join(&name)).unwrap();
-        let place = bytes.windows(text.len()).position(|window| window == text).unwrap();
+        let place = bytes
+            .windows(text.len())
+            .position(|window| window == text)
+            .unwrap();
         bytes[place..place + text.len()].copy_from_slice(other);
         let checksum = crc32fast::hash(&bytes[12..]);
         bytes[8..12].copy_from_slice(&checksum.to_be_bytes());
@@ -361,13 +458,21 @@ impl Bench {
         node.submitter.drain().await;
         node.dispatch.shutdown().await;
         let cluster = node.cluster.clone();
-        node.runtime.as_ref().unwrap().spawn(async move { cluster.stop().await }).await.unwrap();
+        node.runtime
+            .as_ref()
+            .unwrap()
+            .spawn(async move { cluster.stop().await })
+            .await
+            .unwrap();
     }
 
     /// Deletes the data of a stopped node.
     pub(crate) async fn wipe(&self, id: NodeId) {
         let data = self.data(id);
-        wait_until("the folder to be free", || std::fs::remove_dir_all(&data).ok()).await;
+        wait_until("the folder to be free", || {
+            std::fs::remove_dir_all(&data).ok()
+        })
+        .await;
     }
 
     /// Returns a running node.
@@ -399,8 +504,13 @@ impl Bench {
 
     /// Waits until a running node is leader and has a quorum.
     pub(crate) async fn leader(&self) -> NodeId {
-        wait_until("a leader", || self.nodes.iter().find(|(_, node)| node.cluster.leads().is_ok()).map(|(id, _)| *id))
-            .await
+        wait_until("a leader", || {
+            self.nodes
+                .iter()
+                .find(|(_, node)| node.cluster.leads().is_ok())
+                .map(|(id, _)| *id)
+        })
+        .await
     }
 
     /// Waits until all running nodes have applied the same state, and returns it encoded.
@@ -422,7 +532,10 @@ impl Bench {
     pub(crate) fn client(&self, client_role: ClientRole, name: &str) -> Credentials {
         let (folder, role) = (self.folder.path(), Role::Client);
         let request = request(role, name);
-        let issued = Ca::load(folder).unwrap().issue_with_role(&request, client_role).unwrap();
+        let issued = Ca::load(folder)
+            .unwrap()
+            .issue_with_role(&request, client_role)
+            .unwrap();
         issued.save(folder, role, name).unwrap();
         self.credentials(role, name)
     }
@@ -431,16 +544,29 @@ impl Bench {
         let folder = self.folder.path();
         let pair = KeyPairFiles::of(folder, role, name);
         if !pair.certificate.exists() {
-            Ca::load(folder).unwrap().issue(&request(role, name)).unwrap().save(folder, role, name).unwrap();
+            Ca::load(folder)
+                .unwrap()
+                .issue(&request(role, name))
+                .unwrap()
+                .save(folder, role, name)
+                .unwrap();
         }
-        TlsFiles { ca: folder.join("ca.pem"), certificate: pair.certificate, key: pair.key }
+        TlsFiles {
+            ca: folder.join("ca.pem"),
+            certificate: pair.certificate,
+            key: pair.key,
+        }
     }
 
     fn config(&self, id: NodeId) -> ClusterConfig {
         ClusterConfig {
             node: id,
             data: self.data(id),
-            members: if self.joined.contains(&id) { BTreeMap::new() } else { self.founders() },
+            members: if self.joined.contains(&id) {
+                BTreeMap::new()
+            } else {
+                self.founders()
+            },
             bootstrap: !self.joined.contains(&id),
             heartbeat: self.heartbeat,
             election_timeout_min: self.election_timeout.start,
@@ -452,7 +578,11 @@ impl Bench {
 
     fn founders(&self) -> BTreeMap<NodeId, Member> {
         let is_founder = |id: &NodeId| !self.joined.contains(id);
-        self.members.iter().filter(|(id, _)| is_founder(id)).map(|(id, member)| (*id, member.clone())).collect()
+        self.members
+            .iter()
+            .filter(|(id, _)| is_founder(id))
+            .map(|(id, member)| (*id, member.clone()))
+            .collect()
     }
 
     fn data(&self, id: NodeId) -> PathBuf {
@@ -479,13 +609,24 @@ impl Node {
 
 /// Runs a test in a runtime that supports actors.
 pub(crate) fn run(test: impl Future<Output = ()>) {
-    drop(tracing_subscriber::fmt().with_env_filter("warn,openraft=off").with_test_writer().try_init());
+    drop(
+        tracing_subscriber::fmt()
+            .with_env_filter("warn,openraft=off")
+            .with_test_writer()
+            .try_init(),
+    );
     actix::System::new().block_on(test);
 }
 
 fn request(role: Role, name: &str) -> Request {
     let validity = Validity::days(SystemTime::now(), 2);
-    Request { role, name: name.to_owned(), dns_names: Vec::new(), addresses: Vec::new(), validity }
+    Request {
+        role,
+        name: name.to_owned(),
+        dns_names: Vec::new(),
+        addresses: Vec::new(),
+        validity,
+    }
 }
 
 /// Polls until `read_state` returns a value, and fails after [`TIMEOUT_MAX`].
@@ -503,7 +644,9 @@ pub(crate) async fn wait_until<T>(what: &str, mut read_state: impl FnMut() -> Op
 /// Lists the files in a folder.
 pub(crate) fn files(folder: &Path) -> Vec<String> {
     let entries = std::fs::read_dir(folder).unwrap();
-    entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect()
+    entries
+        .map(|entry| entry.unwrap().file_name().into_string().unwrap())
+        .collect()
 }
 
 /// Returns a member with unused addresses.
@@ -530,10 +673,17 @@ fn slow_listener(address: &str, round_trip: Duration) -> tokio::net::TcpListener
             tokio::spawn(async move {
                 // The handshake of TCP.
                 tokio::time::sleep(round_trip).await;
-                let Ok(server) = tokio::net::TcpStream::connect(target).await else { return };
-                [&client, &server].iter().for_each(|socket| drop(socket.set_nodelay(true)));
+                let Ok(server) = tokio::net::TcpStream::connect(target).await else {
+                    return;
+                };
+                [&client, &server]
+                    .iter()
+                    .for_each(|socket| drop(socket.set_nodelay(true)));
                 let (client, server) = (client.into_split(), server.into_split());
-                tokio::join!(delay(client.0, server.1, round_trip / 2), delay(server.0, client.1, round_trip / 2));
+                tokio::join!(
+                    delay(client.0, server.1, round_trip / 2),
+                    delay(server.0, client.1, round_trip / 2)
+                );
             });
         }
     });
@@ -545,7 +695,10 @@ async fn delay(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, time: Duration) 
     tokio::spawn(async move {
         let mut part = Vec::with_capacity(1 << 16);
         while from.read_buf(&mut part).await.is_ok_and(|bytes| bytes > 0)
-            && sender.send((Instant::now() + time, part.split_off(0))).await.is_ok()
+            && sender
+                .send((Instant::now() + time, part.split_off(0)))
+                .await
+                .is_ok()
         {}
     });
     while let Some((due, part)) = parts.recv().await {

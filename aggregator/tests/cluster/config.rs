@@ -32,11 +32,15 @@ async fn agreed(bench: &Bench, nodes: &[u64], receiver: &str) -> u64 {
     wait_until(receiver, || {
         let versions = nodes.iter().map(|node| {
             let current = bench.node(*node).config();
-            (current.status().version, current.get().route.receiver.to_string())
+            (
+                current.status().version,
+                current.get().route.receiver.to_string(),
+            )
         });
         let versions: Vec<_> = versions.collect();
         let (version, used) = versions[0].clone();
-        (version > 0 && used == receiver && versions.iter().all(|other| *other == versions[0])).then_some(version)
+        (version > 0 && used == receiver && versions.iter().all(|other| *other == versions[0]))
+            .then_some(version)
     })
     .await
 }
@@ -56,7 +60,12 @@ async fn started(receiver: &str) -> (Bench, u64, u64) {
 
 async fn post(client: &Client, url: &str, text: &str, dry_run: bool) -> (StatusCode, Value) {
     let body = json!({"text": text, "file": "new.yaml", "dry_run": dry_run});
-    let response = client.post(format!("{url}/api/v1/config")).json(&body).send().await.unwrap();
+    let response = client
+        .post(format!("{url}/api/v1/config"))
+        .json(&body)
+        .send()
+        .await
+        .unwrap();
     (response.status(), response.json().await.unwrap())
 }
 
@@ -71,12 +80,19 @@ fn members_use_the_latest_change_of_a_file_or_user() {
         write(&bench, leader, "second");
 
         // A faulty file changes nothing, and says why.
-        let faulty =
-            std::fs::read_to_string(bench.config_file(follower)).unwrap().replace("{receiver: s", "{receiver: z");
+        let faulty = std::fs::read_to_string(bench.config_file(follower))
+            .unwrap()
+            .replace("{receiver: s", "{receiver: z");
         std::fs::write(bench.config_file(follower), faulty).unwrap();
-        let errors = || Some(bench.node(follower).config().status().file_errors.clone()).filter(|it| !it.is_empty());
+        let errors = || {
+            Some(bench.node(follower).config().status().file_errors.clone())
+                .filter(|it| !it.is_empty())
+        };
         let errors = wait_until("the error", errors).await;
-        assert!(errors[0].contains(".yaml:3:19: unknown receiver `zecond`"), "{errors:?}");
+        assert!(
+            errors[0].contains(".yaml:3:19: unknown receiver `zecond`"),
+            "{errors:?}"
+        );
         assert_eq!(agreed(&bench, &all, "second").await, 2);
         write(&bench, follower, "second");
 
@@ -84,37 +100,71 @@ fn members_use_the_latest_change_of_a_file_or_user() {
         let url = serve(&bench, follower);
         let admin = client(&bench, ClientRole::Admin, "ada");
         let third = config("third", &directory.path().join("third"));
-        let (status, error) = post(&admin, &url, &third.replace("{receiver: t", "{receiver: "), false).await;
+        let (status, error) = post(
+            &admin,
+            &url,
+            &third.replace("{receiver: t", "{receiver: "),
+            false,
+        )
+        .await;
         let message = error["error"]["message"].as_str().unwrap();
-        assert!(status == StatusCode::BAD_REQUEST && message.contains("new.yaml:3:19"), "{message}");
+        assert!(
+            status == StatusCode::BAD_REQUEST && message.contains("new.yaml:3:19"),
+            "{message}"
+        );
         let (_, change) = post(&admin, &url, &third, true).await;
-        assert_eq!((change["version"].as_u64(), change["changes"][0].as_str()), (Some(2), Some("receivers[second]")));
+        assert_eq!(
+            (change["version"].as_u64(), change["changes"][0].as_str()),
+            (Some(2), Some("receivers[second]"))
+        );
         post(&admin, &url, &third, false).await;
         assert_eq!(agreed(&bench, &all, "third").await, 3);
 
         // A member that was off and still has an earlier file adopts the version of the cluster.
-        let late = all.iter().copied().find(|id| ![leader, follower].contains(id)).unwrap();
+        let late = all
+            .iter()
+            .copied()
+            .find(|id| ![leader, follower].contains(id))
+            .unwrap();
         bench.stop(late).await;
         write(&bench, late, "second");
         bench.start_with_file(late).await;
         assert_eq!(agreed(&bench, &all, "third").await, 3);
         wait_until("its file", || {
-            bench.node(late).cluster.read(|state| state.config().is_outdated(late)).then_some(())
+            bench
+                .node(late)
+                .cluster
+                .read(|state| state.config().is_outdated(late))
+                .then_some(())
         })
         .await;
 
         // A rollback applies the text of an earlier version.
         let get = async |path: &str| -> Value {
-            admin.get(format!("{url}{path}")).send().await.unwrap().json().await.unwrap()
+            admin
+                .get(format!("{url}{path}"))
+                .send()
+                .await
+                .unwrap()
+                .json()
+                .await
+                .unwrap()
         };
         let second = get("/api/v1/config?version=2").await;
         post(&admin, &url, second["text"].as_str().unwrap(), false).await;
         assert_eq!(agreed(&bench, &all, "second").await, 4);
         let versions = get("/api/v1/config/versions").await;
-        let authors: Vec<_> =
-            versions["versions"].as_array().unwrap().iter().map(|it| it["author"].as_str().unwrap()).collect();
+        let authors: Vec<_> = versions["versions"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .map(|it| it["author"].as_str().unwrap())
+            .collect();
         let file_of = |node: u64| format!("member aggregator-{node}");
-        assert_eq!(authors, ["ada", "ada", &file_of(follower), &file_of(leader)]);
+        assert_eq!(
+            authors,
+            ["ada", "ada", &file_of(follower), &file_of(leader)]
+        );
         let audit = get("/api/v1/audit").await;
         assert_eq!(audit["entries"][0]["action"], "apply configuration");
         bench.agreed_state().await;
@@ -133,17 +183,31 @@ fn each_alert_is_notified_by_one_version() {
         // Until some alerts were sent after the change.
         let mut rest = 10;
         while rest > 0 {
-            let rules: Vec<String> = (0..BATCH).map(|number| format!("rule {}", sent + number)).collect();
+            let rules: Vec<String> = (0..BATCH)
+                .map(|number| format!("rule {}", sent + number))
+                .collect();
             let rules: Vec<&str> = rules.iter().map(String::as_str).collect();
-            assert_eq!(agent.send(sent + 1, &rules).await, Answer::Ack(sent + BATCH));
+            assert_eq!(
+                agent.send(sent + 1, &rules).await,
+                Answer::Ack(sent + BATCH)
+            );
             sent += BATCH;
             rest -= u64::from(&*bench.node(leader).config().get().route.receiver == "after");
             tokio::time::sleep(std::time::Duration::from_millis(50)).await;
         }
-        wait_until("all deliveries", || (bench.node(leader).cluster.counters().delivered == sent).then_some(())).await;
+        wait_until("all deliveries", || {
+            (bench.node(leader).cluster.counters().delivered == sent).then_some(())
+        })
+        .await;
         let rules = |receiver: &str| -> Vec<String> {
-            let text = std::fs::read_to_string(bench.config_file(leader).with_file_name(receiver)).unwrap();
-            let rule = |line: &str| serde_json::from_str::<Value>(line).unwrap()["rule"].as_str().unwrap().to_owned();
+            let text = std::fs::read_to_string(bench.config_file(leader).with_file_name(receiver))
+                .unwrap();
+            let rule = |line: &str| {
+                serde_json::from_str::<Value>(line).unwrap()["rule"]
+                    .as_str()
+                    .unwrap()
+                    .to_owned()
+            };
             text.lines().map(rule).collect()
         };
         let (before, after) = (rules("before"), rules("after"));

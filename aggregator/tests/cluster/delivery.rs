@@ -10,8 +10,16 @@ use crate::agent::{Agent, Answer};
 use crate::bench::{Bench, run, wait_until};
 use crate::receiver::{Behaviour, Receiver};
 
-async fn counters_when(bench: &Bench, node: u64, what: &str, holds: impl Fn(&Counters) -> bool) -> Counters {
-    let counters = wait_until(what, || Some(bench.node(node).cluster.counters()).filter(&holds)).await;
+async fn counters_when(
+    bench: &Bench,
+    node: u64,
+    what: &str,
+    holds: impl Fn(&Counters) -> bool,
+) -> Counters {
+    let counters = wait_until(what, || {
+        Some(bench.node(node).cluster.counters()).filter(&holds)
+    })
+    .await;
     assert_eq!(bench.node(node).cluster.read(State::imbalance), 0);
     counters
 }
@@ -24,13 +32,32 @@ fn notification_arrives_once_and_is_recorded() {
         bench.start_with(1, receiver.receivers()).await;
         bench.leader().await;
         let mut agent = Agent::connect(&bench, 1, "web-1").await.unwrap();
-        assert_eq!(agent.send(1, &["shell", "shell", "read"]).await, Answer::Ack(3));
+        assert_eq!(
+            agent.send(1, &["shell", "shell", "read"]).await,
+            Answer::Ack(3)
+        );
         let counters = counters_when(&bench, 1, "two deliveries", |sums| sums.delivered == 2).await;
-        assert_eq!((counters.notifications, counters.attempts, counters.duplicates), (2, 2, 1));
+        assert_eq!(
+            (
+                counters.notifications,
+                counters.attempts,
+                counters.duplicates
+            ),
+            (2, 2, 1)
+        );
         let seen = receiver.seen();
         assert_eq!(seen.len(), 2);
-        let Content::Finding(finding) = &seen[0].content else { panic!("a finding") };
-        assert_eq!((&*finding.alert.rule, seen[0].attempt, seen[0].possible_duplicate), ("shell", 1, false));
+        let Content::Finding(finding) = &seen[0].content else {
+            panic!("a finding")
+        };
+        assert_eq!(
+            (
+                &*finding.alert.rule,
+                seen[0].attempt,
+                seen[0].possible_duplicate
+            ),
+            ("shell", 1, false)
+        );
         assert_eq!(finding.duplicates, 1);
         assert_ne!(seen[0].key, seen[1].key);
     });
@@ -47,9 +74,22 @@ fn failure_and_rejection_are_repeated_while_the_receiver_accepts_nothing() {
         assert_eq!(agent.send(1, &["first"]).await, Answer::Ack(1));
         let counters = counters_when(&bench, 1, "the delivery", |sums| sums.delivered == 1).await;
         assert_eq!((counters.retries, counters.failed_total()), (2, 0));
-        let seen: Vec<_> = receiver.seen().iter().map(|seen| (seen.attempt, seen.possible_duplicate)).collect();
-        assert_eq!(seen, [(1, false), (2, false), (3, false)], "a known failure is no possible repeat");
-        assert!(receiver.seen().iter().all(|seen| seen.id == receiver.seen()[0].id));
+        let seen: Vec<_> = receiver
+            .seen()
+            .iter()
+            .map(|seen| (seen.attempt, seen.possible_duplicate))
+            .collect();
+        assert_eq!(
+            seen,
+            [(1, false), (2, false), (3, false)],
+            "a known failure is no possible repeat"
+        );
+        assert!(
+            receiver
+                .seen()
+                .iter()
+                .all(|seen| seen.id == receiver.seen()[0].id)
+        );
     });
 }
 
@@ -64,8 +104,10 @@ fn notification_that_is_rejected_after_another_was_accepted_is_given_up() {
         assert_eq!(agent.send(1, &["poison"]).await, Answer::Ack(1));
         counters_when(&bench, 1, "a rejection", |sums| sums.retries >= 1).await;
         assert_eq!(agent.send(2, &["second"]).await, Answer::Ack(2));
-        let counters =
-            counters_when(&bench, 1, "both ends", |sums| sums.delivered == 1 && sums.failed_total() == 1).await;
+        let counters = counters_when(&bench, 1, "both ends", |sums| {
+            sums.delivered == 1 && sums.failed_total() == 1
+        })
+        .await;
         assert_eq!(counters.failed.get(&FailureReason::Rejected), Some(&1));
     });
 }
@@ -81,10 +123,20 @@ fn attempt_that_may_have_arrived_is_repeated_with_a_mark() {
         assert_eq!(agent.send(1, &["lost"]).await, Answer::Ack(1));
         wait_until("the first attempt", || receiver.seen().first().cloned()).await;
         assert_eq!(agent.send(2, &["slow"]).await, Answer::Ack(2));
-        counters_when(&bench, 1, "both deliveries", |sums| sums.delivered == 2 && sums.retries == 2).await;
-        let mut marks: Vec<_> = receiver.seen().iter().map(|seen| (seen.id, seen.possible_duplicate)).collect();
+        counters_when(&bench, 1, "both deliveries", |sums| {
+            sums.delivered == 2 && sums.retries == 2
+        })
+        .await;
+        let mut marks: Vec<_> = receiver
+            .seen()
+            .iter()
+            .map(|seen| (seen.id, seen.possible_duplicate))
+            .collect();
         marks.sort();
-        assert_eq!(marks.iter().map(|(_, mark)| *mark).collect::<Vec<_>>(), [false, true, false, true]);
+        assert_eq!(
+            marks.iter().map(|(_, mark)| *mark).collect::<Vec<_>>(),
+            [false, true, false, true]
+        );
     });
 }
 
@@ -102,7 +154,11 @@ fn rejections_in_a_row_slow_the_attempts_down() {
         counters_when(&bench, 1, "rejections", |sums| sums.retries >= 3).await;
         // Shorter than the shortest pause: without pauses, all notifications would have been attempted by now.
         tokio::time::sleep(Duration::from_millis(700)).await;
-        assert!(receiver.seen().len() < 32, "{} were attempted at once", receiver.seen().len());
+        assert!(
+            receiver.seen().len() < 32,
+            "{} were attempted at once",
+            receiver.seen().len()
+        );
         assert_eq!(bench.node(1).cluster.counters().failed_total(), 0);
     });
 }
@@ -119,17 +175,30 @@ fn next_leader_repeats_what_may_have_arrived_and_says_so() {
         let mut agent = Agent::connect(&bench, leader, "web-1").await.unwrap();
         assert_eq!(agent.send(1, &["shell"]).await, Answer::Ack(1));
         wait_until("the first attempt", || receiver.seen().first().cloned()).await;
-        let claim = bench.node(leader).cluster.read(|state| state.open_claims().next()).unwrap();
+        let claim = bench
+            .node(leader)
+            .cluster
+            .read(|state| state.open_claims().next())
+            .unwrap();
         let killed_at = Instant::now();
         bench.kill(leader);
         let next = bench.leader().await;
         let counters = counters_when(&bench, next, "the repeat", |sums| sums.delivered == 1).await;
-        assert!(killed_at.elapsed() >= Duration::from_millis(claim.valid_ms), "the claim was still valid");
+        assert!(
+            killed_at.elapsed() >= Duration::from_millis(claim.valid_ms),
+            "the claim was still valid"
+        );
         assert_eq!((counters.result_unknown, counters.attempts), (1, 2));
         let seen = receiver.seen();
         assert_eq!(seen.len(), 2);
-        assert_eq!(seen[0].key, seen[1].key, "the same notification under the same key");
-        assert_eq!((seen[0].possible_duplicate, seen[1].possible_duplicate), (false, true));
+        assert_eq!(
+            seen[0].key, seen[1].key,
+            "the same notification under the same key"
+        );
+        assert_eq!(
+            (seen[0].possible_duplicate, seen[1].possible_duplicate),
+            (false, true)
+        );
     });
 }
 
@@ -141,11 +210,20 @@ fn notifications_go_on_when_the_log_is_an_hour_ahead_of_the_clock() {
         bench.start_with(1, receiver.receivers()).await;
         bench.leader().await;
         let hour_ahead = bench.node(1).cluster.now().plus_ms(3_600_000);
-        bench.node(1).cluster.propose(Command::Tick { at: hour_ahead }).await.unwrap();
+        bench
+            .node(1)
+            .cluster
+            .propose(Command::Tick { at: hour_ahead })
+            .await
+            .unwrap();
         let mut agent = Agent::connect(&bench, 1, "web-1").await.unwrap();
         assert_eq!(agent.send(1, &["shell"]).await, Answer::Ack(1));
         let counters = counters_when(&bench, 1, "the delivery", |sums| sums.delivered == 1).await;
-        assert_eq!((counters.attempts, counters.retries), (2, 1), "the retry is due though the clock is behind");
+        assert_eq!(
+            (counters.attempts, counters.retries),
+            (2, 1),
+            "the retry is due though the clock is behind"
+        );
     });
 }
 
@@ -162,11 +240,17 @@ fn attempt_ends_with_the_old_receiver_and_the_retry_goes_to_the_top_route() {
 
         let mut receivers = Receivers::default();
         receivers.insert("chat".to_owned(), Box::new(chat.clone()));
-        bench.node(1).config().set(SharedConfig { receivers, ..Route::root("chat".into(), Vec::new()).into() });
+        bench.node(1).config().set(SharedConfig {
+            receivers,
+            ..Route::root("chat".into(), Vec::new()).into()
+        });
         let counters = counters_when(&bench, 1, "the delivery", |sums| sums.delivered == 1).await;
         assert_eq!((counters.attempts, counters.retries), (2, 1));
         assert_eq!((removed.seen().len(), chat.seen().len()), (1, 1));
-        assert!(chat.seen()[0].possible_duplicate, "the removed receiver may have it");
+        assert!(
+            chat.seen()[0].possible_duplicate,
+            "the removed receiver may have it"
+        );
     });
 }
 

@@ -37,7 +37,11 @@ async fn transfer_and_fail_over() -> (Duration, Duration) {
     let since = Instant::now();
     bench.node(first).cluster.resign().await;
     let second = bench.leader().await;
-    let transfer = if second == first { Duration::MAX } else { since.elapsed() };
+    let transfer = if second == first {
+        Duration::MAX
+    } else {
+        since.elapsed()
+    };
 
     bench.kill(bench.settle().await);
     let since = Instant::now();
@@ -58,7 +62,10 @@ fn member_that_the_leader_does_not_reach_reports_it_and_starts_no_election() {
         bench.start(moved).await;
         tokio::time::sleep(bench.election_timeout.end + Duration::from_millis(500)).await;
         let status = bench.node(moved).cluster.status();
-        assert_eq!((status.leader, status.term), (None, bench.node(leader).cluster.status().term));
+        assert_eq!(
+            (status.leader, status.term),
+            (None, bench.node(leader).cluster.status().term)
+        );
     });
 }
 
@@ -66,11 +73,14 @@ fn member_that_the_leader_does_not_reach_reports_it_and_starts_no_election() {
 fn members_in_three_regions_elect_leaders_with_the_default_timeouts() {
     run(async {
         let mut bench = Bench::new(3);
-        (bench.round_trip, bench.heartbeat) = (Duration::from_millis(200), Duration::from_millis(250));
+        (bench.round_trip, bench.heartbeat) =
+            (Duration::from_millis(200), Duration::from_millis(250));
         bench.election_timeout = Duration::from_secs(2)..Duration::from_secs(3);
         bench.start_all().await;
         bench.kill(bench.settle().await);
-        let mut agent = Agent::connect(&bench, bench.leader().await, "web-1").await.unwrap();
+        let mut agent = Agent::connect(&bench, bench.leader().await, "web-1")
+            .await
+            .unwrap();
         assert_eq!(agent.send(1, &["shell"]).await, Answer::Ack(1));
     });
 }

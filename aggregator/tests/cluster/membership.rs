@@ -9,7 +9,11 @@ use crate::bench::{Bench, ada, run};
 
 fn voters(bench: &Bench, node: NodeId) -> BTreeSet<NodeId> {
     let members = bench.node(node).cluster.status().members;
-    members.iter().filter(|member| member.is_voter).map(|member| member.node).collect()
+    members
+        .iter()
+        .filter(|member| member.is_voter)
+        .map(|member| member.node)
+        .collect()
 }
 
 #[test]
@@ -22,28 +26,69 @@ fn new_node_takes_the_place_of_the_leader_and_nothing_is_lost() {
         let mut agent = Agent::connect(&bench, follower, "web-1").await.unwrap();
         assert_eq!(agent.send(1, &["a", "b"]).await, Answer::Ack(2));
 
-        let names: Vec<_> =
-            bench.node(follower).cluster.status().members.into_iter().map(|it| it.member.name).collect();
+        let names: Vec<_> = bench
+            .node(follower)
+            .cluster
+            .status()
+            .members
+            .into_iter()
+            .map(|it| it.member.name)
+            .collect();
         assert_eq!(names, ["aggregator-1", "aggregator-2", "aggregator-3"]);
         let new = bench.add(follower).await;
-        assert_eq!(voters(&bench, leader), [1, 2, 3].into(), "a new node has no vote");
-        let done = bench.operate(follower, Operation::Replace { old: leader, new, force: false }).await;
-        assert!(done.contains(&format!("node {new} replaced node {leader} as voter")), "{done}");
+        assert_eq!(
+            voters(&bench, leader),
+            [1, 2, 3].into(),
+            "a new node has no vote"
+        );
+        let done = bench
+            .operate(
+                follower,
+                Operation::Replace {
+                    old: leader,
+                    new,
+                    force: false,
+                },
+            )
+            .await;
+        assert!(
+            done.contains(&format!("node {new} replaced node {leader} as voter")),
+            "{done}"
+        );
         let mut expected: BTreeSet<_> = [1, 2, 3, new].into();
         expected.remove(&leader);
         assert_eq!(voters(&bench, bench.leader().await), expected);
 
         let failure = bench.node(leader).cluster.failed().await;
-        assert!(matches!(&failure, Failure::Removed(reason) if reason.contains("was removed")), "{failure:?}");
+        assert!(
+            matches!(&failure, Failure::Removed(reason) if reason.contains("was removed")),
+            "{failure:?}"
+        );
         bench.kill(leader);
         bench.settle().await;
         assert_eq!(agent.send(3, &["c"]).await, Answer::Ack(3));
         agent.hear_of(bench.ingest_address(new)).await;
         bench.agreed_state().await;
-        assert_eq!(bench.node(new).cluster.counters().accepted, 3, "the new node has what came before it");
-        let audit_log: Vec<_> =
-            bench.node(new).cluster.read(|state| state.audit_log().map(|it| it.change.action.to_string()).collect());
-        assert_eq!(audit_log, ["replace member", "transfer leadership", "join", "add member"]);
+        assert_eq!(
+            bench.node(new).cluster.counters().accepted,
+            3,
+            "the new node has what came before it"
+        );
+        let audit_log: Vec<_> = bench.node(new).cluster.read(|state| {
+            state
+                .audit_log()
+                .map(|it| it.change.action.to_string())
+                .collect()
+        });
+        assert_eq!(
+            audit_log,
+            [
+                "replace member",
+                "transfer leadership",
+                "join",
+                "add member"
+            ]
+        );
     });
 }
 
@@ -60,9 +105,20 @@ fn node_that_lost_its_disk_must_not_come_back_under_its_id() {
         bench.wipe(wiped).await;
         bench.start(wiped).await;
         let failure = bench.node(wiped).cluster.failed().await;
-        assert!(matches!(&failure, Failure::Removed(reason) if reason.contains("lost its disk")), "{failure:?}");
-        assert_eq!(bench.node(wiped).cluster.status().last_log_index, None, "it took nothing and voted for nobody");
-        assert_eq!(agent.send(3, &["c"]).await, Answer::Ack(3), "the others go on");
+        assert!(
+            matches!(&failure, Failure::Removed(reason) if reason.contains("lost its disk")),
+            "{failure:?}"
+        );
+        assert_eq!(
+            bench.node(wiped).cluster.status().last_log_index,
+            None,
+            "it took nothing and voted for nobody"
+        );
+        assert_eq!(
+            agent.send(3, &["c"]).await,
+            Answer::Ack(3),
+            "the others go on"
+        );
     });
 }
 
@@ -75,12 +131,23 @@ fn change_that_would_leave_no_quorum_is_rejected_with_the_reason() {
         let others: Vec<_> = bench.ids().into_iter().filter(|id| *id != leader).collect();
         bench.kill(others[0]);
         let remove = |node| Operation::Remove { node, force: false };
-        let rejected = bench.node(leader).cluster.operate(&ada(), remove(others[1])).await.unwrap_err();
-        let OperationError::Rejected { reason, .. } = rejected else { panic!("{rejected:?}") };
+        let rejected = bench
+            .node(leader)
+            .cluster
+            .operate(&ada(), remove(others[1]))
+            .await
+            .unwrap_err();
+        let OperationError::Rejected { reason, .. } = rejected else {
+            panic!("{rejected:?}")
+        };
         let expected = "the change would need a quorum of 2 of 2 voters, but only 1 respond";
         assert!(reason.starts_with(expected), "{reason}");
         bench.operate(others[1], remove(others[0])).await;
-        assert_eq!(voters(&bench, leader), [leader, others[1]].into(), "the dead one may go");
+        assert_eq!(
+            voters(&bench, leader),
+            [leader, others[1]].into(),
+            "the dead one may go"
+        );
     });
 }
 
@@ -94,22 +161,59 @@ fn member_moves_to_other_addresses_and_keeps_its_id() {
         let mut agent = Agent::connect(&bench, leader, "web-1").await.unwrap();
         assert_eq!(agent.send(1, &["a"]).await, Answer::Ack(1));
 
-        let (raft, ingest) = (bench.raft_address(leader).to_owned(), bench.ingest_address(leader).to_owned());
-        let there = Operation::ChangeAddresses { node: moving, raft, ingest, force: false };
-        let rejected = bench.node(leader).cluster.operate(&ada(), there).await.unwrap_err();
-        assert!(rejected.to_string().ends_with("already has this address"), "{rejected}");
+        let (raft, ingest) = (
+            bench.raft_address(leader).to_owned(),
+            bench.ingest_address(leader).to_owned(),
+        );
+        let there = Operation::ChangeAddresses {
+            node: moving,
+            raft,
+            ingest,
+            force: false,
+        };
+        let rejected = bench
+            .node(leader)
+            .cluster
+            .operate(&ada(), there)
+            .await
+            .unwrap_err();
+        assert!(
+            rejected.to_string().ends_with("already has this address"),
+            "{rejected}"
+        );
 
         bench.stop(moving).await;
         let (raft, ingest) = bench.rehouse(moving);
-        let done = bench.operate(leader, Operation::ChangeAddresses { node: moving, raft, ingest, force: false }).await;
-        assert!(done.ends_with("it does not respond there yet: start it with this address"), "{done}");
-        assert_eq!(agent.send(2, &["b"]).await, Answer::Ack(2), "the others go on");
+        let done = bench
+            .operate(
+                leader,
+                Operation::ChangeAddresses {
+                    node: moving,
+                    raft,
+                    ingest,
+                    force: false,
+                },
+            )
+            .await;
+        assert!(
+            done.ends_with("it does not respond there yet: start it with this address"),
+            "{done}"
+        );
+        assert_eq!(
+            agent.send(2, &["b"]).await,
+            Answer::Ack(2),
+            "the others go on"
+        );
         bench.start(moving).await;
         bench.settle().await;
         bench.agreed_state().await;
         assert_eq!(voters(&bench, leader), [1, 2, 3].into());
         agent.hear_of(bench.ingest_address(moving)).await;
-        let latest = bench.node(leader).cluster.read(|state| state.audit_log().next().cloned()).unwrap();
+        let latest = bench
+            .node(leader)
+            .cluster
+            .read(|state| state.audit_log().next().cloned())
+            .unwrap();
         assert_eq!(&*latest.change.action, "update addresses");
     });
 }
@@ -121,14 +225,27 @@ fn lead_is_handed_over_in_good_order() {
         bench.start_all().await;
         let leader = bench.leader().await;
         let target = bench.ids().into_iter().rfind(|id| *id != leader).unwrap();
-        let done = bench.operate(target, Operation::Transfer { to: Some(target) }).await;
-        assert!(done.starts_with("leadership transferred from node "), "{done}");
+        let done = bench
+            .operate(target, Operation::Transfer { to: Some(target) })
+            .await;
+        assert!(
+            done.starts_with("leadership transferred from node "),
+            "{done}"
+        );
         // On a busy machine, another node may win the election.
         let target = bench.settle().await;
         assert_ne!(target, leader);
         let mut agent = Agent::connect(&bench, leader, "web-1").await.unwrap();
-        assert_eq!(agent.send(1, &["a"]).await, Answer::Ack(1), "through the one that led");
+        assert_eq!(
+            agent.send(1, &["a"]).await,
+            Answer::Ack(1),
+            "through the one that led"
+        );
         bench.node(target).cluster.resign().await;
-        assert_ne!(bench.leader().await, target, "a node that stops hands over by itself");
+        assert_ne!(
+            bench.leader().await,
+            target,
+            "a node that stops hands over by itself"
+        );
     });
 }

@@ -8,10 +8,18 @@ use crate::agent::{Agent, Answer};
 use crate::bench::{Bench, run, wait_until};
 
 /// Sends alerts until a node is quarantined, because the time of the log advances only with its entries.
-async fn send_until_quarantine(bench: &Bench, agent: &mut Agent, wrong: NodeId, mut next: u64) -> u64 {
+async fn send_until_quarantine(
+    bench: &Bench,
+    agent: &mut Agent,
+    wrong: NodeId,
+    mut next: u64,
+) -> u64 {
     let since = Instant::now();
     while bench.node(wrong).cluster.quarantine_reason().is_none() {
-        assert!(since.elapsed() < Duration::from_secs(60), "node {wrong} never noticed");
+        assert!(
+            since.elapsed() < Duration::from_secs(60),
+            "node {wrong} never noticed"
+        );
         assert_eq!(agent.send(next, &["x"]).await, Answer::Ack(next));
         next += 1;
         tokio::time::sleep(Duration::from_millis(200)).await;
@@ -36,32 +44,69 @@ fn replica_that_differs_takes_no_part_until_it_is_replaced() {
 
         let next = send_until_quarantine(&bench, &mut agent, wrong, 2).await;
         for id in bench.ids() {
-            assert_eq!(bench.node(id).cluster.quarantine_reason().is_some(), id == wrong, "node {id}");
+            assert_eq!(
+                bench.node(id).cluster.quarantine_reason().is_some(),
+                id == wrong,
+                "node {id}"
+            );
         }
         let found = bench.node(leader).cluster.check_health().await;
-        let warning = format!("node {wrong} is quarantined: the state of node {wrong} differs from that of nodes");
-        assert!(found.warnings.iter().any(|it| it.starts_with(&warning)), "{:?}", found.warnings);
+        let warning = format!(
+            "node {wrong} is quarantined: the state of node {wrong} differs from that of nodes"
+        );
+        assert!(
+            found.warnings.iter().any(|it| it.starts_with(&warning)),
+            "{:?}",
+            found.warnings
+        );
 
         // The quarantine survives a restart. A quarantined member does not vote, so another loss leaves no quorum.
         bench.stop(wrong).await;
         bench.start(wrong).await;
         assert!(bench.node(wrong).cluster.quarantine_reason().is_some());
-        let bystander = bench.ids().into_iter().find(|id| ![wrong, leader].contains(id)).unwrap();
+        let bystander = bench
+            .ids()
+            .into_iter()
+            .find(|id| ![wrong, leader].contains(id))
+            .unwrap();
         bench.stop(bystander).await;
-        wait_until("the leader to be alone", || bench.node(leader).cluster.leads().err()).await;
+        wait_until("the leader to be alone", || {
+            bench.node(leader).cluster.leads().err()
+        })
+        .await;
         assert!(bench.node(wrong).cluster.leads().is_err());
         bench.start(bystander).await;
 
         let leader = bench.leader().await;
         let new = bench.add(leader).await;
-        bench.operate(leader, Operation::Replace { old: wrong, new, force: false }).await;
+        bench
+            .operate(
+                leader,
+                Operation::Replace {
+                    old: wrong,
+                    new,
+                    force: false,
+                },
+            )
+            .await;
         bench.stop(wrong).await;
         let mut agent = Agent::connect(&bench, new, "web-1").await.unwrap();
         assert_eq!(agent.send(next, &["last"]).await, Answer::Ack(next));
         bench.agreed_state().await;
-        assert_eq!(bench.node(new).cluster.counters().accepted, next, "nothing acknowledged is missing");
+        assert_eq!(
+            bench.node(new).cluster.counters().accepted,
+            next,
+            "nothing acknowledged is missing"
+        );
 
-        let error = bench.try_recover(wrong, &bench.ids(), false).await.unwrap_err().to_string();
-        assert!(error.contains("is quarantined") && error.contains("Recover another node"), "{error}");
+        let error = bench
+            .try_recover(wrong, &bench.ids(), false)
+            .await
+            .unwrap_err()
+            .to_string();
+        assert!(
+            error.contains("is quarantined") && error.contains("Recover another node"),
+            "{error}"
+        );
     });
 }

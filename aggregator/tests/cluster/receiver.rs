@@ -36,12 +36,18 @@ pub(crate) struct Receiver {
 impl Receiver {
     /// Creates a receiver that follows the script, and then accepts all notifications.
     pub(crate) fn new(script: impl IntoIterator<Item = Behaviour>) -> Self {
-        Self { script: Arc::new(Mutex::new(script.into_iter().collect())), ..Self::default() }
+        Self {
+            script: Arc::new(Mutex::new(script.into_iter().collect())),
+            ..Self::default()
+        }
     }
 
     /// Creates a receiver that rejects all findings of one rule.
     pub(crate) fn rejecting(rule: &'static str) -> Self {
-        Self { rejected_rule: Some(rule), ..Self::default() }
+        Self {
+            rejected_rule: Some(rule),
+            ..Self::default()
+        }
     }
 
     /// Returns the receivers of one node, with this one as `hook`.
@@ -68,19 +74,40 @@ impl tiercel_notify::Receiver for Receiver {
 }
 
 impl Notifier for Receiver {
-    fn deliver<'a>(&'a self, notification: &'a Notification) -> BoxFuture<'a, Result<Option<Text>, DeliveryError>> {
-        self.seen.lock().expect("no test holds it").push(notification.clone());
-        let behaviour = self.script.lock().expect("no test holds it").pop_front().unwrap_or(Behaviour::Take);
+    fn deliver<'a>(
+        &'a self,
+        notification: &'a Notification,
+    ) -> BoxFuture<'a, Result<Option<Text>, DeliveryError>> {
+        self.seen
+            .lock()
+            .expect("no test holds it")
+            .push(notification.clone());
+        let behaviour = self
+            .script
+            .lock()
+            .expect("no test holds it")
+            .pop_front()
+            .unwrap_or(Behaviour::Take);
         let behaviour = match &notification.content {
-            Content::Finding(finding) if Some(&*finding.alert.rule) == self.rejected_rule => Behaviour::Reject,
+            Content::Finding(finding) if Some(&*finding.alert.rule) == self.rejected_rule => {
+                Behaviour::Reject
+            }
             Content::Finding(_) | Content::Group(_) | Content::RateLimitSummary(_) => behaviour,
         };
         let source = anyhow::anyhow!("as the test wants");
         async move {
             match behaviour {
                 Behaviour::Take => Ok(None),
-                Behaviour::Fail => Err(DeliveryError::Retryable { after: None, may_have_arrived: false, source }),
-                Behaviour::Lose => Err(DeliveryError::Retryable { after: None, may_have_arrived: true, source }),
+                Behaviour::Fail => Err(DeliveryError::Retryable {
+                    after: None,
+                    may_have_arrived: false,
+                    source,
+                }),
+                Behaviour::Lose => Err(DeliveryError::Retryable {
+                    after: None,
+                    may_have_arrived: true,
+                    source,
+                }),
                 Behaviour::Reject => Err(DeliveryError::Permanent { source }),
                 Behaviour::Hang => std::future::pending().await,
             }

@@ -15,15 +15,42 @@ fn cluster_grows_shrinks_is_destroyed_and_restored_and_changes_its_certificates(
         let mut bench = Bench::new(3);
         bench.start_all().await;
         let mut agent = Agent::connect(&bench, 2, "web-1").await.unwrap();
-        assert_eq!(agent.send(1, &["a", "b"]).await, Answer::Ack(2), "three nodes from nothing");
+        assert_eq!(
+            agent.send(1, &["a", "b"]).await,
+            Answer::Ack(2),
+            "three nodes from nothing"
+        );
 
         let fourth = bench.add(2).await;
-        bench.operate(2, Operation::Promote { node: fourth, force: false }).await;
-        bench.operate(2, Operation::Remove { node: 1, force: false }).await;
-        assert!(matches!(bench.node(1).cluster.failed().await, Failure::Removed(_)), "the first one learns of it");
+        bench
+            .operate(
+                2,
+                Operation::Promote {
+                    node: fourth,
+                    force: false,
+                },
+            )
+            .await;
+        bench
+            .operate(
+                2,
+                Operation::Remove {
+                    node: 1,
+                    force: false,
+                },
+            )
+            .await;
+        assert!(
+            matches!(bench.node(1).cluster.failed().await, Failure::Removed(_)),
+            "the first one learns of it"
+        );
         bench.kill(1);
         bench.settle().await;
-        assert_eq!(agent.send(3, &["c"]).await, Answer::Ack(3), "with the fourth, without the first");
+        assert_eq!(
+            agent.send(3, &["c"]).await,
+            Answer::Ack(3),
+            "with the fourth, without the first"
+        );
 
         bench.node(fourth).cluster.catch_up().await.unwrap();
         let backup = bench.node(fourth).cluster.backup().await.unwrap();
@@ -36,11 +63,30 @@ fn cluster_grows_shrinks_is_destroyed_and_restored_and_changes_its_certificates(
         bench.leader().await;
         let restored = &bench.node(fourth).cluster;
         assert_ne!(restored.status().cluster_id, old_cluster, "another cluster");
-        assert_eq!((restored.counters().accepted, restored.read(State::held_len)), (3, 3));
+        assert_eq!(
+            (restored.counters().accepted, restored.read(State::held_len)),
+            (3, 3)
+        );
         let fifth = bench.add(fourth).await;
-        bench.operate(fourth, Operation::Promote { node: fifth, force: false }).await;
+        bench
+            .operate(
+                fourth,
+                Operation::Promote {
+                    node: fifth,
+                    force: false,
+                },
+            )
+            .await;
         let sixth = bench.add(fourth).await;
-        bench.operate(fourth, Operation::Promote { node: sixth, force: false }).await;
+        bench
+            .operate(
+                fourth,
+                Operation::Promote {
+                    node: sixth,
+                    force: false,
+                },
+            )
+            .await;
 
         bench.rotate_certificates();
         bench.stop(fifth).await;
@@ -52,7 +98,11 @@ fn cluster_grows_shrinks_is_destroyed_and_restored_and_changes_its_certificates(
         bench.agreed_state().await;
         for id in [fourth, fifth, sixth] {
             let cluster = &bench.node(id).cluster;
-            assert_eq!(cluster.counters().accepted, 4, "every acknowledged alert is known to node {id}");
+            assert_eq!(
+                cluster.counters().accepted,
+                4,
+                "every acknowledged alert is known to node {id}"
+            );
             assert_eq!(cluster.read(State::imbalance), 0);
         }
     });
@@ -75,10 +125,25 @@ fn what_was_owed_when_the_backup_was_made_is_not_sent_until_somebody_says_so() {
         assert_eq!(agent.send(1, &["new"]).await, Answer::Ack(1));
         wait_until("the new one", || receiver.seen().first().cloned()).await;
         assert_eq!(bench.node(1).cluster.read(State::held_len), 1);
-        bench.operate(1, Operation::DecideHeld { policy: PendingPolicy::Send }).await;
+        bench
+            .operate(
+                1,
+                Operation::DecideHeld {
+                    policy: PendingPolicy::Send,
+                },
+            )
+            .await;
         wait_until("the old one", || receiver.seen().get(1).cloned()).await;
-        let marks: Vec<_> = receiver.seen().iter().map(|seen| seen.possible_duplicate).collect();
-        assert_eq!(marks, [false, true], "the old one says that it may be a repeat");
+        let marks: Vec<_> = receiver
+            .seen()
+            .iter()
+            .map(|seen| seen.possible_duplicate)
+            .collect();
+        assert_eq!(
+            marks,
+            [false, true],
+            "the old one says that it may be a repeat"
+        );
     });
 }
 
@@ -107,7 +172,10 @@ fn recovered_cluster_rejects_previous_members() {
                 matches!(&failure, Failure::Removed(reason) if reason.contains("was restored or recovered without")),
                 "{failure:?}"
             );
-            assert!(bench.node(id).cluster.leads().is_err(), "node {id} leads nobody");
+            assert!(
+                bench.node(id).cluster.leads().is_err(),
+                "node {id} leads nobody"
+            );
         }
         let mut agent = Agent::connect(&bench, 1, "web-1").await.unwrap();
         assert_eq!(agent.send(3, &["c"]).await, Answer::Ack(3));
@@ -121,7 +189,10 @@ fn cluster_that_may_have_a_quorum_is_not_recovered() {
         bench.start_all().await;
         bench.stop(1).await;
         let error = recovery_error(&bench, "still has a quorum with this node").await;
-        assert!(error.contains("node 2 (aggregator-2 at ") && error.contains("node 3 ("), "{error}");
+        assert!(
+            error.contains("node 2 (aggregator-2 at ") && error.contains("node 3 ("),
+            "{error}"
+        );
         for id in [2, 3] {
             bench.stop(id).await;
         }
@@ -136,7 +207,11 @@ fn cluster_that_may_have_a_quorum_is_not_recovered() {
 async fn recovery_error(bench: &Bench, reason: &str) -> String {
     let mut error = String::new();
     for _ in 0..400 {
-        error = bench.try_recover(1, &[], false).await.unwrap_err().to_string();
+        error = bench
+            .try_recover(1, &[], false)
+            .await
+            .unwrap_err()
+            .to_string();
         if error.contains(reason) {
             return error;
         }
@@ -156,10 +231,18 @@ fn node_without_its_log_continues_from_the_snapshot_only_on_request() {
         assert_eq!(agent.send(3, &["c"]).await, Answer::Ack(3));
         bench.stop(1).await;
         std::fs::remove_file(bench.snapshots(1).with_file_name("log.redb")).unwrap();
-        let error = bench.try_recover(1, &[], false).await.unwrap_err().to_string();
+        let error = bench
+            .try_recover(1, &[], false)
+            .await
+            .unwrap_err()
+            .to_string();
         assert!(error.contains("log.redb is missing or empty"), "{error}");
         // A node with another name is not node 1, even if it uses its ID.
-        let error = bench.try_recover_as("aggregator-9", 1, &[], true).await.unwrap_err().to_string();
+        let error = bench
+            .try_recover_as("aggregator-9", 1, &[], true)
+            .await
+            .unwrap_err()
+            .to_string();
         assert!(error.ends_with("--lost-members 1"), "{error}");
         bench.try_recover(1, &[], true).await.unwrap();
         bench.start(1).await;
@@ -189,7 +272,11 @@ fn previous_quorum_runs_until_it_meets_the_recovered_cluster() {
         }
         let leader = bench.leader().await;
         let mut late = Agent::connect(&bench, leader, "web-1").await.unwrap();
-        assert_eq!(late.send(1, &["a"]).await, Answer::Ack(1), "it takes what the new cluster never sees");
+        assert_eq!(
+            late.send(1, &["a"]).await,
+            Answer::Ack(1),
+            "it takes what the new cluster never sees"
+        );
         bench.start(1).await;
         for id in [2, 3] {
             let failure = bench.node(id).cluster.failed().await;

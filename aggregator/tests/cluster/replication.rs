@@ -22,20 +22,40 @@ fn alerts_sent_to_any_node_are_counted_once_and_survive_the_leader() {
         for id in bench.ids() {
             let name = format!("web-{id}");
             let mut agent = Agent::connect(&bench, id, &name).await.unwrap();
-            assert_eq!(agent.send(1, &["shell", "read"]).await, Answer::Ack(2), "through node {id}");
-            assert_eq!(agent.send(1, &["shell", "read", "write"]).await, Answer::Ack(3), "with a repeat");
+            assert_eq!(
+                agent.send(1, &["shell", "read"]).await,
+                Answer::Ack(2),
+                "through node {id}"
+            );
+            assert_eq!(
+                agent.send(1, &["shell", "read", "write"]).await,
+                Answer::Ack(3),
+                "with a repeat"
+            );
         }
         bench.kill(leader);
         let next = bench.leader().await;
         let mut agent = Agent::connect(&bench, next, "web-1").await.unwrap();
         let answer = agent.send(3, &["write", "exec"]).await;
-        assert_eq!(answer, Answer::Ack(4), "what was acknowledged is known to the next leader");
+        assert_eq!(
+            answer,
+            Answer::Ack(4),
+            "what was acknowledged is known to the next leader"
+        );
 
-        let follower = bench.ids().into_iter().find(|id| *id != leader && *id != next).unwrap();
+        let follower = bench
+            .ids()
+            .into_iter()
+            .find(|id| *id != leader && *id != next)
+            .unwrap();
         bench.agreed_state().await;
         for id in [next, follower] {
             let counters = bench.node(id).cluster.counters();
-            assert_eq!((counters.accepted, counters.retransmitted), (10, 7), "on node {id}");
+            assert_eq!(
+                (counters.accepted, counters.retransmitted),
+                (10, 7),
+                "on node {id}"
+            );
             assert_eq!(bench.node(id).cluster.read(State::imbalance), 0);
         }
     });
@@ -47,10 +67,15 @@ fn alerts_without_a_spool_wait_for_the_next_leader_and_are_counted_once() {
         let mut bench = Bench::new(3);
         bench.start_all().await;
         let parser = Parser::new(Route::root("hook".into(), Vec::new()));
-        let alert = |rule: &str| parser.validate(&agent::alert(rule), Sender::cluster()).unwrap();
+        let alert = |rule: &str| {
+            parser
+                .validate(&agent::alert(rule), Sender::cluster())
+                .unwrap()
+        };
         let first = bench.leader().await;
         let follower = bench.ids().into_iter().find(|id| *id != first).unwrap();
-        let spools = [first, follower].map(|id| MemorySpool::start(bench.node(id).submitter.clone()));
+        let spools =
+            [first, follower].map(|id| MemorySpool::start(bench.node(id).submitter.clone()));
         let mut requests = Vec::new();
         for number in 0..200 {
             for spool in spools.clone() {
@@ -64,7 +89,11 @@ fn alerts_without_a_spool_wait_for_the_next_leader_and_are_counted_once() {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
         for request in requests.drain(..) {
-            assert_eq!(request.await.unwrap(), Ok(()), "after a leadership transfer");
+            assert_eq!(
+                request.await.unwrap(),
+                Ok(()),
+                "after a leadership transfer"
+            );
         }
         let second = bench.leader().await;
         let survivor = bench.ids().into_iter().find(|id| *id != second).unwrap();
@@ -78,11 +107,18 @@ fn alerts_without_a_spool_wait_for_the_next_leader_and_are_counted_once() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
         for request in requests {
-            assert_eq!(request.await.unwrap(), Ok(()), "after the leader was killed");
+            assert_eq!(
+                request.await.unwrap(),
+                Ok(()),
+                "after the leader was killed"
+            );
         }
         assert_eq!(spool.pending_bytes(), 0);
         bench.agreed_state().await;
-        assert_eq!(bench.node(survivor).cluster.counters().accepted, 2 * 399 + 100);
+        assert_eq!(
+            bench.node(survivor).cluster.counters().accepted,
+            2 * 399 + 100
+        );
     });
 }
 
@@ -106,7 +142,11 @@ fn node_that_comes_back_catches_up_from_its_disk_and_the_log() {
 #[test]
 fn node_that_was_away_too_long_gets_a_snapshot() {
     run(async {
-        let triggers = SnapshotTriggers { entries: 10, bytes: u64::MAX, bytes_kept: 0 };
+        let triggers = SnapshotTriggers {
+            entries: 10,
+            bytes: u64::MAX,
+            bytes_kept: 0,
+        };
         let mut bench = Bench::new(3).with_triggers(triggers);
         bench.start_all().await;
         let leader = bench.leader().await;
@@ -117,7 +157,12 @@ fn node_that_was_away_too_long_gets_a_snapshot() {
             assert_eq!(agent.send(number, &["a"]).await, Answer::Ack(number));
         }
         wait_until("a snapshot and a purge", || {
-            bench.node(leader).cluster.status().purged_index.filter(|purged| *purged > 10)
+            bench
+                .node(leader)
+                .cluster
+                .status()
+                .purged_index
+                .filter(|purged| *purged > 10)
         })
         .await;
         bench.start(away).await;
@@ -132,13 +177,20 @@ fn node_that_was_away_too_long_gets_a_snapshot() {
 #[test]
 fn single_node_is_the_same_after_a_restart() {
     run(async {
-        let mut bench = Bench::new(1).with_triggers(SnapshotTriggers { entries: 8, bytes: u64::MAX, bytes_kept: 0 });
+        let mut bench = Bench::new(1).with_triggers(SnapshotTriggers {
+            entries: 8,
+            bytes: u64::MAX,
+            bytes_kept: 0,
+        });
         bench.start_all().await;
         let mut agent = Agent::connect(&bench, 1, "web-1").await.unwrap();
         for number in 1..=12 {
             assert_eq!(agent.send(number, &["a"]).await, Answer::Ack(number));
         }
-        wait_until("a snapshot", || bench.node(1).cluster.status().snapshot_index).await;
+        wait_until("a snapshot", || {
+            bench.node(1).cluster.status().snapshot_index
+        })
+        .await;
         assert_eq!(agent.send(13, &["b"]).await, Answer::Ack(13));
         let before = bench.agreed_state().await;
         let cluster_id = bench.node(1).cluster.status().cluster_id;
@@ -146,7 +198,10 @@ fn single_node_is_the_same_after_a_restart() {
         bench.start(1).await;
         bench.leader().await;
         assert_eq!(bench.node(1).cluster.status().cluster_id, cluster_id);
-        wait_until("the state to be rebuilt", || (bench.node(1).cluster.read(encode) == before).then_some(())).await;
+        wait_until("the state to be rebuilt", || {
+            (bench.node(1).cluster.read(encode) == before).then_some(())
+        })
+        .await;
         let mut agent = Agent::connect(&bench, 1, "web-1").await.unwrap();
         assert_eq!(agent.send(13, &["b", "c"]).await, Answer::Ack(14));
         assert_eq!(bench.node(1).cluster.counters().accepted, 14);
@@ -162,17 +217,35 @@ fn leader_without_a_quorum_takes_nothing_in() {
         for id in bench.ids().into_iter().filter(|id| *id != leader) {
             bench.kill(id);
         }
-        wait_until("the leader to notice", || bench.node(leader).cluster.leads().err()).await;
+        wait_until("the leader to notice", || {
+            bench.node(leader).cluster.leads().err()
+        })
+        .await;
         let tick = Command::Tick { at: UnixMillis(0) };
         let error = bench.node(leader).cluster.propose(tick).await.unwrap_err();
-        assert!(matches!(error, ProposeError::NoQuorum { .. } | ProposeError::NotLeader { .. }), "{error:?}");
+        assert!(
+            matches!(
+                error,
+                ProposeError::NoQuorum { .. } | ProposeError::NotLeader { .. }
+            ),
+            "{error:?}"
+        );
         wait_until("the status without a leader", || {
-            bench.node(leader).cluster.status().leader.is_none().then_some(())
+            bench
+                .node(leader)
+                .cluster
+                .status()
+                .leader
+                .is_none()
+                .then_some(())
         })
         .await;
         let mut agent = Agent::connect(&bench, leader, "web-1").await.unwrap();
         let answer = agent.send(1, &["shell"]).await;
-        assert!(matches!(answer, Answer::Retry { expected: 0, .. }), "{answer:?}");
+        assert!(
+            matches!(answer, Answer::Retry { expected: 0, .. }),
+            "{answer:?}"
+        );
     });
 }
 
@@ -184,7 +257,10 @@ fn gap_and_foreign_spool_are_answered_with_what_to_do() {
         let mut agent = Agent::connect(&bench, 1, "web-1").await.unwrap();
         assert_eq!(agent.send(1, &["a"]).await, Answer::Ack(1));
         let answer = agent.send(4, &["d"]).await;
-        assert!(matches!(&answer, Answer::Retry { expected: 2, .. }), "{answer:?}");
+        assert!(
+            matches!(&answer, Answer::Retry { expected: 2, .. }),
+            "{answer:?}"
+        );
         // Batches in flight are acked in order.
         for number in 2..=40 {
             agent.submit(number, &["x"]).await;
@@ -201,13 +277,38 @@ fn item_that_is_no_alert_does_not_wedge_the_lane() {
         let mut bench = Bench::new(1);
         bench.start_all().await;
         let mut agent = Agent::connect(&bench, 1, "web-1").await.unwrap();
-        let nameless = v1::Alert { priority: 4, ..v1::Alert::default() };
-        let skip = v1::SkippedRange { count: 5, reason: "spool full".to_owned(), ..v1::SkippedRange::default() };
-        let items = [v1::item::Kind::Alert(nameless), v1::item::Kind::SkippedRange(skip)];
-        agent.submit_items(1, items.into_iter().map(|kind| v1::Item { kind: Some(kind) }).collect()).await;
+        let nameless = v1::Alert {
+            priority: 4,
+            ..v1::Alert::default()
+        };
+        let skip = v1::SkippedRange {
+            count: 5,
+            reason: "spool full".to_owned(),
+            ..v1::SkippedRange::default()
+        };
+        let items = [
+            v1::item::Kind::Alert(nameless),
+            v1::item::Kind::SkippedRange(skip),
+        ];
+        agent
+            .submit_items(
+                1,
+                items
+                    .into_iter()
+                    .map(|kind| v1::Item { kind: Some(kind) })
+                    .collect(),
+            )
+            .await;
         assert_eq!(agent.answer().await, Answer::Ack(6));
         let counters = bench.node(1).cluster.counters();
-        assert_eq!((counters.invalid, counters.dropped_total(), counters.accepted), (1, 5, 0));
+        assert_eq!(
+            (
+                counters.invalid,
+                counters.dropped_total(),
+                counters.accepted
+            ),
+            (1, 5, 0)
+        );
         // A batch with an invalid sequence ends the stream.
         agent.submit_items(0, Vec::new()).await;
         let end = agent.try_answer().await.unwrap_err();
@@ -221,7 +322,9 @@ fn each_door_opens_only_for_its_role() {
         let mut bench = Bench::new(1);
         bench.start_all().await;
         let agent = ClientTls::new(&bench.credentials(Role::Agent, "web-1"));
-        let vote = v1::RaftRequest { body: Vec::new().into() };
+        let vote = v1::RaftRequest {
+            body: Vec::new().into(),
+        };
         let rejected = match agent.connect(bench.raft_address(1), None).await {
             Ok(channel) => RaftClient::new(channel)
                 .vote(vote)
@@ -232,8 +335,17 @@ fn each_door_opens_only_for_its_role() {
         assert!(rejected, "an agent was accepted on the Raft port");
         let peer = ClientTls::new(&bench.credentials(Role::Aggregator, "aggregator-1"));
         let channel = peer.connect(bench.raft_address(1), None).await.unwrap();
-        let status = RaftClient::new(channel).vote(v1::RaftRequest { body: Vec::new().into() }).await.unwrap_err();
-        assert_eq!(status.code(), tonic::Code::InvalidArgument, "the member is accepted, its message is invalid");
+        let status = RaftClient::new(channel)
+            .vote(v1::RaftRequest {
+                body: Vec::new().into(),
+            })
+            .await
+            .unwrap_err();
+        assert_eq!(
+            status.code(),
+            tonic::Code::InvalidArgument,
+            "the member is accepted, its message is invalid"
+        );
     });
 }
 
@@ -247,8 +359,10 @@ fn stopped_node_answers_what_it_took_and_hands_leadership_on() {
         for number in 1..=20 {
             agent.submit(number, &["x"]).await;
         }
-        wait_until("something to be taken", || (bench.node(leader).cluster.counters().accepted > 0).then_some(()))
-            .await;
+        wait_until("something to be taken", || {
+            (bench.node(leader).cluster.counters().accepted > 0).then_some(())
+        })
+        .await;
         bench.stop(leader).await;
         let mut acknowledged = 0;
         while let Ok(Answer::Ack(sequence)) = agent.try_answer().await {
@@ -257,15 +371,23 @@ fn stopped_node_answers_what_it_took_and_hands_leadership_on() {
         let next = bench.leader().await;
         assert_ne!(next, leader);
         let accepted = wait_until("the next leader to apply", || {
-            Some(bench.node(next).cluster.counters().accepted).filter(|accepted| *accepted >= acknowledged)
+            Some(bench.node(next).cluster.counters().accepted)
+                .filter(|accepted| *accepted >= acknowledged)
         })
         .await;
         assert!(acknowledged > 0 && acknowledged <= accepted);
-        let seen = wait_until("the others to follow", || match bench.node(next).leadership() {
-            Leadership::Here { term } => Some(term),
-            Leadership::Elsewhere { .. } | Leadership::Nowhere => None,
+        let seen = wait_until("the others to follow", || {
+            match bench.node(next).leadership() {
+                Leadership::Here { term } => Some(term),
+                Leadership::Elsewhere { .. } | Leadership::Nowhere => None,
+            }
         });
-        assert!(tokio::time::timeout(Duration::from_secs(10), seen).await.unwrap() > 1);
+        assert!(
+            tokio::time::timeout(Duration::from_secs(10), seen)
+                .await
+                .unwrap()
+                > 1
+        );
     });
 }
 
@@ -274,7 +396,11 @@ fn connections_to(address: &str) -> usize {
     let port = address.rsplit_once(':').unwrap().1.parse::<u16>().unwrap();
     let table = std::fs::read_to_string("/proc/self/net/tcp").unwrap();
     let remote = format!(":{port:04X}");
-    table.lines().skip(1).filter(|line| line.split_whitespace().nth(2).unwrap().ends_with(&remote)).count()
+    table
+        .lines()
+        .skip(1)
+        .filter(|line| line.split_whitespace().nth(2).unwrap().ends_with(&remote))
+        .count()
 }
 
 #[test]

@@ -12,9 +12,15 @@ use crate::bench::{Bench, ada, run};
 
 async fn renew(bench: &Bench, node: u64, name: &str) -> Code {
     let tls = ClientTls::new(&bench.credentials(Role::Agent, name));
-    let mut client = IngestClient::new(tls.connect(bench.ingest_address(node), None).await.unwrap());
-    let request = RenewCertificateRequest { signing_request: SigningRequest::create().unwrap().request_pem };
-    client.renew_certificate(request).await.map_or_else(|status| status.code(), |_| Code::Ok)
+    let mut client =
+        IngestClient::new(tls.connect(bench.ingest_address(node), None).await.unwrap());
+    let request = RenewCertificateRequest {
+        signing_request: SigningRequest::create().unwrap().request_pem,
+    };
+    client
+        .renew_certificate(request)
+        .await
+        .map_or_else(|status| status.code(), |_| Code::Ok)
 }
 
 #[test]
@@ -30,26 +36,44 @@ fn revoked_agent_is_refused_by_a_member_that_was_away_and_after_a_restore() {
         let mut open = Agent::connect(&bench, follower, "stolen").await.unwrap();
         assert_eq!(open.send(1, &["shell"]).await, Answer::Ack(1));
 
-        let revocation =
-            NewRevocation { role: Role::Agent, name: "stolen".into(), reason: "".into(), shared_token: None };
+        let revocation = NewRevocation {
+            role: Role::Agent,
+            name: "stolen".into(),
+            reason: "".into(),
+            shared_token: None,
+        };
         let cluster = bench.node(leader).cluster.clone();
-        cluster.apply_user_action(ada(), UserAction::Revoke(revocation)).await.unwrap().unwrap();
+        cluster
+            .apply_user_action(ada(), UserAction::Revoke(revocation))
+            .await
+            .unwrap()
+            .unwrap();
         assert!(open.try_answer().await.unwrap_err().contains("revoked"));
-        assert_eq!(renew(&bench, follower, "stolen").await, Code::PermissionDenied);
+        assert_eq!(
+            renew(&bench, follower, "stolen").await,
+            Code::PermissionDenied
+        );
         let backup = cluster.backup().await.unwrap();
         drop(cluster);
 
         bench.stop(follower).await;
         bench.stop(leader).await;
         bench.start(away).await;
-        assert_eq!(renew(&bench, away, "stolen").await, Code::Unavailable, "it cannot know");
+        assert_eq!(
+            renew(&bench, away, "stolen").await,
+            Code::Unavailable,
+            "it cannot know"
+        );
         bench.stop(away).await;
 
         bench.restore(leader, &backup, PendingPolicy::Send).await;
         bench.start(leader).await;
         bench.leader().await;
         let refused = Agent::connect(&bench, leader, "stolen").await.err();
-        assert_eq!(refused.map(|status| status.code()), Some(Code::PermissionDenied));
+        assert_eq!(
+            refused.map(|status| status.code()),
+            Some(Code::PermissionDenied)
+        );
         assert_eq!(renew(&bench, leader, "other").await, Code::Ok);
     });
 }
@@ -61,7 +85,10 @@ fn one_certificate_on_two_machines_at_different_members_raises_an_alert() {
         bench.has_history = true;
         bench.start_all().await;
         let leader = bench.node(bench.leader().await);
-        let (history, stop) = (leader.history.clone().unwrap(), tokio_util::sync::CancellationToken::new());
+        let (history, stop) = (
+            leader.history.clone().unwrap(),
+            tokio_util::sync::CancellationToken::new(),
+        );
         tiercel_aggregator::health::start(
             leader.cluster.clone(),
             history.clone(),
@@ -69,16 +96,34 @@ fn one_certificate_on_two_machines_at_different_members_raises_an_alert() {
             stop.clone(),
         );
         let mut machines = Vec::new();
-        for follower in bench.ids().into_iter().filter(|id| *id != leader.cluster.node()) {
+        for follower in bench
+            .ids()
+            .into_iter()
+            .filter(|id| *id != leader.cluster.node())
+        {
             let agent = Agent::connect(&bench, follower, "web-1").await.unwrap();
             agent.boot(&format!("machine {follower}")).await;
             machines.push(agent);
         }
-        let query = tiercel_history::Query { limit: 10, ..Default::default() };
-        let is_raised = || {
-            history.backend().query(&query).unwrap().alerts.iter().any(|it| it.alert_json.contains("two machines use"))
+        let query = tiercel_history::Query {
+            limit: 10,
+            ..Default::default()
         };
-        for (beats, machine) in machines.iter().cycle().enumerate().take_while(|_| !is_raised()) {
+        let is_raised = || {
+            history
+                .backend()
+                .query(&query)
+                .unwrap()
+                .alerts
+                .iter()
+                .any(|it| it.alert_json.contains("two machines use"))
+        };
+        for (beats, machine) in machines
+            .iter()
+            .cycle()
+            .enumerate()
+            .take_while(|_| !is_raised())
+        {
             assert!(beats < 100, "no alert");
             machine.beat().await;
             tokio::time::sleep(std::time::Duration::from_millis(700)).await;

@@ -34,26 +34,66 @@ fn nothing_that_matches_goes_out_after_a_silence_is_acknowledged() {
         let follower = bench.ids().into_iter().find(|id| *id != leader).unwrap();
         let mut agent = Agent::connect(&bench, leader, "web-1").await.unwrap();
         assert_eq!(agent.send(1, &["noise"]).await, Answer::Ack(1));
-        wait_until("a failed attempt", || (bench.node(leader).cluster.counters().retries == 1).then_some(())).await;
+        wait_until("a failed attempt", || {
+            (bench.node(leader).cluster.counters().retries == 1).then_some(())
+        })
+        .await;
 
         let silence = silence(&bench, follower, "rule = noise");
         let id = silence.id;
         let asked = &bench.node(follower).cluster;
-        asked.apply_user_action(ada(), UserAction::SetSilence(silence)).await.unwrap().unwrap();
-        assert_eq!(asked.read(|state| state.silences().count()), 1, "who answers shows it too");
+        asked
+            .apply_user_action(ada(), UserAction::SetSilence(silence))
+            .await
+            .unwrap()
+            .unwrap();
+        assert_eq!(
+            asked.read(|state| state.silences().count()),
+            1,
+            "who answers shows it too"
+        );
 
         assert_eq!(agent.send(2, &["noise", "shell"]).await, Answer::Ack(3));
-        wait_until("the other alert", || (bench.node(leader).cluster.counters().delivered == 1).then_some(())).await;
+        wait_until("the other alert", || {
+            (bench.node(leader).cluster.counters().delivered == 1).then_some(())
+        })
+        .await;
         let counters = bench.node(leader).cluster.counters();
-        assert_eq!((counters.silenced, counters.cancelled, counters.notifications), (1, 1, 2));
+        assert_eq!(
+            (
+                counters.silenced,
+                counters.cancelled,
+                counters.notifications
+            ),
+            (1, 1, 2)
+        );
         assert_eq!(bench.node(leader).cluster.read(State::imbalance), 0);
-        let notified: Vec<_> = receiver.seen().iter().map(|seen| seen.content.rule().to_owned()).collect();
-        assert_eq!(notified, ["noise", "shell"], "the one attempt before, and what is not silenced");
+        let notified: Vec<_> = receiver
+            .seen()
+            .iter()
+            .map(|seen| seen.content.rule().to_owned())
+            .collect();
+        assert_eq!(
+            notified,
+            ["noise", "shell"],
+            "the one attempt before, and what is not silenced"
+        );
 
         bench.kill(leader);
         let next = bench.leader().await;
-        bench.node(next).cluster.apply_user_action(ada(), UserAction::ExpireSilence { id }).await.unwrap().unwrap();
-        let again = bench.node(next).cluster.apply_user_action(ada(), UserAction::ExpireSilence { id }).await.unwrap();
+        bench
+            .node(next)
+            .cluster
+            .apply_user_action(ada(), UserAction::ExpireSilence { id })
+            .await
+            .unwrap()
+            .unwrap();
+        let again = bench
+            .node(next)
+            .cluster
+            .apply_user_action(ada(), UserAction::ExpireSilence { id })
+            .await
+            .unwrap();
         assert_eq!(again, Err(UserActionError::Over));
     });
 }

@@ -1,7 +1,11 @@
 //! Simulated agents: they keep numbered alerts until a quorum has stored them, and run the state machine of the real
 //! uplink.
 
-#[allow(dead_code, unreachable_pub, reason = "the agent uses all of it, and shows it to others")]
+#[allow(
+    dead_code,
+    unreachable_pub,
+    reason = "the agent uses all of it, and shows it to others"
+)]
 #[path = "../../../node-agent/src/uplink/state_machine.rs"]
 mod state_machine;
 
@@ -107,12 +111,24 @@ impl Agent {
         let mut lanes = <[VecDeque<Stream>; 3]>::default();
         for generation in 1.. {
             for lane in Lane::ALL {
-                let id = StreamId { spool: self.spool, generation: Generation(generation), lane };
-                lanes[lane.index()].push_back(Stream { id, alerts: Vec::new(), acknowledged: 0, sent: 0 });
+                let id = StreamId {
+                    spool: self.spool,
+                    generation: Generation(generation),
+                    lane,
+                };
+                lanes[lane.index()].push_back(Stream {
+                    id,
+                    alerts: Vec::new(),
+                    acknowledged: 0,
+                    sent: 0,
+                });
             }
             self.run(&mut lanes, u64::from(generation)).await;
             self.checker.log(format!("{} was killed", self.name));
-            lanes.iter_mut().flatten().for_each(|stream| stream.sent = stream.acknowledged);
+            lanes
+                .iter_mut()
+                .flatten()
+                .for_each(|stream| stream.sent = stream.acknowledged);
         }
     }
 
@@ -120,7 +136,14 @@ impl Agent {
         let (sender, mut events) = mpsc::channel(64);
         let addresses = self.nodes.iter().map(ToString::to_string).collect();
         let uplink = StateMachine::new(addresses, Instant::now());
-        let mut process = Process { agent: self, uplink, lanes, attempt: 0, requests: None, events: sender };
+        let mut process = Process {
+            agent: self,
+            uplink,
+            lanes,
+            attempt: 0,
+            requests: None,
+            events: sender,
+        };
         let mut next_alert_at = Instant::now();
         while self.counts.restarts_asked.load(Ordering::Relaxed) < generation {
             let now = Instant::now();
@@ -129,14 +152,22 @@ impl Agent {
                 next_alert_at += up_to(ALERT_MS_MAX);
             }
             let has_sent = process.act(now);
-            self.counts.waiting.store(process.waiting(), Ordering::Relaxed);
+            self.counts
+                .waiting
+                .store(process.waiting(), Ordering::Relaxed);
             if has_sent {
                 continue;
             }
             let alert_at = (now < self.busy_until).then_some(next_alert_at);
-            let wake_at = process.uplink.next_tick(now).min(now + Duration::from_millis(500));
-            let wake_at = alert_at.map_or(wake_at, |at| at.min(wake_at)).max(now + Duration::from_millis(1));
-            if let Ok(Some((attempt, event))) = tokio::time::timeout_at(wake_at.into(), events.recv()).await
+            let wake_at = process
+                .uplink
+                .next_tick(now)
+                .min(now + Duration::from_millis(500));
+            let wake_at = alert_at
+                .map_or(wake_at, |at| at.min(wake_at))
+                .max(now + Duration::from_millis(1));
+            if let Ok(Some((attempt, event))) =
+                tokio::time::timeout_at(wake_at.into(), events.recv()).await
                 && attempt == process.attempt
             {
                 process.receive(event);
@@ -148,27 +179,41 @@ impl Agent {
 impl Process<'_> {
     fn produce(&mut self) {
         let rule = rand::rng().random_range(0..RULES);
-        let count = if rand::rng().random_ratio(1, 20) { STORM_ALERTS } else { 1 };
+        let count = if rand::rng().random_ratio(1, 20) {
+            STORM_ALERTS
+        } else {
+            1
+        };
         (0..count).for_each(|_| self.produce_alert(rule));
     }
 
     fn produce_alert(&mut self, rule: u64) {
         let number = self.agent.counts.produced.fetch_add(1, Ordering::Relaxed);
         let alert = random_alert(&self.agent.name, rule, number);
-        let lane = self.lanes[Lane::of(alert.priority).index()].back_mut().unwrap();
+        let lane = self.lanes[Lane::of(alert.priority).index()]
+            .back_mut()
+            .unwrap();
         lane.alerts.push(alert);
     }
 
     fn waiting(&self) -> u64 {
-        self.lanes.iter().flatten().map(|stream| (stream.alerts.len() - stream.acknowledged) as u64).sum()
+        self.lanes
+            .iter()
+            .flatten()
+            .map(|stream| (stream.alerts.len() - stream.acknowledged) as u64)
+            .sum()
     }
 
     /// Performs the next commands of the uplink; returns whether more may follow at once.
     fn act(&mut self, now: Instant) -> bool {
         let unsent = Lane::ALL.map(|lane| self.lanes[lane.index()].iter().any(Stream::has_unsent));
         let commands = self.uplink.handle(Input::Tick { unsent }, now);
-        let has_sent = commands.iter().any(|command| matches!(command, Command::Send(_)));
-        commands.into_iter().for_each(|command| self.carry_out(command, now));
+        let has_sent = commands
+            .iter()
+            .any(|command| matches!(command, Command::Send(_)));
+        commands
+            .into_iter()
+            .for_each(|command| self.carry_out(command, now));
         has_sent
     }
 
@@ -176,13 +221,21 @@ impl Process<'_> {
         let now = Instant::now();
         let input = match event {
             ConnectionEvent::Connected => Input::Connected,
-            ConnectionEvent::Disconnected => Input::Disconnected { jitter: Jitter::from_bits(rand::random()) },
+            ConnectionEvent::Disconnected => Input::Disconnected {
+                jitter: Jitter::from_bits(rand::random()),
+            },
             ConnectionEvent::Answer(stream, answer) => {
-                self.agent.checker.log(format!("{} got for {:?}: {answer:?}", self.agent.name, stream.lane));
+                self.agent.checker.log(format!(
+                    "{} got for {:?}: {answer:?}",
+                    self.agent.name, stream.lane
+                ));
                 match understand(stream, answer) {
                     Ok(input) => input,
                     Err(violation) => {
-                        return self.agent.checker.report_violation(format!("{}: {violation}", self.agent.name));
+                        return self
+                            .agent
+                            .checker
+                            .report_violation(format!("{}: {violation}", self.agent.name));
                     }
                 }
             }
@@ -191,7 +244,9 @@ impl Process<'_> {
             self.agent.checker.acknowledged(*stream, *through);
         }
         let commands = self.uplink.handle(input, now);
-        commands.into_iter().for_each(|command| self.carry_out(command, now));
+        commands
+            .into_iter()
+            .for_each(|command| self.carry_out(command, now));
     }
 
     fn carry_out(&mut self, command: Command, now: Instant) {
@@ -215,17 +270,32 @@ impl Process<'_> {
             Command::Ack { stream, through } => self.acknowledge(stream, through),
             Command::Expect { stream, sequence } => self.expect(stream, sequence),
             Command::Rewind(lane) => {
-                self.lanes[lane.index()].iter_mut().for_each(|stream| stream.sent = stream.acknowledged);
+                self.lanes[lane.index()]
+                    .iter_mut()
+                    .for_each(|stream| stream.sent = stream.acknowledged);
             }
         }
     }
 
     fn send(&mut self, lane: Lane, now: Instant) {
-        let Some(stream) = self.lanes[lane.index()].iter_mut().find(|stream| stream.has_unsent()) else { return };
-        let (first, end) = (stream.sent, stream.alerts.len().min(stream.sent + BATCH_ALERTS_MAX));
+        let Some(stream) = self.lanes[lane.index()]
+            .iter_mut()
+            .find(|stream| stream.has_unsent())
+        else {
+            return;
+        };
+        let (first, end) = (
+            stream.sent,
+            stream.alerts.len().min(stream.sent + BATCH_ALERTS_MAX),
+        );
         stream.sent = end;
-        let item = |alert: &Alert| v1::Item { kind: Some(v1::item::Kind::Alert(alert.into())) };
-        let (id, items) = (stream.id, stream.alerts[first..end].iter().map(item).collect());
+        let item = |alert: &Alert| v1::Item {
+            kind: Some(v1::item::Kind::Alert(alert.into())),
+        };
+        let (id, items) = (
+            stream.id,
+            stream.alerts[first..end].iter().map(item).collect(),
+        );
         let message = v1::Batch {
             spool_id: id.spool.0.to_vec().into(),
             generation: id.generation.0,
@@ -233,10 +303,20 @@ impl Process<'_> {
             first_sequence: first as u64 + 1,
             items,
         };
-        self.uplink.handle(Input::Sent { stream: id, end: Sequence(end as u64 + 1) }, now);
+        self.uplink.handle(
+            Input::Sent {
+                stream: id,
+                end: Sequence(end as u64 + 1),
+            },
+            now,
+        );
         let batch = self.agent.parser.batch(&self.agent.name, message).unwrap();
         // If the connection is closed, its end is reported separately.
-        drop(self.requests.as_ref().map(|requests| requests.try_send((id, batch))));
+        drop(
+            self.requests
+                .as_ref()
+                .map(|requests| requests.try_send((id, batch))),
+        );
     }
 
     fn acknowledge(&mut self, id: StreamId, through: Sequence) {
@@ -248,10 +328,14 @@ impl Process<'_> {
     }
 
     fn expect(&mut self, id: StreamId, expected: Sequence) {
-        let known = self.lanes[id.lane.index()].iter().find(|stream| stream.id == id);
+        let known = self.lanes[id.lane.index()]
+            .iter()
+            .find(|stream| stream.id == id);
         let next = known.map_or(1, |stream| stream.acknowledged as u64 + 1);
         if expected.0 < next {
-            let violation = format!("the cluster acknowledged {id:?} before {next}, and expects {expected} now");
+            let violation = format!(
+                "the cluster acknowledged {id:?} before {next}, and expects {expected} now"
+            );
             self.agent.checker.report_violation(violation);
         } else if expected > Sequence::FIRST {
             self.acknowledge(id, Sequence(expected.0 - 1));
@@ -266,11 +350,19 @@ pub(super) fn random_alert(hostname: &Text, rule: u64, number: u64) -> Alert {
     let place = match random.random_range(0..3) {
         0 => vec![],
         1 => vec![("container.name", "db".to_owned())],
-        _ => vec![("k8s.ns.name", "shop".to_owned()), ("k8s.pod.name", hostname.replace("web", "cart"))],
+        _ => vec![
+            ("k8s.ns.name", "shop".to_owned()),
+            ("k8s.pod.name", hostname.replace("web", "cart")),
+        ],
     };
-    let command = ("proc.cmdline", (*COMMANDS.choose(random).unwrap()).to_owned());
+    let command = (
+        "proc.cmdline",
+        (*COMMANDS.choose(random).unwrap()).to_owned(),
+    );
     let field = |(name, value): (&str, String)| (name.into(), FieldValue::Text(value.into()));
-    let priority = *[Priority::Critical, Priority::Error, Priority::Notice].choose(random).unwrap();
+    let priority = *[Priority::Critical, Priority::Error, Priority::Notice]
+        .choose(random)
+        .unwrap();
     Alert {
         time: Timestamp(number),
         rule: format!("rule {rule}").into(),
@@ -294,12 +386,19 @@ impl Stream {
 fn understand(stream: StreamId, answer: Result<Admitted, ProposeError>) -> Result<Input, String> {
     let rejected = |after_ms, expected| {
         let after = Duration::from_millis(after_ms);
-        Ok(Input::Rejected { lane: stream.lane, stream: Some(stream), pause: after, expected })
+        Ok(Input::Rejected {
+            lane: stream.lane,
+            stream: Some(stream),
+            pause: after,
+            expected,
+        })
     };
     match answer.map(|admitted| admitted.replies.first().copied()) {
         Ok(Some(BatchReply::Accepted { through })) => Ok(Input::Acked { stream, through }),
         Ok(Some(BatchReply::Gap { expected })) => rejected(0, Some(expected)),
-        Ok(reply @ (Some(BatchReply::Conflict | BatchReply::Full) | None)) => Err(format!("was answered {reply:?}")),
+        Ok(reply @ (Some(BatchReply::Conflict | BatchReply::Full) | None)) => {
+            Err(format!("was answered {reply:?}"))
+        }
         Err(ProposeError::Unknown) => rejected(100, None),
         Err(_) => rejected(500, None),
     }
@@ -346,7 +445,10 @@ impl Connection {
 
 /// Submits a batch to a node, which forwards it to the leader if necessary.
 async fn submit(lan: &Lan, host: &Host, batch: Batch) -> Result<Admitted, ProposeError> {
-    let Err(ProposeError::NotLeader { leader: Some((leader, _)) }) = host.cluster.leads() else {
+    let Err(ProposeError::NotLeader {
+        leader: Some((leader, _)),
+    }) = host.cluster.leads()
+    else {
         return host.submitter.admit(vec![batch]).await;
     };
     // One batch at a time, as in the real batcher: batches that overtake each other would look like gaps.

@@ -31,8 +31,16 @@ impl Simulation {
             20 => self.meddle_with_history().await,
             21..23 => {
                 let is_down = random.random();
-                self.setup.archive.mode.set(if is_down { Behaviour::Down } else { Behaviour::Well });
-                if is_down { "archive" } else { "repaired archive" }
+                self.setup.archive.mode.set(if is_down {
+                    Behaviour::Down
+                } else {
+                    Behaviour::Well
+                });
+                if is_down {
+                    "archive"
+                } else {
+                    "repaired archive"
+                }
             }
             0..6 => self.meddle_with_power().await,
             6..12 => self.meddle_with_lan(),
@@ -42,14 +50,24 @@ impl Simulation {
                 let behaviour = *Behaviour::ALL.choose(random).unwrap();
                 mode.set(behaviour);
                 self.setup.checker.log(format!("{name} is {behaviour:?}"));
-                if behaviour == Behaviour::Well { "repaired receiver" } else { "receiver" }
+                if behaviour == Behaviour::Well {
+                    "repaired receiver"
+                } else {
+                    "receiver"
+                }
             }
             16..=18 => {
-                self.counts.choose(random).unwrap().restarts_asked.fetch_add(1, Ordering::Relaxed);
+                self.counts
+                    .choose(random)
+                    .unwrap()
+                    .restarts_asked
+                    .fetch_add(1, Ordering::Relaxed);
                 "killed agent"
             }
             _ => {
-                tiercel_interpose::set_wall_clock_ahead(Duration::from_secs(random.random_range(0..CLOCK_SECONDS_MAX)));
+                tiercel_interpose::set_wall_clock_ahead(Duration::from_secs(
+                    random.random_range(0..CLOCK_SECONDS_MAX),
+                ));
                 "clock"
             }
         };
@@ -62,7 +80,8 @@ impl Simulation {
         if random.random_range(0..5) == 0 {
             // All nodes at once, as in a power failure of the building.
             let setup = &self.setup;
-            futures::future::join_all(self.nodes.iter_mut().map(|node| node.cut_power(setup))).await;
+            futures::future::join_all(self.nodes.iter_mut().map(|node| node.cut_power(setup)))
+                .await;
             return "power cut everywhere";
         }
         let node = self.nodes.choose_mut(random).unwrap();
@@ -78,14 +97,30 @@ impl Simulation {
     async fn meddle_with_history(&mut self) -> &'static str {
         let at = rand::rng().random_range(0..self.nodes.len());
         self.nodes[at].cut_power(&self.setup).await;
-        let mut histories: Vec<_> = self.nodes.iter().filter_map(|node| node.history.clone()).collect();
+        let mut histories: Vec<_> = self
+            .nodes
+            .iter()
+            .filter_map(|node| node.history.clone())
+            .collect();
         let history = histories.remove(at);
-        let elsewhere: BTreeSet<_> = histories.iter().filter_map(|history| history.alerts()).flatten().collect();
-        if !history.alerts().is_some_and(|alerts| alerts.iter().all(|alert| elsewhere.contains(alert))) {
+        let elsewhere: BTreeSet<_> = histories
+            .iter()
+            .filter_map(|history| history.alerts())
+            .flatten()
+            .collect();
+        if !history
+            .alerts()
+            .is_some_and(|alerts| alerts.iter().all(|alert| elsewhere.contains(alert)))
+        {
             return "power cut";
         }
         // Agents know only the first members, so one replacement is enough.
-        if rand::rng().random() && self.nodes.iter().all(|node| self.setup.members.contains_key(&node.id)) {
+        if rand::rng().random()
+            && self
+                .nodes
+                .iter()
+                .all(|node| self.setup.members.contains_key(&node.id))
+        {
             let id = self.nodes.len() as NodeId + 1;
             self.nodes[at].replace(id);
             self.nodes[at].start(&self.setup).await;
@@ -104,11 +139,18 @@ impl Simulation {
     /// Starts all nodes without power, and restarts those that have failed.
     pub(super) async fn power_on(&mut self) {
         for node in &mut self.nodes {
-            if node.cluster().is_some_and(|cluster| cluster.failed().now_or_never().is_some()) {
+            if node
+                .cluster()
+                .is_some_and(|cluster| cluster.failed().now_or_never().is_some())
+            {
                 node.cut_power(&self.setup).await;
             }
         }
-        for node in self.nodes.iter_mut().filter(|node| node.cluster().is_none()) {
+        for node in self
+            .nodes
+            .iter_mut()
+            .filter(|node| node.cluster().is_none())
+        {
             node.start(&self.setup).await;
         }
     }
@@ -117,9 +159,15 @@ impl Simulation {
         let random = &mut rand::rng();
         let lan = &self.setup.lan;
         let ids: Vec<NodeId> = self.nodes.iter().map(|node| node.id).collect();
-        let ways = || ids.iter().flat_map(|from| ids.iter().map(move |to| (*from, *to)));
+        let ways = || {
+            ids.iter()
+                .flat_map(|from| ids.iter().map(move |to| (*from, *to)))
+        };
         // Faults affect the leader, because its loss has the greatest effect.
-        let leader = self.nodes.iter().find(|node| node.cluster().is_some_and(|cluster| cluster.leads().is_ok()));
+        let leader = self.nodes.iter().find(|node| {
+            node.cluster()
+                .is_some_and(|cluster| cluster.leads().is_ok())
+        });
         let chosen = leader.map_or(ids[0], |leader| leader.id);
         match random.random_range(0..8) {
             0 => lan.cut(ways().filter(|(from, to)| *from == chosen || *to == chosen)),
@@ -152,10 +200,18 @@ async fn replace(lan: Lan, new: NodeId, voters: BTreeSet<NodeId>) {
     loop {
         tokio::time::sleep(Duration::from_millis(500)).await;
         let Some(leader) = lan.leader() else { continue };
-        let known = leader.cluster.status().members.into_iter().filter(|member| member.is_voter);
+        let known = leader
+            .cluster
+            .status()
+            .members
+            .into_iter()
+            .filter(|member| member.is_voter);
         if known.map(|member| member.node).collect::<BTreeSet<_>>() != voters {
             let change = async {
-                leader.raft.add_learner(new, Member::at("new:5051", "new:5050"), false).await?;
+                leader
+                    .raft
+                    .add_learner(new, Member::at("new:5051", "new:5050"), false)
+                    .await?;
                 leader.raft.change_membership(voters.clone(), false).await
             };
             drop(tokio::time::timeout(Duration::from_secs(5), change).await);

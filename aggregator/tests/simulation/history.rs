@@ -33,15 +33,30 @@ pub(super) struct DrivenHistory {
 
 impl DrivenHistory {
     /// Opens a copy of the files of the previous run, whose tasks may still have them open.
-    pub(super) fn open(previous: Option<&Self>, checker: &InvariantChecker, power: &CancellationToken) -> Arc<Self> {
+    pub(super) fn open(
+        previous: Option<&Self>,
+        checker: &InvariantChecker,
+        power: &CancellationToken,
+    ) -> Arc<Self> {
         let directory = tempfile::tempdir().unwrap();
         fs::create_dir(directory.path().join(DIRECTORY)).unwrap();
         for path in previous.into_iter().flat_map(Self::files) {
-            fs::copy(&path, directory.path().join(DIRECTORY).join(path.file_name().unwrap())).unwrap();
+            fs::copy(
+                &path,
+                directory
+                    .path()
+                    .join(DIRECTORY)
+                    .join(path.file_name().unwrap()),
+            )
+            .unwrap();
         }
         let (history, writer) = History::open_idle(directory.path(), Retention::default()).unwrap();
-        let opened =
-            Arc::new(Self { history: history.into(), writer: writer.into(), checker: checker.clone(), directory });
+        let opened = Arc::new(Self {
+            history: history.into(),
+            writer: writer.into(),
+            checker: checker.clone(),
+            directory,
+        });
         let driven = Arc::clone(&opened);
         tokio::spawn(power.clone().run_until_cancelled_owned(async move {
             loop {
@@ -53,8 +68,11 @@ impl DrivenHistory {
     }
 
     fn files(&self) -> Vec<std::path::PathBuf> {
-        let mut files =
-            Vec::from_iter(fs::read_dir(self.directory.path().join(DIRECTORY)).unwrap().map(|it| it.unwrap().path()));
+        let mut files = Vec::from_iter(
+            fs::read_dir(self.directory.path().join(DIRECTORY))
+                .unwrap()
+                .map(|it| it.unwrap().path()),
+        );
         files.sort();
         files
     }
@@ -73,9 +91,16 @@ impl DrivenHistory {
 
     /// Reads all alerts that this node has itself; `None` if that finds damage.
     pub(super) fn alerts(&self) -> Option<Vec<AlertId>> {
-        let replica =
-            self.history.replica(Others { lan: Lan::default(), run: Run { node: 0, number: 0 }, cluster: None });
-        let page = replica.read_after(ArchiveCursor::default(), 1 << 20).now_or_never().unwrap().ok()?;
+        let replica = self.history.replica(Others {
+            lan: Lan::default(),
+            run: Run { node: 0, number: 0 },
+            cluster: None,
+        });
+        let page = replica
+            .read_after(ArchiveCursor::default(), 1 << 20)
+            .now_or_never()
+            .unwrap()
+            .ok()?;
         Some(page.alerts.iter().map(|alert| alert.alert_id).collect())
     }
 }
@@ -111,13 +136,19 @@ pub(super) struct Others {
 
 impl Members for Others {
     fn others(&self) -> Vec<u64> {
-        self.cluster.iter().flat_map(|cluster| Peers(cluster.clone()).others()).collect()
+        self.cluster
+            .iter()
+            .flat_map(|cluster| Peers(cluster.clone()).others())
+            .collect()
     }
 
     async fn ask(&self, node: u64, request: Bytes) -> Result<Bytes, String> {
-        let response = self.lan.ask(self.run, node, |host| async move { host.history.respond(&request) });
-        let response =
-            tokio::time::timeout(Duration::from_secs(2), response).await.map_err(|error| error.to_string())?;
+        let response = self.lan.ask(self.run, node, |host| async move {
+            host.history.respond(&request)
+        });
+        let response = tokio::time::timeout(Duration::from_secs(2), response)
+            .await
+            .map_err(|error| error.to_string())?;
         response.map_err(|error| error.to_string())?
     }
 
@@ -144,14 +175,24 @@ impl Receiver for SimulatedArchive {
 }
 
 impl Archive for SimulatedArchive {
-    fn store<'a>(&'a self, alerts: &'a [ArchiveAlert]) -> BoxFuture<'a, Result<Vec<RejectedAlert>, DeliveryError>> {
+    fn store<'a>(
+        &'a self,
+        alerts: &'a [ArchiveAlert],
+    ) -> BoxFuture<'a, Result<Vec<RejectedAlert>, DeliveryError>> {
         async move {
             tokio::time::sleep(super::up_to(500)).await;
             if self.mode.behaviour() != Behaviour::Well {
                 let source = anyhow::anyhow!("connection refused");
-                return Err(DeliveryError::Retryable { after: None, may_have_arrived: false, source });
+                return Err(DeliveryError::Retryable {
+                    after: None,
+                    may_have_arrived: false,
+                    source,
+                });
             }
-            self.stored.lock().unwrap().extend(alerts.iter().map(|alert| alert.alert_id));
+            self.stored
+                .lock()
+                .unwrap()
+                .extend(alerts.iter().map(|alert| alert.alert_id));
             Ok(Vec::new())
         }
         .boxed()

@@ -7,7 +7,9 @@ use std::time::Instant;
 
 use tiercel_proto::{AlertId, Lane, Sequence};
 use tiercel_raft::testing::LogId;
-use tiercel_state::{AlertSink, Command, Content, Finding, Notification, NotificationId, Record, State, UnixMillis};
+use tiercel_state::{
+    AlertSink, Command, Content, Finding, Notification, NotificationId, Record, State, UnixMillis,
+};
 
 use super::agent::StreamId;
 use super::lan::Run;
@@ -85,12 +87,17 @@ impl InvariantChecker {
         let mut memory = self.memory();
         memory.state_time = memory.state_time.max(state.now());
         if let Some(Command::UserAction { action, .. }) = command {
-            memory.notifications.record_action(log_id.index, state.now(), action);
+            memory
+                .notifications
+                .record_action(log_id.index, state.now(), action);
         }
         memory.log(&format!("node {} applied {log_id}: {sum:08x}", run.node));
         let imbalance = state.imbalance();
         if imbalance != 0 {
-            memory.report_violation(format!("node {}: sums are {imbalance} apart after {log_id}", run.node));
+            memory.report_violation(format!(
+                "node {}: sums are {imbalance} apart after {log_id}",
+                run.node
+            ));
         }
         memory.compare(run, log_id, sum);
     }
@@ -98,13 +105,19 @@ impl InvariantChecker {
     /// Records that a node has installed the snapshot of another one.
     pub(super) fn installed(&self, run: Run, log_id: LogId, state: &State) {
         let mut memory = self.memory();
-        memory.log(&format!("node {} installed the snapshot of {log_id}", run.node));
+        memory.log(&format!(
+            "node {} installed the snapshot of {log_id}",
+            run.node
+        ));
         memory.compare(run, log_id, checksum(state));
     }
 
     /// Returns the index of the last entry that any node has applied.
     pub(super) fn applied_index(&self) -> u64 {
-        self.memory().entries.last_key_value().map_or(0, |(index, _)| *index)
+        self.memory()
+            .entries
+            .last_key_value()
+            .map_or(0, |(index, _)| *index)
     }
 
     pub(super) fn leads(&self, run: Run, term: u64) {
@@ -125,11 +138,22 @@ impl InvariantChecker {
         let mut memory = self.memory();
         let now = memory.state_time;
         memory.notifications.record_arrival(notification, now);
-        let Notification { id, receiver, attempt, possible_duplicate, .. } = notification;
-        let arrivals = memory.arrivals.entry((receiver.to_string(), *id)).or_default();
+        let Notification {
+            id,
+            receiver,
+            attempt,
+            possible_duplicate,
+            ..
+        } = notification;
+        let arrivals = memory
+            .arrivals
+            .entry((receiver.to_string(), *id))
+            .or_default();
         *arrivals += 1;
         let is_duplicate = *arrivals > 1;
-        memory.log(&format!("{receiver} has notification {id}, attempt {attempt}"));
+        memory.log(&format!(
+            "{receiver} has notification {id}, attempt {attempt}"
+        ));
         memory.duplicates += u64::from(is_duplicate);
         if is_duplicate && !possible_duplicate {
             memory.report_violation(format!(
@@ -147,11 +171,19 @@ impl InvariantChecker {
     pub(super) fn compare_alerts(&self) {
         let mut memory = self.memory();
         let mut through: BTreeMap<StreamId, Sequence> = BTreeMap::new();
-        let mut in_order: Vec<_> = memory.alerts.iter().map(|(id, (index, _))| (*index, *id)).collect();
+        let mut in_order: Vec<_> = memory
+            .alerts
+            .iter()
+            .map(|(id, (index, _))| (*index, *id))
+            .collect();
         in_order.sort_unstable();
         let mut violations = Vec::new();
         for (index, id) in in_order {
-            let stream = StreamId { spool: id.spool, generation: id.generation, lane: id.lane };
+            let stream = StreamId {
+                spool: id.spool,
+                generation: id.generation,
+                lane: id.lane,
+            };
             let last = through.insert(stream, id.sequence).unwrap_or(Sequence(0));
             if last.plus(1) != id.sequence {
                 violations.push(format!("entry {index} counts {id} after {last}"));
@@ -164,7 +196,9 @@ impl InvariantChecker {
                     .push(format!("{stream:?} was acknowledged through {acknowledged}, and counted through {counted}"));
             }
         }
-        violations.into_iter().for_each(|violation| memory.report_violation(violation));
+        violations
+            .into_iter()
+            .for_each(|violation| memory.report_violation(violation));
     }
 
     /// Checks that `receivers` were notified about all alerts, after all work is done.
@@ -172,16 +206,21 @@ impl InvariantChecker {
         let mut memory = self.memory();
         let records = memory.alerts.values().map(|(_, record)| record);
         let violations = memory.notifications.find_unnotified(records, receivers);
-        violations.into_iter().for_each(|violation| memory.report_violation(violation));
+        violations
+            .into_iter()
+            .for_each(|violation| memory.report_violation(violation));
     }
 
     /// Returns the findings that receivers were notified about, without those in groups.
     pub(super) fn findings(&self) -> Vec<Finding> {
         let memory = self.memory();
-        let findings = memory.notifications.contents().filter_map(|content| match content {
-            Content::Finding(finding) => Some(finding.clone()),
-            Content::RateLimitSummary(_) | Content::Group(_) => None,
-        });
+        let findings = memory
+            .notifications
+            .contents()
+            .filter_map(|content| match content {
+                Content::Finding(finding) => Some(finding.clone()),
+                Content::RateLimitSummary(_) | Content::Group(_) => None,
+            });
         findings.collect()
     }
 
@@ -238,13 +277,18 @@ impl Memory {
                 log_id.index, run.node
             ));
         } else if known_sum != sum {
-            self.report_violation(format!("node {} has another state than others after {log_id}", run.node));
+            self.report_violation(format!(
+                "node {} has another state than others after {log_id}",
+                run.node
+            ));
         }
     }
 }
 
 fn checksum(state: &State) -> u32 {
-    crc32fast::hash(&tiercel_state::codec::Stored::to_format(state, tiercel_state::codec::FORMAT).unwrap())
+    crc32fast::hash(
+        &tiercel_state::codec::Stored::to_format(state, tiercel_state::codec::FORMAT).unwrap(),
+    )
 }
 
 impl AlertSink for InvariantChecker {
@@ -254,7 +298,9 @@ impl AlertSink for InvariantChecker {
             let id = record.id;
             let counted_by = memory.alerts.entry(id).or_insert((log_index, record)).0;
             if counted_by != log_index {
-                memory.report_violation(format!("alert {id} was counted by entry {counted_by} and by {log_index}"));
+                memory.report_violation(format!(
+                    "alert {id} was counted by entry {counted_by} and by {log_index}"
+                ));
             }
             // All alerts of the simulation come from spools.
             debug_assert!(Lane::ALL.contains(&id.lane));

@@ -10,7 +10,9 @@ use tiercel_raft::testing::openraft::OptionalSend;
 use tiercel_raft::testing::openraft::error::{
     Fatal, RPCError, RemoteError, ReplicationClosed, StreamingError, Timeout, Unreachable,
 };
-use tiercel_raft::testing::openraft::network::{Backoff, RPCOption, RPCTypes, RaftNetwork, RaftNetworkFactory};
+use tiercel_raft::testing::openraft::network::{
+    Backoff, RPCOption, RPCTypes, RaftNetwork, RaftNetworkFactory,
+};
 use tiercel_raft::testing::openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse,
 };
@@ -78,7 +80,11 @@ impl Lan {
 
     /// Returns a node that regards itself as the leader.
     pub(super) fn leader(&self) -> Option<Host> {
-        self.wires().hosts.values().find(|host| host.cluster.leads().is_ok()).cloned()
+        self.wires()
+            .hosts
+            .values()
+            .find(|host| host.cluster.leads().is_ok())
+            .cloned()
     }
 
     /// Cuts exactly these directions, and restores all others.
@@ -101,8 +107,14 @@ impl Lan {
         let delay = {
             let wires = self.wires();
             let random = &mut rand::rng();
-            let is_current = wires.hosts.get(&from.node).is_none_or(|host| host.run == from);
-            if !is_current || wires.cut.contains(&(from.node, to)) || random.random_range(0..100) < wires.lost_percent {
+            let is_current = wires
+                .hosts
+                .get(&from.node)
+                .is_none_or(|host| host.run == from);
+            if !is_current
+                || wires.cut.contains(&(from.node, to))
+                || random.random_range(0..100) < wires.lost_percent
+            {
                 return false;
             }
             Duration::from_micros(random.random_range(200..=1_000 * wires.delay_max_ms.max(2)))
@@ -128,7 +140,9 @@ impl Lan {
             if !lan.travel(from, to).await {
                 return None;
             }
-            let Some(host) = lan.host(to) else { return Some(Err(Refused)) };
+            let Some(host) = lan.host(to) else {
+                return Some(Err(Refused));
+            };
             let run = host.run;
             let answer = work(host).await;
             lan.travel(run, from.node).await.then_some(Ok(answer))
@@ -160,7 +174,11 @@ impl RaftNetworkFactory<TypeConfig> for Wire {
     type Network = Connection;
 
     async fn new_client(&mut self, to: NodeId, member: &Member) -> Connection {
-        Connection { wire: self.clone(), to, member: member.clone() }
+        Connection {
+            wire: self.clone(),
+            to,
+            member: member.clone(),
+        }
     }
 }
 
@@ -177,11 +195,17 @@ impl Connection {
     {
         let Wire { lan, from } = &self.wire;
         match tokio::time::timeout(option.hard_ttl(), lan.ask(*from, self.to, work)).await {
-            Ok(Ok(answer)) => {
-                answer.map_err(|error| RemoteError::new_with_node(self.to, self.member.clone(), error).into())
-            }
+            Ok(Ok(answer)) => answer.map_err(|error| {
+                RemoteError::new_with_node(self.to, self.member.clone(), error).into()
+            }),
             Ok(Err(refused)) => Err(Unreachable::new(&refused).into()),
-            Err(_) => Err(Timeout { action, id: from.node, target: self.to, timeout: option.hard_ttl() }.into()),
+            Err(_) => Err(Timeout {
+                action,
+                id: from.node,
+                target: self.to,
+                timeout: option.hard_ttl(),
+            }
+            .into()),
         }
     }
 }
@@ -192,7 +216,10 @@ impl RaftNetwork<TypeConfig> for Connection {
         request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<NodeId>, RpcError> {
-        self.call(RPCTypes::AppendEntries, option, |host| async move { host.raft.append_entries(request).await }).await
+        self.call(RPCTypes::AppendEntries, option, |host| async move {
+            host.raft.append_entries(request).await
+        })
+        .await
     }
 
     async fn vote(
@@ -200,7 +227,10 @@ impl RaftNetwork<TypeConfig> for Connection {
         request: VoteRequest<NodeId>,
         option: RPCOption,
     ) -> Result<VoteResponse<NodeId>, RpcError> {
-        self.call(RPCTypes::Vote, option, |host| async move { host.raft.vote(request).await }).await
+        self.call(RPCTypes::Vote, option, |host| async move {
+            host.raft.vote(request).await
+        })
+        .await
     }
 
     async fn full_snapshot(
@@ -210,12 +240,23 @@ impl RaftNetwork<TypeConfig> for Connection {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         option: RPCOption,
     ) -> Result<SnapshotResponse<NodeId>, StreamingError<TypeConfig, Fatal<NodeId>>> {
-        let Snapshot { meta, snapshot: file } = snapshot;
-        let bytes = file.read_at(0, usize::try_from(file.len().unwrap()).unwrap()).unwrap();
+        let Snapshot {
+            meta,
+            snapshot: file,
+        } = snapshot;
+        let bytes = file
+            .read_at(0, usize::try_from(file.len().unwrap()).unwrap())
+            .unwrap();
         let receive = move |host: Host| async move {
-            let snapshot = host.raft.begin_receiving_snapshot().await.map_err(|error| error.into_fatal().unwrap())?;
+            let snapshot = host
+                .raft
+                .begin_receiving_snapshot()
+                .await
+                .map_err(|error| error.into_fatal().unwrap())?;
             snapshot.append(&bytes).unwrap();
-            host.raft.install_full_snapshot(vote, Snapshot { meta, snapshot }).await
+            host.raft
+                .install_full_snapshot(vote, Snapshot { meta, snapshot })
+                .await
         };
         let Wire { lan, from } = &self.wire;
         let answer = tokio::time::timeout(option.hard_ttl(), lan.ask(*from, self.to, receive));
@@ -224,9 +265,9 @@ impl RaftNetwork<TypeConfig> for Connection {
             answer = answer => answer,
         };
         match answer {
-            Ok(Ok(answer)) => {
-                answer.map_err(|error| RemoteError::new_with_node(self.to, self.member.clone(), error).into())
-            }
+            Ok(Ok(answer)) => answer.map_err(|error| {
+                RemoteError::new_with_node(self.to, self.member.clone(), error).into()
+            }),
             Ok(Err(refused)) => Err(StreamingError::Unreachable(Unreachable::new(&refused))),
             Err(elapsed) => Err(StreamingError::Unreachable(Unreachable::new(&elapsed))),
         }

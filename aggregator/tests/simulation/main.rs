@@ -5,7 +5,10 @@
 //! numbers, so the same seed gives the same run, down to the microsecond.
 
 #![expect(clippy::unwrap_used, reason = "a test ends where it fails")]
-#![expect(clippy::print_stdout, reason = "the steps of a failed seed are printed on request")]
+#![expect(
+    clippy::print_stdout,
+    reason = "the steps of a failed seed are printed on request"
+)]
 
 mod agent;
 #[path = "../../raft/src/tests/disk.rs"]
@@ -98,34 +101,86 @@ fn credentials() -> Credentials {
     let validity = Validity::days(SystemTime::now(), 30);
     let authority = Ca::create("tiercel", validity).unwrap();
     authority.save(folder.path()).unwrap();
-    let request =
-        Request { role: Role::Aggregator, name: "node".to_owned(), dns_names: vec![], addresses: vec![], validity };
-    let pair = authority.issue(&request).unwrap().save(folder.path(), Role::Aggregator, "node").unwrap();
+    let request = Request {
+        role: Role::Aggregator,
+        name: "node".to_owned(),
+        dns_names: vec![],
+        addresses: vec![],
+        validity,
+    };
+    let pair = authority
+        .issue(&request)
+        .unwrap()
+        .save(folder.path(), Role::Aggregator, "node")
+        .unwrap();
     let ca = folder.path().join("ca.pem");
-    Credentials::load(TlsFiles { ca, certificate: pair.certificate, key: pair.key }, Role::Aggregator).unwrap()
+    Credentials::load(
+        TlsFiles {
+            ca,
+            certificate: pair.certificate,
+            key: pair.key,
+        },
+        Role::Aggregator,
+    )
+    .unwrap()
 }
 
 /// Pager and siren get all alerts, each finding in a notification of its own. The chat gets the severe ones in groups.
 fn route() -> Route {
-    let child = |name: &str| Route { continue_matching: true, ..Route::root(name.into(), Vec::new()) };
+    let child = |name: &str| Route {
+        continue_matching: true,
+        ..Route::root(name.into(), Vec::new())
+    };
     let labels = vec!["rule".into()];
-    let group_by = Some(GroupBy { labels, wait_ms: 1_000, interval_ms: 3_000, repeat_interval_ms: REPEAT_INTERVAL_MS });
+    let group_by = Some(GroupBy {
+        labels,
+        wait_ms: 1_000,
+        interval_ms: 3_000,
+        repeat_interval_ms: REPEAT_INTERVAL_MS,
+    });
     let matchers = vec![Matcher::parse("priority <= error").unwrap()];
-    let chat = Route { matchers, group_by, ..child("chat") };
-    let phone = Route { incidents: true, ..child(WITH_INCIDENTS) };
-    Route::root("nobody".into(), vec![child("pager"), child("siren"), chat, phone])
+    let chat = Route {
+        matchers,
+        group_by,
+        ..child("chat")
+    };
+    let phone = Route {
+        incidents: true,
+        ..child(WITH_INCIDENTS)
+    };
+    Route::root(
+        "nobody".into(),
+        vec![child("pager"), child("siren"), chat, phone],
+    )
 }
 
 impl Simulation {
     async fn new(seed: u64) -> Self {
         let size = if seed.is_multiple_of(2) { 3 } else { 5 };
         let ids = 1..=size;
-        let member = |id: NodeId| (id, Member::at(format!("node-{id}:5051"), format!("node-{id}:5050")));
+        let member = |id: NodeId| {
+            (
+                id,
+                Member::at(format!("node-{id}:5051"), format!("node-{id}:5050")),
+            )
+        };
         let receivers = [
-            ("pager", (ResponseMode::default(), DeliveryGuarantee::AtLeastOnce)),
-            ("siren", (ResponseMode::default(), DeliveryGuarantee::AtMostOnce)),
-            (WITH_INCIDENTS, (ResponseMode::default(), DeliveryGuarantee::AtLeastOnce)),
-            ("chat", (ResponseMode::default(), DeliveryGuarantee::AtLeastOnce)),
+            (
+                "pager",
+                (ResponseMode::default(), DeliveryGuarantee::AtLeastOnce),
+            ),
+            (
+                "siren",
+                (ResponseMode::default(), DeliveryGuarantee::AtMostOnce),
+            ),
+            (
+                WITH_INCIDENTS,
+                (ResponseMode::default(), DeliveryGuarantee::AtLeastOnce),
+            ),
+            (
+                "chat",
+                (ResponseMode::default(), DeliveryGuarantee::AtLeastOnce),
+            ),
         ];
         let setup = SharedSetup {
             lan: Lan::default(),
@@ -136,10 +191,18 @@ impl Simulation {
             receivers: receivers.into(),
             archive: history::SimulatedArchive::default(),
         };
-        let mut simulation = Self { setup, nodes: ids.map(Node::new).collect(), counts: Vec::new() };
+        let mut simulation = Self {
+            setup,
+            nodes: ids.map(Node::new).collect(),
+            counts: Vec::new(),
+        };
         simulation.power_on().await;
         let first = simulation.setup.lan.host(1).unwrap();
-        first.raft.initialize(simulation.setup.members.clone()).await.unwrap();
+        first
+            .raft
+            .initialize(simulation.setup.members.clone())
+            .await
+            .unwrap();
         simulation
     }
 
@@ -165,7 +228,10 @@ impl Simulation {
     }
 
     fn sum(&self, of: impl Fn(&Counts) -> &AtomicU64) -> u64 {
-        self.counts.iter().map(|counts| of(counts).load(Ordering::Relaxed)).sum()
+        self.counts
+            .iter()
+            .map(|counts| of(counts).load(Ordering::Relaxed))
+            .sum()
     }
 
     /// Describes the remaining work: alerts in spools, entries to apply, alerts to copy or archive, or pending notifications.
@@ -175,21 +241,47 @@ impl Simulation {
             return Some(format!("{waiting} alerts wait in spools"));
         }
         let applied = |node: &Node| node.cluster().map(|cluster| cluster.status().applied_index);
-        if self.nodes.iter().any(|node| applied(node) != applied(&self.nodes[0])) {
-            return Some(format!("applied indexes differ: {:?}", self.nodes.iter().map(applied).collect::<Vec<_>>()));
+        if self
+            .nodes
+            .iter()
+            .any(|node| applied(node) != applied(&self.nodes[0]))
+        {
+            return Some(format!(
+                "applied indexes differ: {:?}",
+                self.nodes.iter().map(applied).collect::<Vec<_>>()
+            ));
         }
         let accepted = self.nodes[0].cluster().unwrap().counters().accepted;
-        let stored = |node: &Node| node.history.as_ref().map(|it| it.history.stats().totals.records);
-        if let Some(node) = self.nodes.iter().find(|node| stored(node) != Some(accepted)) {
-            return Some(format!("the history of node {} has {:?} of {accepted} alerts", node.id, stored(node)));
+        let stored = |node: &Node| {
+            node.history
+                .as_ref()
+                .map(|it| it.history.stats().totals.records)
+        };
+        if let Some(node) = self
+            .nodes
+            .iter()
+            .find(|node| stored(node) != Some(accepted))
+        {
+            return Some(format!(
+                "the history of node {} has {:?} of {accepted} alerts",
+                node.id,
+                stored(node)
+            ));
         }
         let archived = self.setup.archive.stored.lock().unwrap().len() as u64;
         if archived != accepted {
             return Some(format!("the archive has {archived} of {accepted} alerts"));
         }
         self.nodes[0].cluster().unwrap().read(|state| {
-            let first = state.notifications().next().filter(|_| state.outbox_len() > 0)?;
-            Some(format!("{} messages are pending at {}, such as {first:?}", state.outbox_len(), state.now()))
+            let first = state
+                .notifications()
+                .next()
+                .filter(|_| state.outbox_len() > 0)?;
+            Some(format!(
+                "{} messages are pending at {}, such as {first:?}",
+                state.outbox_len(),
+                state.now()
+            ))
         })
     }
 
@@ -221,34 +313,55 @@ impl Simulation {
         checker.compare_alerts();
         let archived = Vec::from_iter(self.setup.archive.stored.lock().unwrap().clone());
         for node in &self.nodes {
-            let mut alerts = node.history.as_ref().and_then(|history| history.alerts()).unwrap_or_default();
+            let mut alerts = node
+                .history
+                .as_ref()
+                .and_then(|history| history.alerts())
+                .unwrap_or_default();
             alerts.sort();
             let health = node.cluster().unwrap().components().all();
-            let fault = health.iter().find(|it| it.name == "history_replica" && it.reason.contains("other ones"));
+            let fault = health
+                .iter()
+                .find(|it| it.name == "history_replica" && it.reason.contains("other ones"));
             if alerts != archived || fault.is_some() {
-                checker
-                    .report_violation(format!("the history of node {} differs from the archive: {fault:?}", node.id));
+                checker.report_violation(format!(
+                    "the history of node {} differs from the archive: {fault:?}",
+                    node.id
+                ));
             }
         }
-        let receivers =
-            self.setup.receivers.iter().filter(|(_, (_, delivery))| *delivery == DeliveryGuarantee::AtLeastOnce);
+        let receivers = self
+            .setup
+            .receivers
+            .iter()
+            .filter(|(_, (_, delivery))| *delivery == DeliveryGuarantee::AtLeastOnce);
         checker.compare_notifications(&receivers.map(|(name, _)| *name).collect::<Vec<_>>());
         let produced = self.sum(|counts| &counts.produced);
         let sums = self.nodes[0].cluster().unwrap().counters();
         let seen = checker.summary();
         if (produced, produced) != (sums.accepted, seen.alerts) {
-            let violation =
-                format!("{produced} alerts were produced, {} are counted, {} were seen", sums.accepted, seen.alerts);
+            let violation = format!(
+                "{produced} alerts were produced, {} are counted, {} were seen",
+                sums.accepted, seen.alerts
+            );
             checker.report_violation(violation);
         }
         if sums.incidents == 0 {
-            checker.report_violation("there was no incident, so nothing was shown about them".to_owned());
+            checker.report_violation(
+                "there was no incident, so nothing was shown about them".to_owned(),
+            );
         }
         if seen.messages < sums.delivered {
-            checker
-                .report_violation(format!("{} messages count as delivered, {} arrived", sums.delivered, seen.messages));
+            checker.report_violation(format!(
+                "{} messages count as delivered, {} arrived",
+                sums.delivered, seen.messages
+            ));
         }
-        if sums.failed.keys().any(|reason| *reason != FailureReason::ResultUnknown) {
+        if sums
+            .failed
+            .keys()
+            .any(|reason| *reason != FailureReason::ResultUnknown)
+        {
             checker.report_violation(format!("notifications failed: {:?}", sums.failed));
         }
         checker.summary()
@@ -260,14 +373,22 @@ async fn live(seed: u64) -> (Summary, Faults) {
     simulation.start_agents();
     let mut faults = Faults::new();
     let ends_at = Instant::now() + TROUBLE;
-    actix::spawn(people::live(simulation.setup.lan.clone(), simulation.setup.checker.clone(), ends_at));
+    actix::spawn(people::live(
+        simulation.setup.lan.clone(),
+        simulation.setup.checker.clone(),
+        ends_at,
+    ));
     while Instant::now() < ends_at && simulation.setup.checker.is_satisfied() {
         *faults.entry(simulation.meddle().await).or_default() += 1;
     }
     simulation.setup.checker.log("the trouble is over");
     simulation.setup.lan.cut([]);
     simulation.setup.lan.set_quality(0, 2);
-    simulation.setup.receivers.values().for_each(|(mode, _)| mode.set(receiver::Behaviour::Well));
+    simulation
+        .setup
+        .receivers
+        .values()
+        .for_each(|(mode, _)| mode.set(receiver::Behaviour::Well));
     simulation.setup.archive.mode.set(receiver::Behaviour::Well);
     simulation.power_on().await;
     simulation.calm_down().await;
@@ -289,19 +410,43 @@ fn one_seed() {
     }
     let thread = std::thread::spawn(move || {
         tiercel_interpose::simulate(seed, BEGINNING);
-        let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        let runtime = || {
+            tokio::runtime::Builder::new_current_thread()
+                .enable_all()
+                .build()
+                .unwrap()
+        };
         actix::System::with_tokio_rt(runtime).block_on(live(seed))
     });
     let (summary, faults) = thread.join().unwrap();
-    let Summary { alerts, entries, terms, messages, duplicates, story, violations } = summary;
+    let Summary {
+        alerts,
+        entries,
+        terms,
+        messages,
+        duplicates,
+        story,
+        violations,
+    } = summary;
     // The test runner has already written the beginning of the current line.
     println!(
         "\nseed {seed}: {alerts} alerts, {entries} entries, {terms} terms, {messages} messages, {duplicates} repeats, story \
          {story:08x}, {faults:?}"
     );
-    let harm: u32 = faults.iter().filter(|(name, _)| !name.starts_with("repaired")).map(|(_, count)| count).sum();
-    assert!(violations.is_empty(), "seed {seed}:\n{}", violations.join("\n"));
-    assert!(harm > 0, "seed {seed}: nothing went wrong, so nothing was shown");
+    let harm: u32 = faults
+        .iter()
+        .filter(|(name, _)| !name.starts_with("repaired"))
+        .map(|(_, count)| count)
+        .sum();
+    assert!(
+        violations.is_empty(),
+        "seed {seed}:\n{}",
+        violations.join("\n")
+    );
+    assert!(
+        harm > 0,
+        "seed {seed}: nothing went wrong, so nothing was shown"
+    );
 }
 
 fn run(seed: u64) -> Output {
@@ -320,7 +465,10 @@ fn run(seed: u64) -> Output {
 /// Returns the line with the results of a seed.
 fn line(output: &Output) -> String {
     let text = String::from_utf8_lossy(&output.stdout);
-    text.lines().find(|line| line.starts_with("seed ")).unwrap_or_default().to_owned()
+    text.lines()
+        .find(|line| line.starts_with("seed "))
+        .unwrap_or_default()
+        .to_owned()
 }
 
 fn number(name: &str, default: u64) -> u64 {
@@ -342,7 +490,11 @@ fn cluster_keeps_its_promises_whatever_the_seed() {
             println!("{}", line(&output));
             if !output.status.success() {
                 // `timeout` prints nothing, and exits with 124.
-                let text = format!("{}seed {seed}: {}", String::from_utf8_lossy(&output.stderr), output.status);
+                let text = format!(
+                    "{}seed {seed}: {}",
+                    String::from_utf8_lossy(&output.stderr),
+                    output.status
+                );
                 failed.lock().unwrap().insert(seed, text);
             }
         }
@@ -353,7 +505,12 @@ fn cluster_keeps_its_promises_whatever_the_seed() {
     for (seed, text) in &failed {
         println!("{text}\nto see it again: make sim SEED={seed} SEEDS=1");
     }
-    assert!(failed.is_empty(), "{} of {count} seeds failed: {:?}", failed.len(), failed.keys());
+    assert!(
+        failed.is_empty(),
+        "{} of {count} seeds failed: {:?}",
+        failed.len(),
+        failed.keys()
+    );
 }
 
 /// With 61, a reply named only the last of two places. With 302, the clock was set back between a failed attempt and its commit.
@@ -361,7 +518,11 @@ fn cluster_keeps_its_promises_whatever_the_seed() {
 fn seeds_that_have_found_bugs_pass() {
     for seed in [61, 302] {
         let output = run(seed);
-        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        assert!(
+            output.status.success(),
+            "{}",
+            String::from_utf8_lossy(&output.stderr)
+        );
     }
 }
 
@@ -369,7 +530,11 @@ fn seeds_that_have_found_bugs_pass() {
 fn same_seed_gives_the_same_story() {
     for seed in [1, 2] {
         let (once, again) = (run(seed), run(seed));
-        assert!(line(&once).starts_with("seed "), "{}", String::from_utf8_lossy(&once.stderr));
+        assert!(
+            line(&once).starts_with("seed "),
+            "{}",
+            String::from_utf8_lossy(&once.stderr)
+        );
         assert_eq!(line(&once), line(&again));
     }
 }

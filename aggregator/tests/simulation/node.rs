@@ -29,11 +29,19 @@ use super::stores::{DrivenLog, WatchedMachine};
 use super::{route, up_to};
 
 /// Small, so that short runs have many snapshots, and peers need one after a short absence.
-const SNAPSHOT_TRIGGERS: SnapshotTriggers = SnapshotTriggers { entries: 60, bytes: 64 << 10, bytes_kept: 8 << 10 };
+const SNAPSHOT_TRIGGERS: SnapshotTriggers = SnapshotTriggers {
+    entries: 60,
+    bytes: 64 << 10,
+    bytes_kept: 8 << 10,
+};
 
 /// Short windows, so that findings cause several notifications and rules exceed their rate limits.
-pub(super) const POLICY: Policy =
-    Policy { dedup_window_ms: 4_000, rule_rate_per_minute: 10, rule_burst: 3, summary_interval_ms: 5_000 };
+pub(super) const POLICY: Policy = Policy {
+    dedup_window_ms: 4_000,
+    rule_rate_per_minute: 10,
+    rule_burst: 3,
+    summary_interval_ms: 5_000,
+};
 
 /// Limit for the disk operations between the decision to cut the power and the cut.
 const LAST_OPERATIONS_MAX: u64 = 40;
@@ -82,7 +90,10 @@ impl Node {
 
     /// Turns a node without power into a new one without data.
     pub(super) fn replace(&mut self, id: NodeId) {
-        *self = Self { submitters: std::mem::take(&mut self.submitters), ..Self::new(id) };
+        *self = Self {
+            submitters: std::mem::take(&mut self.submitters),
+            ..Self::new(id)
+        };
     }
 
     pub(super) fn cluster(&self) -> Option<&Cluster> {
@@ -92,7 +103,10 @@ impl Node {
     /// Starts the node with the data on its disk.
     pub(super) async fn start(&mut self, setup: &SharedSetup) {
         self.runs += 1;
-        let run = Run { node: self.id, number: self.runs };
+        let run = Run {
+            node: self.id,
+            number: self.runs,
+        };
         setup.checker.log(format!("node {} starts", self.id));
         let config = ClusterConfig {
             node: self.id,
@@ -112,18 +126,53 @@ impl Node {
         self.history = Some(sink.clone());
         let history = sink.history.clone();
         let machine = StateMachine::open(snapshots, sink).unwrap();
-        let local_node = LocalNode { node: self.id, disk: log.store.disk(), state: machine.shared() };
+        let local_node = LocalNode {
+            node: self.id,
+            disk: log.store.disk(),
+            state: machine.shared(),
+        };
         let peers = Peers::new(local_node, ClientTls::new(&setup.credentials));
         let store = log.store.clone();
-        let wire = Wire { lan: setup.lan.clone(), from: run };
-        let machine = WatchedMachine { machine, checker: setup.checker.clone(), run };
-        let raft = Raft::new(self.id, Arc::new(config.build().unwrap()), wire, log, machine).await.unwrap();
+        let wire = Wire {
+            lan: setup.lan.clone(),
+            from: run,
+        };
+        let machine = WatchedMachine {
+            machine,
+            checker: setup.checker.clone(),
+            run,
+        };
+        let raft = Raft::new(
+            self.id,
+            Arc::new(config.build().unwrap()),
+            wire,
+            log,
+            machine,
+        )
+        .await
+        .unwrap();
         let known = watch::channel(true).1;
-        let (cluster, _) = Cluster::new(&config, &setup.credentials, raft.clone(), store, peers, known);
+        let (cluster, _) = Cluster::new(
+            &config,
+            &setup.credentials,
+            raft.clone(),
+            store,
+            peers,
+            known,
+        );
 
         let receivers = self.receivers(setup, &power);
-        let config = CurrentConfig::from(SharedConfig { policy: POLICY, receivers, ..route().into() });
-        let submitter = ingest::start_in(&Arbiter::current(), cluster.clone(), Parser::new(config.clone()), None);
+        let config = CurrentConfig::from(SharedConfig {
+            policy: POLICY,
+            receivers,
+            ..route().into()
+        });
+        let submitter = ingest::start_in(
+            &Arbiter::current(),
+            cluster.clone(),
+            Parser::new(config.clone()),
+            None,
+        );
         self.submitters.push(submitter.clone());
         setup.lan.attach(Host {
             run,
@@ -134,14 +183,36 @@ impl Node {
             handing_over: Arc::default(),
             power: power.clone(),
         });
-        let replica = history.replica(Others { lan: setup.lan.clone(), run, cluster: Some(cluster.clone()) });
-        tiercel_aggregator::history::start(cluster.clone(), replica.clone(), Duration::from_secs(5), power.clone());
-        let (archives, power_off) = (archives::start(cluster.clone(), replica, config.clone()), power.clone());
+        let replica = history.replica(Others {
+            lan: setup.lan.clone(),
+            run,
+            cluster: Some(cluster.clone()),
+        });
+        tiercel_aggregator::history::start(
+            cluster.clone(),
+            replica.clone(),
+            Duration::from_secs(5),
+            power.clone(),
+        );
+        let (archives, power_off) = (
+            archives::start(cluster.clone(), replica, config.clone()),
+            power.clone(),
+        );
         actix::spawn(async move { power_off.cancelled().then(|()| archives.shutdown()).await });
         tiercel_aggregator::dispatch::start(cluster.clone(), config);
         actix::spawn(watch_leadership(raft, setup.checker.clone(), run));
-        actix::spawn(ask(cluster.clone(), setup.checker.clone(), run, power.clone()));
-        actix::spawn(watch_failure(cluster.clone(), setup.checker.clone(), run, self.disk.clone()));
+        actix::spawn(ask(
+            cluster.clone(),
+            setup.checker.clone(),
+            run,
+            power.clone(),
+        ));
+        actix::spawn(watch_failure(
+            cluster.clone(),
+            setup.checker.clone(),
+            run,
+            self.disk.clone(),
+        ));
         self.running = Some((cluster, power));
     }
 
@@ -162,8 +233,11 @@ impl Node {
 
     /// Cuts the power, if possible during a write. Later messages of this run are dropped.
     pub(super) async fn cut_power(&mut self, setup: &SharedSetup) {
-        let Some((_, power)) = self.running.take() else { return };
-        self.disk.fail_after(rand::rng().random_range(1..LAST_OPERATIONS_MAX));
+        let Some((_, power)) = self.running.take() else {
+            return;
+        };
+        self.disk
+            .fail_after(rand::rng().random_range(1..LAST_OPERATIONS_MAX));
         tokio::time::sleep(up_to(40)).await;
         let host = setup.lan.detach(self.id);
         power.cancel();

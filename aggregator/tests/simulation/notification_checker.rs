@@ -8,7 +8,8 @@ use std::fmt;
 
 use tiercel_alert::{Alert, Priority, Text};
 use tiercel_state::{
-    AlertOutcome, Content, NewStatus, Notification, NotificationId, Record, Silence, UnixMillis, UserAction,
+    AlertOutcome, Content, NewStatus, Notification, NotificationId, Record, Silence, UnixMillis,
+    UserAction,
 };
 
 use super::node::POLICY;
@@ -49,7 +50,9 @@ struct AcceptedAlert<'a> {
 impl NotificationChecker {
     pub(super) fn record_arrival(&mut self, notification: &Notification, at: UnixMillis) {
         let key = (notification.receiver.clone(), notification.id);
-        self.arrivals.entry(key).or_insert_with(|| (at, notification.content.clone()));
+        self.arrivals
+            .entry(key)
+            .or_insert_with(|| (at, notification.content.clone()));
     }
 
     pub(super) fn record_action(&mut self, log_index: u64, at: UnixMillis, action: UserAction) {
@@ -71,16 +74,25 @@ impl NotificationChecker {
         let mut by_subject: BTreeMap<Subject, Vec<AcceptedAlert<'_>>> = BTreeMap::new();
         for record in records {
             let alert = record.alert.decode().unwrap();
-            by_subject.entry(Subject::of(&alert)).or_default().push(AcceptedAlert { record, alert });
+            by_subject
+                .entry(Subject::of(&alert))
+                .or_default()
+                .push(AcceptedAlert { record, alert });
         }
         let mut violations = Vec::new();
         for (subject, alerts) in &mut by_subject {
             alerts.sort_by_key(|accepted| accepted.record.number);
             for count in 1..=alerts.len() {
-                let Record { id, received_at, outcome, .. } = alerts[count - 1].record;
+                let Record {
+                    id,
+                    received_at,
+                    outcome,
+                    ..
+                } = alerts[count - 1].record;
                 if let Err(reason) = self.check(subject, &alerts[..count], receivers) {
-                    violations
-                        .push(format!("alert {id} at {received_at} about {subject:?} is {outcome:?}, but {reason}"));
+                    violations.push(format!(
+                        "alert {id} at {received_at} about {subject:?} is {outcome:?}, but {reason}"
+                    ));
                 }
             }
         }
@@ -91,33 +103,55 @@ impl NotificationChecker {
     }
 
     /// Checks the last of these alerts of a subject.
-    fn check(&self, subject: &Subject, alerts: &[AcceptedAlert<'_>], receivers: &[&str]) -> Result<(), String> {
-        let Some((AcceptedAlert { record, alert }, earlier)) = alerts.split_last() else { return Ok(()) };
+    fn check(
+        &self,
+        subject: &Subject,
+        alerts: &[AcceptedAlert<'_>],
+        receivers: &[&str],
+    ) -> Result<(), String> {
+        let Some((AcceptedAlert { record, alert }, earlier)) = alerts.split_last() else {
+            return Ok(());
+        };
         let now = record.received_at;
         match &record.outcome {
             AlertOutcome::Silenced { by, .. } => {
-                let is_silenced = self.silences_of(alert).any(|(set_at, silence)| silence.id == *by && set_at <= now);
-                is_silenced.then_some(()).ok_or_else(|| "no person silenced it".to_owned())
+                let is_silenced = self
+                    .silences_of(alert)
+                    .any(|(set_at, silence)| silence.id == *by && set_at <= now);
+                is_silenced
+                    .then_some(())
+                    .ok_or_else(|| "no person silenced it".to_owned())
             }
             AlertOutcome::Acknowledged { .. } => {
-                let last_at = earlier.last().map_or(UnixMillis(0), |accepted| accepted.record.received_at);
+                let last_at = earlier
+                    .last()
+                    .map_or(UnixMillis(0), |accepted| accepted.record.received_at);
                 let is_acknowledged = self.actions.values().any(|(set_at, action)| {
                     matches!(action, UserAction::SetStatus { status: NewStatus::Acknowledged { note, idle_timeout_ms }, .. }
                         if **note == subject.to_string()
                             && *set_at <= now
                             && now < last_at.max(*set_at).plus_ms(*idle_timeout_ms))
                 }) && earlier.iter().any(|it| it.alert.priority <= alert.priority);
-                is_acknowledged.then_some(()).ok_or_else(|| "no person acknowledged it".to_owned())
+                is_acknowledged
+                    .then_some(())
+                    .ok_or_else(|| "no person acknowledged it".to_owned())
             }
             AlertOutcome::Inhibited { .. }
             | AlertOutcome::Muted { .. }
             | AlertOutcome::Expected { .. }
             | AlertOutcome::NoRoute => Err("no rule says so".to_owned()),
-            AlertOutcome::Notified { .. } | AlertOutcome::Duplicate { .. } | AlertOutcome::RateLimited => {
+            AlertOutcome::Notified { .. }
+            | AlertOutcome::Duplicate { .. }
+            | AlertOutcome::RateLimited => {
                 let targets = route().targets(alert, now).receivers;
-                let mut selected = receivers.iter().filter(|name| targets.iter().any(|it| *it.receiver == ***name));
-                let unnotified = selected.find(|receiver| !self.is_notified(receiver, subject, alerts));
-                unnotified.map_or(Ok(()), |receiver| Err(format!("no notification to {receiver} covers it")))
+                let mut selected = receivers
+                    .iter()
+                    .filter(|name| targets.iter().any(|it| *it.receiver == ***name));
+                let unnotified =
+                    selected.find(|receiver| !self.is_notified(receiver, subject, alerts));
+                unnotified.map_or(Ok(()), |receiver| {
+                    Err(format!("no notification to {receiver} covers it"))
+                })
             }
         }
     }
@@ -125,41 +159,72 @@ impl NotificationChecker {
     /// Whether a notification names the subject of the last alert, a summary counts it, or a person silenced or resolved it before
     /// the notification was sent.
     fn is_notified(&self, receiver: &str, subject: &Subject, alerts: &[AcceptedAlert<'_>]) -> bool {
-        let Some(AcceptedAlert { record, alert }) = alerts.last() else { return true };
+        let Some(AcceptedAlert { record, alert }) = alerts.last() else {
+            return true;
+        };
         let now = record.received_at;
-        let known_since = UnixMillis(now.0 - if receiver == WITH_INCIDENTS { THREAD_KNOWN_MS } else { KNOWN_MS });
-        let arrivals = || self.arrivals.iter().filter(|((to, _), _)| **to == *receiver).map(|(_, arrival)| arrival);
-        let is_named = arrivals().any(|(at, content)| *at >= known_since && subject.is_in(content, alert.priority));
+        let known_since = UnixMillis(
+            now.0
+                - if receiver == WITH_INCIDENTS {
+                    THREAD_KNOWN_MS
+                } else {
+                    KNOWN_MS
+                },
+        );
+        let arrivals = || {
+            self.arrivals
+                .iter()
+                .filter(|((to, _), _)| **to == *receiver)
+                .map(|(_, arrival)| arrival)
+        };
+        let is_named = arrivals()
+            .any(|(at, content)| *at >= known_since && subject.is_in(content, alert.priority));
         // Duplicates of a rate-limited alert are not counted.
-        let counted = alerts.iter().filter(|it| it.record.received_at >= known_since && it.is_rate_limited(receiver));
-        let is_counted =
-            |it: &AcceptedAlert<'_>| arrivals().any(|(_, content)| it.is_counted_in(content, alert.priority));
+        let counted = alerts
+            .iter()
+            .filter(|it| it.record.received_at >= known_since && it.is_rate_limited(receiver));
+        let is_counted = |it: &AcceptedAlert<'_>| {
+            arrivals().any(|(_, content)| it.is_counted_in(content, alert.priority))
+        };
         is_named
             || counted.into_iter().any(is_counted)
-            || self.silences_of(alert).any(|(_, silence)| now < silence.ends_at)
+            || self
+                .silences_of(alert)
+                .any(|(_, silence)| now < silence.ends_at)
             || self.is_resolved_for(receiver, subject, now)
     }
 
     /// People need not be told about an alert that one of them has resolved since. Programs must.
     fn is_resolved_for(&self, receiver: &str, subject: &Subject, received_at: UnixMillis) -> bool {
-        receiver == WITH_INCIDENTS
-            && self.actions.values().any(|(at, action)| {
-                matches!(action, UserAction::SetStatus { status: NewStatus::Resolved { note, .. }, .. }
+        receiver == WITH_INCIDENTS && self.actions.values().any(|(at, action)| {
+            matches!(action, UserAction::SetStatus { status: NewStatus::Resolved { note, .. }, .. }
                     if *at >= received_at && **note == subject.to_string())
-            })
+        })
     }
 
     /// Compares the number of rate-limited alerts of each host with the rate-limit summaries.
-    fn find_uncounted<'a>(&self, alerts: impl Iterator<Item = &'a AcceptedAlert<'a>>, receiver: &str) -> Vec<String> {
+    fn find_uncounted<'a>(
+        &self,
+        alerts: impl Iterator<Item = &'a AcceptedAlert<'a>>,
+        receiver: &str,
+    ) -> Vec<String> {
         let mut uncounted: BTreeMap<&str, i64> = BTreeMap::new();
-        for AcceptedAlert { record, alert } in alerts.filter(|it| it.record.seen == 1 && it.is_rate_limited(receiver)) {
-            let is_silenced = self.silences_of(alert).any(|(_, silence)| record.received_at < silence.ends_at);
+        for AcceptedAlert { record, alert } in
+            alerts.filter(|it| it.record.seen == 1 && it.is_rate_limited(receiver))
+        {
+            let is_silenced = self
+                .silences_of(alert)
+                .any(|(_, silence)| record.received_at < silence.ends_at);
             // The outcome is also that of other receivers, while a thread may already have the finding.
-            let mut arrivals =
-                self.arrivals.iter().filter(|((to, _), _)| **to == *receiver && receiver == WITH_INCIDENTS);
-            let is_in_thread = arrivals.any(|(_, (_, content))| Subject::of(alert).is_in(content, alert.priority))
+            let mut arrivals = self
+                .arrivals
+                .iter()
+                .filter(|((to, _), _)| **to == *receiver && receiver == WITH_INCIDENTS);
+            let is_in_thread = arrivals
+                .any(|(_, (_, content))| Subject::of(alert).is_in(content, alert.priority))
                 || self.is_resolved_for(receiver, &Subject::of(alert), record.received_at);
-            *uncounted.entry(&record.alert.hostname).or_default() += i64::from(!is_silenced && !is_in_thread);
+            *uncounted.entry(&record.alert.hostname).or_default() +=
+                i64::from(!is_silenced && !is_in_thread);
         }
         for ((to, _), (_, content)) in &self.arrivals {
             if let Content::RateLimitSummary(summary) = content
@@ -171,15 +236,23 @@ impl NotificationChecker {
             }
         }
         uncounted.retain(|_, alerts| *alerts > 0);
-        let describe = |(hostname, alerts)| format!("no summary for {receiver} counts {alerts} alerts of {hostname}");
+        let describe = |(hostname, alerts)| {
+            format!("no summary for {receiver} counts {alerts} alerts of {hostname}")
+        };
         uncounted.into_iter().map(describe).collect()
     }
 
     /// Returns the silences that match the alert, each with the time of its creation.
     fn silences_of(&self, alert: &Alert) -> impl Iterator<Item = (UnixMillis, &Silence)> {
         self.actions.values().filter_map(move |(at, action)| {
-            let UserAction::SetSilence(silence) = action else { return None };
-            silence.matchers.iter().all(|matcher| matcher.matches(alert)).then_some((*at, silence))
+            let UserAction::SetSilence(silence) = action else {
+                return None;
+            };
+            silence
+                .matchers
+                .iter()
+                .all(|matcher| matcher.matches(alert))
+                .then_some((*at, silence))
         })
     }
 }
@@ -192,12 +265,17 @@ impl Subject {
             (None, Some(container)) => format!("{container} on {}", alert.hostname),
             (None, None) => alert.hostname.to_string(),
         };
-        Self { rule: alert.rule.clone(), command: text("proc.cmdline").unwrap(), resource }
+        Self {
+            rule: alert.rule.clone(),
+            command: text("proc.cmdline").unwrap(),
+            resource,
+        }
     }
 
     /// Whether the content names the subject, with at least this priority.
     fn is_in(&self, content: &Content, priority: Priority) -> bool {
-        let has_command = |alert: &Alert| alert.field("proc.cmdline").unwrap().to_string() == self.command;
+        let has_command =
+            |alert: &Alert| alert.field("proc.cmdline").unwrap().to_string() == self.command;
         match content {
             Content::Finding(finding) => {
                 finding.alert.rule == self.rule
@@ -208,7 +286,10 @@ impl Subject {
             Content::Group(group) => group.spreads.iter().any(|spread| {
                 spread.rule == self.rule
                     && spread.resources.contains_key(&*self.resource)
-                    && spread.example.as_ref().is_none_or(|example| has_command(&example.alert))
+                    && spread
+                        .example
+                        .as_ref()
+                        .is_none_or(|example| has_command(&example.alert))
                     && spread.priority <= priority
             }),
             Content::RateLimitSummary(_) => false,
@@ -219,7 +300,11 @@ impl Subject {
 impl fmt::Display for Subject {
     /// People write this into the notes of their decisions.
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "{} on {}: {}", self.rule, self.resource, self.command)
+        write!(
+            formatter,
+            "{} on {}: {}",
+            self.rule, self.resource, self.command
+        )
     }
 }
 
@@ -227,10 +312,15 @@ impl AcceptedAlert<'_> {
     /// Whether a summary must count the alert for the receiver. Groups are not rate-limited.
     fn is_rate_limited(&self, receiver: &str) -> bool {
         let Record { alert, outcome, .. } = self.record;
-        alert.targets.iter().any(|target| *target.receiver == *receiver && target.group.is_none())
+        alert
+            .targets
+            .iter()
+            .any(|target| *target.receiver == *receiver && target.group.is_none())
             && match outcome {
                 AlertOutcome::RateLimited => true,
-                AlertOutcome::Notified { receivers } => receivers.iter().all(|it| **it != *receiver),
+                AlertOutcome::Notified { receivers } => {
+                    receivers.iter().all(|it| **it != *receiver)
+                }
                 AlertOutcome::Duplicate { .. }
                 | AlertOutcome::NoRoute
                 | AlertOutcome::Acknowledged { .. }
@@ -242,10 +332,15 @@ impl AcceptedAlert<'_> {
     }
 
     fn is_counted_in(&self, content: &Content, priority: Priority) -> bool {
-        let Content::RateLimitSummary(summary) = content else { return false };
+        let Content::RateLimitSummary(summary) = content else {
+            return false;
+        };
         (*summary.rule == *self.alert.rule || *summary.rule == *OTHER_RULES)
             && (summary.since..=summary.until).contains(&self.record.received_at)
-            && summary.hosts.keys().any(|(_, hostname)| *hostname == self.alert.hostname)
+            && summary
+                .hosts
+                .keys()
+                .any(|(_, hostname)| *hostname == self.alert.hostname)
             && summary.priority <= priority
     }
 }

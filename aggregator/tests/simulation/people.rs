@@ -6,7 +6,8 @@ use rand::Rng as _;
 use rand::seq::IndexedRandom as _;
 use tiercel_detection::search::matcher::Matcher;
 use tiercel_state::{
-    Author, AuthorKind, Classification, Finding, Matchers, NewStatus, Silence, UnixMillis, UserAction,
+    Author, AuthorKind, Classification, Finding, Matchers, NewStatus, Silence, UnixMillis,
+    UserAction,
 };
 use uuid::Uuid;
 
@@ -42,8 +43,14 @@ pub(super) async fn live(lan: Lan, checker: InvariantChecker, busy_until: Instan
 pub(super) fn silence(now: UnixMillis, rules: u64) -> UserAction {
     let random = &mut rand::rng();
     let rule = format!("rule = \"rule {}\"", random.random_range(0..rules));
-    let hostname = random.random::<bool>().then(|| format!("hostname = web-{}", random.random_range(1..=3)));
-    let matchers = [Some(rule), hostname].iter().flatten().map(|text| Matcher::parse(text).unwrap()).collect();
+    let hostname = random
+        .random::<bool>()
+        .then(|| format!("hostname = web-{}", random.random_range(1..=3)));
+    let matchers = [Some(rule), hostname]
+        .iter()
+        .flatten()
+        .map(|text| Matcher::parse(text).unwrap())
+        .collect();
     UserAction::SetSilence(Silence {
         id: Uuid::from_u128(random.random()),
         matchers: Matchers::new(matchers),
@@ -59,14 +66,26 @@ pub(super) fn silence(now: UnixMillis, rules: u64) -> UserAction {
 
 fn resolve(finding: &Finding) -> UserAction {
     let note = Subject::of(&finding.alert).to_string().into();
-    let status = NewStatus::Resolved { classification: Classification::TruePositive, note };
-    UserAction::SetStatus { fingerprints: vec![finding.fingerprint.0], status }
+    let status = NewStatus::Resolved {
+        classification: Classification::TruePositive,
+        note,
+    };
+    UserAction::SetStatus {
+        fingerprints: vec![finding.fingerprint.0],
+        status,
+    }
 }
 
 pub(super) fn acknowledge(finding: &Finding) -> UserAction {
     // A notification about a further replica also names its node, but the finding is that of the whole workload.
     let note = Subject::of(&finding.alert).to_string().into();
     let idle_timeout_ms = rand::rng().random_range(1..=DURATION_MS_MAX);
-    let status = NewStatus::Acknowledged { note, idle_timeout_ms };
-    UserAction::SetStatus { fingerprints: vec![finding.fingerprint.0], status }
+    let status = NewStatus::Acknowledged {
+        note,
+        idle_timeout_ms,
+    };
+    UserAction::SetStatus {
+        fingerprints: vec![finding.fingerprint.0],
+        status,
+    }
 }

@@ -34,7 +34,8 @@ pub(super) enum Behaviour {
 }
 
 impl Behaviour {
-    pub(super) const ALL: [Self; 5] = [Self::Well, Self::Down, Self::Silent, Self::Slow, Self::Busy];
+    pub(super) const ALL: [Self; 5] =
+        [Self::Well, Self::Down, Self::Silent, Self::Slow, Self::Busy];
 }
 
 /// Current behaviour of one receiver. Clones share it.
@@ -68,7 +69,11 @@ impl std::fmt::Debug for SimulatedReceiver {
 }
 
 fn failed(after: Option<Duration>, text: &'static str) -> Result<Option<Text>, DeliveryError> {
-    Err(DeliveryError::Retryable { after, may_have_arrived: false, source: anyhow::anyhow!(text) })
+    Err(DeliveryError::Retryable {
+        after,
+        may_have_arrived: false,
+        source: anyhow::anyhow!(text),
+    })
 }
 
 impl Receiver for SimulatedReceiver {
@@ -82,7 +87,10 @@ impl Receiver for SimulatedReceiver {
 }
 
 impl Notifier for SimulatedReceiver {
-    fn deliver<'a>(&'a self, notification: &'a Notification) -> BoxFuture<'a, Result<Option<Text>, DeliveryError>> {
+    fn deliver<'a>(
+        &'a self,
+        notification: &'a Notification,
+    ) -> BoxFuture<'a, Result<Option<Text>, DeliveryError>> {
         Box::pin(async move {
             let behaviour = self.mode.behaviour();
             // Every receiver is slow at times, so that attempts of two leaders overlap.
@@ -91,12 +99,18 @@ impl Notifier for SimulatedReceiver {
             match behaviour {
                 _ if self.power.is_cancelled() => return std::future::pending().await,
                 Behaviour::Down => return failed(None, "connection refused"),
-                Behaviour::Busy => return failed(Some(Duration::from_secs(2)), "too many requests"),
+                Behaviour::Busy => {
+                    return failed(Some(Duration::from_secs(2)), "too many requests");
+                }
                 Behaviour::Well | Behaviour::Silent | Behaviour::Slow => {}
             }
             // The request is already sent, so it arrives even if the sender loses power.
             let (answer, answered) = oneshot::channel();
-            let (checker, message, may_duplicate) = (self.checker.clone(), notification.clone(), self.may_duplicate);
+            let (checker, message, may_duplicate) = (
+                self.checker.clone(),
+                notification.clone(),
+                self.may_duplicate,
+            );
             tokio::spawn(async move {
                 tokio::time::sleep(up_to(10)).await;
                 checker.arrived(&message, may_duplicate);

@@ -15,8 +15,8 @@ use super::invariant_checker::InvariantChecker;
 use super::lan::Run;
 use super::up_to;
 use tiercel_raft::testing::{
-    Entry, LogId, LogReader, LogStore, Membership, Snapshot, SnapshotBuilder, SnapshotMeta, StateMachine, StorageError,
-    Vote, Writer,
+    Entry, LogId, LogReader, LogStore, Membership, Snapshot, SnapshotBuilder, SnapshotMeta,
+    StateMachine, StorageError, Vote, Writer,
 };
 use tiercel_raft::{SnapshotFile, TypeConfig};
 use tiercel_state::Reply;
@@ -68,7 +68,11 @@ impl RaftLogReader<TypeConfig> for DrivenLog {
         self.store.try_get_log_entries(range).await
     }
 
-    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, StorageError> {
+    async fn limited_get_log_entries(
+        &mut self,
+        start: u64,
+        end: u64,
+    ) -> Result<Vec<Entry>, StorageError> {
         self.store.limited_get_log_entries(start, end).await
     }
 }
@@ -103,7 +107,11 @@ impl RaftLogStorage<TypeConfig> for DrivenLog {
         self.store.read_committed().await
     }
 
-    async fn append<I>(&mut self, entries: I, flushed: LogFlushed<TypeConfig>) -> Result<(), StorageError>
+    async fn append<I>(
+        &mut self,
+        entries: I,
+        flushed: LogFlushed<TypeConfig>,
+    ) -> Result<(), StorageError>
     where
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
@@ -150,7 +158,12 @@ impl RaftStateMachine<TypeConfig> for WatchedMachine {
                 EntryPayload::Blank | EntryPayload::Membership(_) => None,
             };
             replies.extend(self.machine.apply([entry]).await?);
-            self.checker.applied(self.run, log_id, command, &self.machine.shared().read().state);
+            self.checker.applied(
+                self.run,
+                log_id,
+                command,
+                &self.machine.shared().read().state,
+            );
         }
         Ok(replies)
     }
@@ -163,10 +176,15 @@ impl RaftStateMachine<TypeConfig> for WatchedMachine {
         self.machine.begin_receiving_snapshot().await
     }
 
-    async fn install_snapshot(&mut self, meta: &SnapshotMeta, file: Box<SnapshotFile>) -> Result<(), StorageError> {
+    async fn install_snapshot(
+        &mut self,
+        meta: &SnapshotMeta,
+        file: Box<SnapshotFile>,
+    ) -> Result<(), StorageError> {
         self.machine.install_snapshot(meta, file).await?;
         if let Some(log_id) = meta.last_log_id {
-            self.checker.installed(self.run, log_id, &self.machine.shared().read().state);
+            self.checker
+                .installed(self.run, log_id, &self.machine.shared().read().state);
         }
         Ok(())
     }

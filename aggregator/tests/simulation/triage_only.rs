@@ -5,8 +5,8 @@ use rand::Rng as _;
 use rand::seq::IteratorRandom as _;
 use tiercel_aggregator::ingest::Parser;
 use tiercel_state::{
-    Admission, AttemptResult, Author, AuthorKind, Batch, Command, Completion, Content, Effect, Item, Origin, Owner,
-    Record, Sender, SenderKind, State, UnixMillis,
+    Admission, AttemptResult, Author, AuthorKind, Batch, Command, Completion, Content, Effect,
+    Item, Origin, Owner, Record, Sender, SenderKind, State, UnixMillis,
 };
 
 use super::agent::random_alert;
@@ -20,7 +20,11 @@ const STEPS: u64 = 150;
 /// Few, so that silences often match.
 const RULES: u64 = 2;
 const RECEIVERS: [&str; 2] = ["pager", "chat"];
-const OWNER: Owner = Owner { term: 1, node: 1, run: 1 };
+const OWNER: Owner = Owner {
+    term: 1,
+    node: 1,
+    run: 1,
+};
 
 #[derive(Default)]
 struct Triage {
@@ -31,10 +35,15 @@ struct Triage {
 
 impl Triage {
     fn apply(&mut self, command: Command) {
-        let records = self.state.apply(command).effects.into_iter().filter_map(|effect| match effect {
-            Effect::Record(record) => Some(record),
-            Effect::NotificationPending { .. } => None,
-        });
+        let records =
+            self.state
+                .apply(command)
+                .effects
+                .into_iter()
+                .filter_map(|effect| match effect {
+                    Effect::Record(record) => Some(record),
+                    Effect::NotificationPending { .. } => None,
+                });
         self.records.extend(records);
         assert_eq!(self.state.imbalance(), 0);
     }
@@ -42,9 +51,26 @@ impl Triage {
     fn admit(&mut self, parser: &Parser, step: u64, received_at: UnixMillis) {
         let name = format!("web-{}", rand::random_range(1..=3)).into();
         let alert = random_alert(&name, rand::random_range(0..RULES), step);
-        let items = vec![Item::Alert(parser.validate(&alert, Sender { kind: SenderKind::Agent, name }).unwrap())];
-        let batches = vec![Batch { origin: Origin::Direct, items }];
-        self.apply(Command::Admit(Admission { received_at, policy: POLICY, batches }));
+        let items = vec![Item::Alert(
+            parser
+                .validate(
+                    &alert,
+                    Sender {
+                        kind: SenderKind::Agent,
+                        name,
+                    },
+                )
+                .unwrap(),
+        )];
+        let batches = vec![Batch {
+            origin: Origin::Direct,
+            items,
+        }];
+        self.apply(Command::Admit(Admission {
+            received_at,
+            policy: POLICY,
+            batches,
+        }));
     }
 
     fn act(&mut self, step: u64, at: UnixMillis) {
@@ -53,26 +79,51 @@ impl Triage {
             Some(_) | None => people::silence(at, RULES),
         };
         self.checker.record_action(step, at, action.clone());
-        self.apply(Command::UserAction { at, author: Author::new(AuthorKind::Certificate, "alice"), action });
+        self.apply(Command::UserAction {
+            at,
+            author: Author::new(AuthorKind::Certificate, "alice"),
+            action,
+        });
     }
 
     fn claim(&mut self, at: UnixMillis) {
-        let ids = RECEIVERS.iter().flat_map(|name| self.state.due(&(*name).into(), at, usize::MAX)).collect();
-        self.apply(Command::Claim { at, owner: OWNER, valid_ms: 1, ids });
+        let ids = RECEIVERS
+            .iter()
+            .flat_map(|name| self.state.due(&(*name).into(), at, usize::MAX))
+            .collect();
+        self.apply(Command::Claim {
+            at,
+            owner: OWNER,
+            valid_ms: 1,
+            ids,
+        });
     }
 
     fn complete(&mut self, at: UnixMillis, success_rate: f64) {
         let mut completions = Vec::new();
         for claim in self.state.open_claims() {
             let result = if rand::rng().random_bool(success_rate) {
-                self.checker.record_arrival(&self.state.notification(claim.id).unwrap().unwrap(), at);
+                self.checker
+                    .record_arrival(&self.state.notification(claim.id).unwrap().unwrap(), at);
                 AttemptResult::Delivered { reference: None }
             } else {
-                AttemptResult::Retry { due: at, may_have_arrived: rand::random(), error: "down".into() }
+                AttemptResult::Retry {
+                    due: at,
+                    may_have_arrived: rand::random(),
+                    error: "down".into(),
+                }
             };
-            completions.push(Completion { id: claim.id, attempt: claim.attempt, result });
+            completions.push(Completion {
+                id: claim.id,
+                attempt: claim.attempt,
+                result,
+            });
         }
-        self.apply(Command::Complete { at, owner: OWNER, completions });
+        self.apply(Command::Complete {
+            at,
+            owner: OWNER,
+            completions,
+        });
     }
 }
 
@@ -101,7 +152,9 @@ fn find_unnotified(seed: u64) -> Vec<String> {
         triage.complete(now, 1.0);
         triage.claim(now);
     }
-    triage.checker.find_unnotified(triage.records.iter(), &RECEIVERS)
+    triage
+        .checker
+        .find_unnotified(triage.records.iter(), &RECEIVERS)
 }
 
 #[test]
@@ -109,7 +162,13 @@ fn every_alert_is_notified_whatever_the_seed() {
     let first = number(FIRST, 1);
     for seed in first..first + SEEDS_FACTOR * number(SEEDS, SEEDS_DEFAULT) {
         // Each thread has a generator of random numbers.
-        let unnotified = std::thread::spawn(move || find_unnotified(seed)).join().unwrap();
-        assert!(unnotified.is_empty(), "seed {seed}:\n{}", unnotified.join("\n"));
+        let unnotified = std::thread::spawn(move || find_unnotified(seed))
+            .join()
+            .unwrap();
+        assert!(
+            unnotified.is_empty(),
+            "seed {seed}:\n{}",
+            unnotified.join("\n")
+        );
     }
 }

@@ -40,7 +40,13 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 #[command(next_help_heading = "Connection")]
 pub(crate) struct Connection {
     /// API address of any member of the cluster.
-    #[arg(long, global = true, env = "TIERCEL_SERVER", default_value = "https://127.0.0.1:2802", value_name = "URL")]
+    #[arg(
+        long,
+        global = true,
+        env = "TIERCEL_SERVER",
+        default_value = "https://127.0.0.1:2802",
+        value_name = "URL"
+    )]
     pub(crate) server: String,
 
     /// CA certificate of the cluster (PEM).
@@ -84,7 +90,9 @@ impl Client {
     /// Reads the certificates, the token or the session of `tiercelctl login`. Connects at the first request.
     pub(crate) fn new(connection: &Connection) -> anyhow::Result<Self> {
         let mut connection = connection.clone();
-        let has_credentials = connection.cert.is_some() || connection.key.is_some() || connection.token_file.is_some();
+        let has_credentials = connection.cert.is_some()
+            || connection.key.is_some()
+            || connection.token_file.is_some();
         if let Some(ca) = connection.ca.as_deref().filter(|_| !has_credentials) {
             let session = session_file(ca).filter(|path| path.exists());
             connection.token_file = Some(session.context(
@@ -96,12 +104,17 @@ impl Client {
 
     /// Like [`Self::new`], but the connection needs no credentials.
     pub(crate) fn anonymous(connection: &Connection) -> anyhow::Result<Self> {
-        let mut server: Url = connection
-            .server
-            .parse()
-            .with_context(|| format!("invalid server `{}`: expected https://host:port", connection.server))?;
+        let mut server: Url = connection.server.parse().with_context(|| {
+            format!(
+                "invalid server `{}`: expected https://host:port",
+                connection.server
+            )
+        })?;
         if server.scheme() != "https" || server.host_str().is_none() {
-            bail!("invalid server `{}`: expected https://host:port, plaintext is not supported", connection.server);
+            bail!(
+                "invalid server `{}`: expected https://host:port, plaintext is not supported",
+                connection.server
+            );
         }
         // A proxy can serve the API below a path.
         server.set_path(&format!("{}/", server.path().trim_end_matches('/')));
@@ -113,8 +126,18 @@ impl Client {
             .user_agent(concat!("tiercelctl/", env!("CARGO_PKG_VERSION")));
         let (builder, proxies) = Proxies::configure(builder, &server, None);
         let http = builder.build().context("failed to create HTTPS client")?;
-        let token = connection.token_file.as_deref().map(read_token).transpose()?;
-        Ok(Self { http, server, proxies, token, credentials })
+        let token = connection
+            .token_file
+            .as_deref()
+            .map(read_token)
+            .transpose()?;
+        Ok(Self {
+            http,
+            server,
+            proxies,
+            token,
+            credentials,
+        })
     }
 
     /// Sends GET and returns the JSON response.
@@ -127,8 +150,18 @@ impl Client {
     }
 
     /// Sends POST with a JSON body and returns the JSON response.
-    pub(crate) async fn post<T: DeserializeOwned>(&self, path: &str, body: &impl Serialize) -> Result<T, RequestError> {
-        self.json(self.http.post(self.url(path, &[])?).json(body).timeout(CHANGE_TIMEOUT)).await
+    pub(crate) async fn post<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        body: &impl Serialize,
+    ) -> Result<T, RequestError> {
+        self.json(
+            self.http
+                .post(self.url(path, &[])?)
+                .json(body)
+                .timeout(CHANGE_TIMEOUT),
+        )
+        .await
     }
 
     /// Sends PATCH with a JSON body and returns the JSON response.
@@ -137,17 +170,31 @@ impl Client {
         path: &str,
         body: &impl Serialize,
     ) -> Result<T, RequestError> {
-        self.json(self.http.patch(self.url(path, &[])?).json(body).timeout(CHANGE_TIMEOUT)).await
+        self.json(
+            self.http
+                .patch(self.url(path, &[])?)
+                .json(body)
+                .timeout(CHANGE_TIMEOUT),
+        )
+        .await
     }
 
     /// Starts a session and returns its secret, which can be used like a token.
     pub(crate) async fn log_in(&self, login: &Login) -> Result<Secret, RequestError> {
-        let request = self.http.post(self.url("/api/v1/session", &[])?).json(login);
+        let request = self
+            .http
+            .post(self.url("/api/v1/session", &[])?)
+            .json(login);
         let response = self.send(request.timeout(CHANGE_TIMEOUT)).await?;
-        let cookie = response.headers().get(SET_COOKIE).and_then(|cookie| cookie.to_str().ok());
+        let cookie = response
+            .headers()
+            .get(SET_COOKIE)
+            .and_then(|cookie| cookie.to_str().ok());
         let secret = cookie.and_then(|cookie| cookie.split(';').next()?.split_once('='));
         let secret = secret.map(|(_, secret)| Secret(secret.to_owned()));
-        secret.ok_or_else(|| RequestError::Rejected(anyhow!("the response of {} has no session", self.server)))
+        secret.ok_or_else(|| {
+            RequestError::Rejected(anyhow!("the response of {} has no session", self.server))
+        })
     }
 
     /// Returns the bearer token, if there is one.
@@ -166,17 +213,33 @@ impl Client {
         path: &str,
         parameters: &[(&str, String)],
     ) -> Result<T, RequestError> {
-        self.json(self.http.delete(self.url(path, parameters)?).timeout(CHANGE_TIMEOUT)).await
+        self.json(
+            self.http
+                .delete(self.url(path, parameters)?)
+                .timeout(CHANGE_TIMEOUT),
+        )
+        .await
     }
 
     /// Sends GET and returns the response as a stream.
-    pub(crate) async fn download(&self, path: &str, parameters: &[(&str, String)]) -> Result<Response, RequestError> {
-        self.send(self.http.get(self.url(path, parameters)?).timeout(DOWNLOAD_TIMEOUT)).await
+    pub(crate) async fn download(
+        &self,
+        path: &str,
+        parameters: &[(&str, String)],
+    ) -> Result<Response, RequestError> {
+        self.send(
+            self.http
+                .get(self.url(path, parameters)?)
+                .timeout(DOWNLOAD_TIMEOUT),
+        )
+        .await
     }
 
     fn url(&self, path: &str, parameters: &[(&str, String)]) -> Result<Url, RequestError> {
-        let mut url =
-            self.server.join(path.trim_start_matches('/')).map_err(|error| RequestError::Rejected(error.into()))?;
+        let mut url = self
+            .server
+            .join(path.trim_start_matches('/'))
+            .map_err(|error| RequestError::Rejected(error.into()))?;
         if !parameters.is_empty() {
             url.query_pairs_mut().extend_pairs(parameters);
         }
@@ -185,7 +248,10 @@ impl Client {
 
     async fn json<T: DeserializeOwned>(&self, request: RequestBuilder) -> Result<T, RequestError> {
         let response = self.send(request).await?;
-        let read = response.json().await.with_context(|| format!("failed to read response of {}", self.server));
+        let read = response
+            .json()
+            .await
+            .with_context(|| format!("failed to read response of {}", self.server));
         read.map_err(RequestError::Unreachable)
     }
 
@@ -207,9 +273,13 @@ impl Client {
             return RequestError::Unreachable(anyhow!("no response from {server} in time"));
         }
         let Some(cause) = io_cause(error) else {
-            return RequestError::Unreachable(anyhow!("request to {server} failed: {}", last_cause(error)));
+            return RequestError::Unreachable(anyhow!(
+                "request to {server} failed: {}",
+                last_cause(error)
+            ));
         };
-        if cause.kind() == io::ErrorKind::ConnectionRefused && self.proxies.intercept(&self.server) {
+        if cause.kind() == io::ErrorKind::ConnectionRefused && self.proxies.intercept(&self.server)
+        {
             return RequestError::Unreachable(anyhow!(
                 "failed to connect to {server}: connection refused; check the proxy, or add the host to NO_PROXY"
             ));
@@ -225,8 +295,13 @@ impl Client {
         {
             return RequestError::Rejected(anyhow!("failed to connect to {server}: {reason}"));
         }
-        let next_step = if matches!(error, HandshakeError::OtherProtocol | HandshakeError::Closed) {
-            let reason = anyhow!("failed to connect to {server}: {error}; check that listen.api is this address");
+        let next_step = if matches!(
+            error,
+            HandshakeError::OtherProtocol | HandshakeError::Closed
+        ) {
+            let reason = anyhow!(
+                "failed to connect to {server}: {error}; check that listen.api is this address"
+            );
             return RequestError::Unreachable(reason);
         } else if error == HandshakeError::UnknownAuthority {
             "set --ca to the ca.pem of this cluster"
@@ -237,7 +312,9 @@ impl Client {
         } else {
             return RequestError::Unreachable(anyhow!("failed to connect to {server}: {error}"));
         };
-        RequestError::Rejected(anyhow!("failed to connect to {server}: {error}; {next_step}"))
+        RequestError::Rejected(anyhow!(
+            "failed to connect to {server}: {error}; {next_step}"
+        ))
     }
 }
 
@@ -247,10 +324,17 @@ pub(crate) fn segment(name: &str) -> PercentEncode<'_> {
 }
 
 fn tls(connection: &Connection) -> anyhow::Result<(ClientTls, Option<Credentials>)> {
-    let ca = connection.ca.clone().context("no CA certificate: set --ca or TIERCEL_CA to the ca.pem of the cluster")?;
+    let ca = connection
+        .ca
+        .clone()
+        .context("no CA certificate: set --ca or TIERCEL_CA to the ca.pem of the cluster")?;
     match (&connection.cert, &connection.key) {
         (Some(certificate), Some(key)) => {
-            let files = TlsFiles { ca, certificate: certificate.clone(), key: key.clone() };
+            let files = TlsFiles {
+                ca,
+                certificate: certificate.clone(),
+                key: key.clone(),
+            };
             let credentials = Credentials::load(files, Role::Client)?;
             Ok((ClientTls::new(&credentials), Some(credentials)))
         }
@@ -261,10 +345,14 @@ fn tls(connection: &Connection) -> anyhow::Result<(ClientTls, Option<Credentials
 }
 
 fn read_token(path: &Path) -> anyhow::Result<String> {
-    let text = fs::read_to_string(path).with_context(|| format!("failed to read token file {}", path.display()))?;
+    let text = fs::read_to_string(path)
+        .with_context(|| format!("failed to read token file {}", path.display()))?;
     let token = text.trim();
     if token.is_empty() || token.contains(char::is_whitespace) {
-        bail!("invalid token file {}: expected a single token", path.display());
+        bail!(
+            "invalid token file {}: expected a single token",
+            path.display()
+        );
     }
     Ok(token.to_owned())
 }
@@ -300,7 +388,10 @@ fn io_cause(error: &reqwest::Error) -> Option<&io::Error> {
 
 /// Unwraps nested IO errors, which `source` skips.
 fn innermost(mut error: &io::Error) -> &io::Error {
-    while let Some(inner) = error.get_ref().and_then(|inner| inner.downcast_ref::<io::Error>()) {
+    while let Some(inner) = error
+        .get_ref()
+        .and_then(|inner| inner.downcast_ref::<io::Error>())
+    {
         error = inner;
     }
     error

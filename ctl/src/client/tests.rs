@@ -20,9 +20,22 @@ impl Installation {
         let validity = Validity::days(SystemTime::now(), 1);
         let ca = Ca::create("tiercel", validity).unwrap();
         ca.save(directory.path()).unwrap();
-        for (role, name) in [(Role::Aggregator, "a"), (Role::Client, "ada"), (Role::Agent, "web-1")] {
-            let request = Request { role, name: name.to_owned(), dns_names: vec![], addresses: vec![], validity };
-            ca.issue(&request).unwrap().save(directory.path(), role, name).unwrap();
+        for (role, name) in [
+            (Role::Aggregator, "a"),
+            (Role::Client, "ada"),
+            (Role::Agent, "web-1"),
+        ] {
+            let request = Request {
+                role,
+                name: name.to_owned(),
+                dns_names: vec![],
+                addresses: vec![],
+                validity,
+            };
+            ca.issue(&request)
+                .unwrap()
+                .save(directory.path(), role, name)
+                .unwrap();
         }
         Self(directory)
     }
@@ -33,11 +46,19 @@ impl Installation {
 
     fn files(&self, pair: &str) -> TlsFiles {
         let file = |end: &str| self.path().join(format!("{pair}{end}"));
-        TlsFiles { ca: self.path().join("ca.pem"), certificate: file(".pem"), key: file(".key") }
+        TlsFiles {
+            ca: self.path().join("ca.pem"),
+            certificate: file(".pem"),
+            key: file(".key"),
+        }
     }
 
     fn connection(&self, server: &str) -> Connection {
-        let TlsFiles { ca, certificate, key } = self.files("client-ada");
+        let TlsFiles {
+            ca,
+            certificate,
+            key,
+        } = self.files("client-ada");
         Connection {
             server: server.to_owned(),
             ca: Some(ca),
@@ -55,9 +76,13 @@ impl Installation {
         let address = listener.local_addr().unwrap();
         tokio::spawn(async move {
             while let Ok((socket, address)) = listener.accept().await {
-                let Some((mut stream, _)) = handshakes.complete(socket, address).await else { continue };
+                let Some((mut stream, _)) = handshakes.complete(socket, address).await else {
+                    continue;
+                };
                 let mut request = [0; 4096];
-                if stream.read(&mut request).await.is_ok() && stream.write_all(response.as_bytes()).await.is_ok() {
+                if stream.read(&mut request).await.is_ok()
+                    && stream.write_all(response.as_bytes()).await.is_ok()
+                {
                     stream.shutdown().await.ok();
                 }
             }
@@ -70,7 +95,11 @@ const OK: &str = "HTTP/1.1 200 OK\r\ncontent-length: 8\r\nconnection: close\r\n\
 const UNAUTHORIZED: &str = "HTTP/1.1 401 Unauthorized\r\ncontent-length: 66\r\nconnection: close\r\n\r\n{\"error\":{\"code\":\"c\",\"message\":\"the token is invalid\",\"hint\":\"x\"}}";
 
 async fn failure(connection: &Connection) -> RequestError {
-    Client::new(connection).unwrap().get::<Value>("/api/v1/status", &[]).await.unwrap_err()
+    Client::new(connection)
+        .unwrap()
+        .get::<Value>("/api/v1/status", &[])
+        .await
+        .unwrap_err()
 }
 
 #[track_caller]
@@ -83,14 +112,25 @@ async fn client_reads_json_response() {
     let installation = Installation::new();
     let server = installation.serve(OK).await;
     let client = Client::new(&installation.connection(&server)).unwrap();
-    assert_eq!(client.get::<Value>("/x", &[("text", "a&b".to_owned())]).await.unwrap()["a"], 1);
+    assert_eq!(
+        client
+            .get::<Value>("/x", &[("text", "a&b".to_owned())])
+            .await
+            .unwrap()["a"],
+        1
+    );
 }
 
 #[test]
 fn name_is_one_segment_of_the_path() {
     let client = Client::new(&Installation::new().connection("https://one/tiercel")).unwrap();
-    let url = client.url(&format!("/rules/{}", segment("Read /etc? #1 100%")), &[]).unwrap();
-    assert_eq!(url.as_str(), "https://one/tiercel/rules/Read%20%2Fetc%3F%20%231%20100%25");
+    let url = client
+        .url(&format!("/rules/{}", segment("Read /etc? #1 100%")), &[])
+        .unwrap();
+    assert_eq!(
+        url.as_str(),
+        "https://one/tiercel/rules/Read%20%2Fetc%3F%20%231%20100%25"
+    );
 }
 
 #[tokio::test]
@@ -100,7 +140,10 @@ async fn refused_connection_names_the_configuration_key() {
     let server = format!("https://{}", taken.local_addr().unwrap());
     drop(taken);
     let error = failure(&installation.connection(&server)).await;
-    check(&error, "connection refused; check that the aggregator is running and listen.api is this address");
+    check(
+        &error,
+        "connection refused; check that the aggregator is running and listen.api is this address",
+    );
     assert!(matches!(error, RequestError::Unreachable(_)));
 }
 
@@ -108,13 +151,26 @@ async fn refused_connection_names_the_configuration_key() {
 async fn proxy_is_named_in_errors_and_not_used_for_loopback() {
     if std::env::var_os("HTTPS_PROXY").is_none() {
         let mut itself = std::process::Command::new(std::env::current_exe().unwrap());
-        itself.args(["--exact", "client::tests::proxy_is_named_in_errors_and_not_used_for_loopback"]);
-        assert!(itself.env("HTTPS_PROXY", "http://127.0.0.1:9").status().unwrap().success());
+        itself.args([
+            "--exact",
+            "client::tests::proxy_is_named_in_errors_and_not_used_for_loopback",
+        ]);
+        assert!(
+            itself
+                .env("HTTPS_PROXY", "http://127.0.0.1:9")
+                .status()
+                .unwrap()
+                .success()
+        );
         return;
     }
     let installation = Installation::new();
     let server = installation.serve(OK).await;
-    Client::new(&installation.connection(&server)).unwrap().get::<Value>("/x", &[]).await.unwrap();
+    Client::new(&installation.connection(&server))
+        .unwrap()
+        .get::<Value>("/x", &[])
+        .await
+        .unwrap();
     let error = failure(&installation.connection("https://aggregator.example:2802")).await;
     check(
         &error,
@@ -127,11 +183,17 @@ async fn wrong_ca_and_wrong_certificate_have_different_messages() {
     let installation = Installation::new();
     let server = installation.serve(OK).await;
     let other = Installation::new();
-    check(&failure(&other.connection(&server)).await, "set --ca to the ca.pem of this cluster");
+    check(
+        &failure(&other.connection(&server)).await,
+        "set --ca to the ca.pem of this cluster",
+    );
 
     let mut mixed = other.connection(&server);
     mixed.ca = Some(installation.path().join("ca.pem"));
-    check(&failure(&mixed).await, "client-ada.pem: it was not issued by the CA in");
+    check(
+        &failure(&mixed).await,
+        "client-ada.pem: it was not issued by the CA in",
+    );
 }
 
 #[tokio::test]
@@ -153,18 +215,67 @@ fn check_invalid(connection: &Connection, expected: &str) {
 fn missing_options_are_named_with_their_environment_variable() {
     let installation = Installation::new();
     let good = installation.connection("https://127.0.0.1:2802");
-    check_invalid(&Connection { server: "127.0.0.1:2802".into(), ..good.clone() }, "expected https://host:port");
-    check_invalid(&Connection { server: "http://127.0.0.1:2802".into(), ..good.clone() }, "plaintext is not supported");
-    check_invalid(&Connection { ca: None, ..good.clone() }, "set --ca or TIERCEL_CA");
-    check_invalid(&Connection { key: None, ..good.clone() }, "--cert requires --key");
-    check_invalid(&Connection { cert: None, ..good.clone() }, "--key requires --cert");
-    check_invalid(&Connection { cert: None, key: None, ..good.clone() }, "TIERCEL_CERT");
     check_invalid(
-        &Connection { token_file: Some("/no/such".into()), ..good.clone() },
+        &Connection {
+            server: "127.0.0.1:2802".into(),
+            ..good.clone()
+        },
+        "expected https://host:port",
+    );
+    check_invalid(
+        &Connection {
+            server: "http://127.0.0.1:2802".into(),
+            ..good.clone()
+        },
+        "plaintext is not supported",
+    );
+    check_invalid(
+        &Connection {
+            ca: None,
+            ..good.clone()
+        },
+        "set --ca or TIERCEL_CA",
+    );
+    check_invalid(
+        &Connection {
+            key: None,
+            ..good.clone()
+        },
+        "--cert requires --key",
+    );
+    check_invalid(
+        &Connection {
+            cert: None,
+            ..good.clone()
+        },
+        "--key requires --cert",
+    );
+    check_invalid(
+        &Connection {
+            cert: None,
+            key: None,
+            ..good.clone()
+        },
+        "TIERCEL_CERT",
+    );
+    check_invalid(
+        &Connection {
+            token_file: Some("/no/such".into()),
+            ..good.clone()
+        },
         "failed to read token file /no/such",
     );
-    let TlsFiles { certificate, key, .. } = installation.files("agent-web-1");
-    check_invalid(&Connection { cert: Some(certificate), key: Some(key), ..good }, "client");
+    let TlsFiles {
+        certificate, key, ..
+    } = installation.files("agent-web-1");
+    check_invalid(
+        &Connection {
+            cert: Some(certificate),
+            key: Some(key),
+            ..good
+        },
+        "client",
+    );
 }
 
 #[test]
@@ -172,9 +283,21 @@ fn server_can_have_a_path() {
     let installation = Installation::new();
     let url = |server: &str| {
         let client = Client::new(&installation.connection(server)).unwrap();
-        client.url("/api/v1/alerts/ab/1/1/7", &[]).unwrap().to_string()
+        client
+            .url("/api/v1/alerts/ab/1/1/7", &[])
+            .unwrap()
+            .to_string()
     };
-    assert_eq!(url("https://proxy:1/tiercel"), "https://proxy:1/tiercel/api/v1/alerts/ab/1/1/7");
-    assert_eq!(url("https://proxy:1/a/tiercel/"), "https://proxy:1/a/tiercel/api/v1/alerts/ab/1/1/7");
-    assert_eq!(url("https://node:1"), "https://node:1/api/v1/alerts/ab/1/1/7");
+    assert_eq!(
+        url("https://proxy:1/tiercel"),
+        "https://proxy:1/tiercel/api/v1/alerts/ab/1/1/7"
+    );
+    assert_eq!(
+        url("https://proxy:1/a/tiercel/"),
+        "https://proxy:1/a/tiercel/api/v1/alerts/ab/1/1/7"
+    );
+    assert_eq!(
+        url("https://node:1"),
+        "https://node:1/api/v1/alerts/ab/1/1/7"
+    );
 }

@@ -3,7 +3,9 @@
 use std::num::NonZeroU32;
 
 use clap::Subcommand;
-use tiercel_rest::{Agent, AgentToken, AgentTokens, Agents, Component, Empty, NewAgentToken, TokenAdded};
+use tiercel_rest::{
+    Agent, AgentToken, AgentTokens, Agents, Component, Empty, NewAgentToken, TokenAdded,
+};
 
 use super::revocations::{RevokeArguments, revoke_agent};
 use crate::client::{Client, segment};
@@ -63,7 +65,11 @@ pub(crate) enum AgentTokenCommand {
     },
 }
 
-pub(crate) async fn run(client: &Client, command: &AgentsCommand, output: &mut Output) -> anyhow::Result<()> {
+pub(crate) async fn run(
+    client: &Client,
+    command: &AgentsCommand,
+    output: &mut Output,
+) -> anyhow::Result<()> {
     match command {
         AgentsCommand::List { state } => list(client, state.as_deref(), output).await,
         AgentsCommand::Show { name } => show(client, name, output).await,
@@ -75,21 +81,28 @@ pub(crate) async fn run(client: &Client, command: &AgentsCommand, output: &mut O
 
 /// Lists agents.
 async fn list(client: &Client, state: Option<&str>, output: &mut Output) -> anyhow::Result<()> {
-    let query: Vec<_> = state.map(|state| ("state", state.to_owned())).into_iter().collect();
+    let query: Vec<_> = state
+        .map(|state| ("state", state.to_owned()))
+        .into_iter()
+        .collect();
     let found: Agents = client.get(AGENTS, &query).await?;
     output.list(&found.agents, table, "no agents")
 }
 
 /// Shows one agent.
 async fn show(client: &Client, name: &str, output: &mut Output) -> anyhow::Result<()> {
-    let agent: Agent = client.get(&format!("{AGENTS}/{}", segment(name.trim())), &[]).await?;
+    let agent: Agent = client
+        .get(&format!("{AGENTS}/{}", segment(name.trim())), &[])
+        .await?;
     output.document(&agent, details)
 }
 
 /// Removes agents.
 async fn remove(client: &Client, names: &[String], output: &mut Output) -> anyhow::Result<()> {
     for name in names {
-        let Empty {} = client.delete(&format!("{AGENTS}/{}", segment(name.trim())), &[]).await?;
+        let Empty {} = client
+            .delete(&format!("{AGENTS}/{}", segment(name.trim())), &[])
+            .await?;
         if !output.is_data() {
             output.line(&format!("removed {}", name.trim()))?;
         }
@@ -98,21 +111,37 @@ async fn remove(client: &Client, names: &[String], output: &mut Output) -> anyho
 }
 
 /// Runs `agents token ...`.
-async fn run_token(client: &Client, command: &AgentTokenCommand, output: &mut Output) -> anyhow::Result<()> {
+async fn run_token(
+    client: &Client,
+    command: &AgentTokenCommand,
+    output: &mut Output,
+) -> anyhow::Result<()> {
     match command {
         AgentTokenCommand::Create { uses, expires_in } => {
-            let token = NewAgentToken { uses: Some(*uses), expires_in: Some(expires_in.clone()) };
+            let token = NewAgentToken {
+                uses: Some(*uses),
+                expires_in: Some(expires_in.clone()),
+            };
             let added: TokenAdded = client.post(TOKENS, &token).await?;
             if output.is_data() {
                 return Ok(output.data(&added)?);
             }
             let host = client.server().host_str().unwrap_or_default();
-            let server = format!("{host}:{}", client.server().port_or_known_default().unwrap_or_default());
-            message(&format!("run this as root on the new host (uses: {uses}, expires at {}):", added.expires_at));
+            let server = format!(
+                "{host}:{}",
+                client.server().port_or_known_default().unwrap_or_default()
+            );
+            message(&format!(
+                "run this as root on the new host (uses: {uses}, expires at {}):",
+                added.expires_at
+            ));
             if host == "localhost" || host.starts_with("127.") {
                 message(&format!("replace {host} by the name of this aggregator"));
             }
-            Ok(output.line(&format!("tiercel-agent join --server {server} --token {}", added.token.0))?)
+            Ok(output.line(&format!(
+                "tiercel-agent join --server {server} --token {}",
+                added.token.0
+            ))?)
         }
         AgentTokenCommand::List => {
             let AgentTokens { tokens } = client.get(TOKENS, &[]).await?;
@@ -137,8 +166,16 @@ fn token_table(tokens: &[AgentToken]) -> Table {
 }
 
 fn table(agents: &[Agent]) -> Table {
-    let mut table = Table::new(&["NAME", "STATE", "LAST HEARTBEAT", "VERSION", "RULES", "DROPPED", "REMARKS"])
-        .with_wide(&["KERNEL", "EVENTS", "ALERTS"]);
+    let mut table = Table::new(&[
+        "NAME",
+        "STATE",
+        "LAST HEARTBEAT",
+        "VERSION",
+        "RULES",
+        "DROPPED",
+        "REMARKS",
+    ])
+    .with_wide(&["KERNEL", "EVENTS", "ALERTS"]);
     for agent in agents {
         let rules = agent.rules_sha256.get(..DIGEST_SHOWN).unwrap_or("-");
         let bundle = agent.rule_bundle.map(|version| format!("bundle {version}"));
@@ -160,13 +197,24 @@ fn table(agents: &[Agent]) -> Table {
 
 /// The cluster stores the time of the last heartbeat only when an agent stops sending them.
 fn last_heartbeat(agent: &Agent) -> &str {
-    if agent.state == "connected" { "now" } else { &agent.last_heartbeat_at }
+    if agent.state == "connected" {
+        "now"
+    } else {
+        &agent.last_heartbeat_at
+    }
 }
 
 /// Describes what needs attention, and how the agent differs from the others.
 fn remarks(agent: &Agent) -> String {
-    let with_state =
-        |state| Vec::from_iter(agent.components.iter().filter(|it| it.state == state).map(|it| it.name.clone()));
+    let with_state = |state| {
+        Vec::from_iter(
+            agent
+                .components
+                .iter()
+                .filter(|it| it.state == state)
+                .map(|it| it.name.clone()),
+        )
+    };
     let [failed, degraded] = ["failed", "degraded"].map(with_state);
     let remarks = [
         ("failed", &failed),
@@ -175,7 +223,10 @@ fn remarks(agent: &Agent) -> String {
         ("missing hooks", &agent.missing_hooks),
     ];
     let remarks = remarks.into_iter().filter(|(_, values)| !values.is_empty());
-    remarks.map(|(label, values)| format!("{label}: {}", values.join(", "))).collect::<Vec<_>>().join("; ")
+    remarks
+        .map(|(label, values)| format!("{label}: {}", values.join(", ")))
+        .collect::<Vec<_>>()
+        .join("; ")
 }
 
 fn details(agent: &Agent) -> Vec<String> {
@@ -199,7 +250,14 @@ fn details(agent: &Agent) -> Vec<String> {
     table.row(&["alerts", &agent.alerts.to_string()]);
     table.row(&["not monitored", &agent.not_monitored.join(", ")]);
     table.row(&["remarks", &remarks(agent)]);
-    for Component { name, state, reason, since, .. } in &agent.components {
+    for Component {
+        name,
+        state,
+        reason,
+        since,
+        ..
+    } in &agent.components
+    {
         table.row(&[name, &format!("{state} since {since}: {reason}")]);
     }
     table.lines().split_off(1)
@@ -222,18 +280,25 @@ mod tests {
 
     #[test]
     fn list_shows_how_an_agent_differs() {
-        let connected = from_value(json!({"name": "web-2", "state": "connected", "version": "0.1.0"})).unwrap();
+        let connected =
+            from_value(json!({"name": "web-2", "state": "connected", "version": "0.1.0"})).unwrap();
         let lines = table(&[agent(), connected]).without_wide().lines();
         assert_eq!(
             lines[1],
             "web-1  offline    2026-11-23T12:00:00.000Z  0.1.0    0123456789ab  3        differs in: rules; missing hooks: io_uring, exec"
         );
-        assert_eq!(lines[2], "web-2  connected  now                       0.1.0    -             0");
+        assert_eq!(
+            lines[2],
+            "web-2  connected  now                       0.1.0    -             0"
+        );
     }
 
     #[test]
     fn details_contain_the_whole_digest() {
         let lines = details(&agent());
-        assert!(lines.contains(&"rules             0123456789abcdef".to_owned()), "{lines:#?}");
+        assert!(
+            lines.contains(&"rules             0123456789abcdef".to_owned()),
+            "{lines:#?}"
+        );
     }
 }

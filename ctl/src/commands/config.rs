@@ -51,14 +51,20 @@ pub(crate) enum ConfigCommand {
     Import(import::ImportArguments),
 }
 
-pub(crate) async fn run(connection: &Connection, command: &ConfigCommand, output: &mut Output) -> anyhow::Result<()> {
+pub(crate) async fn run(
+    connection: &Connection,
+    command: &ConfigCommand,
+    output: &mut Output,
+) -> anyhow::Result<()> {
     let client = || Client::new(connection);
     match command {
         ConfigCommand::Show { number } => show(&client()?, *number, output).await,
         ConfigCommand::Diff { file } => apply(&client()?, file, true, output).await,
         ConfigCommand::Apply { file, dry_run } => apply(&client()?, file, *dry_run, output).await,
         ConfigCommand::History => history(&client()?, output).await,
-        ConfigCommand::Rollback { number, dry_run } => rollback(&client()?, *number, *dry_run, output).await,
+        ConfigCommand::Rollback { number, dry_run } => {
+            rollback(&client()?, *number, *dry_run, output).await
+        }
         ConfigCommand::Import(arguments) => import::run(arguments, output),
     }
 }
@@ -69,8 +75,20 @@ async fn show(client: &Client, version: Option<u64>, output: &mut Output) -> any
 }
 
 /// Applies the shared sections of a file to the cluster, or only shows what would change.
-async fn apply(client: &Client, file: &Path, dry_run: bool, output: &mut Output) -> anyhow::Result<()> {
-    post(client, import::read(file)?, file.display().to_string(), dry_run, output).await
+async fn apply(
+    client: &Client,
+    file: &Path,
+    dry_run: bool,
+    output: &mut Output,
+) -> anyhow::Result<()> {
+    post(
+        client,
+        import::read(file)?,
+        file.display().to_string(),
+        dry_run,
+        output,
+    )
+    .await
 }
 
 /// Lists the versions.
@@ -79,17 +97,38 @@ async fn history(client: &Client, output: &mut Output) -> anyhow::Result<()> {
 }
 
 /// Applies an earlier version again, by default the one before the current version.
-async fn rollback(client: &Client, version: Option<u64>, dry_run: bool, output: &mut Output) -> anyhow::Result<()> {
+async fn rollback(
+    client: &Client,
+    version: Option<u64>,
+    dry_run: bool,
+    output: &mut Output,
+) -> anyhow::Result<()> {
     let version = match version {
         Some(version) => version,
-        None => versions(client).await?.get(1).context("there is no earlier version")?.version,
+        None => {
+            versions(client)
+                .await?
+                .get(1)
+                .context("there is no earlier version")?
+                .version
+        }
     };
     let config = get(client, Some(version)).await?;
-    post(client, config.text, format!("version {version}"), dry_run, output).await
+    post(
+        client,
+        config.text,
+        format!("version {version}"),
+        dry_run,
+        output,
+    )
+    .await
 }
 
 async fn get(client: &Client, version: Option<u64>) -> anyhow::Result<Config> {
-    let query: Vec<_> = version.iter().map(|version| ("version", version.to_string())).collect();
+    let query: Vec<_> = version
+        .iter()
+        .map(|version| ("version", version.to_string()))
+        .collect();
     Ok(client.get(CONFIG, &query).await?)
 }
 
@@ -98,28 +137,63 @@ async fn versions(client: &Client) -> anyhow::Result<Vec<ConfigVersion>> {
     Ok(found.versions)
 }
 
-async fn post(client: &Client, text: String, file: String, dry_run: bool, output: &mut Output) -> anyhow::Result<()> {
-    let before = if dry_run { get(client, None).await?.text } else { String::new() };
-    let change: ConfigChange = client.post(CONFIG, &NewConfig { text, file, dry_run }).await?;
+async fn post(
+    client: &Client,
+    text: String,
+    file: String,
+    dry_run: bool,
+    output: &mut Output,
+) -> anyhow::Result<()> {
+    let before = if dry_run {
+        get(client, None).await?.text
+    } else {
+        String::new()
+    };
+    let change: ConfigChange = client
+        .post(
+            CONFIG,
+            &NewConfig {
+                text,
+                file,
+                dry_run,
+            },
+        )
+        .await?;
     warn(&change.warnings);
     output.document(&change, |change| match dry_run {
-        _ if change.changes.is_empty() => vec![format!("no changes, version {} is current", change.version)],
+        _ if change.changes.is_empty() => {
+            vec![format!("no changes, version {} is current", change.version)]
+        }
         true => difference(&before, &change.text),
-        false => vec![format!("applied version {}: {}", change.version, change.changes.join(", "))],
+        false => vec![format!(
+            "applied version {}: {}",
+            change.version,
+            change.changes.join(", ")
+        )],
     })
 }
 
 /// Returns the changed lines with some context, as `diff -u`.
 fn difference(before: &str, after: &str) -> Vec<String> {
     let difference = TextDiff::from_lines(before, after);
-    lines(&difference.unified_diff().header("current", "new").to_string())
+    lines(
+        &difference
+            .unified_diff()
+            .header("current", "new")
+            .to_string(),
+    )
 }
 
 fn table(versions: &[ConfigVersion]) -> Table {
     let mut table = Table::new(&["VERSION", "APPLIED AT", "AUTHOR", "CHANGES"]);
     for version in versions {
         let changes = optional(Some(&version.changes).filter(|changes| !changes.is_empty()));
-        table.row(&[&version.version.to_string(), &version.at, &version.author, &changes]);
+        table.row(&[
+            &version.version.to_string(),
+            &version.at,
+            &version.author,
+            &changes,
+        ]);
     }
     table
 }
@@ -131,6 +205,9 @@ mod tests {
     #[test]
     fn difference_shows_changed_lines() {
         let text = difference("route:\n  receiver: a\n", "route:\n  receiver: b\n").join("\n");
-        assert_eq!(text, "--- current\n+++ new\n@@ -1,2 +1,2 @@\n route:\n-  receiver: a\n+  receiver: b");
+        assert_eq!(
+            text,
+            "--- current\n+++ new\n@@ -1,2 +1,2 @@\n route:\n-  receiver: a\n+  receiver: b"
+        );
     }
 }

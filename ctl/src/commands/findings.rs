@@ -71,34 +71,91 @@ pub(crate) struct ResolveArguments {
     note: String,
 }
 
-pub(crate) async fn run(client: &Client, command: &FindingsCommand, output: &mut Output) -> anyhow::Result<()> {
-    let status =
-        |name: &str, note: &str| NewStatus { status: name.to_owned(), note: note.to_owned(), ..NewStatus::default() };
+pub(crate) async fn run(
+    client: &Client,
+    command: &FindingsCommand,
+    output: &mut Output,
+) -> anyhow::Result<()> {
+    let status = |name: &str, note: &str| NewStatus {
+        status: name.to_owned(),
+        note: note.to_owned(),
+        ..NewStatus::default()
+    };
     let (selection, status) = match command {
         FindingsCommand::List(arguments) => return list(client, arguments, output).await,
-        FindingsCommand::Acknowledge(AcknowledgeArguments { selection, note, idle_timeout }) => {
-            (selection, NewStatus { idle_timeout: Some(idle_timeout.clone()), ..status("acknowledged", note) })
-        }
-        FindingsCommand::Resolve(ResolveArguments { selection, classification, note }) => {
-            (selection, NewStatus { classification: Some(classification.clone()), ..status("resolved", note) })
-        }
+        FindingsCommand::Acknowledge(AcknowledgeArguments {
+            selection,
+            note,
+            idle_timeout,
+        }) => (
+            selection,
+            NewStatus {
+                idle_timeout: Some(idle_timeout.clone()),
+                ..status("acknowledged", note)
+            },
+        ),
+        FindingsCommand::Resolve(ResolveArguments {
+            selection,
+            classification,
+            note,
+        }) => (
+            selection,
+            NewStatus {
+                classification: Some(classification.clone()),
+                ..status("resolved", note)
+            },
+        ),
         FindingsCommand::Reopen(selection) => (selection, status("open", "")),
     };
-    let status = NewStatus { fingerprints: fingerprints(client, selection).await?, ..status };
+    let status = NewStatus {
+        fingerprints: fingerprints(client, selection).await?,
+        ..status
+    };
     let changed: Empty = client.post(&format!("{FINDINGS}/status"), &status).await?;
-    output.document(&changed, |_| vec![format!("{}: {}", status.status, status.fingerprints.join(" "))])
+    output.document(&changed, |_| {
+        vec![format!(
+            "{}: {}",
+            status.status,
+            status.fingerprints.join(" ")
+        )]
+    })
 }
 
 /// Lists findings, those with the highest priority first.
-async fn list(client: &Client, arguments: &FindingsArguments, output: &mut Output) -> anyhow::Result<()> {
-    let status = arguments.status.iter().map(|status| ("status", status.clone()));
-    let condition = arguments.condition.iter().map(|condition| ("condition", condition.clone()));
-    let query: Vec<_> = status.chain(condition).chain([("limit", arguments.limit.to_string())]).collect();
-    let Findings { findings, total, complete, .. } = client.get(FINDINGS, &query).await?;
+async fn list(
+    client: &Client,
+    arguments: &FindingsArguments,
+    output: &mut Output,
+) -> anyhow::Result<()> {
+    let status = arguments
+        .status
+        .iter()
+        .map(|status| ("status", status.clone()));
+    let condition = arguments
+        .condition
+        .iter()
+        .map(|condition| ("condition", condition.clone()));
+    let query: Vec<_> = status
+        .chain(condition)
+        .chain([("limit", arguments.limit.to_string())])
+        .collect();
+    let Findings {
+        findings,
+        total,
+        complete,
+        ..
+    } = client.get(FINDINGS, &query).await?;
     output.list(&findings, table, "no findings")?;
     if !output.is_data() && (total > findings.len() || !complete) {
-        let incomplete = if complete { "" } else { "; the search took too long, narrow it with --condition" };
-        output.line(&format!("{} of {total} findings{incomplete}", findings.len()))?;
+        let incomplete = if complete {
+            ""
+        } else {
+            "; the search took too long, narrow it with --condition"
+        };
+        output.line(&format!(
+            "{} of {total} findings{incomplete}",
+            findings.len()
+        ))?;
     }
     Ok(())
 }
@@ -108,7 +165,10 @@ async fn fingerprints(client: &Client, selection: &Selection) -> anyhow::Result<
     for text in selection.findings.iter().map(|text| text.trim()) {
         let is_alert = text.contains('/');
         fingerprints.push(if is_alert {
-            client.get::<Alert>(&format!("/api/v1/alerts/{text}"), &[]).await?.fingerprint
+            client
+                .get::<Alert>(&format!("/api/v1/alerts/{text}"), &[])
+                .await?
+                .fingerprint
         } else {
             text.to_owned()
         });
@@ -117,9 +177,23 @@ async fn fingerprints(client: &Client, selection: &Selection) -> anyhow::Result<
 }
 
 fn table(findings: &[Finding]) -> Table {
-    let mut table =
-        Table::new(&["FINGERPRINT", "PRIORITY", "STATUS", "OWNER", "LAST SEEN", "ALERTS", "RULE", "RESOURCE"])
-            .with_wide(&["FIRST SEEN", "STATUS SINCE", "SUPPRESSED", "NOTIFIED", "NOTE"]);
+    let mut table = Table::new(&[
+        "FINGERPRINT",
+        "PRIORITY",
+        "STATUS",
+        "OWNER",
+        "LAST SEEN",
+        "ALERTS",
+        "RULE",
+        "RESOURCE",
+    ])
+    .with_wide(&[
+        "FIRST SEEN",
+        "STATUS SINCE",
+        "SUPPRESSED",
+        "NOTIFIED",
+        "NOTE",
+    ]);
     for it in findings {
         let alerts = it.alerts.to_string();
         let status = optional(it.status.as_ref());

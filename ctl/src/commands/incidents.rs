@@ -64,24 +64,62 @@ pub(crate) struct Decision {
     note: String,
 }
 
-pub(crate) async fn run(client: &Client, command: &IncidentsCommand, output: &mut Output) -> anyhow::Result<()> {
+pub(crate) async fn run(
+    client: &Client,
+    command: &IncidentsCommand,
+    output: &mut Output,
+) -> anyhow::Result<()> {
     let (selection, status, classification, note) = match command {
-        IncidentsCommand::List { status, condition, limit } => {
-            let query =
-                [("status", status.clone()), ("condition", condition.clone()), ("limit", Some(limit.to_string()))];
-            return list(client, &query.map(|(name, value)| (name, value.unwrap_or_default())), output).await;
+        IncidentsCommand::List {
+            status,
+            condition,
+            limit,
+        } => {
+            let query = [
+                ("status", status.clone()),
+                ("condition", condition.clone()),
+                ("limit", Some(limit.to_string())),
+            ];
+            return list(
+                client,
+                &query.map(|(name, value)| (name, value.unwrap_or_default())),
+                output,
+            )
+            .await;
         }
         IncidentsCommand::Show(selection) => return show(client, selection, output).await,
-        IncidentsCommand::Export { selection, format } => return export(client, selection, format).await,
-        IncidentsCommand::Acknowledge(Decision { selection, note }) => (selection, "acknowledged", None, &**note),
-        IncidentsCommand::Resolve { decision, classification } => {
-            (&decision.selection, "resolved", Some(classification.clone()), &*decision.note)
+        IncidentsCommand::Export { selection, format } => {
+            return export(client, selection, format).await;
         }
+        IncidentsCommand::Acknowledge(Decision { selection, note }) => {
+            (selection, "acknowledged", None, &**note)
+        }
+        IncidentsCommand::Resolve {
+            decision,
+            classification,
+        } => (
+            &decision.selection,
+            "resolved",
+            Some(classification.clone()),
+            &*decision.note,
+        ),
         IncidentsCommand::Reopen(selection) => (selection, "open", None, ""),
     };
-    let change = IncidentStatus { status: status.to_owned(), classification, note: note.to_owned() };
-    let changed: ChangedFindings = client.post(&format!("{}/status", selection.path()), &change).await?;
-    output.document(&changed, |changed| changed.rules.iter().map(|rule| format!("{status}: {rule}")).collect())
+    let change = IncidentStatus {
+        status: status.to_owned(),
+        classification,
+        note: note.to_owned(),
+    };
+    let changed: ChangedFindings = client
+        .post(&format!("{}/status", selection.path()), &change)
+        .await?;
+    output.document(&changed, |changed| {
+        changed
+            .rules
+            .iter()
+            .map(|rule| format!("{status}: {rule}"))
+            .collect()
+    })
 }
 
 impl Selection {
@@ -90,8 +128,17 @@ impl Selection {
     }
 }
 
-async fn list(client: &Client, query: &[(&str, String)], output: &mut Output) -> anyhow::Result<()> {
-    let Incidents { incidents, total, complete, .. } = client.get(INCIDENTS, query).await?;
+async fn list(
+    client: &Client,
+    query: &[(&str, String)],
+    output: &mut Output,
+) -> anyhow::Result<()> {
+    let Incidents {
+        incidents,
+        total,
+        complete,
+        ..
+    } = client.get(INCIDENTS, query).await?;
     if !complete {
         warn(&["a part of the history was not searched; narrow --condition".to_owned()]);
     }
@@ -103,12 +150,27 @@ async fn list(client: &Client, query: &[(&str, String)], output: &mut Output) ->
 }
 
 fn table(incidents: &[Incident]) -> Table {
-    let mut table = Table::new(&["ID", "PRIORITY", "STATUS", "LAST SEEN", "FINDINGS", "TACTICS", "WHERE"])
-        .with_wide(&["OWNER", "FIRST SEEN", "ALERTS"]);
+    let mut table = Table::new(&[
+        "ID",
+        "PRIORITY",
+        "STATUS",
+        "LAST SEEN",
+        "FINDINGS",
+        "TACTICS",
+        "WHERE",
+    ])
+    .with_wide(&["OWNER", "FIRST SEEN", "ALERTS"]);
     for it in incidents {
-        let findings = format!("{}{}", it.findings.len(), if it.has_more_findings { "+" } else { "" });
-        let (tactics, owner, alerts) =
-            (it.tactics.len().to_string(), optional(it.owner.as_ref()), it.alerts.to_string());
+        let findings = format!(
+            "{}{}",
+            it.findings.len(),
+            if it.has_more_findings { "+" } else { "" }
+        );
+        let (tactics, owner, alerts) = (
+            it.tactics.len().to_string(),
+            optional(it.owner.as_ref()),
+            it.alerts.to_string(),
+        );
         table.row(&[
             &it.id,
             &it.priority,
@@ -128,32 +190,60 @@ fn table(incidents: &[Incident]) -> Table {
 async fn show(client: &Client, selection: &Selection, output: &mut Output) -> anyhow::Result<()> {
     let details: IncidentDetails = client.get(&selection.path(), &[]).await?;
     warn(details.missing.as_slice());
-    output.document(&details, |IncidentDetails { incident, origin, notified, timeline, notes, .. }| {
-        let mut table = Table::new(&["TIME", "PRIORITY", "ALERTS", "RULE", "USER", "ACTIVITY"]);
-        for it in timeline {
-            let (alerts, user) = (it.alerts.to_string(), optional(it.user.as_ref()));
-            table.row(&[
-                it.alert.time.get(..19).unwrap_or_default(),
-                &it.alert.priority,
-                &alerts,
-                &it.alert.rule,
-                &user,
-                &it.activity,
-            ]);
-        }
-        let mut lines = vec![format!("{}: {} ({})", incident.priority, incident.name, incident.status), origin.clone()];
-        lines.extend(notified.iter().map(|it| format!("{} was notified at {}.", it.receiver, it.at)));
-        lines.extend(notes.iter().map(|it| format!("{} {}: {}", it.at, it.author, it.text)));
-        [lines, vec![String::new()], table.lines()].concat()
-    })
+    output.document(
+        &details,
+        |IncidentDetails {
+             incident,
+             origin,
+             notified,
+             timeline,
+             notes,
+             ..
+         }| {
+            let mut table = Table::new(&["TIME", "PRIORITY", "ALERTS", "RULE", "USER", "ACTIVITY"]);
+            for it in timeline {
+                let (alerts, user) = (it.alerts.to_string(), optional(it.user.as_ref()));
+                table.row(&[
+                    it.alert.time.get(..19).unwrap_or_default(),
+                    &it.alert.priority,
+                    &alerts,
+                    &it.alert.rule,
+                    &user,
+                    &it.activity,
+                ]);
+            }
+            let mut lines = vec![
+                format!(
+                    "{}: {} ({})",
+                    incident.priority, incident.name, incident.status
+                ),
+                origin.clone(),
+            ];
+            lines.extend(
+                notified
+                    .iter()
+                    .map(|it| format!("{} was notified at {}.", it.receiver, it.at)),
+            );
+            lines.extend(
+                notes
+                    .iter()
+                    .map(|it| format!("{} {}: {}", it.at, it.author, it.text)),
+            );
+            [lines, vec![String::new()], table.lines()].concat()
+        },
+    )
 }
 
 async fn export(client: &Client, selection: &Selection, format: &str) -> anyhow::Result<()> {
     let mut response = if format == "markdown" {
-        client.download(&format!("{}/export", selection.path()), &[]).await?
+        client
+            .download(&format!("{}/export", selection.path()), &[])
+            .await?
     } else {
         // An unknown ID must be an error, not an empty file.
-        let IncidentDetails { incident, missing, .. } = client.get(&selection.path(), &[]).await?;
+        let IncidentDetails {
+            incident, missing, ..
+        } = client.get(&selection.path(), &[]).await?;
         warn(missing.as_slice());
         let query = [
             ("condition", format!("incident = {}", incident.id)),

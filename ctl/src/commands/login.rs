@@ -26,16 +26,32 @@ pub(crate) struct LoginArguments {
 }
 
 /// Logs in with a password and stores the session, or stores a token.
-pub(crate) async fn log_in(client: &Client, connection: &Connection, arguments: &LoginArguments) -> anyhow::Result<()> {
+pub(crate) async fn log_in(
+    client: &Client,
+    connection: &Connection,
+    arguments: &LoginArguments,
+) -> anyhow::Result<()> {
     let path = connection.ca.as_deref().and_then(session_file);
     let path = path.context("no folder for the session: set HOME or XDG_CONFIG_HOME")?;
     let (name, secret) = match (&arguments.name, client.token()) {
         (Some(name), _) => {
             let password = match read_password(arguments.password_file.as_deref())? {
                 Some(password) => password,
-                None => Secret(rpassword::prompt_password("Password: ").context("failed to read the password")?),
+                None => Secret(
+                    rpassword::prompt_password("Password: ")
+                        .context("failed to read the password")?,
+                ),
             };
-            (name.clone(), client.log_in(&Login { name: name.clone(), password, new_password: None }).await?)
+            (
+                name.clone(),
+                client
+                    .log_in(&Login {
+                        name: name.clone(),
+                        password,
+                        new_password: None,
+                    })
+                    .await?,
+            )
         }
         (None, Some(token)) => {
             let Session { kind, name, .. } = client.get(SESSION, &[]).await?;
@@ -51,9 +67,21 @@ pub(crate) async fn log_in(client: &Client, connection: &Connection, arguments: 
 
 /// Ends the session on every member and removes the file. A token stays valid until it is revoked.
 pub(crate) async fn log_out(client: &Client, connection: &Connection) -> anyhow::Result<()> {
-    let is_token = client.get::<Session>(SESSION, &[]).await.is_ok_and(|session| session.kind == "token");
-    let ended = if is_token { Ok(Empty {}) } else { client.delete(SESSION, &[]).await };
-    if let Some(path) = connection.ca.as_deref().and_then(session_file).filter(|path| path.exists()) {
+    let is_token = client
+        .get::<Session>(SESSION, &[])
+        .await
+        .is_ok_and(|session| session.kind == "token");
+    let ended = if is_token {
+        Ok(Empty {})
+    } else {
+        client.delete(SESSION, &[]).await
+    };
+    if let Some(path) = connection
+        .ca
+        .as_deref()
+        .and_then(session_file)
+        .filter(|path| path.exists())
+    {
         fs::remove_file(&path).with_context(|| format!("failed to remove {}", path.display()))?;
     }
     let Empty {} = ended?;
@@ -62,11 +90,19 @@ pub(crate) async fn log_out(client: &Client, connection: &Connection) -> anyhow:
 
 fn write(path: &Path, session: &str) -> std::io::Result<()> {
     if let Some(folder) = path.parent() {
-        fs::DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
+        fs::DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(folder)?;
     }
     // A new file, because an existing one keeps its mode.
     let new = path.with_extension("new");
     drop(fs::remove_file(&new));
-    OpenOptions::new().write(true).create_new(true).mode(0o600).open(&new)?.write_all(session.as_bytes())?;
+    OpenOptions::new()
+        .write(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(&new)?
+        .write_all(session.as_bytes())?;
     fs::rename(new, path)
 }

@@ -49,7 +49,11 @@ pub(crate) struct ResendArguments {
     receiver: Option<String>,
 }
 
-pub(crate) async fn run(client: &Client, command: &NotificationsCommand, output: &mut Output) -> anyhow::Result<()> {
+pub(crate) async fn run(
+    client: &Client,
+    command: &NotificationsCommand,
+    output: &mut Output,
+) -> anyhow::Result<()> {
     match command {
         NotificationsCommand::List(arguments) => list(client, arguments, output).await,
         NotificationsCommand::Resend(arguments) => resend(client, arguments, output).await,
@@ -58,11 +62,21 @@ pub(crate) async fn run(client: &Client, command: &NotificationsCommand, output:
 }
 
 /// Lists pending and failed notifications.
-async fn list(client: &Client, arguments: &NotificationsArguments, output: &mut Output) -> anyhow::Result<()> {
-    let receiver = arguments.receiver.iter().map(|receiver| ("receiver", receiver.clone()));
+async fn list(
+    client: &Client,
+    arguments: &NotificationsArguments,
+    output: &mut Output,
+) -> anyhow::Result<()> {
+    let receiver = arguments
+        .receiver
+        .iter()
+        .map(|receiver| ("receiver", receiver.clone()));
     let state = arguments.failed.then(|| ("state", "failed".to_owned()));
     let query: Vec<_> = receiver.chain(state).collect();
-    let Notifications { notifications, total } = client.get(NOTIFICATIONS, &query).await?;
+    let Notifications {
+        notifications,
+        total,
+    } = client.get(NOTIFICATIONS, &query).await?;
     output.list(&notifications, table, "no notifications")?;
     let omitted = total.saturating_sub(notifications.len());
     if omitted > 0 && !output.is_data() {
@@ -72,22 +86,40 @@ async fn list(client: &Client, arguments: &NotificationsArguments, output: &mut 
 }
 
 /// Sends failed notifications again.
-async fn resend(client: &Client, arguments: &ResendArguments, output: &mut Output) -> anyhow::Result<()> {
-    let selected = Resend { ids: arguments.ids.clone(), all: arguments.all, receiver: arguments.receiver.clone() };
-    let response: Resent = client.post(&format!("{NOTIFICATIONS}/resend"), &selected).await?;
-    output.document(&response, |response| vec![format!("resending {} notifications", response.resent)])
+async fn resend(
+    client: &Client,
+    arguments: &ResendArguments,
+    output: &mut Output,
+) -> anyhow::Result<()> {
+    let selected = Resend {
+        ids: arguments.ids.clone(),
+        all: arguments.all,
+        receiver: arguments.receiver.clone(),
+    };
+    let response: Resent = client
+        .post(&format!("{NOTIFICATIONS}/resend"), &selected)
+        .await?;
+    output.document(&response, |response| {
+        vec![format!("resending {} notifications", response.resent)]
+    })
 }
 
 /// Sends or discards notifications held after a restore.
 async fn held(client: &Client, policy: &str, output: &mut Output) -> anyhow::Result<()> {
-    let policy = HeldPolicy { policy: policy.to_owned() };
-    let response: Response = client.post(&format!("{NOTIFICATIONS}/held"), &policy).await?;
+    let policy = HeldPolicy {
+        policy: policy.to_owned(),
+    };
+    let response: Response = client
+        .post(&format!("{NOTIFICATIONS}/held"), &policy)
+        .await?;
     output.document(&response, |response| vec![response.message.clone()])
 }
 
 fn table(notifications: &[Notification]) -> Table {
-    let mut table = Table::new(&["ID", "RECEIVER", "STATE", "ATTEMPTS", "CREATED", "ABOUT", "ERROR"])
-        .with_wide(&["REASON", "FAILED OR DUE AT"]);
+    let mut table = Table::new(&[
+        "ID", "RECEIVER", "STATE", "ATTEMPTS", "CREATED", "ABOUT", "ERROR",
+    ])
+    .with_wide(&["REASON", "FAILED OR DUE AT"]);
     for it in notifications {
         let id = it.id.to_string();
         let attempts = it.attempts.to_string();

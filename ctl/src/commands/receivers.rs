@@ -34,7 +34,11 @@ pub(crate) enum ReceiverCommand {
     },
 }
 
-pub(crate) async fn run(client: &Client, command: &ReceiverCommand, output: &mut Output) -> anyhow::Result<()> {
+pub(crate) async fn run(
+    client: &Client,
+    command: &ReceiverCommand,
+    output: &mut Output,
+) -> anyhow::Result<()> {
     match command {
         ReceiverCommand::List => list(client, output).await,
         ReceiverCommand::Test { name } => test(client, name, output).await,
@@ -51,37 +55,80 @@ async fn list(client: &Client, output: &mut Output) -> anyhow::Result<()> {
 
 /// Sends a test notification and shows the response of the receiver.
 async fn test(client: &Client, name: &str, output: &mut Output) -> anyhow::Result<()> {
-    let result: ReceiverTest = client.post(&format!("{RECEIVERS}/{}/test", segment(name)), &Empty {}).await?;
+    let result: ReceiverTest = client
+        .post(&format!("{RECEIVERS}/{}/test", segment(name)), &Empty {})
+        .await?;
     if output.is_data() {
         output.data(&result)?;
     }
-    let ReceiverTest { node, duration_ms, reference, error, .. } = &result;
+    let ReceiverTest {
+        node,
+        duration_ms,
+        reference,
+        error,
+        ..
+    } = &result;
     if let Some(error) = error {
         bail!("{node} failed to deliver the test notification after {duration_ms} ms: {error}");
     }
     if !output.is_data() {
-        let reference = reference.as_ref().map(|reference| format!(", as {reference}")).unwrap_or_default();
-        output.line(&format!("{node} delivered a test notification in {duration_ms} ms{reference}"))?;
+        let reference = reference
+            .as_ref()
+            .map(|reference| format!(", as {reference}"))
+            .unwrap_or_default();
+        output.line(&format!(
+            "{node} delivered a test notification in {duration_ms} ms{reference}"
+        ))?;
     }
     Ok(())
 }
 
 /// Sends pending notifications now.
 async fn retry(client: &Client, name: &str, output: &mut Output) -> anyhow::Result<()> {
-    let response: Resent = client.post(&format!("{RECEIVERS}/{}/retry", segment(name)), &Empty {}).await?;
-    output.document(&response, |response| vec![format!("retrying {} notifications", response.resent)])
+    let response: Resent = client
+        .post(&format!("{RECEIVERS}/{}/retry", segment(name)), &Empty {})
+        .await?;
+    output.document(&response, |response| {
+        vec![format!("retrying {} notifications", response.resent)]
+    })
 }
 
-async fn resend(client: &Client, name: &str, alerts: &[String], output: &mut Output) -> anyhow::Result<()> {
-    let request = ResendAlerts { alerts: alerts.to_vec() };
-    let response: Resent = client.post(&format!("{RECEIVERS}/{}/resend", segment(name)), &request).await?;
-    output.document(&response, |response| vec![format!("sent {} alerts", response.resent)])
+async fn resend(
+    client: &Client,
+    name: &str,
+    alerts: &[String],
+    output: &mut Output,
+) -> anyhow::Result<()> {
+    let request = ResendAlerts {
+        alerts: alerts.to_vec(),
+    };
+    let response: Resent = client
+        .post(&format!("{RECEIVERS}/{}/resend", segment(name)), &request)
+        .await?;
+    output.document(&response, |response| {
+        vec![format!("sent {} alerts", response.resent)]
+    })
 }
 
 fn table(receivers: &[Receiver]) -> Table {
-    let mut table =
-        Table::new(&["NAME", "KIND", "STATE", "PENDING", "NEXT ATTEMPT", "DELIVERED", "LATENCY P99", "LAST ERROR"])
-            .with_wide(&["SINCE", "LAST FAILED AT", "SENDING", "RETRYABLE", "PERMANENT", "TARGET"]);
+    let mut table = Table::new(&[
+        "NAME",
+        "KIND",
+        "STATE",
+        "PENDING",
+        "NEXT ATTEMPT",
+        "DELIVERED",
+        "LATENCY P99",
+        "LAST ERROR",
+    ])
+    .with_wide(&[
+        "SINCE",
+        "LAST FAILED AT",
+        "SENDING",
+        "RETRYABLE",
+        "PERMANENT",
+        "TARGET",
+    ]);
     for receiver in receivers {
         let attempts = receiver.local_attempts;
         table.row(&[
@@ -91,7 +138,11 @@ fn table(receivers: &[Receiver]) -> Table {
             &receiver.pending.to_string(),
             &optional(receiver.next_attempt_at.as_ref()),
             &(receiver.delivered + receiver.archived).to_string(),
-            &optional(receiver.latency_p99_ms.map(|latency| format!("{latency} ms"))),
+            &optional(
+                receiver
+                    .latency_p99_ms
+                    .map(|latency| format!("{latency} ms")),
+            ),
             &optional(receiver.last_error.as_ref()),
             &optional(receiver.health.as_ref().map(|health| &health.since)),
             &optional(receiver.last_error_at.as_ref()),
@@ -119,6 +170,9 @@ mod tests {
         }))
         .unwrap();
         let lines = table(&[pager]).without_wide().lines();
-        assert_eq!(lines[1], "pager  webhook  failed  3        -             7          190 ms       HTTP 503");
+        assert_eq!(
+            lines[1],
+            "pager  webhook  failed  3        -             7          190 ms       HTTP 503"
+        );
     }
 }

@@ -25,7 +25,10 @@ pub(crate) struct RevokeArguments {
     force: bool,
 }
 
-pub(crate) async fn revoke_agent(client: &Client, arguments: &RevokeArguments) -> anyhow::Result<()> {
+pub(crate) async fn revoke_agent(
+    client: &Client,
+    arguments: &RevokeArguments,
+) -> anyhow::Result<()> {
     revoke(
         client,
         "agents",
@@ -35,20 +38,40 @@ pub(crate) async fn revoke_agent(client: &Client, arguments: &RevokeArguments) -
     .await
 }
 
-pub(crate) async fn revoke_client(client: &Client, arguments: &RevokeArguments) -> anyhow::Result<()> {
+pub(crate) async fn revoke_client(
+    client: &Client,
+    arguments: &RevokeArguments,
+) -> anyhow::Result<()> {
     let hint = "a new one is accepted if `tiercel-certs` issues it more than 5 minutes from now";
     revoke(client, "clients", arguments, hint).await
 }
 
-pub(crate) async fn revoke_member(client: &Client, arguments: &RevokeArguments) -> anyhow::Result<()> {
-    let hint = "agents and clients still trust them as servers, and the node had a copy of all data";
+pub(crate) async fn revoke_member(
+    client: &Client,
+    arguments: &RevokeArguments,
+) -> anyhow::Result<()> {
+    let hint =
+        "agents and clients still trust them as servers, and the node had a copy of all data";
     revoke(client, "aggregators", arguments, hint).await
 }
 
-async fn revoke(client: &Client, kind: &str, arguments: &RevokeArguments, hint: &str) -> anyhow::Result<()> {
+async fn revoke(
+    client: &Client,
+    kind: &str,
+    arguments: &RevokeArguments,
+    hint: &str,
+) -> anyhow::Result<()> {
     let name = arguments.name.trim();
-    let revocation = NewRevocation { reason: arguments.reason.clone().unwrap_or_default(), force: arguments.force };
-    let Empty {} = client.post(&format!("/api/v1/{kind}/{}/revoke", segment(name)), &revocation).await?;
+    let revocation = NewRevocation {
+        reason: arguments.reason.clone().unwrap_or_default(),
+        force: arguments.force,
+    };
+    let Empty {} = client
+        .post(
+            &format!("/api/v1/{kind}/{}/revoke", segment(name)),
+            &revocation,
+        )
+        .await?;
     message(&format!("revoked all certificates of {name}; {hint}"));
     Ok(())
 }
@@ -60,7 +83,14 @@ pub(crate) async fn list(client: &Client, output: &mut Output) -> anyhow::Result
 
 fn table(revocations: &[Revocation]) -> Table {
     let mut table = Table::new(&["ROLE", "NAME", "REVOKED", "BY", "REASON"]);
-    for Revocation { role, name, revoked_at, author, reason } in revocations {
+    for Revocation {
+        role,
+        name,
+        revoked_at,
+        author,
+        reason,
+    } in revocations
+    {
         table.row(&[role, name, revoked_at, author, reason]);
     }
     table

@@ -31,7 +31,11 @@ pub(crate) struct RouteTestArguments {
     file: Option<PathBuf>,
 }
 
-pub(crate) async fn run(client: &Client, command: &RouteCommand, output: &mut Output) -> anyhow::Result<()> {
+pub(crate) async fn run(
+    client: &Client,
+    command: &RouteCommand,
+    output: &mut Output,
+) -> anyhow::Result<()> {
     match command {
         RouteCommand::List => list(client, output).await,
         RouteCommand::Test(arguments) => test(client, arguments, output).await,
@@ -40,7 +44,11 @@ pub(crate) async fn run(client: &Client, command: &RouteCommand, output: &mut Ou
 
 /// Lists the routes with their alerts.
 async fn list(client: &Client, output: &mut Output) -> anyhow::Result<()> {
-    let Routes { routes, alerts, complete } = client.get("/api/v1/routes", &[]).await?;
+    let Routes {
+        routes,
+        alerts,
+        complete,
+    } = client.get("/api/v1/routes", &[]).await?;
     if !complete {
         warn(&[format!("only the latest {alerts} alerts are counted")]);
     }
@@ -48,23 +56,37 @@ async fn list(client: &Client, output: &mut Output) -> anyhow::Result<()> {
 }
 
 fn table(routes: &[Route]) -> Table {
-    let mut table = Table::new(&["RECEIVER", "ALERTS", "ROUTE"]).with_wide(&["GROUP BY", "CONTINUE"]);
+    let mut table =
+        Table::new(&["RECEIVER", "ALERTS", "ROUTE"]).with_wide(&["GROUP BY", "CONTINUE"]);
     for route in routes {
         let alerts = route.alerts.to_string();
         let group_by = route.group_by.as_ref().map(|labels| labels.join(", "));
         let continues = route.continue_matching.to_string();
-        table.row(&[&route.receiver, &alerts, &path(&route.path), &optional(group_by), &continues]);
+        table.row(&[
+            &route.receiver,
+            &alerts,
+            &path(&route.path),
+            &optional(group_by),
+            &continues,
+        ]);
     }
     table
 }
 
 /// Shows the receivers of an alert of the history, or of one in a file.
-async fn test(client: &Client, arguments: &RouteTestArguments, output: &mut Output) -> anyhow::Result<()> {
+async fn test(
+    client: &Client,
+    arguments: &RouteTestArguments,
+    output: &mut Output,
+) -> anyhow::Result<()> {
     let path = "/api/v1/routes/test";
     let result: RouteTest = match &arguments.file {
         Some(file) => client.post(path, &read(file)?).await?,
         None => {
-            let alert = arguments.alert.iter().map(|alert| ("alert", alert.trim().to_owned()));
+            let alert = arguments
+                .alert
+                .iter()
+                .map(|alert| ("alert", alert.trim().to_owned()));
             client.get(path, &alert.collect::<Vec<_>>()).await?
         }
     };
@@ -74,12 +96,19 @@ async fn test(client: &Client, arguments: &RouteTestArguments, output: &mut Outp
 fn read(file: &Path) -> anyhow::Result<Value> {
     let mut text = String::new();
     if file.as_os_str() == "-" {
-        std::io::stdin().read_to_string(&mut text).context("failed to read standard input")?;
+        std::io::stdin()
+            .read_to_string(&mut text)
+            .context("failed to read standard input")?;
     } else {
-        text = std::fs::read_to_string(file).with_context(|| format!("failed to read {}", file.display()))?;
+        text = std::fs::read_to_string(file)
+            .with_context(|| format!("failed to read {}", file.display()))?;
     }
-    serde_json::from_str(&text)
-        .with_context(|| format!("failed to read {}: expected one alert as JSON", file.display()))
+    serde_json::from_str(&text).with_context(|| {
+        format!(
+            "failed to read {}: expected one alert as JSON",
+            file.display()
+        )
+    })
 }
 
 fn details(result: &RouteTest) -> Vec<String> {
@@ -87,7 +116,10 @@ fn details(result: &RouteTest) -> Vec<String> {
         "notified" => "would trigger a notification".to_owned(),
         "rate_limited" => "above the rate limit of the rule, would be part of a summary".to_owned(),
         "silenced" => format!("silenced by silence {}", result.silences.join(", ")),
-        "acknowledged" => format!("acknowledged by {}", optional(result.acknowledged_by.as_ref())),
+        "acknowledged" => format!(
+            "acknowledged by {}",
+            optional(result.acknowledged_by.as_ref())
+        ),
         "inhibited" => format!("inhibited by {}", optional(result.inhibited_by.as_ref())),
         "duplicate" => {
             let first = result
@@ -103,25 +135,41 @@ fn details(result: &RouteTest) -> Vec<String> {
     };
     let mut lines = vec![format!("{} on {}: {outcome}", result.rule, result.resource)];
     for route in &result.routes {
-        let at = route.notified_at.as_ref().map(|at| format!(", notification at {at}")).unwrap_or_default();
-        lines.push(format!("  {}: route {}{at}", route.receiver, path(&route.path)));
+        let at = route
+            .notified_at
+            .as_ref()
+            .map(|at| format!(", notification at {at}"))
+            .unwrap_or_default();
+        lines.push(format!(
+            "  {}: route {}{at}",
+            route.receiver,
+            path(&route.path)
+        ));
         lines.extend(route.group.as_ref().map(|it| format!("    {}", group(it))));
     }
     if !result.other_routes.is_empty() {
         lines.push("Other routes:".to_owned());
     }
-    let other = |it: &OtherRoute| format!("  {}: route {}: {}", it.receiver, path(&it.path), it.reason);
+    let other =
+        |it: &OtherRoute| format!("  {}: route {}: {}", it.receiver, path(&it.path), it.reason);
     lines.extend(result.other_routes.iter().map(other));
     lines
 }
 
 fn path(steps: &[String]) -> String {
-    let steps: Vec<_> = steps.iter().map(|step| if step.is_empty() { "*" } else { step }).collect();
+    let steps: Vec<_> = steps
+        .iter()
+        .map(|step| if step.is_empty() { "*" } else { step })
+        .collect();
     steps.join(" > ")
 }
 
 fn group(group: &Group) -> String {
-    let labels: Vec<String> = group.labels.iter().map(|(name, value)| format!("{name}={value}")).collect();
+    let labels: Vec<String> = group
+        .labels
+        .iter()
+        .map(|(name, value)| format!("{name}={value}"))
+        .collect();
     format!("group {{{}}}", labels.join(" "))
 }
 

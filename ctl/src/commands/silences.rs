@@ -71,7 +71,11 @@ pub(crate) struct SilenceArguments {
     force: bool,
 }
 
-pub(crate) async fn run(client: &Client, command: &SilenceCommand, output: &mut Output) -> anyhow::Result<()> {
+pub(crate) async fn run(
+    client: &Client,
+    command: &SilenceCommand,
+    output: &mut Output,
+) -> anyhow::Result<()> {
     match command {
         SilenceCommand::Add(arguments) => add(client, arguments, output).await,
         SilenceCommand::List { all } => list(client, *all, output).await,
@@ -80,9 +84,18 @@ pub(crate) async fn run(client: &Client, command: &SilenceCommand, output: &mut 
 }
 
 /// Shows which alerts the silence would have matched, and adds it unless only the preview was requested.
-async fn add(client: &Client, arguments: &SilenceArguments, output: &mut Output) -> anyhow::Result<()> {
-    let matchers = arguments.matchers.iter().map(|matcher| ("match", matcher.clone()));
-    let query: Vec<_> = matchers.chain([("since", PREVIEW_SINCE.to_owned())]).collect();
+async fn add(
+    client: &Client,
+    arguments: &SilenceArguments,
+    output: &mut Output,
+) -> anyhow::Result<()> {
+    let matchers = arguments
+        .matchers
+        .iter()
+        .map(|matcher| ("match", matcher.clone()));
+    let query: Vec<_> = matchers
+        .chain([("since", PREVIEW_SINCE.to_owned())])
+        .collect();
     let preview: Preview = client.get("/api/v1/silences/preview", &query).await?;
     warn(&preview.warnings);
     if arguments.preview {
@@ -90,23 +103,31 @@ async fn add(client: &Client, arguments: &SilenceArguments, output: &mut Output)
     }
     message(&preview_text(&preview));
     let silence = new_silence(arguments, SystemTime::now())?;
-    let added: SilenceAdded = client.post(&format!("{SILENCES}?force={}", arguments.force), &silence).await?;
+    let added: SilenceAdded = client
+        .post(&format!("{SILENCES}?force={}", arguments.force), &silence)
+        .await?;
     output.document(&added, |added| vec![added.silence_id.clone()])
 }
 
 fn new_silence(arguments: &SilenceArguments, now: SystemTime) -> anyhow::Result<NewSilence> {
     let time = |at| humantime::format_rfc3339_millis(at).to_string();
     let length = |duration| humantime::format_duration(duration).to_string();
-    let ends_at = arguments.until.or(arguments.start.unwrap_or(now).checked_add(arguments.duration));
-    let ends_at = ends_at.filter(|at| *at < SystemTime::UNIX_EPOCH + YEAR_10000).context("--duration is too long")?;
+    let ends_at = arguments.until.or(arguments
+        .start
+        .unwrap_or(now)
+        .checked_add(arguments.duration));
+    let ends_at = ends_at
+        .filter(|at| *at < SystemTime::UNIX_EPOCH + YEAR_10000)
+        .context("--duration is too long")?;
     Ok(NewSilence {
         matchers: arguments.matchers.clone(),
         starts_at: arguments.start.map(time),
         ends_at: time(ends_at),
         comment: arguments.comment.clone(),
-        recurrence: arguments
-            .every
-            .map(|every| Recurrence { every: length(every), duration: length(arguments.duration) }),
+        recurrence: arguments.every.map(|every| Recurrence {
+            every: length(every),
+            duration: length(arguments.duration),
+        }),
     })
 }
 
@@ -120,7 +141,9 @@ async fn list(client: &Client, all: bool, output: &mut Output) -> anyhow::Result
 /// Expires silences.
 async fn expire(client: &Client, ids: &[String], output: &mut Output) -> anyhow::Result<()> {
     for id in ids {
-        let Empty {} = client.delete(&format!("/api/v2/silence/{}", id.trim()), &[]).await?;
+        let Empty {} = client
+            .delete(&format!("/api/v2/silence/{}", id.trim()), &[])
+            .await?;
         if !output.is_data() {
             output.line(&format!("expired silence {}", id.trim()))?;
         }
@@ -129,9 +152,21 @@ async fn expire(client: &Client, ids: &[String], output: &mut Output) -> anyhow:
 }
 
 fn preview_text(preview: &Preview) -> String {
-    let rules: Vec<_> = preview.top_rules.iter().map(|it| format!("{}: {}", it.rule, it.alerts)).collect();
-    let rules = if rules.is_empty() { String::new() } else { format!(" ({})", rules.join(", ")) };
-    let named: Vec<_> = preview.top_resources.iter().map(|it| it.resource.as_str()).collect();
+    let rules: Vec<_> = preview
+        .top_rules
+        .iter()
+        .map(|it| format!("{}: {}", it.rule, it.alerts))
+        .collect();
+    let rules = if rules.is_empty() {
+        String::new()
+    } else {
+        format!(" ({})", rules.join(", "))
+    };
+    let named: Vec<_> = preview
+        .top_resources
+        .iter()
+        .map(|it| it.resource.as_str())
+        .collect();
     let resources = match preview.resources.saturating_sub(named.len()) {
         _ if named.is_empty() => String::new(),
         0 => format!(", on {}", named.join(", ")),
@@ -149,15 +184,38 @@ fn preview_text(preview: &Preview) -> String {
 }
 
 fn table(silences: &[Silence]) -> Table {
-    let mut table = Table::new(&["ID", "STATE", "ENDS", "ALERTS", "AUTHOR", "MATCHERS", "COMMENT"]);
+    let mut table = Table::new(&[
+        "ID", "STATE", "ENDS", "ALERTS", "AUTHOR", "MATCHERS", "COMMENT",
+    ]);
     for it in silences {
-        let matchers: Vec<_> = it.matchers.iter().map(|matcher| matcher.text.as_str()).collect();
+        let matchers: Vec<_> = it
+            .matchers
+            .iter()
+            .map(|matcher| matcher.text.as_str())
+            .collect();
         let alerts = it.alerts.to_string();
         let matchers = matchers.join(", ");
-        let recurs = it.recurrence.as_ref().map(|it| format!(" ({} every {})", it.duration, it.every));
-        let start = (it.status.state == "pending" || recurs.is_some()).then(|| format!(", start {}", it.starts_at));
-        let state = format!("{}{}{}", it.status.state, start.unwrap_or_default(), recurs.unwrap_or_default());
-        table.row(&[&it.id, &state, &it.ends_at, &alerts, &it.created_by, &matchers, &it.comment]);
+        let recurs = it
+            .recurrence
+            .as_ref()
+            .map(|it| format!(" ({} every {})", it.duration, it.every));
+        let start = (it.status.state == "pending" || recurs.is_some())
+            .then(|| format!(", start {}", it.starts_at));
+        let state = format!(
+            "{}{}{}",
+            it.status.state,
+            start.unwrap_or_default(),
+            recurs.unwrap_or_default()
+        );
+        table.row(&[
+            &it.id,
+            &state,
+            &it.ends_at,
+            &alerts,
+            &it.created_by,
+            &matchers,
+            &it.comment,
+        ]);
     }
     table
 }
@@ -185,16 +243,31 @@ mod tests {
     #[test]
     fn silence_can_start_later_and_recur() {
         let periods = |flags: &str| {
-            let words = ["add", "rule=Read"].into_iter().chain(flags.split_whitespace());
-            let matches = SilenceArguments::augment_args(clap::Command::new("add")).try_get_matches_from(words).ok()?;
+            let words = ["add", "rule=Read"]
+                .into_iter()
+                .chain(flags.split_whitespace());
+            let matches = SilenceArguments::augment_args(clap::Command::new("add"))
+                .try_get_matches_from(words)
+                .ok()?;
             let arguments = clap::FromArgMatches::from_arg_matches(&matches).unwrap();
             let silence = new_silence(&arguments, SystemTime::UNIX_EPOCH).ok()?;
-            Some(json!([silence.starts_at, silence.ends_at, silence.recurrence]))
+            Some(json!([
+                silence.starts_at,
+                silence.ends_at,
+                silence.recurrence
+            ]))
         };
-        assert_eq!(periods(""), Some(json!([null, "1970-01-01T01:00:00.000Z", null])));
+        assert_eq!(
+            periods(""),
+            Some(json!([null, "1970-01-01T01:00:00.000Z", null]))
+        );
         assert_eq!(
             periods("--start 2027-01-09T02:00:00Z"),
-            Some(json!(["2027-01-09T02:00:00.000Z", "2027-01-09T03:00:00.000Z", null]))
+            Some(json!([
+                "2027-01-09T02:00:00.000Z",
+                "2027-01-09T03:00:00.000Z",
+                null
+            ]))
         );
         assert_eq!(
             periods("--duration 2h --every 1day --until 2027-02-01T00:00:00Z"),

@@ -5,7 +5,8 @@ use std::path::{Path, PathBuf};
 use clap::{Args, Subcommand};
 use tiercel_http_client::read_secret;
 use tiercel_rest::{
-    Empty, NewToken, NewUser, PasswordLink, PasswordReset, Secret, Token, TokenAdded, Tokens, User, UserChange, Users,
+    Empty, NewToken, NewUser, PasswordLink, PasswordReset, Secret, Token, TokenAdded, Tokens, User,
+    UserChange, Users,
 };
 
 use crate::client::{Client, segment};
@@ -70,7 +71,12 @@ pub(crate) struct NewUserArguments {
     role: String,
 
     /// Condition that all visible alerts match, such as 'k8s.ns.name = shop' [default: all alerts].
-    #[arg(long, value_name = "CONDITION", default_value = "", hide_default_value = true)]
+    #[arg(
+        long,
+        value_name = "CONDITION",
+        default_value = "",
+        hide_default_value = true
+    )]
     scope: String,
 
     /// File with the password, instead of a link.
@@ -106,7 +112,12 @@ pub(crate) struct NewTokenArguments {
     role: String,
 
     /// Condition that all visible alerts match, such as 'k8s.ns.name = shop' [default: all alerts of the user].
-    #[arg(long, value_name = "CONDITION", default_value = "", hide_default_value = true)]
+    #[arg(
+        long,
+        value_name = "CONDITION",
+        default_value = "",
+        hide_default_value = true
+    )]
     scope: String,
 
     /// Time until the token expires, at most a year.
@@ -115,16 +126,32 @@ pub(crate) struct NewTokenArguments {
 }
 
 /// Runs `user ...`.
-pub(crate) async fn run(client: &Client, command: &UserCommand, output: &mut Output) -> anyhow::Result<()> {
+pub(crate) async fn run(
+    client: &Client,
+    command: &UserCommand,
+    output: &mut Output,
+) -> anyhow::Result<()> {
     let update = async |name: &str, change: UserChange, done: &str| -> anyhow::Result<()> {
-        let Empty {} = client.patch(&format!("{USERS}/{}", segment(name)), &change).await?;
+        let Empty {} = client
+            .patch(&format!("{USERS}/{}", segment(name)), &change)
+            .await?;
         message(&format!("{done} user {name}"));
         Ok(())
     };
     match command {
-        UserCommand::Add(NewUserArguments { name, role, scope, password_file }) => {
+        UserCommand::Add(NewUserArguments {
+            name,
+            role,
+            scope,
+            password_file,
+        }) => {
             let password = read_password(password_file.as_deref())?;
-            let user = NewUser { name: name.clone(), role: role.clone(), scope: scope.clone(), password };
+            let user = NewUser {
+                name: name.clone(),
+                role: role.clone(),
+                scope: scope.clone(),
+                password,
+            };
             show_link(client, &client.post(USERS, &user).await?, output)
         }
         UserCommand::List => {
@@ -132,31 +159,74 @@ pub(crate) async fn run(client: &Client, command: &UserCommand, output: &mut Out
             output.list(&users, user_table, "no users")
         }
         UserCommand::Disable { name } => {
-            update(name, UserChange { disabled: Some(true), ..UserChange::default() }, "disabled").await
+            update(
+                name,
+                UserChange {
+                    disabled: Some(true),
+                    ..UserChange::default()
+                },
+                "disabled",
+            )
+            .await
         }
         UserCommand::Enable { name } => {
-            update(name, UserChange { disabled: Some(false), ..UserChange::default() }, "enabled").await
+            update(
+                name,
+                UserChange {
+                    disabled: Some(false),
+                    ..UserChange::default()
+                },
+                "enabled",
+            )
+            .await
         }
         UserCommand::SetRole { name, role, scope } => {
-            let change = UserChange { role: Some(role.clone()), scope: scope.clone(), disabled: None };
+            let change = UserChange {
+                role: Some(role.clone()),
+                scope: scope.clone(),
+                disabled: None,
+            };
             update(name, change, "changed").await
         }
         UserCommand::Delete { name } => {
-            let Empty {} = client.delete(&format!("{USERS}/{}", segment(name)), &[]).await?;
+            let Empty {} = client
+                .delete(&format!("{USERS}/{}", segment(name)), &[])
+                .await?;
             message(&format!("deleted user {name}"));
             Ok(())
         }
-        UserCommand::ResetPassword { name, password_file } => {
-            let reset = PasswordReset { password: read_password(password_file.as_deref())? };
-            show_link(client, &client.post(&format!("{USERS}/{}/reset-password", segment(name)), &reset).await?, output)
+        UserCommand::ResetPassword {
+            name,
+            password_file,
+        } => {
+            let reset = PasswordReset {
+                password: read_password(password_file.as_deref())?,
+            };
+            show_link(
+                client,
+                &client
+                    .post(&format!("{USERS}/{}/reset-password", segment(name)), &reset)
+                    .await?,
+                output,
+            )
         }
     }
 }
 
 /// Runs `token ...`.
-pub(crate) async fn run_token(client: &Client, command: &TokenCommand, output: &mut Output) -> anyhow::Result<()> {
+pub(crate) async fn run_token(
+    client: &Client,
+    command: &TokenCommand,
+    output: &mut Output,
+) -> anyhow::Result<()> {
     match command {
-        TokenCommand::Create(NewTokenArguments { name, user, role, scope, expires_in }) => {
+        TokenCommand::Create(NewTokenArguments {
+            name,
+            user,
+            role,
+            scope,
+            expires_in,
+        }) => {
             let token = NewToken {
                 name: name.clone(),
                 user: user.clone(),
@@ -168,7 +238,10 @@ pub(crate) async fn run_token(client: &Client, command: &TokenCommand, output: &
             if output.is_data() {
                 return Ok(output.data(&added)?);
             }
-            message(&format!("the token is shown only once and expires at {}", added.expires_at));
+            message(&format!(
+                "the token is shown only once and expires at {}",
+                added.expires_at
+            ));
             Ok(output.line(&added.token.0)?)
         }
         TokenCommand::List => {
@@ -187,7 +260,11 @@ pub(crate) async fn run_token(client: &Client, command: &TokenCommand, output: &
 
 /// Reads a password from a file, which `ps` does not show.
 pub(crate) fn read_password(file: Option<&Path>) -> anyhow::Result<Option<Secret>> {
-    Ok(file.map(read_secret).transpose().map_err(anyhow::Error::msg)?.map(Secret))
+    Ok(file
+        .map(read_secret)
+        .transpose()
+        .map_err(anyhow::Error::msg)?
+        .map(Secret))
 }
 
 fn show_link(client: &Client, link: &PasswordLink, output: &mut Output) -> anyhow::Result<()> {
@@ -198,20 +275,35 @@ fn show_link(client: &Client, link: &PasswordLink, output: &mut Output) -> anyho
         message("the password is set");
         return Ok(());
     };
-    message(&format!("one-time link to set the password, valid until {expires_at}:"));
+    message(&format!(
+        "one-time link to set the password, valid until {expires_at}:"
+    ));
     Ok(output.line(&format!("{}{path}", client.server()))?)
 }
 
 fn user_table(users: &[User]) -> Table {
-    let mut table = Table::new(&["NAME", "ROLE", "STATE", "LOGIN", "LAST USED", "SESSIONS", "TOKENS", "SCOPE"])
-        .with_wide(&["SUBJECT", "ISSUER"]);
+    let mut table = Table::new(&[
+        "NAME",
+        "ROLE",
+        "STATE",
+        "LOGIN",
+        "LAST USED",
+        "SESSIONS",
+        "TOKENS",
+        "SCOPE",
+    ])
+    .with_wide(&["SUBJECT", "ISSUER"]);
     for user in users {
         let state = if user.disabled { "disabled" } else { "enabled" };
         let last_used_at = optional(user.last_used_at.as_ref());
         let sessions = user.sessions.to_string();
         let tokens = user.tokens.to_string();
         let oidc = user.oidc.clone().unwrap_or_default();
-        let login = if user.oidc.is_some() { &format!("{} as {}", user.login, oidc.name) } else { &user.login };
+        let login = if user.oidc.is_some() {
+            &format!("{} as {}", user.login, oidc.name)
+        } else {
+            &user.login
+        };
         table.row(&[
             &user.name,
             &user.role,
@@ -232,7 +324,13 @@ fn token_table(tokens: &[Token]) -> Table {
     let mut table = Table::new(&["TOKEN", "ROLE", "EXPIRES", "LAST USED", "SCOPE"]);
     for token in tokens {
         let name = format!("{}/{}", token.user, token.name);
-        table.row(&[&name, &token.role, &token.expires_at, &optional(token.last_used_at.as_ref()), &token.scope]);
+        table.row(&[
+            &name,
+            &token.role,
+            &token.expires_at,
+            &optional(token.last_used_at.as_ref()),
+            &token.scope,
+        ]);
     }
     table
 }

@@ -22,7 +22,11 @@ pub(super) struct Check<'a> {
 
 impl Check<'_> {
     /// Removes the receivers and sections that are refused. An error in `base` is left for the aggregator to report.
-    pub(super) fn remove_refused(&self, converted: &mut Value, converter: &mut Converter) -> anyhow::Result<()> {
+    pub(super) fn remove_refused(
+        &self,
+        converted: &mut Value,
+        converter: &mut Converter,
+    ) -> anyhow::Result<()> {
         if self.error(converted.clone())?.is_none() || self.error(json!({}))?.is_some() {
             return Ok(());
         }
@@ -34,9 +38,13 @@ impl Check<'_> {
                 let is_culprit = |name: &&String| {
                     let mut rest = value.clone();
                     rest.as_object_mut().map(|all| all.shift_remove(*name));
-                    self.error(json!({&key: rest})).is_ok_and(|error| error.is_none())
+                    self.error(json!({&key: rest}))
+                        .is_ok_and(|error| error.is_none())
                 };
-                let (path, parent, name) = match value.as_object().and_then(|all| all.keys().find(is_culprit)) {
+                let (path, parent, name) = match value
+                    .as_object()
+                    .and_then(|all| all.keys().find(is_culprit))
+                {
                     Some(name) => (format!("{key}.{name}"), &mut converted[&key], name),
                     None => (key.clone(), &mut *converted, &key),
                 };
@@ -44,17 +52,28 @@ impl Check<'_> {
                 parent.as_object_mut().map(|all| all.shift_remove(name));
             }
         }
-        for receiver in converted["receivers"].as_array().cloned().unwrap_or_default() {
+        for receiver in converted["receivers"]
+            .as_array()
+            .cloned()
+            .unwrap_or_default()
+        {
             let mut route = json!({"receiver": "unused", "routes": []});
             // Archives must not have a route.
             let is_its = |route: &Value| route["receiver"] == receiver["name"];
             if is_its(&converted["route"])
-                || converted["route"]["routes"].as_array().is_some_and(|all| all.iter().any(is_its))
+                || converted["route"]["routes"]
+                    .as_array()
+                    .is_some_and(|all| all.iter().any(is_its))
             {
                 route["routes"] = json!([{"receiver": receiver["name"]}]);
             }
-            if let Some(error) = self.error(json!({"route": route, "receivers": [discard("unused"), receiver]}))? {
-                converter.leave_out(&text(&receiver["name"]), &format!("this output gets no alerts: {error}"));
+            if let Some(error) =
+                self.error(json!({"route": route, "receivers": [discard("unused"), receiver]}))?
+            {
+                converter.leave_out(
+                    &text(&receiver["name"]),
+                    &format!("this output gets no alerts: {error}"),
+                );
                 remove_receiver(converted, &receiver["name"]);
             }
         }
@@ -67,10 +86,17 @@ impl Check<'_> {
         merge(&mut config, part);
         std::fs::write(self.file, yaml(&config)?)
             .with_context(|| format!("failed to write {}", self.file.display()))?;
-        let output = Command::new(self.program).args(["check", "--config"]).arg(self.file).output();
+        let output = Command::new(self.program)
+            .args(["check", "--config"])
+            .arg(self.file)
+            .output();
         let output = output.with_context(|| format!("failed to run {}", self.program.display()))?;
         let errors = String::from_utf8_lossy(&output.stderr);
-        let error = errors.lines().rev().find_map(|line| line.strip_prefix("error: ")).unwrap_or("the check failed");
+        let error = errors
+            .lines()
+            .rev()
+            .find_map(|line| line.strip_prefix("error: "))
+            .unwrap_or("the check failed");
         Ok((!output.status.success()).then(|| error.to_owned()))
     }
 }
@@ -85,6 +111,9 @@ fn remove_receiver(config: &mut Value, name: &Value) {
     }
     if config["route"]["receiver"] == *name {
         config["route"]["receiver"] = "discard".into();
-        config["receivers"].as_array_mut().into_iter().for_each(|all| all.push(discard("discard")));
+        config["receivers"]
+            .as_array_mut()
+            .into_iter()
+            .for_each(|all| all.push(discard("discard")));
     }
 }

@@ -43,8 +43,17 @@ const RESERVED: [&str; 4] = ["kind", "archive", "options", "hint"];
 const NO_EQUIVALENT: &str = "no equivalent";
 
 /// Words in the names of headers and fields with secrets.
-const SECRET_NAMES: [&str; 9] =
-    ["api", "auth", "tok", "key", "secret", "password", "cookie", "credential", "signature"];
+const SECRET_NAMES: [&str; 9] = [
+    "api",
+    "auth",
+    "tok",
+    "key",
+    "secret",
+    "password",
+    "cookie",
+    "credential",
+    "signature",
+];
 
 const TOKEN_CHARS_MIN: usize = 20;
 
@@ -74,31 +83,60 @@ pub(super) struct Converter {
 
 impl<'a> Section<'a> {
     pub(super) fn root(root: &'a Value) -> Self {
-        Self { root, value: root, path: String::new() }
+        Self {
+            root,
+            value: root,
+            path: String::new(),
+        }
     }
 
     /// Returns the part at this path, if it has a value.
     pub(super) fn get(&self, path: &str) -> Option<Self> {
         let found = path.split('.').try_fold(self.value, |value, name| {
             let mut entries = value.as_object()?.iter();
-            entries.find(|(key, _)| key.eq_ignore_ascii_case(name)).map(|(_, value)| value)
+            entries
+                .find(|(key, _)| key.eq_ignore_ascii_case(name))
+                .map(|(_, value)| value)
         });
-        found.filter(|value| !is_empty(value)).map(|value| Self { root: self.root, value, path: self.path_of(path) })
+        found.filter(|value| !is_empty(value)).map(|value| Self {
+            root: self.root,
+            value,
+            path: self.path_of(path),
+        })
     }
 
     fn path_of(&self, name: &str) -> String {
-        if self.path.is_empty() { name.to_owned() } else { format!("{}.{name}", self.path) }
+        if self.path.is_empty() {
+            name.to_owned()
+        } else {
+            format!("{}.{name}", self.path)
+        }
     }
 
     /// Returns the values of a mapping or of a list of mappings.
     pub(super) fn children(&self) -> Vec<Self> {
-        let child = |path: String, value| Self { root: self.root, value, path };
+        let child = |path: String, value| Self {
+            root: self.root,
+            value,
+            path,
+        };
         if let Some(entries) = self.value.as_object() {
-            return entries.iter().map(|(key, value)| child(self.path_of(key), value)).collect();
+            return entries
+                .iter()
+                .map(|(key, value)| child(self.path_of(key), value))
+                .collect();
         }
-        let items = self.value.as_array().into_iter().flatten().enumerate().filter(|(_, item)| item.is_object());
+        let items = self
+            .value
+            .as_array()
+            .into_iter()
+            .flatten()
+            .enumerate()
+            .filter(|(_, item)| item.is_object());
         let items = items.map(|(index, item)| {
-            let name = item["name"].as_str().map_or_else(|| index.to_string(), str::to_owned);
+            let name = item["name"]
+                .as_str()
+                .map_or_else(|| index.to_string(), str::to_owned);
             child(format!("{}[{name}]", self.path), item)
         });
         items.collect()
@@ -106,7 +144,9 @@ impl<'a> Section<'a> {
 
     /// Returns the children of the part at this path.
     pub(super) fn items(&self, path: &str) -> Vec<Self> {
-        self.get(path).map(|part| part.children()).unwrap_or_default()
+        self.get(path)
+            .map(|part| part.children())
+            .unwrap_or_default()
     }
 
     pub(super) fn text(&self) -> String {
@@ -118,17 +158,27 @@ impl<'a> Section<'a> {
         if let Some(items) = self.value.as_array() {
             return items.iter().map(text).collect();
         }
-        self.text().split(',').map(|item| item.trim().to_owned()).filter(|item| !item.is_empty()).collect()
+        self.text()
+            .split(',')
+            .map(|item| item.trim().to_owned())
+            .filter(|item| !item.is_empty())
+            .collect()
     }
 
     /// Returns keys and values of a mapping, or of a text such as `a:b,c:d`.
     pub(super) fn entries(&self) -> Vec<(String, String)> {
         if let Some(entries) = self.value.as_object() {
-            return entries.iter().map(|(key, value)| (key.clone(), text(value))).collect();
+            return entries
+                .iter()
+                .map(|(key, value)| (key.clone(), text(value)))
+                .collect();
         }
         let items = self.list().into_iter();
         items
-            .filter_map(|item| item.split_once(':').map(|(key, value)| (key.trim().into(), value.trim().into())))
+            .filter_map(|item| {
+                item.split_once(':')
+                    .map(|(key, value)| (key.trim().into(), value.trim().into()))
+            })
             .collect()
     }
 }
@@ -147,7 +197,8 @@ impl Converter {
 
     /// Returns a setting and marks it as read.
     pub(super) fn take<'a>(&mut self, section: &Section<'a>, name: &str) -> Option<Section<'a>> {
-        self.known.insert(section.path_of(name).to_ascii_lowercase());
+        self.known
+            .insert(section.path_of(name).to_ascii_lowercase());
         let found = section.get(name)?;
         self.mark(&found);
         Some(found)
@@ -155,7 +206,9 @@ impl Converter {
 
     /// Returns the configuration in the values of a Helm chart, which is at one of these paths, or the whole file.
     pub(super) fn chart<'a>(&mut self, file: Section<'a>, paths: &[&str]) -> Section<'a> {
-        let Some(config) = paths.iter().find_map(|path| self.take(&file, path)) else { return file };
+        let Some(config) = paths.iter().find_map(|path| self.take(&file, path)) else {
+            return file;
+        };
         self.leave_out_rest(&file, &json!({"else": "belongs to the Helm chart"}));
         Section::root(config.value)
     }
@@ -169,7 +222,9 @@ impl Converter {
         match self.left_out.iter_mut().find(|(known, _)| known == reason) {
             Some((_, paths)) if paths.iter().any(|known| known == path) => {}
             Some((_, paths)) => paths.push(path.to_owned()),
-            None => self.left_out.push((reason.to_owned(), vec![path.to_owned()])),
+            None => self
+                .left_out
+                .push((reason.to_owned(), vec![path.to_owned()])),
         }
     }
 
@@ -179,7 +234,9 @@ impl Converter {
             set(target, option, value.clone());
         }
         for (name, rule) in rules(table) {
-            let shared = name.strip_prefix('/').map(|name| (Section::root(section.root), name));
+            let shared = name
+                .strip_prefix('/')
+                .map(|name| (Section::root(section.root), name));
             let is_shared = shared.is_some();
             let (section, name) = shared.unwrap_or_else(|| (section.clone(), name));
             if let Some(setting) = self.take(&section, name) {
@@ -189,17 +246,37 @@ impl Converter {
     }
 
     /// Converts the settings of a `common` table that the `own` one does not have.
-    pub(super) fn apply_rest(&mut self, common: &Value, own: &Value, section: &Section<'_>, target: &mut Value) {
+    pub(super) fn apply_rest(
+        &mut self,
+        common: &Value,
+        own: &Value,
+        section: &Section<'_>,
+        target: &mut Value,
+    ) {
         let rest = rules(common).filter(|(name, _)| own.get(name).is_none());
-        self.apply(&rest.map(|(name, rule)| (name, rule.clone())).collect(), section, target);
+        self.apply(
+            &rest.map(|(name, rule)| (name, rule.clone())).collect(),
+            section,
+            target,
+        );
     }
 
-    fn convert<'a>(&mut self, rule: &'a Value, setting: &Section<'_>, target: &mut Value, is_shared: bool) {
+    fn convert<'a>(
+        &mut self,
+        rule: &'a Value,
+        setting: &Section<'_>,
+        target: &mut Value,
+        is_shared: bool,
+    ) {
         let choice = |choices: &'a Map<String, Value>| {
-            choices.get(&setting.text().to_ascii_lowercase()).or_else(|| choices.get("else"))
+            choices
+                .get(&setting.text().to_ascii_lowercase())
+                .or_else(|| choices.get("else"))
         };
         let rule = rule.as_object().map_or(Some(rule), choice);
-        let rule = rule.and_then(Value::as_str).unwrap_or("- this value is not supported");
+        let rule = rule
+            .and_then(Value::as_str)
+            .unwrap_or("- this value is not supported");
         let (verb, rest) = rule.split_once(' ').unwrap_or(("", rule));
         let (option, about) = rest.split_once(' ').unwrap_or((rest, ""));
         let name = option.split('=').next().unwrap_or_default();
@@ -207,7 +284,8 @@ impl Converter {
             return;
         }
         let text = setting.text();
-        let is_secret = |part: &String| has_credentials(part) || rest == "url" && has_secret_path(part);
+        let is_secret =
+            |part: &String| has_credentials(part) || rest == "url" && has_secret_path(part);
         let is_secret = setting.list().iter().any(is_secret);
         match verb {
             "-" => self.leave_out(&setting.path, rest),
@@ -217,7 +295,10 @@ impl Converter {
             "template" => self.templates(option, setting, target),
             "event" => self.message(option, setting, Dot::Event, target),
             "notification" => self.message(option, setting, Dot::Notification, target),
-            "labels" => setting.list().iter().for_each(|field| add_label(target, field)),
+            "labels" => setting
+                .list()
+                .iter()
+                .for_each(|field| add_label(target, field)),
             "host" | "hosts" => self.hosts(option, verb == "host", setting, target),
             _ if rule.is_empty() => {}
             _ if text.contains("{{") => {
@@ -226,20 +307,36 @@ impl Converter {
                     &format!("it is a Go template; set `{name}`, in a receiver for each value"),
                 );
             }
-            _ if is_secret && rest == "url" && verb != "path" => self.secret("url_file", setting, "", target),
-            _ if is_secret => self.leave_out(&setting.path, &format!("it may be a secret; set `{name}` yourself")),
+            _ if is_secret && rest == "url" && verb != "path" => {
+                self.secret("url_file", setting, "", target)
+            }
+            _ if is_secret => self.leave_out(
+                &setting.path,
+                &format!("it may be a secret; set `{name}` yourself"),
+            ),
             "list" => set(target, option, setting.list().into()),
             "each" => set(target, option, setting.list().into_iter().next().into()),
             "path" | "port" => match target[option].as_str() {
                 Some(start) if verb == "path" => {
-                    let url = format!("{}/{}", start.trim_end_matches('/'), text.trim_start_matches('/'));
+                    let url = format!(
+                        "{}/{}",
+                        start.trim_end_matches('/'),
+                        text.trim_start_matches('/')
+                    );
                     set(target, option, url.into());
                 }
                 Some(start) => set(target, option, format!("{start}:{text}").into()),
-                None => self.leave_out(&setting.path, &format!("add it to the value in the file of `{option}_file`")),
+                None => self.leave_out(
+                    &setting.path,
+                    &format!("add it to the value in the file of `{option}_file`"),
+                ),
             },
             _ => match rule.split_once('=') {
-                Some((_, value)) => set(target, name, value.replace("{}", text.trim_end_matches('/')).into()),
+                Some((_, value)) => set(
+                    target,
+                    name,
+                    value.replace("{}", text.trim_end_matches('/')).into(),
+                ),
                 None => set(target, option, setting.value.clone()),
             },
         }
@@ -256,18 +353,31 @@ impl Converter {
             let address = address.split('/').next().unwrap_or_default();
             let (credentials, host) = address.rsplit_once('@').unwrap_or(("", address));
             if !credentials.is_empty() {
-                self.leave_out(&setting.path, "write its credentials to `username` and `password_file`");
+                self.leave_out(
+                    &setting.path,
+                    "write its credentials to `username` and `password_file`",
+                );
             }
             hosts.push(host.to_owned());
         }
-        set(target, option, if is_single { hosts.into_iter().next().into() } else { hosts.into() });
+        set(
+            target,
+            option,
+            if is_single {
+                hosts.into_iter().next().into()
+            } else {
+                hosts.into()
+            },
+        );
     }
 
     fn templates(&mut self, option: &str, setting: &Section<'_>, target: &mut Value) {
         for (key, value) in setting.entries() {
             match jinja(&value, Dot::Fields) {
                 Ok(template) => insert(target, option, &key, template),
-                Err(name) => self.leave_out_template(&format!("{}.{key}", setting.path), &name, option),
+                Err(name) => {
+                    self.leave_out_template(&format!("{}.{key}", setting.path), &name, option)
+                }
             }
         }
     }
@@ -280,10 +390,16 @@ impl Converter {
     }
 
     fn leave_out_template(&mut self, path: &str, name: &str, option: &str) {
-        let name = if has_credentials(name) || has_token(name, TOKEN_CHARS_MIN) { "a text" } else { name };
+        let name = if has_credentials(name) || has_token(name, TOKEN_CHARS_MIN) {
+            "a text"
+        } else {
+            name
+        };
         self.leave_out(
             path,
-            &format!("the template has `{name}`; write it again in the syntax of Jinja, in `{option}`"),
+            &format!(
+                "the template has `{name}`; write it again in the syntax of Jinja, in `{option}`"
+            ),
         );
     }
 
@@ -293,14 +409,23 @@ impl Converter {
             let is_header = option == "headers";
             let name = key.to_ascii_lowercase();
             if value.starts_with('%') && !is_header {
-                self.leave_out(&path, &format!("it is an environment variable; add its value to `{option}`"));
+                self.leave_out(
+                    &path,
+                    &format!("it is an environment variable; add its value to `{option}`"),
+                );
                 continue;
             }
             if is_header && name == "authorization" && value.starts_with("Bearer ") {
-                let setting = Section { path, ..setting.clone() };
+                let setting = Section {
+                    path,
+                    ..setting.clone()
+                };
                 self.secret("bearer_token_file", &setting, "(without `Bearer`)", target);
             } else if has_credentials(&value) || may_be_secret(&name, &value, is_header) {
-                self.leave_out(&path, &format!("it may be a secret; add it to `{option}` yourself"));
+                self.leave_out(
+                    &path,
+                    &format!("it may be a secret; add it to `{option}` yourself"),
+                );
             } else if !["labels", "annotations"].contains(&option) {
                 insert(target, option, &key, value);
             } else if is_label(&key) {
@@ -312,10 +437,15 @@ impl Converter {
     }
 
     fn secret(&mut self, option: &str, setting: &Section<'_>, about: &str, target: &mut Value) {
-        let known = self.secrets.iter().find(|(_, path, _)| *path == setting.path).map(|(file, ..)| file.clone());
+        let known = self
+            .secrets
+            .iter()
+            .find(|(_, path, _)| *path == setting.path)
+            .map(|(file, ..)| file.clone());
         let file = known.unwrap_or_else(|| {
             let file = self.free_name(&file_name(&setting.path));
-            self.secrets.push((file.clone(), setting.path.clone(), about.to_owned()));
+            self.secrets
+                .push((file.clone(), setting.path.clone(), about.to_owned()));
             self.contents.push(Secret(secret_content(setting, about)));
             file
         });
@@ -323,8 +453,22 @@ impl Converter {
     }
 
     /// Sets an option to the path of a file with this content, which is a part of the setting at `path`.
-    pub(super) fn add_secret(&mut self, option: &str, path: &str, content: &str, target: &mut Value) {
-        self.secret(option, &Section { path: path.to_owned(), ..Section::root(&content.into()) }, "", target);
+    pub(super) fn add_secret(
+        &mut self,
+        option: &str,
+        path: &str,
+        content: &str,
+        target: &mut Value,
+    ) {
+        self.secret(
+            option,
+            &Section {
+                path: path.to_owned(),
+                ..Section::root(&content.into())
+            },
+            "",
+            target,
+        );
     }
 
     /// Returns whether the result refers to files with secrets.
@@ -334,13 +478,21 @@ impl Converter {
 
     #[cfg(test)]
     pub(super) fn secret_contents(&self) -> Vec<String> {
-        self.contents.iter().map(|Secret(content)| content.clone()).collect()
+        self.contents
+            .iter()
+            .map(|Secret(content)| content.clone())
+            .collect()
     }
 
     /// Writes the files with secrets.
     pub(super) fn write_secrets(&mut self) -> anyhow::Result<()> {
         for ((path, ..), Secret(content)) in self.secrets.drain(..).zip(&self.contents) {
-            let file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&path);
+            let file = OpenOptions::new()
+                .write(true)
+                .create(true)
+                .truncate(true)
+                .mode(0o600)
+                .open(&path);
             let written = file.and_then(|mut file| file.write_all(content.as_bytes()));
             written.with_context(|| format!("failed to write {}", path.display()))?;
         }
@@ -351,7 +503,11 @@ impl Converter {
     fn free_name(&self, name: &str) -> PathBuf {
         let file = self.secrets_dir.join(name);
         let is_taken = self.secrets.iter().any(|(taken, ..)| *taken == file);
-        if is_taken { self.free_name(&format!("{name}-2")) } else { file }
+        if is_taken {
+            self.free_name(&format!("{name}-2"))
+        } else {
+            file
+        }
     }
 
     /// Lists all settings that were not read. `reasons` has one for each top level, or `else`. With `suggests`, it gets
@@ -361,31 +517,53 @@ impl Converter {
         if is_empty(section.value) || self.used.contains(&path) {
             return;
         }
-        let is_below = |used: &String| used.strip_prefix(&path).is_some_and(|rest| rest.starts_with(['.', '[']));
+        let is_below = |used: &String| {
+            used.strip_prefix(&path)
+                .is_some_and(|rest| rest.starts_with(['.', '[']))
+        };
         let children = section.children();
-        if !children.is_empty() && (path.is_empty() || self.used.iter().chain(&self.known).any(is_below)) {
-            children.iter().for_each(|child| self.leave_out_rest(child, reasons));
+        if !children.is_empty()
+            && (path.is_empty() || self.used.iter().chain(&self.known).any(is_below))
+        {
+            children
+                .iter()
+                .for_each(|child| self.leave_out_rest(child, reasons));
         } else {
             let top = path.split(['.', '[']).next().unwrap_or_default();
-            let reason = reasons[top].as_str().or(reasons["else"].as_str()).unwrap_or(NO_EQUIVALENT);
+            let reason = reasons[top]
+                .as_str()
+                .or(reasons["else"].as_str())
+                .unwrap_or(NO_EQUIVALENT);
             let similar = self.similar(&path).filter(|_| reasons["suggests"] == true);
             self.leave_out(
                 &section.path,
-                &format!("{reason}{}", similar.map(|it| format!("; did you mean {it}?")).unwrap_or_default()),
+                &format!(
+                    "{reason}{}",
+                    similar
+                        .map(|it| format!("; did you mean {it}?"))
+                        .unwrap_or_default()
+                ),
             );
         }
     }
 
     fn similar(&self, path: &str) -> Option<String> {
         let (parent, name) = path.split_at(path.rfind('.').map_or(0, |dot| dot + 1));
-        let siblings = self.known.iter().filter_map(|known| known.strip_prefix(parent)?.split('.').next());
-        let siblings: Vec<_> = siblings.filter(|sibling| *sibling != name && *sibling != "else").collect();
+        let siblings = self
+            .known
+            .iter()
+            .filter_map(|known| known.strip_prefix(parent)?.split('.').next());
+        let siblings: Vec<_> = siblings
+            .filter(|sibling| *sibling != name && *sibling != "else")
+            .collect();
         tiercel_config::closest(name, &siblings).map(str::to_owned)
     }
 
     /// Returns a line for each reason why settings were not converted.
     pub(super) fn notes(&self) -> impl Iterator<Item = String> {
-        self.left_out.iter().map(|(reason, paths)| format!("{}: {reason}", paths.join(", ")))
+        self.left_out
+            .iter()
+            .map(|(reason, paths)| format!("{}: {reason}", paths.join(", ")))
     }
 
     /// Describes what a person has to do. Never contains a value, because it may be a secret.
@@ -414,7 +592,9 @@ pub(super) fn discard(name: &str) -> Value {
 /// Returns the settings of a table.
 pub(super) fn rules(table: &Value) -> impl Iterator<Item = (&str, &Value)> {
     let entries = table.as_object().into_iter().flatten();
-    entries.map(|(name, rule)| (name.as_str(), rule)).filter(|(name, _)| !RESERVED.contains(name))
+    entries
+        .map(|(name, rule)| (name.as_str(), rule))
+        .filter(|(name, _)| !RESERVED.contains(name))
 }
 
 pub(super) fn set(target: &mut Value, option: &str, value: Value) {
@@ -429,28 +609,42 @@ pub(super) fn set(target: &mut Value, option: &str, value: Value) {
 
 /// Adds an entry to an option. Its key can have dots.
 fn insert(target: &mut Value, option: &str, key: &str, value: String) {
-    let mut entries = target.pointer(&pointer(option)).cloned().unwrap_or_default();
+    let mut entries = target
+        .pointer(&pointer(option))
+        .cloned()
+        .unwrap_or_default();
     entries[key] = value.into();
     set(target, option, entries);
 }
 
 /// Makes an output field a label, with the name that falcosidekick gives it, unless there is one.
 pub(super) fn add_label(options: &mut Value, field: &str) {
-    let name = field.replace(['[', ']'], "").replace(|next: char| !next.is_ascii_alphanumeric(), "_");
+    let name = field
+        .replace(['[', ']'], "")
+        .replace(|next: char| !next.is_ascii_alphanumeric(), "_");
     if options["labels"][&name].is_null() && is_label(&name) {
-        insert(options, "labels", &name, format!("{{{{ output_fields[{}] }}}}", Value::from(field)));
+        insert(
+            options,
+            "labels",
+            &name,
+            format!("{{{{ output_fields[{}] }}}}", Value::from(field)),
+        );
     }
 }
 
 fn is_label(name: &str) -> bool {
-    let is_word = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
+    let is_word = name
+        .bytes()
+        .all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
     is_word && name.starts_with(|first: char| !first.is_ascii_digit())
 }
 
 /// Returns whether an option is set, directly or as a file.
 pub(super) fn has(target: &Value, option: &str) -> bool {
     let name = option.trim_end_matches("_file");
-    [name.to_owned(), format!("{name}_file")].iter().any(|option| target.pointer(&pointer(option)).is_some())
+    [name.to_owned(), format!("{name}_file")]
+        .iter()
+        .any(|option| target.pointer(&pointer(option)).is_some())
 }
 
 fn pointer(option: &str) -> String {
@@ -461,7 +655,9 @@ pub(super) fn text(value: &Value) -> String {
     match value.as_array() {
         None if value.is_null() => String::new(),
         Some(items) => items.iter().map(text).collect::<Vec<_>>().join(","),
-        None => value.as_str().map_or_else(|| value.to_string(), str::to_owned),
+        None => value
+            .as_str()
+            .map_or_else(|| value.to_string(), str::to_owned),
     }
 }
 
@@ -480,11 +676,20 @@ fn is_empty(value: &Value) -> bool {
 fn secret_content(setting: &Section<'_>, about: &str) -> String {
     let text = setting.text();
     if about.contains("Base64") {
-        return STANDARD.decode(&text).ok().and_then(|bytes| String::from_utf8(bytes).ok()).unwrap_or(text);
+        return STANDARD
+            .decode(&text)
+            .ok()
+            .and_then(|bytes| String::from_utf8(bytes).ok())
+            .unwrap_or(text);
     }
     if about.contains(".aws/credentials") {
-        let provider = setting.path.rsplit_once('.').map_or("", |(provider, _)| provider);
-        let id = Section::root(setting.root).get(&format!("{provider}.accesskeyid")).map(|id| id.text());
+        let provider = setting
+            .path
+            .rsplit_once('.')
+            .map_or("", |(provider, _)| provider);
+        let id = Section::root(setting.root)
+            .get(&format!("{provider}.accesskeyid"))
+            .map(|id| id.text());
         let id = id.unwrap_or_default();
         return format!("[default]\naws_access_key_id = {id}\naws_secret_access_key = {text}\n");
     }
@@ -493,27 +698,43 @@ fn secret_content(setting: &Section<'_>, about: &str) -> String {
 
 /// `receivers[team-x].slack_configs[0].api_url` becomes `team-x-slack-api-url`.
 fn file_name(path: &str) -> String {
-    let path = path.replace("receivers[", "").replace("global.", "").replace("_configs[0]", "").replace("_configs", "");
-    let words = path.split(|next: char| !next.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
+    let path = path
+        .replace("receivers[", "")
+        .replace("global.", "")
+        .replace("_configs[0]", "")
+        .replace("_configs", "");
+    let words = path
+        .split(|next: char| !next.is_ascii_alphanumeric())
+        .filter(|word| !word.is_empty());
     words.collect::<Vec<_>>().join("-").to_ascii_lowercase()
 }
 
 /// Returns whether a text is a URL with a password or a query.
 fn has_credentials(text: &str) -> bool {
-    text.split_once("://").is_some_and(|(_, address)| address.contains(['@', '?']))
+    text.split_once("://")
+        .is_some_and(|(_, address)| address.contains(['@', '?']))
 }
 
 /// For headers, too many are better than one that is printed. Other values are part of each alert anyway.
 fn may_be_secret(name: &str, value: &str, is_header: bool) -> bool {
-    let signs = [SECRET_NAMES.iter().any(|word| name.contains(word)), has_token(value, TOKEN_CHARS_MIN)];
-    if is_header { signs.contains(&true) } else { !signs.contains(&false) }
+    let signs = [
+        SECRET_NAMES.iter().any(|word| name.contains(word)),
+        has_token(value, TOKEN_CHARS_MIN),
+    ];
+    if is_header {
+        signs.contains(&true)
+    } else {
+        !signs.contains(&false)
+    }
 }
 
 /// Returns whether the path of a URL contains a token, as those of webhooks do. Hyphens often split it.
 fn has_secret_path(url: &str) -> bool {
     const LENGTH_MIN: usize = 8;
     let address = url.split_once("://").map_or(url, |(_, address)| address);
-    address.split_once('/').is_some_and(|(_, path)| has_token(path, LENGTH_MIN))
+    address
+        .split_once('/')
+        .is_some_and(|(_, path)| has_token(path, LENGTH_MIN))
 }
 
 fn has_token(text: &str, length_min: usize) -> bool {

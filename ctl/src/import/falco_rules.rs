@@ -18,13 +18,20 @@ const CUSTOM_OF_FALCO: &str = "/etc/falco/rules.d";
 const CUSTOM: &str = "/etc/tiercel/rules.d";
 
 pub(super) fn convert(values: &Section<'_>, converter: &mut Converter, target: &mut Value) {
-    let additions = converter.take(values, "falco.append_output").map(|list| list.children()).unwrap_or_default();
+    let additions = converter
+        .take(values, "falco.append_output")
+        .map(|list| list.children())
+        .unwrap_or_default();
     let additions: Vec<_> = additions.iter().filter_map(addition).collect();
     if !additions.is_empty() {
         set(target, "agent.config.rules.append_output", additions.into());
     }
     let listed = ["falco.rules_files", "falco.rules_file"].map(|path| converter.take(values, path));
-    let listed = listed.into_iter().flatten().next().map(|files| files.list());
+    let listed = listed
+        .into_iter()
+        .flatten()
+        .next()
+        .map(|files| files.list());
     let mounts = mount_paths(converter, target);
     let (mut pulled, local) = files(values, listed.as_deref(), &mounts, converter);
     let mut pull = pull(values, &pulled, &mounts, converter);
@@ -55,25 +62,45 @@ pub(super) fn convert(values: &Section<'_>, converter: &mut Converter, target: &
 }
 
 /// Returns `rules.pull` without its files.
-fn pull(values: &Section<'_>, files: &[String], mounts: &[String], converter: &mut Converter) -> Value {
-    let plugins = values.get("falco.load_plugins").map(|plugins| plugins.list()).unwrap_or_default();
+fn pull(
+    values: &Section<'_>,
+    files: &[String],
+    mounts: &[String],
+    converter: &mut Converter,
+) -> Value {
+    let plugins = values
+        .get("falco.load_plugins")
+        .map(|plugins| plugins.list())
+        .unwrap_or_default();
     let mut take = |path: &str| converter.take(values, &format!("falcoctl.{path}"));
     let mut pull = json!({"at_start": true, "interval": take("config.artifact.follow.every").map_or("168h".to_owned(), |it| it.text())});
     let mut references = Vec::new();
     let mut has_default = false;
     let mut with_arguments = Vec::new();
-    for (action, option, off) in [("install", "at_start", json!(false)), ("follow", "interval", json!("0s"))] {
+    for (action, option, off) in [
+        ("install", "at_start", json!(false)),
+        ("follow", "interval", json!("0s")),
+    ] {
         let given = take(&format!("config.artifact.{action}.refs")).map(|it| it.list());
         if take(&format!("artifact.{action}.enabled")).is_some_and(|it| it.text() == "false") {
             pull[option] = off;
             continue;
         }
         has_default |= given.is_none();
-        references.extend(given.into_iter().flatten().filter(|reference| has_rules(reference, &plugins)));
-        let arguments = take(&format!("artifact.{action}.args")).map(|it| it.list()).unwrap_or_default();
+        references.extend(
+            given
+                .into_iter()
+                .flatten()
+                .filter(|reference| has_rules(reference, &plugins)),
+        );
+        let arguments = take(&format!("artifact.{action}.args"))
+            .map(|it| it.list())
+            .unwrap_or_default();
         for argument in arguments {
             match argument.split('=').next() {
-                Some("--plain-http") if !argument.ends_with("=false") => pull["plain_http"] = true.into(),
+                Some("--plain-http") if !argument.ends_with("=false") => {
+                    pull["plain_http"] = true.into()
+                }
                 Some("--plain-http" | "--verbose" | "--log-format" | "--log-level") => {}
                 Some(_) | None => with_arguments.push(format!("falcoctl.artifact.{action}.args")),
             }
@@ -83,7 +110,9 @@ fn pull(values: &Section<'_>, files: &[String], mounts: &[String], converter: &m
     // Falco's image has these files. An artifact of the user can have them too.
     let is_official = references.iter().all(|reference| !reference.contains('/'));
     let needs = |file: &str| files.iter().any(|listed| listed == file);
-    references.extend((needs(DEFAULT_FILE) && (has_default || is_official)).then(|| DEFAULT_ARTIFACT.to_owned()));
+    references.extend(
+        (needs(DEFAULT_FILE) && (has_default || is_official)).then(|| DEFAULT_ARTIFACT.to_owned()),
+    );
     references.extend((needs(AUDIT_FILE) && is_official).then(|| AUDIT_ARTIFACT.to_owned()));
     let mut artifacts: Vec<String> = Vec::new();
     for reference in references {
@@ -93,15 +122,26 @@ fn pull(values: &Section<'_>, files: &[String], mounts: &[String], converter: &m
     }
     // The others need the macros of this one.
     artifacts.sort_by_key(|reference| name(reference) != name(DEFAULT_ARTIFACT));
-    pull["artifacts"] = if artifacts.is_empty() { json!([DEFAULT_ARTIFACT]) } else { artifacts.into() };
+    pull["artifacts"] = if artifacts.is_empty() {
+        json!([DEFAULT_ARTIFACT])
+    } else {
+        artifacts.into()
+    };
     let login = |it: &Section<'_>| {
-        let [registry, user, password] = ["registry", "user", "password"].map(|key| text(&it.value[key]));
+        let [registry, user, password] =
+            ["registry", "user", "password"].map(|key| text(&it.value[key]));
         (registry, json!({"username": user, "password": password}))
     };
-    let logins = take("config.registry.auth.basic").map(|all| all.children().iter().map(login).collect::<Value>());
-    let has_own_index =
-        take("config.indexes").is_some_and(|all| all.children().iter().any(|it| it.value["url"] != DEFAULT_INDEX));
-    with_arguments.iter().for_each(|path| converter.leave_out(path, "set `falcoctl.config.artifact`"));
+    let logins = take("config.registry.auth.basic")
+        .map(|all| all.children().iter().map(login).collect::<Value>());
+    let has_own_index = take("config.indexes").is_some_and(|all| {
+        all.children()
+            .iter()
+            .any(|it| it.value["url"] != DEFAULT_INDEX)
+    });
+    with_arguments
+        .iter()
+        .for_each(|path| converter.leave_out(path, "set `falcoctl.config.artifact`"));
     if has_own_index {
         converter.leave_out(
             "falcoctl.config.indexes",
@@ -109,22 +149,35 @@ fn pull(values: &Section<'_>, files: &[String], mounts: &[String], converter: &m
         );
     }
     if is_offline && !files.is_empty() {
-        let reason = "the image has no rules of Falco, so each node pulls them once; see docs/air-gapped.md";
+        let reason =
+            "the image has no rules of Falco, so each node pulls them once; see docs/air-gapped.md";
         converter.leave_out("falcoctl.artifact.install.enabled", reason);
     }
     if let Some(logins) = logins {
         let text = json!({"auths": logins}).to_string();
-        converter.add_secret("credentials_file", "falcoctl.config.registry.auth.basic", &text, &mut pull);
+        converter.add_secret(
+            "credentials_file",
+            "falcoctl.config.registry.auth.basic",
+            &text,
+            &mut pull,
+        );
     } else if let Some(path) = mounts.iter().find(|path| path.contains("/.docker")) {
-        pull["credentials_file"] =
-            format!("{}/config.json", path.trim_end_matches("config.json").trim_end_matches('/')).into();
+        pull["credentials_file"] = format!(
+            "{}/config.json",
+            path.trim_end_matches("config.json").trim_end_matches('/')
+        )
+        .into();
     }
     pull
 }
 
 /// Returns the last part of the repository.
 fn name(reference: &str) -> &str {
-    reference.rsplit('/').next().and_then(|last| last.split([':', '@']).next()).unwrap_or_default()
+    reference
+        .rsplit('/')
+        .next()
+        .and_then(|last| last.split([':', '@']).next())
+        .unwrap_or_default()
 }
 
 /// Compares without versions. A short name stands for that name in any registry.
@@ -136,7 +189,8 @@ fn is_same(first: &str, second: &str) -> bool {
 /// The others are plugins, which are built in.
 fn has_rules(reference: &str, plugins: &[String]) -> bool {
     let name = name(reference);
-    let is_plugin = ["container", "json", "k8saudit", "k8smeta"].contains(&name) || plugins.iter().any(|it| it == name);
+    let is_plugin = ["container", "json", "k8saudit", "k8smeta"].contains(&name)
+        || plugins.iter().any(|it| it == name);
     name.ends_with("-rules")
         || reference.contains("/ruleset/")
         || reference.contains('/') && !reference.contains("/plugin/") && !is_plugin
@@ -145,7 +199,10 @@ fn has_rules(reference: &str, plugins: &[String]) -> bool {
 /// Returns the paths of the mounts that the chart keeps, and reports what falcoctl or Falco would have read from the pod.
 fn mount_paths(converter: &mut Converter, target: &Value) -> Vec<String> {
     let all = |key: &str| target["agent"][key].as_array().into_iter().flatten();
-    for name in all("env").map(|it| text(&it["name"])).filter(|name| name.starts_with("FALCOCTL_ARTIFACT_")) {
+    for name in all("env")
+        .map(|it| text(&it["name"]))
+        .filter(|name| name.starts_with("FALCOCTL_ARTIFACT_"))
+    {
         converter.leave_out(&name, "set `falcoctl.config.artifact`");
     }
     let mut paths = Vec::new();
@@ -175,12 +232,23 @@ fn files(
         format!("{INSTALLED}/falco_rules.local.yaml"),
         CUSTOM_OF_FALCO.to_owned(),
     ];
-    let custom: Vec<_> = values.get("customRules").iter().flat_map(Section::entries).map(|(name, _)| name).collect();
+    let custom: Vec<_> = values
+        .get("customRules")
+        .iter()
+        .flat_map(Section::entries)
+        .map(|(name, _)| name)
+        .collect();
     let (mut pulled, mut local) = (Vec::new(), Vec::new());
     for entry in listed.unwrap_or(&default) {
         let path = Path::new(entry);
-        let file = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
-        let is_mounted = mounts.iter().any(|mount| path.starts_with(mount) || Path::new(mount).parent() == Some(path));
+        let file = path
+            .file_name()
+            .unwrap_or_default()
+            .to_string_lossy()
+            .into_owned();
+        let is_mounted = mounts
+            .iter()
+            .any(|mount| path.starts_with(mount) || Path::new(mount).parent() == Some(path));
         let is_custom = path.parent() == Some(Path::new(CUSTOM_OF_FALCO)) && custom.contains(&file);
         if is_custom || path == Path::new(CUSTOM_OF_FALCO) && !custom.is_empty() {
             local.push(entry.replacen(CUSTOM_OF_FALCO, CUSTOM, 1));
@@ -191,29 +259,49 @@ fn files(
         } else if path.parent() == Some(Path::new(INSTALLED)) {
             pulled.push(file);
         } else {
-            converter.leave_out(&format!("falco.rules_files[{entry}]"), "no volume has this path");
+            converter.leave_out(
+                &format!("falco.rules_files[{entry}]"),
+                "no volume has this path",
+            );
         }
     }
     if !custom.is_empty() && !local.iter().any(|path| path.starts_with(CUSTOM)) {
-        converter.leave_out("customRules", &format!("`falco.rules_files` lacks {CUSTOM_OF_FALCO}"));
+        converter.leave_out(
+            "customRules",
+            &format!("`falco.rules_files` lacks {CUSTOM_OF_FALCO}"),
+        );
     }
     if pulled.is_empty() && local.is_empty() {
-        converter.leave_out("falco.rules_files", "none of them exists, so the built-in rules are used");
+        converter.leave_out(
+            "falco.rules_files",
+            "none of them exists, so the built-in rules are used",
+        );
     }
     (pulled, local)
 }
 
 fn addition(entry: &Section<'_>) -> Option<Value> {
     let mut addition = json!({});
-    let fields = entry.get("extra_fields").and_then(|fields| fields.value.as_array().cloned()).unwrap_or_default();
+    let fields = entry
+        .get("extra_fields")
+        .and_then(|fields| fields.value.as_array().cloned())
+        .unwrap_or_default();
     let (formatted, plain): (Vec<_>, Vec<_>) = fields.into_iter().partition(Value::is_object);
     entry.get("extra_output").or(entry.get("extra_fields"))?;
-    for (from, to) in
-        [("match.rule", "rule"), ("match.source", "source"), ("match.tags", "tags"), ("extra_output", "text")]
-    {
-        entry.get(from).into_iter().for_each(|value| addition[to] = value.value.clone());
+    for (from, to) in [
+        ("match.rule", "rule"),
+        ("match.source", "source"),
+        ("match.tags", "tags"),
+        ("extra_output", "text"),
+    ] {
+        entry
+            .get(from)
+            .into_iter()
+            .for_each(|value| addition[to] = value.value.clone());
     }
     addition["fields"] = plain.into();
-    formatted.into_iter().for_each(|field| super::merge(&mut addition["formatted_fields"], field));
+    formatted
+        .into_iter()
+        .for_each(|field| super::merge(&mut addition["formatted_fields"], field));
     Some(addition)
 }

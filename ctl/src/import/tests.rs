@@ -7,7 +7,11 @@ use super::ImportSource::{self, Alertmanager, FalcoValues, Falcosidekick};
 use super::converter::Converter;
 use super::{Input, yaml};
 
-fn convert(source: ImportSource, text: &str, converter: &mut Converter) -> anyhow::Result<serde_json::Value> {
+fn convert(
+    source: ImportSource,
+    text: &str,
+    converter: &mut Converter,
+) -> anyhow::Result<serde_json::Value> {
     super::convert(source, Input::Text(text.to_owned()), None, converter)
 }
 
@@ -135,24 +139,52 @@ falcosidekick:
 #[test]
 fn copy_of_the_defaults_of_falcosidekick_has_no_notes() {
     let table = super::parse(include_str!("falcosidekick.yaml")).unwrap();
-    let outputs = table["outputs"].as_object().unwrap().keys().filter(|name| !name.contains('.'));
-    let text: String = outputs.map(|name| format!("{name}: {{minimumpriority: debug}}\n")).collect();
+    let outputs = table["outputs"]
+        .as_object()
+        .unwrap()
+        .keys()
+        .filter(|name| !name.contains('.'));
+    let text: String = outputs
+        .map(|name| format!("{name}: {{minimumpriority: debug}}\n"))
+        .collect();
     let mut converter = Converter::new(Path::new("/secrets"));
-    super::convert(Falcosidekick, Input::Text(text + "mutualtlsfilespath: /etc/certs"), None, &mut converter).unwrap();
+    super::convert(
+        Falcosidekick,
+        Input::Text(text + "mutualtlsfilespath: /etc/certs"),
+        None,
+        &mut converter,
+    )
+    .unwrap();
     assert_eq!(converter.notes().collect::<Vec<_>>(), [""; 0]);
 }
 
 #[test]
 fn unknown_value_is_named_itself_also_in_place_of_a_section() {
     for (source, text, expected) in [
-        (FalcoValues, "falco: {grpc: true}", "falco.grpc: unknown value"),
-        (Falcosidekick, "tlsserver: {dploy: true}", "tlsserver.dploy: no equivalent"),
+        (
+            FalcoValues,
+            "falco: {grpc: true}",
+            "falco.grpc: unknown value",
+        ),
+        (
+            Falcosidekick,
+            "tlsserver: {dploy: true}",
+            "tlsserver.dploy: no equivalent",
+        ),
         (Falcosidekick, "tlsserver: true", "tlsserver: no equivalent"),
-        (Alertmanager, "global: {resolve_timout: 1m}", "global.resolve_timout: "),
+        (
+            Alertmanager,
+            "global: {resolve_timout: 1m}",
+            "global.resolve_timout: ",
+        ),
     ] {
         let mut converter = Converter::new(Path::new("/secrets"));
         convert(source, text, &mut converter).unwrap();
-        assert!(converter.report().contains(&format!("  {expected}")), "{text}: {}", converter.report());
+        assert!(
+            converter.report().contains(&format!("  {expected}")),
+            "{text}: {}",
+            converter.report()
+        );
     }
 }
 
@@ -449,28 +481,52 @@ time_intervals: [{name: night, time_intervals: [{times: [{start_time: '20:00', e
 fn settings_that_a_server_can_depend_on_are_converted_or_named() {
     let import = |source, text: &str| {
         let mut converter = Converter::new(Path::new("/secrets"));
-        (convert(source, text, &mut converter).unwrap(), converter.report())
+        (
+            convert(source, text, &mut converter).unwrap(),
+            converter.report(),
+        )
     };
     let mail = "{global: {smtp_hello: a.example, smtp_auth_identity: b}, route: {receiver: r}, receivers: [{name: r, email_configs: [{to: c}]}]}";
     let (config, report) = import(Alertmanager, mail);
     assert_eq!(config["receivers"][0]["smtp"]["hello"], "a.example");
     assert!(report.contains("global.smtp_auth_identity"), "{report}");
-    let (_, report) =
-        import(Falcosidekick, "{kafka: {hostport: 'a:1', clientid: b}, kafkarest: {address: 'http://c', version: 1}}");
-    assert!(report.contains("kafka.clientid") && report.contains("kafkarest.version"), "{report}");
+    let (_, report) = import(
+        Falcosidekick,
+        "{kafka: {hostport: 'a:1', clientid: b}, kafkarest: {address: 'http://c', version: 1}}",
+    );
+    assert!(
+        report.contains("kafka.clientid") && report.contains("kafkarest.version"),
+        "{report}"
+    );
 }
 
 #[test]
 fn text_that_is_not_a_configuration_is_an_error() {
-    for text in ["", "- a", "a: [", "a: b\n---\na: c", "SLACK_WEBHOOKURL=x\nfoo bar", "TZ=UTC"] {
-        convert(Falcosidekick, text, &mut Converter::new(Path::new("/secrets"))).unwrap_err();
+    for text in [
+        "",
+        "- a",
+        "a: [",
+        "a: b\n---\na: c",
+        "SLACK_WEBHOOKURL=x\nfoo bar",
+        "TZ=UTC",
+    ] {
+        convert(
+            Falcosidekick,
+            text,
+            &mut Converter::new(Path::new("/secrets")),
+        )
+        .unwrap_err();
     }
 }
 
 #[test]
 fn file_without_a_known_setting_is_an_error() {
     for source in [Falcosidekick, Alertmanager] {
-        for text in ["rules: []", "kind: Deployment", "services: {web: {image: falcosecurity/falcosidekick-ui}}"] {
+        for text in [
+            "rules: []",
+            "kind: Deployment",
+            "services: {web: {image: falcosecurity/falcosidekick-ui}}",
+        ] {
             convert(source, text, &mut Converter::new(Path::new("/secrets"))).unwrap_err();
         }
     }
@@ -478,7 +534,14 @@ fn file_without_a_known_setting_is_an_error() {
 
 #[test]
 fn configuration_is_found_in_the_files_that_contain_it() {
-    let import = |text: &str| convert(Falcosidekick, text, &mut Converter::new(Path::new("/secrets"))).unwrap();
+    let import = |text: &str| {
+        convert(
+            Falcosidekick,
+            text,
+            &mut Converter::new(Path::new("/secrets")),
+        )
+        .unwrap()
+    };
     let expected = import("talon: {address: 'http://talon:2803'}");
     assert_eq!(expected["receivers"][0]["mode"], "archive");
     for text in [
@@ -586,16 +649,32 @@ receivers: [{name: a, slack_configs: [{api_url: 'http://a/', channel: '#{{ .Comm
 
 /// Returns the name of each leaf as in notes, with its JSON pointer.
 fn leaves(value: &Value, name: &str, pointer: &str) -> Vec<(String, String)> {
-    let below =
-        |name: String, key: &str, value| leaves(value, name.trim_start_matches('.'), &format!("{pointer}/{key}"));
+    let below = |name: String, key: &str, value| {
+        leaves(
+            value,
+            name.trim_start_matches('.'),
+            &format!("{pointer}/{key}"),
+        )
+    };
     match value {
-        Value::Object(entries) => {
-            entries.iter().flat_map(|(key, it)| below(format!("{name}.{key}"), key, it)).collect()
-        }
+        Value::Object(entries) => entries
+            .iter()
+            .flat_map(|(key, it)| below(format!("{name}.{key}"), key, it))
+            .collect(),
         Value::Array(items) => {
-            let label = |index: usize| items[index]["name"].as_str().map_or(index.to_string(), str::to_owned);
+            let label = |index: usize| {
+                items[index]["name"]
+                    .as_str()
+                    .map_or(index.to_string(), str::to_owned)
+            };
             (0..items.len())
-                .flat_map(|it| below(format!("{name}[{}]", label(it)), &it.to_string(), &items[it]))
+                .flat_map(|it| {
+                    below(
+                        format!("{name}[{}]", label(it)),
+                        &it.to_string(),
+                        &items[it],
+                    )
+                })
                 .collect()
         }
         Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {
@@ -606,19 +685,34 @@ fn leaves(value: &Value, name: &str, pointer: &str) -> Vec<(String, String)> {
 
 #[test]
 fn each_leaf_changes_the_result_or_is_named() {
-    let tables = [include_str!("falcosidekick.yaml"), include_str!("alertmanager.yaml")];
+    let tables = [
+        include_str!("falcosidekick.yaml"),
+        include_str!("alertmanager.yaml"),
+    ];
     // A hint is about a whole output, and names no setting.
-    let hints: Vec<_> =
-        tables.iter().flat_map(|table| table.lines()).filter_map(|it| it.split_once("hint: ")).collect();
+    let hints: Vec<_> = tables
+        .iter()
+        .flat_map(|table| table.lines())
+        .filter_map(|it| it.split_once("hint: "))
+        .collect();
     let mut silent = Vec::new();
     for (source, text) in [
-        (Falcosidekick, include_str!("../../../tests/operations/import/falcosidekick.yaml")),
-        (Alertmanager, include_str!("../../../tests/operations/import/alertmanager.yml")),
+        (
+            Falcosidekick,
+            include_str!("../../../tests/operations/import/falcosidekick.yaml"),
+        ),
+        (
+            Alertmanager,
+            include_str!("../../../tests/operations/import/alertmanager.yml"),
+        ),
     ] {
         let import = |file: &Value| {
             let mut converter = Converter::new(Path::new("/secrets"));
             let config = convert(source, &file.to_string(), &mut converter).unwrap();
-            ((config, converter.secret_contents()), converter.report().to_lowercase())
+            (
+                (config, converter.secret_contents()),
+                converter.report().to_lowercase(),
+            )
         };
         let file = super::parse(text).unwrap();
         let all = leaves(&file, "", "");
@@ -627,8 +721,12 @@ fn each_leaf_changes_the_result_or_is_named() {
             let mut changed = file.clone();
             if matches!(source, Falcosidekick) {
                 // The other outputs only cost time. This one uses the client certificate.
-                let is_needed = |key: &String| key == "rocketchat" || pointer.split('/').nth(1) == Some(key);
-                changed.as_object_mut().unwrap().retain(|key, _| is_needed(key));
+                let is_needed =
+                    |key: &String| key == "rocketchat" || pointer.split('/').nth(1) == Some(key);
+                changed
+                    .as_object_mut()
+                    .unwrap()
+                    .retain(|key, _| is_needed(key));
             }
             let (unchanged, report_before) = import(&changed);
             let leaf = changed.pointer_mut(&pointer).unwrap();
@@ -637,7 +735,9 @@ fn each_leaf_changes_the_result_or_is_named() {
                 Value::Number(number) => (number.as_i64().unwrap() + 1).into(),
                 // The last letter, because several schemes of a URL mean the same.
                 Value::String(text) => {
-                    let at = text.rfind(|next: char| next.is_ascii_alphanumeric()).unwrap_or_default();
+                    let at = text
+                        .rfind(|next: char| next.is_ascii_alphanumeric())
+                        .unwrap_or_default();
                     format!("{}z{}", &text[..at], &text[at..]).into()
                 }
                 Value::Null | Value::Array(_) | Value::Object(_) => panic!("{name} has no value"),
@@ -645,14 +745,19 @@ fn each_leaf_changes_the_result_or_is_named() {
             // A value that means the same as ours needs no note, but the other one does.
             let (result, report) = import(&changed);
             let report = report + &report_before;
-            let notes = report
-                .lines()
-                .filter(|it| !hints.iter().any(|(_, hint)| it.ends_with(&hint.trim_matches('"').to_lowercase())));
-            let mut named =
-                notes.filter_map(|note| note.trim().split_once(": ")).flat_map(|(names, _)| names.split(", "));
+            let notes = report.lines().filter(|it| {
+                !hints
+                    .iter()
+                    .any(|(_, hint)| it.ends_with(&hint.trim_matches('"').to_lowercase()))
+            });
+            let mut named = notes
+                .filter_map(|note| note.trim().split_once(": "))
+                .flat_map(|(names, _)| names.split(", "));
             let name = name.to_lowercase();
-            let is_named = named
-                .any(|named| name.strip_prefix(named).is_some_and(|it| it.is_empty() || it.starts_with(['.', '['])));
+            let is_named = named.any(|named| {
+                name.strip_prefix(named)
+                    .is_some_and(|it| it.is_empty() || it.starts_with(['.', '[']))
+            });
             if result == unchanged && !is_named {
                 silent.push(name);
             }
@@ -753,7 +858,12 @@ fn variable_can_have_several_lines() {
 #[test]
 fn empty_value_that_says_something_is_kept() {
     let file = "route: {receiver: a, group_by: [rule], routes: [{match: {k8s_ns_name: ''}, group_by: []}]}";
-    let config = convert(Alertmanager, file, &mut Converter::new(Path::new("/secrets"))).unwrap();
+    let config = convert(
+        Alertmanager,
+        file,
+        &mut Converter::new(Path::new("/secrets")),
+    )
+    .unwrap();
     assert_eq!(
         config["route"]["routes"][0].to_string(),
         r#"{"matchers":["k8s.ns.name = \"\""],"receiver":"a","group_by":[]}"#
@@ -768,8 +878,15 @@ alertmanager: {hostport: 'http://am', extralabels: 'a:{{b,c-d:e'}
 aws: {region: eu-west-1, externalid: a, securitylake: {bucket: b, region: us-east-1, prefix: c, accountid: 1}}";
     let mut converter = Converter::new(Path::new("/secrets"));
     let receivers = convert(Falcosidekick, file, &mut converter).unwrap()["receivers"].take();
-    assert_eq!(receivers[0]["alertmanager"]["labels"].to_string(), r#"{"a":"{{ '{{' }}b"}"#);
+    assert_eq!(
+        receivers[0]["alertmanager"]["labels"].to_string(),
+        r#"{"a":"{{ '{{' }}b"}"#
+    );
     let lake = r#"{"bucket":"b","region":"us-east-1","prefix":"c","account_id":"1"}"#;
     assert_eq!(receivers[1]["security_lake"].to_string(), lake);
-    assert!(["aws.externalid", "extralabels.c-d"].iter().all(|key| converter.report().contains(key)));
+    assert!(
+        ["aws.externalid", "extralabels.c-d"]
+            .iter()
+            .all(|key| converter.report().contains(key))
+    );
 }

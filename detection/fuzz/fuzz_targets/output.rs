@@ -7,11 +7,20 @@ use tiercel_detection::FieldMap;
 use tiercel_detection::output::Format;
 
 fuzz_target!(|text: &str| {
-    let Ok(format) = Format::parse(text) else { return };
-    let event = r#"{"evt.type":"openat","evt.rawtime":1795430033419063181,"proc.name":"cat","user.uid":0}"#;
+    let Ok(format) = Format::parse(text) else {
+        return;
+    };
+    let event =
+        r#"{"evt.type":"openat","evt.rawtime":1795430033419063181,"proc.name":"cat","user.uid":0}"#;
     let event = FieldMap::parse(event).expect("the event is well formed");
     drop(format.render(&event));
-    if let Some(rendered) = Format::parse(&format!("*{text}")).ok().and_then(|format| format.render(&event)) {
-        assert!(rendered.fields.len() <= text.len(), "a field needs at least one byte of the format");
+    if let Some(rendered) = Format::parse(&format!("*{text}"))
+        .ok()
+        .and_then(|format| format.render(&event))
+    {
+        assert!(
+            rendered.fields.len() <= text.len(),
+            "a field needs at least one byte of the format"
+        );
     }
 });

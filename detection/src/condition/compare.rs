@@ -29,7 +29,10 @@ pub(crate) enum Relation {
 
 impl Relation {
     pub(crate) fn of(operator: Operator) -> Option<Self> {
-        #[expect(clippy::wildcard_enum_match_arm, reason = "the other operators are not order relations")]
+        #[expect(
+            clippy::wildcard_enum_match_arm,
+            reason = "the other operators are not order relations"
+        )]
         match operator {
             Operator::Equal => Some(Self::Equal),
             Operator::NotEqual => Some(Self::NotEqual),
@@ -137,7 +140,9 @@ impl TextSet {
 impl FromIterator<Box<[u8]>> for TextSet {
     fn from_iter<I: IntoIterator<Item = Box<[u8]>>>(texts: I) -> Self {
         let texts: FxHashSet<Box<[u8]>> = texts.into_iter().collect();
-        let lengths = texts.iter().fold(0, |bits, text| bits | length_bit(text.len()));
+        let lengths = texts
+            .iter()
+            .fold(0, |bits, text| bits | length_bit(text.len()));
         Self { texts, lengths }
     }
 }
@@ -146,10 +151,15 @@ impl Comparison {
     /// Adds patterns of which every matching value has at least one; returns `None` if there are none.
     pub(crate) fn patterns<'a>(&'a self, patterns: &mut Vec<Pattern<'a>>) -> Option<()> {
         let Self::Text(test) = self else { return None };
-        #[expect(clippy::wildcard_enum_match_arm, reason = "the other tests do not require a certain text")]
+        #[expect(
+            clippy::wildcard_enum_match_arm,
+            reason = "the other tests do not require a certain text"
+        )]
         match test {
             TextTest::Order(Relation::Equal, text) => patterns.push(Pattern::Exact(text)),
-            TextTest::In(set) if set.len() <= COPIED_ITEMS_MAX => patterns.extend(set.iter().map(Pattern::Exact)),
+            TextTest::In(set) if set.len() <= COPIED_ITEMS_MAX => {
+                patterns.extend(set.iter().map(Pattern::Exact))
+            }
             TextTest::StartsWith(text) if !text.is_empty() => patterns.push(Pattern::Prefix(text)),
             TextTest::EndsWith(text) if !text.is_empty() => patterns.push(Pattern::Within(text)),
             TextTest::Contains(finder) if !finder.needle().is_empty() => {
@@ -157,7 +167,11 @@ impl Comparison {
             }
             TextTest::Glob(glob) => patterns.push(glob.pattern()?),
             TextTest::PathMatch(paths) => patterns.extend(
-                paths.last_components().filter(|it| it.len() <= COPIED_ITEMS_MAX)?.into_iter().map(Pattern::Within),
+                paths
+                    .last_components()
+                    .filter(|it| it.len() <= COPIED_ITEMS_MAX)?
+                    .into_iter()
+                    .map(Pattern::Within),
             ),
             _ => return None,
         }
@@ -168,20 +182,30 @@ impl Comparison {
     pub(crate) fn holds(&self, value: &Value<'_>) -> bool {
         match (self, value) {
             (Self::Text(test), value) => value.as_bytes().is_some_and(|bytes| test.holds(bytes)),
-            (Self::Signed(relation, constant), Value::Signed(value)) => relation.holds(value.cmp(constant)),
-            (Self::SignedIn(set), Value::Signed(value)) => set.contains(value),
-            (Self::Unsigned(relation, constant), Value::Unsigned(value)) => relation.holds(value.cmp(constant)),
-            (Self::UnsignedIn(set), Value::Unsigned(value)) => set.contains(value),
-            (Self::Float(relation, constant), Value::Float(value)) => {
-                value.partial_cmp(constant).is_some_and(|ordering| relation.holds(ordering))
+            (Self::Signed(relation, constant), Value::Signed(value)) => {
+                relation.holds(value.cmp(constant))
             }
+            (Self::SignedIn(set), Value::Signed(value)) => set.contains(value),
+            (Self::Unsigned(relation, constant), Value::Unsigned(value)) => {
+                relation.holds(value.cmp(constant))
+            }
+            (Self::UnsignedIn(set), Value::Unsigned(value)) => set.contains(value),
+            (Self::Float(relation, constant), Value::Float(value)) => value
+                .partial_cmp(constant)
+                .is_some_and(|ordering| relation.holds(ordering)),
             (Self::FloatIn(set), Value::Float(value)) => set.contains(value),
             (Self::Bool(wanted), Value::Bool(value)) => wanted == value,
             (Self::BoolIn(set), Value::Bool(value)) => set.contains(value),
-            (Self::Address(list, wanted), Value::Address(address)) => list.binary_search(address).is_ok() == *wanted,
+            (Self::Address(list, wanted), Value::Address(address)) => {
+                list.binary_search(address).is_ok() == *wanted
+            }
             (Self::Network(networks, wanted), Value::Address(address)) => {
-                let before = &networks[..networks.partition_point(|network| network.addr() <= *address)];
-                before.last().is_some_and(|network| network.contains(address)) == *wanted
+                let before =
+                    &networks[..networks.partition_point(|network| network.addr() <= *address)];
+                before
+                    .last()
+                    .is_some_and(|network| network.contains(address))
+                    == *wanted
             }
             _ => false,
         }
@@ -223,7 +247,11 @@ pub(crate) fn compare_values(operator: Operator, left: &Value<'_>, right: &Value
         let left = items(left);
         let right = items(right);
         let mut found = left.iter().map(|item| right.contains(item));
-        return if operator == Operator::In { found.all(|it| it) } else { found.any(|it| it) };
+        return if operator == Operator::In {
+            found.all(|it| it)
+        } else {
+            found.any(|it| it)
+        };
     }
     let ordering = match (left, right) {
         (Value::Signed(left), Value::Signed(right)) => Some(left.cmp(right)),
@@ -234,11 +262,17 @@ pub(crate) fn compare_values(operator: Operator, left: &Value<'_>, right: &Value
         _ => None,
     };
     let relation = Relation::of(operator).or(operator.takes_list().then_some(Relation::Equal));
-    relation.zip(ordering).is_some_and(|(relation, ordering)| relation.holds(ordering))
+    relation
+        .zip(ordering)
+        .is_some_and(|(relation, ordering)| relation.holds(ordering))
 }
 
 fn items<'v, 'a>(value: &'v Value<'a>) -> &'v [Value<'a>] {
-    if let Value::List(items) = value { items } else { std::slice::from_ref(value) }
+    if let Value::List(items) = value {
+        items
+    } else {
+        std::slice::from_ref(value)
+    }
 }
 
 fn compare_bytes(operator: Operator, left: &[u8], right: &[u8]) -> bool {
@@ -252,12 +286,17 @@ fn compare_bytes(operator: Operator, left: &[u8], right: &[u8]) -> bool {
         Operator::Greater => left > right,
         Operator::GreaterEqual => left >= right,
         Operator::Contains | Operator::BytesContain => contains(left, right),
-        Operator::IgnoreCaseContains => contains(&left.to_ascii_lowercase(), &right.to_ascii_lowercase()),
+        Operator::IgnoreCaseContains => {
+            contains(&left.to_ascii_lowercase(), &right.to_ascii_lowercase())
+        }
         Operator::StartsWith | Operator::BytesStartWith => left.starts_with(right),
         Operator::EndsWith => left.ends_with(right),
         Operator::Glob => glob(false),
         Operator::IgnoreCaseGlob => glob(true),
         // The compiler rejects these operators between fields.
-        Operator::Regex | Operator::RegexAcrossLines | Operator::RegexContains | Operator::PathMatch => false,
+        Operator::Regex
+        | Operator::RegexAcrossLines
+        | Operator::RegexContains
+        | Operator::PathMatch => false,
     }
 }

@@ -26,23 +26,42 @@ impl Cost {
             Check::Exists => (0.0, 0.9),
             Check::Single(quantified) => comparison(&quantified.comparison, is_coarse),
             Check::Each(modifier, list) => {
-                let (costs, probabilities): (Vec<f64>, Vec<f64>) =
-                    list.iter().map(|quantified| comparison(&quantified.comparison, is_coarse)).unzip();
+                let (costs, probabilities): (Vec<f64>, Vec<f64>) = list
+                    .iter()
+                    .map(|quantified| comparison(&quantified.comparison, is_coarse))
+                    .unzip();
                 let probability = match modifier {
                     Modifier::AnyOf | Modifier::OneOf => probabilities.iter().sum::<f64>().min(0.9),
                     Modifier::AllOf => probabilities.iter().product(),
                 };
-                (costs.iter().sum::<f64>() + value_cost * list.len() as f64, probability)
+                (
+                    costs.iter().sum::<f64>() + value_cost * list.len() as f64,
+                    probability,
+                )
             }
             Check::Values(_, _) => (40.0, 0.1),
         };
         // Sigma rules list many alternatives, each of which is rare.
         let is_rare = predicate.source.is_lower_case() && predicate.patterns().is_some();
-        Self { nanoseconds: value_cost + cost, probability: if is_rare { probability / 8.0 } else { probability } }
+        Self {
+            nanoseconds: value_cost + cost,
+            probability: if is_rare {
+                probability / 8.0
+            } else {
+                probability
+            },
+        }
     }
 
     pub(crate) fn negated_if(self, negated: bool) -> Self {
-        if negated { Self { probability: 1.0 - self.probability, ..self } } else { self }
+        if negated {
+            Self {
+                probability: 1.0 - self.probability,
+                ..self
+            }
+        } else {
+            self
+        }
     }
 
     /// Returns the expected cost of proving that the condition does not match. Conjunctions evaluate the lowest rank
@@ -54,32 +73,57 @@ impl Cost {
 
 /// Estimates a conjunction whose parts are evaluated in this order.
 pub(crate) fn conjunction(parts: impl Iterator<Item = Cost>) -> Cost {
-    parts.fold(Cost { nanoseconds: 1.0, probability: 1.0 }, |all, part| Cost {
-        nanoseconds: all.nanoseconds + all.probability * part.nanoseconds,
-        probability: all.probability * part.probability,
-    })
+    parts.fold(
+        Cost {
+            nanoseconds: 1.0,
+            probability: 1.0,
+        },
+        |all, part| Cost {
+            nanoseconds: all.nanoseconds + all.probability * part.nanoseconds,
+            probability: all.probability * part.probability,
+        },
+    )
 }
 
 /// Estimates a disjunction of tests of one field.
 pub(crate) fn alternatives(tests: impl Iterator<Item = Cost>) -> Cost {
-    let sum = tests.fold(Cost { nanoseconds: 1.0, probability: 0.0 }, |all, test| Cost {
-        // About half of the cost of a test is the extraction of the value.
-        nanoseconds: all.nanoseconds + test.nanoseconds / 2.0,
-        probability: all.probability + test.probability,
-    });
-    Cost { probability: sum.probability.min(0.9), ..sum }
+    let sum = tests.fold(
+        Cost {
+            nanoseconds: 1.0,
+            probability: 0.0,
+        },
+        |all, test| Cost {
+            // About half of the cost of a test is the extraction of the value.
+            nanoseconds: all.nanoseconds + test.nanoseconds / 2.0,
+            probability: all.probability + test.probability,
+        },
+    );
+    Cost {
+        probability: sum.probability.min(0.9),
+        ..sum
+    }
 }
 
 /// Returns the cost of extracting the value.
-#[expect(clippy::wildcard_enum_match_arm, reason = "the values of the other fields are stored in the event")]
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "the values of the other fields are stored in the event"
+)]
 fn field_cost(field: &FieldRef) -> f64 {
     match field.id {
         FieldId::EvtArgs | FieldId::EvtInfo => 150.0,
         FieldId::EvtArg => 15.0,
-        FieldId::ThreadCapPermitted | FieldId::ThreadCapEffective | FieldId::ThreadCapInheritable => 60.0,
-        FieldId::ProcExeline | FieldId::ProcEnv | FieldId::ContainerImage | FieldId::ContainerMounts => 60.0,
+        FieldId::ThreadCapPermitted
+        | FieldId::ThreadCapEffective
+        | FieldId::ThreadCapInheritable => 60.0,
+        FieldId::ProcExeline
+        | FieldId::ProcEnv
+        | FieldId::ContainerImage
+        | FieldId::ContainerMounts => 60.0,
         FieldId::ProcSname | FieldId::ProcVpgidName | FieldId::ProcPgidName => 10.0,
-        FieldId::ProcAname | FieldId::ProcAexe | FieldId::ProcAexepath | FieldId::ProcAcmdline => 15.0,
+        FieldId::ProcAname | FieldId::ProcAexe | FieldId::ProcAexepath | FieldId::ProcAcmdline => {
+            15.0
+        }
         _ => 3.0,
     }
 }
@@ -110,13 +154,15 @@ fn is_coarse(field: &FieldRef) -> bool {
 fn comparison(comparison: &Comparison, is_coarse: bool) -> (f64, f64) {
     match comparison {
         Comparison::Text(test) => text(test, is_coarse),
-        Comparison::Signed(relation, _) | Comparison::Unsigned(relation, _) | Comparison::Float(relation, _) => {
-            (1.0, relation_probability(*relation, 0.15))
-        }
+        Comparison::Signed(relation, _)
+        | Comparison::Unsigned(relation, _)
+        | Comparison::Float(relation, _) => (1.0, relation_probability(*relation, 0.15)),
         Comparison::SignedIn(_) | Comparison::UnsignedIn(_) | Comparison::FloatIn(_) => (3.0, 0.2),
         Comparison::Bool(_) => (1.0, 0.3),
         Comparison::BoolIn(_) => (2.0, 0.5),
-        Comparison::Address(_, wanted) | Comparison::Network(_, wanted) => (8.0, if *wanted { 0.1 } else { 0.9 }),
+        Comparison::Address(_, wanted) | Comparison::Network(_, wanted) => {
+            (8.0, if *wanted { 0.1 } else { 0.9 })
+        }
     }
 }
 
@@ -124,8 +170,13 @@ fn text(test: &TextTest, is_coarse: bool) -> (f64, f64) {
     let one = if is_coarse { 0.4 } else { 0.01 };
     match test {
         TextTest::Order(relation, _) => (2.0, relation_probability(*relation, one)),
-        TextTest::In(set) => (4.0, (one * set.len() as f64).min(if is_coarse { 0.7 } else { 0.25 })),
-        TextTest::StartsWith(_) | TextTest::EndsWith(_) => (2.0, if is_coarse { 0.3 } else { 0.05 }),
+        TextTest::In(set) => (
+            4.0,
+            (one * set.len() as f64).min(if is_coarse { 0.7 } else { 0.25 }),
+        ),
+        TextTest::StartsWith(_) | TextTest::EndsWith(_) => {
+            (2.0, if is_coarse { 0.3 } else { 0.05 })
+        }
         TextTest::Contains(_) => (15.0, 0.05),
         TextTest::IgnoreCaseContains(_) => (60.0, 0.05),
         TextTest::Glob(_) => (30.0, 0.05),

@@ -24,12 +24,34 @@ pub(crate) struct LabelTest {
 impl LabelTest {
     /// `operator` is `=`, `regex` or an order. Orders compare numbers.
     pub(crate) fn new(label: &str, operator: Operator, value: &str) -> Result<Self, CompileError> {
-        let id = if operator.orders() { FieldId::AlertLabelNumber } else { FieldId::AlertLabel };
-        let name = FieldName { offset: 0, name: id.field().name.to_owned(), argument: Some(label.to_owned()) };
-        let literal = Literal { offset: 0, bytes: value.as_bytes().into() };
+        let id = if operator.orders() {
+            FieldId::AlertLabelNumber
+        } else {
+            FieldId::AlertLabel
+        };
+        let name = FieldName {
+            offset: 0,
+            name: id.field().name.to_owned(),
+            argument: Some(label.to_owned()),
+        };
+        let literal = Literal {
+            offset: 0,
+            bytes: value.as_bytes().into(),
+        };
         let comparison = comparison(operator, &literal)?;
-        let test = Test::Compare { operator, modifier: None, right: Right::Literal(literal) };
-        Ok(Self { check: ast::Check { offset: 0, left: Operand::Field(name), test }, comparison })
+        let test = Test::Compare {
+            operator,
+            modifier: None,
+            right: Right::Literal(literal),
+        };
+        Ok(Self {
+            check: ast::Check {
+                offset: 0,
+                left: Operand::Field(name),
+                test,
+            },
+            comparison,
+        })
     }
 
     pub(crate) fn holds_for(&self, value: Option<Value<'_>>) -> bool {
@@ -45,22 +67,36 @@ impl LabelTest {
     }
 }
 
-pub(crate) fn comparison(operator: Operator, literal: &Literal) -> Result<Comparison, CompileError> {
+pub(crate) fn comparison(
+    operator: Operator,
+    literal: &Literal,
+) -> Result<Comparison, CompileError> {
     let text = literal.text();
     let invalid = |message: String| CompileError::new(literal.offset, message);
     let regex = |pattern: &str| {
-        let built = RegexBuilder::new(pattern).dot_matches_new_line(true).size_limit(PATTERN_BYTES_MAX).build();
+        let built = RegexBuilder::new(pattern)
+            .dot_matches_new_line(true)
+            .size_limit(PATTERN_BYTES_MAX)
+            .build();
         built.map_err(|error| invalid(format!("invalid regular expression: {error}")))
     };
     Ok(match Relation::of(operator) {
-        Some(Relation::Equal) => Comparison::Text(TextTest::Order(Relation::Equal, text.as_bytes().into())),
+        Some(Relation::Equal) => {
+            Comparison::Text(TextTest::Order(Relation::Equal, text.as_bytes().into()))
+        }
         Some(relation) => {
-            let not_a_number =
-                |_| invalid(format!("'{text}' is not a number, and {} compares numbers", operator.text()));
+            let not_a_number = |_| {
+                invalid(format!(
+                    "'{text}' is not a number, and {} compares numbers",
+                    operator.text()
+                ))
+            };
             Comparison::Float(relation, text.parse().map_err(not_a_number)?)
         }
         // Alone first: the parentheses in `a)|(b` would exclude its parts from the anchors.
-        None => Comparison::Text(TextTest::Regex(regex(&text).and_then(|_| regex(&format!("^(?:{text})$")))?)),
+        None => Comparison::Text(TextTest::Regex(
+            regex(&text).and_then(|_| regex(&format!("^(?:{text})$")))?,
+        )),
     })
 }
 
@@ -68,13 +104,25 @@ pub(crate) fn comparison(operator: Operator, literal: &Literal) -> Result<Compar
 pub(crate) fn label_value(value: Option<Value<'_>>, is_number: bool) -> Option<Value<'_>> {
     let text = match value {
         Some(Value::List(items)) if !items.is_empty() => {
-            let items = items.into_iter().filter_map(|item| label_value(Some(item), is_number));
-            let flat = items.flat_map(|item| if let Value::List(inner) = item { inner } else { vec![item] });
+            let items = items
+                .into_iter()
+                .filter_map(|item| label_value(Some(item), is_number));
+            let flat = items.flat_map(|item| {
+                if let Value::List(inner) = item {
+                    inner
+                } else {
+                    vec![item]
+                }
+            });
             return Some(Value::List(flat.collect()));
         }
         None | Some(Value::List(_)) => Cow::Borrowed(""),
         Some(Value::Text(text)) => text,
         Some(other) => other.to_field_value().to_string().into(),
     };
-    if is_number { text.parse().ok().map(Value::Float) } else { Some(Value::Text(text)) }
+    if is_number {
+        text.parse().ok().map(Value::Float)
+    } else {
+        Some(Value::Text(text))
+    }
 }

@@ -70,7 +70,12 @@ impl From<ParseError> for CompileError {
 
 impl CompileError {
     pub(crate) fn new(offset: ast::Offset, message: impl Into<String>) -> Self {
-        Self { offset, macro_name: None, message: message.into(), hint: None }
+        Self {
+            offset,
+            macro_name: None,
+            message: message.into(),
+            hint: None,
+        }
     }
 
     /// Adds the name of the macro that contains the error. Outer macros are ignored.

@@ -62,7 +62,9 @@ impl Plan {
     /// Calls `visit` with every field in the condition.
     pub(crate) fn visit_fields(&self, id: NodeId, visit: &mut impl FnMut(&FieldRef)) {
         match self.node(id) {
-            Node::And(parts) | Node::Or(parts) => parts.iter().for_each(|part| self.visit_fields(*part, visit)),
+            Node::And(parts) | Node::Or(parts) => parts
+                .iter()
+                .for_each(|part| self.visit_fields(*part, visit)),
             Node::Not(part) => self.visit_fields(*part, visit),
             Node::Test(test) => self.test(*test).visit_fields(visit),
         }
@@ -85,7 +87,10 @@ impl Plan {
     }
 
     pub(crate) fn tests(&self) -> impl Iterator<Item = (TestId, &Predicate)> {
-        self.tests.iter().enumerate().map(|(at, predicate)| (TestId(index(at)), predicate))
+        self.tests
+            .iter()
+            .enumerate()
+            .map(|(at, predicate)| (TestId(index(at)), predicate))
     }
 
     pub(crate) fn all(&mut self, parts: Vec<NodeId>) -> NodeId {
@@ -102,7 +107,10 @@ impl Plan {
 
     /// Adds a test. Tests with the same canonical text are the same; a test without text is unique.
     pub(crate) fn add_test(&mut self, text: Option<String>, predicate: Predicate) -> NodeId {
-        let known = text.as_ref().and_then(|text| self.known_tests.get(text)).copied();
+        let known = text
+            .as_ref()
+            .and_then(|text| self.known_tests.get(text))
+            .copied();
         let id = known.unwrap_or_else(|| {
             let id = TestId(index(self.tests.len()));
             self.tests.push(predicate);

@@ -41,20 +41,27 @@ impl Predicate {
             Check::Single(quantified) => self.satisfies(fields, quantified),
             // A transformer is applied only once.
             Check::Each(Modifier::AnyOf, list) if matches!(self.source, Source::Apply(_)) => {
-                self.source.any_value(fields, |value| list.iter().any(|quantified| quantified.comparison.holds(value)))
+                self.source.any_value(fields, |value| {
+                    list.iter()
+                        .any(|quantified| quantified.comparison.holds(value))
+                })
             }
             Check::Each(modifier, list) => {
-                let mut holding = list.iter().filter(|quantified| self.satisfies(fields, quantified));
+                let mut holding = list
+                    .iter()
+                    .filter(|quantified| self.satisfies(fields, quantified));
                 match modifier {
                     Modifier::AnyOf => holding.next().is_some(),
                     Modifier::AllOf => !list.is_empty() && holding.count() == list.len(),
                     Modifier::OneOf => holding.count() == 1,
                 }
             }
-            Check::Values(operator, right) => match (self.source.value(fields), right.value(fields)) {
-                (Some(left), Some(right)) => compare_values(*operator, &left, &right),
-                _ => false,
-            },
+            Check::Values(operator, right) => {
+                match (self.source.value(fields), right.value(fields)) {
+                    (Some(left), Some(right)) => compare_values(*operator, &left, &right),
+                    _ => false,
+                }
+            }
         }
     }
 
@@ -82,7 +89,8 @@ impl Predicate {
     /// Returns a field, which may be in lower case, and patterns: the test can match only if a value of the field matches
     /// one of the patterns.
     pub(crate) fn patterns(&self) -> Option<(&Source, Vec<Pattern<'_>>)> {
-        let field = Some(&self.source).filter(|it| matches!(it, Source::Field(_)) || it.is_lower_case())?;
+        let field =
+            Some(&self.source).filter(|it| matches!(it, Source::Field(_)) || it.is_lower_case())?;
         let list = match &self.check {
             Check::Single(quantified) => std::slice::from_ref(quantified),
             Check::Each(Modifier::AnyOf | Modifier::OneOf, list) => list,
@@ -102,7 +110,9 @@ impl Predicate {
     fn satisfies<F: Fields>(&self, fields: &F, quantified: &Quantified) -> bool {
         let comparison = &quantified.comparison;
         if !quantified.every {
-            return self.source.any_value(fields, |value| comparison.holds(value));
+            return self
+                .source
+                .any_value(fields, |value| comparison.holds(value));
         }
         let mut found = false;
         let violated = self.source.any_value(fields, |value| {

@@ -121,17 +121,21 @@ impl Program {
     #[inline]
     pub(crate) fn holds<F: Fields>(&self, link: Link, fields: &F, memo: &mut Memo) -> bool {
         let index = link.index();
-        memo.get(index).unwrap_or_else(|| self.evaluate(index, fields, memo)) != link.is_negated()
+        memo.get(index)
+            .unwrap_or_else(|| self.evaluate(index, fields, memo))
+            != link.is_negated()
     }
 
     fn evaluate<F: Fields>(&self, index: usize, fields: &F, memo: &mut Memo) -> bool {
         let holds = match self.steps[index] {
             Operation::Always => true,
-            Operation::All(first, end) => {
-                self.parts[first as usize..end as usize].iter().all(|part| self.holds(*part, fields, memo))
-            }
+            Operation::All(first, end) => self.parts[first as usize..end as usize]
+                .iter()
+                .all(|part| self.holds(*part, fields, memo)),
             Operation::Test(test) => self.plan.test(test).holds(fields),
-            Operation::Any(first, end) => self.any(&self.alternatives[first as usize..end as usize], fields),
+            Operation::Any(first, end) => {
+                self.any(&self.alternatives[first as usize..end as usize], fields)
+            }
         };
         memo.set(index, holds);
         if memo.is_counted {
@@ -145,7 +149,11 @@ impl Program {
     pub(crate) fn reorder(&mut self, memo: &mut Memo) {
         // Steps come after their parts, so the estimates for the parts are already updated.
         for (index, step) in self.steps.iter().enumerate() {
-            let counts = memo.counts.get_mut(index).map(std::mem::take).unwrap_or_default();
+            let counts = memo
+                .counts
+                .get_mut(index)
+                .map(std::mem::take)
+                .unwrap_or_default();
             let mut cost = self.costs[index];
             if let Operation::All(first, end) = *step {
                 let costs = &self.costs;
@@ -156,15 +164,22 @@ impl Program {
             }
             let held = f64::from(counts.held);
             let evaluated = f64::from(counts.evaluated);
-            cost.probability = (held + PRIOR_RESULTS * cost.probability) / (evaluated + PRIOR_RESULTS);
+            cost.probability =
+                (held + PRIOR_RESULTS * cost.probability) / (evaluated + PRIOR_RESULTS);
             self.costs[index] = cost;
         }
     }
 
     fn any<F: Fields>(&self, tests: &[TestId], fields: &F) -> bool {
-        let field = tests.first().and_then(|test| self.plan.test(*test).single_field());
+        let field = tests
+            .first()
+            .and_then(|test| self.plan.test(*test).single_field());
         field.is_some_and(|field| {
-            fields.any_value(field, |value| tests.iter().any(|test| self.plan.test(*test).holds_for(value)))
+            fields.any_value(field, |value| {
+                tests
+                    .iter()
+                    .any(|test| self.plan.test(*test).holds_for(value))
+            })
         })
     }
 
@@ -172,7 +187,9 @@ impl Program {
     /// conjunction.
     pub(crate) fn conjuncts<'a>(&'a self, link: &'a Link) -> &'a [Link] {
         match self.operation(*link) {
-            Operation::All(first, end) if !link.is_negated() => &self.parts[first as usize..end as usize],
+            Operation::All(first, end) if !link.is_negated() => {
+                &self.parts[first as usize..end as usize]
+            }
             Operation::Always if !link.is_negated() => &[],
             Operation::Always | Operation::All(..) | Operation::Test(_) | Operation::Any(..) => {
                 std::slice::from_ref(link)
@@ -183,7 +200,9 @@ impl Program {
     /// Returns the negated alternatives of a disjunction; empty for other conditions.
     pub(crate) fn opposites_of_alternatives(&self, link: Link) -> &[Link] {
         match self.operation(link) {
-            Operation::All(first, end) if link.is_negated() => &self.parts[first as usize..end as usize],
+            Operation::All(first, end) if link.is_negated() => {
+                &self.parts[first as usize..end as usize]
+            }
             Operation::Always | Operation::All(..) | Operation::Test(_) | Operation::Any(..) => &[],
         }
     }
@@ -191,10 +210,16 @@ impl Program {
     /// Returns whether the structure proves that the condition matches whenever all conditions in `given` match.
     pub(crate) fn follows(&self, link: Link, given: &[Link]) -> bool {
         given.contains(&link)
-            || self.opposites_of_alternatives(link).iter().any(|opposite| self.follows(opposite.not(), given))
+            || self
+                .opposites_of_alternatives(link)
+                .iter()
+                .any(|opposite| self.follows(opposite.not(), given))
             || link != Link::ALWAYS
                 && self.conjuncts(&link) != [link]
-                && self.conjuncts(&link).iter().all(|part| self.follows(*part, given))
+                && self
+                    .conjuncts(&link)
+                    .iter()
+                    .all(|part| self.follows(*part, given))
     }
 
     /// Returns a field and patterns: the test can match only if a value of the field matches one of the patterns.

@@ -22,7 +22,9 @@ pub(crate) struct Case(pub(crate) &'static [(FieldId, Value<'static>)]);
 impl Case {
     /// Returns whether the event belongs to the case.
     pub(crate) fn applies_to<F: Fields>(&self, fields: &F) -> bool {
-        self.0.iter().all(|(id, wanted)| fields.any_value(&FieldRef::plain(*id), |value| value == wanted))
+        self.0
+            .iter()
+            .all(|(id, wanted)| fields.any_value(&FieldRef::plain(*id), |value| value == wanted))
     }
 }
 
@@ -46,7 +48,11 @@ pub(crate) struct Compiler {
 impl Compiler {
     /// Starts a program. With `batches`, alternatives that test the same field are combined into one operation.
     pub(crate) fn new(plan: Arc<Plan>, batches: bool) -> Self {
-        let kind_tests = plan.tests().filter(|(_, predicate)| tests_only_kind(predicate)).map(|(id, _)| id).collect();
+        let kind_tests = plan
+            .tests()
+            .filter(|(_, predicate)| tests_only_kind(predicate))
+            .map(|(id, _)| id)
+            .collect();
         let nodes = plan.node_count();
         let tests = plan.tests().count();
         let program = Program {
@@ -54,7 +60,10 @@ impl Compiler {
             steps: vec![Operation::Always],
             parts: Vec::new(),
             alternatives: Vec::new(),
-            costs: vec![Cost { nanoseconds: 0.0, probability: 1.0 }],
+            costs: vec![Cost {
+                nanoseconds: 0.0,
+                probability: 1.0,
+            }],
         };
         Self {
             program,
@@ -71,7 +80,10 @@ impl Compiler {
 
     /// Returns the results of all tests of the event type. Kinds with the same results have the same conditions.
     pub(crate) fn signature(&self, kind: EventKind) -> Vec<bool> {
-        self.kind_tests.iter().map(|test| self.program.plan.test(*test).holds(&OnlyKind(kind))).collect()
+        self.kind_tests
+            .iter()
+            .map(|test| self.program.plan.test(*test).holds(&OnlyKind(kind)))
+            .collect()
     }
 
     /// Sets the kind of event for the following conditions; `None` for events of unknown kind.
@@ -134,10 +146,14 @@ impl Compiler {
         match plan.node(id) {
             Node::Not(part) => self.collect(*part, !negated, links),
             Node::And(parts) if !negated && !plan.is_shared(id) => {
-                parts.iter().for_each(|part| self.collect(*part, false, links));
+                parts
+                    .iter()
+                    .for_each(|part| self.collect(*part, false, links));
             }
             Node::Or(parts) if negated && !plan.is_shared(id) => {
-                parts.iter().for_each(|part| self.collect(*part, true, links));
+                parts
+                    .iter()
+                    .for_each(|part| self.collect(*part, true, links));
             }
             Node::And(_) | Node::Or(_) | Node::Test(_) => {
                 let link = self.link(id).negated_if(negated);
@@ -184,8 +200,12 @@ impl Compiler {
         let plan = self.program.plan.clone();
         let mut fields: Vec<(&FieldRef, Vec<TestId>)> = Vec::new();
         for link in links.iter().filter(|link| link.is_negated()) {
-            let Operation::Test(test) = self.program.operation(*link) else { continue };
-            let Some(field) = plan.test(test).single_field() else { continue };
+            let Operation::Test(test) = self.program.operation(*link) else {
+                continue;
+            };
+            let Some(field) = plan.test(test).single_field() else {
+                continue;
+            };
             match fields.iter_mut().find(|(known, _)| *known == field) {
                 Some((_, tests)) => tests.push(test),
                 None => fields.push((field, vec![test])),
@@ -207,10 +227,17 @@ impl Compiler {
         if let Some(known) = self.known_alternatives.get(tests.as_slice()) {
             return *known;
         }
-        let cost = alternatives(tests.iter().map(|test| Cost::of(self.program.plan.test(*test))));
+        let cost = alternatives(
+            tests
+                .iter()
+                .map(|test| Cost::of(self.program.plan.test(*test))),
+        );
         let first = index(self.program.alternatives.len());
         self.program.alternatives.extend_from_slice(&tests);
-        let link = self.push(Operation::Any(first, index(self.program.alternatives.len())), cost);
+        let link = self.push(
+            Operation::Any(first, index(self.program.alternatives.len())),
+            cost,
+        );
         self.known_alternatives.insert(tests.into(), link);
         link
     }
@@ -221,13 +248,22 @@ impl Compiler {
         if let Some(kind) = self.kind
             && tests_only_kind(predicate)
         {
-            return if predicate.holds(&OnlyKind(kind)) { Link::ALWAYS } else { Link::NEVER };
+            return if predicate.holds(&OnlyKind(kind)) {
+                Link::ALWAYS
+            } else {
+                Link::NEVER
+            };
         }
         if let Some(Case(values)) = self.case
-            && let Some((_, value)) =
-                values.iter().find(|(id, _)| predicate.single_field() == Some(&FieldRef::plain(*id)))
+            && let Some((_, value)) = values
+                .iter()
+                .find(|(id, _)| predicate.single_field() == Some(&FieldRef::plain(*id)))
         {
-            return if predicate.holds_for(value) { Link::ALWAYS } else { Link::NEVER };
+            return if predicate.holds_for(value) {
+                Link::ALWAYS
+            } else {
+                Link::NEVER
+            };
         }
         if let Some(link) = self.known_tests[id.index()] {
             return link;
@@ -247,7 +283,13 @@ impl Compiler {
 
 /// Returns whether the test depends only on the event type.
 fn tests_only_kind(predicate: &Predicate) -> bool {
-    let field = matches!(&predicate.source, Source::Field(FieldRef { id: FieldId::EvtType, argument: Argument::None }));
+    let field = matches!(
+        &predicate.source,
+        Source::Field(FieldRef {
+            id: FieldId::EvtType,
+            argument: Argument::None
+        })
+    );
     field && !matches!(predicate.check, Check::Values(..))
 }
 

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use super::syntax::ast::Expression;
 use super::{
-    CompileError, Compiler, Link, Memo, Plan, Program, compile, lint_warnings, parse, required_kinds, with_deep_stack,
+    CompileError, Compiler, Link, Memo, Plan, Program, compile, lint_warnings, parse,
+    required_kinds, with_deep_stack,
 };
 use crate::event::KindSet;
 use crate::field::{FieldRef, Fields};
@@ -29,14 +30,23 @@ impl Condition {
 
     /// Compiles a syntax tree.
     pub(crate) fn of(expression: &Expression) -> Result<Self, CompileError> {
-        let warnings = lint_warnings(expression).into_iter().map(|warning| warning.message).collect();
+        let warnings = lint_warnings(expression)
+            .into_iter()
+            .map(|warning| warning.message)
+            .collect();
         let kinds = required_kinds(expression)?;
         let mut plan = Plan::default();
         let root = compile(expression, &mut plan)?;
         let mut compiler = Compiler::new(Arc::new(plan), true);
         compiler.begin(None);
         let root = compiler.add(root);
-        Ok(Self { program: compiler.finish(), root, memo: Memo::default(), kinds, warnings })
+        Ok(Self {
+            program: compiler.finish(),
+            root,
+            memo: Memo::default(),
+            kinds,
+            warnings,
+        })
     }
 
     /// Returns whether the event matches.

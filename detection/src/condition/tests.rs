@@ -17,27 +17,53 @@ fn prints(text: &str, canonical: &str) {
 #[track_caller]
 fn holds(text: &str, fields: &FieldMap) -> bool {
     let mut plan = Plan::default();
-    let root = compile(&parse(text, DEPTH_MAX).unwrap(), &mut plan).unwrap_or_else(|error| panic!("{text}: {error}"));
+    let root = compile(&parse(text, DEPTH_MAX).unwrap(), &mut plan)
+        .unwrap_or_else(|error| panic!("{text}: {error}"));
     plan.holds(root, fields)
 }
 
 #[test]
 fn conditions_are_displayed_in_canonical_form() {
-    prints("proc.name=nginx and fd.name=/etc/passwd", "(proc.name = nginx and fd.name = /etc/passwd)");
+    prints(
+        "proc.name=nginx and fd.name=/etc/passwd",
+        "(proc.name = nginx and fd.name = /etc/passwd)",
+    );
     prints("not proc.name=nginx", "not proc.name = nginx");
-    prints("proc.name in ('some proc', apache)", "proc.name in (\"some proc\", apache)");
-    prints("proc.aname[\"some proc\"] != nginx", "proc.aname[\"some proc\"] != nginx");
+    prints(
+        "proc.name in ('some proc', apache)",
+        "proc.name in (\"some proc\", apache)",
+    );
+    prints(
+        "proc.aname[\"some proc\"] != nginx",
+        "proc.aname[\"some proc\"] != nginx",
+    );
     prints("proc.name=\"some 'proc'\"", "proc.name = \"some 'proc'\"");
     prints("a.b = \"--ends-with=\"", "a.b = \"--ends-with=\"");
-    prints("a.b exists and a.c in (a, b) or d.e=cat", "((a.b exists and a.c in (a, b)) or d.e = cat)");
-    prints("not not not not not(not not(not not_macro))", "not not not_macro");
-    prints("proc.name startswith oneof (a, b)", "proc.name startswith oneof (a, b)");
-    prints("join(\"->\",(a.b, c.d)) = x", "join(\"->\", (a.b, c.d)) = x");
+    prints(
+        "a.b exists and a.c in (a, b) or d.e=cat",
+        "((a.b exists and a.c in (a, b)) or d.e = cat)",
+    );
+    prints(
+        "not not not not not(not not(not not_macro))",
+        "not not not_macro",
+    );
+    prints(
+        "proc.name startswith oneof (a, b)",
+        "proc.name startswith oneof (a, b)",
+    );
+    prints(
+        "join(\"->\",(a.b, c.d)) = x",
+        "join(\"->\", (a.b, c.d)) = x",
+    );
 }
 
 #[test]
 fn syntax_errors_have_an_offset_and_a_message() {
-    let error = |text: &str| parse(text, FALCO_DEPTH_MAX).map_err(|error| (error.offset, error.message)).unwrap_err();
+    let error = |text: &str| {
+        parse(text, FALCO_DEPTH_MAX)
+            .map_err(|error| (error.offset, error.message))
+            .unwrap_err()
+    };
     assert_eq!(error("evt.arg[] = value").0, 8);
     assert_eq!(error("evt.arg[\"x\" = value").1, "expected a ']' token");
     assert_eq!(
@@ -48,13 +74,22 @@ fn syntax_errors_have_an_offset_and_a_message() {
         error("fd.name = val(proc.name)[x]").1,
         "filter error: transformer 'val' does not support field arguments"
     );
-    assert_eq!(error(&"(".repeat(100_000)).1, "exceeded max depth limit of 100");
+    assert_eq!(
+        error(&"(".repeat(100_000)).1,
+        "exceeded max depth limit of 100"
+    );
     assert_eq!(error("proc.name = a or (proc.name = b").0, 31);
 }
 
 #[test]
 fn nesting_within_the_limit_is_accepted() {
-    let nested = |depth| format!("{}proc.name = a{}", "(not ".repeat(depth), ")".repeat(depth));
+    let nested = |depth| {
+        format!(
+            "{}proc.name = a{}",
+            "(not ".repeat(depth),
+            ")".repeat(depth)
+        )
+    };
     assert!(parse(&nested(DEPTH_MAX), DEPTH_MAX).is_ok());
     let error = parse(&nested(DEPTH_MAX + 1), DEPTH_MAX).unwrap_err();
     assert_eq!(error.message, "exceeded max depth limit of 1000");
@@ -64,38 +99,67 @@ fn nesting_within_the_limit_is_accepted() {
 #[test]
 fn conditions_of_maximum_depth_are_evaluated() {
     let open: String = (0..DEPTH_MAX)
-        .map(|level| if level % 2 == 0 { "(proc.name = a or not (proc.pname = b and " } else { "" })
+        .map(|level| {
+            if level % 2 == 0 {
+                "(proc.name = a or not (proc.pname = b and "
+            } else {
+                ""
+            }
+        })
         .collect();
     let text = format!("{open}fd.name = c{}", ")".repeat(DEPTH_MAX));
     let mut condition = Condition::compile(&text, DEPTH_MAX).unwrap();
     let event = |json| FieldMap::parse(json).unwrap();
     assert!(condition.holds(&event(r#"{"proc.name":"a"}"#)));
     // 500 negations cancel each other out.
-    let holds = condition.holds(&event(r#"{"proc.name":"x","proc.pname":"b","fd.name":"c"}"#));
+    let holds = condition.holds(&event(
+        r#"{"proc.name":"x","proc.pname":"b","fd.name":"c"}"#,
+    ));
     assert!(holds, "{text}");
 }
 
 #[test]
 fn unknown_names_have_a_suggestion() {
     let error = |text| compile(&parse(text, DEPTH_MAX).unwrap(), &mut Plan::default()).unwrap_err();
-    assert_eq!(error("proc.nmae = cat").hint.as_deref(), Some("did you mean 'proc.name'?"));
-    assert_eq!(error("evt.type = opneat").hint.as_deref(), Some("did you mean 'openat'?"));
+    assert_eq!(
+        error("proc.nmae = cat").hint.as_deref(),
+        Some("did you mean 'proc.name'?")
+    );
+    assert_eq!(
+        error("evt.type = opneat").hint.as_deref(),
+        Some("did you mean 'openat'?")
+    );
     assert_eq!(error("evt.type = opneat").offset, 11);
 }
 
 #[test]
 fn comparisons_with_missing_fields_are_false() {
     let nothing = FieldMap::default();
-    for test in ["= x", "!= x", "exists", "contains x", "in (x)", "< 1", "!= anyof (x)", "= val(proc.pname)"] {
+    for test in [
+        "= x",
+        "!= x",
+        "exists",
+        "contains x",
+        "in (x)",
+        "< 1",
+        "!= anyof (x)",
+        "= val(proc.pname)",
+    ] {
         assert!(!holds(&format!("proc.name {test}"), &nothing), "{test}");
-        assert!(holds(&format!("not proc.name {test}"), &nothing), "not {test}");
+        assert!(
+            holds(&format!("not proc.name {test}"), &nothing),
+            "not {test}"
+        );
     }
 }
 
 #[test]
 fn constant_that_looks_like_a_field_is_a_different_test() {
     let mut plan = Plan::default();
-    let texts = ["proc.name = val(proc.pname)", "proc.name = \"val(proc.pname)\""];
+    let texts = [
+        "proc.name = val(proc.pname)",
+        "proc.name = \"val(proc.pname)\"",
+    ];
     let roots = texts.map(|text| compile(&parse(text, DEPTH_MAX).unwrap(), &mut plan).unwrap());
     let fields = FieldMap::parse(r#"{"proc.name":"sh","proc.pname":"sh"}"#).unwrap();
     assert_eq!(roots.map(|root| plan.holds(root, &fields)), [true, false]);
@@ -111,20 +175,31 @@ fn naive(expression: &Expression, fields: &[(&str, Option<&str>)]) -> bool {
         Expression::Macro(..) => unreachable!("no macros are generated"),
         Expression::Check(check) => {
             let left = check.left.to_string();
-            let value = fields.iter().find(|field| field.0 == left).and_then(|field| field.1);
+            let value = fields
+                .iter()
+                .find(|field| field.0 == left)
+                .and_then(|field| field.1);
             let Some(value) = value else { return false };
             match &check.test {
                 ast::Test::Exists => true,
-                ast::Test::Compare { operator, right, .. } => {
+                ast::Test::Compare {
+                    operator, right, ..
+                } => {
                     let constant = right.to_string();
-                    #[expect(clippy::wildcard_enum_match_arm, reason = "the others are not generated")]
+                    #[expect(
+                        clippy::wildcard_enum_match_arm,
+                        reason = "the others are not generated"
+                    )]
                     match operator {
                         ast::Operator::Equal => value == constant,
                         ast::Operator::NotEqual => value != constant,
                         ast::Operator::Contains => value.contains(&constant),
                         ast::Operator::StartsWith => value.starts_with(&constant),
                         ast::Operator::EndsWith => value.ends_with(&constant),
-                        ast::Operator::In => constant.trim_matches(['(', ')']).split(", ").any(|item| item == value),
+                        ast::Operator::In => constant
+                            .trim_matches(['(', ')'])
+                            .split(", ")
+                            .any(|item| item == value),
                         other => unreachable!("{other:?} is not generated"),
                     }
                 }
@@ -148,8 +223,10 @@ fn checks() -> impl Strategy<Value = String> {
 fn conditions() -> impl Strategy<Value = String> {
     checks().prop_recursive(5, 40, 4, |inner| {
         prop_oneof![
-            prop::collection::vec(inner.clone(), 2..4).prop_map(|parts| format!("({})", parts.join(" and "))),
-            prop::collection::vec(inner.clone(), 2..4).prop_map(|parts| format!("({})", parts.join(" or "))),
+            prop::collection::vec(inner.clone(), 2..4)
+                .prop_map(|parts| format!("({})", parts.join(" and "))),
+            prop::collection::vec(inner.clone(), 2..4)
+                .prop_map(|parts| format!("({})", parts.join(" or "))),
             inner.prop_map(|part| format!("not ({part})")),
         ]
     })

@@ -38,19 +38,27 @@ impl Source {
         match self {
             Self::Field(field) => fields.value(field),
             Self::Constant(value) => Some(value.clone()),
-            Self::List(items) => {
-                items.iter().map(|item| item.value(fields)).collect::<Option<Vec<_>>>().map(Value::List)
-            }
+            Self::List(items) => items
+                .iter()
+                .map(|item| item.value(fields))
+                .collect::<Option<Vec<_>>>()
+                .map(Value::List),
             Self::Apply(transform) => transform.apply(fields),
         }
     }
 
     /// Calls `test` with each value, until it returns true. Returns whether it did.
     #[inline]
-    pub(crate) fn any_value<F: Fields>(&self, fields: &F, test: impl FnMut(&Value<'_>) -> bool) -> bool {
+    pub(crate) fn any_value<F: Fields>(
+        &self,
+        fields: &F,
+        test: impl FnMut(&Value<'_>) -> bool,
+    ) -> bool {
         match self {
             Self::Field(field) => fields.any_value(field, test),
-            Self::Constant(_) | Self::List(_) | Self::Apply(_) => self.value(fields).as_ref().is_some_and(test),
+            Self::Constant(_) | Self::List(_) | Self::Apply(_) => {
+                self.value(fields).as_ref().is_some_and(test)
+            }
         }
     }
 
@@ -65,7 +73,10 @@ impl Source {
             Self::Field(field) => visit(field),
             Self::Constant(_) => {}
             Self::List(items) => items.iter().for_each(|item| item.visit_fields(visit)),
-            Self::Apply(transform) => transform.arguments.iter().for_each(|it| it.visit_fields(visit)),
+            Self::Apply(transform) => transform
+                .arguments
+                .iter()
+                .for_each(|it| it.visit_fields(visit)),
         }
     }
 }
@@ -76,11 +87,21 @@ impl Transform {
         match self.function {
             Function::ToLower => match argument(0)? {
                 // Unlike `any`, this loop is vectorized.
-                Value::Text(text) if !text.bytes().fold(false, |any, byte| any | byte.is_ascii_uppercase()) => {
+                Value::Text(text)
+                    if !text
+                        .bytes()
+                        .fold(false, |any, byte| any | byte.is_ascii_uppercase()) =>
+                {
                     Some(Value::Text(text))
                 }
-                value @ (Value::Text(_) | Value::Bytes(_) | Value::List(_)) => map(&value, <[u8]>::to_ascii_lowercase),
-                Value::Signed(_) | Value::Unsigned(_) | Value::Float(_) | Value::Bool(_) | Value::Address(_) => None,
+                value @ (Value::Text(_) | Value::Bytes(_) | Value::List(_)) => {
+                    map(&value, <[u8]>::to_ascii_lowercase)
+                }
+                Value::Signed(_)
+                | Value::Unsigned(_)
+                | Value::Float(_)
+                | Value::Bool(_)
+                | Value::Address(_) => None,
             },
             Function::ToUpper => map(&argument(0)?, <[u8]>::to_ascii_uppercase),
             Function::BaseName => map(&argument(0)?, |path| {
@@ -96,19 +117,37 @@ impl Transform {
     }
 
     fn concatenate<'a, F: Fields>(&'a self, fields: &'a F) -> Option<Value<'a>> {
-        let texts = self.arguments.iter().map(|argument| bytes_of(&argument.value(fields)?));
-        texts.collect::<Option<Vec<_>>>().map(|texts| of_bytes(texts.concat()))
+        let texts = self
+            .arguments
+            .iter()
+            .map(|argument| bytes_of(&argument.value(fields)?));
+        texts
+            .collect::<Option<Vec<_>>>()
+            .map(|texts| of_bytes(texts.concat()))
     }
 
     fn options<'a>(&self, words: &Value<'a>, known: &Value<'a>) -> Option<Value<'a>> {
-        let Value::List(words) = words else { return None };
+        let Value::List(words) = words else {
+            return None;
+        };
         let words: Vec<String> = words.iter().map(text_of).collect::<Option<_>>()?;
         let options = parse_options(&words, &text_of(known)?);
         match self.selector {
-            None => Some(Value::List(options.into_iter().flat_map(Found::into_values).map(Value::owned).collect())),
+            None => Some(Value::List(
+                options
+                    .into_iter()
+                    .flat_map(Found::into_values)
+                    .map(Value::owned)
+                    .collect(),
+            )),
             Some(letter) => {
-                let last = options.into_iter().rev().find(|option| option.letter == letter)?;
-                Some(Value::owned(last.value.unwrap_or_else(|| letter.to_string())))
+                let last = options
+                    .into_iter()
+                    .rev()
+                    .find(|option| option.letter == letter)?;
+                Some(Value::owned(
+                    last.value.unwrap_or_else(|| letter.to_string()),
+                ))
             }
         }
     }
@@ -137,7 +176,10 @@ fn parse_options(words: &[String], known: &str) -> Vec<Found> {
     let mut found = Vec::new();
     let mut words = words.iter();
     while let Some(word) = words.next() {
-        let Some(letters) = word.strip_prefix('-').filter(|letters| !letters.is_empty() && *letters != "-") else {
+        let Some(letters) = word
+            .strip_prefix('-')
+            .filter(|letters| !letters.is_empty() && *letters != "-")
+        else {
             break;
         };
         if letters.starts_with('-') {
@@ -146,12 +188,28 @@ fn parse_options(words: &[String], known: &str) -> Vec<Found> {
         let mut rest = letters.chars();
         while let Some(letter) = rest.next() {
             match takes_value(letter, known) {
-                None => found.push(Found { letter: '?', value: None, incomplete: false }),
-                Some(false) => found.push(Found { letter, value: None, incomplete: false }),
+                None => found.push(Found {
+                    letter: '?',
+                    value: None,
+                    incomplete: false,
+                }),
+                Some(false) => found.push(Found {
+                    letter,
+                    value: None,
+                    incomplete: false,
+                }),
                 Some(true) => {
                     let attached = rest.as_str();
-                    let value = if attached.is_empty() { words.next().cloned() } else { Some(attached.to_owned()) };
-                    found.push(Found { letter, incomplete: value.is_none(), value: Some(value.unwrap_or_default()) });
+                    let value = if attached.is_empty() {
+                        words.next().cloned()
+                    } else {
+                        Some(attached.to_owned())
+                    };
+                    found.push(Found {
+                        letter,
+                        incomplete: value.is_none(),
+                        value: Some(value.unwrap_or_default()),
+                    });
                     break;
                 }
             }
@@ -169,32 +227,57 @@ fn takes_value(letter: char, known: &str) -> Option<bool> {
 /// Applies a function to a text, or to each item of a list.
 fn map<'a>(value: &Value<'a>, function: impl Fn(&[u8]) -> Vec<u8> + Copy) -> Option<Value<'a>> {
     match value {
-        Value::List(items) => items.iter().map(|item| map(item, function)).collect::<Option<_>>().map(Value::List),
+        Value::List(items) => items
+            .iter()
+            .map(|item| map(item, function))
+            .collect::<Option<_>>()
+            .map(Value::List),
         Value::Text(_) | Value::Bytes(_) => value.as_bytes().map(|bytes| of_bytes(function(bytes))),
-        Value::Signed(_) | Value::Unsigned(_) | Value::Float(_) | Value::Bool(_) | Value::Address(_) => None,
+        Value::Signed(_)
+        | Value::Unsigned(_)
+        | Value::Float(_)
+        | Value::Bool(_)
+        | Value::Address(_) => None,
     }
 }
 
 /// Returns text if the bytes are valid UTF-8.
 fn of_bytes(bytes: Vec<u8>) -> Value<'static> {
-    String::from_utf8(bytes).map_or_else(|error| Value::Bytes(error.into_bytes().into()), Value::owned)
+    String::from_utf8(bytes).map_or_else(
+        |error| Value::Bytes(error.into_bytes().into()),
+        Value::owned,
+    )
 }
 
 fn decode<'a>(value: &Value<'a>) -> Option<Value<'a>> {
     if let Value::List(items) = value {
-        return items.iter().map(decode).collect::<Option<Vec<_>>>().map(Value::List);
+        return items
+            .iter()
+            .map(decode)
+            .collect::<Option<Vec<_>>>()
+            .map(Value::List);
     }
     let bytes = BASE64.decode(value.as_bytes()?).ok()?;
-    Some(if let Value::Text(_) = value { of_bytes(bytes) } else { Value::Bytes(Cow::Owned(bytes)) })
+    Some(if let Value::Text(_) = value {
+        of_bytes(bytes)
+    } else {
+        Value::Bytes(Cow::Owned(bytes))
+    })
 }
 
 fn length<'a>(value: &Value<'a>) -> Option<Value<'a>> {
-    let length = if let Value::List(items) = value { items.len() } else { value.as_bytes()?.len() };
+    let length = if let Value::List(items) = value {
+        items.len()
+    } else {
+        value.as_bytes()?.len()
+    };
     Some(Value::Unsigned(length as u64))
 }
 
 fn join<'a>(separator: &Value<'a>, items: &Value<'a>) -> Option<Value<'a>> {
-    let Value::List(items) = items else { return None };
+    let Value::List(items) = items else {
+        return None;
+    };
     let texts: Vec<Vec<u8>> = items.iter().map(bytes_of).collect::<Option<_>>()?;
     Some(of_bytes(texts.join(&*bytes_of(separator)?)))
 }
@@ -207,8 +290,10 @@ fn bytes_of(value: &Value<'_>) -> Option<Vec<u8>> {
     match value {
         Value::Text(_) | Value::Bytes(_) => value.as_bytes().map(<[u8]>::to_vec),
         Value::List(_) => None,
-        Value::Signed(_) | Value::Unsigned(_) | Value::Float(_) | Value::Bool(_) | Value::Address(_) => {
-            Some(value.to_field_value().to_string().into_bytes())
-        }
+        Value::Signed(_)
+        | Value::Unsigned(_)
+        | Value::Float(_)
+        | Value::Bool(_)
+        | Value::Address(_) => Some(value.to_field_value().to_string().into_bytes()),
     }
 }

@@ -61,7 +61,9 @@ impl Entry {
                 + 2 * ALLOCATION_BYTES
         };
         let content = match &self.content {
-            Content::Steps(steps) => steps.capacity() * size_of::<StepEvent>() + steps.iter().map(step).sum::<usize>(),
+            Content::Steps(steps) => {
+                steps.capacity() * size_of::<StepEvent>() + steps.iter().map(step).sum::<usize>()
+            }
             Content::Window(events) => events.capacity() * size_of::<(u64, u128)>(),
             Content::Quiet => 0,
         };
@@ -86,25 +88,35 @@ impl Memory {
     }
 
     pub(super) fn take(&mut self, slot: Slot) -> Option<Entry> {
-        self.entries.remove(&slot).inspect(|entry| self.bytes -= entry.bytes())
+        self.entries
+            .remove(&slot)
+            .inspect(|entry| self.bytes -= entry.bytes())
     }
 
     /// Replaces what the slot has.
     pub(super) fn put(&mut self, slot: Slot, entry: Entry) {
         self.bytes += entry.bytes();
-        self.bytes -= self.entries.insert(slot, entry).map_or(0, |replaced| replaced.bytes());
+        self.bytes -= self
+            .entries
+            .insert(slot, entry)
+            .map_or(0, |replaced| replaced.bytes());
     }
 
     /// Removes the entries from before this time, and returns their number.
     pub(super) fn expire(&mut self, before: u64) -> u64 {
         let expired = self.entries.extract_if(.., |_, entry| entry.at < before);
-        expired.map(|(_, entry)| self.bytes -= entry.bytes()).count() as u64
+        expired
+            .map(|(_, entry)| self.bytes -= entry.bytes())
+            .count() as u64
     }
 }
 
 /// Chooses entries of at least this size together, each the oldest one of the pair of memory and owner that uses most.
 /// Returns them in that order, with the index of their memory.
-pub(super) fn victims<'a>(memories: impl Iterator<Item = &'a Memory>, mut excess: usize) -> Vec<(usize, Slot)> {
+pub(super) fn victims<'a>(
+    memories: impl Iterator<Item = &'a Memory>,
+    mut excess: usize,
+) -> Vec<(usize, Slot)> {
     let mut shares: BTreeMap<(usize, &str), (usize, BinaryHeap<_>)> = BTreeMap::new();
     for (index, memory) in memories.enumerate() {
         for (slot, entry) in &memory.entries {
@@ -113,11 +125,15 @@ pub(super) fn victims<'a>(memories: impl Iterator<Item = &'a Memory>, mut excess
             entries.push(Reverse((entry.at, slot, entry.bytes())));
         }
     }
-    let mut largest: BinaryHeap<_> = shares.iter().map(|(pair, (bytes, _))| (*bytes, *pair)).collect();
+    let mut largest: BinaryHeap<_> = shares
+        .iter()
+        .map(|(pair, (bytes, _))| (*bytes, *pair))
+        .collect();
     let mut victims = Vec::new();
     while excess > 0
         && let Some((share, pair)) = largest.pop()
-        && let Some(Reverse((_, slot, bytes))) = shares.get_mut(&pair).and_then(|(_, entries)| entries.pop())
+        && let Some(Reverse((_, slot, bytes))) =
+            shares.get_mut(&pair).and_then(|(_, entries)| entries.pop())
     {
         victims.push((pair.0, *slot));
         excess = excess.saturating_sub(bytes);

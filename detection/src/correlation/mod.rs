@@ -61,18 +61,32 @@ pub struct Hit {
 impl Correlation {
     /// Describes the steps for people, with these texts as their conditions.
     pub(crate) fn describe<'a>(&self, conditions: impl Iterator<Item = &'a str>) -> String {
-        let order = if self.is_ordered { "" } else { ", in any order" };
+        let order = if self.is_ordered {
+            ""
+        } else {
+            ", in any order"
+        };
         let within = jiff::SignedDuration::try_from(self.within).unwrap_or_default();
         let mut text = format!("within {within:#}{order}");
-        let list = |fields: &[FieldRef]| fields.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+        let list = |fields: &[FieldRef]| {
+            fields
+                .iter()
+                .map(ToString::to_string)
+                .collect::<Vec<_>>()
+                .join(", ")
+        };
         for ((number, step), condition) in (1..).zip(&self.steps).zip(conditions) {
             let count = match step.count {
                 Some(count) if step.distinct.is_empty() => format!(", {count} events"),
                 Some(count) => format!(", {count} distinct [{}]", list(&step.distinct)),
                 None => String::new(),
             };
-            write!(text, "\nstep {number} by [{}]{count}:\n  {condition}", list(&step.by))
-                .expect("writing to a string does not fail");
+            write!(
+                text,
+                "\nstep {number} by [{}]{count}:\n  {condition}",
+                list(&step.by)
+            )
+            .expect("writing to a string does not fail");
         }
         text
     }

@@ -11,11 +11,20 @@ use crate::{Engine, FieldMap, LoadOptions, RuleFile, RuleSet};
 const SECOND: u64 = 1_000_000_000;
 
 fn files(text: &str) -> [RuleFile; 1] {
-    [RuleFile { name: "rules.yaml".into(), text: text.into() }]
+    [RuleFile {
+        name: "rules.yaml".into(),
+        text: text.into(),
+    }]
 }
 
 fn engine_with(text: &str, options: LoadOptions) -> Engine {
-    let (rules, report) = RuleSet::load(&files(text), &LoadOptions { append_output: false, ..options });
+    let (rules, report) = RuleSet::load(
+        &files(text),
+        &LoadOptions {
+            append_output: false,
+            ..options
+        },
+    );
     assert!(report.is_ok(), "{report}");
     Engine::new(rules, context())
 }
@@ -26,11 +35,23 @@ fn engine(text: &str) -> Engine {
 
 /// A correlation with these further keys. The macros `a`, `b` and `c` match the events with their letter.
 fn correlation(keys: &str) -> String {
-    let macros = ["a", "b", "c", "d"]
-        .map(|it| format!("- {{macro: {it}, condition: evt.type = execve and proc.args contains {it}}}\n"));
-    let output = if keys.contains("output:") { "" } else { "output: found, " };
-    let within = if keys.contains("within:") { "" } else { "within: 10s, " };
-    format!("{}- {{correlation: c, desc: d, priority: WARNING, {output}{within}{keys}}}\n", macros.concat())
+    let macros = ["a", "b", "c", "d"].map(|it| {
+        format!("- {{macro: {it}, condition: evt.type = execve and proc.args contains {it}}}\n")
+    });
+    let output = if keys.contains("output:") {
+        ""
+    } else {
+        "output: found, "
+    };
+    let within = if keys.contains("within:") {
+        ""
+    } else {
+        "within: 10s, "
+    };
+    format!(
+        "{}- {{correlation: c, desc: d, priority: WARNING, {output}{within}{keys}}}\n",
+        macros.concat()
+    )
 }
 
 fn evaluate(engine: &mut Engine, event: &Value) -> Vec<Alert> {
@@ -51,11 +72,20 @@ fn number(alert: &Alert, name: &str) -> u64 {
 
 /// Returns the events of the steps of each alert, and the second at which it has started.
 fn run(engine: &mut Engine, script: &str) -> String {
-    let alerts = script.split(' ').flat_map(|word| evaluate(engine, &event(word)));
+    let alerts = script
+        .split(' ')
+        .flat_map(|word| evaluate(engine, &event(word)));
     let describe = |alert: Alert| {
         let steps = alert.field("correlation.steps").unwrap().texts();
-        let steps: Vec<_> = steps.iter().map(|step| step.rsplit(' ').next().unwrap()).collect();
-        format!("({} from {})", steps.join(" "), (alert.time.0 - number(&alert, "correlation.duration")) / SECOND)
+        let steps: Vec<_> = steps
+            .iter()
+            .map(|step| step.rsplit(' ').next().unwrap())
+            .collect();
+        format!(
+            "({} from {})",
+            steps.join(" "),
+            (alert.time.0 - number(&alert, "correlation.duration")) / SECOND
+        )
     };
     alerts.map(describe).collect::<Vec<_>>().join(" ")
 }
@@ -64,13 +94,19 @@ const A_B: &str = "by: [proc.pid], steps: [{condition: a}, {condition: b}]";
 
 #[track_caller]
 fn check(keys: &str, script: &str, expected: &str) {
-    assert_eq!(run(&mut engine(&correlation(keys)), script), expected, "{keys}: {script}");
+    assert_eq!(
+        run(&mut engine(&correlation(keys)), script),
+        expected,
+        "{keys}: {script}"
+    );
 }
 
 #[test]
 fn sequence_needs_its_order_and_its_time() {
     check(A_B, "a0 b10", "(a0 b10 from 0)");
-    ["a0 b11", "b0 a1", "ab0"].into_iter().for_each(|script| check(A_B, script, ""));
+    ["a0 b11", "b0 a1", "ab0"]
+        .into_iter()
+        .for_each(|script| check(A_B, script, ""));
     check(A_B, "a0 a5 b12", "(a5 b12 from 5)");
     check(A_B, "a0 b1 b2", "(a0 b1 from 0)");
     check(A_B, "ab0 ab1 ab2", "(ab0 ab1 from 0) (ab1 ab2 from 1)");
@@ -83,7 +119,11 @@ fn sequence_needs_its_order_and_its_time() {
 fn window_of_a_threshold_slides_and_is_quiet_after_its_alert() {
     let alone = "by: [], steps: [{condition: a, count: 3}]";
     check(alone, "a0 a6 a11 a12", "(a12 from 6)");
-    check(alone, "a0 a1 a2 a12 a13 a14 a15", "(a2 from 0) (a15 from 13)");
+    check(
+        alone,
+        "a0 a1 a2 a12 a13 a14 a15",
+        "(a2 from 0) (a15 from 13)",
+    );
     let first = "by: [], steps: [{condition: a, count: 3}, {condition: b}]";
     check(first, "a0 a1 a2 b11", "");
     check(first, "a0 a1 a2 a3 b11", "(a3 b11 from 1)");
@@ -109,25 +149,38 @@ fn earlier_time_counts_as_the_latest() {
 
 #[test]
 fn ancestors_are_tried_from_the_nearest() {
-    let steps =
-        "steps: [{condition: a, by: [proc.key]}, {condition: b, by: [proc.akey]}, {condition: c, by: [proc.pkey]}]";
+    let steps = "steps: [{condition: a, by: [proc.key]}, {condition: b, by: [proc.akey]}, {condition: c, by: [proc.pkey]}]";
     let mut engine = engine(&correlation(&format!("output: '%step1.proc.key', {steps}")));
     let mut send = |letter: &str, field: &str, value: Value| {
-        let alerts = evaluate(&mut engine, &json!({"evt.type": "execve", "proc.args": letter, field: value}));
-        alerts.iter().map(|alert| alert.field("step1.proc.key").unwrap().to_string()).collect::<String>()
+        let alerts = evaluate(
+            &mut engine,
+            &json!({"evt.type": "execve", "proc.args": letter, field: value}),
+        );
+        alerts
+            .iter()
+            .map(|alert| alert.field("step1.proc.key").unwrap().to_string())
+            .collect::<String>()
     };
     send("a", "proc.key", json!("grandparent"));
     send("a", "proc.key", json!("parent"));
     send("b", "proc.akey", json!(["self", "parent", "grandparent"]));
-    assert_eq!(["self", "grandparent", "parent"].map(|key| send("c", "proc.pkey", json!(key))), ["", "", "parent"]);
+    assert_eq!(
+        ["self", "grandparent", "parent"].map(|key| send("c", "proc.pkey", json!(key))),
+        ["", "", "parent"]
+    );
 }
 
 #[test]
 fn hits_without_their_key_are_counted() {
-    let mut engine = engine(&correlation("by: [fd.name], steps: [{condition: a}, {condition: b}]"));
+    let mut engine = engine(&correlation(
+        "by: [fd.name], steps: [{condition: a}, {condition: b}]",
+    ));
     assert_eq!(run(&mut engine, "a0 b1"), "");
     let (_, counters) = engine.take_correlation_counters().next().unwrap();
-    assert_eq!((counters.hits, counters.missing_key, counters.bytes), (2, 2, 0));
+    assert_eq!(
+        (counters.hits, counters.missing_key, counters.bytes),
+        (2, 2, 0)
+    );
 }
 
 #[test]
@@ -137,25 +190,48 @@ fn alert_has_the_fields_of_its_steps() {
     let long = json!({"evt.type": "execve", "proc.args": "a", "proc.cmdline": "é".repeat(300), "proc.pid": 1});
     evaluate(&mut engine, &long);
     let alert = evaluate(&mut engine, &event("b2")).remove(0);
-    assert_eq!(alert.field("step1.proc.cmdline"), Some(&FieldValue::Text("é".repeat(256).into())));
+    assert_eq!(
+        alert.field("step1.proc.cmdline"),
+        Some(&FieldValue::Text("é".repeat(256).into()))
+    );
     expect![[r#"{"hostname":"vm","output":"00:00:02.000000000: Warning first=, gone=<NA> n=2 last=b2","output_fields":{"correlation.count":2,"correlation.duration":2000000000,"correlation.steps":["1970-01-01T00:00:00.000Z execve by ","1970-01-01T00:00:02.000Z execve by b2"],"evt.time":2000000000,"proc.cmdline":"b2","step1.fd.name":null,"step1.proc.cmdline":""},"priority":"Warning","rule":"c","source":"syscall","tags":[],"time":"1970-01-01T00:00:02.000000000Z"}"#]].assert_eq(&alert.to_falco_json().replace("éé", ""));
 }
 
 #[test]
 fn steps_neither_hide_rules_nor_are_hidden() {
-    let rule = |name| format!("- {{rule: {name}, desc: d, condition: evt.type = execve, output: o, priority: INFO}}\n");
-    for text in [rule("r") + &correlation(A_B) + &rule("s"), correlation(A_B) + &rule("r") + &rule("s")] {
+    let rule = |name| {
+        format!(
+            "- {{rule: {name}, desc: d, condition: evt.type = execve, output: o, priority: INFO}}\n"
+        )
+    };
+    for text in [
+        rule("r") + &correlation(A_B) + &rule("s"),
+        correlation(A_B) + &rule("r") + &rule("s"),
+    ] {
         let mut engine = engine(&text);
-        let alerts = ["a0", "b1"].map(|word| evaluate(&mut engine, &event(word))).concat();
-        assert_eq!(alerts.iter().map(|alert| &*alert.rule).collect::<Vec<_>>(), ["r", "r", "c"]);
+        let alerts = ["a0", "b1"]
+            .map(|word| evaluate(&mut engine, &event(word)))
+            .concat();
+        assert_eq!(
+            alerts.iter().map(|alert| &*alert.rule).collect::<Vec<_>>(),
+            ["r", "r", "c"]
+        );
     }
 }
 
 #[test]
 fn exceptions_apply_to_the_last_step_or_without_an_order_to_all() {
     let exceptions = "exceptions: [{name: e, fields: proc.args, values: [ac, bc]}]";
-    check(&format!("{exceptions}, {A_B}"), "ac0 bc1 b2", "(ac0 b2 from 0)");
-    check(&format!("{exceptions}, ordered: false, {A_B}"), "ac0 b1 a2", "(a2 b1 from 1)");
+    check(
+        &format!("{exceptions}, {A_B}"),
+        "ac0 bc1 b2",
+        "(ac0 b2 from 0)",
+    );
+    check(
+        &format!("{exceptions}, ordered: false, {A_B}"),
+        "ac0 b1 a2",
+        "(a2 b1 from 1)",
+    );
 }
 
 #[test]
@@ -169,15 +245,26 @@ fn reload_keeps_the_state_unless_the_meaning_has_changed() {
         !run(&mut after, "b1").is_empty()
     };
     assert!(after(""));
-    assert!(after("- {rule: c, priority: ERROR, output: '%proc.pid', override: {priority: replace, output: append}}"));
-    assert!(!after("- {correlation: c, within: 9s, override: {within: replace}}"));
-    assert!(!after("- {correlation: c, output: '%step1.proc.pid', override: {output: append}}"));
-    assert!(!after("- {macro: a, condition: and proc.pid = 1, override: {condition: append}}"));
+    assert!(after(
+        "- {rule: c, priority: ERROR, output: '%proc.pid', override: {priority: replace, output: append}}"
+    ));
+    assert!(!after(
+        "- {correlation: c, within: 9s, override: {within: replace}}"
+    ));
+    assert!(!after(
+        "- {correlation: c, output: '%step1.proc.pid', override: {output: append}}"
+    ));
+    assert!(!after(
+        "- {macro: a, condition: and proc.pid = 1, override: {condition: append}}"
+    ));
 }
 
 #[test]
 fn flood_evicts_only_its_own_entries_and_says_so_once_a_minute() {
-    let options = LoadOptions { correlation_memory: 64 << 10, ..LoadOptions::default() };
+    let options = LoadOptions {
+        correlation_memory: 64 << 10,
+        ..LoadOptions::default()
+    };
     let mut engine = engine_with(&correlation(&format!("within: 1h, {A_B}")), options);
     let mut send = |letter: &str, container: &str, pid: u64, second: u64| {
         let event = json!({"evt.type": "execve", "proc.args": letter, "container.id": container, "proc.pid": pid,
@@ -185,17 +272,28 @@ fn flood_evicts_only_its_own_entries_and_says_so_once_a_minute() {
         evaluate(&mut engine, &event)
     };
     send("a", "quiet", 1, 0);
-    let reports: Vec<_> = (2..9_000).flat_map(|pid| send("a", "noisy", pid, pid / 100)).collect();
+    let reports: Vec<_> = (2..9_000)
+        .flat_map(|pid| send("a", "noisy", pid, pid / 100))
+        .collect();
     assert_eq!(reports.len(), 2);
     expect![[r#"{"hostname":"vm","output":"00:00:02.000000000: Error Correlation state full: 'c' forgets the oldest events of container noisy, and may miss a match. Find the cause of the flood, or raise rules.correlation_memory.","output_fields":{"correlation":"c","owner":"container noisy"},"priority":"Error","rule":"Correlation state full","source":"internal","tags":[],"time":"1970-01-01T00:00:02.000000000Z"}"#]].assert_eq(&reports[0].to_falco_json());
-    assert_eq!([1, 2, 8_999].map(|pid| send("b", "any", pid, 90).len()), [1, 0, 1]);
+    assert_eq!(
+        [1, 2, 8_999].map(|pid| send("b", "any", pid, 90).len()),
+        [1, 0, 1]
+    );
     let (_, counters) = engine.take_correlation_counters().next().unwrap();
-    assert!(counters.bytes <= 64 << 10 && counters.evicted > 8_500 && counters.expired == 0, "{counters:?}");
+    assert!(
+        counters.bytes <= 64 << 10 && counters.evicted > 8_500 && counters.expired == 0,
+        "{counters:?}"
+    );
 }
 
 #[test]
 fn expired_entries_make_room_without_an_alert() {
-    let options = LoadOptions { correlation_memory: 64 << 10, ..LoadOptions::default() };
+    let options = LoadOptions {
+        correlation_memory: 64 << 10,
+        ..LoadOptions::default()
+    };
     let mut engine = engine_with(&correlation(&format!("within: 50ms, {A_B}")), options);
     for pid in 0..5_000_u64 {
         let event = json!({"evt.type": "execve", "proc.args": "a", "proc.pid": pid, "evt.rawtime": pid * 1_000_000});
@@ -203,7 +301,10 @@ fn expired_entries_make_room_without_an_alert() {
     }
     evaluate(&mut engine, &event("c99"));
     let (_, counters) = engine.take_correlation_counters().next().unwrap();
-    assert_eq!((counters.expired, counters.evicted, counters.bytes), (5_000, 0, 0));
+    assert_eq!(
+        (counters.expired, counters.evicted, counters.bytes),
+        (5_000, 0, 0)
+    );
 }
 
 #[test]
@@ -212,9 +313,13 @@ fn examples_are_lists_of_events() {
         {fires: [[{repeat: 3, evt.type: execve, proc.args: a$n}], [{repeat: 2, evt.type: execve, proc.args: a$n}]],
          quiet: [[{repeat: 3, evt.type: execve, proc.args: a}], [{repeat: 3, after: 6s, evt.type: execve, proc.args: a$n}],
                  [{repeat: 3, after: 5s, evt.type: execve, proc.args: a$n}]]}";
-    let keys = format!("by: [], steps: [{{condition: a, count: 3, distinct: [proc.args]}}], {examples}");
+    let keys =
+        format!("by: [], steps: [{{condition: a, count: 3, distinct: [proc.args]}}], {examples}");
     let (run, failures) = engine(&correlation(&keys)).check_examples();
-    let failures: Vec<_> = failures.iter().map(|failure| (failure.list, failure.number)).collect();
+    let failures: Vec<_> = failures
+        .iter()
+        .map(|failure| (failure.list, failure.number))
+        .collect();
     assert_eq!((run, failures), (5, vec![("fires", 2), ("quiet", 3)]));
 }
 
@@ -222,9 +327,21 @@ fn examples_are_lists_of_events() {
 fn check_errors(texts: &[String], expected: &Expect) {
     let describe = |text: &String| {
         let (report, lints) = RuleSet::check(&files(text), &LoadOptions::default());
-        let error = report.errors().chain(&lints).next().unwrap_or_else(|| panic!("{text}"));
-        let at: String = text[error.locations.last().unwrap().position.offset..].chars().take(16).collect();
-        format!("{} | {} | {}\n", at.trim_end().replace('\n', " "), error.message, error.hint.as_deref().unwrap_or("-"))
+        let error = report
+            .errors()
+            .chain(&lints)
+            .next()
+            .unwrap_or_else(|| panic!("{text}"));
+        let at: String = text[error.locations.last().unwrap().position.offset..]
+            .chars()
+            .take(16)
+            .collect();
+        format!(
+            "{} | {} | {}\n",
+            at.trim_end().replace('\n', " "),
+            error.message,
+            error.hint.as_deref().unwrap_or("-")
+        )
     };
     expected.assert_eq(&texts.iter().map(describe).collect::<String>());
 }
@@ -264,7 +381,10 @@ fn mistakes_have_a_position_and_a_hint() {
         "- {correlation: c, within: 1s}",
         "- {rule: r, desc: d, condition: a, output: '%correlation.count', priority: INFO}",
     ];
-    let texts = keys.map(correlation).into_iter().chain(changes.map(|change| correlation(A_B) + change));
+    let texts = keys
+        .map(correlation)
+        .into_iter()
+        .chain(changes.map(|change| correlation(A_B) + change));
     check_errors(
         &texts.collect::<Vec<_>>(),
         &expect![[r#"
@@ -303,7 +423,9 @@ fn mistakes_have_a_position_and_a_hint() {
 
 #[test]
 fn sequences_have_the_alerts_of_eql() {
-    let Some(directory) = directory("correlation") else { return };
+    let Some(directory) = directory("correlation") else {
+        return;
+    };
     let cases = std::fs::read_to_string(directory.join("eql-sequences.jsonl")).unwrap();
     let mut alerts = 0;
     for line in cases.lines() {
@@ -316,10 +438,18 @@ fn sequences_have_the_alerts_of_eql() {
             }
             written
         });
-        let keys = format!("within: {}s, output: '%step1.evt.num', steps: {}", case["within"], Value::from_iter(steps));
+        let keys = format!(
+            "within: {}s, output: '%step1.evt.num', steps: {}",
+            case["within"],
+            Value::from_iter(steps)
+        );
         let mut engine = engine(&correlation(&keys));
         let events = case["events"].as_array().unwrap();
-        let second = |index: &Value| events[usize::try_from(index.as_u64().unwrap()).unwrap()][0].as_u64().unwrap();
+        let second = |index: &Value| {
+            events[usize::try_from(index.as_u64().unwrap()).unwrap()][0]
+                .as_u64()
+                .unwrap()
+        };
         // With a count, only the time of the first event is known.
         let is_counted = case["count"] != 1;
         let mut found = Vec::new();
@@ -328,11 +458,24 @@ fn sequences_have_the_alerts_of_eql() {
                 "proc.args": event[1], "proc.pid": event[2], "proc.ppid": event[3]});
             for alert in evaluate(&mut engine, &event) {
                 let started = (alert.time.0 - number(&alert, "correlation.duration")) / SECOND;
-                found.push(json!([if is_counted { started } else { number(&alert, "step1.evt.num") }, index]));
+                found.push(json!([
+                    if is_counted {
+                        started
+                    } else {
+                        number(&alert, "step1.evt.num")
+                    },
+                    index
+                ]));
             }
         }
         let expected = case["alerts"].as_array().unwrap().iter();
-        let expected = expected.map(|it| if is_counted { json!([second(&it[0]), it[1]]) } else { it.clone() });
+        let expected = expected.map(|it| {
+            if is_counted {
+                json!([second(&it[0]), it[1]])
+            } else {
+                it.clone()
+            }
+        });
         assert_eq!(found, expected.collect::<Vec<_>>(), "{line}");
         alerts += found.len();
     }

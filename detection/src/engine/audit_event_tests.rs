@@ -29,8 +29,17 @@ const RULES: &str = "
 ";
 
 fn engine(matching: Matching) -> Engine {
-    let files = [RuleFile { name: "rules.yaml".into(), text: RULES.into() }];
-    let (rules, report) = RuleSet::load(&files, &LoadOptions { matching, ..LoadOptions::default() });
+    let files = [RuleFile {
+        name: "rules.yaml".into(),
+        text: RULES.into(),
+    }];
+    let (rules, report) = RuleSet::load(
+        &files,
+        &LoadOptions {
+            matching,
+            ..LoadOptions::default()
+        },
+    );
     assert!(report.is_ok(), "{report}");
     Engine::new(rules, context())
 }
@@ -40,18 +49,33 @@ fn pod() -> AuditEvent {
         "auditID": "1", "verb": "create", "responseObject": {"metadata": {"name": "web"}},
         "requestObject": {"spec": {"containers": [{"image": "nginx", "securityContext": {"privileged": true}}]}},
     });
-    AuditEvent { number: 1, time: Timestamp(1_000_000_000), value }
+    AuditEvent {
+        number: 1,
+        time: Timestamp(1_000_000_000),
+        value,
+    }
 }
 
 #[test]
 fn audit_events_are_evaluated_only_against_rules_of_their_source() {
     let mut alerts = Vec::new();
     engine(Matching::First).evaluate_audit_event(&pod(), pod().time, &mut alerts);
-    let [alert] = alerts.as_slice() else { panic!("{alerts:?}") };
-    assert_eq!(&*alert.output, "00:00:01.000000000: Warning pod=web images=(nginx) missing=<NA>");
+    let [alert] = alerts.as_slice() else {
+        panic!("{alerts:?}")
+    };
+    assert_eq!(
+        &*alert.output,
+        "00:00:01.000000000: Warning pod=web images=(nginx) missing=<NA>"
+    );
     assert_eq!((&*alert.source, &*alert.hostname), ("k8s_audit", "vm"));
-    assert_eq!(alert.field("evt.time"), Some(&FieldValue::Unsigned(1_000_000_000)));
-    assert_eq!(alert.field("ka.target.subresource"), Some(&FieldValue::Missing));
+    assert_eq!(
+        alert.field("evt.time"),
+        Some(&FieldValue::Unsigned(1_000_000_000))
+    );
+    assert_eq!(
+        alert.field("ka.target.subresource"),
+        Some(&FieldValue::Missing)
+    );
 }
 
 #[test]
@@ -76,12 +100,21 @@ fn event_from_the_future_does_not_stop_the_clock_of_correlations() {
     const SECOND: u64 = 1_000_000_000;
     let text = "- {correlation: c, desc: d, output: o, priority: INFO, source: k8s_audit, within: 10s, by: [],
         steps: [{condition: ka.verb = create, count: 2}]}";
-    let (rules, _) = RuleSet::load(&[RuleFile { name: "c.yaml".into(), text: text.into() }], &LoadOptions::default());
+    let (rules, _) = RuleSet::load(
+        &[RuleFile {
+            name: "c.yaml".into(),
+            text: text.into(),
+        }],
+        &LoadOptions::default(),
+    );
     let mut engine = Engine::new(rules, context());
     let alerts = [(1_000_000, 0), (20, 20), (40, 40), (41, 41)].map(|(time, now)| {
         let mut alerts = Vec::new();
         engine.evaluate_audit_event(
-            &AuditEvent { time: Timestamp(time * SECOND), ..pod() },
+            &AuditEvent {
+                time: Timestamp(time * SECOND),
+                ..pod()
+            },
             Timestamp(now * SECOND),
             &mut alerts,
         );

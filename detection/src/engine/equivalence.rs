@@ -16,21 +16,47 @@ const KINDS: [&str; 4] = ["openat", "open", "execve", "connect"];
 const TEXTS: [(&str, [&str; 6]); 5] = [
     ("proc.name", ["cat", "bash", "sh", "nginx", "ba", "c"]),
     ("proc.pname", ["cat", "bash", "sh", "nginx", "ba", "c"]),
-    ("fd.name", ["/etc/shadow", "/etc", "/e", "/tmp/x", "/etc/passwd", "x"]),
-    ("proc.cmdline", ["cat /etc/shadow", "bash -c x", "/etc", "-c", "sh", "x"]),
+    (
+        "fd.name",
+        ["/etc/shadow", "/etc", "/e", "/tmp/x", "/etc/passwd", "x"],
+    ),
+    (
+        "proc.cmdline",
+        ["cat /etc/shadow", "bash -c x", "/etc", "-c", "sh", "x"],
+    ),
     ("proc.aname", ["cat", "bash", "sh", "nginx", "init", "c"]),
 ];
 
 fn constant() -> impl Strategy<Value = (String, Vec<String>)> {
     (0..TEXTS.len(), prop::collection::vec(0..6_usize, 1..5)).prop_map(|(field, picks)| {
         let (name, values) = TEXTS[field];
-        (name.to_owned(), picks.into_iter().map(|pick| values[pick].to_owned()).collect())
+        (
+            name.to_owned(),
+            picks
+                .into_iter()
+                .map(|pick| values[pick].to_owned())
+                .collect(),
+        )
     })
 }
 
 fn check() -> impl Strategy<Value = String> {
-    let single = prop::sample::select(vec!["=", "!=", "startswith", "endswith", "contains", "icontains", "glob"]);
-    let several = prop::sample::select(vec!["in", "pmatch", "startswith anyof", "contains oneof", "= allof"]);
+    let single = prop::sample::select(vec![
+        "=",
+        "!=",
+        "startswith",
+        "endswith",
+        "contains",
+        "icontains",
+        "glob",
+    ]);
+    let several = prop::sample::select(vec![
+        "in",
+        "pmatch",
+        "startswith anyof",
+        "contains oneof",
+        "= allof",
+    ]);
     prop_oneof![
         6 => (constant(), single).prop_map(|((name, values), operator)| format!("{name} {operator} \"{}\"", values[0])),
         4 => (constant(), several).prop_map(|((name, values), operator)| {
@@ -50,8 +76,10 @@ fn check() -> impl Strategy<Value = String> {
 fn condition() -> impl Strategy<Value = String> {
     check().prop_recursive(4, 24, 4, |inner| {
         prop_oneof![
-            prop::collection::vec(inner.clone(), 2..4).prop_map(|parts| format!("({})", parts.join(" and "))),
-            prop::collection::vec(inner.clone(), 2..4).prop_map(|parts| format!("({})", parts.join(" or "))),
+            prop::collection::vec(inner.clone(), 2..4)
+                .prop_map(|parts| format!("({})", parts.join(" and "))),
+            prop::collection::vec(inner.clone(), 2..4)
+                .prop_map(|parts| format!("({})", parts.join(" or "))),
             inner.prop_map(|part| format!("not ({part})")),
         ]
     })
@@ -63,32 +91,53 @@ fn rule() -> impl Strategy<Value = String> {
 }
 
 fn event() -> impl Strategy<Value = FieldMap> {
-    let text = |values: [&'static str; 6]| prop::option::weighted(0.85, prop::sample::select(values.to_vec()));
+    let text = |values: [&'static str; 6]| {
+        prop::option::weighted(0.85, prop::sample::select(values.to_vec()))
+    };
     let texts = TEXTS.map(|(_, values)| text(values));
     let kind = prop::option::weighted(0.9, prop::sample::select(KINDS.to_vec()));
-    (kind, texts, prop::option::of(-1..2_i64), any::<bool>()).prop_map(|(kind, texts, number, writes)| {
-        let mut map = serde_json::Map::new();
-        for ((name, values), text) in TEXTS.iter().zip(texts) {
-            let Some(text) = text else { continue };
-            // A field with several values: conditions test each ancestor.
-            let value = if *name == "proc.aname" { serde_json::json!([values[4], text]) } else { text.into() };
-            map.insert((*name).to_owned(), value);
-        }
-        map.extend(kind.map(|kind| ("evt.type".to_owned(), kind.into())));
-        map.extend(number.map(|number| ("fd.num".to_owned(), number.into())));
-        map.insert("evt.is_open_write".to_owned(), writes.into());
-        FieldMap::from_json(&map).expect("every field is known")
-    })
+    (kind, texts, prop::option::of(-1..2_i64), any::<bool>()).prop_map(
+        |(kind, texts, number, writes)| {
+            let mut map = serde_json::Map::new();
+            for ((name, values), text) in TEXTS.iter().zip(texts) {
+                let Some(text) = text else { continue };
+                // A field with several values: conditions test each ancestor.
+                let value = if *name == "proc.aname" {
+                    serde_json::json!([values[4], text])
+                } else {
+                    text.into()
+                };
+                map.insert((*name).to_owned(), value);
+            }
+            map.extend(kind.map(|kind| ("evt.type".to_owned(), kind.into())));
+            map.extend(number.map(|number| ("fd.num".to_owned(), number.into())));
+            map.insert("evt.is_open_write".to_owned(), writes.into());
+            FieldMap::from_json(&map).expect("every field is known")
+        },
+    )
 }
 
 fn load(conditions: &[String], matching: Matching) -> RuleSet {
     let mut text = String::new();
     for (number, condition) in conditions.iter().enumerate() {
-        writeln!(text, "- {{rule: r{number}, desc: x, priority: INFO, output: x, condition: '{condition}'}}")
-            .expect("writing to a string does not fail");
+        writeln!(
+            text,
+            "- {{rule: r{number}, desc: x, priority: INFO, output: x, condition: '{condition}'}}"
+        )
+        .expect("writing to a string does not fail");
     }
-    let options = LoadOptions { matching, append_output: false, ..LoadOptions::default() };
-    let (rules, report) = RuleSet::load(&[RuleFile { name: "generated".into(), text }], &options);
+    let options = LoadOptions {
+        matching,
+        append_output: false,
+        ..LoadOptions::default()
+    };
+    let (rules, report) = RuleSet::load(
+        &[RuleFile {
+            name: "generated".into(),
+            text,
+        }],
+        &options,
+    );
     assert!(report.is_ok(), "{report}");
     rules
 }
@@ -106,10 +155,20 @@ fn fired(rules: &RuleSet, events: &[FieldMap]) -> Vec<Vec<String>> {
 }
 
 fn expected(rules: &RuleSet, event: &FieldMap) -> Vec<String> {
-    let candidates = rules.rules().iter().filter(|rule| event.kind().is_none_or(|kind| rule.kinds.contains(kind)));
+    let candidates = rules
+        .rules()
+        .iter()
+        .filter(|rule| event.kind().is_none_or(|kind| rule.kinds.contains(kind)));
     let matching = candidates.filter(|rule| rules.plan().holds(rule.conditions[0].root, event));
-    let limit = if rules.matching() == Matching::First { 1 } else { usize::MAX };
-    matching.take(limit).map(|rule| rule.name.to_string()).collect()
+    let limit = if rules.matching() == Matching::First {
+        1
+    } else {
+        usize::MAX
+    };
+    matching
+        .take(limit)
+        .map(|rule| rule.name.to_string())
+        .collect()
 }
 
 proptest! {

@@ -62,7 +62,10 @@ impl Engine {
         let rules_by_event = with_deep_stack(|| RulesByEvent::new(&rules, true));
         let counters = vec![RuleCounter::default(); rules.rules().len()];
         let scratch = Scratch::default();
-        let context = Arc::new(OutputContext { static_fields: rules.static_fields(), ..context });
+        let context = Arc::new(OutputContext {
+            static_fields: rules.static_fields(),
+            ..context
+        });
         let (correlator, rules) = (correlate::correlator(&rules, |_| true), Arc::new(rules));
         Self {
             rules,
@@ -111,7 +114,14 @@ impl Engine {
         if self.evaluated >= self.reorder_at {
             self.reorder();
         }
-        let Self { rules, context, rules_by_event, counters, scratch, .. } = self;
+        let Self {
+            rules,
+            context,
+            rules_by_event,
+            counters,
+            scratch,
+            ..
+        } = self;
         let view = EventView::new(event, context);
         let mut round = Round::new(rules, context, rules_by_event, counters, scratch, &view);
         if round.group.entries.is_empty() {
@@ -122,15 +132,25 @@ impl Engine {
         for (name, alias) in (1..).zip(view.aliases()) {
             round.evaluate(&alias, name, alerts);
         }
-        alerts[earlier..].iter_mut().for_each(|alert| add_context(alert, event));
-        scratch.hits.sort_unstable_by_key(|hit| (hit.rule, hit.step));
+        alerts[earlier..]
+            .iter_mut()
+            .for_each(|alert| add_context(alert, event));
+        scratch
+            .hits
+            .sort_unstable_by_key(|hit| (hit.rule, hit.step));
         &scratch.hits
     }
 
     /// Evaluates the next Kubernetes audit event and appends the alerts. For correlations, its time is at most `now`: one
     /// event from the future would stop their clock.
-    pub fn evaluate_audit_event(&mut self, event: &AuditEvent, now: Timestamp, alerts: &mut Vec<Alert>) {
-        self.correlator.advance(EventSource::KubernetesAudit, event.time.0.min(now.0));
+    pub fn evaluate_audit_event(
+        &mut self,
+        event: &AuditEvent,
+        now: Timestamp,
+        alerts: &mut Vec<Alert>,
+    ) {
+        self.correlator
+            .advance(EventSource::KubernetesAudit, event.time.0.min(now.0));
         let context = Arc::clone(&self.context);
         self.evaluate_in_order(&AuditEventView::new(event, &context), alerts);
     }
@@ -138,14 +158,27 @@ impl Engine {
     /// Evaluates the next field map and appends the alerts.
     pub fn evaluate_fields(&mut self, fields: &FieldMap, alerts: &mut Vec<Alert>) {
         let is_audit = fields.kind() == Some(EventSource::audit_kind());
-        let source = if is_audit { EventSource::KubernetesAudit } else { EventSource::Syscall };
+        let source = if is_audit {
+            EventSource::KubernetesAudit
+        } else {
+            EventSource::Syscall
+        };
         self.correlator.advance(source, fields.time().0);
         self.evaluate_in_order(fields, alerts);
     }
 
     fn evaluate_in_order<F: Fields>(&mut self, fields: &F, alerts: &mut Vec<Alert>) {
-        let Self { rules, context, rules_by_event, counters, correlator, scratch, .. } = self;
-        Round::new(rules, context, rules_by_event, counters, scratch, fields).evaluate(fields, 0, alerts);
+        let Self {
+            rules,
+            context,
+            rules_by_event,
+            counters,
+            correlator,
+            scratch,
+            ..
+        } = self;
+        Round::new(rules, context, rules_by_event, counters, scratch, fields)
+            .evaluate(fields, 0, alerts);
         let names = std::slice::from_ref(fields);
         let found = correlator.correlate(&scratch.hits, names);
         alerts.extend(correlate::alerts(found, names, rules, context, counters));
@@ -154,25 +187,33 @@ impl Engine {
     /// Reorders tests by cost and selectivity, measured with the events so far.
     fn reorder(&mut self) {
         self.rules_by_event.program.reorder(&mut self.scratch.memo);
-        self.reorder_at = self.evaluated + self.evaluated.clamp(REORDER_EVENTS_MIN, REORDER_EVENTS_MAX);
+        self.reorder_at =
+            self.evaluated + self.evaluated.clamp(REORDER_EVENTS_MIN, REORDER_EVENTS_MAX);
     }
 
     /// Returns whether the event matches the rule at this index of [`RuleSet::rules`], or a step of it. Does not change the
     /// counters; used to measure the cost of single rules.
     pub fn would_fire(&mut self, rule: usize, event: &Event) -> bool {
         let entries = &self.rules_by_event.group(Some(event.kind)).entries;
-        let mut entries =
-            entries[entries.partition_point(|it| it.rule < rule)..].iter().take_while(|it| it.rule == rule);
+        let mut entries = entries[entries.partition_point(|it| it.rule < rule)..]
+            .iter()
+            .take_while(|it| it.rule == rule);
         let program = &self.rules_by_event.program;
         let memo = &mut self.scratch.memo;
         let view = EventView::new(event, &self.context);
-        entries.any(|Entry { condition, reads_name, .. }| {
-            let mut holds = |view: EventView<'_>| {
-                memo.begin(program);
-                program.holds(*condition, &view, memo)
-            };
-            holds(view) || *reads_name && view.aliases().any(holds)
-        })
+        entries.any(
+            |Entry {
+                 condition,
+                 reads_name,
+                 ..
+             }| {
+                let mut holds = |view: EventView<'_>| {
+                    memo.begin(program);
+                    program.holds(*condition, &view, memo)
+                };
+                holds(view) || *reads_name && view.aliases().any(holds)
+            },
+        )
     }
 
     /// Runs the examples of all enabled rules, each for its own rule only. Returns the number of examples and the
@@ -180,30 +221,61 @@ impl Engine {
     pub fn check_examples(&mut self) -> (usize, Vec<ExampleFailure>) {
         let mut run = 0;
         let mut failures = Vec::new();
-        let Self { rules, rules_by_event, scratch: Scratch { memo, candidates, .. }, .. } = self;
+        let Self {
+            rules,
+            rules_by_event,
+            scratch: Scratch {
+                memo, candidates, ..
+            },
+            ..
+        } = self;
         let mut fires = |rule: usize, example: &Example| {
             let mut correlator = correlate::correlator(rules, |index| index == rule);
             example.events().any(|event| {
                 memo.begin(&rules_by_event.program);
-                let found = rules_by_event.group(event.kind()).candidates(&event, candidates);
-                let found =
-                    found.filter(|it| it.rule == rule && rules_by_event.program.holds(it.condition, &event, memo));
-                let hits: Option<Vec<_>> = found.map(|entry| Some(Hit { rule, step: entry.step?, name: 0 })).collect();
-                EventSource::ALL.into_iter().for_each(|source| correlator.advance(source, event.time().0));
+                let found = rules_by_event
+                    .group(event.kind())
+                    .candidates(&event, candidates);
+                let found = found.filter(|it| {
+                    it.rule == rule && rules_by_event.program.holds(it.condition, &event, memo)
+                });
+                let hits: Option<Vec<_>> = found
+                    .map(|entry| {
+                        Some(Hit {
+                            rule,
+                            step: entry.step?,
+                            name: 0,
+                        })
+                    })
+                    .collect();
+                EventSource::ALL
+                    .into_iter()
+                    .for_each(|source| correlator.advance(source, event.time().0));
                 // An entry without a step is the condition of a rule.
                 hits.is_none_or(|hits| !correlator.correlate(&hits, &[event]).0.is_empty())
             })
         };
-        for (place, rule) in rules.rules().iter().enumerate().filter(|(_, rule)| rule.enabled) {
-            for (list, examples, expected) in
-                [("fires", &rule.examples.fires, true), ("quiet", &rule.examples.quiet, false)]
-            {
+        for (place, rule) in rules
+            .rules()
+            .iter()
+            .enumerate()
+            .filter(|(_, rule)| rule.enabled)
+        {
+            for (list, examples, expected) in [
+                ("fires", &rule.examples.fires, true),
+                ("quiet", &rule.examples.quiet, false),
+            ] {
                 for (index, example) in examples.iter().enumerate() {
                     run += 1;
                     if fires(place, example) != expected {
                         let position = rule.position.clone();
                         let rule = rule.name.clone();
-                        failures.push(ExampleFailure { rule, list, number: index + 1, position });
+                        failures.push(ExampleFailure {
+                            rule,
+                            list,
+                            number: index + 1,
+                            position,
+                        });
                     }
                 }
             }
@@ -255,7 +327,12 @@ impl<'a> Round<'a> {
     /// Evaluates the event with one name of its file. With other names, only rules that use names can have a different
     /// result.
     fn evaluate<F: Fields>(&mut self, fields: &F, name: usize, alerts: &mut Vec<Alert>) {
-        let Scratch { memo, candidates, fired, hits } = &mut *self.scratch;
+        let Scratch {
+            memo,
+            candidates,
+            fired,
+            hits,
+        } = &mut *self.scratch;
         memo.begin(self.program);
         let mut is_decided = false;
         for entry in self.group.candidates(fields, candidates) {
@@ -264,13 +341,25 @@ impl<'a> Round<'a> {
                 continue;
             }
             match entry.step {
-                Some(step) if hits.iter().any(|hit| (hit.rule, hit.step) == (entry.rule, step)) => {}
-                Some(step) => hits.push(Hit { rule: entry.rule, step, name }),
+                Some(step)
+                    if hits
+                        .iter()
+                        .any(|hit| (hit.rule, hit.step) == (entry.rule, step)) => {}
+                Some(step) => hits.push(Hit {
+                    rule: entry.rule,
+                    step,
+                    name,
+                }),
                 None if fired.contains(&entry.rule) => {}
                 None => {
                     fired.push(entry.rule);
                     self.counters[entry.rule].matches += 1;
-                    alerts.push(alert(&self.rules.rules()[entry.rule], fields, Vec::new(), self.context));
+                    alerts.push(alert(
+                        &self.rules.rules()[entry.rule],
+                        fields,
+                        Vec::new(),
+                        self.context,
+                    ));
                 }
             }
             is_decided |= !entry.is_independent && self.rules.matching() == Matching::First;
@@ -285,28 +374,58 @@ fn add_context(alert: &mut Alert, event: &Event) {
     alert.processes[0].origin = Some(event.origin().into());
     let mut add = |id: FieldId, value| {
         let name = id.field().name;
-        if let Err(place) = alert.fields.binary_search_by(|(known, _)| (**known).cmp(name)) {
+        if let Err(place) = alert
+            .fields
+            .binary_search_by(|(known, _)| (**known).cmp(name))
+        {
             alert.fields.insert(place, (name.into(), value));
         }
     };
-    if event.context.is_incomplete || event.context.host.as_ref().is_some_and(|host| host.has_timed_out(event)) {
+    if event.context.is_incomplete
+        || event
+            .context
+            .host
+            .as_ref()
+            .is_some_and(|host| host.has_timed_out(event))
+    {
         add(FieldId::EvtIsIncomplete, FieldValue::Bool(true));
     }
-    let mut objects = event.process.container.iter().flat_map(|container| &*container.pod_objects);
+    let mut objects = event
+        .process
+        .container
+        .iter()
+        .flat_map(|container| &*container.pod_objects);
     if let Some(workload) = objects.find(|object| object.is_workload) {
-        add(FieldId::K8smetaWorkloadKind, FieldValue::Text(workload.kind.clone()));
-        add(FieldId::K8smetaWorkloadName, FieldValue::Text(workload.name.clone()));
+        add(
+            FieldId::K8smetaWorkloadKind,
+            FieldValue::Text(workload.kind.clone()),
+        );
+        add(
+            FieldId::K8smetaWorkloadName,
+            FieldValue::Text(workload.name.clone()),
+        );
     }
 }
 
 /// `values` are those that the event does not have.
-fn alert<F: Fields>(rule: &Rule, fields: &F, mut values: Vec<(Text, FieldValue)>, context: &OutputContext) -> Alert {
+fn alert<F: Fields>(
+    rule: &Rule,
+    fields: &F,
+    mut values: Vec<(Text, FieldValue)>,
+    context: &OutputContext,
+) -> Alert {
     let time = fields.time();
     values.extend_from_slice(&rule.constants);
-    let rendered = rule.format().render_with(fields, &values).expect("formats of rules accept missing fields");
+    let rendered = rule
+        .format()
+        .render_with(fields, &values)
+        .expect("formats of rules accept missing fields");
     values.extend(rendered.fields);
     values.extend(rule.added_values(fields));
-    values.push((Text::from(context.time_format.field()), FieldValue::Unsigned(time.0)));
+    values.push((
+        Text::from(context.time_format.field()),
+        FieldValue::Unsigned(time.0),
+    ));
     values.sort_by(|left, right| left.0.cmp(&right.0));
     values.dedup_by(|later, earlier| later.0 == earlier.0);
     Alert {
@@ -315,7 +434,13 @@ fn alert<F: Fields>(rule: &Rule, fields: &F, mut values: Vec<(Text, FieldValue)>
         priority: rule.priority,
         source: rule.source.clone(),
         hostname: context.hostname.clone(),
-        output: format!("{}: {} {}", context.stamp(time), rule.priority.name(), rendered.text).into(),
+        output: format!(
+            "{}: {} {}",
+            context.stamp(time),
+            rule.priority.name(),
+            rendered.text
+        )
+        .into(),
         fields: values,
         tags: rule.tags.clone(),
         processes: Vec::new(),

@@ -18,7 +18,10 @@ pub(crate) fn context() -> OutputContext {
 }
 
 fn engine(yaml: &str, options: &LoadOptions) -> Engine {
-    let files = [RuleFile { name: "rules.yaml".into(), text: yaml.into() }];
+    let files = [RuleFile {
+        name: "rules.yaml".into(),
+        text: yaml.into(),
+    }];
     let (rules, report) = RuleSet::load(&files, options);
     assert!(report.is_ok(), "{report}");
     Engine::new(rules, context())
@@ -27,7 +30,10 @@ fn engine(yaml: &str, options: &LoadOptions) -> Engine {
 /// Evaluates events, one JSON object per line, and checks the output lines of the alerts.
 #[track_caller]
 fn check_rule(yaml: &str, events: &str, expected: Expect) {
-    let options = LoadOptions { append_output: false, ..LoadOptions::default() };
+    let options = LoadOptions {
+        append_output: false,
+        ..LoadOptions::default()
+    };
     let mut engine = engine(yaml, &options);
     let mut alerts = Vec::new();
     for line in events.lines().filter(|line| !line.trim().is_empty()) {
@@ -37,21 +43,42 @@ fn check_rule(yaml: &str, events: &str, expected: Expect) {
 }
 
 fn lines(alerts: &[Alert]) -> String {
-    alerts.iter().map(|alert| format!("{}\n", alert.output)).collect()
+    alerts
+        .iter()
+        .map(|alert| format!("{}\n", alert.output))
+        .collect()
 }
 
 /// Returns an engine with the enabled official rules of Falco.
 fn official(matching: Matching) -> Option<Engine> {
     let folder = directory("rules")?;
-    let files = ["falco_rules.yaml", "falco-incubating_rules.yaml", "falco-sandbox_rules.yaml"]
-        .map(|name| RuleFile { name: name.to_owned(), text: std::fs::read_to_string(folder.join(name)).unwrap() });
-    let (rules, report) = RuleSet::load(&files, &LoadOptions { matching, ..LoadOptions::default() });
+    let files = [
+        "falco_rules.yaml",
+        "falco-incubating_rules.yaml",
+        "falco-sandbox_rules.yaml",
+    ]
+    .map(|name| RuleFile {
+        name: name.to_owned(),
+        text: std::fs::read_to_string(folder.join(name)).unwrap(),
+    });
+    let (rules, report) = RuleSet::load(
+        &files,
+        &LoadOptions {
+            matching,
+            ..LoadOptions::default()
+        },
+    );
     assert!(report.is_ok(), "{report}");
     Some(Engine::new(rules, context()))
 }
 
 fn root() -> Arc<User> {
-    Arc::new(User { id: 0, name: "root".into(), home: "/root".into(), shell: "/bin/bash".into() })
+    Arc::new(User {
+        id: 0,
+        name: "root".into(),
+        home: "/root".into(),
+        shell: "/bin/bash".into(),
+    })
 }
 
 fn process(name: &str, exe_path: &str, arguments: &[&str]) -> Process {
@@ -67,7 +94,10 @@ fn process(name: &str, exe_path: &str, arguments: &[&str]) -> Process {
         name: name.into(),
         exe: name.into(),
         exe_path: exe_path.into(),
-        arguments: arguments.iter().map(|argument| Text::from(*argument)).collect(),
+        arguments: arguments
+            .iter()
+            .map(|argument| Text::from(*argument))
+            .collect(),
         arguments_text: arguments_text.into(),
         command_line: command_line.trim_end().into(),
         cwd: "/root/".into(),
@@ -78,7 +108,10 @@ fn process(name: &str, exe_path: &str, arguments: &[&str]) -> Process {
 }
 
 fn lineage(names: &[&str]) -> Arc<[Arc<Process>]> {
-    names.iter().map(|name| Arc::new(process(name, "/usr/bin/bash", &[]))).collect()
+    names
+        .iter()
+        .map(|name| Arc::new(process(name, "/usr/bin/bash", &[])))
+        .collect()
 }
 
 fn parameter(name: &'static str, value: ParameterValue) -> Parameter {
@@ -120,9 +153,20 @@ fn open(process: Process, parents: &[&str], path: &str, aliases: &[&str]) -> Eve
     let parameters = [
         parameter(
             "fd",
-            ParameterValue::Fd { number: 3, kind: fd.kind, protocol: L4Protocol::Unknown, name: path.clone() },
+            ParameterValue::Fd {
+                number: 3,
+                kind: fd.kind,
+                protocol: L4Protocol::Unknown,
+                name: path.clone(),
+            },
         ),
-        parameter("name", ParameterValue::Path { given: path, resolved: None }),
+        parameter(
+            "name",
+            ParameterValue::Path {
+                given: path,
+                resolved: None,
+            },
+        ),
         parameter("flags", ParameterValue::Flags(flags, FILE_FLAGS)),
     ];
     let result = Some(3);
@@ -190,39 +234,76 @@ fn only_the_first_matching_rule_causes_an_alert() {
 
 #[test]
 fn all_rules_cause_alerts_with_matching_all() {
-    let options = LoadOptions { matching: Matching::All, append_output: false, ..LoadOptions::default() };
+    let options = LoadOptions {
+        matching: Matching::All,
+        append_output: false,
+        ..LoadOptions::default()
+    };
     let mut engine = engine(ORDERED, &options);
     let mut alerts = Vec::new();
-    engine.evaluate_fields(&FieldMap::parse(r#"{"evt.type":"openat","fd.name":"/etc/shadow"}"#).unwrap(), &mut alerts);
+    engine.evaluate_fields(
+        &FieldMap::parse(r#"{"evt.type":"openat","fd.name":"/etc/shadow"}"#).unwrap(),
+        &mut alerts,
+    );
     expect![[r#"
         00:00:00.000000000: Debug first /etc/shadow
         00:00:00.000000000: Emergency second /etc/shadow
     "#]]
     .assert_eq(&lines(&alerts));
-    assert_eq!(engine.counters().iter().map(|counter| counter.matches).collect::<Vec<_>>(), [1, 1]);
+    assert_eq!(
+        engine
+            .counters()
+            .iter()
+            .map(|counter| counter.matches)
+            .collect::<Vec<_>>(),
+        [1, 1]
+    );
 }
 
 #[test]
 fn output_for_a_file_read_is_identical_to_falco() {
-    let Some(mut engine) = official(Matching::First) else { return };
+    let Some(mut engine) = official(Matching::First) else {
+        return;
+    };
     let cat = process("cat", "/usr/bin/cat", &["/etc/shadow"]);
     let mut alerts = Vec::new();
-    engine.evaluate(&open(cat, &["actions.sh", "bash", "bash", "bash"], "/etc/shadow", &[]), &mut alerts);
+    engine.evaluate(
+        &open(
+            cat,
+            &["actions.sh", "bash", "bash", "bash"],
+            "/etc/shadow",
+            &[],
+        ),
+        &mut alerts,
+    );
     let falco = r#"{"hostname":"vm","output":"10:33:53.419063181: Warning Sensitive file opened for reading by non-trusted program | file=/etc/shadow gparent=bash ggparent=bash gggparent=bash evt_type=openat user=root user_uid=0 user_loginuid=-1 process=cat proc_exepath=/usr/bin/cat parent=actions.sh command=cat /etc/shadow terminal=0 container_id=host container_name=host container_image_repository= container_image_tag= k8s_pod_name=<NA> k8s_ns_name=<NA>","output_fields":{"container.id":"host","container.image.repository":"","container.image.tag":"","container.name":"host","evt.time":1795430033419063181,"evt.type":"openat","fd.name":"/etc/shadow","k8s.ns.name":null,"k8s.pod.name":null,"proc.aname[2]":"bash","proc.aname[3]":"bash","proc.aname[4]":"bash","proc.cmdline":"cat /etc/shadow","proc.exepath":"/usr/bin/cat","proc.name":"cat","proc.pname":"actions.sh","proc.tty":0,"user.loginuid":-1,"user.name":"root","user.uid":0},"priority":"Warning","rule":"Read sensitive file untrusted","source":"syscall","tags":["T1555","container","filesystem","host","maturity_stable","mitre_credential_access"],"time":"2026-11-23T10:33:53.419063181Z"}"#;
-    assert_eq!(alerts.iter().map(Alert::to_falco_json).collect::<Vec<_>>(), [falco]);
+    assert_eq!(
+        alerts.iter().map(Alert::to_falco_json).collect::<Vec<_>>(),
+        [falco]
+    );
 }
 
 #[test]
 fn other_names_of_a_file_match_too() {
-    let Some(mut engine) = official(Matching::First) else { return };
+    let Some(mut engine) = official(Matching::First) else {
+        return;
+    };
     let cat = || process("cat", "/usr/bin/cat", &["/tmp/link"]);
     let mut alerts = Vec::new();
     engine.evaluate(&open(cat(), &["bash"], "/tmp/link", &[]), &mut alerts);
     assert!(alerts.is_empty());
-    engine.evaluate(&open(cat(), &["bash"], "/tmp/link", &["/etc/shadow"]), &mut alerts);
-    engine.evaluate(&open(cat(), &["bash"], "/etc/shadow", &["/etc/shadow-hardlink"]), &mut alerts);
-    let found: Vec<_> =
-        alerts.iter().map(|alert| (&*alert.rule, alert.field("fd.name").unwrap().to_string())).collect();
+    engine.evaluate(
+        &open(cat(), &["bash"], "/tmp/link", &["/etc/shadow"]),
+        &mut alerts,
+    );
+    engine.evaluate(
+        &open(cat(), &["bash"], "/etc/shadow", &["/etc/shadow-hardlink"]),
+        &mut alerts,
+    );
+    let found: Vec<_> = alerts
+        .iter()
+        .map(|alert| (&*alert.rule, alert.field("fd.name").unwrap().to_string()))
+        .collect();
     let shadow = ("Read sensitive file untrusted", "/etc/shadow".to_owned());
     assert_eq!(found, [shadow.clone(), shadow]);
 }
@@ -246,9 +327,23 @@ fn match_of_a_harmless_name_does_not_hide_other_names() {
   output: open
   priority: DEBUG
 ";
-    let mut engine = engine(yaml, &LoadOptions { append_output: false, ..LoadOptions::default() });
+    let mut engine = engine(
+        yaml,
+        &LoadOptions {
+            append_output: false,
+            ..LoadOptions::default()
+        },
+    );
     let mut alerts = Vec::new();
-    engine.evaluate(&open(process("cat", "/bin/cat", &[]), &[], "/tmp/x", &["/etc/shadow"]), &mut alerts);
+    engine.evaluate(
+        &open(
+            process("cat", "/bin/cat", &[]),
+            &[],
+            "/tmp/x",
+            &["/etc/shadow"],
+        ),
+        &mut alerts,
+    );
     expect![[r#"
         10:33:53.419063181: Debug temporary /tmp/x
         10:33:53.419063181: Critical shadow /etc/shadow arg=/etc/shadow
@@ -258,10 +353,14 @@ fn match_of_a_harmless_name_does_not_hide_other_names() {
 
 #[test]
 fn execve_output_contains_the_flags_of_the_executable() {
-    let Some(mut engine) = official(Matching::First) else { return };
+    let Some(mut engine) = official(Matching::First) else {
+        return;
+    };
     let find = process("find", "/usr/bin/find", &["/tmp/x-fb", "-name", "id_rsa"]);
     let mut event = event(kinds::EXECVE, find, &["actions.sh", "bash"]);
-    event.parameters.push(parameter("flags", ParameterValue::Flags(1, EXECVE_FLAGS)));
+    event
+        .parameters
+        .push(parameter("flags", ParameterValue::Flags(1, EXECVE_FLAGS)));
     let mut alerts = Vec::new();
     engine.evaluate(&event, &mut alerts);
     expect![[r#"
@@ -272,16 +371,33 @@ fn execve_output_contains_the_flags_of_the_executable() {
 
 #[test]
 fn output_for_a_packet_socket_in_a_container_is_identical_to_falco() {
-    let Some(mut engine) = official(Matching::First) else { return };
-    let container = Container { id: "48c79bbc242d".into(), ..Container::default() };
-    let process = Process { container: Some(Arc::new(container)), ..process("pkt", "/x/pkt", &[]) };
+    let Some(mut engine) = official(Matching::First) else {
+        return;
+    };
+    let container = Container {
+        id: "48c79bbc242d".into(),
+        ..Container::default()
+    };
+    let process = Process {
+        container: Some(Arc::new(container)),
+        ..process("pkt", "/x/pkt", &[])
+    };
     let mut event = event(kinds::SOCKET, process, &["actions.sh"]);
-    let fd = FileDescriptor { number: 3, kind: Some(FdKind::Unknown), ..FileDescriptor::default() };
+    let fd = FileDescriptor {
+        number: 3,
+        kind: Some(FdKind::Unknown),
+        ..FileDescriptor::default()
+    };
     event.result = Some(3);
     event.parameters = [
         parameter(
             "fd",
-            ParameterValue::Fd { number: 3, kind: fd.kind, protocol: L4Protocol::Unknown, name: "".into() },
+            ParameterValue::Fd {
+                number: 3,
+                kind: fd.kind,
+                protocol: L4Protocol::Unknown,
+                name: "".into(),
+            },
         ),
         parameter("domain", ParameterValue::Enum(17, SOCKET_FAMILIES)),
         parameter("type", ParameterValue::Unsigned(3)),
@@ -298,7 +414,12 @@ fn output_for_a_packet_socket_in_a_container_is_identical_to_falco() {
     "#]]
     .assert_eq(&lines(&alerts));
     let json = alerts[0].to_falco_json();
-    for part in [r#""fd.type":"<NA>""#, r#""fd.l4proto":"<NA>""#, r#""fd.name":"""#, r#""fd.lport":null"#] {
+    for part in [
+        r#""fd.type":"<NA>""#,
+        r#""fd.l4proto":"<NA>""#,
+        r#""fd.name":"""#,
+        r#""fd.lport":null"#,
+    ] {
         assert!(json.contains(part), "{part}: {json}");
     }
 }
@@ -312,14 +433,26 @@ fn missing_descriptors_are_printed_as_in_falco() {
   output: file=%fd.name dir=%fd.directory type=%fd.typechar args=%evt.args
   priority: DEBUG
 ";
-    let mut engine = engine(yaml, &LoadOptions { append_output: false, ..LoadOptions::default() });
+    let mut engine = engine(
+        yaml,
+        &LoadOptions {
+            append_output: false,
+            ..LoadOptions::default()
+        },
+    );
     let mut alerts = Vec::new();
     for kind in [kinds::RMDIR, kinds::UNLINKAT] {
         let mut event = event(kind, process("rm", "/bin/rm", &[]), &[]);
-        event.parameters.push(parameter("res", ParameterValue::Errno(0)));
         event
             .parameters
-            .push(parameter("path", ParameterValue::Path { given: "x".into(), resolved: Some("/root/x".into()) }));
+            .push(parameter("res", ParameterValue::Errno(0)));
+        event.parameters.push(parameter(
+            "path",
+            ParameterValue::Path {
+                given: "x".into(),
+                resolved: Some("/root/x".into()),
+            },
+        ));
         engine.evaluate(&event, &mut alerts);
     }
     expect![[r#"
@@ -340,8 +473,19 @@ fn addresses_and_ports_of_both_ends_are_compared() {
   output: cip=%fd.cip sip=%fd.sip lport=%fd.lport rport=%fd.rport sproto=%fd.sproto server=%fd.is_server
   priority: DEBUG
 ";
-    let mut engine = engine(yaml, &LoadOptions { append_output: false, ..LoadOptions::default() });
-    let end = |address: [u8; 4], port| Some(Endpoint { address: IpAddr::from(address), port });
+    let mut engine = engine(
+        yaml,
+        &LoadOptions {
+            append_output: false,
+            ..LoadOptions::default()
+        },
+    );
+    let end = |address: [u8; 4], port| {
+        Some(Endpoint {
+            address: IpAddr::from(address),
+            port,
+        })
+    };
     let socket = Socket {
         protocol: L4Protocol::Tcp,
         role: Role::Client,
@@ -375,11 +519,23 @@ fn ancestor_fields_without_index_test_all_ancestors_but_not_the_process() {
   output: ancestors=%proc.aname session=%proc.sname
   priority: DEBUG
 ";
-    let mut engine = engine(yaml, &LoadOptions { append_output: false, ..LoadOptions::default() });
+    let mut engine = engine(
+        yaml,
+        &LoadOptions {
+            append_output: false,
+            ..LoadOptions::default()
+        },
+    );
     let mut alerts = Vec::new();
     let cat = || process("cat", "/bin/cat", &[]);
-    engine.evaluate(&event(kinds::EXECVE, cat(), &["bash", "sshd", "systemd"]), &mut alerts);
-    engine.evaluate(&event(kinds::EXECVE, cat(), &["bash", "cat", "sshd"]), &mut alerts);
+    engine.evaluate(
+        &event(kinds::EXECVE, cat(), &["bash", "sshd", "systemd"]),
+        &mut alerts,
+    );
+    engine.evaluate(
+        &event(kinds::EXECVE, cat(), &["bash", "cat", "sshd"]),
+        &mut alerts,
+    );
     engine.evaluate(&event(kinds::EXECVE, cat(), &[]), &mut alerts);
     expect![[r#"
         10:33:53.419063181: Debug ancestors=bash sshd systemd session=systemd
@@ -390,9 +546,21 @@ fn ancestor_fields_without_index_test_all_ancestors_but_not_the_process() {
 #[test]
 fn service_is_not_named_after_an_unknown_process() {
     let name = |parents: &[&str]| {
-        let mut event = open(process("cat", "/usr/bin/cat", &[]), parents, "/etc/shadow", &[]);
-        event.lineage = event.lineage.iter().cloned().chain([Arc::new(Process::unknown(7))]).collect();
-        let tiercel_alert::Origin::Service { name, .. } = event.origin() else { panic!("there is no login") };
+        let mut event = open(
+            process("cat", "/usr/bin/cat", &[]),
+            parents,
+            "/etc/shadow",
+            &[],
+        );
+        event.lineage = event
+            .lineage
+            .iter()
+            .cloned()
+            .chain([Arc::new(Process::unknown(7))])
+            .collect();
+        let tiercel_alert::Origin::Service { name, .. } = event.origin() else {
+            panic!("there is no login")
+        };
         name.to_string()
     };
     assert_eq!([name(&["sh", "nginx"]), name(&[])], ["nginx", "cat"]);

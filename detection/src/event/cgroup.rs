@@ -39,7 +39,10 @@ pub struct ContainerCandidate {
 
 /// Interprets a cgroup path.
 pub fn membership(cgroup: &str) -> Membership {
-    let elements: Vec<&str> = cgroup.split('/').filter(|element| !element.is_empty()).collect();
+    let elements: Vec<&str> = cgroup
+        .split('/')
+        .filter(|element| !element.is_empty())
+        .collect();
     let by_id = by_id(&elements).map(|(engine, id)| (engine, id.to_owned()));
     if let Some((engine, id)) = by_id.or_else(|| by_name(&elements)) {
         return Membership::Container { engine, id };
@@ -48,7 +51,11 @@ pub fn membership(cgroup: &str) -> Membership {
         Some(name) => Membership::Candidate(ContainerCandidate {
             cgroup: cgroup.into(),
             name: name.into(),
-            namespace: elements.iter().rev().nth(1).map(|namespace| (*namespace).into()),
+            namespace: elements
+                .iter()
+                .rev()
+                .nth(1)
+                .map(|namespace| (*namespace).into()),
         }),
         None => Membership::Host,
     }
@@ -70,23 +77,32 @@ pub fn is_container_root(cgroup: &str, id: &str) -> bool {
 
 /// Finds an ID of 64 hexadecimal digits. The innermost one applies, because containers can be nested.
 fn by_id<'a>(elements: &[&'a str]) -> Option<(&'static str, &'a str)> {
-    elements.iter().enumerate().rev().find_map(|(depth, element)| {
-        let parent = depth.checked_sub(1).map_or("", |above| elements[above]);
-        let bare = element.strip_suffix(".scope").unwrap_or(element);
-        let (prefix, id) = bare.rsplit_once(['-', ':']).unwrap_or(("", bare));
-        if !is_id(id) {
-            return None;
-        }
-        // Without systemd, a runtime uses systemd's notation `SLICE:PREFIX:ID` as the name of one directory.
-        let prefix = prefix.rsplit(':').next().unwrap_or(prefix);
-        match ID_PREFIXES.iter().find(|(known, _)| *known == prefix) {
-            Some((_, engine)) => Some((*engine, id)),
-            // podman uses directories of the same form for its pods.
-            None if !prefix.is_empty() || parent == "libpod_parent" => None,
-            None if elements[..depth].iter().any(|above| above.contains("kubepods")) => Some(("containerd", id)),
-            None => Some(("docker", id)),
-        }
-    })
+    elements
+        .iter()
+        .enumerate()
+        .rev()
+        .find_map(|(depth, element)| {
+            let parent = depth.checked_sub(1).map_or("", |above| elements[above]);
+            let bare = element.strip_suffix(".scope").unwrap_or(element);
+            let (prefix, id) = bare.rsplit_once(['-', ':']).unwrap_or(("", bare));
+            if !is_id(id) {
+                return None;
+            }
+            // Without systemd, a runtime uses systemd's notation `SLICE:PREFIX:ID` as the name of one directory.
+            let prefix = prefix.rsplit(':').next().unwrap_or(prefix);
+            match ID_PREFIXES.iter().find(|(known, _)| *known == prefix) {
+                Some((_, engine)) => Some((*engine, id)),
+                // podman uses directories of the same form for its pods.
+                None if !prefix.is_empty() || parent == "libpod_parent" => None,
+                None if elements[..depth]
+                    .iter()
+                    .any(|above| above.contains("kubepods")) =>
+                {
+                    Some(("containerd", id))
+                }
+                None => Some(("docker", id)),
+            }
+        })
 }
 
 /// Prefixes of an ID, with the engine that uses them.
@@ -106,8 +122,16 @@ fn by_name(elements: &[&str]) -> Option<(&'static str, String)> {
         ["lxc" | "lxc.payload", name] => Some(("lxc", *name)),
         _ => None,
     });
-    let payload = || elements.iter().find_map(|element| Some(("lxc", element.strip_prefix("lxc.payload.")?)));
-    let libvirt = || elements.iter().find_map(|element| Some(("libvirt_lxc", libvirt_name(element)?)));
+    let payload = || {
+        elements
+            .iter()
+            .find_map(|element| Some(("lxc", element.strip_prefix("lxc.payload.")?)))
+    };
+    let libvirt = || {
+        elements
+            .iter()
+            .find_map(|element| Some(("libvirt_lxc", libvirt_name(element)?)))
+    };
     let bpm = || {
         let name = elements.last()?.strip_prefix("bpm-")?;
         Some(("bpm", name.strip_suffix(".scope").unwrap_or(name)))
@@ -115,7 +139,12 @@ fn by_name(elements: &[&str]) -> Option<(&'static str, String)> {
     let owned = |(engine, name): (&'static str, &str)| (engine, name.to_owned());
     let found = match elements {
         [.., "libvirt", "lxc", name] => Some(("libvirt_lxc", (*name).to_owned())),
-        _ => lxc.or_else(payload).or_else(libvirt).map(owned).or_else(|| nspawn(elements)).or_else(|| bpm().map(owned)),
+        _ => lxc
+            .or_else(payload)
+            .or_else(libvirt)
+            .map(owned)
+            .or_else(|| nspawn(elements))
+            .or_else(|| bpm().map(owned)),
     };
     found.filter(|(_, name)| !name.is_empty())
 }
@@ -130,16 +159,24 @@ fn libvirt_name(element: &str) -> Option<&str> {
 
 /// The `supervisor` cgroup contains systemd-nspawn itself, not the processes of the container.
 fn nspawn(elements: &[&str]) -> Option<(&'static str, String)> {
-    let (depth, name) = elements.iter().enumerate().find_map(|(depth, unit)| Some((depth, nspawn_name(unit)?)))?;
+    let (depth, name) = elements
+        .iter()
+        .enumerate()
+        .find_map(|(depth, unit)| Some((depth, nspawn_name(unit)?)))?;
     let is_payload = elements.get(depth + 1) != Some(&"supervisor");
     is_payload.then(|| ("systemd-nspawn", unescape(name)))
 }
 
 /// systemd registers containers and virtual machines in the same way; names of the latter start with the hypervisor.
 fn nspawn_name(unit: &str) -> Option<&str> {
-    let service = || unit.strip_prefix("systemd-nspawn@")?.strip_suffix(".service");
+    let service = || {
+        unit.strip_prefix("systemd-nspawn@")?
+            .strip_suffix(".service")
+    };
     let scope = || unit.strip_prefix("machine-")?.strip_suffix(".scope");
-    service().or_else(scope).filter(|name| !name.starts_with("qemu\\x2d"))
+    service()
+        .or_else(scope)
+        .filter(|name| !name.starts_with("qemu\\x2d"))
 }
 
 /// Decodes the name of a systemd unit, in which `\xNN` represents a byte.
@@ -147,7 +184,10 @@ fn unescape(name: &str) -> String {
     let mut parts = name.split("\\x");
     let mut bytes = parts.next().unwrap_or_default().as_bytes().to_vec();
     for part in parts {
-        match part.get(..2).and_then(|digits| u8::from_str_radix(digits, 16).ok()) {
+        match part
+            .get(..2)
+            .and_then(|digits| u8::from_str_radix(digits, 16).ok())
+        {
             Some(byte) => {
                 bytes.push(byte);
                 bytes.extend_from_slice(&part.as_bytes()[2..]);
@@ -169,14 +209,22 @@ fn candidate_name(element: &str) -> Option<&str> {
         Some(unit) => unit.strip_prefix("runc-")?,
         None => element,
     };
-    let is_unit = [".service", ".slice", ".mount", ".socket"].iter().any(|suffix| name.ends_with(suffix));
-    let is_name = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_+-.".contains(&byte));
+    let is_unit = [".service", ".slice", ".mount", ".socket"]
+        .iter()
+        .any(|suffix| name.ends_with(suffix));
+    let is_name = name
+        .bytes()
+        .all(|byte| byte.is_ascii_alphanumeric() || b"_+-.".contains(&byte));
     (!is_unit && is_name && !name.is_empty()).then_some(name)
 }
 
 /// Returns the first 12 digits of a full ID; other names are not shortened.
 pub fn short_id(id: &str) -> &str {
-    if is_id(id) { &id[..SHORT_ID_LENGTH] } else { id }
+    if is_id(id) {
+        &id[..SHORT_ID_LENGTH]
+    } else {
+        id
+    }
 }
 
 #[cfg(test)]
@@ -194,10 +242,18 @@ mod tests {
             Membership::Host => "host".to_owned(),
             Membership::Container { engine, id } => format!("{engine} {id}"),
             Membership::Candidate(candidate) => {
-                format!("candidate {} in {}", candidate.name, candidate.namespace.as_deref().unwrap_or("-"))
+                format!(
+                    "candidate {} in {}",
+                    candidate.name,
+                    candidate.namespace.as_deref().unwrap_or("-")
+                )
             }
         };
-        assert_eq!(found.replace(ID, "%").replace(OTHER, "&"), expected, "{cgroup}");
+        assert_eq!(
+            found.replace(ID, "%").replace(OTHER, "&"),
+            expected,
+            "{cgroup}"
+        );
     }
 
     const POD: &str = "63b3ebfc_2890_11e9_8154_16bf8ef8d9dc";
@@ -205,9 +261,12 @@ mod tests {
     /// Naming schemes with cgroupfs, with systemd, and in nested containers.
     #[test]
     fn engines_are_recognised_by_their_paths() {
-        let kubepods = format!("/kubepods.slice/kubepods-burstable.slice/kubepods-burstable-pod{POD}.slice");
-        let best_effort = format!("/kubepods.slice/kubepods-besteffort.slice/kubepods-besteffort-pod{POD}.slice");
-        let in_kind = format!("/kubelet.slice/kubelet-kubepods.slice/kubelet-kubepods-pod{POD}.slice");
+        let kubepods =
+            format!("/kubepods.slice/kubepods-burstable.slice/kubepods-burstable-pod{POD}.slice");
+        let best_effort =
+            format!("/kubepods.slice/kubepods-besteffort.slice/kubepods-besteffort-pod{POD}.slice");
+        let in_kind =
+            format!("/kubelet.slice/kubelet-kubepods.slice/kubelet-kubepods-pod{POD}.slice");
         let user = "/user.slice/user-1000.slice/user@1000.service";
         for (cgroup, expected) in [
             ("/docker/%", "docker %"),
@@ -220,28 +279,72 @@ mod tests {
             ("/docker/%/docker/&", "docker &"),
             ("/machine.slice/libpod-%.scope", "podman %"),
             ("/machine.slice/libpod-%.scope/container", "podman %"),
-            ("/machine.slice/machine-libpod_pod_&.slice/libpod-%.scope/container", "podman %"),
-            (&format!("{user}/user.slice/libpod-%.scope/container"), "podman %"),
-            (&format!("{user}/user.slice/user-libpod_pod_&.slice/libpod-%.scope"), "podman %"),
+            (
+                "/machine.slice/machine-libpod_pod_&.slice/libpod-%.scope/container",
+                "podman %",
+            ),
+            (
+                &format!("{user}/user.slice/libpod-%.scope/container"),
+                "podman %",
+            ),
+            (
+                &format!("{user}/user.slice/user-libpod_pod_&.slice/libpod-%.scope"),
+                "podman %",
+            ),
             ("/libpod_parent/libpod-%", "podman %"),
             ("/libpod_parent/&/libpod-%", "podman %"),
             ("/machine.slice:libpod:%", "podman %"),
             ("/system.slice/podman.service/libpod-payload-%", "podman %"),
-            ("/system.slice/web.service/libpod-payload-%/runtime", "podman %"),
-            ("/kubepods/podbc9c5c4a-b0ab-4b3e-8a28-9c2f9fb9e8c1/%", "containerd %"),
-            ("/kubepods/besteffort/podbc9c5c4a-b0ab-4b3e-8a28-9c2f9fb9e8c1/%", "containerd %"),
-            ("/kubepods/burstable/podbc9c5c4a-b0ab-4b3e-8a28-9c2f9fb9e8c1/crio-%", "cri-o %"),
-            (&format!("{kubepods}/cri-containerd-%.scope"), "containerd %"),
-            (&format!("{best_effort}/cri-containerd-%.scope"), "containerd %"),
-            (&format!("/system.slice/containerd.service/kubepods-pod{POD}.slice:cri-containerd:%"), "containerd %"),
+            (
+                "/system.slice/web.service/libpod-payload-%/runtime",
+                "podman %",
+            ),
+            (
+                "/kubepods/podbc9c5c4a-b0ab-4b3e-8a28-9c2f9fb9e8c1/%",
+                "containerd %",
+            ),
+            (
+                "/kubepods/besteffort/podbc9c5c4a-b0ab-4b3e-8a28-9c2f9fb9e8c1/%",
+                "containerd %",
+            ),
+            (
+                "/kubepods/burstable/podbc9c5c4a-b0ab-4b3e-8a28-9c2f9fb9e8c1/crio-%",
+                "cri-o %",
+            ),
+            (
+                &format!("{kubepods}/cri-containerd-%.scope"),
+                "containerd %",
+            ),
+            (
+                &format!("{best_effort}/cri-containerd-%.scope"),
+                "containerd %",
+            ),
+            (
+                &format!(
+                    "/system.slice/containerd.service/kubepods-pod{POD}.slice:cri-containerd:%"
+                ),
+                "containerd %",
+            ),
             (&format!("{kubepods}/crio-%.scope"), "cri-o %"),
             (&format!("{kubepods}/crio-%.scope/container"), "cri-o %"),
             (&format!("{kubepods}/crio-%"), "cri-o %"),
             (&format!("{kubepods}/docker-%.scope"), "docker %"),
-            (&format!("/system.slice/docker-&.scope{in_kind}/cri-containerd-%.scope"), "containerd %"),
-            (&format!("/docker/&{in_kind}/cri-containerd-%.scope"), "containerd %"),
-            ("/docker/%/kubelet/kubepods/besteffort/pod1/&", "containerd &"),
-            ("/machine.slice/libpod-&.scope/container/kubepods/burstable/pod1/%", "containerd %"),
+            (
+                &format!("/system.slice/docker-&.scope{in_kind}/cri-containerd-%.scope"),
+                "containerd %",
+            ),
+            (
+                &format!("/docker/&{in_kind}/cri-containerd-%.scope"),
+                "containerd %",
+            ),
+            (
+                "/docker/%/kubelet/kubepods/besteffort/pod1/&",
+                "containerd &",
+            ),
+            (
+                "/machine.slice/libpod-&.scope/container/kubepods/burstable/pod1/%",
+                "containerd %",
+            ),
             ("/system.slice/nerdctl-%.scope", "containerd %"),
         ] {
             check(cgroup, expected);
@@ -253,16 +356,31 @@ mod tests {
         for (cgroup, expected) in [
             ("/lxc/debian13", "lxc debian13"),
             ("/lxc/101/ns/system.slice/ssh.service", "lxc 101"),
-            ("/lxc.payload/debian13/system.slice/ssh.service", "lxc debian13"),
+            (
+                "/lxc.payload/debian13/system.slice/ssh.service",
+                "lxc debian13",
+            ),
             ("/lxc.payload.web-1/init.scope", "lxc web-1"),
-            ("/user.slice/user-0.slice/session-4.scope/lxc.payload.web", "lxc web"),
+            (
+                "/user.slice/user-0.slice/session-4.scope/lxc.payload.web",
+                "lxc web",
+            ),
             ("/machine/qemu.libvirt-lxc", "libvirt_lxc qemu"),
-            ("/machine.slice/machine-lxc\\x2d4242\\x2dweb.scope", "libvirt_lxc 4242\\x2dweb"),
+            (
+                "/machine.slice/machine-lxc\\x2d4242\\x2dweb.scope",
+                "libvirt_lxc 4242\\x2dweb",
+            ),
             ("/libvirt/lxc/web", "libvirt_lxc web"),
             ("/system.slice/bpm-nats.scope", "bpm nats"),
             ("/bpm-nats", "bpm nats"),
-            ("/machine.slice/systemd-nspawn@build.service/payload", "systemd-nspawn build"),
-            ("/machine.slice/machine-build\\x2d7.scope/payload/system.slice/ssh.service", "systemd-nspawn build-7"),
+            (
+                "/machine.slice/systemd-nspawn@build.service/payload",
+                "systemd-nspawn build",
+            ),
+            (
+                "/machine.slice/machine-build\\x2d7.scope/payload/system.slice/ssh.service",
+                "systemd-nspawn build-7",
+            ),
             ("/machine.slice/machine-build.scope", "systemd-nspawn build"),
         ] {
             check(cgroup, expected);
@@ -280,7 +398,11 @@ mod tests {
             ("/lxc.payload.web", "web", true),
             ("/lxc/web/ns", "web", false),
         ] {
-            assert_eq!(is_container_root(&cgroup.replace('%', ID).replace('&', OTHER), id), expected, "{cgroup}");
+            assert_eq!(
+                is_container_root(&cgroup.replace('%', ID).replace('&', OTHER), id),
+                expected,
+                "{cgroup}"
+            );
         }
     }
 
@@ -293,7 +415,10 @@ mod tests {
         check("/user.slice/user-0.slice/session-4.scope", "host");
         check("/machine.slice/libpod-conmon-%.scope", "host");
         check("/machine.slice/machine-libpod_pod_%.slice", "host");
-        check("/kubepods.slice/kubepods-pod97d0.slice/crio-conmon-%.scope", "host");
+        check(
+            "/kubepods.slice/kubepods-pod97d0.slice/crio-conmon-%.scope",
+            "host",
+        );
         check("/system.slice/containerd.service", "host");
         check("/machine.slice/machine-qemu\\x2d1\\x2dvm.scope", "host");
     }
@@ -306,10 +431,16 @@ mod tests {
         );
         check("/libpod_parent/%", "candidate % in libpod_parent");
         check("/lxc.monitor.web", "candidate lxc.monitor.web in -");
-        check("/machine.slice/machine-build.scope/supervisor", "candidate supervisor in machine-build.scope");
+        check(
+            "/machine.slice/machine-build.scope/supervisor",
+            "candidate supervisor in machine-build.scope",
+        );
         check("/default/redis-1", "candidate redis-1 in default");
         check("/web", "candidate web in -");
-        check("/system.slice/runc-web.scope", "candidate web in system.slice");
+        check(
+            "/system.slice/runc-web.scope",
+            "candidate web in system.slice",
+        );
     }
 
     #[test]

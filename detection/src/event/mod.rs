@@ -31,7 +31,8 @@ pub use kind::{EventKind, kinds};
 pub use kind_set::KindSet;
 pub use parameter::{FlagTable, Parameter, ParameterValue, Parameters};
 pub use process::{
-    Capabilities, Container, Descriptors, KubernetesObject, Mount, NANOSECONDS_PER_TICK, Process, ProcessKey, User,
+    Capabilities, Container, Descriptors, KubernetesObject, Mount, NANOSECONDS_PER_TICK, Process,
+    ProcessKey, User,
 };
 pub use schema::{ParameterType, Schema};
 pub use source::EventSource;
@@ -128,16 +129,32 @@ impl Event {
             let address = self.process.ssh_client.clone().unwrap_or_default();
             let is_named = !matches!(&*login.name, "" | "<NA>");
             return Origin::Login {
-                user: if is_named { login.name.clone() } else { login.id.to_string().into() },
+                user: if is_named {
+                    login.name.clone()
+                } else {
+                    login.id.to_string().into()
+                },
                 address,
             };
         }
         // Capture files of Falco have no forebears, and a capture of one process tree does not reach up to init.
         let (key, name) = self.process.own_service().unwrap_or_else(|| {
-            let ancestors = || self.lineage.iter().filter(|it| it.key.pid != process::INIT_PID);
-            let named = ancestors().rfind(|it| &*it.name != "<NA>").unwrap_or(&self.process);
-            (ancestors().next_back().unwrap_or(&self.process).key, named.name.clone())
+            let ancestors = || {
+                self.lineage
+                    .iter()
+                    .filter(|it| it.key.pid != process::INIT_PID)
+            };
+            let named = ancestors()
+                .rfind(|it| &*it.name != "<NA>")
+                .unwrap_or(&self.process);
+            (
+                ancestors().next_back().unwrap_or(&self.process).key,
+                named.name.clone(),
+            )
         });
-        Origin::Service { key: key.to_string().into(), name }
+        Origin::Service {
+            key: key.to_string().into(),
+            name,
+        }
     }
 }

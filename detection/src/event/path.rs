@@ -13,12 +13,19 @@ pub fn absolute(directory: &str, path: &str) -> String {
     if directory.is_empty() || !directory.starts_with('/') {
         return format!("{UNKNOWN_DIRECTORY}/{path}");
     }
-    if path.is_empty() { clean(directory) } else { clean(&format!("{directory}/{path}")) }
+    if path.is_empty() {
+        clean(directory)
+    } else {
+        clean(&format!("{directory}/{path}"))
+    }
 }
 
 /// Returns whether a path is absolute and already normalised, as most paths are.
 pub fn is_clean(path: &str) -> bool {
-    path.starts_with('/') && (path.len() == 1 || !path.ends_with('/')) && !path.contains("//") && !path.contains("/.")
+    path.starts_with('/')
+        && (path.len() == 1 || !path.ends_with('/'))
+        && !path.contains("//")
+        && !path.contains("/.")
 }
 
 /// Normalises an absolute path: resolves `.`, `..` and empty components. Others are taken as relative to `/`.
@@ -83,21 +90,36 @@ mod tests {
             ("pipe:[7]", "a", "<UNKNOWN>/a"),
             ("/ä", "ö/../ü", "/ä/ü"),
         ] {
-            assert_eq!(absolute(directory, given), expected, "{directory:?} {given:?}");
+            assert_eq!(
+                absolute(directory, given),
+                expected,
+                "{directory:?} {given:?}"
+            );
             assert!(!is_clean(given) || given == expected, "{given:?}");
         }
     }
 
     #[test]
     fn normalised_paths_are_recognised() {
-        for (path, clean) in [("/", true), ("/etc/shadow", true), ("/a/", false), ("/a/./b", false), ("a", false)] {
+        for (path, clean) in [
+            ("/", true),
+            ("/etc/shadow", true),
+            ("/a/", false),
+            ("/a/./b", false),
+            ("a", false),
+        ] {
             assert_eq!(is_clean(path), clean, "{path:?}");
         }
     }
 
     #[test]
     fn only_repeated_slashes_are_removed() {
-        for (given, expected) in [("a//b///c", "a/b/c"), ("/../x", "/../x"), ("//", "/"), ("", "")] {
+        for (given, expected) in [
+            ("a//b///c", "a/b/c"),
+            ("/../x", "/../x"),
+            ("//", "/"),
+            ("", ""),
+        ] {
             assert_eq!(without_repeated_slashes(given), expected);
         }
     }

@@ -27,7 +27,12 @@ pub struct ProcessKey {
 /// `4711:123456`. The start is in clock ticks, as in `/proc`, so a restart of the agent does not change it.
 impl std::fmt::Display for ProcessKey {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{}:{}", self.pid, self.started_boot_ns / NANOSECONDS_PER_TICK)
+        write!(
+            f,
+            "{}:{}",
+            self.pid,
+            self.started_boot_ns / NANOSECONDS_PER_TICK
+        )
     }
 }
 
@@ -46,7 +51,12 @@ pub struct User {
 
 impl Default for User {
     fn default() -> Self {
-        Self { id: u32::MAX, name: "<NA>".into(), home: "".into(), shell: "".into() }
+        Self {
+            id: u32::MAX,
+            name: "<NA>".into(),
+            home: "".into(),
+            shell: "".into(),
+        }
     }
 }
 
@@ -268,7 +278,10 @@ impl Process {
     pub fn unknown(pid: u32) -> Self {
         let unknown: Text = "<NA>".into();
         Self {
-            key: ProcessKey { pid, started_boot_ns: 0 },
+            key: ProcessKey {
+                pid,
+                started_boot_ns: 0,
+            },
             pid: -1,
             parent_pid: -1,
             virtual_pid: -1,
@@ -289,8 +302,11 @@ impl Process {
 
     /// Sets the forebears, the tree and the service of a new process. Its container and login user must be set.
     pub fn descend_from(&mut self, creator: &Self) {
-        self.forebears =
-            std::iter::once(&creator.key).chain(&*creator.forebears).take(FOREBEARS_MAX).copied().collect();
+        self.forebears = std::iter::once(&creator.key)
+            .chain(&*creator.forebears)
+            .take(FOREBEARS_MAX)
+            .copied()
+            .collect();
         let continues = self.continues_tree_of(creator, creator.forebears.first().copied());
         self.inherited_tree = continues.then(|| creator.tree());
         self.service = creator.own_service();
@@ -302,22 +318,45 @@ impl Process {
         if !self.name.starts_with("sshd") {
             return;
         }
-        let input = self.descriptors.as_ref().and_then(|descriptors| descriptors.standard[0].as_ref());
-        let client = input.and_then(|(_, name)| name.split_once("->")?.0.rsplit_once(':')?.0.parse::<IpAddr>().ok());
+        let input = self
+            .descriptors
+            .as_ref()
+            .and_then(|descriptors| descriptors.standard[0].as_ref());
+        let client = input.and_then(|(_, name)| {
+            name.split_once("->")?
+                .0
+                .rsplit_once(':')?
+                .0
+                .parse::<IpAddr>()
+                .ok()
+        });
         // The first one counts: within a login, anybody can give this name to a program.
         if self.login_user.id == u32::MAX {
-            self.ssh_client = client.map(|client| client.to_canonical().to_string().into()).or(self.ssh_client.take());
+            self.ssh_client = client
+                .map(|client| client.to_canonical().to_string().into())
+                .or(self.ssh_client.take());
         }
     }
 
     /// Returns its service, which can be the process itself.
     pub(super) fn own_service(&self) -> Option<(ProcessKey, Text)> {
-        let is_service = self.forebears.first().is_some_and(|creator| creator.pid == INIT_PID);
-        if is_service { Some((self.key, self.name.clone())) } else { self.service.clone() }
+        let is_service = self
+            .forebears
+            .first()
+            .is_some_and(|creator| creator.pid == INIT_PID);
+        if is_service {
+            Some((self.key, self.name.clone()))
+        } else {
+            self.service.clone()
+        }
     }
 
     /// A tree starts with init, with a service, with a child of a service, and in another container or login.
-    pub(super) fn continues_tree_of(&self, creator: &Self, its_creator: Option<ProcessKey>) -> bool {
+    pub(super) fn continues_tree_of(
+        &self,
+        creator: &Self,
+        its_creator: Option<ProcessKey>,
+    ) -> bool {
         creator.key.pid != INIT_PID
             && its_creator.is_none_or(|it| it.pid != INIT_PID)
             && self.place() == creator.place()
@@ -325,7 +364,12 @@ impl Process {
 
     /// Returns the ID of its container and its login user. A process for which they change starts a tree.
     pub fn place(&self) -> (Option<Text>, u32) {
-        (self.container.as_ref().map(|container| container.full_id.clone()), self.login_user.id)
+        (
+            self.container
+                .as_ref()
+                .map(|container| container.full_id.clone()),
+            self.login_user.id,
+        )
     }
 
     /// Returns the process and the ones that started it, parent first. `lineage` are its current ancestors.

@@ -51,7 +51,10 @@ const GENERIC: Schema = Schema {
     reads: false,
     writes: false,
     waits: false,
-    parameters: &[("ID", ParameterType::Unsigned), ("nativeID", ParameterType::Unsigned)],
+    parameters: &[
+        ("ID", ParameterType::Unsigned),
+        ("nativeID", ParameterType::Unsigned),
+    ],
 };
 
 impl Schema {
@@ -80,7 +83,10 @@ const INDEX: [u16; EventKind::COUNT] = index();
 
 const NO_ROW: u16 = u16::MAX;
 
-#[expect(clippy::cast_possible_truncation, reason = "there are fewer than 65535 rows")]
+#[expect(
+    clippy::cast_possible_truncation,
+    reason = "there are fewer than 65535 rows"
+)]
 const fn index() -> [u16; EventKind::COUNT] {
     let mut index = [NO_ROW; EventKind::COUNT];
     let mut kind = 0;
@@ -104,7 +110,12 @@ const READS: u8 = 4;
 const WRITES: u8 = 8;
 const WAITS: u8 = 16;
 
-const fn row(name: &'static str, category: &'static str, flags: u8, parameters: Parameters) -> Schema {
+const fn row(
+    name: &'static str,
+    category: &'static str,
+    flags: u8,
+    parameters: Parameters,
+) -> Schema {
     Schema {
         name,
         category,

@@ -16,22 +16,71 @@ struct Interpreter {
     with_rest: &'static str,
 }
 
-const SHELLS: &[&str] = &["sh", "bash", "rbash", "dash", "ash", "zsh", "ksh", "mksh", "csh", "tcsh", "fish"];
+const SHELLS: &[&str] = &[
+    "sh", "bash", "rbash", "dash", "ash", "zsh", "ksh", "mksh", "csh", "tcsh", "fish",
+];
 
 const INTERPRETERS: [Interpreter; 8] = [
-    Interpreter { names: SHELLS, inline: "c", with_value: "oO", with_rest: "" },
-    Interpreter { names: &["python", "pypy", "platform-python"], inline: "cmV", with_value: "WX", with_rest: "" },
-    Interpreter { names: &["perl"], inline: "eE", with_value: "I", with_rest: "CDFMVdimx" },
-    Interpreter { names: &["ruby"], inline: "e", with_value: "CEIr", with_rest: "FWix" },
-    Interpreter { names: &["node", "nodejs"], inline: "ep", with_value: "Cr", with_rest: "" },
-    Interpreter { names: &["php", "php-cgi"], inline: "r", with_value: "cdz", with_rest: "" },
-    Interpreter { names: &["lua", "luajit", "Rscript"], inline: "e", with_value: "l", with_rest: "" },
-    Interpreter { names: &["tclsh", "expect"], inline: "c", with_value: "", with_rest: "" },
+    Interpreter {
+        names: SHELLS,
+        inline: "c",
+        with_value: "oO",
+        with_rest: "",
+    },
+    Interpreter {
+        names: &["python", "pypy", "platform-python"],
+        inline: "cmV",
+        with_value: "WX",
+        with_rest: "",
+    },
+    Interpreter {
+        names: &["perl"],
+        inline: "eE",
+        with_value: "I",
+        with_rest: "CDFMVdimx",
+    },
+    Interpreter {
+        names: &["ruby"],
+        inline: "e",
+        with_value: "CEIr",
+        with_rest: "FWix",
+    },
+    Interpreter {
+        names: &["node", "nodejs"],
+        inline: "ep",
+        with_value: "Cr",
+        with_rest: "",
+    },
+    Interpreter {
+        names: &["php", "php-cgi"],
+        inline: "r",
+        with_value: "cdz",
+        with_rest: "",
+    },
+    Interpreter {
+        names: &["lua", "luajit", "Rscript"],
+        inline: "e",
+        with_value: "l",
+        with_rest: "",
+    },
+    Interpreter {
+        names: &["tclsh", "expect"],
+        inline: "c",
+        with_value: "",
+        with_rest: "",
+    },
 ];
 
 const LONG_INLINE: [&str; 6] = ["check", "command", "eval", "help", "print", "version"];
-const LONG_WITH_VALUE: [&str; 7] =
-    ["check-hash-based-pycs", "import", "init-file", "loader", "rcfile", "require", "title"];
+const LONG_WITH_VALUE: [&str; 7] = [
+    "check-hash-based-pycs",
+    "import",
+    "init-file",
+    "loader",
+    "rcfile",
+    "require",
+    "title",
+];
 const STANDARD_INPUT: [&str; 4] = ["-", "/dev/stdin", "/dev/fd/0", "/proc/self/fd/0"];
 
 impl Process {
@@ -39,15 +88,24 @@ impl Process {
     /// empty if it is unknown.
     pub fn find_script(&self, executed: &str) -> Option<Text> {
         // For `#!`, the kernel puts the interpreter and at most one option before the path. `env` only starts the next one.
-        let has_shebang = self.arguments.iter().take(2).any(|argument| **argument == *executed)
+        let has_shebang = self
+            .arguments
+            .iter()
+            .take(2)
+            .any(|argument| **argument == *executed)
             && !["", "env", file_name(executed)].contains(&file_name(&self.exe));
-        let given = if has_shebang && !executed.is_empty() { executed } else { self.script_argument()? };
+        let given = if has_shebang && !executed.is_empty() {
+            executed
+        } else {
+            self.script_argument()?
+        };
         if !STANDARD_INPUT.contains(&given) {
             return Some(path::absolute(&self.cwd, given).into());
         }
         let (kind, name) = self.descriptors.as_ref()?.standard[0].as_ref()?;
-        let is_device =
-            name.starts_with("/dev/") && !name.starts_with("/dev/shm/") && !name.starts_with("/dev/mqueue/");
+        let is_device = name.starts_with("/dev/")
+            && !name.starts_with("/dev/shm/")
+            && !name.starts_with("/dev/mqueue/");
         (matches!(kind, FdKind::File | FdKind::Memfd) && !is_device).then(|| name.clone())
     }
 
@@ -58,31 +116,44 @@ impl Process {
             "busybox" | "toybox" => arguments.next()?,
             name => name,
         };
-        let interpreter = Interpreter::named(file_name(&self.exe_path)).or_else(|| Interpreter::named(name))?;
+        let interpreter =
+            Interpreter::named(file_name(&self.exe_path)).or_else(|| Interpreter::named(name))?;
         interpreter.script(arguments)
     }
 }
 
 impl Interpreter {
     fn named(program: &str) -> Option<&'static Self> {
-        let name = program.trim_end_matches(|letter: char| letter.is_ascii_digit() || letter == '.');
-        INTERPRETERS.iter().find(|interpreter| interpreter.names.contains(&name))
+        let name =
+            program.trim_end_matches(|letter: char| letter.is_ascii_digit() || letter == '.');
+        INTERPRETERS
+            .iter()
+            .find(|interpreter| interpreter.names.contains(&name))
     }
 
     fn script<'a>(&self, mut arguments: impl Iterator<Item = &'a str>) -> Option<&'a str> {
         let is_shell = self.names == SHELLS;
         while let Some(argument) = arguments.next() {
-            let letters = argument.strip_prefix('-').or_else(|| argument.strip_prefix('+').filter(|_| is_shell));
+            let letters = argument
+                .strip_prefix('-')
+                .or_else(|| argument.strip_prefix('+').filter(|_| is_shell));
             let takes_next = match (argument.strip_prefix("--"), letters) {
                 (Some(""), _) => return arguments.next().or(Some("-")),
                 (_, Some("")) if is_shell => false,
                 (_, None | Some("")) => return Some(argument),
                 (Some(long), _) if LONG_INLINE.contains(&long.split('=').next()?) => return None,
                 (Some(long), _) => LONG_WITH_VALUE.contains(&long),
-                (None, Some(letters)) if is_shell && letters.contains('s') && !letters.contains('c') => break,
+                (None, Some(letters))
+                    if is_shell && letters.contains('s') && !letters.contains('c') =>
+                {
+                    break;
+                }
                 (None, Some(letters)) => {
-                    let is_special =
-                        |letter| [self.inline, self.with_value, self.with_rest].iter().any(|it| it.contains(letter));
+                    let is_special = |letter| {
+                        [self.inline, self.with_value, self.with_rest]
+                            .iter()
+                            .any(|it| it.contains(letter))
+                    };
                     let rest = letters.trim_start_matches(|letter: char| !is_special(letter));
                     if rest.starts_with(|letter| self.inline.contains(letter)) {
                         return None;
@@ -140,17 +211,29 @@ mod tests {
     fn script_is_found_in_each_form() {
         for case in CASES.lines().skip(1) {
             let words: Vec<&str> = case.split_whitespace().collect();
-            let [program, executed, first, arguments @ .., input, expected] = &words[..] else { panic!("{case}") };
+            let [program, executed, first, arguments @ .., input, expected] = &words[..] else {
+                panic!("{case}")
+            };
             let input = (*input != "-").then(|| (FdKind::File, Text::from(*input)));
             let process = Process {
                 exe_path: format!("/usr/bin/{program}").into(),
                 exe: (*first).into(),
-                arguments: arguments.iter().map(|argument| Text::from(*argument)).collect(),
+                arguments: arguments
+                    .iter()
+                    .map(|argument| Text::from(*argument))
+                    .collect(),
                 cwd: "/dev/shm/d/".into(),
-                descriptors: Some(Arc::new(Descriptors { standard: [input, None, None], ..Descriptors::default() })),
+                descriptors: Some(Arc::new(Descriptors {
+                    standard: [input, None, None],
+                    ..Descriptors::default()
+                })),
                 ..Process::default()
             };
-            assert_eq!(process.find_script(executed).as_deref().unwrap_or("none"), *expected, "{case}");
+            assert_eq!(
+                process.find_script(executed).as_deref().unwrap_or("none"),
+                *expected,
+                "{case}"
+            );
         }
     }
 }

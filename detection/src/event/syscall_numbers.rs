@@ -123,7 +123,13 @@ mod tests {
     #[test]
     fn numbers_are_sorted_and_match_event_types() {
         assert!(KINDS.windows(2).all(|pair| pair[0].0 < pair[1].0));
-        for (number, name) in [(2, "open"), (59, "execve"), (257, "openat"), (313, "finit_module"), (435, "clone3")] {
+        for (number, name) in [
+            (2, "open"),
+            (59, "execve"),
+            (257, "openat"),
+            (313, "finit_module"),
+            (435, "clone3"),
+        ] {
             assert_eq!(kind_of(number).map(EventKind::name), Some(name));
         }
         assert_eq!(kind_of(u32::MAX), None);

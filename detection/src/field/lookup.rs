@@ -3,7 +3,9 @@
 use tiercel_alert::Text;
 
 use super::catalogue::{IDS, ROWS};
-use super::{Argument, ArgumentRule, Class, Field, FieldFlags, FieldId, FieldRef, FieldType, Pattern};
+use super::{
+    Argument, ArgumentRule, Class, Field, FieldFlags, FieldId, FieldRef, FieldType, Pattern,
+};
 use crate::event::{EventKind, ParameterType};
 
 /// Minimum similarity (Jaro-Winkler) of a suggested field name.
@@ -58,7 +60,9 @@ pub enum FieldError {
     #[error("filter error: field '{0}' requires a number as its argument, but '{1}' was given")]
     ArgumentNotNumber(String, String),
     /// The argument must be a regular expression.
-    #[error("filter error: field '{0}' requires a regular expression as its argument, but '{1}' was given")]
+    #[error(
+        "filter error: field '{0}' requires a regular expression as its argument, but '{1}' was given"
+    )]
     ArgumentNotPattern(String, String),
     /// No event has this parameter.
     #[error("filter error: unknown event argument {0}")]
@@ -77,7 +81,9 @@ impl FieldRef {
         if let Ok(row) = ROWS.binary_search_by(|row| row.name.cmp(name)) {
             return with_brackets(IDS[row], argument);
         }
-        let dotted = DOTTED.iter().find_map(|(prefix, id)| Some((*id, name.strip_prefix(prefix)?.strip_prefix('.')?)));
+        let dotted = DOTTED
+            .iter()
+            .find_map(|(prefix, id)| Some((*id, name.strip_prefix(prefix)?.strip_prefix('.')?)));
         match (dotted, argument) {
             (Some((id, key)), None) => with_key(id, key),
             (Some(_), Some(_)) => Err(FieldError::ArgumentUnexpected(name.to_owned())),
@@ -103,7 +109,9 @@ impl FieldRef {
         if kind != FieldType::Dynamic {
             return Some(kind);
         }
-        let Argument::Key(name) = &self.argument else { return None };
+        let Argument::Key(name) = &self.argument else {
+            return None;
+        };
         match parameter_type(name)? {
             ParameterType::Signed => Some(FieldType::Signed),
             ParameterType::Unsigned => Some(FieldType::Unsigned),
@@ -117,8 +125,9 @@ impl FieldRef {
 
     /// Returns whether conditions and outputs see the same single value.
     pub(crate) fn has_one_value(&self) -> bool {
-        let is_of_ancestors =
-            self.argument == Argument::None && self.field().name.starts_with("proc.a") && self.id != FieldId::ProcArgs;
+        let is_of_ancestors = self.argument == Argument::None
+            && self.field().name.starts_with("proc.a")
+            && self.id != FieldId::ProcArgs;
         !(self.is_list()
             || is_of_ancestors
             || self.id.is_host_name()
@@ -138,7 +147,9 @@ impl std::fmt::Display for FieldRef {
             Argument::None => f.write_str(name),
             Argument::Index(index) => write!(f, "{name}[{index}]"),
             Argument::Key(key) if key.is_empty() => f.write_str(name),
-            Argument::Key(key) if DOTTED.iter().any(|(_, id)| *id == self.id) => write!(f, "{name}.{key}"),
+            Argument::Key(key) if DOTTED.iter().any(|(_, id)| *id == self.id) => {
+                write!(f, "{name}.{key}")
+            }
             Argument::Key(key) => write!(f, "{name}[{key}]"),
             Argument::Pattern(pattern) => write!(f, "{name}[{}]", pattern.as_str()),
         }
@@ -158,12 +169,19 @@ pub fn closest(name: &str) -> Option<&'static str> {
 /// Returns the field with the longest name at the start of `text`, and the length of that name. Needed for output
 /// formats like `%proc.nameand`.
 pub fn longest_prefix(text: &str) -> Option<(FieldRef, usize)> {
-    let end = text.find(|c: char| !(c.is_ascii_alphanumeric() || c == '.' || c == '_')).unwrap_or(text.len());
-    let bracket = text[end..].strip_prefix('[').and_then(|rest| rest.find(']')).map(|close| end + close + 2);
+    let end = text
+        .find(|c: char| !(c.is_ascii_alphanumeric() || c == '.' || c == '_'))
+        .unwrap_or(text.len());
+    let bracket = text[end..]
+        .strip_prefix('[')
+        .and_then(|rest| rest.find(']'))
+        .map(|close| end + close + 2);
     if let Some(field) = bracket.and_then(|bracket| FieldRef::parse(&text[..bracket]).ok()) {
         return Some((field, bracket.unwrap_or(end)));
     }
-    (1..=end).rev().find_map(|length| Some((FieldRef::find(&text[..length], None).ok()?, length)))
+    (1..=end)
+        .rev()
+        .find_map(|length| Some((FieldRef::find(&text[..length], None).ok()?, length)))
 }
 
 fn with_brackets(id: FieldId, argument: Option<&str>) -> Result<FieldRef, FieldError> {
@@ -171,16 +189,24 @@ fn with_brackets(id: FieldId, argument: Option<&str>) -> Result<FieldRef, FieldE
     match (row.argument, argument) {
         (ArgumentRule::None, Some(_)) => Err(FieldError::ArgumentUnexpected(row.name.to_owned())),
         (ArgumentRule::Required, None) if id == FieldId::EvtAbspath => with_key(id, ""),
-        (ArgumentRule::Required, None) if id == FieldId::EvtArg => Err(FieldError::ParameterNotNamed),
+        (ArgumentRule::Required, None) if id == FieldId::EvtArg => {
+            Err(FieldError::ParameterNotNamed)
+        }
         (ArgumentRule::Required, None) => Err(FieldError::ArgumentMissing(row.name.to_owned())),
         (_, None) => Ok(FieldRef::plain(id)),
         (_, Some(argument)) if INDEXED.contains(&id) || takes_audit_index(row) => {
             let index = argument.parse().ok().filter(|index| *index <= INDEX_MAX);
             let wrong = || FieldError::ArgumentNotNumber(row.name.to_owned(), argument.to_owned());
-            Ok(FieldRef { id, argument: Argument::Index(index.ok_or_else(wrong)?) })
+            Ok(FieldRef {
+                id,
+                argument: Argument::Index(index.ok_or_else(wrong)?),
+            })
         }
         (_, Some(argument)) => match argument.parse().ok().filter(|index| *index <= INDEX_MAX) {
-            Some(index) if takes_index_or_key(id) => Ok(FieldRef { id, argument: Argument::Index(index) }),
+            Some(index) if takes_index_or_key(id) => Ok(FieldRef {
+                id,
+                argument: Argument::Index(index),
+            }),
             None if takes_index_or_key(id) && id != FieldId::ProcAenv => with_pattern(id, argument),
             _ => with_key(id, argument),
         },
@@ -208,19 +234,32 @@ fn takes_index_or_key(id: FieldId) -> bool {
 fn with_pattern(id: FieldId, pattern: &str) -> Result<FieldRef, FieldError> {
     let wrong = || FieldError::ArgumentNotPattern(id.field().name.to_owned(), pattern.to_owned());
     let pattern = Pattern::new(pattern).ok_or_else(wrong)?;
-    Ok(FieldRef { id, argument: Argument::Pattern(pattern) })
+    Ok(FieldRef {
+        id,
+        argument: Argument::Pattern(pattern),
+    })
 }
 
-#[expect(clippy::wildcard_enum_match_arm, reason = "the keys of other fields are free")]
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "the keys of other fields are free"
+)]
 fn with_key(id: FieldId, key: &str) -> Result<FieldRef, FieldError> {
     match id {
-        FieldId::EvtRawarg if parameter_type(key).is_none() => Err(FieldError::UnknownParameter(key.to_owned())),
+        FieldId::EvtRawarg if parameter_type(key).is_none() => {
+            Err(FieldError::UnknownParameter(key.to_owned()))
+        }
         FieldId::EvtArg if key.is_empty() => Err(FieldError::ParameterNotNamed),
-        FieldId::EvtTypeIs if EventKind::from_name(key).is_none() => Err(FieldError::UnknownEvent(key.to_owned())),
+        FieldId::EvtTypeIs if EventKind::from_name(key).is_none() => {
+            Err(FieldError::UnknownEvent(key.to_owned()))
+        }
         FieldId::EvtAbspath if !matches!(key, "" | "src" | "dst") => {
             Err(FieldError::Unknown(format!("{}.{key}", id.field().name)))
         }
-        _ => Ok(FieldRef { id, argument: Argument::Key(Text::from(key)) }),
+        _ => Ok(FieldRef {
+            id,
+            argument: Argument::Key(Text::from(key)),
+        }),
     }
 }
 
@@ -237,11 +276,16 @@ const AMBIGUOUS_TYPES: [(&str, ParameterType); 8] = [
 ];
 
 fn parameter_type(name: &str) -> Option<ParameterType> {
-    if let Some((_, kind)) = AMBIGUOUS_TYPES.iter().find(|(parameter, _)| *parameter == name) {
+    if let Some((_, kind)) = AMBIGUOUS_TYPES
+        .iter()
+        .find(|(parameter, _)| *parameter == name)
+    {
         return Some(*kind);
     }
     let rows = EventKind::all().flat_map(|kind| kind.schema().parameters);
-    rows.into_iter().find(|(parameter, _)| *parameter == name).map(|(_, kind)| *kind)
+    rows.into_iter()
+        .find(|(parameter, _)| *parameter == name)
+        .map(|(_, kind)| *kind)
 }
 
 #[cfg(test)]
@@ -294,7 +338,10 @@ mod tests {
     fn longest_field_name_is_used_inside_text() {
         let prefix = |text| longest_prefix(text).map(|(field, length)| (field.to_string(), length));
         assert_eq!(prefix("proc.nameand"), Some(("proc.name".into(), 9)));
-        assert_eq!(prefix("proc.aname[0]and"), Some(("proc.aname[0]".into(), 13)));
+        assert_eq!(
+            prefix("proc.aname[0]and"),
+            Some(("proc.aname[0]".into(), 13))
+        );
         assert_eq!(prefix("some.field"), None);
     }
 }

@@ -166,7 +166,11 @@ pub enum Argument {
 
 impl Argument {
     fn key(&self) -> Option<&str> {
-        if let Self::Key(key) = self { Some(key) } else { None }
+        if let Self::Key(key) = self {
+            Some(key)
+        } else {
+            None
+        }
     }
 }
 
@@ -180,7 +184,11 @@ impl Pattern {
 
     /// Compiles the pattern; returns `None` if it is not a regular expression.
     pub fn new(text: &str) -> Option<Self> {
-        regex::RegexBuilder::new(text).size_limit(Self::BYTES_MAX).build().ok().map(Self)
+        regex::RegexBuilder::new(text)
+            .size_limit(Self::BYTES_MAX)
+            .build()
+            .ok()
+            .map(Self)
     }
 
     /// Returns the text of the pattern.
@@ -218,7 +226,10 @@ pub struct FieldRef {
 impl FieldRef {
     /// Creates a reference without argument.
     pub fn plain(id: FieldId) -> Self {
-        Self { id, argument: Argument::None }
+        Self {
+            id,
+            argument: Argument::None,
+        }
     }
 
     /// Returns the row of the field in the catalogue.
@@ -230,12 +241,16 @@ impl FieldRef {
 impl FieldId {
     /// Returns whether the field is the path that a call has written, removed or linked to.
     pub fn is_changed_path(self) -> bool {
-        matches!(self, Self::FsPathWritten | Self::FsPathRemoved | Self::FsPathLinked)
+        matches!(
+            self,
+            Self::FsPathWritten | Self::FsPathRemoved | Self::FsPathLinked
+        )
     }
 
     /// Returns whether the field describes the standard streams of the process.
     pub fn is_about_streams(self) -> bool {
-        matches!(self, Self::FdTypes | Self::ProcScript) || self.field().name.starts_with("proc.std")
+        matches!(self, Self::FdTypes | Self::ProcScript)
+            || self.field().name.starts_with("proc.std")
     }
 
     /// Returns the row of the field in the catalogue.
@@ -245,7 +260,10 @@ impl FieldId {
 
     /// Returns whether the value is a host name. An address can have several.
     pub fn is_host_name(self) -> bool {
-        matches!(self, Self::FdCipName | Self::FdSipName | Self::FdLipName | Self::FdRipName)
+        matches!(
+            self,
+            Self::FdCipName | Self::FdSipName | Self::FdLipName | Self::FdRipName
+        )
     }
 
     /// Returns all fields, sorted by name.

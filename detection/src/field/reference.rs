@@ -19,12 +19,17 @@ live events do not have it; *never set* is accepted in rules, but neither Falco 
 /// Returns the field reference in Markdown.
 pub fn reference() -> String {
     let mut text = INTRODUCTION.to_owned();
-    let listed: Vec<&Field> =
-        FieldId::all().map(FieldId::field).filter(|it| !it.flags.has(FieldFlags::HIDDEN)).collect();
+    let listed: Vec<&Field> = FieldId::all()
+        .map(FieldId::field)
+        .filter(|it| !it.flags.has(FieldFlags::HIDDEN))
+        .collect();
     let mut classes: Vec<Class> = listed.iter().map(|field| field.class).collect();
     classes.sort();
     classes.dedup();
-    for class in classes.into_iter().filter(|class| *class != Class::Internal) {
+    for class in classes
+        .into_iter()
+        .filter(|class| *class != Class::Internal)
+    {
         let title = class.title();
         text.push_str(&format!(
             "\n## {}{}\n\n| field | type | description |\n|---|---|---|\n",

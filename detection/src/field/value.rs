@@ -42,9 +42,12 @@ impl<'a> Value<'a> {
         match self {
             Self::Text(text) => Some(text.as_bytes()),
             Self::Bytes(bytes) => Some(bytes),
-            Self::Signed(_) | Self::Unsigned(_) | Self::Float(_) | Self::Bool(_) | Self::Address(_) | Self::List(_) => {
-                None
-            }
+            Self::Signed(_)
+            | Self::Unsigned(_)
+            | Self::Float(_)
+            | Self::Bool(_)
+            | Self::Address(_)
+            | Self::List(_) => None,
         }
     }
 
@@ -58,7 +61,9 @@ impl<'a> Value<'a> {
             Self::Bool(value) => FieldValue::Bool(*value),
             Self::Address(address) => FieldValue::Text(address.to_string().into()),
             Self::Bytes(bytes) => FieldValue::Text(printable(bytes).into()),
-            Self::List(items) => FieldValue::List(items.iter().map(Value::to_field_value).collect()),
+            Self::List(items) => {
+                FieldValue::List(items.iter().map(Value::to_field_value).collect())
+            }
         }
     }
 
@@ -67,9 +72,16 @@ impl<'a> Value<'a> {
     pub fn convert(self, kind: FieldType) -> Option<Self> {
         let text = match self {
             Self::List(items) => {
-                return Some(Self::List(items.into_iter().filter_map(|item| item.convert(kind)).collect()));
+                return Some(Self::List(
+                    items
+                        .into_iter()
+                        .filter_map(|item| item.convert(kind))
+                        .collect(),
+                ));
             }
-            Self::Bytes(_) => return matches!(kind, FieldType::Text | FieldType::Bytes).then_some(self),
+            Self::Bytes(_) => {
+                return matches!(kind, FieldType::Text | FieldType::Bytes).then_some(self);
+            }
             Self::Text(text) => text,
             Self::Signed(value) => value.to_string().into(),
             Self::Unsigned(value) => value.to_string().into(),
@@ -84,14 +96,16 @@ impl<'a> Value<'a> {
                 Cow::Owned(text) => Cow::Owned(text.into_bytes()),
             })),
             FieldType::Signed => text.parse().ok().map(Self::Signed),
-            FieldType::Unsigned | FieldType::AbsoluteTime | FieldType::RelativeTime | FieldType::Port => {
-                text.parse().ok().map(Self::Unsigned)
-            }
+            FieldType::Unsigned
+            | FieldType::AbsoluteTime
+            | FieldType::RelativeTime
+            | FieldType::Port => text.parse().ok().map(Self::Unsigned),
             FieldType::Double => text.parse().ok().map(Self::Float),
             FieldType::Bool => text.parse().ok().map(Self::Bool),
-            FieldType::Address | FieldType::Network => {
-                text.parse::<IpAddr>().ok().map(|address| Self::Address(address.to_canonical()))
-            }
+            FieldType::Address | FieldType::Network => text
+                .parse::<IpAddr>()
+                .ok()
+                .map(|address| Self::Address(address.to_canonical())),
         }
     }
 
@@ -112,5 +126,14 @@ impl<'a> Value<'a> {
 
 /// Formats bytes as Falco does: printable ASCII characters are kept, others are replaced by a dot.
 pub(crate) fn printable(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| if byte.is_ascii_graphic() || *byte == b' ' { char::from(*byte) } else { '.' }).collect()
+    bytes
+        .iter()
+        .map(|byte| {
+            if byte.is_ascii_graphic() || *byte == b' ' {
+                char::from(*byte)
+            } else {
+                '.'
+            }
+        })
+        .collect()
 }

@@ -55,8 +55,13 @@ pub const DESCRIPTOR_KINDS: [FdKind; 18] = [
 ];
 
 /// Protocols, indexed by the number for [`Quantity::Protocol`].
-pub const PROTOCOLS: [L4Protocol; 5] =
-    [L4Protocol::Tcp, L4Protocol::Udp, L4Protocol::Icmp, L4Protocol::Raw, L4Protocol::Unknown];
+pub const PROTOCOLS: [L4Protocol; 5] = [
+    L4Protocol::Tcp,
+    L4Protocol::Udp,
+    L4Protocol::Icmp,
+    L4Protocol::Raw,
+    L4Protocol::Unknown,
+];
 
 /// The tested path.
 ///
@@ -97,11 +102,18 @@ impl KernelTest {
     pub fn rejects(&self, event: &Event) -> bool {
         match self {
             Self::Number(Quantity::Port, ranges) => rejects_ports(event, ranges),
-            Self::Number(quantity, ranges) => number(event, *quantity).is_some_and(|number| !ranges.contains(number)),
-            Self::Bits { parameter, table, any } => bits(event, parameter, *table).is_some_and(|bits| bits & any == 0),
+            Self::Number(quantity, ranges) => {
+                number(event, *quantity).is_some_and(|number| !ranges.contains(number))
+            }
+            Self::Bits {
+                parameter,
+                table,
+                any,
+            } => bits(event, parameter, *table).is_some_and(|bits| bits & any == 0),
             Self::Path(subject, patterns) => {
                 let fails = |name: &Text| !patterns.is_match(name);
-                names(event, *subject).is_some_and(|(first, others)| fails(first) && others.iter().all(fails))
+                names(event, *subject)
+                    .is_some_and(|(first, others)| fails(first) && others.iter().all(fails))
             }
         }
     }
@@ -109,11 +121,15 @@ impl KernelTest {
     /// Returns whether every event that passes this test passes the other one.
     pub(super) fn implies(&self, other: &Self) -> bool {
         match (self, other) {
-            (Self::Number(own, inner), Self::Number(theirs, outer)) => own == theirs && inner.is_within(outer),
+            (Self::Number(own, inner), Self::Number(theirs, outer)) => {
+                own == theirs && inner.is_within(outer)
+            }
             (Self::Bits { any: inner, .. }, Self::Bits { any: outer, .. }) => {
                 self.is_about_the_same_as(other) && inner & !outer == 0
             }
-            (Self::Path(own, inner), Self::Path(theirs, outer)) => own == theirs && inner.implies(outer),
+            (Self::Path(own, inner), Self::Path(theirs, outer)) => {
+                own == theirs && inner.implies(outer)
+            }
             (Self::Number(..) | Self::Bits { .. } | Self::Path(..), _) => false,
         }
     }
@@ -124,10 +140,21 @@ impl KernelTest {
             return None;
         }
         match (self, other) {
-            (Self::Number(quantity, left), Self::Number(_, right)) => Some(Self::Number(*quantity, left.union(right))),
-            (Self::Bits { parameter, table, any: left }, Self::Bits { any: right, .. }) => {
-                Some(Self::Bits { parameter, table: *table, any: left | right })
+            (Self::Number(quantity, left), Self::Number(_, right)) => {
+                Some(Self::Number(*quantity, left.union(right)))
             }
+            (
+                Self::Bits {
+                    parameter,
+                    table,
+                    any: left,
+                },
+                Self::Bits { any: right, .. },
+            ) => Some(Self::Bits {
+                parameter,
+                table: *table,
+                any: left | right,
+            }),
             (Self::Path(subject, left), Self::Path(_, right)) => {
                 left.union(right).map(|both| Self::Path(*subject, both))
             }
@@ -139,8 +166,16 @@ impl KernelTest {
         match (self, other) {
             (Self::Number(left, _), Self::Number(right, _)) => left == right,
             (
-                Self::Bits { parameter: left, table: left_table, .. },
-                Self::Bits { parameter: right, table: right_table, .. },
+                Self::Bits {
+                    parameter: left,
+                    table: left_table,
+                    ..
+                },
+                Self::Bits {
+                    parameter: right,
+                    table: right_table,
+                    ..
+                },
             ) => left == right && left_table == right_table,
             (Self::Path(left, _), Self::Path(right, _)) => left == right,
             (Self::Number(..) | Self::Bits { .. } | Self::Path(..), _) => false,
@@ -154,7 +189,11 @@ fn number(event: &Event, quantity: Quantity) -> Option<i64> {
     match quantity {
         Quantity::Result => event.result,
         Quantity::Descriptor => event.fd.as_ref().map(|fd| fd.number.max(-1)),
-        Quantity::DescriptorKind => place(DESCRIPTOR_KINDS.iter().position(|known| Some(*known) == kind())),
+        Quantity::DescriptorKind => place(
+            DESCRIPTOR_KINDS
+                .iter()
+                .position(|known| Some(*known) == kind()),
+        ),
         Quantity::Protocol => {
             kind()?;
             let socket = event.fd.as_ref().and_then(|fd| fd.socket.as_ref());
@@ -163,46 +202,72 @@ fn number(event: &Event, quantity: Quantity) -> Option<i64> {
         }
         // Tested by the caller, because a socket has two.
         Quantity::Port => None,
-        Quantity::Renamed => Some(event.fd.as_ref().is_some_and(|fd| fd.kind.is_some() && fd.name_changed).into()),
+        Quantity::Renamed => Some(
+            event
+                .fd
+                .as_ref()
+                .is_some_and(|fd| fd.kind.is_some() && fd.name_changed)
+                .into(),
+        ),
         // Without a process, comparisons of these fields are false.
         Quantity::User => has_process(event).then(|| event.process.user.id.into()),
         Quantity::Contained => has_process(event).then(|| event.process.container.is_some().into()),
         Quantity::Parameter(name) => value(event, name).and_then(plain_number),
         Quantity::Choice(name, table) => {
-            let ParameterValue::Enum(number, known) = value(event, name)? else { return None };
+            let ParameterValue::Enum(number, known) = value(event, name)? else {
+                return None;
+            };
             i64::try_from(*number).ok().filter(|_| *known == table)
         }
     }
 }
 
 fn has_process(event: &Event) -> bool {
-    !event.details.as_ref().is_some_and(|details| details.without_process)
+    !event
+        .details
+        .as_ref()
+        .is_some_and(|details| details.without_process)
 }
 
 fn rejects_ports(event: &Event, ranges: &Ranges) -> bool {
     let socket = event.fd.as_ref().and_then(|fd| fd.socket.as_ref());
-    let mut ends = socket.into_iter().flat_map(|socket| [socket.local, socket.remote]).flatten();
+    let mut ends = socket
+        .into_iter()
+        .flat_map(|socket| [socket.local, socket.remote])
+        .flatten();
     !ends.any(|end| ranges.contains(end.port.into()))
 }
 
 fn value<'a>(event: &'a Event, name: &str) -> Option<&'a ParameterValue> {
-    event.parameters.iter().find(|parameter| parameter.name == name).map(|parameter| &parameter.value)
+    event
+        .parameters
+        .iter()
+        .find(|parameter| parameter.name == name)
+        .map(|parameter| &parameter.value)
 }
 
-#[expect(clippy::wildcard_enum_match_arm, reason = "the other values are not numbers")]
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "the other values are not numbers"
+)]
 fn plain_number(value: &ParameterValue) -> Option<i64> {
     match value {
         ParameterValue::Signed(number) | ParameterValue::Errno(number) => Some(*number),
-        ParameterValue::Unsigned(number) | ParameterValue::Hex(number) | ParameterValue::Octal(number) => {
+        ParameterValue::Unsigned(number)
+        | ParameterValue::Hex(number)
+        | ParameterValue::Octal(number) => i64::try_from(*number).ok(),
+        ParameterValue::Flags(number, _) | ParameterValue::Enum(number, _) => {
             i64::try_from(*number).ok()
         }
-        ParameterValue::Flags(number, _) | ParameterValue::Enum(number, _) => i64::try_from(*number).ok(),
         ParameterValue::Mode(mode) => Some((*mode).into()),
         _ => None,
     }
 }
 
-#[expect(clippy::wildcard_enum_match_arm, reason = "the other values are not bits")]
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "the other values are not bits"
+)]
 fn bits(event: &Event, name: &str, wanted: Option<&'static FlagTable>) -> Option<u64> {
     match value(event, name)? {
         ParameterValue::Flags(bits, table) | ParameterValue::Enum(bits, table) => {
@@ -212,9 +277,9 @@ fn bits(event: &Event, name: &str, wanted: Option<&'static FlagTable>) -> Option
             let table = crate::event::flags::CHMOD_MODE;
             Some((*mode).into()).filter(|_| wanted.is_none_or(|wanted| wanted == table))
         }
-        ParameterValue::Unsigned(bits) | ParameterValue::Hex(bits) | ParameterValue::Octal(bits) => {
-            Some(*bits).filter(|_| wanted.is_none())
-        }
+        ParameterValue::Unsigned(bits)
+        | ParameterValue::Hex(bits)
+        | ParameterValue::Octal(bits) => Some(*bits).filter(|_| wanted.is_none()),
         _ => None,
     }
 }
@@ -238,9 +303,15 @@ fn names(event: &Event, subject: PathSubject) -> Option<(&Text, &[Text])> {
             known.then_some((&fd.name, aliases))
         }
         PathSubject::Given => fd.map(|fd| (&fd.raw_name, &[][..])),
-        #[expect(clippy::wildcard_enum_match_arm, reason = "the other values are not paths")]
+        #[expect(
+            clippy::wildcard_enum_match_arm,
+            reason = "the other values are not paths"
+        )]
         PathSubject::Parameter(name) => match value(event, name)? {
-            ParameterValue::Path { given, resolved: None } => Some((given, aliases)),
+            ParameterValue::Path {
+                given,
+                resolved: None,
+            } => Some((given, aliases)),
             ParameterValue::Text(text) => Some((text, aliases)),
             _ => None,
         },
@@ -249,5 +320,8 @@ fn names(event: &Event, subject: PathSubject) -> Option<(&Text, &[Text])> {
 
 /// Returns whether the path is absolute and normalised.
 fn is_clean(path: &str) -> bool {
-    path.starts_with('/') && (path.len() == 1 || !path.ends_with('/')) && !path.contains("//") && !path.contains("/.")
+    path.starts_with('/')
+        && (path.len() == 1 || !path.ends_with('/'))
+        && !path.contains("//")
+        && !path.contains("/.")
 }

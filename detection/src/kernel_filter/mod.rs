@@ -26,13 +26,19 @@ pub struct KindFilter {
 
 impl KindFilter {
     pub(crate) fn new(terms: Terms) -> Self {
-        let terms = if terms.0.len() > terms::TERMS_MAX { Terms::all() } else { terms };
+        let terms = if terms.0.len() > terms::TERMS_MAX {
+            Terms::all()
+        } else {
+            terms
+        };
         Self { terms: terms.0 }
     }
 
     /// Returns whether a rule may match the event.
     pub fn passes(&self, event: &Event) -> bool {
-        self.terms.iter().any(|term| !term.tests().iter().any(|test| test.rejects(event)))
+        self.terms
+            .iter()
+            .any(|term| !term.tests().iter().any(|test| test.rejects(event)))
     }
 
     /// Returns whether the filter accepts every event.

@@ -21,27 +21,45 @@ pub struct PathPatterns {
 impl PathPatterns {
     /// Creates patterns for whole paths.
     pub(crate) fn exact(texts: impl IntoIterator<Item = Text>) -> Self {
-        Self { exact: texts.into_iter().collect(), ..Self::default() }.reduced()
+        Self {
+            exact: texts.into_iter().collect(),
+            ..Self::default()
+        }
+        .reduced()
     }
 
     /// Creates patterns for the start of paths.
     pub(crate) fn prefixes(texts: impl IntoIterator<Item = Text>) -> Self {
-        Self { prefixes: texts.into_iter().collect(), ..Self::default() }.reduced()
+        Self {
+            prefixes: texts.into_iter().collect(),
+            ..Self::default()
+        }
+        .reduced()
     }
 
     /// Creates patterns for the end of paths.
     pub(crate) fn suffixes(texts: impl IntoIterator<Item = Text>) -> Self {
-        Self { suffixes: texts.into_iter().collect(), ..Self::default() }.reduced()
+        Self {
+            suffixes: texts.into_iter().collect(),
+            ..Self::default()
+        }
+        .reduced()
     }
 
     /// Creates a pattern for paths that contain the text.
     pub(crate) fn part(text: Text) -> Self {
-        Self { parts: vec![text], ..Self::default() }
+        Self {
+            parts: vec![text],
+            ..Self::default()
+        }
     }
 
     /// Creates a pattern for the root directory and the files in it: paths without a second slash.
     pub(crate) fn top_level() -> Self {
-        Self { top_level: true, ..Self::default() }
+        Self {
+            top_level: true,
+            ..Self::default()
+        }
     }
 
     /// Returns the whole paths.
@@ -70,11 +88,16 @@ impl PathPatterns {
     }
 
     pub fn is_match(&self, path: &str) -> bool {
-        self.exact.binary_search_by(|text| (**text).cmp(path)).is_ok()
+        self.exact
+            .binary_search_by(|text| (**text).cmp(path))
+            .is_ok()
             || self.begins(path)
             || self.suffixes.iter().any(|text| path.ends_with(&**text))
             || self.contains(path)
-            || self.top_level && path.strip_prefix('/').is_some_and(|rest| !rest.contains('/'))
+            || self.top_level
+                && path
+                    .strip_prefix('/')
+                    .is_some_and(|rest| !rest.contains('/'))
     }
 
     /// Returns patterns that match what either side matches; `None` if there are too many texts.
@@ -93,17 +116,24 @@ impl PathPatterns {
 
     /// Returns whether the number of texts is within the limits.
     pub(crate) fn is_small(&self) -> bool {
-        self.exact.len() + self.prefixes.len() <= TEXTS_MAX && self.suffixes.len() + self.parts.len() <= SCANS_MAX
+        self.exact.len() + self.prefixes.len() <= TEXTS_MAX
+            && self.suffixes.len() + self.parts.len() <= SCANS_MAX
     }
 
     /// Returns whether every path that matches these patterns provably matches the other ones.
     pub(crate) fn implies(&self, other: &Self) -> bool {
         self.exact.iter().all(|text| other.is_match(text))
-            && self.prefixes.iter().all(|text| other.begins(text) || other.contains(text))
             && self
-                .suffixes
+                .prefixes
                 .iter()
-                .all(|text| other.suffixes.iter().any(|ending| text.ends_with(&**ending)) || other.contains(text))
+                .all(|text| other.begins(text) || other.contains(text))
+            && self.suffixes.iter().all(|text| {
+                other
+                    .suffixes
+                    .iter()
+                    .any(|ending| text.ends_with(&**ending))
+                    || other.contains(text)
+            })
             && self.parts.iter().all(|text| other.contains(text))
             && (!self.top_level || other.top_level)
     }
@@ -120,14 +150,23 @@ impl PathPatterns {
 
     /// Sorts the texts and removes redundant ones.
     fn reduced(mut self) -> Self {
-        for list in [&mut self.exact, &mut self.prefixes, &mut self.suffixes, &mut self.parts] {
+        for list in [
+            &mut self.exact,
+            &mut self.prefixes,
+            &mut self.suffixes,
+            &mut self.parts,
+        ] {
             list.sort_unstable();
             list.dedup();
         }
         // Texts that begin with another text follow it in this order.
-        self.prefixes.dedup_by(|later, earlier| later.starts_with(&**earlier));
+        self.prefixes
+            .dedup_by(|later, earlier| later.starts_with(&**earlier));
         let exact = std::mem::take(&mut self.exact);
-        self.exact = exact.into_iter().filter(|text| !self.is_match(text)).collect();
+        self.exact = exact
+            .into_iter()
+            .filter(|text| !self.is_match(text))
+            .collect();
         self
     }
 }
@@ -144,11 +183,17 @@ mod tests {
     fn redundant_texts_are_removed() {
         let shallow = PathPatterns::prefixes(texts(&["/etc/ssl", "/etc", "/usr/lib", "/etc0"]));
         assert_eq!(shallow.beginnings(), texts(&["/etc", "/usr/lib"]));
-        let both = shallow.union(&PathPatterns::exact(texts(&["/etc/shadow", "/tmp/x"]))).unwrap();
+        let both = shallow
+            .union(&PathPatterns::exact(texts(&["/etc/shadow", "/tmp/x"])))
+            .unwrap();
         assert_eq!(both.exact_texts(), texts(&["/tmp/x"]));
-        for (path, expected) in
-            [("/etc/a", true), ("/tmp/x", true), ("/tmp/xy", false), ("/usr/li", false), ("", false)]
-        {
+        for (path, expected) in [
+            ("/etc/a", true),
+            ("/tmp/x", true),
+            ("/tmp/xy", false),
+            ("/usr/li", false),
+            ("", false),
+        ] {
             assert_eq!(both.is_match(path), expected, "{path}");
         }
         assert!(shallow.implies(&both) && !both.implies(&shallow));
@@ -156,7 +201,9 @@ mod tests {
 
     #[test]
     fn union_is_limited_to_the_size_of_a_map() {
-        let many = |from: usize| PathPatterns::exact((from..from + 600).map(|at| Text::from(format!("/f{at}"))));
+        let many = |from: usize| {
+            PathPatterns::exact((from..from + 600).map(|at| Text::from(format!("/f{at}"))))
+        };
         assert!(many(0).union(&many(0)).is_some());
         assert!(many(0).union(&many(600)).is_none());
     }
@@ -164,6 +211,11 @@ mod tests {
     #[test]
     fn top_level_paths_have_one_slash() {
         let root = PathPatterns::top_level();
-        assert!(root.is_match("/x") && root.is_match("/") && !root.is_match("/x/y") && !root.is_match("x"));
+        assert!(
+            root.is_match("/x")
+                && root.is_match("/")
+                && !root.is_match("/x/y")
+                && !root.is_match("x")
+        );
     }
 }

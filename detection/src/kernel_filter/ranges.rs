@@ -11,7 +11,10 @@ pub struct Ranges(Vec<(i64, i64)>);
 impl Ranges {
     /// Creates a set from inclusive intervals. If there are too many, the set contains further numbers.
     pub(crate) fn new(intervals: impl IntoIterator<Item = (i64, i64)>) -> Self {
-        let mut sorted: Vec<(i64, i64)> = intervals.into_iter().filter(|(low, high)| low <= high).collect();
+        let mut sorted: Vec<(i64, i64)> = intervals
+            .into_iter()
+            .filter(|(low, high)| low <= high)
+            .collect();
         sorted.sort_unstable();
         let mut joined: Vec<(i64, i64)> = Vec::new();
         for (low, high) in sorted {
@@ -22,7 +25,9 @@ impl Ranges {
         }
         while joined.len() > INTERVALS_MAX {
             let gap = |at: &usize| i128::from(joined[at + 1].0) - i128::from(joined[*at].1);
-            let nearest = (0..joined.len() - 1).min_by_key(gap).expect("there are more intervals than the bound");
+            let nearest = (0..joined.len() - 1)
+                .min_by_key(gap)
+                .expect("there are more intervals than the bound");
             joined[nearest].1 = joined.remove(nearest + 1).1;
         }
         Self(joined)
@@ -32,9 +37,16 @@ impl Ranges {
     pub(crate) fn all_but(numbers: impl IntoIterator<Item = i64>) -> Self {
         let mut sorted: Vec<i64> = numbers.into_iter().collect();
         sorted.sort_unstable();
-        let lows = std::iter::once(Some(i64::MIN)).chain(sorted.iter().map(|number| number.checked_add(1)));
-        let highs = sorted.iter().map(|number| number.checked_sub(1)).chain(std::iter::once(Some(i64::MAX)));
-        Self::new(lows.zip(highs).filter_map(|(low, high)| Some((low?, high?))))
+        let lows = std::iter::once(Some(i64::MIN))
+            .chain(sorted.iter().map(|number| number.checked_add(1)));
+        let highs = sorted
+            .iter()
+            .map(|number| number.checked_sub(1))
+            .chain(std::iter::once(Some(i64::MAX)));
+        Self::new(
+            lows.zip(highs)
+                .filter_map(|(low, high)| Some((low?, high?))),
+        )
     }
 
     /// Creates the set of all numbers.
@@ -49,7 +61,9 @@ impl Ranges {
 
     /// Returns whether the set contains the number.
     pub fn contains(&self, number: i64) -> bool {
-        self.0.iter().any(|(low, high)| (*low..=*high).contains(&number))
+        self.0
+            .iter()
+            .any(|(low, high)| (*low..=*high).contains(&number))
     }
 
     pub(crate) fn union(&self, other: &Self) -> Self {
@@ -57,12 +71,20 @@ impl Ranges {
     }
 
     pub(crate) fn intersection(&self, other: &Self) -> Self {
-        let pairs = self.0.iter().flat_map(|left| other.0.iter().map(move |right| (left, right)));
+        let pairs = self
+            .0
+            .iter()
+            .flat_map(|left| other.0.iter().map(move |right| (left, right)));
         Self::new(pairs.map(|(left, right)| (left.0.max(right.0), left.1.min(right.1))))
     }
 
     pub(crate) fn is_within(&self, other: &Self) -> bool {
-        self.0.iter().all(|(low, high)| other.0.iter().any(|outer| outer.0 <= *low && *high <= outer.1))
+        self.0.iter().all(|(low, high)| {
+            other
+                .0
+                .iter()
+                .any(|outer| outer.0 <= *low && *high <= outer.1)
+        })
     }
 }
 
@@ -74,8 +96,14 @@ mod tests {
     fn set_operations() {
         let odd = Ranges::new([(1, 1), (3, 3), (5, 9), (9, 12)]);
         assert_eq!(odd.intervals(), [(1, 1), (3, 3), (5, 12)]);
-        assert_eq!(Ranges::all_but([3, 1]).intervals(), [(i64::MIN, 0), (2, 2), (4, i64::MAX)]);
-        assert_eq!(odd.intersection(&Ranges::new([(2, 6)])).intervals(), [(3, 3), (5, 6)]);
+        assert_eq!(
+            Ranges::all_but([3, 1]).intervals(),
+            [(i64::MIN, 0), (2, 2), (4, i64::MAX)]
+        );
+        assert_eq!(
+            odd.intersection(&Ranges::new([(2, 6)])).intervals(),
+            [(3, 3), (5, 6)]
+        );
         assert_eq!(odd.union(&Ranges::new([(2, 4)])).intervals(), [(1, 12)]);
         assert!(Ranges::new([(6, 7)]).is_within(&odd) && !Ranges::all().is_within(&odd));
         assert_eq!(Ranges::all_but([]), Ranges::all());

@@ -28,7 +28,8 @@ impl Term {
         }
         self.0.retain(|known| !test.implies(known));
         for known in &mut self.0 {
-            if let (KernelTest::Number(quantity, known), KernelTest::Number(other, ranges)) = (known, &test)
+            if let (KernelTest::Number(quantity, known), KernelTest::Number(other, ranges)) =
+                (known, &test)
                 && quantity == other
                 && *quantity != Quantity::Port
             {
@@ -40,7 +41,10 @@ impl Term {
         // A path rejects far more events than the test for success, which all but a few pass.
         if self.0.len() == TESTS_MAX
             && matches!(test, KernelTest::Path(..))
-            && let Some(at) = self.0.iter().position(|it| matches!(it, KernelTest::Number(Quantity::Descriptor, _)))
+            && let Some(at) = self
+                .0
+                .iter()
+                .position(|it| matches!(it, KernelTest::Number(Quantity::Descriptor, _)))
         {
             self.0.remove(at);
         }
@@ -56,14 +60,19 @@ impl Term {
     }
 
     fn implies(&self, other: &Self) -> bool {
-        other.0.iter().all(|test| self.0.iter().any(|own| own.implies(test)))
+        other
+            .0
+            .iter()
+            .all(|test| self.0.iter().any(|own| own.implies(test)))
     }
 
     /// Returns a term that is equivalent to the disjunction, if the terms differ in one test that can be merged.
     fn or(&self, other: &Self) -> Option<Self> {
         let mut own = self.0.iter().filter(|test| !other.0.contains(test));
         let mut theirs = other.0.iter().filter(|test| !self.0.contains(test));
-        let (Some(left), None, Some(right), None) = (own.next(), own.next(), theirs.next(), theirs.next()) else {
+        let (Some(left), None, Some(right), None) =
+            (own.next(), own.next(), theirs.next(), theirs.next())
+        else {
             return None;
         };
         let joined = left.or(right)?;
@@ -98,7 +107,9 @@ impl Terms {
     /// Returns whether a successful open for reading passes, whatever its path and its user are.
     pub(crate) fn pass_every_read(&self) -> bool {
         let passes = |test: &KernelTest| match test {
-            KernelTest::Number(Quantity::Result | Quantity::Descriptor, ranges) => ranges.contains(3),
+            KernelTest::Number(Quantity::Result | Quantity::Descriptor, ranges) => {
+                ranges.contains(3)
+            }
             KernelTest::Number(Quantity::DescriptorKind, ranges) => ranges.contains(0),
             KernelTest::Number(quantity, _) => *quantity == Quantity::Contained,
             KernelTest::Bits { any, .. } => any & access::READ != 0,
@@ -115,11 +126,19 @@ impl Terms {
             return other.clone();
         }
         let mut product = Self::none();
-        for (left, right) in self.0.iter().flat_map(|left| other.0.iter().map(move |right| (left, right))) {
+        for (left, right) in self
+            .0
+            .iter()
+            .flat_map(|left| other.0.iter().map(move |right| (left, right)))
+        {
             product.add(left.and(right));
             if product.0.len() > DRAFT_TERMS_MAX {
                 // One side alone accepts more events.
-                return if self.0.len() <= other.0.len() { self } else { other.clone() };
+                return if self.0.len() <= other.0.len() {
+                    self
+                } else {
+                    other.clone()
+                };
             }
         }
         product
@@ -127,7 +146,11 @@ impl Terms {
 
     pub(crate) fn or(mut self, other: Self) -> Self {
         other.0.into_iter().for_each(|term| self.add(term));
-        if self.0.len() > DRAFT_TERMS_MAX { Self::all() } else { self }
+        if self.0.len() > DRAFT_TERMS_MAX {
+            Self::all()
+        } else {
+            self
+        }
     }
 
     /// Adds a term, merged with an existing one if the result is equivalent.
@@ -136,7 +159,12 @@ impl Terms {
             return;
         }
         self.0.retain(|known| !known.implies(&term));
-        while let Some((at, joined)) = self.0.iter().enumerate().find_map(|(at, known)| Some((at, known.or(&term)?))) {
+        while let Some((at, joined)) = self
+            .0
+            .iter()
+            .enumerate()
+            .find_map(|(at, known)| Some((at, known.or(&term)?)))
+        {
             self.0.remove(at);
             term = joined;
             self.0.retain(|known| !known.implies(&term));

@@ -12,11 +12,12 @@ use super::*;
 use crate::engine::Engine;
 use crate::engine::tests::{context, event as blank};
 use crate::event::flags::{
-    BPF_COMMANDS, CHMOD_MODE, CLONE_FLAGS, FILE_FLAGS, PTRACE_REQUESTS, SOCKET_FAMILIES, ppm_open_flags,
+    BPF_COMMANDS, CHMOD_MODE, CLONE_FLAGS, FILE_FLAGS, PTRACE_REQUESTS, SOCKET_FAMILIES,
+    ppm_open_flags,
 };
 use crate::event::{
-    CaptureDetails, Container, Endpoint, FdKind, FileDescriptor, FlagTable, Parameter, ParameterValue, Parameters,
-    Process, Role, Socket, User, kinds,
+    CaptureDetails, Container, Endpoint, FdKind, FileDescriptor, FlagTable, Parameter,
+    ParameterValue, Parameters, Process, Role, Socket, User, kinds,
 };
 use crate::rule::{LoadOptions, Matching, RuleFile, RuleSet};
 
@@ -130,11 +131,32 @@ fn check() -> impl Strategy<Value = String> {
         "evt.rawarg.mode",
         "evt.rawarg.request",
     ]);
-    let flag_field =
-        pick(&["evt.arg.flags", "evt.arg.mode", "evt.arg.request", "evt.arg.cmd", "evt.arg.domain", "evt.res"]);
+    let flag_field = pick(&[
+        "evt.arg.flags",
+        "evt.arg.mode",
+        "evt.arg.request",
+        "evt.arg.cmd",
+        "evt.arg.domain",
+        "evt.res",
+    ]);
     let number = prop::sample::select(vec![0, 1, 2, 3, 22, 443, 512, 1000]);
-    let one = pick(&["=", "!=", "startswith", "endswith", "contains", "icontains", "glob"]);
-    let some = pick(&["in", "pmatch", "startswith anyof", "contains oneof", "= allof", "endswith allof"]);
+    let one = pick(&[
+        "=",
+        "!=",
+        "startswith",
+        "endswith",
+        "contains",
+        "icontains",
+        "glob",
+    ]);
+    let some = pick(&[
+        "in",
+        "pmatch",
+        "startswith anyof",
+        "contains oneof",
+        "= allof",
+        "endswith allof",
+    ]);
     let relation = pick(&["=", "!=", "<", "<=", ">", ">="]);
     prop_oneof![
         4 => (path_field.clone(), one.clone(), pick(&PARTS)).prop_map(|(field, operator, text)| format!("{field} {operator} \"{text}\"")),
@@ -189,7 +211,10 @@ impl Dice {
     }
 
     fn path_value(&mut self) -> ParameterValue {
-        ParameterValue::Path { given: self.path(), resolved: self.chance(30).then(|| self.path()) }
+        ParameterValue::Path {
+            given: self.path(),
+            resolved: self.chance(30).then(|| self.path()),
+        }
     }
 
     /// Returns a value of the table, and rarely another one.
@@ -216,35 +241,82 @@ impl Dice {
     /// Returns parameters for the kind: mostly as in real events, rarely with other types.
     fn parameters(&mut self, kind: EventKind, result: i64) -> Parameters {
         let res = ("res", ParameterValue::Errno(result));
-        let octal = ("mode", ParameterValue::Octal(self.pick(&[0, 0o644, 0o755, 0o4000])));
-        let mode =
-            |dice: &mut Self| ("mode", ParameterValue::Mode(u32::try_from(dice.bits(CHMOD_MODE)).unwrap_or(u32::MAX)));
+        let octal = (
+            "mode",
+            ParameterValue::Octal(self.pick(&[0, 0o644, 0o755, 0o4000])),
+        );
+        let mode = |dice: &mut Self| {
+            (
+                "mode",
+                ParameterValue::Mode(u32::try_from(dice.bits(CHMOD_MODE)).unwrap_or(u32::MAX)),
+            )
+        };
         let list = match kind {
             kinds::CREAT => vec![("name", self.path_value()), octal],
             kinds::FCHMOD => vec![res, mode(self)],
             kinds::CHMOD => vec![res, ("filename", self.path_value()), mode(self)],
-            kinds::RENAME => vec![res, ("oldpath", self.path_value()), ("newpath", self.path_value())],
-            kinds::SOCKET => vec![("domain", ParameterValue::Enum(self.row(SOCKET_FAMILIES), SOCKET_FAMILIES))],
+            kinds::RENAME => vec![
+                res,
+                ("oldpath", self.path_value()),
+                ("newpath", self.path_value()),
+            ],
+            kinds::SOCKET => vec![(
+                "domain",
+                ParameterValue::Enum(self.row(SOCKET_FAMILIES), SOCKET_FAMILIES),
+            )],
             kinds::PTRACE => {
-                let table = if self.chance(90) { PTRACE_REQUESTS } else { BPF_COMMANDS };
-                vec![res, ("request", ParameterValue::Enum(self.row(table), table))]
+                let table = if self.chance(90) {
+                    PTRACE_REQUESTS
+                } else {
+                    BPF_COMMANDS
+                };
+                vec![
+                    res,
+                    ("request", ParameterValue::Enum(self.row(table), table)),
+                ]
             }
-            kinds::BPF => vec![("cmd", ParameterValue::Enum(self.row(BPF_COMMANDS), BPF_COMMANDS))],
-            kinds::UNSHARE => vec![res, ("flags", ParameterValue::Flags(self.bits(CLONE_FLAGS), CLONE_FLAGS))],
+            kinds::BPF => vec![(
+                "cmd",
+                ParameterValue::Enum(self.row(BPF_COMMANDS), BPF_COMMANDS),
+            )],
+            kinds::UNSHARE => vec![
+                res,
+                (
+                    "flags",
+                    ParameterValue::Flags(self.bits(CLONE_FLAGS), CLONE_FLAGS),
+                ),
+            ],
             kinds::CONNECT | kinds::SENDTO => vec![res],
-            _ => vec![("name", self.path_value()), ("flags", self.open_flags()), octal],
+            _ => vec![
+                ("name", self.path_value()),
+                ("flags", self.open_flags()),
+                octal,
+            ],
         };
-        list.into_iter().filter(|_| self.chance(90)).map(|(name, value)| Parameter { name, value }).collect()
+        list.into_iter()
+            .filter(|_| self.chance(90))
+            .map(|(name, value)| Parameter { name, value })
+            .collect()
     }
 
     fn socket(&mut self) -> Socket {
         let mut end = || {
             let port = self.pick(&[22, 443, 512, 40_000]);
-            self.chance(80).then(|| Endpoint { address: IpAddr::from([10, 0, 0, 1]), port })
+            self.chance(80).then(|| Endpoint {
+                address: IpAddr::from([10, 0, 0, 1]),
+                port,
+            })
         };
         let (local, remote) = (end(), end());
         let role = self.pick(&[Role::Client, Role::Server, Role::Unknown]);
-        Socket { protocol: self.pick(&PROTOCOLS), role, local, remote, connected: false, server_is_local: None }
+        Socket {
+            protocol: self.pick(&PROTOCOLS),
+            role,
+            local,
+            remote,
+            connected: false,
+            server_is_local: None,
+        }
     }
 
     fn descriptor(&mut self, kind: EventKind, result: i64) -> FileDescriptor {
@@ -254,8 +326,14 @@ impl Dice {
         let name = self.path();
         FileDescriptor {
             number: result,
-            kind: self.chance(80).then(|| self.pick(if is_socket { &of_sockets } else { &of_files })),
-            raw_name: if self.chance(70) { name.clone() } else { self.path() },
+            kind: self
+                .chance(80)
+                .then(|| self.pick(if is_socket { &of_sockets } else { &of_files })),
+            raw_name: if self.chance(70) {
+                name.clone()
+            } else {
+                self.path()
+            },
             name,
             aliases: (0..self.below(3)).map(|_| self.path()).collect(),
             name_changed: self.chance(50),
@@ -265,10 +343,16 @@ impl Dice {
     }
 
     fn process(&mut self) -> Process {
-        let container = Container { id: "c0ffee".into(), ..Container::default() };
+        let container = Container {
+            id: "c0ffee".into(),
+            ..Container::default()
+        };
         Process {
             name: self.pick(&["cat", "sh"]).into(),
-            user: Arc::new(User { id: self.pick(&[0, 1000, u32::MAX]), ..User::default() }),
+            user: Arc::new(User {
+                id: self.pick(&[0, 1000, u32::MAX]),
+                ..User::default()
+            }),
             container: self.chance(50).then(|| Arc::new(container)),
             ..Process::default()
         }
@@ -277,7 +361,10 @@ impl Dice {
     fn event(&mut self) -> Event {
         let kind = self.pick(&KINDS);
         let result = self.pick(&[-2, -1, 0, 3, 512, -512]);
-        let nobodys = CaptureDetails { without_process: true, ..CaptureDetails::default() };
+        let nobodys = CaptureDetails {
+            without_process: true,
+            ..CaptureDetails::default()
+        };
         Event {
             result: self.chance(90).then_some(result),
             parameters: self.parameters(kind, result),
@@ -296,8 +383,18 @@ fn load(conditions: &[String]) -> RuleSet {
         )
     };
     let text = conditions.iter().enumerate().map(rule).collect();
-    let options = LoadOptions { matching: Matching::All, append_output: false, ..LoadOptions::default() };
-    let (rules, report) = RuleSet::load(&[RuleFile { name: "generated".into(), text }], &options);
+    let options = LoadOptions {
+        matching: Matching::All,
+        append_output: false,
+        ..LoadOptions::default()
+    };
+    let (rules, report) = RuleSet::load(
+        &[RuleFile {
+            name: "generated".into(),
+            text,
+        }],
+        &options,
+    );
     assert!(report.is_ok(), "{report}");
     rules
 }
@@ -325,35 +422,63 @@ proptest! {
 /// Returns the filter for one kind of event and one rule as text.
 fn filter_of(kind: &str, condition: &str) -> String {
     let filters = load(&[condition.to_owned()]).value_filters();
-    format!("{:?}", filters.of(EventKind::from_name(kind).unwrap()).terms())
+    format!(
+        "{:?}",
+        filters.of(EventKind::from_name(kind).unwrap()).terms()
+    )
 }
 
 #[test]
 fn filter_contains_the_necessary_tests() {
-    let wanted =
-        "evt.type in (open, openat) and evt.is_open_write = true and fd.name startswith /etc and proc.name = x";
+    let wanted = "evt.type in (open, openat) and evt.is_open_write = true and fd.name startswith /etc and proc.name = x";
     let filters = load(&[wanted.to_owned()]).value_filters();
-    let [term] = filters.of(kinds::OPENAT).terms() else { panic!("{filters:?}") };
-    let [KernelTest::Path(PathSubject::Descriptor, patterns), flags] = term.tests() else { panic!("{term:?}") };
+    let [term] = filters.of(kinds::OPENAT).terms() else {
+        panic!("{filters:?}")
+    };
+    let [KernelTest::Path(PathSubject::Descriptor, patterns), flags] = term.tests() else {
+        panic!("{term:?}")
+    };
     assert_eq!(patterns, &PathPatterns::prefixes(["/etc".into()]));
-    assert_eq!(flags, &KernelTest::Bits { parameter: "flags", table: None, any: 2 });
+    assert_eq!(
+        flags,
+        &KernelTest::Bits {
+            parameter: "flags",
+            table: None,
+            any: 2
+        }
+    );
     assert_eq!(filter_of("creat", wanted), "[]");
-    assert_eq!(filter_of("creat", "not evt.is_open_write = true and fd.num >= 0 and proc.name = x"), {
-        let at_least_zero = Ranges::new([(0, i64::MAX)]);
-        format!("[Term([Number(Descriptor, {at_least_zero:?})])]")
-    });
+    assert_eq!(
+        filter_of(
+            "creat",
+            "not evt.is_open_write = true and fd.num >= 0 and proc.name = x"
+        ),
+        {
+            let at_least_zero = Ranges::new([(0, i64::MAX)]);
+            format!("[Term([Number(Descriptor, {at_least_zero:?})])]")
+        }
+    );
     let nothing = "evt.type = openat and (fd.name = /etc/shadow or proc.name = x)";
     assert_eq!(filter_of("openat", nothing), "[Term([])]");
 }
 
 #[test]
 fn terms_that_differ_in_one_test_are_merged() {
-    let several =
-        "evt.type = ptrace and (evt.arg.request contains PTRACE_ATTACH or evt.arg.request contains PTRACE_SEIZE)";
+    let several = "evt.type = ptrace and (evt.arg.request contains PTRACE_ATTACH or evt.arg.request contains PTRACE_SEIZE)";
     let filters = load(&[several.to_owned()]).value_filters();
-    let [term] = filters.of(kinds::PTRACE).terms() else { panic!("{filters:?}") };
-    let [KernelTest::Number(Quantity::Choice("request", _), ranges)] = term.tests() else { panic!("{term:?}") };
-    let named = PTRACE_REQUESTS.rows.iter().filter(|(value, _)| ranges.contains((*value).try_into().unwrap()));
+    let [term] = filters.of(kinds::PTRACE).terms() else {
+        panic!("{filters:?}")
+    };
+    let [KernelTest::Number(Quantity::Choice("request", _), ranges)] = term.tests() else {
+        panic!("{term:?}")
+    };
+    let named = PTRACE_REQUESTS
+        .rows
+        .iter()
+        .filter(|(value, _)| ranges.contains((*value).try_into().unwrap()));
     let names: Vec<&str> = named.map(|(_, name)| *name).collect();
-    assert!(names.contains(&"PTRACE_ATTACH") && names.contains(&"PTRACE_SEIZE") && names.len() < 6, "{names:?}");
+    assert!(
+        names.contains(&"PTRACE_ATTACH") && names.contains(&"PTRACE_SEIZE") && names.len() < 6,
+        "{names:?}"
+    );
 }

@@ -21,11 +21,19 @@ pub struct OutputContext {
 
 impl OutputContext {
     pub fn new(hostname: Text, time_zone: jiff::tz::TimeZone) -> Self {
-        Self { hostname, time_zone, time_format: TimeFormat::default(), static_fields: Arc::default() }
+        Self {
+            hostname,
+            time_zone,
+            time_format: TimeFormat::default(),
+            static_fields: Arc::default(),
+        }
     }
 
     pub(crate) fn static_field(&self, key: &str) -> Option<&str> {
-        self.static_fields.iter().find(|(name, _)| **name == *key).map(|(_, value)| &**value)
+        self.static_fields
+            .iter()
+            .find(|(name, _)| **name == *key)
+            .map(|(_, value)| &**value)
     }
 
     /// Returns the time as it is printed at the start of a line.

@@ -34,6 +34,9 @@ pub(crate) fn iso8601(time: Timestamp) -> String {
 }
 
 fn format(time: Timestamp, zone: &TimeZone, pattern: &str) -> String {
-    let timestamp = jiff::Timestamp::from_nanosecond(i128::from(time.0)).unwrap_or(jiff::Timestamp::MAX);
-    jiff::ZonedDateTime::new(timestamp, zone.clone()).strftime(pattern).to_string()
+    let timestamp =
+        jiff::Timestamp::from_nanosecond(i128::from(time.0)).unwrap_or(jiff::Timestamp::MAX);
+    jiff::ZonedDateTime::new(timestamp, zone.clone())
+        .strftime(pattern)
+        .to_string()
 }

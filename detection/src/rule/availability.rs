@@ -25,10 +25,14 @@ impl Builder {
         expression: &Expression,
         options: &LoadOptions,
     ) {
-        let Some(recorded) = &options.recorded else { return };
+        let Some(recorded) = &options.recorded else {
+            return;
+        };
         for dependency in dependencies(expression) {
             let found = match dependency.target {
-                DependencyTarget::Field(id) => unavailable(id, options, "every comparison with it is false"),
+                DependencyTarget::Field(id) => {
+                    unavailable(id, options, "every comparison with it is false")
+                }
                 DependencyTarget::EventKind(kind) if recorded.contains(kind) => None,
                 DependencyTarget::EventKind(kind) => Some(not_captured(kind)),
             };
@@ -63,39 +67,86 @@ impl Builder {
         hint: String,
     ) {
         let Some(name) = dependency.macro_name else {
-            self.report("rule", &item.name, condition, code, dependency.offset, message, Some(hint));
+            self.report(
+                "rule",
+                &item.name,
+                condition,
+                code,
+                dependency.offset,
+                message,
+                Some(hint),
+            );
             return;
         };
-        let Some(body) = self.merged.macros.iter().find(|item| item.name.value() == &*name) else { return };
+        let Some(body) = self
+            .merged
+            .macros
+            .iter()
+            .find(|item| item.name.value() == &*name)
+        else {
+            return;
+        };
         let title = body.name.clone();
         let text = body.condition.clone();
         if self.warned_places.insert((name, dependency.offset)) {
             let text = self.substitute_lists(text);
-            self.report("macro", &title, &text, code, dependency.offset, message, Some(hint));
+            self.report(
+                "macro",
+                &title,
+                &text,
+                code,
+                dependency.offset,
+                message,
+                Some(hint),
+            );
         }
     }
 }
 
 /// Returns a warning if live events never have the field.
-fn unavailable(id: FieldId, options: &LoadOptions, consequence: &str) -> Option<(Code, String, String)> {
+fn unavailable(
+    id: FieldId,
+    options: &LoadOptions,
+    consequence: &str,
+) -> Option<(Code, String, String)> {
     let field = id.field();
     let name = field.name;
     if field.flags.has(FieldFlags::NEVER) {
         let message = format!("field '{name}' is never set: {consequence}");
-        let hint = format!("Falco does not set it either ({}); remove it", field.description);
+        let hint = format!(
+            "Falco does not set it either ({}); remove it",
+            field.description
+        );
         return Some((Code::UnfilledField, message, hint));
     }
     if field.flags.has(FieldFlags::API) && options.lacks_kubernetes_api {
-        let message = format!("field '{name}' needs the Kubernetes API, which this agent does not use: {consequence}");
-        return Some((Code::NoKubernetesApi, message, "set containers.kubernetes_api.enabled".to_owned()));
+        let message = format!(
+            "field '{name}' needs the Kubernetes API, which this agent does not use: {consequence}"
+        );
+        return Some((
+            Code::NoKubernetesApi,
+            message,
+            "set containers.kubernetes_api.enabled".to_owned(),
+        ));
     }
     field.flags.has(FieldFlags::UNSET).then(|| {
         let message = format!("field '{name}' is not available in live events: {consequence}");
-        (Code::UnfilledField, message, "'rules list --fields' shows the available fields".to_owned())
+        (
+            Code::UnfilledField,
+            message,
+            "'rules list --fields' shows the available fields".to_owned(),
+        )
     })
 }
 
 fn not_captured(kind: EventKind) -> (Code, String, String) {
-    let message = format!("event type '{}' is not captured: this part of the condition never matches", kind.name());
-    (Code::UnrecordedEvent, message, "'rules list --events' shows the captured event types".to_owned())
+    let message = format!(
+        "event type '{}' is not captured: this part of the condition never matches",
+        kind.name()
+    );
+    (
+        Code::UnrecordedEvent,
+        message,
+        "'rules list --events' shows the captured event types".to_owned(),
+    )
 }

@@ -7,7 +7,9 @@ use serde_json::{Value, json};
 
 use super::file::list::Items;
 use super::{Rule, RuleSet};
-use crate::condition::ast::{Argument, Check, Expression, FieldName, Operand, Right, Test, Transformer};
+use crate::condition::ast::{
+    Argument, Check, Expression, FieldName, Operand, Right, Test, Transformer,
+};
 use crate::condition::{DEPTH_MAX, parse, required_kinds, with_deep_stack};
 use crate::event::EventKind;
 use crate::field::{Class, FieldRef};
@@ -72,7 +74,10 @@ impl RuleSet {
     /// Returns the rule with this name, or all rules, macros and lists.
     pub fn describe(&self, name: Option<&str>) -> Value {
         with_deep_stack(|| {
-            let chosen = self.rules.iter().filter(|rule| name.is_none_or(|name| *rule.name == *name));
+            let chosen = self
+                .rules
+                .iter()
+                .filter(|rule| name.is_none_or(|name| *rule.name == *name));
             let rules: Vec<Value> = chosen.map(|rule| self.rule_json(rule)).collect();
             if name.is_some() {
                 return json!({"rules": rules});
@@ -93,7 +98,10 @@ impl RuleSet {
         with_deep_stack(|| {
             let rules = self.rules.iter().map(|rule| self.rule_json(rule));
             let macros = self.definitions.macros.iter().map(|it| self.macro_json(it));
-            Value::from_iter([("rules", Value::from_iter(rules)), ("macros", Value::from_iter(macros))])
+            Value::from_iter([
+                ("rules", Value::from_iter(rules)),
+                ("macros", Value::from_iter(macros)),
+            ])
         })
     }
 
@@ -101,8 +109,16 @@ impl RuleSet {
         let written = &rule.written;
         let conditions = written.conditions.iter().map(String::as_str);
         let parts = Parts::of(conditions.clone());
-        let steps = rule.correlation.as_ref().map(|correlation| correlation.describe(conditions));
-        let output_fields: BTreeSet<String> = rule.format.fields().iter().map(ToString::to_string).collect();
+        let steps = rule
+            .correlation
+            .as_ref()
+            .map(|correlation| correlation.describe(conditions));
+        let output_fields: BTreeSet<String> = rule
+            .format
+            .fields()
+            .iter()
+            .map(ToString::to_string)
+            .collect();
         let exceptions = &written.exceptions;
         let tests = || exceptions.iter().flat_map(|exception| &exception.tests);
         let fields = parts.fields.iter().chain(&output_fields);
@@ -139,8 +155,15 @@ impl RuleSet {
 
     fn macro_json(&self, written: &WrittenMacro) -> Value {
         let parts = Parts::of([&*written.condition]);
-        let kinds = written.resolved.as_ref().and_then(|resolved| required_kinds(resolved).ok());
-        let events: Vec<&str> = kinds.iter().flat_map(|kinds| kinds.iter()).map(EventKind::name).collect();
+        let kinds = written
+            .resolved
+            .as_ref()
+            .and_then(|resolved| required_kinds(resolved).ok());
+        let events: Vec<&str> = kinds
+            .iter()
+            .flat_map(|kinds| kinds.iter())
+            .map(EventKind::name)
+            .collect();
         json!({
             "info": {"name": written.name, "condition": written.condition},
             "details": {
@@ -175,15 +198,20 @@ impl RuleSet {
 
 impl WrittenException {
     fn to_json(&self) -> Value {
-        let (fields, comparisons): (Vec<&String>, Vec<&String>) =
-            self.tests.iter().map(|(field, comparison)| (field, comparison)).unzip();
+        let (fields, comparisons): (Vec<&String>, Vec<&String>) = self
+            .tests
+            .iter()
+            .map(|(field, comparison)| (field, comparison))
+            .unzip();
         json!({"name": self.name, "fields": fields, "comps": comparisons})
     }
 }
 
 /// Returns the Falco plugins that provide the fields.
 fn plugins<'a>(fields: impl Iterator<Item = &'a String>) -> BTreeSet<&'static str> {
-    let classes = fields.filter_map(|field| FieldRef::parse(field).ok()).map(|field| field.field().class);
+    let classes = fields
+        .filter_map(|field| FieldRef::parse(field).ok())
+        .map(|field| field.field().class);
     let plugins = classes.filter_map(|class| match class {
         Class::Container => Some("container"),
         Class::KubernetesAudit => Some("k8saudit"),
@@ -204,13 +232,18 @@ fn plugins<'a>(fields: impl Iterator<Item = &'a String>) -> BTreeSet<&'static st
 impl Parts {
     fn of<'a>(conditions: impl IntoIterator<Item = &'a str>) -> Self {
         let mut parts = Self::default();
-        conditions.into_iter().flat_map(|condition| parse(condition, DEPTH_MAX)).for_each(|it| parts.add(&it));
+        conditions
+            .into_iter()
+            .flat_map(|condition| parse(condition, DEPTH_MAX))
+            .for_each(|it| parts.add(&it));
         parts
     }
 
     fn add(&mut self, expression: &Expression) {
         match expression {
-            Expression::And(list) | Expression::Or(list) => list.iter().for_each(|part| self.add(part)),
+            Expression::And(list) | Expression::Or(list) => {
+                list.iter().for_each(|part| self.add(part))
+            }
             Expression::Not(part) => self.add(part),
             Expression::Expanded(name, _) => {
                 self.macros.insert(name.to_string());
@@ -231,14 +264,26 @@ impl Parts {
             Test::Exists => {
                 self.operators.insert("exists".to_owned());
             }
-            Test::Compare { operator, modifier, right } => {
-                let modifier = modifier.map(|modifier| format!(" {}", modifier.name())).unwrap_or_default();
-                self.operators.insert(format!("{}{modifier}", operator.text()));
+            Test::Compare {
+                operator,
+                modifier,
+                right,
+            } => {
+                let modifier = modifier
+                    .map(|modifier| format!(" {}", modifier.name()))
+                    .unwrap_or_default();
+                self.operators
+                    .insert(format!("{}{modifier}", operator.text()));
                 match right {
                     Right::Field(field) => self.add_field(field),
                     Right::Transformer(transformer) => self.add_transformer(transformer),
                     Right::Literal(_) | Right::List(_) => {
-                        self.constants.extend(right.literals().iter().map(|literal| literal.text().into_owned()));
+                        self.constants.extend(
+                            right
+                                .literals()
+                                .iter()
+                                .map(|literal| literal.text().into_owned()),
+                        );
                     }
                 }
             }

@@ -61,7 +61,11 @@ impl Mode {
     }
 
     fn rules_min(self) -> usize {
-        if self == Self::Within { RULES_WITHIN_MIN } else { 1 }
+        if self == Self::Within {
+            RULES_WITHIN_MIN
+        } else {
+            1
+        }
     }
 }
 
@@ -93,14 +97,19 @@ impl Index {
                 }
             }
         }
-        Self { always, lookups: builders.into_iter().map(Lookup::new).collect() }
+        Self {
+            always,
+            lookups: builders.into_iter().map(Lookup::new).collect(),
+        }
     }
 
     /// Finds the rules that can match, in order of definition.
     pub(crate) fn candidates<F: Fields>(&self, fields: &F, found: &mut Vec<Place>) {
         found.clear();
         found.extend_from_slice(&self.always);
-        self.lookups.iter().for_each(|lookup| lookup.find(fields, found));
+        self.lookups
+            .iter()
+            .for_each(|lookup| lookup.find(fields, found));
         if found.len() > self.always.len() {
             found.sort_unstable();
             found.dedup();
@@ -118,7 +127,12 @@ struct LookupBuilder<'a> {
 
 impl<'a> LookupBuilder<'a> {
     fn new(field: &'a Source) -> Self {
-        Self { field, exact: Postings::default(), prefix: Postings::default(), within: Postings::default() }
+        Self {
+            field,
+            exact: Postings::default(),
+            prefix: Postings::default(),
+            within: Postings::default(),
+        }
     }
 
     fn postings(&mut self, mode: Mode) -> &mut Postings<'a> {
@@ -133,12 +147,23 @@ impl<'a> LookupBuilder<'a> {
 impl Lookup {
     fn new(builder: LookupBuilder<'_>) -> Self {
         let search = |postings: Postings<'_>, anchored| {
-            if postings.is_empty() { None } else { Some(Search::new(postings, anchored)) }
+            if postings.is_empty() {
+                None
+            } else {
+                Some(Search::new(postings, anchored))
+            }
         };
         Self {
             field: builder.field.clone(),
-            lengths: builder.exact.keys().fold(0, |bits, text| bits | length_bit(text.len())),
-            exact: builder.exact.into_iter().map(|(text, places)| (text.into(), places)).collect(),
+            lengths: builder
+                .exact
+                .keys()
+                .fold(0, |bits, text| bits | length_bit(text.len())),
+            exact: builder
+                .exact
+                .into_iter()
+                .map(|(text, places)| (text.into(), places))
+                .collect(),
             searches: search(builder.prefix, Anchored::Yes)
                 .into_iter()
                 .chain(search(builder.within, Anchored::No))
@@ -154,7 +179,9 @@ impl Lookup {
                 {
                     found.extend_from_slice(places);
                 }
-                self.searches.iter().for_each(|search| search.find(text, found));
+                self.searches
+                    .iter()
+                    .for_each(|search| search.find(text, found));
             }
             false
         });
@@ -164,11 +191,22 @@ impl Lookup {
 impl Search {
     fn new(postings: Postings<'_>, anchored: Anchored) -> Self {
         let (patterns, places): (Vec<&[u8]>, Vec<Vec<Place>>) = postings.into_iter().unzip();
-        let start = if anchored == Anchored::Yes { StartKind::Anchored } else { StartKind::Unanchored };
+        let start = if anchored == Anchored::Yes {
+            StartKind::Anchored
+        } else {
+            StartKind::Unanchored
+        };
         // Field values are too short for a prefilter to pay.
-        let automaton = AhoCorasick::builder().start_kind(start).prefilter(false).build(patterns);
+        let automaton = AhoCorasick::builder()
+            .start_kind(start)
+            .prefilter(false)
+            .build(patterns);
         let automaton = automaton.expect("the patterns of rule files are smaller than 4 GB");
-        Self { automaton, anchored, places }
+        Self {
+            automaton,
+            anchored,
+            places,
+        }
     }
 
     fn find(&self, text: &[u8], found: &mut Vec<Place>) {
@@ -200,10 +238,15 @@ fn patterns<'a>(
 }
 
 /// Removes tests whose lookup would be used by too few rules.
-fn worthwhile(program: &Program, mut necessary: Vec<Option<Rc<NecessaryTests>>>) -> Vec<Option<Rc<NecessaryTests>>> {
+fn worthwhile(
+    program: &Program,
+    mut necessary: Vec<Option<Rc<NecessaryTests>>>,
+) -> Vec<Option<Rc<NecessaryTests>>> {
     loop {
-        let keys: Vec<Vec<(&Source, Mode)>> =
-            necessary.iter().map(|necessary| lookups_of(program, necessary.as_deref())).collect();
+        let keys: Vec<Vec<(&Source, Mode)>> = necessary
+            .iter()
+            .map(|necessary| lookups_of(program, necessary.as_deref()))
+            .collect();
         let mut served: Vec<((&Source, Mode), usize)> = Vec::new();
         for key in keys.iter().flatten() {
             match served.iter_mut().find(|(known, _)| known == key) {
@@ -214,7 +257,10 @@ fn worthwhile(program: &Program, mut necessary: Vec<Option<Rc<NecessaryTests>>>)
         served.retain(|((_, mode), rules)| *rules < mode.rules_min());
         let mut dropped = false;
         for (necessary, keys) in necessary.iter_mut().zip(&keys) {
-            if keys.iter().any(|key| served.iter().any(|(unused, _)| unused == key)) {
+            if keys
+                .iter()
+                .any(|key| served.iter().any(|(unused, _)| unused == key))
+            {
                 *necessary = None;
                 dropped = true;
             }
@@ -226,10 +272,15 @@ fn worthwhile(program: &Program, mut necessary: Vec<Option<Rc<NecessaryTests>>>)
 }
 
 /// Returns the fields and modes of the tests without duplicates.
-fn lookups_of<'a>(program: &'a Program, necessary: Option<&NecessaryTests>) -> Vec<(&'a Source, Mode)> {
+fn lookups_of<'a>(
+    program: &'a Program,
+    necessary: Option<&NecessaryTests>,
+) -> Vec<(&'a Source, Mode)> {
     let mut keys = Vec::new();
     for test in necessary.into_iter().flat_map(|necessary| &necessary.tests) {
-        let Some((field, patterns)) = program.patterns(*test) else { continue };
+        let Some((field, patterns)) = program.patterns(*test) else {
+            continue;
+        };
         for pattern in patterns {
             let key = (field, Mode::of(pattern).0);
             if !keys.contains(&key) {

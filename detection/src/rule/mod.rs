@@ -101,7 +101,9 @@ impl Rule {
     pub(crate) fn added_values<F: Fields>(&self, fields: &F) -> Vec<(Text, FieldValue)> {
         let mut values = Vec::new();
         for (key, format) in &self.added {
-            let Some(rendered) = format.render(fields) else { continue };
+            let Some(rendered) = format.render(fields) else {
+                continue;
+            };
             match key {
                 Some(key) => values.push((key.clone(), FieldValue::Text(rendered.text.into()))),
                 None => values.extend(rendered.fields),
@@ -125,8 +127,16 @@ pub struct ExampleFailure {
 impl std::fmt::Display for ExampleFailure {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Position { file, line, .. } = &self.position;
-        let outcome = if self.list == "fires" { "does not match" } else { "matches" };
-        write!(f, "{file}:{line}: rule '{}' {outcome} example {} in `{}`", self.rule, self.number, self.list)
+        let outcome = if self.list == "fires" {
+            "does not match"
+        } else {
+            "matches"
+        };
+        write!(
+            f,
+            "{file}:{line}: rule '{}' {outcome} example {} in `{}`",
+            self.rule, self.number, self.list
+        )
     }
 }
 
@@ -166,16 +176,25 @@ impl RuleSet {
         for lint in lint::of_all(&rules, files) {
             // If a rule never matches, only the first reason is reported.
             let rule = lint.rule();
-            if !lints.iter().any(|known| known.rule() == rule && known.code == Code::LintNeverTrue) {
+            if !lints
+                .iter()
+                .any(|known| known.rule() == rule && known.code == Code::LintNeverTrue)
+            {
                 lints.push(lint);
             }
         }
         (report, lints)
     }
 
-    fn load_and_lint(files: &[RuleFile], options: &LoadOptions, lint: bool) -> (Self, LoadReport, Vec<Diagnostic>) {
+    fn load_and_lint(
+        files: &[RuleFile],
+        options: &LoadOptions,
+        lint: bool,
+    ) -> (Self, LoadReport, Vec<Diagnostic>) {
         let mut merged = file::merge::MergedItems::new(options.lacks_plugins);
-        files.iter().for_each(|file| merged.add_file(&file.name, &file.text));
+        files
+            .iter()
+            .for_each(|file| merged.add_file(&file.name, &file.text));
         merged.resolve_sigma_correlations();
         let mut builder = build::Builder::new(merged, lint);
         let rules = builder.rules(options);
@@ -191,7 +210,16 @@ impl RuleSet {
         let plan = Arc::new(plan);
         let correlation_memory = options.correlation_memory;
         (
-            Self { rules, matching, correlation_memory, plan, literal_paths, definitions, host_names, static_fields },
+            Self {
+                rules,
+                matching,
+                correlation_memory,
+                plan,
+                literal_paths,
+                definitions,
+                host_names,
+                static_fields,
+            },
             report,
             merged.lints,
         )
@@ -229,12 +257,17 @@ impl RuleSet {
 
     /// Returns whether an enabled rule uses a field for which `test` returns true.
     pub fn reads(&self, test: impl Fn(FieldId) -> bool) -> bool {
-        self.rules.iter().any(|rule| rule.enabled && rule.fields.iter().any(|field| test(*field)))
+        self.rules
+            .iter()
+            .any(|rule| rule.enabled && rule.fields.iter().any(|field| test(*field)))
     }
 
     /// Returns the kinds of events for which an enabled rule reads such a field, in its condition or its output.
     pub fn kinds_that_read(&self, test: impl Fn(FieldId) -> bool) -> KindSet {
-        let readers = self.rules.iter().filter(|rule| rule.enabled && rule.fields.iter().any(|field| test(*field)));
+        let readers = self
+            .rules
+            .iter()
+            .filter(|rule| rule.enabled && rule.fields.iter().any(|field| test(*field)));
         readers.fold(KindSet::EMPTY, |kinds, rule| kinds.union(rule.kinds))
     }
 

@@ -93,7 +93,10 @@ impl Selector {
 
 /// Returns whether a rule is enabled. The last matching switch applies.
 pub(crate) fn is_enabled(switches: &[Switch], name: &str, tags: &[String], written: bool) -> bool {
-    let last = switches.iter().rev().find(|switch| switch.selector.selects(name, tags));
+    let last = switches
+        .iter()
+        .rev()
+        .find(|switch| switch.selector.selects(name, tags));
     last.map_or(written, |switch| switch.enabled)
 }
 
@@ -149,7 +152,11 @@ mod tests {
             ("ab*ba", "aba", false),
         ];
         for (pattern, text, expected) in cases {
-            assert_eq!(matches_wildcard(pattern, text), expected, "{pattern} {text}");
+            assert_eq!(
+                matches_wildcard(pattern, text),
+                expected,
+                "{pattern} {text}"
+            );
         }
     }
 

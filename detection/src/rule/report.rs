@@ -76,28 +76,47 @@ impl Code {
     fn row(self) -> (&'static str, &'static str) {
         match self {
             Self::YamlParse => ("LOAD_ERR_YAML_PARSE", "YAML parse error"),
-            Self::YamlValidate => ("LOAD_ERR_YAML_VALIDATE", "Error validating internal structure of YAML file"),
+            Self::YamlValidate => (
+                "LOAD_ERR_YAML_VALIDATE",
+                "Error validating internal structure of YAML file",
+            ),
             Self::CompileCondition => ("LOAD_ERR_COMPILE_CONDITION", "Error compiling condition"),
             Self::CompileOutput => ("LOAD_ERR_COMPILE_OUTPUT", "Error compiling output"),
-            Self::Validate => ("LOAD_ERR_VALIDATE", "Error validating rule/macro/list/exception objects"),
+            Self::Validate => (
+                "LOAD_ERR_VALIDATE",
+                "Error validating rule/macro/list/exception objects",
+            ),
             Self::UnknownPlugin => ("LOAD_UNKNOWN_PLUGIN", "Required plugin is not supported"),
             Self::UnknownSource => ("LOAD_UNKNOWN_SOURCE", "Unknown event source"),
             Self::NoEventType => ("LOAD_NO_EVTTYPE", "Condition has no event-type restriction"),
-            Self::UnsafeMissing => ("LOAD_UNSAFE_NA_CHECK", "Unsafe <NA> comparison in condition"),
-            Self::UnknownFilter => ("LOAD_UNKNOWN_FILTER", "Unknown field or event-type in condition or output"),
+            Self::UnsafeMissing => (
+                "LOAD_UNSAFE_NA_CHECK",
+                "Unsafe <NA> comparison in condition",
+            ),
+            Self::UnknownFilter => (
+                "LOAD_UNKNOWN_FILTER",
+                "Unknown field or event-type in condition or output",
+            ),
             Self::UnusedMacro => ("LOAD_UNUSED_MACRO", "Unused macro"),
             Self::UnusedList => ("LOAD_UNUSED_LIST", "Unused list"),
             Self::UnknownItem => ("LOAD_UNKNOWN_ITEM", "Unknown rules file item"),
             Self::DeprecatedItem => ("LOAD_DEPRECATED_ITEM", "Used deprecated item"),
-            Self::AppendNoValues => ("LOAD_APPEND_NO_VALUES", "Overriding/appending with no values"),
-            Self::ExceptionNameNotUnique => {
-                ("LOAD_EXCEPTION_NAME_NOT_UNIQUE", "Multiple exceptions defined with the same name")
-            }
+            Self::AppendNoValues => (
+                "LOAD_APPEND_NO_VALUES",
+                "Overriding/appending with no values",
+            ),
+            Self::ExceptionNameNotUnique => (
+                "LOAD_EXCEPTION_NAME_NOT_UNIQUE",
+                "Multiple exceptions defined with the same name",
+            ),
             Self::InvalidMacroName => ("LOAD_INVALID_MACRO_NAME", "Invalid macro name"),
             Self::InvalidListName => ("LOAD_INVALID_LIST_NAME", "Invalid list name"),
             Self::ConditionWarning => ("LOAD_COMPILE_CONDITION", "Warning in rule condition"),
             Self::UnknownKey => ("LOAD_UNKNOWN_KEY", "Unknown key in item definition"),
-            Self::UnfilledField => ("LINT_UNFILLED_FIELD", "Field is not available in events of this source"),
+            Self::UnfilledField => (
+                "LINT_UNFILLED_FIELD",
+                "Field is not available in events of this source",
+            ),
             Self::UnrecordedEvent => ("LINT_UNRECORDED_EVENT", "Event type is not captured"),
             Self::NoKubernetesApi => ("LINT_NO_KUBERNETES_API", "Field needs the Kubernetes API"),
             Self::LintAppendOr => ("LINT_APPEND_OR", "Appended condition begins with 'or'"),
@@ -151,7 +170,10 @@ pub struct Diagnostic {
 impl Diagnostic {
     /// Returns the name of the rule.
     pub(crate) fn rule(&self) -> Option<&str> {
-        self.locations.iter().find(|it| it.item_type == "rule").map(|it| it.item_name.as_str())
+        self.locations
+            .iter()
+            .find(|it| it.item_type == "rule")
+            .map(|it| it.item_name.as_str())
     }
 
     /// Returns the diagnostic in Falco's JSON format. `hint` is an extension.
@@ -160,7 +182,12 @@ impl Diagnostic {
             .locations
             .iter()
             .map(|location| {
-                let Position { file, line, column, offset } = &location.position;
+                let Position {
+                    file,
+                    line,
+                    column,
+                    offset,
+                } = &location.position;
                 json!({
                     "item_type": location.item_type,
                     "item_name": location.item_name,
@@ -187,13 +214,29 @@ impl Diagnostic {
 impl std::fmt::Display for Diagnostic {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         for (depth, location) in self.locations.iter().enumerate() {
-            let Position { file, line, column, .. } = &location.position;
+            let Position {
+                file, line, column, ..
+            } = &location.position;
             let indent = "  ".repeat(depth);
-            let name = if location.item_name.is_empty() { String::new() } else { format!(" '{}'", location.item_name) };
-            writeln!(f, "{indent}In {}{name}: ({file}:{line}:{column})", location.item_type)?;
+            let name = if location.item_name.is_empty() {
+                String::new()
+            } else {
+                format!(" '{}'", location.item_name)
+            };
+            writeln!(
+                f,
+                "{indent}In {}{name}: ({file}:{line}:{column})",
+                location.item_type
+            )?;
         }
         writeln!(f, "------\n{}\n------", self.snippet)?;
-        write!(f, "{} ({}): {}", self.code.name(), self.code.text(), self.message)?;
+        write!(
+            f,
+            "{} ({}): {}",
+            self.code.name(),
+            self.code.text(),
+            self.message
+        )?;
         match &self.hint {
             Some(hint) => write!(f, "\nhint: {hint}"),
             None => Ok(()),
@@ -216,9 +259,15 @@ pub struct FileReport {
 impl FileReport {
     /// Returns messages about violations of the file format.
     fn schema_violations(&self) -> impl Iterator<Item = &str> {
-        let shape = [Code::YamlParse, Code::YamlValidate, Code::UnknownItem, Code::UnknownKey];
+        let shape = [
+            Code::YamlParse,
+            Code::YamlValidate,
+            Code::UnknownItem,
+            Code::UnknownKey,
+        ];
         let all = self.errors.iter().chain(&self.warnings);
-        all.filter(move |it| shape.contains(&it.code)).map(|it| it.message.as_str())
+        all.filter(move |it| shape.contains(&it.code))
+            .map(|it| it.message.as_str())
     }
 
     fn status(&self) -> &'static str {
@@ -256,16 +305,28 @@ pub struct SigmaReport {
 
 impl std::fmt::Display for SigmaReport {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Sigma: {} loaded, {} rejected", self.loaded, self.rejected)?;
+        write!(
+            f,
+            "Sigma: {} loaded, {} rejected",
+            self.loaded, self.rejected
+        )?;
         if self.below_level > 0 {
             write!(f, ", {} below the minimum level", self.below_level)?;
         }
         if self.other_sources.is_empty() {
             return Ok(());
         }
-        let sources: Vec<_> = self.other_sources.iter().map(|(source, count)| format!("{source} {count}")).collect();
+        let sources: Vec<_> = self
+            .other_sources
+            .iter()
+            .map(|(source, count)| format!("{source} {count}"))
+            .collect();
         let skipped: usize = self.other_sources.values().sum();
-        write!(f, ", {skipped} skipped for their log source ({})", sources.join(", "))
+        write!(
+            f,
+            ", {skipped} skipped for their log source ({})",
+            sources.join(", ")
+        )
     }
 }
 
@@ -291,7 +352,9 @@ impl LoadReport {
             .files
             .iter()
             .map(|file| {
-                let list = |items: &[Diagnostic]| items.iter().map(Diagnostic::to_json).collect::<Vec<_>>();
+                let list = |items: &[Diagnostic]| {
+                    items.iter().map(Diagnostic::to_json).collect::<Vec<_>>()
+                };
                 let schema: Vec<&str> = file.schema_violations().collect();
                 json!({
                     "name": file.name,
@@ -309,7 +372,11 @@ impl LoadReport {
 
 impl std::fmt::Display for LoadReport {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        for file in self.files.iter().filter(|file| !(file.is_sigma && file.status() == "Ok")) {
+        for file in self
+            .files
+            .iter()
+            .filter(|file| !(file.is_sigma && file.status() == "Ok"))
+        {
             writeln!(f, "{}: {}", file.name, file.status())?;
             for (title, items) in [("Errors", &file.errors), ("Warnings", &file.warnings)] {
                 if !items.is_empty() {
@@ -323,7 +390,11 @@ impl std::fmt::Display for LoadReport {
         if self.sigma != SigmaReport::default() {
             writeln!(f, "{}", self.sigma)?;
         }
-        write!(f, "{} rules loaded, {} enabled", self.rules_loaded, self.rules_enabled)
+        write!(
+            f,
+            "{} rules loaded, {} enabled",
+            self.rules_loaded, self.rules_enabled
+        )
     }
 }
 
@@ -335,11 +406,18 @@ pub(crate) fn snippet(text: &str, offset: usize) -> String {
     let column = text[start..offset].chars().count();
     // A long line is cut so that the position is in the middle.
     let skipped = column.saturating_sub(SNIPPET_CHARACTERS_MAX / 2);
-    let shown: String = line.chars().skip(skipped).take(SNIPPET_CHARACTERS_MAX).collect();
+    let shown: String = line
+        .chars()
+        .skip(skipped)
+        .take(SNIPPET_CHARACTERS_MAX)
+        .collect();
     format!("{shown}\n{}^", " ".repeat(column - skipped))
 }
 
 /// Returns the last character boundary at or before the offset.
 pub(crate) fn floor_boundary(text: &str, offset: usize) -> usize {
-    (0..=offset.min(text.len())).rev().find(|at| text.is_char_boundary(*at)).unwrap_or(0)
+    (0..=offset.min(text.len()))
+        .rev()
+        .find(|at| text.is_char_boundary(*at))
+        .unwrap_or(0)
 }

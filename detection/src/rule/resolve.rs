@@ -48,14 +48,21 @@ impl Builder {
     /// resolved.
     pub(crate) fn resolve_lists(&mut self) {
         let lists = &self.merged.lists;
-        let place: FxHashMap<&str, usize> =
-            lists.iter().enumerate().map(|(at, list)| (list.name.value(), at)).collect();
+        let place: FxHashMap<&str, usize> = lists
+            .iter()
+            .enumerate()
+            .map(|(at, list)| (list.name.value(), at))
+            .collect();
         let mut used = Vec::new();
         self.lists = lists
             .iter()
             .map(|list| {
                 let name = list.name.value().to_owned();
-                let inner = |item| place.get(item).filter(|at| lists[**at].order.index < list.order.visibility);
+                let inner = |item| {
+                    place
+                        .get(item)
+                        .filter(|at| lists[**at].order.index < list.order.visibility)
+                };
                 if list.items.iter().all(|item| inner(item).is_none()) {
                     return (name, Arc::clone(&list.items));
                 }
@@ -72,7 +79,8 @@ impl Builder {
                 (name, Arc::new(items))
             })
             .collect();
-        used.into_iter().for_each(|at| self.merged.lists[at].used = true);
+        used.into_iter()
+            .for_each(|at| self.merged.lists[at].used = true);
     }
 
     pub(crate) fn substitute_lists(&mut self, mut text: SourceText) -> SourceText {
@@ -87,13 +95,20 @@ impl Builder {
 
     pub(crate) fn parse_macros(&mut self) {
         for index in 0..self.merged.macros.len() {
-            self.written_macros.push(self.merged.macros[index].condition.text().to_owned());
+            self.written_macros
+                .push(self.merged.macros[index].condition.text().to_owned());
             let text = self.substitute_lists(self.merged.macros[index].condition.clone());
             let name: Arc<str> = self.merged.macros[index].name.value().into();
             let state = match parse(text.text(), DEPTH_MAX) {
                 Ok(expression) => MacroState::Parsed(expression),
                 Err(error) => {
-                    self.report_macro(index, &text, Code::CompileCondition, error.offset, error.message);
+                    self.report_macro(
+                        index,
+                        &text,
+                        Code::CompileCondition,
+                        error.offset,
+                        error.message,
+                    );
                     MacroState::Broken
                 }
             };
@@ -109,8 +124,13 @@ impl Builder {
     }
 
     /// Replaces names of macros with their conditions. Only macros that were defined earlier are visible.
-    pub(crate) fn resolve(&mut self, expression: Expression, visibility: usize) -> Result<Expression, MacroError> {
-        self.resolve_within_limit(expression, visibility).map(|(expression, _)| expression)
+    pub(crate) fn resolve(
+        &mut self,
+        expression: Expression,
+        visibility: usize,
+    ) -> Result<Expression, MacroError> {
+        self.resolve_within_limit(expression, visibility)
+            .map(|(expression, _)| expression)
     }
 
     /// Limits depth and size, because nested macros could grow without limit and conditions are compiled recursively.
@@ -130,7 +150,11 @@ impl Builder {
     }
 
     /// Expands the macros of a part and returns its new size.
-    fn resolve_part(&mut self, part: Expression, visibility: usize) -> Result<(Expression, ExpandedSize), MacroError> {
+    fn resolve_part(
+        &mut self,
+        part: Expression,
+        visibility: usize,
+    ) -> Result<(Expression, ExpandedSize), MacroError> {
         Ok(match part {
             Expression::And(parts) => {
                 let (parts, size) = self.resolve_all(parts, visibility)?;
@@ -149,15 +173,24 @@ impl Builder {
                 let (body, size) = self.resolve_macro(&name, offset, visibility)?;
                 (Expression::Expanded(name, body), size)
             }
-            other @ (Expression::Expanded(..) | Expression::Check(_)) => {
-                (other, ExpandedSize { depth: 1, comparisons: 1 })
-            }
+            other @ (Expression::Expanded(..) | Expression::Check(_)) => (
+                other,
+                ExpandedSize {
+                    depth: 1,
+                    comparisons: 1,
+                },
+            ),
         })
     }
 
     /// Resolves the macros that no rule uses, so that errors in them are reported too.
     pub(crate) fn resolve_rest(&mut self) {
-        let names: Vec<Arc<str>> = self.merged.macros.iter().map(|item| item.name.value().into()).collect();
+        let names: Vec<Arc<str>> = self
+            .merged
+            .macros
+            .iter()
+            .map(|item| item.name.value().into())
+            .collect();
         for name in names {
             if !matches!(self.macros.get(&name), Some(MacroState::Parsed(_))) {
                 continue;
@@ -177,7 +210,10 @@ impl Builder {
         parts: Vec<Expression>,
         visibility: usize,
     ) -> Result<(Vec<Expression>, ExpandedSize), MacroError> {
-        let mut group = ExpandedSize { depth: 1, comparisons: 0 };
+        let mut group = ExpandedSize {
+            depth: 1,
+            comparisons: 0,
+        };
         let resolved = parts.into_iter().map(|part| {
             let (part, size) = self.resolve_part(part, visibility)?;
             group.depth = group.depth.max(size.depth + 1);
@@ -195,11 +231,17 @@ impl Builder {
         visibility: usize,
     ) -> Result<(Arc<Expression>, ExpandedSize), MacroError> {
         self.used_macros.insert(name.clone());
-        let item = self.merged.macros.iter().find(|item| item.name.value() == &**name);
+        let item = self
+            .merged
+            .macros
+            .iter()
+            .find(|item| item.name.value() == &**name);
         let order = item.map(|item| item.order);
         let state = self.macros.get(name).cloned();
         match (state, order) {
-            (Some(MacroState::Resolved(body, size)), Some(order)) if order.index < visibility => Ok((body, size)),
+            (Some(MacroState::Resolved(body, size)), Some(order)) if order.index < visibility => {
+                Ok((body, size))
+            }
             (Some(MacroState::Broken), _) => Err(MacroError::Broken(name.to_string(), offset)),
             (Some(MacroState::Resolving), _) => Err(MacroError::Loop(name.to_string(), offset)),
             (Some(MacroState::Parsed(body)), Some(order)) if order.index < visibility => {
@@ -207,7 +249,8 @@ impl Builder {
                 match self.resolve_within_limit(body, order.visibility) {
                     Ok((body, size)) => {
                         let body = Arc::new(body);
-                        self.macros.insert(name.clone(), MacroState::Resolved(body.clone(), size));
+                        self.macros
+                            .insert(name.clone(), MacroState::Resolved(body.clone(), size));
                         Ok((body, size))
                     }
                     Err(error) => {
@@ -222,7 +265,14 @@ impl Builder {
     }
 
     fn report_macro_error(&mut self, name: &str, error: &MacroError) {
-        let Some(index) = self.merged.macros.iter().position(|item| item.name.value() == name) else { return };
+        let Some(index) = self
+            .merged
+            .macros
+            .iter()
+            .position(|item| item.name.value() == name)
+        else {
+            return;
+        };
         let text = self.merged.macros[index].condition.clone();
         let (code, offset, message, _) = self.explain(error);
         self.report_macro(index, &text, code, offset, message);
@@ -231,25 +281,52 @@ impl Builder {
     pub(crate) fn explain(&self, error: &MacroError) -> (Code, usize, String, Option<String>) {
         match error {
             MacroError::Undefined(name, offset) => {
-                let names: Vec<&str> = self.merged.macros.iter().map(|item| item.name.value()).collect();
-                let hint = tiercel_config::closest(name, &names).map(|name| format!("did you mean '{name}'?"));
-                (Code::Validate, *offset, format!("Undefined macro '{name}' used in filter."), hint)
+                let names: Vec<&str> = self
+                    .merged
+                    .macros
+                    .iter()
+                    .map(|item| item.name.value())
+                    .collect();
+                let hint = tiercel_config::closest(name, &names)
+                    .map(|name| format!("did you mean '{name}'?"));
+                (
+                    Code::Validate,
+                    *offset,
+                    format!("Undefined macro '{name}' used in filter."),
+                    hint,
+                )
             }
             MacroError::Broken(name, offset) => {
                 let hint = Some("the error in the macro is reported above".to_owned());
-                (Code::CompileCondition, *offset, format!("macro '{name}' is invalid"), hint)
+                (
+                    Code::CompileCondition,
+                    *offset,
+                    format!("macro '{name}' is invalid"),
+                    hint,
+                )
             }
-            MacroError::Loop(name, offset) => {
-                (Code::Validate, *offset, format!("reference loop in macro '{name}'"), None)
-            }
+            MacroError::Loop(name, offset) => (
+                Code::Validate,
+                *offset,
+                format!("reference loop in macro '{name}'"),
+                None,
+            ),
             MacroError::TooDeep(offset) => {
                 let hint = Some("the limit includes the groups in macros".to_owned());
-                (Code::CompileCondition, *offset, format!("exceeded max depth limit of {DEPTH_MAX}"), hint)
+                (
+                    Code::CompileCondition,
+                    *offset,
+                    format!("exceeded max depth limit of {DEPTH_MAX}"),
+                    hint,
+                )
             }
             MacroError::TooLarge(offset) => {
-                let hint =
-                    Some("use lists instead of many comparisons; a macro counts each time it is used".to_owned());
-                let message = format!("more than {COMPARISONS_MAX} comparisons after expanding macros");
+                let hint = Some(
+                    "use lists instead of many comparisons; a macro counts each time it is used"
+                        .to_owned(),
+                );
+                let message =
+                    format!("more than {COMPARISONS_MAX} comparisons after expanding macros");
                 (Code::CompileCondition, *offset, message, hint)
             }
         }

@@ -11,7 +11,11 @@ use crate::field::{FieldId, Fields, Value};
 use crate::rule::{Rule, RuleSet};
 
 /// Most events are opens that only read or fail, and most rules about opens cannot match them. The first case that applies is used.
-static OPEN_CASES: [Case; 3] = [Case(&[NO_DESCRIPTOR, NO_WRITE, FAILED]), Case(&[NO_WRITE]), Case(&[NO_DESCRIPTOR])];
+static OPEN_CASES: [Case; 3] = [
+    Case(&[NO_DESCRIPTOR, NO_WRITE, FAILED]),
+    Case(&[NO_WRITE]),
+    Case(&[NO_DESCRIPTOR]),
+];
 const NO_DESCRIPTOR: (FieldId, Value<'static>) = (FieldId::FdNum, Value::Signed(-1));
 const NO_WRITE: (FieldId, Value<'static>) = (FieldId::EvtIsOpenWrite, Value::Bool(false));
 const FAILED: (FieldId, Value<'static>) = (FieldId::EvtFailed, Value::Bool(true));
@@ -69,25 +73,47 @@ impl RulesByEvent {
             let mut signature = compiler.signature(kind);
             signature.extend(kind_sets.iter().map(|set| set.contains(kind)));
             *known.entry(signature).or_insert_with(|| {
-                let mut group = |case| Group::new(rules, Some(kind), case, &mut compiler, &mut cache);
-                let has_cases = batches && matches!(kind, kinds::OPEN | kinds::OPENAT | kinds::OPENAT2);
-                let cases = OPEN_CASES.iter().filter(|_| has_cases).map(|case| (case, group(Some(case)))).collect();
-                groups.push(Group { cases, ..group(None) });
+                let mut group =
+                    |case| Group::new(rules, Some(kind), case, &mut compiler, &mut cache);
+                let has_cases =
+                    batches && matches!(kind, kinds::OPEN | kinds::OPENAT | kinds::OPENAT2);
+                let cases = OPEN_CASES
+                    .iter()
+                    .filter(|_| has_cases)
+                    .map(|case| (case, group(Some(case))))
+                    .collect();
+                groups.push(Group {
+                    cases,
+                    ..group(None)
+                });
                 groups.len() - 1
             })
         });
         let group_of = group_of.collect();
-        Self { program: compiler.finish(), groups: Arc::new(Groups { group_of, all: groups, any }) }
+        Self {
+            program: compiler.finish(),
+            groups: Arc::new(Groups {
+                group_of,
+                all: groups,
+                any,
+            }),
+        }
     }
 
     pub(crate) fn group(&self, kind: Option<EventKind>) -> &Group {
         let groups = &*self.groups;
-        kind.map_or(&groups.any, |kind| &groups.all[groups.group_of[kind.index()]])
+        kind.map_or(&groups.any, |kind| {
+            &groups.all[groups.group_of[kind.index()]]
+        })
     }
 
     pub(crate) fn group_for<F: Fields>(&self, fields: &F) -> &Group {
         let group = self.group(fields.kind());
-        group.cases.iter().find(|(case, _)| case.applies_to(fields)).map_or(group, |(_, group)| group)
+        group
+            .cases
+            .iter()
+            .find(|(case, _)| case.applies_to(fields))
+            .map_or(group, |(_, group)| group)
     }
 
     pub(crate) fn groups(&self) -> &[Group] {
@@ -107,17 +133,35 @@ impl Group {
         let mut entries = Vec::new();
         for (index, rule) in rules.iter().enumerate().filter(|(_, rule)| rule.enabled) {
             let conditions = rule.conditions.iter().enumerate();
-            for (step, it) in conditions.filter(|(_, it)| kind.is_none_or(|kind| it.kinds.contains(kind))) {
-                let (step, condition) = (rule.correlation.as_ref().map(|_| step), compiler.add(it.root));
+            for (step, it) in
+                conditions.filter(|(_, it)| kind.is_none_or(|kind| it.kinds.contains(kind)))
+            {
+                let (step, condition) = (
+                    rule.correlation.as_ref().map(|_| step),
+                    compiler.add(it.root),
+                );
                 if condition != Link::NEVER {
                     let (reads_name, is_independent) = (it.reads_name, rule.is_independent);
-                    entries.push(Entry { rule: index, step, condition, reads_name, is_independent });
+                    entries.push(Entry {
+                        rule: index,
+                        step,
+                        condition,
+                        reads_name,
+                        is_independent,
+                    });
                 }
             }
         }
-        let necessary = entries.iter().map(|entry| cache.get(compiler, entry.condition)).collect();
+        let necessary = entries
+            .iter()
+            .map(|entry| cache.get(compiler, entry.condition))
+            .collect();
         let index = Index::new(compiler.program(), necessary);
-        Self { entries, index, cases: Vec::new() }
+        Self {
+            entries,
+            index,
+            cases: Vec::new(),
+        }
     }
 
     /// Returns the rules that can match an event, in order of definition. `found` is a reused buffer.
@@ -133,7 +177,11 @@ impl Group {
 
 fn distinct_kind_sets(rules: &[Rule]) -> Vec<KindSet> {
     let mut sets = Vec::new();
-    for condition in rules.iter().filter(|rule| rule.enabled).flat_map(|rule| &rule.conditions) {
+    for condition in rules
+        .iter()
+        .filter(|rule| rule.enabled)
+        .flat_map(|rule| &rule.conditions)
+    {
         if !sets.contains(&condition.kinds) {
             sets.push(condition.kinds);
         }

@@ -7,9 +7,18 @@ fn load(condition: &str, source: &str, output: &str, options: &LoadOptions) -> (
     let text = format!(
         "- {{rule: r, desc: d, condition: '{condition}', output: '{output}', priority: INFO, source: {source}}}\n"
     );
-    let (rules, report) = RuleSet::load(&[RuleFile { name: "r.yaml".into(), text }], options);
+    let (rules, report) = RuleSet::load(
+        &[RuleFile {
+            name: "r.yaml".into(),
+            text,
+        }],
+        options,
+    );
     let found = report.errors().chain(report.warnings());
-    let lines = found.map(|it| format!("{}: {}", it.code.name(), it.message)).collect::<Vec<_>>().join("\n");
+    let lines = found
+        .map(|it| format!("{}: {}", it.code.name(), it.message))
+        .collect::<Vec<_>>()
+        .join("\n");
     (rules, lines)
 }
 
@@ -24,7 +33,12 @@ fn check(condition: &str, source: &str, output: &str, expected: &str) {
 
 #[test]
 fn rules_can_use_only_fields_of_their_source() {
-    check("ka.verb = get and jevt.value[/stage] = x", "k8s_audit", "%ka.user.name %evt.time %evt.plugininfo", "");
+    check(
+        "ka.verb = get and jevt.value[/stage] = x",
+        "k8s_audit",
+        "%ka.user.name %evt.time %evt.plugininfo",
+        "",
+    );
     check("evt.type = open", "syscall", "%proc.name", "");
     check(
         "ka.verb = get",
@@ -32,17 +46,42 @@ fn rules_can_use_only_fields_of_their_source() {
         "x",
         "LOAD_ERR_COMPILE_CONDITION: filter_check called with nonexistent field ka.verb",
     );
-    check("proc.name = cat", "k8s_audit", "x", "nonexistent field proc.name");
-    check("evt.type = open", "k8s_audit", "x", "nonexistent field evt.type");
-    check("tolower(fd.name) = a", "k8s_audit", "x", "nonexistent field fd.name");
-    check("ka.verb = val(proc.name)", "k8s_audit", "x", "nonexistent field proc.name");
+    check(
+        "proc.name = cat",
+        "k8s_audit",
+        "x",
+        "nonexistent field proc.name",
+    );
+    check(
+        "evt.type = open",
+        "k8s_audit",
+        "x",
+        "nonexistent field evt.type",
+    );
+    check(
+        "tolower(fd.name) = a",
+        "k8s_audit",
+        "x",
+        "nonexistent field fd.name",
+    );
+    check(
+        "ka.verb = val(proc.name)",
+        "k8s_audit",
+        "x",
+        "nonexistent field proc.name",
+    );
     check(
         "ka.verb = get",
         "k8s_audit",
         "%container.id",
         "LOAD_ERR_COMPILE_OUTPUT: invalid formatting token container.id",
     );
-    check("evt.type = open", "syscall", "%ka.verb", "invalid formatting token ka.verb");
+    check(
+        "evt.type = open",
+        "syscall",
+        "%ka.verb",
+        "invalid formatting token ka.verb",
+    );
 }
 
 #[test]
@@ -58,9 +97,15 @@ fn suggested_fields_are_added_only_to_syscall_rules() {
 
 #[test]
 fn source_that_is_not_enabled_is_unknown() {
-    let options = LoadOptions { sources: vec![EventSource::Syscall], ..LoadOptions::default() };
+    let options = LoadOptions {
+        sources: vec![EventSource::Syscall],
+        ..LoadOptions::default()
+    };
     let (rules, found) = load("ka.verb = get", "k8s_audit", "x", &options);
-    assert_eq!(found, "LOAD_UNKNOWN_SOURCE: Unknown source k8s_audit, skipping");
+    assert_eq!(
+        found,
+        "LOAD_UNKNOWN_SOURCE: Unknown source k8s_audit, skipping"
+    );
     assert!(rules.rules().is_empty());
 }
 
@@ -70,7 +115,12 @@ fn rule_requires_only_events_of_its_source() {
     assert_eq!(rules.required_kinds(), EventSource::KubernetesAudit.kinds());
     assert!(rules.literal_paths().is_empty());
     let (rules, _) = load("evt.type != open", "syscall", "x", &LoadOptions::default());
-    assert!(rules.required_kinds().intersection(EventSource::KubernetesAudit.kinds()).is_empty());
+    assert!(
+        rules
+            .required_kinds()
+            .intersection(EventSource::KubernetesAudit.kinds())
+            .is_empty()
+    );
 }
 
 #[test]
@@ -90,17 +140,33 @@ fn comparison_of_audit_fields_with_na_is_unsafe() {
     ] {
         check(unsafe_one, "k8s_audit", "x", "LOAD_UNSAFE_NA_CHECK");
     }
-    for safe in ["ka.verb exists", "evt.source = <NA>", "tolower(evt.source) = <NA>", "ka.verb = NA"] {
+    for safe in [
+        "ka.verb exists",
+        "evt.source = <NA>",
+        "tolower(evt.source) = <NA>",
+        "ka.verb = NA",
+    ] {
         check(safe, "k8s_audit", "x", "");
     }
     // Transformers may contain lists.
-    let (_, found) = load(r#"join(",", (ka.verb, evt.source)) = <NA>"#, "k8s_audit", "x", &LoadOptions::default());
+    let (_, found) = load(
+        r#"join(",", (ka.verb, evt.source)) = <NA>"#,
+        "k8s_audit",
+        "x",
+        &LoadOptions::default(),
+    );
     assert!(!found.contains("LOAD_ERR"), "{found}");
 }
 
 #[test]
 fn rule_files_that_require_supported_plugins_load() {
     let text = "- required_plugin_versions:\n  - {name: k8saudit, version: 0.7.0, alternatives: [{name: k8saudit-eks, version: 0.4.0}]}\n  - {name: json, version: 0.7.0}\n";
-    let (_, report) = RuleSet::load(&[RuleFile { name: "r.yaml".into(), text: text.into() }], &LoadOptions::default());
+    let (_, report) = RuleSet::load(
+        &[RuleFile {
+            name: "r.yaml".into(),
+            text: text.into(),
+        }],
+        &LoadOptions::default(),
+    );
     assert!(report.is_ok(), "{report}");
 }

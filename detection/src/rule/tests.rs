@@ -7,13 +7,22 @@ use crate::test_data::directory;
 
 fn official(name: &str) -> Option<RuleFile> {
     let path = directory("rules")?.join(name);
-    Some(RuleFile { name: name.to_owned(), text: std::fs::read_to_string(path).unwrap() })
+    Some(RuleFile {
+        name: name.to_owned(),
+        text: std::fs::read_to_string(path).unwrap(),
+    })
 }
 
 #[test]
 fn official_rules_load_without_errors() {
-    let names = ["falco_rules.yaml", "falco-incubating_rules.yaml", "falco-sandbox_rules.yaml"];
-    let Some(files) = names.into_iter().map(official).collect::<Option<Vec<_>>>() else { return };
+    let names = [
+        "falco_rules.yaml",
+        "falco-incubating_rules.yaml",
+        "falco-sandbox_rules.yaml",
+    ];
+    let Some(files) = names.into_iter().map(official).collect::<Option<Vec<_>>>() else {
+        return;
+    };
     let (rules, report) = RuleSet::load(&files, &LoadOptions::default());
     println!(
         "{} rules, {} errors, {} warnings",
@@ -30,19 +39,38 @@ fn official_rules_load_without_errors() {
 
 /// Returns a rule with all required keys.
 fn rule(condition: &str) -> String {
-    format!("- rule: test_rule\n  desc: test\n  condition: {condition}\n  output: user=%user.name\n  priority: INFO\n")
+    format!(
+        "- rule: test_rule\n  desc: test\n  condition: {condition}\n  output: user=%user.name\n  priority: INFO\n"
+    )
 }
 
 /// Loads a file and returns the rules, errors and warnings, one per line.
 fn load(yaml: &str) -> String {
-    let files = [RuleFile { name: "rules.yaml".into(), text: yaml.into() }];
-    let (rules, report) = RuleSet::load(&files, &LoadOptions { append_output: false, ..LoadOptions::default() });
+    let files = [RuleFile {
+        name: "rules.yaml".into(),
+        text: yaml.into(),
+    }];
+    let (rules, report) = RuleSet::load(
+        &files,
+        &LoadOptions {
+            append_output: false,
+            ..LoadOptions::default()
+        },
+    );
     let mut lines: Vec<String> = Vec::new();
     for rule in rules.rules() {
         let state = if rule.enabled { "" } else { " (disabled)" };
-        lines.push(format!("{}{state} [{:?}]: {}", rule.name, rule.priority, rule.condition));
+        lines.push(format!(
+            "{}{state} [{:?}]: {}",
+            rule.name, rule.priority, rule.condition
+        ));
     }
-    lines.extend(report.errors().chain(report.warnings()).map(|it| format!("{}: {}", it.code.name(), it.message)));
+    lines.extend(
+        report
+            .errors()
+            .chain(report.warnings())
+            .map(|it| format!("{}: {}", it.code.name(), it.message)),
+    );
     lines.join("\n")
 }
 
@@ -54,7 +82,10 @@ fn check_load(yaml: &str, expected: &str) {
 /// Checks the canonical condition of `test_rule` with an exception.
 #[track_caller]
 fn check_exception(condition: &str, exception: &str, expected: &str) {
-    let yaml = format!("{}  exceptions:\n    - name: ex\n{exception}", rule(condition));
+    let yaml = format!(
+        "{}  exceptions:\n    - name: ex\n{exception}",
+        rule(condition)
+    );
     check_load(&yaml, &format!("test_rule [Informational]: {expected}"));
 }
 
@@ -63,14 +94,20 @@ fn lists_and_macros_can_be_appended_to_after_use() {
     let lists = "- list: shells\n  items: [ash, bash]\n";
     let append = "- list: shells\n  items: [pwsh]\n  override: {items: append}\n";
     check_load(
-        &format!("{lists}{}{append}", rule("evt.type=open and proc.name in (shells)")),
+        &format!(
+            "{lists}{}{append}",
+            rule("evt.type=open and proc.name in (shells)")
+        ),
         "test_rule [Informational]: (evt.type = open and proc.name in (ash, bash, pwsh))",
     );
-    let interactive =
-        "- macro: interactive\n  condition: ((proc.aname=sshd and proc.name != sshd) or proc.name=login)\n";
-    let more = "- macro: interactive\n  condition: or proc.name = ssh\n  override: {condition: append}\n";
+    let interactive = "- macro: interactive\n  condition: ((proc.aname=sshd and proc.name != sshd) or proc.name=login)\n";
+    let more =
+        "- macro: interactive\n  condition: or proc.name = ssh\n  override: {condition: append}\n";
     check_load(
-        &format!("{interactive}{}{more}", rule("evt.type=open and interactive")),
+        &format!(
+            "{interactive}{}{more}",
+            rule("evt.type=open and interactive")
+        ),
         "test_rule [Informational]: (evt.type = open and (((proc.aname = sshd and proc.name != sshd) or proc.name = login) or proc.name = ssh))",
     );
 }
@@ -85,28 +122,47 @@ fn rules_can_be_overridden_key_by_key() {
         "test_rule [Warning]: (evt.type = close and proc.name = cat)",
     );
     check_load(
-        &format!("{close}- rule: test_rule\n  condition: evt.type = open\n  override: {{condition: replace}}\n"),
+        &format!(
+            "{close}- rule: test_rule\n  condition: evt.type = open\n  override: {{condition: replace}}\n"
+        ),
         "test_rule [Informational]: evt.type = open",
     );
     check_load(
         &format!("{close}- rule: test_rule\n  condition: and proc.name = cat\n  append: true\n"),
         "test_rule [Informational]: (evt.type = close and proc.name = cat)\nLOAD_DEPRECATED_ITEM: 'append' key is deprecated. Add an 'append' entry (e.g. 'condition: append') under 'override' instead.",
     );
-    check_load(&format!("{close}  enabled: false\n"), "test_rule (disabled) [Informational]: evt.type = close");
     check_load(
-        &format!("{close}  enabled: false\n- rule: test_rule\n  enabled: true\n  override: {{enabled: replace}}\n"),
+        &format!("{close}  enabled: false\n"),
+        "test_rule (disabled) [Informational]: evt.type = close",
+    );
+    check_load(
+        &format!(
+            "{close}  enabled: false\n- rule: test_rule\n  enabled: true\n  override: {{enabled: replace}}\n"
+        ),
         "test_rule [Informational]: evt.type = close",
     );
-    let toggled = load(&format!("{close}  enabled: false\n- rule: test_rule\n  enabled: true\n"));
-    assert!(toggled.starts_with("test_rule [Informational]"), "{toggled}");
-    assert!(toggled.contains("standalone 'enabled' key usage is deprecated"), "{toggled}");
+    let toggled = load(&format!(
+        "{close}  enabled: false\n- rule: test_rule\n  enabled: true\n"
+    ));
+    assert!(
+        toggled.starts_with("test_rule [Informational]"),
+        "{toggled}"
+    );
+    assert!(
+        toggled.contains("standalone 'enabled' key usage is deprecated"),
+        "{toggled}"
+    );
 }
 
 #[test]
 fn redefinition_keeps_the_position_of_the_first_definition() {
     let second = rule("evt.type = open").replace("test_rule", "second");
     check_load(
-        &format!("{}{second}{}", rule("evt.type = close"), rule("evt.type = mkdir")),
+        &format!(
+            "{}{second}{}",
+            rule("evt.type = close"),
+            rule("evt.type = mkdir")
+        ),
         "test_rule [Informational]: evt.type = mkdir\nsecond [Informational]: evt.type = open",
     );
 }
@@ -144,8 +200,14 @@ fn errors_in_overrides_have_the_messages_of_falco() {
 
 #[test]
 fn supported_engine_versions_cause_no_message() {
-    check_load("- required_engine_version: 26\n- required_engine_version: 0.57.0\n", "");
-    check_load("- required_plugin_versions:\n    - {name: container, version: 0.4.0}\n", "");
+    check_load(
+        "- required_engine_version: 26\n- required_engine_version: 0.57.0\n",
+        "",
+    );
+    check_load(
+        "- required_plugin_versions:\n    - {name: container, version: 0.4.0}\n",
+        "",
+    );
 }
 
 #[test]
@@ -189,8 +251,10 @@ fn exceptions_are_added_to_the_condition() {
 
 #[test]
 fn exceptions_can_be_appended_to() {
-    let base =
-        format!("{}  exceptions:\n    - {{name: ex, fields: [proc.name], values: [[a]]}}\n", rule("evt.type = open"));
+    let base = format!(
+        "{}  exceptions:\n    - {{name: ex, fields: [proc.name], values: [[a]]}}\n",
+        rule("evt.type = open")
+    );
     check_load(
         &format!(
             "{base}- rule: test_rule\n  exceptions:\n    - {{name: ex, values: [[b]]}}\n    - {{name: new, fields: fd.name, values: [c]}}\n  override: {{exceptions: append}}\n"
@@ -202,8 +266,14 @@ fn exceptions_can_be_appended_to() {
             "{name: ex, fields: [proc.name], values: [[b]]}",
             "Can not append exception fields/comps to existing exception, only values",
         ),
-        ("{name: ex, value: [[b]]}", "Overriding/appending exception with no values"),
-        ("{name: new, values: [[b]]}", "Rule exception must have fields property with a list of fields"),
+        (
+            "{name: ex, value: [[b]]}",
+            "Overriding/appending exception with no values",
+        ),
+        (
+            "{name: new, values: [[b]]}",
+            "Rule exception must have fields property with a list of fields",
+        ),
     ] {
         let found = load(&format!(
             "{base}- rule: test_rule\n  exceptions:\n    - {exception}\n  override: {{exceptions: append}}\n"
@@ -214,23 +284,37 @@ fn exceptions_can_be_appended_to() {
 
 #[test]
 fn append_without_condition_and_exceptions_is_an_error() {
-    let found = load(&format!("{}- rule: test_rule\n  append: true\n", rule("evt.type = open")));
-    assert!(found.contains("LOAD_ERR_VALIDATE: Appended rule must have exceptions or condition property"), "{found}");
+    let found = load(&format!(
+        "{}- rule: test_rule\n  append: true\n",
+        rule("evt.type = open")
+    ));
+    assert!(
+        found.contains(
+            "LOAD_ERR_VALIDATE: Appended rule must have exceptions or condition property"
+        ),
+        "{found}"
+    );
 }
 
 #[test]
 fn unused_macros_are_checked() {
     let found = load("- macro: unused\n  condition: nowhere\n");
-    assert!(found.contains("LOAD_ERR_VALIDATE: Undefined macro 'nowhere' used in filter."), "{found}");
+    assert!(
+        found.contains("LOAD_ERR_VALIDATE: Undefined macro 'nowhere' used in filter."),
+        "{found}"
+    );
     assert!(found.contains("LOAD_UNUSED_MACRO"), "{found}");
 }
 
 #[test]
 fn exceptions_of_an_unknown_source_are_not_checked() {
-    let yaml =
-        rule("ct.name = x") + "  source: elsewhere\n  exceptions:\n    - {name: ex, fields: [ct.id], values: [[a]]}\n";
+    let yaml = rule("ct.name = x")
+        + "  source: elsewhere\n  exceptions:\n    - {name: ex, fields: [ct.id], values: [[a]]}\n";
     let found = load(&yaml);
-    assert!(found.contains("LOAD_UNKNOWN_SOURCE: Unknown source elsewhere, skipping"), "{found}");
+    assert!(
+        found.contains("LOAD_UNKNOWN_SOURCE: Unknown source elsewhere, skipping"),
+        "{found}"
+    );
     assert!(!found.contains("LOAD_ERR"), "{found}");
 }
 
@@ -241,18 +325,39 @@ fn errors_in_exceptions_have_the_messages_of_falco() {
             "fields: [proc.name], comps: [frobulate oneof], values: [[a]]",
             "'frobulate oneof' is not a supported comparison operator",
         ),
-        ("fields: proc.name, comps: frobulate oneof, values: [a]", "comps must be one of"),
-        ("fields: [proc.name], comps: [in oneof], values: [[a]]", "'in oneof' is not a supported comparison operator"),
+        (
+            "fields: proc.name, comps: frobulate oneof, values: [a]",
+            "comps must be one of",
+        ),
+        (
+            "fields: [proc.name], comps: [in oneof], values: [[a]]",
+            "'in oneof' is not a supported comparison operator",
+        ),
         (
             "fields: [proc.name], comps: ['>= oneof'], values: [[a]]",
             "'>= oneof' is not a supported comparison operator",
         ),
-        ("fields: [proc.name], comps: [oneof], values: [[a]]", "'oneof' is not a supported comparison operator"),
-        ("fields: [proc.nmae], values: [[a]]", "'proc.nmae' is not a supported filter field"),
-        ("fields: [proc.name, fd.name], comps: [=], values: []", "Fields and comps lists must have equal length"),
-        ("fields: [proc.name, fd.name], values: [[a]]", "Fields and values lists must have equal length"),
+        (
+            "fields: [proc.name], comps: [oneof], values: [[a]]",
+            "'oneof' is not a supported comparison operator",
+        ),
+        (
+            "fields: [proc.nmae], values: [[a]]",
+            "'proc.nmae' is not a supported filter field",
+        ),
+        (
+            "fields: [proc.name, fd.name], comps: [=], values: []",
+            "Fields and comps lists must have equal length",
+        ),
+        (
+            "fields: [proc.name, fd.name], values: [[a]]",
+            "Fields and values lists must have equal length",
+        ),
     ] {
-        let found = load(&format!("{}  exceptions:\n    - {{name: ex, {exception}}}\n", rule("evt.type = open")));
+        let found = load(&format!(
+            "{}  exceptions:\n    - {{name: ex, {exception}}}\n",
+            rule("evt.type = open")
+        ));
         assert!(found.contains(message), "{exception}: {found}");
     }
 }
@@ -260,8 +365,10 @@ fn errors_in_exceptions_have_the_messages_of_falco() {
 #[test]
 fn lists_expand_one_level_and_keep_their_quotes() {
     let yaml = "- list: inner\n  items: [a]\n- list: middle\n  items: [inner, b]\n- list: outer\n  items: [middle, '\"c d\"', e f]\n- list: none\n  items: []\n";
-    let found =
-        load(&format!("{yaml}{}", rule("evt.type = open and proc.name in (outer) and not fd.name in (x, none)")));
+    let found = load(&format!(
+        "{yaml}{}",
+        rule("evt.type = open and proc.name in (outer) and not fd.name in (x, none)")
+    ));
     let expected = "test_rule [Informational]: (evt.type = open and proc.name in (inner, b, \"c d\", \"e f\") and not fd.name in (x))";
     assert_eq!(found, expected);
 }
@@ -269,7 +376,10 @@ fn lists_expand_one_level_and_keep_their_quotes() {
 #[test]
 fn items_with_warnings_are_loaded() {
     for (yaml, warning) in [
-        (format!("{}  typo_field: x\n", rule("evt.type = close")), "LOAD_UNKNOWN_KEY: Unknown key 'typo_field'"),
+        (
+            format!("{}  typo_field: x\n", rule("evt.type = close")),
+            "LOAD_UNKNOWN_KEY: Unknown key 'typo_field'",
+        ),
         (rule("proc.name = cat"), "LOAD_NO_EVTTYPE"),
         (
             rule("evt.type = close and evt.dir = <"),
@@ -283,9 +393,18 @@ fn items_with_warnings_are_loaded() {
             rule("evt.type = close").replace("%user.name", "%container.info"),
             "LOAD_DEPRECATED_ITEM: %container.info is deprecated",
         ),
-        ("- macro: test-macro\n  condition: evt.type = open\n".into(), "LOAD_INVALID_MACRO_NAME"),
-        ("- list: test list\n  items: [a]\n".into(), "LOAD_INVALID_LIST_NAME"),
-        ("- list: l\n  items: [a]\n".into(), "LOAD_UNUSED_LIST: List not referred to by any other rule/macro/list"),
+        (
+            "- macro: test-macro\n  condition: evt.type = open\n".into(),
+            "LOAD_INVALID_MACRO_NAME",
+        ),
+        (
+            "- list: test list\n  items: [a]\n".into(),
+            "LOAD_INVALID_LIST_NAME",
+        ),
+        (
+            "- list: l\n  items: [a]\n".into(),
+            "LOAD_UNUSED_LIST: List not referred to by any other rule/macro/list",
+        ),
         (
             "- macro: m\n  condition: evt.type = open\n".into(),
             "LOAD_UNUSED_MACRO: Macro not referred to by any other rule/macro/list",
@@ -296,7 +415,10 @@ fn items_with_warnings_are_loaded() {
             "LOAD_UNKNOWN_SOURCE: Unknown source aws_cloudtrail, skipping",
         ),
         (
-            format!("{}  skip-if-unknown-filter: true\n", rule("evt.type = open and new.field = 1")),
+            format!(
+                "{}  skip-if-unknown-filter: true\n",
+                rule("evt.type = open and new.field = 1")
+            ),
             "LOAD_UNKNOWN_FILTER",
         ),
     ] {
@@ -307,20 +429,43 @@ fn items_with_warnings_are_loaded() {
     for silent in ["evt.num = 0", "evt.type = open and evt.type = close"] {
         assert!(!load(&rule(silent)).contains("LOAD_NO_EVTTYPE"));
     }
-    assert!(!load(&format!("{}  warn_evttypes: false\n", rule("proc.name = cat"))).contains("LOAD_NO_EVTTYPE"));
+    assert!(
+        !load(&format!(
+            "{}  warn_evttypes: false\n",
+            rule("proc.name = cat")
+        ))
+        .contains("LOAD_NO_EVTTYPE")
+    );
 }
 
 #[test]
 fn size_of_nested_macros_is_limited() {
-    let doubled = |level: usize| format!("- {{macro: m{level}, condition: m{0} or m{0}}}\n", level - 1);
+    let doubled = |level: usize| {
+        format!(
+            "- {{macro: m{level}, condition: m{0} or m{0}}}\n",
+            level - 1
+        )
+    };
     let macros: String = (1..60).map(doubled).collect();
-    let text = format!("- {{macro: m0, condition: evt.num = 1}}\n{macros}{}", rule("m59"));
-    let (rules, report) = RuleSet::load(&[RuleFile { name: "f".into(), text }], &LoadOptions::default());
+    let text = format!(
+        "- {{macro: m0, condition: evt.num = 1}}\n{macros}{}",
+        rule("m59")
+    );
+    let (rules, report) = RuleSet::load(
+        &[RuleFile {
+            name: "f".into(),
+            text,
+        }],
+        &LoadOptions::default(),
+    );
     assert!(rules.rules().is_empty());
     let report = report.to_string();
     // 2^16 comparisons are within the limit, 2^17 are not.
     assert!(report.contains("In macro 'm17'"), "{report}");
-    assert!(report.contains("more than 100000 comparisons after expanding macros"), "{report}");
+    assert!(
+        report.contains("more than 100000 comparisons after expanding macros"),
+        "{report}"
+    );
     assert!(!report.contains("In macro 'm16'"), "{report}");
 }
 
@@ -328,7 +473,10 @@ fn size_of_nested_macros_is_limited() {
 fn macros_can_use_only_earlier_macros() {
     let early = "- macro: early\n  condition: late\n- macro: late\n  condition: evt.type = open\n";
     let found = load(&format!("{early}{}", rule("early")));
-    assert!(found.contains("LOAD_ERR_VALIDATE: Undefined macro 'late' used in filter."), "{found}");
+    assert!(
+        found.contains("LOAD_ERR_VALIDATE: Undefined macro 'late' used in filter."),
+        "{found}"
+    );
     assert!(found.contains("macro 'early' is invalid"), "{found}");
     let circle = "- macro: a\n  condition: evt.type = open\n- macro: b\n  condition: a\n- macro: a\n  condition: b\n";
     let found = load(&format!("{circle}{}", rule("a")));
@@ -339,13 +487,21 @@ fn macros_can_use_only_earlier_macros() {
 fn error_affects_only_its_rule() {
     let broken = rule("evt.type = open and proc.name = (").replace("test_rule", "broken");
     let found = load(&format!("{broken}{}", rule("evt.type = close")));
-    assert!(found.starts_with("test_rule [Informational]: evt.type = close\nLOAD_ERR_COMPILE_CONDITION: "), "{found}");
+    assert!(
+        found.starts_with(
+            "test_rule [Informational]: evt.type = close\nLOAD_ERR_COMPILE_CONDITION: "
+        ),
+        "{found}"
+    );
 }
 
 #[test]
 fn error_in_a_folded_macro_has_its_original_position() {
     let yaml = "- list: names\n  items: [aaaaaaaaaa, bbbbbbbbbb]\n- macro: opened\n  condition: >\n    evt.type in (open,\n      opneat) and proc.name in (names)\n- rule: r\n  desc: d\n  condition: opened and fd.nmae = /x\n  output: o\n  priority: INFO\n- rule: s\n  desc: d\n  condition: >\n    evt.type = open and\n    proc.name in (names) and fd.nmae = /x\n  output: o %proc.nmae\n  priority: INFO\n";
-    let files = [RuleFile { name: "rules.yaml".into(), text: yaml.into() }];
+    let files = [RuleFile {
+        name: "rules.yaml".into(),
+        text: yaml.into(),
+    }];
     let (_, report) = RuleSet::load(&files, &LoadOptions::default());
     expect_test::expect![[r#"
         rules.yaml: Invalid
@@ -380,12 +536,24 @@ fn error_in_a_folded_macro_has_its_original_position() {
 #[test]
 fn error_in_an_output_has_its_position() {
     let found = |output: &str| {
-        let files = [RuleFile { name: "f".into(), text: rule("evt.type = open").replace("user=%user.name", output) }];
-        RuleSet::load(&files, &LoadOptions::default()).1.errors().next().unwrap().clone()
+        let files = [RuleFile {
+            name: "f".into(),
+            text: rule("evt.type = open").replace("user=%user.name", output),
+        }];
+        RuleSet::load(&files, &LoadOptions::default())
+            .1
+            .errors()
+            .next()
+            .unwrap()
+            .clone()
     };
     let error = found("file=%fd.nmae x");
     assert_eq!(
-        (error.code, error.locations[2].position.line, error.locations[2].position.column),
+        (
+            error.code,
+            error.locations[2].position.line,
+            error.locations[2].position.column
+        ),
         (Code::CompileOutput, 4, 16)
     );
     assert_eq!(error.message, "invalid formatting token fd.nmae");
@@ -395,8 +563,14 @@ fn error_in_an_output_has_its_position() {
 #[test]
 fn yaml_error_affects_only_its_file() {
     let files = [
-        RuleFile { name: "bad.yaml".into(), text: format!("{}\n- rule: [\n", rule("evt.type = open")) },
-        RuleFile { name: "good.yaml".into(), text: rule("evt.type = close") },
+        RuleFile {
+            name: "bad.yaml".into(),
+            text: format!("{}\n- rule: [\n", rule("evt.type = open")),
+        },
+        RuleFile {
+            name: "good.yaml".into(),
+            text: rule("evt.type = close"),
+        },
     ];
     let (rules, report) = RuleSet::load(&files, &LoadOptions::default());
     assert_eq!(rules.rules().len(), 1);
@@ -407,8 +581,20 @@ fn yaml_error_affects_only_its_file() {
 
 #[test]
 fn rules_below_the_minimum_priority_are_not_loaded() {
-    let files = [RuleFile { name: "f".into(), text: rule("evt.type = open") }];
-    let load = |minimum_priority| RuleSet::load(&files, &LoadOptions { minimum_priority, ..LoadOptions::default() }).0;
+    let files = [RuleFile {
+        name: "f".into(),
+        text: rule("evt.type = open"),
+    }];
+    let load = |minimum_priority| {
+        RuleSet::load(
+            &files,
+            &LoadOptions {
+                minimum_priority,
+                ..LoadOptions::default()
+            },
+        )
+        .0
+    };
     assert_eq!(load(Priority::Notice).rules().len(), 0);
     assert_eq!(load(Priority::Informational).rules().len(), 1);
 }
@@ -419,19 +605,34 @@ fn failed_examples_are_reported() {
         "{}  examples:\n    fires: [{{evt.type: openat, proc.name: cat}}, {{evt.type: openat, proc.name: dog}}]\n    quiet: [{{evt.type: openat}}]\n",
         rule("evt.type = openat and proc.name = cat")
     );
-    let (rules, report) = RuleSet::load(&[RuleFile { name: "f".into(), text: yaml }], &LoadOptions::default());
+    let (rules, report) = RuleSet::load(
+        &[RuleFile {
+            name: "f".into(),
+            text: yaml,
+        }],
+        &LoadOptions::default(),
+    );
     assert!(report.is_ok(), "{report}");
     let (run, failures) = Engine::new(rules, context()).check_examples();
     assert_eq!(run, 3);
     let texts: Vec<String> = failures.iter().map(ToString::to_string).collect();
-    assert_eq!(texts, ["f:1: rule 'test_rule' does not match example 2 in `fires`"]);
+    assert_eq!(
+        texts,
+        ["f:1: rule 'test_rule' does not match example 2 in `fires`"]
+    );
 }
 
 #[test]
 fn error_in_an_example_does_not_disable_the_rule() {
-    let found = load(&format!("{}  examples:\n    fires: [{{proc.nmae: cat}}]\n", rule("evt.type = open")));
+    let found = load(&format!(
+        "{}  examples:\n    fires: [{{proc.nmae: cat}}]\n",
+        rule("evt.type = open")
+    ));
     assert!(found.starts_with("test_rule [Informational]"), "{found}");
-    assert!(found.contains("nonexistent field proc.nmae, did you mean proc.name?"), "{found}");
+    assert!(
+        found.contains("nonexistent field proc.nmae, did you mean proc.name?"),
+        "{found}"
+    );
 }
 
 proptest::proptest! {
@@ -446,7 +647,10 @@ proptest::proptest! {
 #[test]
 fn default_rules_pass_their_examples() {
     let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("rules");
-    let mut paths: Vec<_> = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).collect();
+    let mut paths: Vec<_> = std::fs::read_dir(folder)
+        .unwrap()
+        .map(|entry| entry.unwrap().path())
+        .collect();
     paths.sort();
     let file = |path: &std::path::PathBuf| RuleFile {
         name: path.file_name().unwrap().to_string_lossy().into_owned(),
@@ -459,9 +663,15 @@ fn default_rules_pass_their_examples() {
     println!("{} rules, {run} examples", rules.rules().len());
     let failures: Vec<String> = failures.iter().map(ToString::to_string).collect();
     assert!(failures.is_empty(), "{}", failures.join("\n"));
-    let unproven = rules.rules().iter().filter(|rule| rule.examples.fires.is_empty() || rule.examples.quiet.is_empty());
+    let unproven = rules
+        .rules()
+        .iter()
+        .filter(|rule| rule.examples.fires.is_empty() || rule.examples.quiet.is_empty());
     let unproven: Vec<&str> = unproven.map(|rule| &*rule.name).collect();
-    assert!(unproven.is_empty(), "rules without examples in both lists: {unproven:?}");
+    assert!(
+        unproven.is_empty(),
+        "rules without examples in both lists: {unproven:?}"
+    );
 }
 
 #[test]
@@ -469,17 +679,41 @@ fn common_mistakes_have_a_hint() {
     let original = rule("evt.type = open");
     let exceptions = "- rule: test_rule\n  exceptions: [{name: e, values: [a]}]\n";
     for (text, expected) in [
-        ("customRules:\n  my.yaml: |-\n    - rule: r\n".to_owned(), "values of a Helm chart"),
-        ("apiVersion: v1\nkind: ConfigMap\n".to_owned(), "Kubernetes object"),
-        ("rules_files: [a.yaml]\n".to_owned(), "configuration of Falco"),
+        (
+            "customRules:\n  my.yaml: |-\n    - rule: r\n".to_owned(),
+            "values of a Helm chart",
+        ),
+        (
+            "apiVersion: v1\nkind: ConfigMap\n".to_owned(),
+            "Kubernetes object",
+        ),
+        (
+            "rules_files: [a.yaml]\n".to_owned(),
+            "configuration of Falco",
+        ),
         ("rule: r\ndesc: d\n".to_owned(), "begins with '- '"),
-        (format!("{original}{exceptions}"), "add 'override: {exceptions: append}'"),
-        (format!("{original}- {{rule: test_rule, condition: and x, priority: INFO}}"), "append, priority: replace}'"),
+        (
+            format!("{original}{exceptions}"),
+            "add 'override: {exceptions: append}'",
+        ),
+        (
+            format!("{original}- {{rule: test_rule, condition: and x, priority: INFO}}"),
+            "append, priority: replace}'",
+        ),
         (exceptions.to_owned(), "load the file that defines it first"),
     ] {
-        let (_, report) = RuleSet::load(&[RuleFile { name: "rules.yaml".into(), text }], &LoadOptions::default());
+        let (_, report) = RuleSet::load(
+            &[RuleFile {
+                name: "rules.yaml".into(),
+                text,
+            }],
+            &LoadOptions::default(),
+        );
         assert!(
-            report.errors().any(|error| error.hint.as_ref().is_some_and(|hint| hint.contains(expected))),
+            report.errors().any(|error| error
+                .hint
+                .as_ref()
+                .is_some_and(|hint| hint.contains(expected))),
             "{report}"
         );
     }
@@ -489,12 +723,17 @@ fn common_mistakes_have_a_hint() {
 fn evt_around_supports_only_equality() {
     for test in ["!= 5", "< 5", ">= 5", "in (5)"] {
         let expected = "LOAD_ERR_COMPILE_CONDITION: filter error: evt.around supports only '='";
-        check_load(&rule(&format!("evt.type = open and evt.around[1] {test}")), expected);
+        check_load(
+            &rule(&format!("evt.type = open and evt.around[1] {test}")),
+            expected,
+        );
     }
 }
 
 #[test]
 fn aliases_cannot_multiply_a_file() {
-    let levels: String = (1..30).map(|level| format!("- &a{level} [*a{0}, *a{0}]\n", level - 1)).collect();
+    let levels: String = (1..30)
+        .map(|level| format!("- &a{level} [*a{0}, *a{0}]\n", level - 1))
+        .collect();
     assert!(load(&format!("- &a0 [x]\n{levels}")).starts_with("LOAD_ERR_YAML_PARSE"));
 }

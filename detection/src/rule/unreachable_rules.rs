@@ -24,12 +24,23 @@ pub(crate) fn unreachable_rules(rules: &RuleSet) -> Vec<(usize, Reachability)> {
     for group in rules_by_event.groups() {
         for (rule, by) in shadows_in(&rules_by_event.program, group) {
             // A rule is shadowed only if this is true for all its kinds of events.
-            shadows.entry(rule).and_modify(|known| *known = known.and(by)).or_insert(by);
+            shadows
+                .entry(rule)
+                .and_modify(|known| *known = known.and(by))
+                .or_insert(by);
         }
     }
-    let enabled = rules.rules().iter().enumerate().filter(|(_, rule)| rule.enabled);
+    let enabled = rules
+        .rules()
+        .iter()
+        .enumerate()
+        .filter(|(_, rule)| rule.enabled);
     let always = |rule| {
-        let entry = rules_by_event.group(None).entries.iter().find(|entry| entry.rule == rule);
+        let entry = rules_by_event
+            .group(None)
+            .entries
+            .iter()
+            .find(|entry| entry.rule == rule);
         entry.is_some_and(|entry| entry.condition == Link::ALWAYS)
     };
     let found = enabled.filter_map(|(rule, _)| match shadows.get(&rule) {
@@ -46,7 +57,12 @@ fn shadows_in(program: &Program, group: &Group) -> Vec<(usize, Option<usize>)> {
     let mut earlier = Earlier::default();
     let mut found = Vec::new();
     for entry in &group.entries {
-        found.push((entry.rule, earlier.covering(program, entry).filter(|_| !entry.is_independent)));
+        found.push((
+            entry.rule,
+            earlier
+                .covering(program, entry)
+                .filter(|_| !entry.is_independent),
+        ));
         if !entry.is_independent {
             earlier.add(program, *entry);
         }
@@ -68,7 +84,10 @@ impl Earlier {
             self.always.push(entry);
             return;
         };
-        let alternatives = program.opposites_of_alternatives(*part).iter().map(|opposite| opposite.not());
+        let alternatives = program
+            .opposites_of_alternatives(*part)
+            .iter()
+            .map(|opposite| opposite.not());
         for key in alternatives.chain([*part]) {
             self.by_part.entry(key).or_default().push(entry);
         }
@@ -76,12 +95,24 @@ impl Earlier {
 
     fn covering(&self, program: &Program, entry: &Entry) -> Option<usize> {
         let given = program.conjuncts(&entry.condition);
-        let similar = given.iter().filter_map(|part| self.by_part.get(part)).flatten();
+        let similar = given
+            .iter()
+            .filter_map(|part| self.by_part.get(part))
+            .flatten();
         let covers = |other: &&Entry| {
             // With other names of the file, only rules that use names are evaluated.
             let same_names = other.reads_name || !entry.reads_name;
-            same_names && program.conjuncts(&other.condition).iter().all(|part| program.follows(*part, given))
+            same_names
+                && program
+                    .conjuncts(&other.condition)
+                    .iter()
+                    .all(|part| program.follows(*part, given))
         };
-        self.always.iter().chain(similar).filter(covers).map(|other| other.rule).min()
+        self.always
+            .iter()
+            .chain(similar)
+            .filter(covers)
+            .map(|other| other.rule)
+            .min()
     }
 }

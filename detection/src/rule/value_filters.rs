@@ -15,7 +15,9 @@ impl RuleSet {
         let of_kind = |kind| {
             compiler.begin(Some(kind));
             let rules = self.rules().iter().filter(|rule| rule.enabled);
-            KindFilter::new(rules.fold(Terms::none(), |terms, rule| terms.or(rule.prefilter(kind, &mut compiler))))
+            KindFilter::new(rules.fold(Terms::none(), |terms, rule| {
+                terms.or(rule.prefilter(kind, &mut compiler))
+            }))
         };
         ValueFilters(EventKind::all().map(of_kind).collect())
     }
@@ -24,9 +26,12 @@ impl RuleSet {
 impl Rule {
     /// Returns the kernel tests for all its conditions. The compiler must have begun this kind of event.
     pub(super) fn prefilter(&self, kind: EventKind, compiler: &mut Compiler) -> Terms {
-        self.conditions.iter().filter(|it| it.kinds.contains(kind)).fold(Terms::none(), |terms, it| {
-            let condition = compiler.add(it.root);
-            terms.or(kernel_prefilter(compiler.program(), kind, condition))
-        })
+        self.conditions
+            .iter()
+            .filter(|it| it.kinds.contains(kind))
+            .fold(Terms::none(), |terms, it| {
+                let condition = compiler.add(it.root);
+                terms.or(kernel_prefilter(compiler.program(), kind, condition))
+            })
     }
 }

@@ -52,24 +52,40 @@ pub fn hint(name: &str) -> Option<String> {
 pub fn similar(name: &str) -> Option<&'static str> {
     let written = simplify(name);
     let common = COMMON.into_iter().map(|label| (label, label));
-    let fields = FieldId::all().map(FieldId::field).filter(|field| !field.flags.has(FieldFlags::HIDDEN));
+    let fields = FieldId::all()
+        .map(FieldId::field)
+        .filter(|field| !field.flags.has(FieldFlags::HIDDEN));
     let fields = fields.map(|field| (field.name, field.name));
     let known = common.chain(OTHER_NAMES).chain(fields);
-    let compared = known.map(|(known, label)| (strsim::osa_distance(&written, &simplify(known)), known, label));
-    let compared = compared.filter(|(differences, known, _)| *differences == 0 || may_be_misspelt(name, known));
+    let compared = known.map(|(known, label)| {
+        (
+            strsim::osa_distance(&written, &simplify(known)),
+            known,
+            label,
+        )
+    });
+    let compared = compared
+        .filter(|(differences, known, _)| *differences == 0 || may_be_misspelt(name, known));
     let (differences, _, label) = compared.min_by_key(|(differences, ..)| *differences)?;
     (differences <= DIFFERENCES_MAX.min(written.len() / 4)).then_some(label)
 }
 
 /// Fields of other programs are often similar: `cgroup.id` is not a misspelt `group.gid`. A typing error leaves one part intact.
 fn may_be_misspelt(name: &str, known: &str) -> bool {
-    let Some((class, rest)) = name.split_once('.') else { return true };
-    known.split_once('.').is_some_and(|known| known.0 == class || known.1 == rest)
+    let Some((class, rest)) = name.split_once('.') else {
+        return true;
+    };
+    known
+        .split_once('.')
+        .is_some_and(|known| known.0 == class || known.1 == rest)
 }
 
 /// Alertmanager does not allow dots, so `k8s.ns.name` is often written `k8s_ns_name`.
 fn simplify(name: &str) -> String {
-    name.chars().filter(char::is_ascii_alphanumeric).map(|letter| letter.to_ascii_lowercase()).collect()
+    name.chars()
+        .filter(char::is_ascii_alphanumeric)
+        .map(|letter| letter.to_ascii_lowercase())
+        .collect()
 }
 
 #[cfg(test)]
@@ -94,7 +110,11 @@ mod tests {
             ("proc.name[1]", "proc.name"),
             ("namespace", "k8s.ns.name"),
         ] {
-            assert_eq!(hint(name), Some(format!("did you mean `{label}`?")), "{name}");
+            assert_eq!(
+                hint(name),
+                Some(format!("did you mean `{label}`?")),
+                "{name}"
+            );
         }
         for name in ["env", "team", "cluster", "region", "n_drops"] {
             assert!(

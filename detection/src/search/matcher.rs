@@ -16,7 +16,9 @@ const UNUSED_TEXT: &str = "\u{fffd}";
 #[derive(Debug, thiserror::Error)]
 pub enum MatcherError {
     /// The text is not `key operator value`.
-    #[error("failed to parse matcher '{0}': expected a key, one of = != =~ !~ <= >= < > and a value")]
+    #[error(
+        "failed to parse matcher '{0}': expected a key, one of = != =~ !~ <= >= < > and a value"
+    )]
     Shape(String),
     /// The priority does not exist.
     #[error(
@@ -56,7 +58,8 @@ pub struct Matcher {
 impl Matcher {
     /// Parses `key operator value`. The value may be quoted and then contain `\n`, `\"` and `\\`, as in Alertmanager.
     pub fn parse(text: &str) -> Result<Self, MatcherError> {
-        let (key, operator, value) = split(text).ok_or_else(|| MatcherError::Shape(text.to_owned()))?;
+        let (key, operator, value) =
+            split(text).ok_or_else(|| MatcherError::Shape(text.to_owned()))?;
         let compared = match operator {
             "=" | "!=" => Operator::Equal,
             "=~" | "!~" => Operator::Regex,
@@ -65,16 +68,31 @@ impl Matcher {
             "<" => Operator::Less,
             _ => Operator::Greater,
         };
-        let test =
-            if key == "priority" { priority_test(compared, &value)? } else { LabelTest::new(&key, compared, &value)? };
-        let accepts = |number| test.holds_for(Some(Value::Unsigned(number as u64))) != operator.starts_with('!');
+        let test = if key == "priority" {
+            priority_test(compared, &value)?
+        } else {
+            LabelTest::new(&key, compared, &value)?
+        };
+        let accepts = |number| {
+            test.holds_for(Some(Value::Unsigned(number as u64))) != operator.starts_with('!')
+        };
         let priorities = std::array::from_fn(accepts);
-        Ok(Self { text: text.trim().to_owned(), key, operator, value, test, priorities })
+        Ok(Self {
+            text: text.trim().to_owned(),
+            key,
+            operator,
+            value,
+            test,
+            priorities,
+        })
     }
 
     /// Builds a matcher from its parts; the value may contain any characters.
     pub fn of_parts(key: &str, operator: &str, value: &str) -> Result<Self, MatcherError> {
-        let value = value.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
+        let value = value
+            .replace('\\', "\\\\")
+            .replace('"', "\\\"")
+            .replace('\n', "\\n");
         Self::parse(&format!("{key} {operator} \"{value}\""))
     }
 
@@ -101,7 +119,9 @@ impl Matcher {
             return false;
         }
         if self.key == "priority" && !self.is_negated() {
-            let mut severe = Priority::ALL.into_iter().filter(|priority| priority.number() <= Priority::Error.number());
+            let mut severe = Priority::ALL
+                .into_iter()
+                .filter(|priority| priority.number() <= Priority::Error.number());
             return !severe.all(|priority| self.accepts_priority(priority));
         }
         !["", UNUSED_TEXT].into_iter().any(|text| self.accepts(text))
@@ -109,8 +129,13 @@ impl Matcher {
 
     /// Returns whether an alert matches whose property has this value.
     pub fn accepts(&self, text: &str) -> bool {
-        let priority = (self.key == "priority").then(|| Priority::from_name(text)).flatten();
-        priority.map_or_else(|| self.holds_for(Some(Value::text(text))), |priority| self.accepts_priority(priority))
+        let priority = (self.key == "priority")
+            .then(|| Priority::from_name(text))
+            .flatten();
+        priority.map_or_else(
+            || self.holds_for(Some(Value::text(text))),
+            |priority| self.accepts_priority(priority),
+        )
     }
 
     /// Returns whether the labels of a node match. A missing label is empty.
@@ -123,7 +148,11 @@ impl Matcher {
         match self.key.as_str() {
             "priority" => self.accepts_priority(alert.priority),
             "tags" if !alert.tags.is_empty() => {
-                alert.tags.iter().any(|tag| self.test.holds_for(Some(Value::text(tag)))) != self.is_negated()
+                alert
+                    .tags
+                    .iter()
+                    .any(|tag| self.test.holds_for(Some(Value::text(tag))))
+                    != self.is_negated()
             }
             key => self.holds_for(label_of(alert, key)),
         }
@@ -132,7 +161,14 @@ impl Matcher {
     /// Returns the same test for searches.
     pub fn condition(&self) -> Result<SearchCondition, SearchError> {
         let test = self.test.expression();
-        SearchCondition::of(&self.text, if self.is_negated() { Expression::Not(Box::new(test)) } else { test })
+        SearchCondition::of(
+            &self.text,
+            if self.is_negated() {
+                Expression::Not(Box::new(test))
+            } else {
+                test
+            },
+        )
     }
 
     fn accepts_priority(&self, priority: Priority) -> bool {
@@ -171,14 +207,21 @@ impl std::str::FromStr for Matcher {
 fn split(text: &str) -> Option<(String, &'static str, String)> {
     const OPERATORS: [&str; 8] = ["!=", "!~", "=~", "<=", ">=", "=", "<", ">"];
     let at = text.find(['=', '!', '<', '>'])?;
-    let operator = OPERATORS.into_iter().find(|operator| text[at..].starts_with(operator))?;
+    let operator = OPERATORS
+        .into_iter()
+        .find(|operator| text[at..].starts_with(operator))?;
     let key = text[..at].trim();
     let value = unquote(text[at + operator.len()..].trim())?;
-    (!key.is_empty() && !key.contains(char::is_whitespace)).then(|| (key.to_owned(), operator, value))
+    (!key.is_empty() && !key.contains(char::is_whitespace))
+        .then(|| (key.to_owned(), operator, value))
 }
 
 fn unquote(value: &str) -> Option<String> {
-    let Some(quote) = value.chars().next().filter(|first| matches!(first, '"' | '\'')) else {
+    let Some(quote) = value
+        .chars()
+        .next()
+        .filter(|first| matches!(first, '"' | '\''))
+    else {
         return Some(value.to_owned());
     };
     let mut rest = value[1..].strip_suffix(quote)?;
@@ -205,10 +248,18 @@ fn unquote(value: &str) -> Option<String> {
 fn priority_test(operator: Operator, value: &str) -> Result<LabelTest, MatcherError> {
     let numbers = if operator == Operator::Regex {
         let names = LabelTest::new("priority", operator, &format!("(?i){value}"))?;
-        let matching = Priority::ALL.into_iter().filter(|it| names.holds_for(Some(Value::text(it.name()))));
-        matching.map(|priority| priority.number().to_string()).collect::<Vec<_>>().join("|")
+        let matching = Priority::ALL
+            .into_iter()
+            .filter(|it| names.holds_for(Some(Value::text(it.name()))));
+        matching
+            .map(|priority| priority.number().to_string())
+            .collect::<Vec<_>>()
+            .join("|")
     } else {
-        Priority::from_name(value).ok_or_else(|| MatcherError::Priority(value.to_owned()))?.number().to_string()
+        Priority::from_name(value)
+            .ok_or_else(|| MatcherError::Priority(value.to_owned()))?
+            .number()
+            .to_string()
     };
     Ok(LabelTest::new("priority", operator, &numbers)?)
 }
@@ -222,7 +273,11 @@ mod tests {
     #[track_caller]
     fn matches(text: &str, alert: &Alert) -> bool {
         let matcher = Matcher::parse(text).unwrap();
-        assert_eq!(matcher.condition().unwrap().holds(alert), matcher.matches(alert), "{text}");
+        assert_eq!(
+            matcher.condition().unwrap().holds(alert),
+            matcher.matches(alert),
+            "{text}"
+        );
         matcher.matches(alert)
     }
 
@@ -276,19 +331,37 @@ mod tests {
         ] {
             assert!(holds(text), "{text}");
         }
-        for text in
-            ["priority < warning", "rule =~ Read", "tags != host", "fd.name > 3", "proc.name != cat", "source =~ sys"]
-        {
+        for text in [
+            "priority < warning",
+            "rule =~ Read",
+            "tags != host",
+            "fd.name > 3",
+            "proc.name != cat",
+            "source =~ sys",
+        ] {
             assert!(!holds(text), "{text}");
         }
     }
 
     #[test]
     fn matcher_of_parts_equals_the_parsed_text() {
-        for value in ["cat", "a\"b", "a\\\"b", "ends with \\", "'quoted'", "= x", "a\nb", "a\\nb", " \\d\\\\ "] {
+        for value in [
+            "cat",
+            "a\"b",
+            "a\\\"b",
+            "ends with \\",
+            "'quoted'",
+            "= x",
+            "a\nb",
+            "a\\nb",
+            " \\d\\\\ ",
+        ] {
             let matcher = Matcher::of_parts("proc.name", "!=", value).unwrap();
             assert_eq!(matcher.parts(), ("proc.name", "!=", value));
-            assert_eq!(Matcher::parse(&matcher.to_string()).unwrap().parts(), matcher.parts());
+            assert_eq!(
+                Matcher::parse(&matcher.to_string()).unwrap().parts(),
+                matcher.parts()
+            );
         }
     }
 
@@ -299,23 +372,45 @@ mod tests {
             matches(text, &Alert { fields, ..alert() })
         };
         for between in ["\n", "\r\n", "\r", "\u{2028}", "\0", "\u{fffd}", "\u{85}"] {
-            for value in [format!("sh -c {between}cat /etc/shadow"), format!("{between}cat /etc/shadow{between}")] {
-                assert!(holds(r#"proc.cmdline =~ ".*/etc/shadow.*""#, &value), "{value:?}");
-                assert!(!holds(r#"proc.cmdline !~ ".*shadow.*""#, &value), "{value:?}");
-                assert!(!holds(r#"proc.cmdline =~ "cat /etc/shadow""#, &value), "{value:?}");
+            for value in [
+                format!("sh -c {between}cat /etc/shadow"),
+                format!("{between}cat /etc/shadow{between}"),
+            ] {
+                assert!(
+                    holds(r#"proc.cmdline =~ ".*/etc/shadow.*""#, &value),
+                    "{value:?}"
+                );
+                assert!(
+                    !holds(r#"proc.cmdline !~ ".*shadow.*""#, &value),
+                    "{value:?}"
+                );
+                assert!(
+                    !holds(r#"proc.cmdline =~ "cat /etc/shadow""#, &value),
+                    "{value:?}"
+                );
             }
         }
-        assert!(holds(r#"proc.cmdline = "a\nb""#, "a\nb") && holds(r#"proc.cmdline =~ "a\\.b""#, "a.b"));
+        assert!(
+            holds(r#"proc.cmdline = "a\nb""#, "a\nb") && holds(r#"proc.cmdline =~ "a\\.b""#, "a.b")
+        );
         assert!(!holds(r#"proc.cmdline =~ "a\.b""#, "a\nb"));
     }
 
     #[test]
     fn empty_text_matches_alerts_without_the_label() {
-        let without = Alert { fields: vec![("fd.types".into(), FieldValue::List(vec![]))], tags: [].into(), ..alert() };
+        let without = Alert {
+            fields: vec![("fd.types".into(), FieldValue::List(vec![]))],
+            tags: [].into(),
+            ..alert()
+        };
         for key in ["tags", "fd.types", "k8s.ns.name"] {
-            for (matcher, expected) in
-                [("= \"\"", true), ("!= x", true), ("=~ .*", true), ("!= \"\"", false), ("< 1", false)]
-            {
+            for (matcher, expected) in [
+                ("= \"\"", true),
+                ("!= x", true),
+                ("=~ .*", true),
+                ("!= \"\"", false),
+                ("< 1", false),
+            ] {
                 let text = format!("{key} {matcher}");
                 assert_eq!(matches(&text, &without), expected, "{text}");
             }
@@ -324,7 +419,11 @@ mod tests {
 
     #[test]
     fn matches_head_is_none_for_other_properties() {
-        let head = |text: &str| Matcher::parse(text).unwrap().matches_head("Shell", "web-1", Priority::Error);
+        let head = |text: &str| {
+            Matcher::parse(text)
+                .unwrap()
+                .matches_head("Shell", "web-1", Priority::Error)
+        };
         assert_eq!(head("rule = Shell"), Some(true));
         assert_eq!(head("hostname !~ web-.*"), Some(false));
         assert_eq!(head("priority <= warning"), Some(true));
@@ -334,12 +433,30 @@ mod tests {
     #[test]
     fn matcher_that_matches_almost_every_alert_is_not_selective() {
         let selective = |text: &str| Matcher::parse(text).unwrap().is_selective();
-        for text in ["rule = Shell", "rule =~ Read.*", "priority >= warning", "priority = debug", "user.uid < 1000"] {
+        for text in [
+            "rule = Shell",
+            "rule =~ Read.*",
+            "priority >= warning",
+            "priority = debug",
+            "user.uid < 1000",
+        ] {
             assert!(selective(text), "{text}");
         }
-        let broad = ["priority <= debug", "priority <= warning", "source = syscall", "source =~ sys.*"];
-        for text in
-            ["rule =~ .*", "rule =~ .+", "hostname != web-1", "rule !~ x", "fd.name = \"\""].into_iter().chain(broad)
+        let broad = [
+            "priority <= debug",
+            "priority <= warning",
+            "source = syscall",
+            "source =~ sys.*",
+        ];
+        for text in [
+            "rule =~ .*",
+            "rule =~ .+",
+            "hostname != web-1",
+            "rule !~ x",
+            "fd.name = \"\"",
+        ]
+        .into_iter()
+        .chain(broad)
         {
             assert!(!selective(text), "{text}");
         }
@@ -357,7 +474,13 @@ mod tests {
             ("rule =~ (", "invalid regular expression"),
             ("rule =~ a)|(b", "invalid regular expression"),
         ] {
-            assert!(Matcher::parse(text).unwrap_err().to_string().contains(reason), "{text}");
+            assert!(
+                Matcher::parse(text)
+                    .unwrap_err()
+                    .to_string()
+                    .contains(reason),
+                "{text}"
+            );
         }
     }
 }

@@ -71,18 +71,34 @@ pub struct SearchError {
 
 impl From<ParseError> for SearchError {
     fn from(ParseError { offset, message }: ParseError) -> Self {
-        Self { kind: SearchErrorKind::Syntax, offset, message, hint: None, suggestion: None }
+        Self {
+            kind: SearchErrorKind::Syntax,
+            offset,
+            message,
+            hint: None,
+            suggestion: None,
+        }
     }
 }
 
 impl From<CompileError> for SearchError {
     fn from(error: CompileError) -> Self {
         // The prefix is for the log of Falco.
-        let message = error.message.strip_prefix("filter error: ").unwrap_or(&error.message).to_owned();
+        let message = error
+            .message
+            .strip_prefix("filter error: ")
+            .unwrap_or(&error.message)
+            .to_owned();
         let kind = SearchErrorKind::InvalidValue;
         let offset = error.offset;
         let hint = error.hint;
-        Self { kind, offset, message, hint, suggestion: None }
+        Self {
+            kind,
+            offset,
+            message,
+            hint,
+            suggestion: None,
+        }
     }
 }
 
@@ -153,7 +169,10 @@ impl SearchField {
 
     /// Whether a matcher tests it. Labels are only those of [`label::COMMON`] and output fields, and can match if missing.
     pub fn is_label(&self) -> bool {
-        matches!(self.reference.id, FieldId::AlertLabel | FieldId::AlertLabelNumber)
+        matches!(
+            self.reference.id,
+            FieldId::AlertLabel | FieldId::AlertLabelNumber
+        )
     }
 
     /// Converts a value of an alert to the type of the field; `None` if the field cannot have this value.
@@ -172,16 +191,20 @@ impl SearchField {
         } else {
             value
         };
-        value.convert(self.value_type()).filter(|value| *value != Value::List(Vec::new()))
+        value
+            .convert(self.value_type())
+            .filter(|value| *value != Value::List(Vec::new()))
     }
 
     fn value_of<'a>(&self, alert: &'a Alert) -> Option<Value<'a>> {
         if let Some(text) = &self.text {
             let properties = [alert.message(), &alert.rule, &alert.hostname];
-            let mut texts = properties.into_iter().chain(alert.tags.iter().map(|tag| &**tag));
+            let mut texts = properties
+                .into_iter()
+                .chain(alert.tags.iter().map(|tag| &**tag));
             let mut values = alert.fields.iter().flat_map(|(_, value)| value.texts());
-            let is_found =
-                texts.any(|it| text.is_match(it.as_bytes())) || values.any(|it| text.is_match(it.as_bytes()));
+            let is_found = texts.any(|it| text.is_match(it.as_bytes()))
+                || values.any(|it| text.is_match(it.as_bytes()));
             return is_found.then_some(Value::Bool(true));
         }
         match self.name() {
@@ -190,7 +213,11 @@ impl SearchField {
             "tactic" => Some(Value::List(alert.tactics().map(Value::text).collect())),
             ANCESTORS => {
                 let fields = alert.fields.iter().filter(|(name, _)| names_ancestor(name));
-                Some(Value::List(fields.filter_map(|(_, value)| output_field(value)).collect()))
+                Some(Value::List(
+                    fields
+                        .filter_map(|(_, value)| output_field(value))
+                        .collect(),
+                ))
             }
             name if is_property(name) => None,
             name => label_of(alert, name),
@@ -226,8 +253,9 @@ impl SearchCondition {
     pub fn parse_or_words(text: &str) -> Result<Self, SearchError> {
         Self::parse(text).or_else(|error| {
             let words = || text.split_whitespace();
-            let is_syntax =
-                |word: &str| word.contains(['=', '<', '>', '"', '(']) || ["and", "or", "not"].contains(&word);
+            let is_syntax = |word: &str| {
+                word.contains(['=', '<', '>', '"', '(']) || ["and", "or", "not"].contains(&word)
+            };
             let is_field = |word: &str| is_known(word.split('[').next().unwrap_or(word));
             if words().any(is_syntax)
                 || words().next().is_none_or(is_field)
@@ -242,8 +270,15 @@ impl SearchCondition {
     /// Compiles a condition.
     pub fn with_lists(text: &str, lists: &Lists) -> Result<Self, SearchError> {
         if text.len() > LENGTH_MAX {
-            let message = format!("the condition has {} bytes, expected at most {LENGTH_MAX}", text.len());
-            return Err(ParseError { offset: LENGTH_MAX, message }.into());
+            let message = format!(
+                "the condition has {} bytes, expected at most {LENGTH_MAX}",
+                text.len()
+            );
+            return Err(ParseError {
+                offset: LENGTH_MAX,
+                message,
+            }
+            .into());
         }
         with_deep_stack(|| {
             let mut expression = parse_search(text, DEPTH_MAX)?;
@@ -255,14 +290,27 @@ impl SearchCondition {
 
     pub(crate) fn of(text: &str, expression: Expression) -> Result<Self, SearchError> {
         let condition = Condition::of(&expression)?;
-        let fields = condition.fields().into_iter().map(search_field).collect::<Result<_, _>>()?;
-        Ok(Self { text: text.to_owned(), expression, condition, fields, parts: OnceLock::new() })
+        let fields = condition
+            .fields()
+            .into_iter()
+            .map(search_field)
+            .collect::<Result<_, _>>()?;
+        Ok(Self {
+            text: text.to_owned(),
+            expression,
+            condition,
+            fields,
+            parts: OnceLock::new(),
+        })
     }
 
     /// Returns the conditions that must all match for this one to match.
     pub fn conjuncts(&self) -> Vec<Self> {
-        let Expression::And(parts) = &self.expression else { return vec![self.clone()] };
-        self.compile_parts(parts).unwrap_or_else(|| vec![self.clone()])
+        let Expression::And(parts) = &self.expression else {
+            return vec![self.clone()];
+        };
+        self.compile_parts(parts)
+            .unwrap_or_else(|| vec![self.clone()])
     }
 
     /// Returns the parts of this condition if they have no fields in common.
@@ -286,7 +334,12 @@ impl SearchCondition {
     }
 
     fn compile_parts(&self, parts: &[Expression]) -> Option<Vec<Self>> {
-        with_deep_stack(|| parts.iter().map(|part| Self::of(&self.text, part.clone()).ok()).collect())
+        with_deep_stack(|| {
+            parts
+                .iter()
+                .map(|part| Self::of(&self.text, part.clone()).ok())
+                .collect()
+        })
     }
 
     /// The syntax tree, with the items of lists. [`Self::field`] returns its fields.
@@ -297,7 +350,9 @@ impl SearchCondition {
     /// Returns a field of [`Self::expression`].
     pub fn field(&self, name: &FieldName) -> Option<&SearchField> {
         let reference = FieldRef::find(&name.name, name.argument.as_deref()).ok()?;
-        self.fields.iter().find(|field| field.reference == reference)
+        self.fields
+            .iter()
+            .find(|field| field.reference == reference)
     }
 
     /// The fields that the condition tests.
@@ -307,18 +362,29 @@ impl SearchCondition {
 
     /// Returns whether an alert matches that has no outcome yet.
     pub fn holds(&self, alert: &Alert) -> bool {
-        let values: Vec<_> = self.fields.iter().map(|field| field.convert(field.value_of(alert))).collect();
+        let values: Vec<_> = self
+            .fields
+            .iter()
+            .map(|field| field.convert(field.value_of(alert)))
+            .collect();
         self.matches(1, |_, field| values[field].as_ref()) == [true]
     }
 
     /// Returns for each of several alerts whether it matches. `value` returns the converted value that an alert has for one
     /// of [`Self::fields`], both by index. As in rules, every comparison with a missing value is false.
-    pub fn matches<'v>(&self, alerts: usize, value: impl Fn(usize, usize) -> Option<&'v Value<'v>>) -> Vec<bool> {
+    pub fn matches<'v>(
+        &self,
+        alerts: usize,
+        value: impl Fn(usize, usize) -> Option<&'v Value<'v>>,
+    ) -> Vec<bool> {
         let mut memo = Memo::default();
         let Condition { program, root, .. } = &self.condition;
         let holds = |alert| {
             memo.begin(program);
-            let values = Values { fields: &self.fields, value: &|field| value(alert, field) };
+            let values = Values {
+                fields: &self.fields,
+                value: &|field| value(alert, field),
+            };
             program.holds(*root, &values, &mut memo)
         };
         (0..alerts).map(holds).collect()
@@ -339,14 +405,29 @@ fn search_field(reference: FieldRef) -> Result<SearchField, SearchError> {
     };
     let pattern = |text: &str| {
         let pattern = Regex::new(&format!("(?i){}", regex::escape(text)));
-        pattern.map_err(|error| ParseError { offset: 0, message: error.to_string() })
+        pattern.map_err(|error| ParseError {
+            offset: 0,
+            message: error.to_string(),
+        })
     };
     let text = Some(&*name).filter(|_| reference.id == FieldId::AlertContains);
-    let mut words: Vec<_> =
-        text.iter().flat_map(|text| text.split(WORD_SEPARATORS)).filter(|word| *word != name).collect();
+    let mut words: Vec<_> = text
+        .iter()
+        .flat_map(|text| text.split(WORD_SEPARATORS))
+        .filter(|word| *word != name)
+        .collect();
     words.sort_by_key(|word| std::cmp::Reverse(word.len()));
-    let words = words.into_iter().take(3).map(pattern).collect::<Result<_, _>>()?;
-    Ok(SearchField { text: text.map(pattern).transpose()?, words, reference, name })
+    let words = words
+        .into_iter()
+        .take(3)
+        .map(pattern)
+        .collect::<Result<_, _>>()?;
+    Ok(SearchField {
+        text: text.map(pattern).transpose()?,
+        words,
+        reference,
+        name,
+    })
 }
 
 struct Values<'f, 'v> {
@@ -356,7 +437,11 @@ struct Values<'f, 'v> {
 
 impl<'v> Values<'_, 'v> {
     fn get(&self, field: &FieldRef) -> Option<&'v Value<'v>> {
-        (self.value)(self.fields.iter().position(|known| known.reference == *field)?)
+        (self.value)(
+            self.fields
+                .iter()
+                .position(|known| known.reference == *field)?,
+        )
     }
 }
 
@@ -415,13 +500,25 @@ fn output_field(value: &FieldValue) -> Option<Value<'_>> {
 /// Replaces names of lists by their items.
 fn insert_lists(expression: &mut Expression, lists: &Lists) {
     match expression {
-        Expression::And(parts) | Expression::Or(parts) => parts.iter_mut().for_each(|part| insert_lists(part, lists)),
+        Expression::And(parts) | Expression::Or(parts) => {
+            parts.iter_mut().for_each(|part| insert_lists(part, lists))
+        }
         Expression::Not(part) => insert_lists(part, lists),
         Expression::Macro(..) | Expression::Expanded(..) => {}
         Expression::Check(check) => {
-            if let Test::Compare { right: Right::List(items), .. } = &mut check.test {
+            if let Test::Compare {
+                right: Right::List(items),
+                ..
+            } = &mut check.test
+            {
                 let insert = |item: Literal| match lists.get(&*item.text()) {
-                    Some(list) => list.iter().map(|text| Literal { bytes: text.as_bytes().into(), ..item }).collect(),
+                    Some(list) => list
+                        .iter()
+                        .map(|text| Literal {
+                            bytes: text.as_bytes().into(),
+                            ..item
+                        })
+                        .collect(),
                     None => vec![item],
                 };
                 *items = std::mem::take(items).into_iter().flat_map(insert).collect();
@@ -449,13 +546,20 @@ fn resolve_check(check: &mut Check) -> Result<(), SearchError> {
         Operand::Field(name) => resolve_field(name, as_number)?,
         Operand::Transformer(transformer) => resolve_arguments(transformer)?,
     }
-    let Test::Compare { operator, right, .. } = &mut check.test else { return Ok(()) };
+    let Test::Compare {
+        operator, right, ..
+    } = &mut check.test
+    else {
+        return Ok(());
+    };
     if *operator == Operator::Regex {
         *operator = Operator::RegexAcrossLines;
     }
     match right {
         Right::Literal(priority) if is_priority => resolve_priority(priority),
-        Right::List(priorities) if is_priority => priorities.iter_mut().try_for_each(resolve_priority),
+        Right::List(priorities) if is_priority => {
+            priorities.iter_mut().try_for_each(resolve_priority)
+        }
         Right::Literal(_) | Right::List(_) => Ok(()),
         Right::Field(name) => resolve_field(name, as_number),
         Right::Transformer(transformer) => resolve_arguments(transformer),
@@ -471,7 +575,10 @@ fn resolve_arguments(transformer: &mut Transformer) -> Result<(), SearchError> {
             Argument::Literal(_) => Ok(()),
         }
     }
-    transformer.arguments.iter_mut().try_for_each(resolve_argument)
+    transformer
+        .arguments
+        .iter_mut()
+        .try_for_each(resolve_argument)
 }
 
 /// Fields of other programs have no type: order operators compare numbers, all others text.
@@ -492,7 +599,11 @@ fn resolve_field(field: &mut FieldName, as_number: bool) -> Result<(), SearchErr
             return Err(unknown_field(field.offset, &name));
         }
     }
-    let internal = if as_number || name == "priority" { FieldId::AlertNumber } else { FieldId::AlertText };
+    let internal = if as_number || name == "priority" {
+        FieldId::AlertNumber
+    } else {
+        FieldId::AlertText
+    };
     field.name = internal.field().name.to_owned();
     field.argument = Some(name);
     Ok(())
@@ -502,24 +613,39 @@ fn unknown_field(offset: usize, name: &str) -> SearchError {
     /// Limit for typing errors in the name of a property.
     const DIFFERENCES_MAX: usize = 2;
     let property = PROPERTIES.iter().find(|property| {
-        name.len() > 2 * DIFFERENCES_MAX && strsim::osa_distance(property.name, name) <= DIFFERENCES_MAX
+        name.len() > 2 * DIFFERENCES_MAX
+            && strsim::osa_distance(property.name, name) <= DIFFERENCES_MAX
     });
-    let suggestion = property.map(|property| property.name).or_else(|| label::similar(name));
+    let suggestion = property
+        .map(|property| property.name)
+        .or_else(|| label::similar(name));
     let hint = match suggestion {
         Some(name) => format!("did you mean {name}?"),
         None => format!("to search for the text, write {}", quote(name)),
     };
     let kind = SearchErrorKind::UnknownField;
     let message = format!("unknown field {name}");
-    SearchError { kind, offset, message, hint: Some(hint), suggestion }
+    SearchError {
+        kind,
+        offset,
+        message,
+        hint: Some(hint),
+        suggestion,
+    }
 }
 
 fn resolve_priority(literal: &mut Literal) -> Result<(), SearchError> {
     let name: Cow<'_, str> = literal.text();
     let Some(priority) = Priority::from_name(&name) else {
-        let names = Priority::ALL.map(|priority| priority.name().to_lowercase()).join(", ");
+        let names = Priority::ALL
+            .map(|priority| priority.name().to_lowercase())
+            .join(", ");
         let error = CompileError::new(literal.offset, format!("unknown priority {name}"));
-        return Err(CompileError { hint: Some(format!("expected one of {names}")), ..error }.into());
+        return Err(CompileError {
+            hint: Some(format!("expected one of {names}")),
+            ..error
+        }
+        .into());
     };
     literal.bytes = priority.number().to_string().as_bytes().into();
     Ok(())

@@ -12,8 +12,12 @@ fn finds(text: &str) -> bool {
         "hostname": "web-2", "tags": ["container", "T1059", "mitre_execution"], "output_fields": {"proc.name": "sh",
         "proc.pid": 42, "fd.sip": "10.0.0.1", "fd.sport": "443", "fd.name": null, "container.id": "<NA>",
         "evt.is_open_write": true, "ct.name": "GetObject", "ct.size": 900}}"#;
-    let lists = Lists::from([("shells".to_owned(), vec!["sh".to_owned(), "bash".to_owned()])]);
-    let condition = SearchCondition::with_lists(text, &lists).unwrap_or_else(|error| panic!("{text}: {error}"));
+    let lists = Lists::from([(
+        "shells".to_owned(),
+        vec!["sh".to_owned(), "bash".to_owned()],
+    )]);
+    let condition =
+        SearchCondition::with_lists(text, &lists).unwrap_or_else(|error| panic!("{text}: {error}"));
     condition.holds(&Alert::from_falco_json(alert).unwrap())
 }
 
@@ -31,7 +35,10 @@ fn line_break_in_a_command_hides_it_from_no_operator() {
         "ct.name regex 'a.b'",
         "not proc.cmdline regex 'cat /etc/gshadow'",
     ] {
-        assert!(SearchCondition::parse(text).unwrap().holds(&alert), "{text}");
+        assert!(
+            SearchCondition::parse(text).unwrap().holds(&alert),
+            "{text}"
+        );
     }
 }
 
@@ -92,9 +99,18 @@ fn errors_in_searches_have_kind_position_and_suggestion() {
         (error.kind, error.offset, error.suggestion)
     };
     use SearchErrorKind::{InvalidValue, Syntax, UnknownField};
-    assert_eq!(error("rule = x and proc.nmae = y"), (UnknownField, 13, Some("proc.name")));
-    assert_eq!(error("namespace = shop"), (UnknownField, 0, Some("k8s.ns.name")));
-    assert_eq!(error("outcom = silenced"), (UnknownField, 0, Some("outcome")));
+    assert_eq!(
+        error("rule = x and proc.nmae = y"),
+        (UnknownField, 13, Some("proc.name"))
+    );
+    assert_eq!(
+        error("namespace = shop"),
+        (UnknownField, 0, Some("k8s.ns.name"))
+    );
+    assert_eq!(
+        error("outcom = silenced"),
+        (UnknownField, 0, Some("outcome"))
+    );
     assert_eq!(error("priority <= loud"), (InvalidValue, 12, None));
     assert_eq!(error("proc.pid = x"), (InvalidValue, 11, None));
     assert_eq!(error("fd.sip contains 1"), (InvalidValue, 0, None));

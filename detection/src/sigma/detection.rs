@@ -13,20 +13,47 @@ const DEPTH_MAX: usize = 64;
 const BYTES_MAX: usize = 4 << 20;
 
 /// Returns a condition that is true for the events of the category that `detection` matches. `text` is the whole file.
-pub(crate) fn translate(detection: &Node, category: Category, text: &str) -> Result<String, SigmaError> {
-    let missing = || SigmaError::invalid(detection, "'detection' has no 'condition'", "write 'condition: selection'");
+pub(crate) fn translate(
+    detection: &Node,
+    category: Category,
+    text: &str,
+) -> Result<String, SigmaError> {
+    let missing = || {
+        SigmaError::invalid(
+            detection,
+            "'detection' has no 'condition'",
+            "write 'condition: selection'",
+        )
+    };
     let conditions = detection.get("condition").ok_or_else(missing)?;
     let alternatives = value::items(conditions)?.iter().map(|condition| {
         let rest = condition.scalar().ok_or_else(missing)?;
-        let mut parser = Parser { detection, category, condition, text, rest, bytes: 0 };
+        let mut parser = Parser {
+            detection,
+            category,
+            condition,
+            text,
+            rest,
+            bytes: 0,
+        };
         let translated = parser.any(false, 0)?;
         match parser.peek() {
             "" => Ok(translated),
-            "|" => Err(parser.error("aggregations in conditions are obsolete", "write a correlation rule")),
-            word => Err(parser.error(format!("expected 'and' or 'or', found '{word}'"), "keywords are in lower case")),
+            "|" => Err(parser.error(
+                "aggregations in conditions are obsolete",
+                "write a correlation rule",
+            )),
+            word => Err(parser.error(
+                format!("expected 'and' or 'or', found '{word}'"),
+                "keywords are in lower case",
+            )),
         }
     });
-    Ok(format!("{} and {}", category.condition(), join(alternatives.collect::<Result<_, _>>()?, "or")))
+    Ok(format!(
+        "{} and {}",
+        category.condition(),
+        join(alternatives.collect::<Result<_, _>>()?, "or")
+    ))
 }
 
 struct Parser<'a> {
@@ -42,7 +69,9 @@ struct Parser<'a> {
 
 impl<'a> Parser<'a> {
     fn any(&mut self, is_negated: bool, depth: usize) -> Result<String, SigmaError> {
-        self.separated("or", |parser| parser.separated("and", |parser| parser.operand(is_negated, depth)))
+        self.separated("or", |parser| {
+            parser.separated("and", |parser| parser.operand(is_negated, depth))
+        })
     }
 
     fn separated(
@@ -73,29 +102,47 @@ impl<'a> Parser<'a> {
             };
         }
         let start = self.rest;
-        let quantifier = [("1", "or"), ("any", "or"), ("all", "and")].into_iter().find(|(word, _)| {
-            self.rest = start;
-            self.take(word) && self.take("of")
-        });
-        self.rest = if quantifier.is_some() { self.rest } else { start };
+        let quantifier = [("1", "or"), ("any", "or"), ("all", "and")]
+            .into_iter()
+            .find(|(word, _)| {
+                self.rest = start;
+                self.take(word) && self.take("of")
+            });
+        self.rest = if quantifier.is_some() {
+            self.rest
+        } else {
+            start
+        };
         self.selections(quantifier.map(|(_, keyword)| keyword), is_negated)
     }
 
     /// Translates the selection with the next name, or with a quantifier all that match the next pattern.
-    fn selections(&mut self, keyword: Option<&str>, is_negated: bool) -> Result<String, SigmaError> {
+    fn selections(
+        &mut self,
+        keyword: Option<&str>,
+        is_negated: bool,
+    ) -> Result<String, SigmaError> {
         let pattern = self.peek();
-        let all = self.detection.entries().iter().filter_map(|(name, selection)| Some((name.scalar()?, selection)));
+        let all = self
+            .detection
+            .entries()
+            .iter()
+            .filter_map(|(name, selection)| Some((name.scalar()?, selection)));
         let all = all.filter(|(name, _)| !["condition", "timeframe"].contains(name));
         let selected = all.clone().filter(|(name, _)| match (keyword, pattern) {
             (None, _) => *name == pattern,
             (Some(_), "them") => !name.starts_with('_'),
             (Some(_), _) => matches_wildcard(pattern, name),
         });
-        let parts =
-            selected.map(|(_, selection)| self.selection(selection, is_negated)).collect::<Result<Vec<_>, _>>()?;
+        let parts = selected
+            .map(|(_, selection)| self.selection(selection, is_negated))
+            .collect::<Result<Vec<_>, _>>()?;
         if parts.is_empty() {
             let names = all.map(|(name, _)| name).collect::<Vec<_>>().join(", ");
-            return Err(self.error(format!("expected a selection, found '{pattern}'"), format!("the rule has {names}")));
+            return Err(self.error(
+                format!("expected a selection, found '{pattern}'"),
+                format!("the rule has {names}"),
+            ));
         }
         self.take(pattern);
         self.bytes += parts.iter().map(String::len).sum::<usize>();
@@ -106,11 +153,20 @@ impl<'a> Parser<'a> {
     fn selection(&self, selection: &Node, is_negated: bool) -> Result<String, SigmaError> {
         let maps = value::items(selection)?.iter().map(|map| {
             if map.entries().is_empty() {
-                let error =
-                    SigmaError::invalid(map, "expected fields with values", "keywords need a text log; name a field");
-                return Err(SigmaError { is_unsupported: matches!(map.value, NodeValue::Scalar(_)), ..error });
+                let error = SigmaError::invalid(
+                    map,
+                    "expected fields with values",
+                    "keywords need a text log; name a field",
+                );
+                return Err(SigmaError {
+                    is_unsupported: matches!(map.value, NodeValue::Scalar(_)),
+                    ..error
+                });
             }
-            let tests = map.entries().iter().map(|(key, values)| value::test(self.category, key, values, is_negated));
+            let tests = map
+                .entries()
+                .iter()
+                .map(|(key, values)| value::test(self.category, key, values, is_negated));
             Ok(join(tests.collect::<Result<_, _>>()?, "and"))
         });
         Ok(join(maps.collect::<Result<_, _>>()?, "or"))
@@ -119,7 +175,9 @@ impl<'a> Parser<'a> {
     /// Returns the next word or punctuation mark; empty at the end.
     fn peek(&mut self) -> &'a str {
         self.rest = self.rest.trim_start();
-        let end = self.rest.find(|it: char| it.is_whitespace() || "()|".contains(it));
+        let end = self
+            .rest
+            .find(|it: char| it.is_whitespace() || "()|".contains(it));
         &self.rest[..end.map_or(self.rest.len(), |end| end.max(1))]
     }
 
@@ -131,8 +189,19 @@ impl<'a> Parser<'a> {
 
     fn error(&self, message: impl Into<String>, hint: impl Into<String>) -> SigmaError {
         let Node { offset, length, .. } = *self.condition;
-        let (written, value) = (self.text.get(offset..offset + length), self.condition.scalar().unwrap_or_default());
-        let offset = offset + offset_in(written.unwrap_or_default(), value, value.len() - self.rest.len());
-        SigmaError { offset, ..SigmaError::invalid(self.condition, message, hint) }
+        let (written, value) = (
+            self.text.get(offset..offset + length),
+            self.condition.scalar().unwrap_or_default(),
+        );
+        let offset = offset
+            + offset_in(
+                written.unwrap_or_default(),
+                value,
+                value.len() - self.rest.len(),
+            );
+        SigmaError {
+            offset,
+            ..SigmaError::invalid(self.condition, message, hint)
+        }
     }
 }

@@ -51,11 +51,15 @@ const UNSUPPORTED: &str = "Company Computer CreationUtcTime Description Destinat
 impl Category {
     /// Returns the category of a `logsource`, or else a name for it.
     pub(crate) fn of(logsource: &Node) -> Result<Self, String> {
-        match ["product", "category", "service"].map(|key| logsource.get(key).and_then(Node::scalar)) {
+        match ["product", "category", "service"]
+            .map(|key| logsource.get(key).and_then(Node::scalar))
+        {
             [Some("linux"), Some("process_creation"), None] => Ok(Self::ProcessCreation),
             [Some("linux"), Some("file_event"), None] => Ok(Self::FileEvent),
             [Some("linux"), Some("network_connection"), None] => Ok(Self::NetworkConnection),
-            [Some("linux"), category, service] => Err(service.or(category).unwrap_or("text logs").to_owned()),
+            [Some("linux"), category, service] => {
+                Err(service.or(category).unwrap_or("text logs").to_owned())
+            }
             [product, ..] => Err(product.unwrap_or("no product").to_owned()),
         }
     }
@@ -95,10 +99,20 @@ impl Category {
             Self::FileEvent => &FILE,
             Self::NetworkConnection => &NETWORK,
         };
-        let found = PROCESS.iter().chain(own).find(|row| row.0 == name).map(|(_, field, kind)| (*field, *kind));
+        let found = PROCESS
+            .iter()
+            .chain(own)
+            .find(|row| row.0 == name)
+            .map(|(_, field, kind)| (*field, *kind));
         found.ok_or_else(|| {
             let supported: Vec<_> = PROCESS.iter().chain(own).map(|row| row.0).collect();
-            SigmaError::unknown(node, "field", name, &supported, &Vec::from_iter(UNSUPPORTED.split(' ')))
+            SigmaError::unknown(
+                node,
+                "field",
+                name,
+                &supported,
+                &Vec::from_iter(UNSUPPORTED.split(' ')),
+            )
         })
     }
 }

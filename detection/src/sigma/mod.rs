@@ -38,7 +38,12 @@ pub(crate) struct SigmaError {
 
 impl SigmaError {
     fn invalid(node: &Node, message: impl Into<String>, hint: impl Into<String>) -> Self {
-        Self { offset: node.offset, message: message.into(), hint: hint.into(), is_unsupported: false }
+        Self {
+            offset: node.offset,
+            message: message.into(),
+            hint: hint.into(),
+            is_unsupported: false,
+        }
     }
 
     /// For a name that is not among the `supported` ones. `others` are valid in Sigma.
@@ -48,15 +53,27 @@ impl SigmaError {
             Some(name) => format!("did you mean '{name}'?"),
             None => format!("supported: {}", supported.join(", ")),
         };
-        let message = format!("{} {what} '{name}'", if is_unsupported { "unsupported" } else { "unknown" });
-        Self { is_unsupported, ..Self::invalid(node, message, hint) }
+        let message = format!(
+            "{} {what} '{name}'",
+            if is_unsupported {
+                "unsupported"
+            } else {
+                "unknown"
+            }
+        );
+        Self {
+            is_unsupported,
+            ..Self::invalid(node, message, hint)
+        }
     }
 }
 
 /// Converts `attack.t1059.004` to `T1059.004` and `attack.defense-evasion` to `mitre_defense_evasion`, as in Falco's rules.
 pub(crate) fn tag(tag: &str) -> String {
     match tag.strip_prefix("attack.") {
-        Some(id) if id.contains(|character: char| character.is_ascii_digit()) => id.to_ascii_uppercase(),
+        Some(id) if id.contains(|character: char| character.is_ascii_digit()) => {
+            id.to_ascii_uppercase()
+        }
         Some(tactic) => format!("mitre_{}", tactic.replace('-', "_")),
         None => tag.to_owned(),
     }

@@ -12,9 +12,18 @@ use crate::test_data::directory;
 use crate::{Engine, FieldMap, LoadOptions, LoadReport, RuleFile, RuleSet};
 
 fn load_with(texts: &[&str], options: LoadOptions) -> (Engine, LoadReport) {
-    let file = |(number, text): (usize, &&str)| RuleFile { name: format!("{number}.yml"), text: (*text).to_owned() };
+    let file = |(number, text): (usize, &&str)| RuleFile {
+        name: format!("{number}.yml"),
+        text: (*text).to_owned(),
+    };
     let files: Vec<_> = texts.iter().enumerate().map(file).collect();
-    let (rules, report) = RuleSet::load(&files, &LoadOptions { append_output: false, ..options });
+    let (rules, report) = RuleSet::load(
+        &files,
+        &LoadOptions {
+            append_output: false,
+            ..options
+        },
+    );
     (Engine::new(rules, context()), report)
 }
 
@@ -26,18 +35,27 @@ fn engine(texts: &[&str]) -> Engine {
 
 fn rule(name: &str, category: &str, detection: &str) -> String {
     let source = format!("logsource: {{product: linux, category: {category}}}");
-    format!("title: {name}\nname: {name}\nid: id-{name}\nauthor: Ann\n{source}\ndetection: {detection}\n")
+    format!(
+        "title: {name}\nname: {name}\nid: id-{name}\nauthor: Ann\n{source}\ndetection: {detection}\n"
+    )
 }
 
 /// A rule with the one selection `s`.
 fn selecting(name: &str, selection: &str) -> String {
-    rule(name, "process_creation", &format!("{{s: {{{selection}}}, condition: s}}"))
+    rule(
+        name,
+        "process_creation",
+        &format!("{{s: {{{selection}}}, condition: s}}"),
+    )
 }
 
 /// Evaluates an event of a category. Names that are not Sigma's are ours.
 fn evaluate(engine: &mut Engine, category: &str, event: &Value) -> Vec<Alert> {
-    let kinds =
-        BTreeMap::from([("process_creation", "execve"), ("file_event", "openat"), ("network_connection", "connect")]);
+    let kinds = BTreeMap::from([
+        ("process_creation", "execve"),
+        ("file_event", "openat"),
+        ("network_connection", "connect"),
+    ]);
     let mut fields = json!({"evt.type": kinds[category]});
     for (name, value) in event.as_object().unwrap() {
         let ours: &[&str] = match name.as_str() {
@@ -64,15 +82,24 @@ fn evaluate(engine: &mut Engine, category: &str, event: &Value) -> Vec<Alert> {
 }
 
 fn names(engine: &mut Engine, event: &Value) -> Vec<String> {
-    evaluate(engine, "process_creation", event).iter().map(|alert| alert.rule.to_string()).collect()
+    evaluate(engine, "process_creation", event)
+        .iter()
+        .map(|alert| alert.rule.to_string())
+        .collect()
 }
 
 #[track_caller]
 fn check(selection: &str, field: &str, matching: &[&str], others: &[&str]) {
     let mut engine = engine(&[&selecting("r", selection)]);
-    let mut matches = |value: &&&str| !names(&mut engine, &json!({field: value, "User": "ann"})).is_empty();
+    let mut matches =
+        |value: &&&str| !names(&mut engine, &json!({field: value, "User": "ann"})).is_empty();
     assert_eq!(
-        matching.iter().chain(others).filter(&mut matches).copied().collect::<Vec<_>>(),
+        matching
+            .iter()
+            .chain(others)
+            .filter(&mut matches)
+            .copied()
+            .collect::<Vec<_>>(),
         matching,
         "{selection}"
     );
@@ -80,15 +107,29 @@ fn check(selection: &str, field: &str, matching: &[&str], others: &[&str]) {
 
 #[test]
 fn texts_ignore_case_and_have_wildcards() {
-    let check =
-        |selection, matching, others| check(&format!("CommandLine{selection}"), "CommandLine", matching, others);
+    let check = |selection, matching, others| {
+        check(
+            &format!("CommandLine{selection}"),
+            "CommandLine",
+            matching,
+            others,
+        )
+    };
     check(": 'Ls -l'", &["ls -L"], &["ls -la", ""]);
     check("|cased: 'Ls'", &["Ls"], &["ls"]);
     check(": ''", &[""], &["a"]);
     check(": '*'", &["", "a"], &[]);
     check(": 'a*c?'", &["acd", "A/\nCé"], &["ac", "xacd", "acde"]);
-    check(r"|contains: 'a\*\\\b.['", &[r"xa*\\b.[x"], &[r"ax\\b.[", r"a*\b.["]);
-    check(r#"|endswith: ['\\', '"', "'"]"#, &["a\\", "a\"", "a'"], &["\\a"]);
+    check(
+        r"|contains: 'a\*\\\b.['",
+        &[r"xa*\\b.[x"],
+        &[r"ax\\b.[", r"a*\b.["],
+    );
+    check(
+        r#"|endswith: ['\\', '"', "'"]"#,
+        &["a\\", "a\"", "a'"],
+        &["\\a"],
+    );
     check("|startswith: 'a*b'", &["axbx"], &["xab"]);
     check("|contains|all: [a, 'b c']", &["b c a"], &["a b"]);
     check(r"|re: '\s-(?:a|b)$'", &["ls -a"], &["ls -A", "ls -a\nx"]);
@@ -101,7 +142,12 @@ fn texts_ignore_case_and_have_wildcards() {
 #[test]
 fn numbers_and_absent_fields() {
     check("LogonId: [0, 7]", "LogonId", &["7"], &["70"]);
-    check("LogonId|gte: 1000, LogonId|lt: 1002", "LogonId", &["1000", "1001"], &["999", "1002"]);
+    check(
+        "LogonId|gte: 1000, LogonId|lt: 1002",
+        "LogonId",
+        &["1000", "1001"],
+        &["999", "1002"],
+    );
     check("LogonId|startswith: 10", "LogonId", &["1000"], &["110"]);
     check("ParentImage: null", "Image", &["a"], &[]);
     check("ParentImage: [null, a]", "ParentImage", &["a"], &["b"]);
@@ -111,21 +157,41 @@ fn numbers_and_absent_fields() {
 
 #[test]
 fn long_repetitions_of_classes_load() {
-    check(r"CommandLine|re: '\w{30}'", "CommandLine", &[&"a".repeat(30)], &[&"a".repeat(29)]);
+    check(
+        r"CommandLine|re: '\w{30}'",
+        "CommandLine",
+        &[&"a".repeat(30)],
+        &[&"a".repeat(29)],
+    );
 }
 
 #[test]
 fn no_rule_is_lost_to_another_with_its_title_or_name() {
     let rule = selecting("a", "User: ann").replace("id: id-a\n", "");
     let mut engine = engine(&[&rule, &rule, &rule]);
-    assert_eq!(names(&mut engine, &json!({"User": "ann"})), ["a", "a (2)", "a (3)"]);
+    assert_eq!(
+        names(&mut engine, &json!({"User": "ann"})),
+        ["a", "a (2)", "a (3)"]
+    );
     let count = "type: event_count, rules: [a], timespan: 1m, condition: {gte: 2}";
     for (texts, expected) in [
-        ([rule, correlation(count)], "several Sigma rules have this name"),
-        ([selecting("x", "User: ann"), correlation(&format!("{count}, group_by: [User]"))], "Unknown key 'group_by'."),
+        (
+            [rule, correlation(count)],
+            "several Sigma rules have this name",
+        ),
+        (
+            [
+                selecting("x", "User: ann"),
+                correlation(&format!("{count}, group_by: [User]")),
+            ],
+            "Unknown key 'group_by'.",
+        ),
     ] {
         let (_, report) = load_with(&[&texts[0], &texts[1]], LoadOptions::default());
-        assert_eq!(Vec::from_iter(report.errors().map(|error| &error.message)), [expected]);
+        assert_eq!(
+            Vec::from_iter(report.errors().map(|error| &error.message)),
+            [expected]
+        );
     }
 }
 
@@ -134,46 +200,89 @@ fn override_lets_a_rule_of_a_correlation_alert_on_its_own() {
     let count = correlation("type: event_count, rules: [a], timespan: 1m, condition: {gte: 2}");
     let enabled = |later| {
         Vec::from_iter(
-            engine(&[&count, later]).rules().rules().iter().filter(|it| it.enabled).map(|it| it.name.to_string()),
+            engine(&[&count, later])
+                .rules()
+                .rules()
+                .iter()
+                .filter(|it| it.enabled)
+                .map(|it| it.name.to_string()),
         )
     };
-    assert!(!enabled("- {rule: a, priority: ERROR, override: {priority: replace}}").contains(&"a".to_owned()));
-    assert!(enabled("- {rule: a, enabled: true, override: {enabled: replace}}").contains(&"a".to_owned()));
+    assert!(
+        !enabled("- {rule: a, priority: ERROR, override: {priority: replace}}")
+            .contains(&"a".to_owned())
+    );
+    assert!(
+        enabled("- {rule: a, enabled: true, override: {enabled: replace}}")
+            .contains(&"a".to_owned())
+    );
 }
 
 #[test]
 fn later_file_changes_the_time_of_a_correlation_but_cannot_chain_it() {
     let count = correlation("type: event_count, rules: [a], timespan: 1m, condition: {gte: 2}");
-    let engine = engine(&[&count, "- {correlation: together, within: 5m, override: {within: replace}}"]);
-    assert!(engine.rules().rules()[0].condition.starts_with("within 5m\n"));
+    let engine = engine(&[
+        &count,
+        "- {correlation: together, within: 5m, override: {within: replace}}",
+    ]);
+    assert!(
+        engine.rules().rules()[0]
+            .condition
+            .starts_with("within 5m\n")
+    );
     let replacement = "- {correlation: a, desc: d, output: o, priority: INFO, within: 1m, by: [],
         steps: [{condition: evt.type = execve, count: 2}]}";
     let (_, report) = load_with(&[&count, replacement], LoadOptions::default());
-    assert_eq!(Vec::from_iter(report.errors().map(|error| &error.message)), ["correlations cannot be chained"]);
+    assert_eq!(
+        Vec::from_iter(report.errors().map(|error| &error.message)),
+        ["correlations cannot be chained"]
+    );
 }
 
 #[test]
 fn long_name_of_a_script_is_cut_as_by_the_kernel() {
-    check("Image|endswith: /update-ca-certificates", "proc.name", &["update-ca-certi"], &["update-ca"]);
+    check(
+        "Image|endswith: /update-ca-certificates",
+        "proc.name",
+        &["update-ca-certi"],
+        &["update-ca"],
+    );
 }
 
 #[test]
 fn name_stands_for_the_image_but_exempts_from_nothing() {
     let detection = "{sh: {Image|endswith: /sh}, all: {User: ann}, condition: [sh and not all, all and not sh]}";
     let mut engine = engine(&[&rule("r", "process_creation", detection)]);
-    let mut matches = |user, path| names(&mut engine, &json!({"User": user, "Image": path, "proc.name": "sh"})).len();
-    assert_eq!([matches("bob", "/usr/bin/dash"), matches("ann", "/tmp/x"), matches("ann", "/bin/sh")], [1, 1, 0]);
+    let mut matches = |user, path| {
+        names(
+            &mut engine,
+            &json!({"User": user, "Image": path, "proc.name": "sh"}),
+        )
+        .len()
+    };
+    assert_eq!(
+        [
+            matches("bob", "/usr/bin/dash"),
+            matches("ann", "/tmp/x"),
+            matches("ann", "/bin/sh")
+        ],
+        [1, 1, 0]
+    );
 }
 
 #[test]
 fn conditions_have_quantifiers_and_precedence() {
     let matching = |condition: &str| {
-        let selections =
-            "s1: {CommandLine|contains: a}, s2: [{CommandLine|contains: b}], _x: {CommandLine|contains: c}";
-        let mut engine =
-            engine(&[&rule("r", "process_creation", &format!("{{{selections}, condition: '{condition}'}}"))]);
+        let selections = "s1: {CommandLine|contains: a}, s2: [{CommandLine|contains: b}], _x: {CommandLine|contains: c}";
+        let mut engine = engine(&[&rule(
+            "r",
+            "process_creation",
+            &format!("{{{selections}, condition: '{condition}'}}"),
+        )]);
         let all = ["a", "b", "c", "ab", "bc"].into_iter();
-        all.filter(|line| !names(&mut engine, &json!({"CommandLine": line})).is_empty()).collect::<Vec<_>>().join(" ")
+        all.filter(|line| !names(&mut engine, &json!({"CommandLine": line})).is_empty())
+            .collect::<Vec<_>>()
+            .join(" ")
     };
     assert_eq!(matching("all of them"), "ab");
     assert_eq!(matching("not 1 of s*"), "c");
@@ -183,12 +292,17 @@ fn conditions_have_quantifiers_and_precedence() {
 
 #[test]
 fn filter_of_addresses_does_not_let_unix_sockets_match() {
-    let detection =
-        "{s: {Initiated: 'true'}, f: {DestinationIp|cidr: [127.0.0.0/8, '::1/128']}, condition: s and not f}";
+    let detection = "{s: {Initiated: 'true'}, f: {DestinationIp|cidr: [127.0.0.0/8, '::1/128']}, condition: s and not f}";
     let mut engine = engine(&[&rule("r", "network_connection", detection)]);
-    let events =
-        [json!({"DestinationIp": "192.0.2.1"}), json!({"DestinationIp": "::1"}), json!({"fd.name": "/run/nscd"})];
-    assert_eq!(events.map(|event| evaluate(&mut engine, "network_connection", &event).len()), [1, 0, 0]);
+    let events = [
+        json!({"DestinationIp": "192.0.2.1"}),
+        json!({"DestinationIp": "::1"}),
+        json!({"fd.name": "/run/nscd"}),
+    ];
+    assert_eq!(
+        events.map(|event| evaluate(&mut engine, "network_connection", &event).len()),
+        [1, 0, 0]
+    );
 }
 
 #[test]
@@ -199,8 +313,18 @@ fn alert_names_the_author_whatever_overrides_say() {
     let after = "- {rule: 100% sure, output: mine, exceptions: [{name: e, fields: user.name, values: [shells]}],
         override: {output: replace, exceptions: append}}";
     let mut engine = engine(&[before, &sigma, after]);
-    assert_eq!(names(&mut engine, &json!({"CommandLine": "shells x", "User": "sh"})), ["first"]);
-    let alerts = evaluate(&mut engine, "process_creation", &json!({"CommandLine": "shells x"}));
+    assert_eq!(
+        names(
+            &mut engine,
+            &json!({"CommandLine": "shells x", "User": "sh"})
+        ),
+        ["first"]
+    );
+    let alerts = evaluate(
+        &mut engine,
+        "process_creation",
+        &json!({"CommandLine": "shells x"}),
+    );
     expect![[r#"{"hostname":"vm","output":"00:00:00.000000000: Error mine author=Ann","output_fields":{"evt.time":0,"sigma.author":"Ann","sigma.id":"id-100% sure"},"priority":"Error","rule":"100% sure","source":"syscall","tags":["T1059.004","mitre_defense_evasion","sigma"],"time":"1970-01-01T00:00:00.000000000Z"}"#]].assert_eq(&alerts[1].to_falco_json());
 }
 
@@ -217,10 +341,21 @@ fn report_says_what_has_become_of_each_rule() {
         &selecting("hashes", "Hashes: a"),
         "- {rule: raised, priority: ERROR, override: {priority: replace}}\n- {rule: same, priority: INFO, override: {priority: replace}}",
     ];
-    let (mut engine, report) =
-        load_with(&texts, LoadOptions { minimum_sigma_level: Priority::Warning, ..LoadOptions::default() });
-    assert!(report.is_ok(), "an unsupported rule must not prevent reloads");
-    assert_eq!(names(&mut engine, &json!({"User": "a"})), ["same", "same (other)", "raised"]);
+    let (mut engine, report) = load_with(
+        &texts,
+        LoadOptions {
+            minimum_sigma_level: Priority::Warning,
+            ..LoadOptions::default()
+        },
+    );
+    assert!(
+        report.is_ok(),
+        "an unsupported rule must not prevent reloads"
+    );
+    assert_eq!(
+        names(&mut engine, &json!({"User": "a"})),
+        ["same", "same (other)", "raised"]
+    );
     expect![[r#"
         6.yml: Ok, with warnings
         1 Warnings:
@@ -239,7 +374,10 @@ fn report_says_what_has_become_of_each_rule() {
 
 fn correlation(keys: &str) -> String {
     let rules = ["a", "b", "c"].map(|letter| selecting(letter, &format!("CommandLine: {letter}")));
-    format!("title: together\nauthor: Bob\ncorrelation: {{{keys}}}\n---\n{}", rules.join("---\n"))
+    format!(
+        "title: together\nauthor: Bob\ncorrelation: {{{keys}}}\n---\n{}",
+        rules.join("---\n")
+    )
 }
 
 #[test]
@@ -248,9 +386,21 @@ fn rules_of_a_correlation_are_quiet_unless_it_generates_them() {
         aliases: {p: {a: ProcessId, id-b: ParentProcessId}}";
     for (generate, expected) in [(false, "together"), (true, "a b together")] {
         let mut engine = engine(&[&correlation(&format!("{keys}, generate: {generate}"))]);
-        let events = [json!({"CommandLine": "a", "ProcessId": 7}), json!({"CommandLine": "b", "ParentProcessId": 7})];
-        let alerts = events.map(|event| evaluate(&mut engine, "process_creation", &event)).concat();
-        assert_eq!(alerts.iter().map(|alert| &*alert.rule).collect::<Vec<_>>().join(" "), expected);
+        let events = [
+            json!({"CommandLine": "a", "ProcessId": 7}),
+            json!({"CommandLine": "b", "ParentProcessId": 7}),
+        ];
+        let alerts = events
+            .map(|event| evaluate(&mut engine, "process_creation", &event))
+            .concat();
+        assert_eq!(
+            alerts
+                .iter()
+                .map(|alert| &*alert.rule)
+                .collect::<Vec<_>>()
+                .join(" "),
+            expected
+        );
         assert!(alerts.last().unwrap().output.ends_with(" author=Ann, Bob"));
     }
 }
@@ -295,15 +445,27 @@ fn mistakes_have_a_position_and_a_hint() {
         .map(|it| selecting("r", it))
         .into_iter()
         .chain(detections.map(|it| rule("r", "process_creation", it)));
-    let texts = texts.chain(correlations.map(correlation)).chain(["title: f\nfilter: {rules: [a]}".to_owned()]);
+    let texts = texts
+        .chain(correlations.map(correlation))
+        .chain(["title: f\nfilter: {rules: [a]}".to_owned()]);
     let describe = |text: String| {
         let (_, report) = load_with(&[&text], LoadOptions::default());
         assert_eq!(report.sigma.rejected, 1, "{text}");
         let found = report.errors().chain(report.warnings()).next().unwrap();
-        let at: String = text[found.locations.last().unwrap().position.offset..].chars().take(10).collect();
-        let hint: String = found.hint.as_deref().unwrap_or("-").chars().take(60).collect();
+        let at: String = text[found.locations.last().unwrap().position.offset..]
+            .chars()
+            .take(10)
+            .collect();
+        let hint: String = found
+            .hint
+            .as_deref()
+            .unwrap_or("-")
+            .chars()
+            .take(60)
+            .collect();
         let kind = if report.is_ok() { "warning" } else { "error" };
-        format!("{kind} at {} | {} | {hint}", at.trim_end(), found.message).replace('\n', " ") + "\n"
+        format!("{kind} at {} | {} | {hint}", at.trim_end(), found.message).replace('\n', " ")
+            + "\n"
     };
     expect![[r#"
         error at Imag: a}, | unknown field 'Imag' | did you mean 'Image'?
@@ -339,7 +501,10 @@ fn mistakes_have_a_position_and_a_hint() {
 }
 
 fn texts_below(directory: &Path) -> Vec<String> {
-    let paths: BTreeSet<_> = std::fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path()).collect();
+    let paths: BTreeSet<_> = std::fs::read_dir(directory)
+        .unwrap()
+        .map(|entry| entry.unwrap().path())
+        .collect();
     let texts = paths.into_iter().flat_map(|path| match path.extension() {
         _ if path.is_dir() => texts_below(&path),
         Some(extension) if extension == "yml" => vec![std::fs::read_to_string(&path).unwrap()],
@@ -350,19 +515,48 @@ fn texts_below(directory: &Path) -> Vec<String> {
 
 #[test]
 fn rules_of_sigmahq_have_the_matches_of_pysigma() {
-    let Some(directory) = directory("correlation") else { return };
+    let Some(directory) = directory("correlation") else {
+        return;
+    };
     let texts = texts_below(&directory.join("sigmahq"));
-    let (mut engine, report) = load_with(&texts.iter().map(String::as_str).collect::<Vec<_>>(), LoadOptions::default());
+    let (mut engine, report) = load_with(
+        &texts.iter().map(String::as_str).collect::<Vec<_>>(),
+        LoadOptions::default(),
+    );
     let skipped: usize = report.sigma.other_sources.values().sum();
-    assert_eq!((report.sigma.loaded, skipped, report.sigma.rejected, report.is_ok()), (164, 81, 3, true), "{report}");
+    assert_eq!(
+        (
+            report.sigma.loaded,
+            skipped,
+            report.sigma.rejected,
+            report.is_ok()
+        ),
+        (164, 81, 3, true),
+        "{report}"
+    );
     let cases = std::fs::read_to_string(directory.join("sigma-events.jsonl")).unwrap();
     let mut matches = 0;
     for line in cases.lines() {
         let case: Value = serde_json::from_str(line).unwrap();
-        let alerts = evaluate(&mut engine, case["category"].as_str().unwrap(), &case["event"]);
-        let found: BTreeSet<_> = alerts.iter().map(|alert| alert.field("sigma.id").unwrap().to_string()).collect();
-        assert_eq!(found, serde_json::from_value(case["matches"].clone()).unwrap(), "{line}");
-        assert!(alerts.iter().all(|alert| alert.output.contains(" author=") && !alert.output.ends_with("<NA>")));
+        let alerts = evaluate(
+            &mut engine,
+            case["category"].as_str().unwrap(),
+            &case["event"],
+        );
+        let found: BTreeSet<_> = alerts
+            .iter()
+            .map(|alert| alert.field("sigma.id").unwrap().to_string())
+            .collect();
+        assert_eq!(
+            found,
+            serde_json::from_value(case["matches"].clone()).unwrap(),
+            "{line}"
+        );
+        assert!(
+            alerts
+                .iter()
+                .all(|alert| alert.output.contains(" author=") && !alert.output.ends_with("<NA>"))
+        );
         matches += alerts.len();
     }
     assert_eq!((cases.lines().count(), matches), (2_083, 1_738));
@@ -370,7 +564,9 @@ fn rules_of_sigmahq_have_the_matches_of_pysigma() {
 
 #[test]
 fn correlations_have_the_first_alerts_of_pysigma() {
-    let Some(directory) = directory("correlation") else { return };
+    let Some(directory) = directory("correlation") else {
+        return;
+    };
     let cases = std::fs::read_to_string(directory.join("sigma-correlations.jsonl")).unwrap();
     for line in cases.lines() {
         let case: Value = serde_json::from_str(line).unwrap();
@@ -389,7 +585,9 @@ fn correlations_have_the_first_alerts_of_pysigma() {
             let time = event[0].as_u64().unwrap() * 1_000_000_000;
             let fields = json!({"evt.rawtime": time, "CommandLine": event[1], "ProcessId": event[2], "ParentProcessId": event[3]});
             if names(&mut engine, &fields).contains(&"together".to_owned()) {
-                first.entry(event[2].to_string()).or_insert(event[0].clone());
+                first
+                    .entry(event[2].to_string())
+                    .or_insert(event[0].clone());
             }
         }
         assert_eq!(json!(first), case["first"], "{line}");

@@ -29,7 +29,8 @@ pub(crate) fn without_mocks(condition: &str) -> String {
         let mut from = 0;
         while let Some(at) = text[from..].find(mock).map(|at| from + at) {
             let is_word = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_');
-            let inside = text[..at].ends_with(is_word) || text[at + mock.len()..].starts_with(is_word);
+            let inside =
+                text[..at].ends_with(is_word) || text[at + mock.len()..].starts_with(is_word);
             from = at + if inside { mock.len() } else { ours.len() };
             if !inside {
                 text.replace_range(at..at + mock.len(), ours);
@@ -66,7 +67,11 @@ pub(crate) fn named(name: &str) -> Option<Context> {
     };
     let given = FieldMap::parse(given(name)).expect("the fields are in the catalogue");
     let output = OutputContext::new("test".into(), jiff::tz::TimeZone::UTC);
-    Some(Context { event, output, given })
+    Some(Context {
+        event,
+        output,
+        given,
+    })
 }
 
 /// Returns the fields that the event cannot contain: those of Falco's tests, and bytes that are not UTF-8.
@@ -97,7 +102,9 @@ fn given(name: &str) -> &'static str {
             r#"{"evt.abspath": {"hex": "2f746d702f61ff"}, "fd.name": {"hex": "2f746d702f61ff"},
                 "fd.directory": "/tmp", "fd.filename": {"hex": "61ff"}, "evt.arg.path": {"hex": "2f746d702f61ff"}}"#
         }
-        "E16" => r#"{"proc.cwd": {"hex": "2f746d702f63ff2f"}, "evt.arg.path": {"hex": "2f746d702f63ff"}}"#,
+        "E16" => {
+            r#"{"proc.cwd": {"hex": "2f746d702f63ff2f"}, "evt.arg.path": {"hex": "2f746d702f63ff"}}"#
+        }
         _ => "{}",
     }
 }
@@ -105,7 +112,9 @@ fn given(name: &str) -> &'static str {
 impl Fields for Context {
     fn value(&self, field: &FieldRef) -> Option<Value<'_>> {
         let view = EventView::new(&self.event, &self.output);
-        self.given.value(field).or_else(|| view.value(field).map(Value::into_owned))
+        self.given
+            .value(field)
+            .or_else(|| view.value(field).map(Value::into_owned))
     }
 
     fn any_value(&self, field: &FieldRef, test: impl FnMut(&Value<'_>) -> bool) -> bool {

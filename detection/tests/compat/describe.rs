@@ -4,8 +4,17 @@ use serde_json::{Value as Json, json};
 use tiercel_detection::{LoadOptions, RuleFile, RuleSet};
 
 fn described(yaml: &str) -> Json {
-    let files = [RuleFile { name: "rules.yaml".into(), text: yaml.into() }];
-    let (rules, report) = RuleSet::load(&files, &LoadOptions { append_output: false, ..LoadOptions::default() });
+    let files = [RuleFile {
+        name: "rules.yaml".into(),
+        text: yaml.into(),
+    }];
+    let (rules, report) = RuleSet::load(
+        &files,
+        &LoadOptions {
+            append_output: false,
+            ..LoadOptions::default()
+        },
+    );
     assert!(report.is_ok(), "{report}");
     rules.describe(None)
 }
@@ -42,7 +51,10 @@ const RULES: &str = "
 fn compat_description_of_rules() {
     let all = described(RULES);
     assert_eq!(all["required_engine_version"], "0.26.0");
-    assert_eq!(all["required_plugin_versions"], json!([{"name": "container", "version": "0.4.0"}]));
+    assert_eq!(
+        all["required_plugin_versions"],
+        json!([{"name": "container", "version": "0.4.0"}])
+    );
     let rule = &all["rules"][0];
     assert_eq!(
         rule["info"],
@@ -72,7 +84,10 @@ fn compat_description_of_rules() {
         })
     );
     let details = &all["rules"][1]["details"];
-    assert_eq!(details["condition_fields"], json!(["evt.type", "proc.aname[2]", "proc.exe", "proc.pname"]));
+    assert_eq!(
+        details["condition_fields"],
+        json!(["evt.type", "proc.aname[2]", "proc.exe", "proc.pname"])
+    );
     assert_eq!(details["condition_operators"], json!(["=", "exists"]));
 }
 

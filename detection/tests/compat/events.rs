@@ -7,8 +7,8 @@ use tiercel_alert::{Text, Timestamp};
 use tiercel_detection::Event;
 use tiercel_detection::event::flags::{FILE_FLAGS, SOCKET_FAMILIES, ppm_open_flags};
 use tiercel_detection::event::{
-    CaptureDetails, Endpoint, EventContext, EventKind, FdKind, FileDescriptor, L4Protocol, Parameter, ParameterValue,
-    Parameters, Process, Role, Socket, SyscallInterface, Trust, kinds,
+    CaptureDetails, Endpoint, EventContext, EventKind, FdKind, FileDescriptor, L4Protocol,
+    Parameter, ParameterValue, Parameters, Process, Role, Socket, SyscallInterface, Trust, kinds,
 };
 
 fn process(pid: i64, name: &str) -> Arc<Process> {
@@ -31,7 +31,10 @@ fn process(pid: i64, name: &str) -> Arc<Process> {
 
 /// Returns an event of the init process.
 fn event(kind: EventKind, result: i64, parameters: Vec<(&'static str, ParameterValue)>) -> Event {
-    let parameters: Parameters = parameters.into_iter().map(|(name, value)| Parameter { name, value }).collect();
+    let parameters: Parameters = parameters
+        .into_iter()
+        .map(|(name, value)| Parameter { name, value })
+        .collect();
     Event {
         number: 1,
         time: Timestamp(1_566_230_400_000_000_000),
@@ -48,21 +51,39 @@ fn event(kind: EventKind, result: i64, parameters: Vec<(&'static str, ParameterV
         fd: None,
         context: EventContext::default(),
         path_aliases: Vec::new(),
-        details: Some(Box::new(CaptureDetails { fd_kinds: vec![FdKind::File], ..CaptureDetails::default() })),
+        details: Some(Box::new(CaptureDetails {
+            fd_kinds: vec![FdKind::File],
+            ..CaptureDetails::default()
+        })),
     }
 }
 
 fn path(path: &str) -> ParameterValue {
-    ParameterValue::Path { given: path.into(), resolved: None }
+    ParameterValue::Path {
+        given: path.into(),
+        resolved: None,
+    }
 }
 
 fn descriptor(number: i64, kind: FdKind, name: &str) -> ParameterValue {
     let kind = Some(kind).filter(|_| number >= 0);
-    ParameterValue::Fd { number, kind, protocol: L4Protocol::Unknown, name: name.into() }
+    ParameterValue::Fd {
+        number,
+        kind,
+        protocol: L4Protocol::Unknown,
+        name: name.into(),
+    }
 }
 
 pub(crate) fn getcwd() -> Event {
-    event(kinds::GETCWD, -1, vec![("res", ParameterValue::Errno(-1)), ("path", path("/test/dir"))])
+    event(
+        kinds::GETCWD,
+        -1,
+        vec![
+            ("res", ParameterValue::Errno(-1)),
+            ("path", path("/test/dir")),
+        ],
+    )
 }
 
 pub(crate) fn read(data: &[u8]) -> Event {
@@ -73,7 +94,10 @@ pub(crate) fn read(data: &[u8]) -> Event {
         ("fd", descriptor(4, FdKind::File, "/tmp/data")),
         ("size", ParameterValue::Unsigned(data.len() as u64)),
     ];
-    Event { fd: Some(file(4, "/tmp/data")), ..event(kinds::READ, length, parameters) }
+    Event {
+        fd: Some(file(4, "/tmp/data")),
+        ..event(kinds::READ, length, parameters)
+    }
 }
 
 fn file(number: i64, name: &str) -> FileDescriptor {
@@ -95,13 +119,19 @@ pub(crate) fn open(number: i64, name: &str) -> Event {
         ("flags", ParameterValue::Flags(flags, FILE_FLAGS)),
         ("mode", ParameterValue::Mode(0)),
     ];
-    Event { fd: Some(file(number, name)), ..event(kinds::OPEN, number, parameters) }
+    Event {
+        fd: Some(file(number, name)),
+        ..event(kinds::OPEN, number, parameters)
+    }
 }
 
 /// Returns a connection from port 54321 to port 443. Neither address is local, so Falco treats the server as the local
 /// end.
 pub(crate) fn connect(client: &str, server: &str) -> Event {
-    let end = |address: &str, port| Endpoint { address: address.parse::<IpAddr>().expect("an address"), port };
+    let end = |address: &str, port| Endpoint {
+        address: address.parse::<IpAddr>().expect("an address"),
+        port,
+    };
     let name = format!("{client}:54321->{server}:443");
     let socket = Socket {
         protocol: L4Protocol::Tcp,
@@ -111,7 +141,11 @@ pub(crate) fn connect(client: &str, server: &str) -> Event {
         server_is_local: Some(false),
         connected: true,
     };
-    let kind = if server.contains(':') { FdKind::Ipv6 } else { FdKind::Ipv4 };
+    let kind = if server.contains(':') {
+        FdKind::Ipv6
+    } else {
+        FdKind::Ipv4
+    };
     let parameters = vec![
         ("res", ParameterValue::Errno(0)),
         ("tuple", ParameterValue::Text(name.as_str().into())),
@@ -125,7 +159,10 @@ pub(crate) fn connect(client: &str, server: &str) -> Event {
         socket: Some(socket),
         ..FileDescriptor::default()
     };
-    Event { fd: Some(fd), ..event(kinds::CONNECT, 0, parameters) }
+    Event {
+        fd: Some(fd),
+        ..event(kinds::CONNECT, 0, parameters)
+    }
 }
 
 pub(crate) fn socket() -> Event {
@@ -135,13 +172,27 @@ pub(crate) fn socket() -> Event {
         ("type", ParameterValue::Unsigned(1)),
         ("proto", ParameterValue::Unsigned(0)),
     ];
-    let fd = FileDescriptor { number: 4, kind: Some(FdKind::Ipv4), ..FileDescriptor::default() };
-    let details = CaptureDetails { fd_kinds: vec![FdKind::Ipv4, FdKind::File], ..CaptureDetails::default() };
-    Event { fd: Some(fd), details: Some(Box::new(details)), ..event(kinds::SOCKET, 4, parameters) }
+    let fd = FileDescriptor {
+        number: 4,
+        kind: Some(FdKind::Ipv4),
+        ..FileDescriptor::default()
+    };
+    let details = CaptureDetails {
+        fd_kinds: vec![FdKind::Ipv4, FdKind::File],
+        ..CaptureDetails::default()
+    };
+    Event {
+        fd: Some(fd),
+        details: Some(Box::new(details)),
+        ..event(kinds::SOCKET, 4, parameters)
+    }
 }
 
 pub(crate) fn epoll_create() -> Event {
-    let parameters = vec![("res", ParameterValue::Errno(-22)), ("size", ParameterValue::Signed(-1))];
+    let parameters = vec![
+        ("res", ParameterValue::Errno(-22)),
+        ("size", ParameterValue::Signed(-1)),
+    ];
     event(kinds::EPOLL_CREATE, -22, parameters)
 }
 
@@ -154,8 +205,16 @@ pub(crate) fn execve(name: &str, ancestors: &[&str]) -> Event {
         ("filename", path(&exe)),
     ];
     let pids = (1..=10).rev();
-    let lineage: Vec<_> = ancestors.iter().zip(pids).map(|(name, pid)| process(pid, name)).collect();
-    Event { process: process(20, name), lineage: lineage.into(), ..event(kinds::EXECVE, 0, parameters) }
+    let lineage: Vec<_> = ancestors
+        .iter()
+        .zip(pids)
+        .map(|(name, pid)| process(pid, name))
+        .collect();
+    Event {
+        process: process(20, name),
+        lineage: lineage.into(),
+        ..event(kinds::EXECVE, 0, parameters)
+    }
 }
 
 pub(crate) fn rename() -> Event {
@@ -171,12 +230,25 @@ pub(crate) fn open_by_handle_at(name: &str) -> Event {
     let parameters = vec![
         ("fd", descriptor(4, FdKind::File, name)),
         ("mountfd", descriptor(5, FdKind::Directory, "/tmp")),
-        ("flags", ParameterValue::Flags(ppm_open_flags(0o2, false, false, false), FILE_FLAGS)),
+        (
+            "flags",
+            ParameterValue::Flags(ppm_open_flags(0o2, false, false, false), FILE_FLAGS),
+        ),
         ("path", path(name)),
     ];
-    Event { fd: Some(file(4, name)), ..event(kinds::OPEN_BY_HANDLE_AT, 4, parameters) }
+    Event {
+        fd: Some(file(4, name)),
+        ..event(kinds::OPEN_BY_HANDLE_AT, 4, parameters)
+    }
 }
 
 pub(crate) fn chdir(path: &str) -> Event {
-    event(kinds::CHDIR, 0, vec![("res", ParameterValue::Errno(0)), ("path", self::path(path))])
+    event(
+        kinds::CHDIR,
+        0,
+        vec![
+            ("res", ParameterValue::Errno(0)),
+            ("path", self::path(path)),
+        ],
+    )
 }

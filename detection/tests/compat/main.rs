@@ -57,7 +57,11 @@ impl Case {
 
     fn parsing(&self) -> Result<(), String> {
         let parsed = parse(&self.input, DEPTH_MAX);
-        self.outcome(parsed.map(drop).map_err(|error| error.message), "accept", "reject")
+        self.outcome(
+            parsed.map(drop).map_err(|error| error.message),
+            "accept",
+            "reject",
+        )
     }
 
     fn compilation(&self, input: &str) -> Result<(), String> {
@@ -65,17 +69,29 @@ impl Case {
         if let (Ok(condition), Some(wanted)) = (&compiled, self.warnings)
             && condition.warnings().len() != wanted
         {
-            return Err(format!("expected {wanted} warnings, found {:?}", condition.warnings()));
+            return Err(format!(
+                "expected {wanted} warnings, found {:?}",
+                condition.warnings()
+            ));
         }
-        self.outcome(compiled.map(drop).map_err(|error| error.message), "ok", "error")
+        self.outcome(
+            compiled.map(drop).map_err(|error| error.message),
+            "ok",
+            "error",
+        )
     }
 
     fn outcome(&self, found: Result<(), String>, good: &str, bad: &str) -> Result<(), String> {
-        let wanted = self.expect.as_str().ok_or_else(|| format!("expected {}, which is no outcome", self.expect))?;
+        let wanted = self
+            .expect
+            .as_str()
+            .ok_or_else(|| format!("expected {}, which is no outcome", self.expect))?;
         match found {
             Ok(()) if wanted == good => Ok(()),
             Ok(()) => Err(format!("expected {wanted}, found {good}")),
-            Err(message) if wanted != bad => Err(format!("expected {wanted}, found {bad}: {message}")),
+            Err(message) if wanted != bad => {
+                Err(format!("expected {wanted}, found {bad}: {message}"))
+            }
             Err(message) => match &self.msg {
                 Some(part) if !message.contains(part.as_str()) => {
                     Err(format!("expected the message '{part}', found '{message}'"))
@@ -87,8 +103,12 @@ impl Case {
 
     fn evaluation(&self, input: &str) -> Result<(), String> {
         let name = self.ctx.as_deref().ok_or("no event is named")?;
-        let event = context::named(name).ok_or_else(|| format!("event {name} is not known here"))?;
-        let wanted = self.expect.as_bool().ok_or_else(|| format!("expected {}, which is no boolean", self.expect))?;
+        let event =
+            context::named(name).ok_or_else(|| format!("event {name} is not known here"))?;
+        let wanted = self
+            .expect
+            .as_bool()
+            .ok_or_else(|| format!("expected {}, which is no boolean", self.expect))?;
         let mut condition = Condition::compile(input, DEPTH_MAX).map_err(|error| error.message)?;
         match condition.holds(&event) == wanted {
             true => Ok(()),
@@ -101,13 +121,24 @@ impl Case {
         let found = event_types(input);
         let expected = match wanted.strip_prefix("= ") {
             Some(other) => event_types(&context::without_mocks(other))?,
-            None if wanted == "error" => return found.err().map(drop).ok_or_else(|| "expected an error".to_owned()),
-            None => set_of(wanted).ok_or_else(|| format!("the set '{wanted}' is not known here"))?,
+            None if wanted == "error" => {
+                return found
+                    .err()
+                    .map(drop)
+                    .ok_or_else(|| "expected an error".to_owned());
+            }
+            None => {
+                set_of(wanted).ok_or_else(|| format!("the set '{wanted}' is not known here"))?
+            }
         };
         let found = found?;
         match found == expected {
             true => Ok(()),
-            false => Err(format!("expected {wanted}, found {} of {} types", found.len(), KindSet::all().len())),
+            false => Err(format!(
+                "expected {wanted}, found {} of {} types",
+                found.len(),
+                KindSet::all().len()
+            )),
         }
     }
 }
@@ -144,11 +175,18 @@ fn types_of(names: &str) -> Option<KindSet> {
 fn misses_of(path: &Path) -> (Vec<String>, usize) {
     let file = path.file_name().unwrap_or_default().to_string_lossy();
     let text = std::fs::read_to_string(path).unwrap();
-    let lines: Vec<(usize, &str)> = text.lines().enumerate().filter(|(_, line)| !line.trim().is_empty()).collect();
+    let lines: Vec<(usize, &str)> = text
+        .lines()
+        .enumerate()
+        .filter(|(_, line)| !line.trim().is_empty())
+        .collect();
     let misses = lines.iter().filter_map(|(number, line)| {
         let place = format!("{file}:{}", number + 1);
         match serde_json::from_str::<Case>(line) {
-            Ok(case) => case.run().err().map(|reason| format!("{place}: {:?}: {reason}", case.input)),
+            Ok(case) => case
+                .run()
+                .err()
+                .map(|reason| format!("{place}: {:?}: {reason}", case.input)),
             Err(error) => Some(format!("{place}: not a case: {error}")),
         }
     });
@@ -157,9 +195,17 @@ fn misses_of(path: &Path) -> (Vec<String>, usize) {
 
 #[test]
 fn compat_every_case_has_the_result_of_falco() {
-    let Some(folder) = test_data::directory("cases") else { return };
-    let mut paths: Vec<_> = std::fs::read_dir(&folder).unwrap().map(|entry| entry.unwrap().path()).collect();
-    paths.retain(|path| path.extension().is_some_and(|extension| extension == "jsonl"));
+    let Some(folder) = test_data::directory("cases") else {
+        return;
+    };
+    let mut paths: Vec<_> = std::fs::read_dir(&folder)
+        .unwrap()
+        .map(|entry| entry.unwrap().path())
+        .collect();
+    paths.retain(|path| {
+        path.extension()
+            .is_some_and(|extension| extension == "jsonl")
+    });
     paths.sort();
     let (mut misses, mut total) = (Vec::new(), 0);
     for path in &paths {

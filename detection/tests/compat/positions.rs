@@ -5,14 +5,24 @@ use tiercel_detection::{LoadOptions, RuleFile, RuleSet};
 /// Checks that the caret is below the first letter of `wrong`, which is the error in each file.
 #[track_caller]
 fn check(yaml: &str) {
-    let files = [RuleFile { name: "rules.yaml".into(), text: yaml.into() }];
+    let files = [RuleFile {
+        name: "rules.yaml".into(),
+        text: yaml.into(),
+    }];
     let (_, report) = RuleSet::load(&files, &LoadOptions::default());
-    let found = report.errors().next().unwrap_or_else(|| panic!("no mistake was found in\n{yaml}"));
+    let found = report
+        .errors()
+        .next()
+        .unwrap_or_else(|| panic!("no mistake was found in\n{yaml}"));
     let place = &found.locations.last().unwrap().position;
     let at = yaml.find("wrong").unwrap();
     let line = yaml[..at].matches('\n').count() + 1;
     let column = yaml[..at].lines().last().unwrap().chars().count() + 1;
-    assert_eq!((place.line, place.column), (line, column), "{report}\n{yaml}");
+    assert_eq!(
+        (place.line, place.column),
+        (line, column),
+        "{report}\n{yaml}"
+    );
     let (text, caret) = found.snippet.trim_end().split_once('\n').unwrap();
     let below = caret.find('^').unwrap();
     let marked: String = text.chars().skip(below).take(5).collect();
@@ -54,19 +64,25 @@ fn compat_errors_have_their_original_position() {
 #[test]
 fn compat_errors_in_macros_have_a_position_in_the_macro() {
     let uses = rule("evt.type = open and m and proc.name = x");
-    for condition in ["proc.name = a and wrong.field = x", ">\n    proc.name = a\n    and wrong.field = x", "wrong"] {
+    for condition in [
+        "proc.name = a and wrong.field = x",
+        ">\n    proc.name = a\n    and wrong.field = x",
+        "wrong",
+    ] {
         check(&format!("- macro: m\n  condition: {condition}\n{uses}"));
     }
     // The error is in a nested macro.
-    let inner =
-        "- macro: n\n  condition: proc.name = a and wrong.field = x\n- macro: m\n  condition: (n or proc.name = b)\n";
+    let inner = "- macro: n\n  condition: proc.name = a and wrong.field = x\n- macro: m\n  condition: (n or proc.name = b)\n";
     check(&format!("{inner}{uses}"));
 }
 
 #[test]
 fn compat_errors_after_lists_appends_and_exceptions_have_their_original_position() {
     let list = "- list: names\n  items: [a, b, c, d, e, f, g]\n";
-    check(&format!("{list}{}", rule("evt.type = open and proc.name in (names) and wrong.field = x")));
+    check(&format!(
+        "{list}{}",
+        rule("evt.type = open and proc.name in (names) and wrong.field = x")
+    ));
     let append = "- rule: r\n  condition: and wrong.field = x\n  override: {condition: append}\n";
     check(&format!("{}{append}", rule("evt.type = open")));
     let excepted = rule("evt.type = open and wrong.field = x").replace(

@@ -22,7 +22,8 @@ fn check(cases: &[(&str, bool)]) {
     let wrong: Vec<String> = cases
         .iter()
         .filter_map(|(text, wanted)| {
-            let found = Condition::compile(text, DEPTH_MAX).map(|mut condition| condition.holds(&event));
+            let found =
+                Condition::compile(text, DEPTH_MAX).map(|mut condition| condition.holds(&event));
             match found {
                 Ok(holds) if holds == *wanted => None,
                 Ok(_) => Some(format!("{text}: expected {wanted}")),
@@ -106,8 +107,14 @@ fn compat_constants_are_parsed_by_field_type() {
         ("evt.buffer bcontains abc", "support hex strings only"),
         ("evt.buffer bstartswith zz", "support hex strings only"),
         ("evt.type = nosuchevent", "unknown event type nosuchevent"),
-        ("evt.type in (open, nosuchevent)", "unknown event type nosuchevent"),
-        ("syscall.type = nosuchevent", "unknown event type nosuchevent"),
+        (
+            "evt.type in (open, nosuchevent)",
+            "unknown event type nosuchevent",
+        ),
+        (
+            "syscall.type = nosuchevent",
+            "unknown event type nosuchevent",
+        ),
     ]);
 }
 
@@ -127,9 +134,18 @@ fn compat_operators_depend_on_the_type() {
         ("proc.duration icontains 1", numeric),
         ("proc.name bcontains 00", string),
         ("proc.name bstartswith 00", string),
-        ("evt.buffer > 1", "operator not supported for buffer filters"),
-        ("evt.buffer icontains a", "operator not supported for buffer filters"),
-        ("evt.buffer regex a", "operator not supported for buffer filters"),
+        (
+            "evt.buffer > 1",
+            "operator not supported for buffer filters",
+        ),
+        (
+            "evt.buffer icontains a",
+            "operator not supported for buffer filters",
+        ),
+        (
+            "evt.buffer regex a",
+            "operator not supported for buffer filters",
+        ),
         ("fd.sip > 1", address),
         ("fd.ip contains 1", address),
         ("fd.snet pmatch (10.0.0.0/8)", address),
@@ -260,13 +276,19 @@ fn compat_transformers_return_the_values_of_falco() {
         ("len(evt.buffer) = 3", true),
         ("len(fd.types) = 2", true),
         ("len(fd.types) > 2", false),
-        ("join(\",\", (proc.name, proc.pid, \"x\", 5)) = \"myexe,42,x,5\"", true),
+        (
+            "join(\",\", (proc.name, proc.pid, \"x\", 5)) = \"myexe,42,x,5\"",
+            true,
+        ),
         ("join(\",\", ()) = ''", true),
         ("concat(proc.name, \"-\", fd.l4proto) = myexe-tcp", true),
         ("toupper(concat(proc.name, proc.name)) = MYEXEMYEXE", true),
         ("toupper(fd.types) intersects (FILE)", true),
         ("proc.name = concat(\"my\", \"exe\")", true),
-        ("getopt((\"-a\", \"-b\", \"v\"), \"ab:\") intersects (v)", true),
+        (
+            "getopt((\"-a\", \"-b\", \"v\"), \"ab:\") intersects (v)",
+            true,
+        ),
         ("getopt((\"-a\", \"-b\", \"v\"), \"ab:\")[b] = v", true),
         ("getopt((\"-a\", \"-b\", \"v\"), \"ab:\")[a] = a", true),
         ("getopt((\"-a\"), \"ab:\")[b] exists", false),
@@ -278,13 +300,31 @@ fn compat_transformers_return_the_values_of_falco() {
         ("b64(evt.rawres) = 1", "does not support these arguments"),
         ("len(proc.pid) = 1", "does not support these arguments"),
         ("concat(proc.name) = a", "does not support these arguments"),
-        ("concat(proc.name, proc.pid) = a", "does not support these arguments"),
-        ("toupper(proc.name)[x] = A", "does not support field arguments"),
+        (
+            "concat(proc.name, proc.pid) = a",
+            "does not support these arguments",
+        ),
+        (
+            "toupper(proc.name)[x] = A",
+            "does not support field arguments",
+        ),
         ("proc.name = val(proc.pid)", "different types"),
-        ("proc.name regex val(proc.pname)", "does not compare with another field"),
-        ("fd.name pmatch val(fd.directory)", "does not compare with another field"),
-        ("fd.ip = val(fd.sip)", "cannot be compared with another field"),
-        ("proc.name = val(proc.aname[1])", "cannot be compared with another field"),
+        (
+            "proc.name regex val(proc.pname)",
+            "does not compare with another field",
+        ),
+        (
+            "fd.name pmatch val(fd.directory)",
+            "does not compare with another field",
+        ),
+        (
+            "fd.ip = val(fd.sip)",
+            "cannot be compared with another field",
+        ),
+        (
+            "proc.name = val(proc.aname[1])",
+            "cannot be compared with another field",
+        ),
         ("b64(evt.type) = open", "evt.type"),
         ("evt.type = val(proc.name)", "evt.type"),
         ("evt.rawarg.uid = 1", "not supported for type"),
@@ -304,26 +344,52 @@ fn compat_names_are_resolved_as_in_falco() {
         ("proc.aname[x] = y", "requires a number"),
         ("nothing", "Undefined macro 'nothing' used in filter."),
     ]);
-    check(&[("evt.arg.name = /etc/passwd", true), ("proc.env[PATH] exists", true), ("evt.num > 0", true)]);
+    check(&[
+        ("evt.arg.name = /etc/passwd", true),
+        ("proc.env[PATH] exists", true),
+        ("evt.num > 0", true),
+    ]);
 }
 
 #[test]
 fn compat_conditions_are_displayed_as_in_falco() {
     for (text, printed) in [
-        ("proc.name=nginx and fd.name=/etc/passwd", "(proc.name = nginx and fd.name = /etc/passwd)"),
+        (
+            "proc.name=nginx and fd.name=/etc/passwd",
+            "(proc.name = nginx and fd.name = /etc/passwd)",
+        ),
         ("not proc.name=nginx", "not proc.name = nginx"),
-        ("proc.name in ('some proc', apache)", "proc.name in (\"some proc\", apache)"),
+        (
+            "proc.name in ('some proc', apache)",
+            "proc.name in (\"some proc\", apache)",
+        ),
         ("test.str[\"\"] != nginx", "test.str[\"\"] != nginx"),
-        ("getopt(proc.args,proc.args)[\"\"] != nginx", "getopt(proc.args, proc.args)[\"\"] != nginx"),
-        ("a.b = \"some \\\"quoted string\\\"\"", "a.b = \"some \\\"quoted string\\\"\""),
-        ("a.b = 'some \\'quoted\\' string'", "a.b = \"some 'quoted' string\""),
+        (
+            "getopt(proc.args,proc.args)[\"\"] != nginx",
+            "getopt(proc.args, proc.args)[\"\"] != nginx",
+        ),
+        (
+            "a.b = \"some \\\"quoted string\\\"\"",
+            "a.b = \"some \\\"quoted string\\\"\"",
+        ),
+        (
+            "a.b = 'some \\'quoted\\' string'",
+            "a.b = \"some 'quoted' string\"",
+        ),
         ("a.b = 'c(d'", "a.b = c(d"),
         ("a.b = 'c\\\\d'", "a.b = \"c\\\\d\""),
         ("a.b = 'tab\\there'", "a.b = \"tab\\there\""),
         ("a.b = '\\ x'", "a.b = \"\\\\x\""),
         ("a.b == c", "a.b = c"),
-        ("a.b=c or d.e=f and not (g.h exists or i)", "(a.b = c or (d.e = f and not (g.h exists or i)))"),
+        (
+            "a.b=c or d.e=f and not (g.h exists or i)",
+            "(a.b = c or (d.e = f and not (g.h exists or i)))",
+        ),
     ] {
-        assert_eq!(parse(text, DEPTH_MAX).unwrap().to_string(), printed, "{text}");
+        assert_eq!(
+            parse(text, DEPTH_MAX).unwrap().to_string(),
+            printed,
+            "{text}"
+        );
     }
 }

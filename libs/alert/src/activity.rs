@@ -10,14 +10,27 @@ impl Alert {
 
     /// The file, or the server of a connection.
     pub fn object(&self) -> Option<&str> {
-        let object = self.first_text(&["fs.path.written", "fs.path.removed", "fd.name", "fs.path.name", "fd.sip"])?;
-        Some(object.split_once("->").filter(|_| !object.starts_with('/')).map_or(object, |(_, server)| server))
+        let object = self.first_text(&[
+            "fs.path.written",
+            "fs.path.removed",
+            "fd.name",
+            "fs.path.name",
+            "fd.sip",
+        ])?;
+        Some(
+            object
+                .split_once("->")
+                .filter(|_| !object.starts_with('/'))
+                .map_or(object, |(_, server)| server),
+        )
     }
 
     /// The command, followed by the object unless the command names it. Without both, the message of the rule.
     pub fn activity(&self) -> String {
         match (self.command(), self.object()) {
-            (Some(command), Some(object)) if !command.contains(object) => format!("{command} → {object}"),
+            (Some(command), Some(object)) if !command.contains(object) => {
+                format!("{command} → {object}")
+            }
             (Some(text), _) | (None, Some(text)) => text.to_owned(),
             (None, None) => {
                 let message = self.message();
@@ -32,7 +45,10 @@ impl Alert {
 
     /// The user, with the person who has logged in if that is another one: `root (login carol)`.
     pub fn actor(&self) -> Option<String> {
-        match (self.first_text(&["user.name", "ka.user.name"]), self.text("user.loginname")) {
+        match (
+            self.first_text(&["user.name", "ka.user.name"]),
+            self.text("user.loginname"),
+        ) {
             (Some(user), Some(login)) if user != login => Some(format!("{user} (login {login})")),
             (user, login) => user.or(login).map(str::to_owned),
         }

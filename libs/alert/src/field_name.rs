@@ -48,7 +48,8 @@ static OCCURRENCES: Words = LazyLock::new(|| {
 });
 
 /// Times, in addition to all words that end with `time`.
-static TIMES: Words = LazyLock::new(|| words("at date elapsed latency published seen since timestamp ts until"));
+static TIMES: Words =
+    LazyLock::new(|| words("at date elapsed latency published seen since timestamp ts until"));
 
 /// Numbers that count or measure, or belong to one process.
 static NUMBERS: Words = LazyLock::new(|| {
@@ -82,9 +83,13 @@ impl FieldName {
         let mut characters = name.chars().peekable();
         let mut previous = ' ';
         while let Some(character) = characters.next() {
-            let is_acronym = previous.is_uppercase() && !characters.peek().is_some_and(|next| next.is_lowercase());
+            let is_acronym = previous.is_uppercase()
+                && !characters.peek().is_some_and(|next| next.is_lowercase());
             let starts_word = character.is_uppercase() && previous.is_alphanumeric() && !is_acronym;
-            if (starts_word || !character.is_alphanumeric()) && !words.is_empty() && !words.ends_with('.') {
+            if (starts_word || !character.is_alphanumeric())
+                && !words.is_empty()
+                && !words.ends_with('.')
+            {
                 words.push('.');
             }
             if character.is_alphanumeric() {
@@ -102,7 +107,9 @@ impl FieldName {
 
     /// Whether the value identifies an event. Windows and others number the kinds of events instead: 4625 is a failed logon.
     pub(super) fn is_event_id(&self) -> bool {
-        ["event.id", "eventid"].iter().any(|name| self.0.ends_with(name))
+        ["event.id", "eventid"]
+            .iter()
+            .any(|name| self.0.ends_with(name))
     }
 
     /// Returns what the value is. Names of counters and of processes are common words, so they need a number.
@@ -120,16 +127,22 @@ impl FieldName {
             "fs.key" | "proc.key" | "proc.pkey" | "proc.tree" => return Meaning::Changing,
             "container.name" => return Meaning::Container,
             "container.image" | "container.image.name" => return Meaning::Image,
-            "k8s.ns.name" | "k8s.pod.name" | "k8smeta.ns.name" | "k8smeta.pod.name" => return Meaning::Pod,
+            "k8s.ns.name" | "k8s.pod.name" | "k8smeta.ns.name" | "k8smeta.pod.name" => {
+                return Meaning::Pod;
+            }
             // The resource covers them, and they are missing while the API server is down.
-            "k8smeta.workload.kind" | "k8smeta.workload.name" | "evt.is_incomplete" => return Meaning::Changing,
+            "k8smeta.workload.kind" | "k8smeta.workload.name" | "evt.is_incomplete" => {
+                return Meaning::Changing;
+            }
             name if INSTANCE.contains(name) => return Meaning::Instance,
             _ => {}
         }
         // An index or a unit says nothing about the value.
         let is_suffix = |word: &&str| {
-            matches!(*word, "s" | "ms" | "us" | "ns" | "seconds" | "iso8601" | "unix" | "utc")
-                || word.bytes().all(|byte| byte.is_ascii_digit())
+            matches!(
+                *word,
+                "s" | "ms" | "us" | "ns" | "seconds" | "iso8601" | "unix" | "utc"
+            ) || word.bytes().all(|byte| byte.is_ascii_digit())
         };
         let mut words = self.0.rsplit('.').skip_while(is_suffix);
         let last = words.next().unwrap_or_default();
@@ -143,11 +156,18 @@ impl FieldName {
         match (before, last) {
             ("pod" | "sandbox", "id" | "uid" | "ip") => Meaning::Instance,
             ("request" | "client", "token") => Meaning::Changing,
-            (_, "cport" | "srcport" | "spt") | ("client" | "source" | "src", "port") if is_number => Meaning::Changing,
-            (_, "lport" | "rport") | ("local" | "remote" | "peer", "port") if is_number => Meaning::Port,
+            (_, "cport" | "srcport" | "spt") | ("client" | "source" | "src", "port")
+                if is_number =>
+            {
+                Meaning::Changing
+            }
+            (_, "lport" | "rport") | ("local" | "remote" | "peer", "port") if is_number => {
+                Meaning::Port
+            }
             (
                 _,
-                "cmdline" | "pcmdline" | "acmdline" | "exeline" | "commandline" | "pcommandline" | "command" | "cmd",
+                "cmdline" | "pcmdline" | "acmdline" | "exeline" | "commandline" | "pcommandline"
+                | "command" | "cmd",
             )
             | (_, "args" | "aargs" | "uargs") => Meaning::Command,
             _ if self.0.split('.').any(|word| IDENTIFIERS.contains(word)) => Meaning::Identifier,
@@ -163,7 +183,11 @@ fn is_time(word: &str) -> bool {
 /// Whether the words are the ID of an event, a request or the like: `event.id` or `eventid`.
 fn is_occurrence(before: &str, last: &str) -> bool {
     let suffixes = ["id", "uuid", "guid"];
-    let stem = if suffixes.contains(&last) { Some(before) } else { last.strip_suffix("id") };
+    let stem = if suffixes.contains(&last) {
+        Some(before)
+    } else {
+        last.strip_suffix("id")
+    };
     stem.is_some_and(|stem| OCCURRENCES.contains(stem))
 }
 
@@ -180,7 +204,11 @@ mod tests {
 
     #[test]
     fn field_of_a_step_has_its_meaning_after_any_number_of_prefixes() {
-        check(Meaning::Changing, false, &format!("step1.fs.key {}fs.key", "step2.".repeat(100_000)));
+        check(
+            Meaning::Changing,
+            false,
+            &format!("step1.fs.key {}fs.key", "step2.".repeat(100_000)),
+        );
     }
 
     #[test]
@@ -221,6 +249,10 @@ mod tests {
             true,
             "ka.response.code evt.arg.mode fd.sport dest_port id github.webhook.id gcp.compute.instanceId container.runtime",
         );
-        check(Meaning::Other, false, "ka.target.name ct.name evt.type sid size container.image.repository aws.keyId");
+        check(
+            Meaning::Other,
+            false,
+            "ka.target.name ct.name evt.type sid size container.image.repository aws.keyId",
+        );
     }
 }

@@ -53,7 +53,8 @@ impl Alert {
     /// looks like one of an agent. `sender` is the name that the cluster knows, for example from a certificate.
     pub fn identity(&self, sender_kind: &str, sender: &str) -> Identity {
         let resource = self.resource(sender);
-        let is_connection = |value: &FieldValue| texts(value).iter().any(|text| text.contains("->"));
+        let is_connection =
+            |value: &FieldValue| texts(value).iter().any(|text| text.contains("->"));
         let mut description = Description {
             alert: self,
             is_in_pod: self.pod().is_some(),
@@ -62,13 +63,23 @@ impl Alert {
             place: Parts::default(),
         };
         description.place.push(&resource);
-        [sender_kind, &self.source, &self.rule].into_iter().for_each(|text| description.said.push(text));
-        self.fields.iter().for_each(|(name, value)| description.add(name, value, 0));
+        [sender_kind, &self.source, &self.rule]
+            .into_iter()
+            .for_each(|text| description.said.push(text));
+        self.fields
+            .iter()
+            .for_each(|(name, value)| description.add(name, value, 0));
         description.add_unnamed_words();
-        let Description { said, mut place, .. } = description;
+        let Description {
+            said, mut place, ..
+        } = description;
         let spread_key = said.hash();
         place.bytes.extend(spread_key.to_le_bytes());
-        Identity { resource: resource.into(), fingerprint: Fingerprint(place.hash()), spread_key }
+        Identity {
+            resource: resource.into(),
+            fingerprint: Fingerprint(place.hash()),
+            spread_key,
+        }
     }
 }
 
@@ -91,11 +102,15 @@ impl Description<'_> {
         let number = number(value);
         let meaning = name.meaning(number.is_some());
         let is_left_out = match meaning {
-            Meaning::Changing if name.is_event_id() => number.is_none_or(|number| number > EVENT_KIND_MAX),
+            Meaning::Changing if name.is_event_id() => {
+                number.is_none_or(|number| number > EVENT_KIND_MAX)
+            }
             Meaning::Changing | Meaning::Instance => true,
             Meaning::Pod => self.is_in_pod,
             Meaning::Container => !self.is_in_pod,
-            Meaning::Port => self.is_connected || number.is_some_and(|port| port >= CLIENT_PORT_MIN),
+            Meaning::Port => {
+                self.is_connected || number.is_some_and(|port| port >= CLIENT_PORT_MIN)
+            }
             Meaning::Image | Meaning::Identifier | Meaning::Command | Meaning::Other => false,
         };
         if is_left_out {
@@ -109,16 +124,27 @@ impl Description<'_> {
                 Some(Value::Object(members)) => {
                     let members: BTreeMap<String, Value> = members.into_iter().collect();
                     for (member, value) in members {
-                        self.add(&format!("{key}.{member}"), &FieldValue::from_json(&value, LIST_DEPTH_MAX), depth + 1);
+                        self.add(
+                            &format!("{key}.{member}"),
+                            &FieldValue::from_json(&value, LIST_DEPTH_MAX),
+                            depth + 1,
+                        );
                     }
                 }
-                Some(items) => self.add(key, &FieldValue::from_json(&items, LIST_DEPTH_MAX), depth + 1),
+                Some(items) => self.add(
+                    key,
+                    &FieldValue::from_json(&items, LIST_DEPTH_MAX),
+                    depth + 1,
+                ),
                 None => match text.split_once("->").filter(|(client, _)| is_word(client)) {
                     Some((client, server)) => self.add_connection(client, server),
                     None => self.say(&essence(meaning, text)),
                 },
             },
-            FieldValue::Bool(_) | FieldValue::Signed(_) | FieldValue::Unsigned(_) | FieldValue::Float(_) => {
+            FieldValue::Bool(_)
+            | FieldValue::Signed(_)
+            | FieldValue::Unsigned(_)
+            | FieldValue::Float(_) => {
                 self.said.push(&value.to_string());
             }
         }
@@ -139,15 +165,27 @@ impl Description<'_> {
         if let Some((_, path)) = server.split_once(' ') {
             return self.said.push(&normalise(path));
         }
-        let client = client.rsplit_once(':').map_or(client, |(address, _)| address);
+        let client = client
+            .rsplit_once(':')
+            .map_or(client, |(address, _)| address);
         let port = server.rsplit_once(':').map_or("", |(_, port)| port);
-        let is_server_port = |name| self.alert.field(name).is_some_and(|value| value.to_string() == port);
+        let is_server_port = |name| {
+            self.alert
+                .field(name)
+                .is_some_and(|value| value.to_string() == port)
+        };
         match (is_server_port("fd.lport"), is_server_port("fd.rport")) {
-            (true, false) => [client, port].into_iter().for_each(|end| self.said.push(end)),
+            (true, false) => [client, port]
+                .into_iter()
+                .for_each(|end| self.said.push(end)),
             (false, true) => self.said.push(server),
             (true, true) | (false, false) => {
                 self.said.push(server);
-                if is_private(client) { self.place.push(client) } else { self.said.push(client) }
+                if is_private(client) {
+                    self.place.push(client)
+                } else {
+                    self.said.push(client)
+                }
             }
         }
     }
@@ -155,7 +193,12 @@ impl Description<'_> {
     /// Adds the words of the output that are not part of a field. Falco and the agents write everything into fields, but
     /// other programs may name the person or the object only in the text.
     fn add_unnamed_words(&mut self) {
-        let Alert { hostname, rule, fields, .. } = self.alert;
+        let Alert {
+            hostname,
+            rule,
+            fields,
+            ..
+        } = self.alert;
         // Falco can leave out the fields. Then the text is all that the alert says, so its numbers count too.
         if fields.is_empty() {
             return self.say(&normalise(self.alert.message()));
@@ -165,7 +208,8 @@ impl Description<'_> {
             known.extend(texts(value).into_iter().flat_map(words));
         }
         for word in words(self.alert.message()).filter(|word| !known.contains(word)) {
-            let says_something = word.contains(char::is_alphabetic) || word.parse::<IpAddr>().is_ok();
+            let says_something =
+                word.contains(char::is_alphabetic) || word.parse::<IpAddr>().is_ok();
             if says_something {
                 self.said.push(&normalise(word));
             }
@@ -178,16 +222,26 @@ fn essence(meaning: Meaning, text: &str) -> Cow<'_, str> {
     match meaning {
         Meaning::Identifier => text.into(),
         // Docker names the containers of Kubernetes `k8s_CONTAINER_POD_NAMESPACE_UID_ATTEMPT`.
-        Meaning::Container => text.strip_prefix("k8s_").and_then(|rest| rest.split('_').next()).unwrap_or(text).into(),
+        Meaning::Container => text
+            .strip_prefix("k8s_")
+            .and_then(|rest| rest.split('_').next())
+            .unwrap_or(text)
+            .into(),
         Meaning::Image => {
             let image = text.split('@').next().unwrap_or(text);
-            image.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')).map_or(image, |(name, _)| name).into()
+            image
+                .rsplit_once(':')
+                .filter(|(_, tag)| !tag.contains('/'))
+                .map_or(image, |(name, _)| name)
+                .into()
         }
         Meaning::Command => normalise(text).into(),
         // One word names an object, so a number or a UUID counts too.
         _ if text.bytes().all(|byte| byte.is_ascii_digit()) => text.into(),
         _ if is_word(text) => without_times(without_random_suffix(text).unwrap_or(text)),
-        Meaning::Changing | Meaning::Instance | Meaning::Pod | Meaning::Port | Meaning::Other => normalise(text).into(),
+        Meaning::Changing | Meaning::Instance | Meaning::Pod | Meaning::Port | Meaning::Other => {
+            normalise(text).into()
+        }
     }
 }
 
@@ -197,7 +251,9 @@ fn is_word(text: &str) -> bool {
 
 /// Parses a text that is a JSON object or array.
 fn json(text: &str) -> Option<Value> {
-    let value = text.starts_with(['{', '[']).then(|| serde_json::from_str::<Value>(text).ok())??;
+    let value = text
+        .starts_with(['{', '['])
+        .then(|| serde_json::from_str::<Value>(text).ok())??;
     (value.is_object() || value.is_array()).then_some(value)
 }
 
@@ -206,7 +262,11 @@ fn number(value: &FieldValue) -> Option<u64> {
     match value {
         FieldValue::Unsigned(number) => Some(*number),
         FieldValue::Signed(number) => Some(number.unsigned_abs()),
-        #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "only compared with ports")]
+        #[expect(
+            clippy::cast_possible_truncation,
+            clippy::cast_sign_loss,
+            reason = "only compared with ports"
+        )]
         FieldValue::Float(number) => Some(*number as u64),
         FieldValue::Text(text) => text.parse().ok(),
         FieldValue::Missing | FieldValue::Bool(_) | FieldValue::List(_) => None,
@@ -227,7 +287,9 @@ fn texts(value: &FieldValue) -> Vec<&str> {
 
 fn is_private(address: &str) -> bool {
     match address.trim_matches(['[', ']']).parse() {
-        Ok(IpAddr::V4(address)) => address.is_private() || address.is_loopback() || address.is_link_local(),
+        Ok(IpAddr::V4(address)) => {
+            address.is_private() || address.is_loopback() || address.is_link_local()
+        }
         Ok(IpAddr::V6(address)) => {
             address.is_unique_local() || address.is_loopback() || address.is_unicast_link_local()
         }
@@ -271,7 +333,11 @@ mod tests {
     #[track_caller]
     fn check(is_same: bool, left: &str, right: &str) {
         let [first, second] = identities(("a", left), ("a", right));
-        assert_eq!(first.fingerprint == second.fingerprint, is_same, "{left} and {right}");
+        assert_eq!(
+            first.fingerprint == second.fingerprint,
+            is_same,
+            "{left} and {right}"
+        );
     }
 
     #[test]
@@ -281,21 +347,39 @@ mod tests {
                 r#"{"proc.pid":7,"evt.time":1,"fd.name":"/proc/12/environ"}"#,
                 r#"{"proc.pid":8,"evt.time":2,"fd.name":"/proc/977/environ"}"#,
             ),
-            (r#"{"fd.name":"10.0.0.1:4000->1.1.1.1:443"}"#, r#"{"fd.name":"10.0.0.1:5000->1.1.1.1:443"}"#),
-            (r#"{"fd.sip":"1.1.1.1","fd.lport":40001}"#, r#"{"fd.sip":"1.1.1.1","fd.lport":50001}"#),
+            (
+                r#"{"fd.name":"10.0.0.1:4000->1.1.1.1:443"}"#,
+                r#"{"fd.name":"10.0.0.1:5000->1.1.1.1:443"}"#,
+            ),
+            (
+                r#"{"fd.sip":"1.1.1.1","fd.lport":40001}"#,
+                r#"{"fd.sip":"1.1.1.1","fd.lport":50001}"#,
+            ),
             (
                 r#"{"user":"eve","eventID":"100001","eventTime":"08:00"}"#,
                 r#"{"user":"eve","eventID":"100002","eventTime":"09:00"}"#,
             ),
-            (r#"{"user":"eve","when":"2026-01-05T08:00:00Z"}"#, r#"{"user":"eve","when":"2026-01-05T09:30:01Z"}"#),
+            (
+                r#"{"user":"eve","when":"2026-01-05T08:00:00Z"}"#,
+                r#"{"user":"eve","when":"2026-01-05T09:30:01Z"}"#,
+            ),
             (
                 r#"{"container.name":"happy_turing","container.image.repository":"x"}"#,
                 r#"{"container.name":"zen_curie2","container.image.repository":"x"}"#,
             ),
-            (r#"{"container.image":"x/a:1"}"#, r#"{"container.image":"x/a:2"}"#),
-            (r#"{"ka.target.name":"web-676b6c5bbc-4xc6t"}"#, r#"{"ka.target.name":"web-676b6c5bbc-vwjgc"}"#),
+            (
+                r#"{"container.image":"x/a:1"}"#,
+                r#"{"container.image":"x/a:2"}"#,
+            ),
+            (
+                r#"{"ka.target.name":"web-676b6c5bbc-4xc6t"}"#,
+                r#"{"ka.target.name":"web-676b6c5bbc-vwjgc"}"#,
+            ),
             (r#"{"proc.args":"5"}"#, r#"{"proc.args":"6"}"#),
-            (r#"{"fd.name":"pipe:[4711]"}"#, r#"{"fd.name":"pipe:[977]"}"#),
+            (
+                r#"{"fd.name":"pipe:[4711]"}"#,
+                r#"{"fd.name":"pipe:[977]"}"#,
+            ),
             (
                 r#"{"event":{"user":{"id":"8"},"items":[{"requestId":"1"}]}}"#,
                 r#"{"event":{"user":{"id":"8"},"items":[{"requestId":"2"}]}}"#,
@@ -308,27 +392,66 @@ mod tests {
     #[test]
     fn what_a_person_would_tell_apart_are_two_findings() {
         for (left, right) in [
-            (r#"{"ct.user":"anna","ct.srcip":"192.0.2.10"}"#, r#"{"ct.user":"zoe","ct.srcip":"192.0.2.10"}"#),
-            (r#"{"ct.user":"anna","ct.srcip":"192.0.2.10"}"#, r#"{"ct.user":"anna","ct.srcip":"192.0.2.11"}"#),
-            (r#"{"recipientAccountId":"123456789012"}"#, r#"{"recipientAccountId":"210987654321"}"#),
+            (
+                r#"{"ct.user":"anna","ct.srcip":"192.0.2.10"}"#,
+                r#"{"ct.user":"zoe","ct.srcip":"192.0.2.10"}"#,
+            ),
+            (
+                r#"{"ct.user":"anna","ct.srcip":"192.0.2.10"}"#,
+                r#"{"ct.user":"anna","ct.srcip":"192.0.2.11"}"#,
+            ),
+            (
+                r#"{"recipientAccountId":"123456789012"}"#,
+                r#"{"recipientAccountId":"210987654321"}"#,
+            ),
             (
                 r#"{"okta.actor.id":"8d9c4b1e-44a2-4b5c-9f0e-0123456789ab"}"#,
                 r#"{"okta.actor.id":"8d9c4b1e-44a2-4b5c-9f0e-0123456789ac"}"#,
             ),
             (r#"{"github.repo":"shop1"}"#, r#"{"github.repo":"shop2"}"#),
-            (r#"{"gcp.storage.bucket":"b-1"}"#, r#"{"gcp.storage.bucket":"b-2"}"#),
-            (r#"{"ka.user.name":"eve","ka.target.name":"db-7"}"#, r#"{"ka.user.name":"eve","ka.target.name":"db-8"}"#),
-            (r#"{"proc.cmdline":"cat /etc/shadow"}"#, r#"{"proc.cmdline":"cat /etc/passwd"}"#),
+            (
+                r#"{"gcp.storage.bucket":"b-1"}"#,
+                r#"{"gcp.storage.bucket":"b-2"}"#,
+            ),
+            (
+                r#"{"ka.user.name":"eve","ka.target.name":"db-7"}"#,
+                r#"{"ka.user.name":"eve","ka.target.name":"db-8"}"#,
+            ),
+            (
+                r#"{"proc.cmdline":"cat /etc/shadow"}"#,
+                r#"{"proc.cmdline":"cat /etc/passwd"}"#,
+            ),
             (r#"{"EventID":4624}"#, r#"{"EventID":4625}"#),
-            (r#"{"winlog.event_id":"4624"}"#, r#"{"winlog.event_id":"4625"}"#),
+            (
+                r#"{"winlog.event_id":"4624"}"#,
+                r#"{"winlog.event_id":"4625"}"#,
+            ),
             (r#"{"user.uid":1001}"#, r#"{"user.uid":1002}"#),
-            (r#"{"fd.name":"10.0.0.1:4000->1.1.1.1:443"}"#, r#"{"fd.name":"10.0.0.1:4000->1.1.1.1:444"}"#),
-            (r#"{"fd.name":"10.0.0.1:4000->10.0.0.9:22"}"#, r#"{"fd.name":"10.0.0.2:4000->10.0.0.9:22"}"#),
+            (
+                r#"{"fd.name":"10.0.0.1:4000->1.1.1.1:443"}"#,
+                r#"{"fd.name":"10.0.0.1:4000->1.1.1.1:444"}"#,
+            ),
+            (
+                r#"{"fd.name":"10.0.0.1:4000->10.0.0.9:22"}"#,
+                r#"{"fd.name":"10.0.0.2:4000->10.0.0.9:22"}"#,
+            ),
             (r#"{"proc.name":"a"}"#, r#"{"proc.name":"a","fd.name":""}"#),
-            (r#"{"container.name":"app-1"}"#, r#"{"container.name":"app-2"}"#),
-            (r#"{"event":{"user":{"id":"8"}}}"#, r#"{"event":{"user":{"id":"9"}}}"#),
-            (r#"{"ct.request":"{\"keyId\":\"a1\"}"}"#, r#"{"ct.request":"{\"keyId\":\"a2\"}"}"#),
-            (r#"{"gcp.storage.bucket":"logs-prd24"}"#, r#"{"gcp.storage.bucket":"logs-prd25"}"#),
+            (
+                r#"{"container.name":"app-1"}"#,
+                r#"{"container.name":"app-2"}"#,
+            ),
+            (
+                r#"{"event":{"user":{"id":"8"}}}"#,
+                r#"{"event":{"user":{"id":"9"}}}"#,
+            ),
+            (
+                r#"{"ct.request":"{\"keyId\":\"a1\"}"}"#,
+                r#"{"ct.request":"{\"keyId\":\"a2\"}"}"#,
+            ),
+            (
+                r#"{"gcp.storage.bucket":"logs-prd24"}"#,
+                r#"{"gcp.storage.bucket":"logs-prd25"}"#,
+            ),
         ] {
             check(false, left, right);
         }
@@ -340,7 +463,10 @@ mod tests {
             let alert = format!(
                 r#"{{"rule":"r","priority":"Debug","time":"2026-01-05T08:00:00Z","output":"{output}","output_fields":{{"pid":7}}}}"#
             );
-            Alert::from_falco_json(&alert).unwrap().identity("http_input", "").fingerprint
+            Alert::from_falco_json(&alert)
+                .unwrap()
+                .identity("http_input", "")
+                .fingerprint
         };
         assert_eq!(
             say("08:00:00.1: Debug anna signed in at 08:00:00 (pid=7)"),
@@ -350,41 +476,65 @@ mod tests {
         assert_ne!(say("sign-in from 192.0.2.1"), say("sign-in from 192.0.2.2"));
 
         let bare = |output: &str| {
-            let alert = format!(r#"{{"rule":"r","priority":"Debug","hostname":"web-1","output":"{output}"}}"#);
-            Alert::from_falco_json(&alert).unwrap().identity("http_input", "").fingerprint
+            let alert = format!(
+                r#"{{"rule":"r","priority":"Debug","hostname":"web-1","output":"{output}"}}"#
+            );
+            Alert::from_falco_json(&alert)
+                .unwrap()
+                .identity("http_input", "")
+                .fingerprint
         };
-        assert_ne!(bare("export by customer 4711"), bare("export by customer 4712"));
+        assert_ne!(
+            bare("export by customer 4711"),
+            bare("export by customer 4712")
+        );
         assert_ne!(bare("Shell (uid=0 pid=7)"), bare("Shell (uid=1001 pid=7)"));
-        assert_eq!(bare("08:00:00.1: Debug Shell (uid=0 pid=7)"), bare("08:00:01.1: Debug Shell (uid=0 pid=8)"));
+        assert_eq!(
+            bare("08:00:00.1: Debug Shell (uid=0 pid=7)"),
+            bare("08:00:01.1: Debug Shell (uid=0 pid=8)")
+        );
     }
 
     #[test]
     fn replicas_are_one_resource_and_hosts_are_several() {
         let pod = |name: &str| {
-            format!(r#"{{"k8s.ns.name":"shop","k8s.pod.name":"{name}","container.id":"{name}","proc.name":"sh"}}"#)
+            format!(
+                r#"{{"k8s.ns.name":"shop","k8s.pod.name":"{name}","container.id":"{name}","proc.name":"sh"}}"#
+            )
         };
-        let [first, second] =
-            identities(("node-1", &pod("web-676b6c5bbc-4xc6t")), ("node-2", &pod("web-676b6c5bbc-vwjgc")));
+        let [first, second] = identities(
+            ("node-1", &pod("web-676b6c5bbc-4xc6t")),
+            ("node-2", &pod("web-676b6c5bbc-vwjgc")),
+        );
         assert_eq!(first, second);
         assert_eq!(&*first.resource, "shop/web");
         let owned = |name| pod(name).replace('}', r#","k8smeta.workload.name":"report-2"}"#);
         let [first, second] = identities(("node-1", &owned("one")), ("node-2", &owned("other")));
-        assert_eq!((&*first.resource, first.fingerprint), ("shop/report-2", second.fingerprint));
+        assert_eq!(
+            (&*first.resource, first.fingerprint),
+            ("shop/report-2", second.fingerprint)
+        );
 
         let fields = r#"{"proc.name":"sh","fd.name":"10.0.0.1:4000->1.1.1.1:443"}"#;
         let [first, second] = identities(("web-1", fields), ("web-2", fields));
         assert_ne!(first.fingerprint, second.fingerprint);
         assert_eq!(first.spread_key, second.spread_key);
 
-        let renew = |host: &str| format!(r#"{{"proc.cmdline":"renew --domain {host}.example.org"}}"#);
+        let renew =
+            |host: &str| format!(r#"{{"proc.cmdline":"renew --domain {host}.example.org"}}"#);
         let [first, second] = identities(("web-1", &renew("web-1")), ("web-2", &renew("web-2")));
         assert_ne!(first.fingerprint, second.fingerprint);
         assert_eq!(first.spread_key, second.spread_key);
 
         let container = r#"{"container.id":"5892b41bcf46","container.name":"db","proc.name":"sh"}"#;
-        let [first, second] =
-            identities(("web-1", container), ("web-1", r#"{"container.id":"host","proc.name":"sh"}"#));
-        assert_eq!((&*first.resource, &*second.resource), ("db on web-1", "web-1"));
+        let [first, second] = identities(
+            ("web-1", container),
+            ("web-1", r#"{"container.id":"host","proc.name":"sh"}"#),
+        );
+        assert_eq!(
+            (&*first.resource, &*second.resource),
+            ("db on web-1", "web-1")
+        );
     }
 
     #[test]
@@ -392,9 +542,15 @@ mod tests {
         let alert = r#"{"hostname":"web-1","rule":"r","priority":"Debug","time":"2026-01-05T08:00:00Z","output_fields":{"a":1}}"#;
         let alert = Alert::from_falco_json(alert).unwrap();
         let agent = alert.identity("agent", "web-1");
-        assert_ne!(agent.spread_key, alert.identity("http_input", "").spread_key);
+        assert_ne!(
+            agent.spread_key,
+            alert.identity("http_input", "").spread_key
+        );
         assert_eq!(agent, alert.identity("agent", ""));
-        assert_eq!(&*alert.identity("agent", "web-1.example.org").resource, "web-1.example.org");
+        assert_eq!(
+            &*alert.identity("agent", "web-1.example.org").resource,
+            "web-1.example.org"
+        );
         assert_eq!(&*alert.identity("agent", "db-7").resource, "web-1 (db-7)");
     }
 }

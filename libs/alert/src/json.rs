@@ -43,7 +43,12 @@ pub struct JsonKeys {
 
 impl Default for JsonKeys {
     fn default() -> Self {
-        Self { output: true, message: false, output_fields: true, tags: true }
+        Self {
+            output: true,
+            message: false,
+            output_fields: true,
+            tags: true,
+        }
     }
 }
 
@@ -57,7 +62,10 @@ impl Alert {
     pub fn to_json_with(&self, tiercel: &impl serde::Serialize) -> String {
         let line = self.to_falco_json();
         let tiercel = serde_json::to_string(tiercel).expect("the object has only text keys");
-        format!("{},\"tiercel\":{tiercel}}}", line.strip_suffix('}').expect("an alert is a JSON object"))
+        format!(
+            "{},\"tiercel\":{tiercel}}}",
+            line.strip_suffix('}').expect("an alert is a JSON object")
+        )
     }
 
     /// Returns the alert as [`Alert::to_falco_json`] does, with the selected optional keys.
@@ -98,7 +106,9 @@ impl Alert {
 
     /// Returns the MITRE ATT&CK tactics, which tags such as `mitre_execution` name.
     pub fn tactics(&self) -> impl Iterator<Item = &str> {
-        self.tags.iter().filter_map(|tag| tag.strip_prefix("mitre_"))
+        self.tags
+            .iter()
+            .filter_map(|tag| tag.strip_prefix("mitre_"))
     }
 
     /// Parses an alert in the JSON format of Falco.
@@ -112,17 +122,33 @@ impl Alert {
         let document = document.as_object().ok_or(AlertParseError::Object)?;
         let text = |key: &str| document.get(key).map(text_of).unwrap_or_default();
         let priority = text("priority");
-        let priority = parse_priority(&priority).ok_or_else(|| AlertParseError::Priority(priority.into_owned()))?;
-        let rule = Some(text("rule")).filter(|rule| !rule.is_empty()).ok_or(AlertParseError::Rule)?;
-        let fields = document.get("output_fields").and_then(Value::as_object).into_iter().flatten();
+        let priority = parse_priority(&priority)
+            .ok_or_else(|| AlertParseError::Priority(priority.into_owned()))?;
+        let rule = Some(text("rule"))
+            .filter(|rule| !rule.is_empty())
+            .ok_or(AlertParseError::Rule)?;
+        let fields = document
+            .get("output_fields")
+            .and_then(Value::as_object)
+            .into_iter()
+            .flatten();
         // Nothing can refer to a field without a name.
         let named = fields.filter(|(name, _)| !name.is_empty());
-        let mut fields: Vec<(Text, FieldValue)> =
-            named.map(|(name, value)| (name.as_str().into(), FieldValue::from_json(value, LIST_DEPTH_MAX))).collect();
+        let mut fields: Vec<(Text, FieldValue)> = named
+            .map(|(name, value)| {
+                (
+                    name.as_str().into(),
+                    FieldValue::from_json(value, LIST_DEPTH_MAX),
+                )
+            })
+            .collect();
         fields.sort_by(|left, right| left.0.cmp(&right.0));
         let mut tags: Vec<Text> = match document.get("tags").and_then(Value::as_array) {
             Some(tags) => tags.iter().map(|tag| text_of(tag).into()).collect(),
-            None => text("tags").split(',').map(|tag| tag.trim().into()).collect(),
+            None => text("tags")
+                .split(',')
+                .map(|tag| tag.trim().into())
+                .collect(),
         };
         tags.retain(|tag| !tag.is_empty());
         tags.sort();
@@ -154,9 +180,12 @@ impl FieldValue {
                 (None, None) => Self::Float(number.as_f64().unwrap_or(f64::NAN)),
             },
             Value::String(text) => Self::Text(text.as_str().into()),
-            Value::Array(items) if depth > 0 => {
-                Self::List(items.iter().map(|item| Self::from_json(item, depth - 1)).collect())
-            }
+            Value::Array(items) if depth > 0 => Self::List(
+                items
+                    .iter()
+                    .map(|item| Self::from_json(item, depth - 1))
+                    .collect(),
+            ),
             Value::Array(_) | Value::Object(_) => Self::Text(value.to_string().into()),
         }
     }
@@ -166,20 +195,40 @@ fn text_of(value: &Value) -> Cow<'_, str> {
     match value {
         Value::Null => Cow::default(),
         Value::String(text) => text.into(),
-        Value::Bool(_) | Value::Number(_) | Value::Array(_) | Value::Object(_) => value.to_string().into(),
+        Value::Bool(_) | Value::Number(_) | Value::Array(_) | Value::Object(_) => {
+            value.to_string().into()
+        }
     }
 }
 
 /// Also accepts the short names and the numbers of syslog.
 fn parse_priority(text: &str) -> Option<Priority> {
-    let short = ["emerg", "alert", "crit", "err", "warn", "notice", "information", "debug"];
+    let short = [
+        "emerg",
+        "alert",
+        "crit",
+        "err",
+        "warn",
+        "notice",
+        "information",
+        "debug",
+    ];
     Priority::from_name(text)
         .or_else(|| text.parse().ok().and_then(Priority::from_number))
-        .or_else(|| Some(Priority::ALL[short.iter().position(|name| name.eq_ignore_ascii_case(text))?]))
+        .or_else(|| {
+            Some(
+                Priority::ALL[short
+                    .iter()
+                    .position(|name| name.eq_ignore_ascii_case(text))?],
+            )
+        })
 }
 
 fn parse_time(text: &str) -> Timestamp {
-    let nanoseconds = text.parse::<jiff::Timestamp>().ok().and_then(|time| u64::try_from(time.as_nanosecond()).ok());
+    let nanoseconds = text
+        .parse::<jiff::Timestamp>()
+        .ok()
+        .and_then(|time| u64::try_from(time.as_nanosecond()).ok());
     Timestamp(nanoseconds.unwrap_or_default())
 }
 
@@ -215,9 +264,9 @@ fn push_value(line: &mut String, value: &FieldValue) {
         FieldValue::Bool(value) => line.push_str(if *value { "true" } else { "false" }),
         FieldValue::Signed(value) => line.push_str(&value.to_string()),
         FieldValue::Unsigned(value) => line.push_str(&value.to_string()),
-        FieldValue::Float(value) => {
-            line.push_str(&serde_json::Number::from_f64(*value).map_or("null".into(), |n| n.to_string()))
-        }
+        FieldValue::Float(value) => line.push_str(
+            &serde_json::Number::from_f64(*value).map_or("null".into(), |n| n.to_string()),
+        ),
         FieldValue::Text(text) => push_text(line, text),
         FieldValue::List(items) => {
             line.push('[');
@@ -248,13 +297,21 @@ mod tests {
 
     #[test]
     fn json_is_identical_after_a_round_trip() {
-        assert_eq!(Alert::from_falco_json(SHADOW).unwrap().to_falco_json(), SHADOW);
+        assert_eq!(
+            Alert::from_falco_json(SHADOW).unwrap().to_falco_json(),
+            SHADOW
+        );
     }
 
     #[test]
     fn optional_keys_are_written_on_demand() {
         let alert = Alert::from_falco_json(SHADOW).unwrap();
-        let keys = JsonKeys { output: false, message: true, output_fields: false, tags: false };
+        let keys = JsonKeys {
+            output: false,
+            message: true,
+            output_fields: false,
+            tags: false,
+        };
         let expected = r#"{"hostname":"vm","message":"read","priority":"Warning","rule":"Read sensitive file untrusted","source":"syscall","time":"2026-11-23T10:33:53.419063181Z"}"#;
         assert_eq!(alert.to_json(keys), expected);
     }
@@ -262,7 +319,11 @@ mod tests {
     #[test]
     fn only_rule_and_priority_are_required() {
         let check = |text: &str, expected: &str| {
-            assert_eq!(Alert::from_falco_json(text).unwrap().to_falco_json(), expected, "{text}");
+            assert_eq!(
+                Alert::from_falco_json(text).unwrap().to_falco_json(),
+                expected,
+                "{text}"
+            );
         };
         check(
             r#"{"priority":"INFO","rule":"r","time":"2026-01-02T03:04:05Z","output_fields":{"a":1.5,"":2},"message":"x"}"#,
@@ -284,7 +345,10 @@ mod tests {
             ("", "EOF"),
             ("[1]", "expected a JSON object"),
             (r#"{"rule":"r"}"#, "unknown priority ''"),
-            (r#"{"priority":"loud","rule":"r"}"#, "unknown priority 'loud'"),
+            (
+                r#"{"priority":"loud","rule":"r"}"#,
+                "unknown priority 'loud'",
+            ),
             (r#"{"priority":8,"rule":"r"}"#, "unknown priority '8'"),
             (r#"{"priority":"debug","rule":""}"#, "'rule' is missing"),
         ];

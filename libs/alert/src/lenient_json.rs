@@ -18,7 +18,8 @@ const LISTED_MAX: usize = 16;
 
 /// Strings, brackets, and all other values.
 static TOKENS: LazyLock<Regex> = LazyLock::new(|| {
-    Regex::new(r#"(?s)"(?:[^"\\]|\\.)*"|["{}\[\]]|[^\s"{}\[\],:]+"#).expect("the expression is valid")
+    Regex::new(r#"(?s)"(?:[^"\\]|\\.)*"|["{}\[\]]|[^\s"{}\[\],:]+"#)
+        .expect("the expression is valid")
 });
 
 /// Pairs of surrogates, surrogates without a partner, which Python and JavaScript write for names of files that are not
@@ -95,7 +96,9 @@ pub fn correct(text: &str) -> Option<CorrectedJson> {
                 if is_name && !names.insert(name.clone()) {
                     Some(quoted(&format!("{name} (duplicate)")))
                 } else {
-                    Some(corrected).filter(|corrected| corrected != value).map(Cow::into_owned)
+                    Some(corrected)
+                        .filter(|corrected| corrected != value)
+                        .map(Cow::into_owned)
                 }
             }
         };
@@ -122,11 +125,20 @@ fn corrected_value(token: &str) -> Cow<'_, str> {
         return ESCAPES.replace_all(token, |found: &Captures<'_>| match found[0].as_bytes() {
             [b'\\'] => r"\\".to_owned(),
             [control] => format!(r"\u{control:04x}"),
-            [_, b'u', b'd' | b'D', b'8'..=b'9' | b'a'..=b'f' | b'A'..=b'F', _, _] => r"\ufffd".to_owned(),
+            [
+                _,
+                b'u',
+                b'd' | b'D',
+                b'8'..=b'9' | b'a'..=b'f' | b'A'..=b'F',
+                _,
+                _,
+            ] => r"\ufffd".to_owned(),
             _ => found[0].to_owned(),
         });
     }
-    let is_integer = token.bytes().all(|byte| byte.is_ascii_digit() || byte == b'-');
+    let is_integer = token
+        .bytes()
+        .all(|byte| byte.is_ascii_digit() || byte == b'-');
     match serde_json::from_str(token) {
         Ok(Value::Number(number)) if number.is_f64() && is_integer => quoted(token).into(),
         Ok(_) => token.into(),
@@ -145,29 +157,61 @@ mod tests {
     #[test]
     fn invalid_values_become_texts() {
         for (written, expected, members) in [
-            (r#"{"a":1,"b":[true,null,-1.5e3,"x\n\u00e4"]}"#, r#"{"a":1,"b":[true,null,-1.5e3,"x\n\u00e4"]}"#, ""),
+            (
+                r#"{"a":1,"b":[true,null,-1.5e3,"x\n\u00e4"]}"#,
+                r#"{"a":1,"b":[true,null,-1.5e3,"x\n\u00e4"]}"#,
+                "",
+            ),
             // Python writes the first two, C the next ones.
-            (r#"{"a":NaN,"b":[1,-Infinity]}"#, r#"{"a":"NaN","b":[1,"-Infinity"]}"#, "a b"),
+            (
+                r#"{"a":NaN,"b":[1,-Infinity]}"#,
+                r#"{"a":"NaN","b":[1,"-Infinity"]}"#,
+                "a b",
+            ),
             (r#"{"a":-nan,"b":inf}"#, r#"{"a":"-nan","b":"inf"}"#, "a b"),
-            (r#"{"a":None,"b":0x1f,"c":007,"d":1e999}"#, r#"{"a":"None","b":"0x1f","c":"007","d":"1e999"}"#, "a b c d"),
+            (
+                r#"{"a":None,"b":0x1f,"c":007,"d":1e999}"#,
+                r#"{"a":"None","b":"0x1f","c":"007","d":"1e999"}"#,
+                "a b c d",
+            ),
             (
                 r#"{"a":18446744073709551615,"b":18446744073709551616,"c":-9223372036854775809}"#,
                 r#"{"a":18446744073709551615,"b":"18446744073709551616","c":"-9223372036854775809"}"#,
                 "b c",
             ),
-            (r#"{"a":[1,2, ],"b":{"c":",]",},}"#, r#"{"a":[1,2 ],"b":{"c":",]"}}"#, "a c"),
-            (r#"{"a":1,"a":2,"b":{"a":3}}"#, r#"{"a":1,"a (duplicate)":2,"b":{"a":3}}"#, "a"),
+            (
+                r#"{"a":[1,2, ],"b":{"c":",]",},}"#,
+                r#"{"a":[1,2 ],"b":{"c":",]"}}"#,
+                "a c",
+            ),
+            (
+                r#"{"a":1,"a":2,"b":{"a":3}}"#,
+                r#"{"a":1,"a (duplicate)":2,"b":{"a":3}}"#,
+                "a",
+            ),
             (r#"{"a":1,"\u0061":2}"#, r#"{"a":1,"a (duplicate)":2}"#, "a"),
             (r#"{a:1}"#, r#"{"a":1}"#, "a"),
             ("{\"a\":\"x\ty\"}", r#"{"a":"x\u0009y"}"#, "a"),
-            (r#"{"a":"C:\windows\x \" \\"}"#, r#"{"a":"C:\\windows\\x \" \\"}"#, "a"),
+            (
+                r#"{"a":"C:\windows\x \" \\"}"#,
+                r#"{"a":"C:\\windows\\x \" \\"}"#,
+                "a",
+            ),
             (r#"{"a":"\udcff"}"#, r#"{"a":"\ufffd"}"#, "a"),
-            (r#"{"a":"\uD83D\uD83D\uDE00"}"#, r#"{"a":"\ufffd\uD83D\uDE00"}"#, "a"),
+            (
+                r#"{"a":"\uD83D\uD83D\uDE00"}"#,
+                r#"{"a":"\ufffd\uD83D\uDE00"}"#,
+                "a",
+            ),
             (r#"{"a":"\\udcff"}"#, r#"{"a":"\\udcff"}"#, ""),
         ] {
             let corrected = correct(written).unwrap();
             assert_eq!(corrected.text, expected);
-            assert_eq!(corrected.members.into_iter().collect::<Vec<_>>().join(" "), members, "{written}");
+            assert_eq!(
+                corrected.members.into_iter().collect::<Vec<_>>().join(" "),
+                members,
+                "{written}"
+            );
             assert_eq!(corrected.original_len, written.len());
             assert!(serde_json::from_str::<Value>(&corrected.text).is_ok());
         }
@@ -181,7 +225,11 @@ mod tests {
                 let corrected = correct(&format!(r#"{{"a":{nested},"z":2}} rest"#)).unwrap();
                 let value: Value = serde_json::from_str(&corrected.text).unwrap();
                 assert_eq!(value["z"], 2);
-                assert_eq!(corrected.members.is_empty(), depth < DEPTH_MAX - 1, "{depth}");
+                assert_eq!(
+                    corrected.members.is_empty(),
+                    depth < DEPTH_MAX - 1,
+                    "{depth}"
+                );
                 assert!(corrected.text.replace('\\', "").len() >= nested.len());
             }
         }
@@ -189,7 +237,15 @@ mod tests {
 
     #[test]
     fn incomplete_objects_are_not_corrected() {
-        for text in ["", "text", "NaN", r#"{"a":1"#, r#"{"a":"}"#, r#"{"a":[1}"#, "}"] {
+        for text in [
+            "",
+            "text",
+            "NaN",
+            r#"{"a":1"#,
+            r#"{"a":"}"#,
+            r#"{"a":[1}"#,
+            "}",
+        ] {
             assert!(correct(text).is_none(), "{text}");
         }
     }

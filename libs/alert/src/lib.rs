@@ -24,7 +24,9 @@ pub use token_bucket::TokenBucket;
 pub type Text = Arc<str>;
 
 /// Nanoseconds since the Unix epoch (UTC).
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
+)]
 pub struct Timestamp(pub u64);
 
 /// What an alert contains about a process, to show who started it.
@@ -139,13 +141,21 @@ impl Priority {
         if name.eq_ignore_ascii_case("info") {
             return Some(Self::Informational);
         }
-        Self::ALL.into_iter().find(|priority| priority.name().eq_ignore_ascii_case(name))
+        Self::ALL
+            .into_iter()
+            .find(|priority| priority.name().eq_ignore_ascii_case(name))
     }
 
     /// Returns an output of this priority without the time and the priority at its beginning.
     pub fn message_of(self, output: &str) -> &str {
         let mut rests = output.match_indices(':').map(|(at, _)| &output[at..]);
-        rests.find_map(|rest| rest.strip_prefix(": ")?.strip_prefix(self.name())?.strip_prefix(' ')).unwrap_or(output)
+        rests
+            .find_map(|rest| {
+                rest.strip_prefix(": ")?
+                    .strip_prefix(self.name())?
+                    .strip_prefix(' ')
+            })
+            .unwrap_or(output)
     }
 
     /// Returns the syslog severity.
@@ -198,7 +208,10 @@ pub struct Alert {
 impl Alert {
     /// Returns the value of an output field; `None` if the output does not contain it.
     pub fn field(&self, name: &str) -> Option<&FieldValue> {
-        let index = self.fields.binary_search_by(|(key, _)| (**key).cmp(name)).ok()?;
+        let index = self
+            .fields
+            .binary_search_by(|(key, _)| (**key).cmp(name))
+            .ok()?;
         Some(&self.fields[index].1)
     }
 }

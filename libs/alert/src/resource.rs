@@ -23,7 +23,9 @@ impl Alert {
     /// in names of containers are kept: Docker Compose numbers replicas, but people number customers.
     pub(super) fn resource(&self, sender: &str) -> String {
         if let Some((namespace, pod)) = self.pod() {
-            let owner = self.text("k8smeta.workload.name").or_else(|| self.text("k8smeta.deployment.name"));
+            let owner = self
+                .text("k8smeta.workload.name")
+                .or_else(|| self.text("k8smeta.deployment.name"));
             return format!("{namespace}/{}", owner.unwrap_or_else(|| workload(pod)));
         }
         let host = self.host(sender);
@@ -35,9 +37,12 @@ impl Alert {
 
     /// The name that a person gave to the container, or else its image or its ID.
     pub fn container(&self) -> Option<&str> {
-        let given_name = self.text("container.name").filter(|name| !is_generated(name));
-        let container =
-            given_name.or_else(|| self.text("container.image.repository")).or_else(|| self.text("container.id"));
+        let given_name = self
+            .text("container.name")
+            .filter(|name| !is_generated(name));
+        let container = given_name
+            .or_else(|| self.text("container.image.repository"))
+            .or_else(|| self.text("container.id"));
         container.filter(|container| *container != "host")
     }
 
@@ -59,7 +64,9 @@ impl Alert {
         let hostname = &*self.hostname;
         match sender.strip_prefix(hostname) {
             // The same name, or with a domain; or the alert names no host.
-            Some(rest) if hostname.is_empty() || rest.is_empty() || rest.starts_with('.') => sender.to_owned(),
+            Some(rest) if hostname.is_empty() || rest.is_empty() || rest.starts_with('.') => {
+                sender.to_owned()
+            }
             _ if sender.is_empty() => hostname.to_owned(),
             _ => format!("{hostname} ({sender})"),
         }
@@ -83,7 +90,11 @@ impl Alert {
 /// Guesses the name of the Deployment, DaemonSet, StatefulSet, Job or CronJob that created the pod.
 pub(super) fn workload(pod: &str) -> &str {
     without_random_suffix(pod).unwrap_or_else(|| match pod.rsplit_once('-') {
-        Some((name, end)) if !name.is_empty() && (is_random(end) || (end.len() <= 4 && is_number(end))) => name,
+        Some((name, end))
+            if !name.is_empty() && (is_random(end) || (end.len() <= 4 && is_number(end))) =>
+        {
+            name
+        }
         Some(_) | None => pod,
     })
 }
@@ -112,10 +123,14 @@ fn is_number(text: &str) -> bool {
 }
 
 fn is_generated(container: &str) -> bool {
-    let words = container.trim_end_matches(|character: char| character.is_ascii_digit()).split_once('_');
+    let words = container
+        .trim_end_matches(|character: char| character.is_ascii_digit())
+        .split_once('_');
     words.is_some_and(|(adjective, name)| {
         name.bytes().all(|byte| byte.is_ascii_lowercase())
-            && ADJECTIVES.split_whitespace().any(|known| known == adjective)
+            && ADJECTIVES
+                .split_whitespace()
+                .any(|known| known == adjective)
     })
 }
 

@@ -56,7 +56,9 @@ pub struct Tactics(u16);
 impl Tactics {
     /// Ignores other names: Falco's rules also have tags such as `mitre_port_knocking`.
     pub fn of<'a>(names: impl IntoIterator<Item = &'a str>) -> Self {
-        let positions = names.into_iter().filter_map(|name| TACTICS.iter().position(|known| *known == name));
+        let positions = names
+            .into_iter()
+            .filter_map(|name| TACTICS.iter().position(|known| *known == name));
         Self(positions.fold(0, |set, position| set | 1 << position))
     }
 
@@ -66,17 +68,26 @@ impl Tactics {
 
     /// In the order of an attack.
     pub fn names(self) -> impl Iterator<Item = &'static str> {
-        (0..).zip(TACTICS).filter(move |(position, _)| self.0 & 1 << position != 0).map(|(_, name)| name)
+        (0..)
+            .zip(TACTICS)
+            .filter(move |(position, _)| self.0 & 1 << position != 0)
+            .map(|(_, name)| name)
     }
 }
 
 impl Alert {
     /// Returns `None` for internal alerts and those of plugins, whose host says nothing about the event. `sender_kind` and
     /// `sender` are as for [`Self::identity`], and `process` has caused the alert.
-    pub fn scope(&self, sender_kind: &str, sender: &str, process: Option<&ProcessSummary>) -> Option<Scope> {
+    pub fn scope(
+        &self,
+        sender_kind: &str,
+        sender: &str,
+        process: Option<&ProcessSummary>,
+    ) -> Option<Scope> {
         let scope = |kind: &str, id: &str, name: &str, pod: &str| {
             let key = xxh3_128_with_seed([sender_kind, kind, id].join("\0").as_bytes(), 1);
-            let [name, pod] = [name, pod].map(|text| text[..text.floor_char_boundary(NAME_BYTES_MAX)].into());
+            let [name, pod] =
+                [name, pod].map(|text| text[..text.floor_char_boundary(NAME_BYTES_MAX)].into());
             Some(Scope { key, name, pod })
         };
         let is_audit = match &*self.source {
@@ -86,7 +97,11 @@ impl Alert {
             _ => return None,
         };
         // Audit events do not name the owner of a pod, so it is guessed for both.
-        if let Some((namespace, pod)) = if is_audit { self.target_pod() } else { self.pod() } {
+        if let Some((namespace, pod)) = if is_audit {
+            self.target_pod()
+        } else {
+            self.pod()
+        } {
             let name = Scope::of_pod(namespace, pod);
             return scope("workload", &name, &name, pod);
         }
@@ -99,12 +114,19 @@ impl Alert {
             return scope("container", &resource, &resource, "");
         }
         let host = self.host(sender);
-        let (id, name) = match process.and_then(|process| process.tree.as_ref().zip(process.origin.as_deref())) {
+        let (id, name) = match process
+            .and_then(|process| process.tree.as_ref().zip(process.origin.as_deref()))
+        {
             Some((tree, Origin::Login { user, address })) => {
                 let from = if address.is_empty() { "" } else { " from " };
-                (format!("{host}\0tree {tree}"), format!("{host}, login of {user}{from}{address}"))
+                (
+                    format!("{host}\0tree {tree}"),
+                    format!("{host}, login of {user}{from}{address}"),
+                )
             }
-            Some((_, Origin::Service { key, name })) => (format!("{host}\0{key}"), format!("{host}, service {name}")),
+            Some((_, Origin::Service { key, name })) => {
+                (format!("{host}\0{key}"), format!("{host}, service {name}"))
+            }
             None => return scope("host", &host, &host, ""),
         };
         scope("processes", &id, &name, "")
@@ -114,10 +136,19 @@ impl Alert {
     pub fn target_pod(&self) -> Option<(&str, &str)> {
         let is_pod = match self.text("ka.target.resource") {
             Some(resource) => resource == "pods",
-            None => matches!(self.text("ka.target.subresource"), Some("exec" | "attach" | "portforward")),
+            None => matches!(
+                self.text("ka.target.subresource"),
+                Some("exec" | "attach" | "portforward")
+            ),
         };
-        let name = || self.first_text(&["ka.target.name", "ka.resp.name"]).filter(|_| is_pod);
-        Some((self.text("ka.target.namespace")?, self.text("ka.target.pod.name").or_else(name)?))
+        let name = || {
+            self.first_text(&["ka.target.name", "ka.resp.name"])
+                .filter(|_| is_pod)
+        };
+        Some((
+            self.text("ka.target.namespace")?,
+            self.text("ka.target.pod.name").or_else(name)?,
+        ))
     }
 }
 
@@ -128,7 +159,12 @@ mod tests {
 
     const POD: &str = r#""k8s.ns.name": "shop", "k8s.pod.name": "cart-7d9f6c5b8d-x2kqp", "container.name": "cart""#;
 
-    fn scope(kind: &str, source: &str, fields: &str, process: Option<(&str, Origin)>) -> Option<Scope> {
+    fn scope(
+        kind: &str,
+        source: &str,
+        fields: &str,
+        process: Option<(&str, Origin)>,
+    ) -> Option<Scope> {
         let json = format!(
             r#"{{"rule": "r", "priority": "Warning", "hostname": "web-3", "source": "{source}", "output": "",
                 "time": "2026-11-23T10:33:53Z", "output_fields": {{{fields}}}}}"#
@@ -142,18 +178,35 @@ mod tests {
             tree: Some(tree.into()),
             origin: Some(origin.into()),
         });
-        Alert::from_falco_json(&json).unwrap().scope(kind, "web-3", process.as_ref())
+        Alert::from_falco_json(&json)
+            .unwrap()
+            .scope(kind, "web-3", process.as_ref())
     }
 
     fn on_host(tree: &str, origin: Origin) -> Scope {
-        scope("agent", "syscall", r#""container.id": "host""#, Some((tree, origin))).unwrap()
+        scope(
+            "agent",
+            "syscall",
+            r#""container.id": "host""#,
+            Some((tree, origin)),
+        )
+        .unwrap()
     }
 
     #[test]
     fn each_login_is_a_scope_and_all_workers_of_a_service_are_one() {
-        let carol = || Origin::Login { user: "carol".into(), address: "192.0.2.7".into() };
-        let nginx = |key: &str| Origin::Service { key: key.into(), name: "nginx".into() };
-        assert_eq!(&*on_host("a", carol()).name, "web-3, login of carol from 192.0.2.7");
+        let carol = || Origin::Login {
+            user: "carol".into(),
+            address: "192.0.2.7".into(),
+        };
+        let nginx = |key: &str| Origin::Service {
+            key: key.into(),
+            name: "nginx".into(),
+        };
+        assert_eq!(
+            &*on_host("a", carol()).name,
+            "web-3, login of carol from 192.0.2.7"
+        );
         assert_ne!(on_host("a", carol()).key, on_host("b", carol()).key);
         assert_eq!(&*on_host("a", nginx("s")).name, "web-3, service nginx");
         assert_eq!(on_host("a", nginx("s")), on_host("b", nginx("s")));
@@ -164,31 +217,62 @@ mod tests {
     #[test]
     fn audit_event_about_a_pod_has_the_scope_of_its_workload() {
         let in_pod = scope("agent", "syscall", POD, None).unwrap();
-        assert_eq!((&*in_pod.name, &*in_pod.pod), ("shop/cart", "cart-7d9f6c5b8d-x2kqp"));
+        assert_eq!(
+            (&*in_pod.name, &*in_pod.pod),
+            ("shop/cart", "cart-7d9f6c5b8d-x2kqp")
+        );
         for target in [
             r#""ka.target.name": "cart-7d9f6c5b8d-x2kqz", "ka.target.subresource": "exec""#,
             r#""ka.resp.name": "cart-7d9f6c5b8d-x2kqz", "ka.target.resource": "pods""#,
             r#""ka.target.pod.name": "cart-7d9f6c5b8d-x2kqz""#,
         ] {
-            let fields = format!(r#""ka.user.name": "kim", "ka.target.namespace": "shop", {target}"#);
-            assert_eq!(scope("agent", "k8s_audit", &fields, None).unwrap().key, in_pod.key, "{target}");
+            let fields =
+                format!(r#""ka.user.name": "kim", "ka.target.namespace": "shop", {target}"#);
+            assert_eq!(
+                scope("agent", "k8s_audit", &fields, None).unwrap().key,
+                in_pod.key,
+                "{target}"
+            );
         }
-        let secret = r#""ka.user.name": "kim", "ka.target.namespace": "shop", "ka.target.name": "cart""#;
-        assert_eq!(&*scope("agent", "k8s_audit", secret, None).unwrap().name, "Kubernetes user kim");
+        let secret =
+            r#""ka.user.name": "kim", "ka.target.namespace": "shop", "ka.target.name": "cart""#;
+        assert_eq!(
+            &*scope("agent", "k8s_audit", secret, None).unwrap().name,
+            "Kubernetes user kim"
+        );
     }
 
     #[test]
     fn other_alerts_have_the_scope_of_their_container_or_host_or_none() {
-        let name = |source, fields| scope("agent", source, fields, None).map(|scope| scope.name.to_string());
-        assert_eq!(name("syscall", r#""container.name": "db""#).unwrap(), "db on web-3");
-        assert_eq!([name("", "").unwrap(), name("syscalls", "").unwrap()], ["web-3"; 2]);
-        assert_eq!([name("internal", POD), name("aws_cloudtrail", ""), name("k8s_audit", "")], [None, None, None]);
-        assert_ne!(scope("agent", "syscall", POD, None), scope("http_input", "syscall", POD, None));
+        let name = |source, fields| {
+            scope("agent", source, fields, None).map(|scope| scope.name.to_string())
+        };
+        assert_eq!(
+            name("syscall", r#""container.name": "db""#).unwrap(),
+            "db on web-3"
+        );
+        assert_eq!(
+            [name("", "").unwrap(), name("syscalls", "").unwrap()],
+            ["web-3"; 2]
+        );
+        assert_eq!(
+            [
+                name("internal", POD),
+                name("aws_cloudtrail", ""),
+                name("k8s_audit", "")
+            ],
+            [None, None, None]
+        );
+        assert_ne!(
+            scope("agent", "syscall", POD, None),
+            scope("http_input", "syscall", POD, None)
+        );
     }
 
     #[test]
     fn tactics_are_those_of_the_matrix_in_its_order() {
-        let tactics = Tactics::of(["impact", "port_knocking"]).union(Tactics::of(["execution", "impact"]));
+        let tactics =
+            Tactics::of(["impact", "port_knocking"]).union(Tactics::of(["execution", "impact"]));
         assert_eq!(tactics.names().collect::<Vec<_>>(), ["execution", "impact"]);
     }
 }

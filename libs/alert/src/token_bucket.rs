@@ -16,7 +16,12 @@ pub struct TokenBucket {
 impl TokenBucket {
     /// Creates a full bucket.
     pub fn new(rate: f64, burst: f64) -> Self {
-        Self { rate, burst, tokens: burst, refilled: Timestamp(0) }
+        Self {
+            rate,
+            burst,
+            tokens: burst,
+            refilled: Timestamp(0),
+        }
     }
 
     /// Takes a token if there is one.

@@ -10,7 +10,8 @@ pub fn escape_controls(text: &str) -> String {
         match character {
             '\n' | '\r' | '\t' => escaped.extend(character.escape_default()),
             _ if character.is_control() || changes_layout(character) => {
-                write!(escaped, "\\u{:04x}", u32::from(character)).expect("writing to a string does not fail");
+                write!(escaped, "\\u{:04x}", u32::from(character))
+                    .expect("writing to a string does not fail");
             }
             _ => escaped.push(character),
         }
@@ -34,7 +35,10 @@ mod tests {
             ("\x1b[2J\x1b]0;title\x07", "|u001b[2J|u001b]0;title|u0007"),
             ("\0\x08\x0b\x0c\x7f", "|u0000|u0008|u000b|u000c|u007f"),
             ("\u{85}\u{9b}2J", "|u0085|u009b2J"),
-            ("\u{2028}\u{2029}\u{202e}\u{2066}", "|u2028|u2029|u202e|u2066"),
+            (
+                "\u{2028}\u{2029}\u{202e}\u{2066}",
+                "|u2028|u2029|u202e|u2066",
+            ),
             ("sh -c \"é 漢\" a\\ b", "sh -c \"é 漢\" a| b"),
         ] {
             assert_eq!(escape_controls(text), expected.replace('|', "\\"));

@@ -50,7 +50,11 @@ mod tests {
     fn every_command_has_a_manual_page() {
         let directory = tempfile::tempdir().unwrap();
         let command = Generate::augment_subcommands(Command::new("program"));
-        Generate::Man { directory: directory.path().to_owned() }.run(command).unwrap();
+        Generate::Man {
+            directory: directory.path().to_owned(),
+        }
+        .run(command)
+        .unwrap();
         let page = std::fs::read_to_string(directory.path().join("program-completion.1")).unwrap();
         assert!(page.contains("Print a completion script"), "{page}");
     }

@@ -4,17 +4,25 @@ use crate::yaml::{self, Node, NodeValue};
 
 /// Returns the variables of this process. Those that are not UTF-8 are left out: they belong to other programs.
 pub fn environment() -> impl Iterator<Item = (String, String)> {
-    std::env::vars_os().filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
+    std::env::vars_os()
+        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
 }
 
 /// The value of a variable. Lists and mappings are written in YAML's flow style.
 pub(crate) fn parse(text: &str) -> Result<Node, String> {
-    let node = |value| Node { offset: 0, length: 0, value };
+    let node = |value| Node {
+        offset: 0,
+        length: 0,
+        value,
+    };
     if !text.starts_with(['[', '{']) {
         return Ok(node(NodeValue::Scalar(text.to_owned())));
     }
     let documents = yaml::parse(text).map_err(|error| error.reason().to_owned())?;
-    Ok(documents.into_iter().next().unwrap_or_else(|| node(NodeValue::Null)))
+    Ok(documents
+        .into_iter()
+        .next()
+        .unwrap_or_else(|| node(NodeValue::Null)))
 }
 
 /// Replaces the value of a key, given as the names on the way to it.
@@ -26,11 +34,23 @@ pub(crate) fn replace(node: &mut Node, path: &[&str], value: Node) {
     if !matches!(node.value, NodeValue::Mapping(_)) {
         node.value = NodeValue::Mapping(Vec::new());
     }
-    let NodeValue::Mapping(entries) = &mut node.value else { unreachable!("made a mapping just above") };
-    let index = entries.iter().position(|(key, _)| key.scalar() == Some(name)).unwrap_or_else(|| {
-        let new = |value| Node { offset: 0, length: 0, value };
-        entries.push((new(NodeValue::Scalar((*name).to_owned())), new(NodeValue::Null)));
-        entries.len() - 1
-    });
+    let NodeValue::Mapping(entries) = &mut node.value else {
+        unreachable!("made a mapping just above")
+    };
+    let index = entries
+        .iter()
+        .position(|(key, _)| key.scalar() == Some(name))
+        .unwrap_or_else(|| {
+            let new = |value| Node {
+                offset: 0,
+                length: 0,
+                value,
+            };
+            entries.push((
+                new(NodeValue::Scalar((*name).to_owned())),
+                new(NodeValue::Null),
+            ));
+            entries.len() - 1
+        });
     replace(&mut entries[index].1, rest, value);
 }

@@ -25,7 +25,9 @@ impl ConfigError {
     fn render(&self, level: Level<'_>, file: &str, text: &str) -> String {
         let title = level.primary_title(&self.message);
         let report = match &self.place {
-            Place::Variable(name) => title.element(Origin::path(format!("environment variable {name}"))),
+            Place::Variable(name) => {
+                title.element(Origin::path(format!("environment variable {name}")))
+            }
             Place::File { end: 0, .. } => title.element(Origin::path(file)),
             Place::File { start, end } => {
                 let annotation = AnnotationKind::Primary.span(*start..*end);
@@ -43,11 +45,21 @@ impl ConfigError {
             Place::File { end: 0, .. } => file.to_owned(),
             Place::File { start, .. } => {
                 let before = text.get(..*start).unwrap_or_default();
-                let column = before.rsplit('\n').next().unwrap_or_default().chars().count() + 1;
+                let column = before
+                    .rsplit('\n')
+                    .next()
+                    .unwrap_or_default()
+                    .chars()
+                    .count()
+                    + 1;
                 format!("{file}:{}:{column}", before.matches('\n').count() + 1)
             }
         };
-        let help = self.help.as_ref().map(|help| format!("; {help}")).unwrap_or_default();
+        let help = self
+            .help
+            .as_ref()
+            .map(|help| format!("; {help}"))
+            .unwrap_or_default();
         format!("{place}: {}{help}", self.message)
     }
 }
@@ -62,7 +74,10 @@ pub struct ConfigWarning {
 
 impl ConfigWarning {
     pub(crate) fn new(warning: &ConfigError, file: &str, text: &str) -> Self {
-        Self { line: warning.line(file, text), report: warning.render(Level::WARNING, file, text) }
+        Self {
+            line: warning.line(file, text),
+            report: warning.render(Level::WARNING, file, text),
+        }
     }
 }
 
@@ -82,7 +97,10 @@ pub struct ConfigErrors {
 impl ConfigErrors {
     /// Returns one line with its place for each error, for logs.
     pub fn lines(&self) -> Vec<String> {
-        self.errors.iter().map(|error| error.line(&self.file, &self.text)).collect()
+        self.errors
+            .iter()
+            .map(|error| error.line(&self.file, &self.text))
+            .collect()
     }
 }
 
@@ -91,9 +109,17 @@ impl std::error::Error for ConfigErrors {}
 impl fmt::Display for ConfigErrors {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let count = self.errors.len();
-        write!(f, "{count} {} in the configuration", if count == 1 { "error" } else { "errors" })?;
+        write!(
+            f,
+            "{count} {} in the configuration",
+            if count == 1 { "error" } else { "errors" }
+        )?;
         for error in &self.errors {
-            write!(f, "\n\n{}", error.render(Level::ERROR, &self.file, &self.text))?;
+            write!(
+                f,
+                "\n\n{}",
+                error.render(Level::ERROR, &self.file, &self.text)
+            )?;
         }
         Ok(())
     }

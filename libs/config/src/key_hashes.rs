@@ -19,15 +19,28 @@ impl KeyHashes {
 
     /// Items with a name are compared one by one, other lists as a whole.
     fn add(&mut self, node: &Node, key: &str) {
-        let item_name = |item: &Node| item.get("name").and_then(Node::scalar).map(|name| format!("{key}[{name}]"));
+        let item_name = |item: &Node| {
+            item.get("name")
+                .and_then(Node::scalar)
+                .map(|name| format!("{key}[{name}]"))
+        };
         match &node.value {
             NodeValue::Mapping(entries) if !entries.is_empty() => {
-                children(node, key).iter().for_each(|child| self.add(child.value, &child.key));
+                children(node, key)
+                    .iter()
+                    .for_each(|child| self.add(child.value, &child.key));
             }
-            NodeValue::Sequence(items) if !items.is_empty() && items.iter().all(|item| item_name(item).is_some()) => {
-                items.iter().for_each(|item| self.add(item, &item_name(item).unwrap_or_default()));
+            NodeValue::Sequence(items)
+                if !items.is_empty() && items.iter().all(|item| item_name(item).is_some()) =>
+            {
+                items
+                    .iter()
+                    .for_each(|item| self.add(item, &item_name(item).unwrap_or_default()));
             }
-            NodeValue::Null | NodeValue::Scalar(_) | NodeValue::Sequence(_) | NodeValue::Mapping(_) => {
+            NodeValue::Null
+            | NodeValue::Scalar(_)
+            | NodeValue::Sequence(_)
+            | NodeValue::Mapping(_) => {
                 let mut hasher = DefaultHasher::new();
                 node.to_json().to_string().hash(&mut hasher);
                 self.0.insert(key.to_owned(), hasher.finish());
@@ -39,15 +52,26 @@ impl KeyHashes {
     /// An item with a name that was added or removed is one key, such as `receivers[pager]`.
     pub fn changed(&self, new: &Self) -> Vec<String> {
         let keys: BTreeSet<&String> = self.0.keys().chain(new.0.keys()).collect();
-        let changed = keys.into_iter().filter(|key| self.0.get(*key) != new.0.get(*key));
+        let changed = keys
+            .into_iter()
+            .filter(|key| self.0.get(*key) != new.0.get(*key));
         let changed = changed.map(|key| {
             let mut items = key.match_indices(']').map(|(end, _)| &key[..=end]);
-            items.find(|item| !self.has_item(item) || !new.has_item(item)).unwrap_or(key)
+            items
+                .find(|item| !self.has_item(item) || !new.has_item(item))
+                .unwrap_or(key)
         });
-        changed.collect::<BTreeSet<_>>().into_iter().map(str::to_owned).collect()
+        changed
+            .collect::<BTreeSet<_>>()
+            .into_iter()
+            .map(str::to_owned)
+            .collect()
     }
 
     fn has_item(&self, item: &str) -> bool {
-        self.0.range(item.to_owned()..).next().is_some_and(|(key, _)| key.starts_with(item))
+        self.0
+            .range(item.to_owned()..)
+            .next()
+            .is_some_and(|(key, _)| key.starts_with(item))
     }
 }

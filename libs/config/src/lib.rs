@@ -94,6 +94,11 @@ pub use units::{ByteSize, TimeSpan};
 pub fn closest<'a>(name: &str, known: &[&'a str]) -> Option<&'a str> {
     /// Names below it have little in common: `ring_size` must not suggest `source`.
     const SIMILARITY_MIN: f64 = 0.7;
-    let similar = known.iter().map(|candidate| (strsim::jaro_winkler(name, candidate), *candidate));
-    similar.filter(|it| it.0 >= SIMILARITY_MIN).max_by(|left, right| left.0.total_cmp(&right.0)).map(|it| it.1)
+    let similar = known
+        .iter()
+        .map(|candidate| (strsim::jaro_winkler(name, candidate), *candidate));
+    similar
+        .filter(|it| it.0 >= SIMILARITY_MIN)
+        .max_by(|left, right| left.0.total_cmp(&right.0))
+        .map(|it| it.1)
 }

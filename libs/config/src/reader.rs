@@ -10,8 +10,8 @@ use std::marker::PhantomData;
 
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::de::{
-    DeserializeOwned, DeserializeSeed, Deserializer, Expected, IgnoredAny, IntoDeserializer as _, MapAccess, SeqAccess,
-    Unexpected, Visitor,
+    DeserializeOwned, DeserializeSeed, Deserializer, Expected, IgnoredAny, IntoDeserializer as _,
+    MapAccess, SeqAccess, Unexpected, Visitor,
 };
 use serde::{Deserialize, forward_to_deserialize_any};
 
@@ -32,7 +32,10 @@ pub struct Located<T> {
 impl<T> Located<T> {
     /// Returns the place of a key below this one, for its errors.
     pub fn child(&self, name: &str) -> Located<IgnoredAny> {
-        Located { value: IgnoredAny, key: join(&self.key, name) }
+        Located {
+            value: IgnoredAny,
+            key: join(&self.key, name),
+        }
     }
 }
 
@@ -95,10 +98,20 @@ pub(crate) fn children<'a>(node: &'a Node, key: &str) -> Vec<Child<'a>> {
         NodeValue::Null | NodeValue::Scalar(_) => Vec::new(),
         NodeValue::Sequence(items) => {
             let items = items.iter().enumerate();
-            items.map(|(index, item)| Child { key: format!("{key}[{index}]"), name: item, value: item }).collect()
+            items
+                .map(|(index, item)| Child {
+                    key: format!("{key}[{index}]"),
+                    name: item,
+                    value: item,
+                })
+                .collect()
         }
         NodeValue::Mapping(entries) => {
-            let entry = |(name, value): &'a (Node, Node)| Child { key: join(key, text_of(name)), name, value };
+            let entry = |(name, value): &'a (Node, Node)| Child {
+                key: join(key, text_of(name)),
+                name,
+                value,
+            };
             entries.iter().map(entry).collect()
         }
     }
@@ -113,11 +126,20 @@ impl Node {
 }
 
 pub(crate) fn read<T: DeserializeOwned>(node: &Node) -> Result<T, ReadError> {
-    Reader { node: Some(node), key: String::new(), reported: &BTreeSet::new() }.read(PhantomData)
+    Reader {
+        node: Some(node),
+        key: String::new(),
+        reported: &BTreeSet::new(),
+    }
+    .read(PhantomData)
 }
 
 pub(crate) fn join(key: &str, name: &str) -> String {
-    if key.is_empty() { name.to_owned() } else { format!("{key}.{name}") }
+    if key.is_empty() {
+        name.to_owned()
+    } else {
+        format!("{key}.{name}")
+    }
 }
 
 pub(crate) fn text_of(node: &Node) -> &str {
@@ -130,9 +152,14 @@ impl<'a> Reader<'a> {
         let is_empty = self.node.is_none();
         seed.deserialize(self).map_err(|error| match error.key {
             Some(_) => error,
-            None if is_empty => ReadError { is_consequence: true, missing: None, ..error },
+            None if is_empty => ReadError {
+                is_consequence: true,
+                missing: None,
+                ..error
+            },
             None => match (error.missing, &error.unknown) {
-                (Some(name), _) => ReadError::new(format!("missing key `{}`", join(&key, name))).at(join(&key, name)),
+                (Some(name), _) => ReadError::new(format!("missing key `{}`", join(&key, name)))
+                    .at(join(&key, name)),
                 (None, Some(name)) => {
                     let key = join(&key, name);
                     error.at(key)
@@ -144,42 +171,98 @@ impl<'a> Reader<'a> {
 
     /// The entries of a mapping. Of `fields`, those with known errors are empty.
     fn mapping(&self, fields: &'static [&'static str]) -> Result<Children<'a>, ReadError> {
-        if let Some(node @ Node { value: NodeValue::Scalar(_) | NodeValue::Sequence(_), .. }) = self.node {
+        if let Some(
+            node @ Node {
+                value: NodeValue::Scalar(_) | NodeValue::Sequence(_),
+                ..
+            },
+        ) = self.node
+        {
             return Err(mismatch("keys with values", node));
         }
         let mut readers: Vec<(&'a str, Self)> = Vec::new();
-        for child in self.node.map(|node| children(node, &self.key)).unwrap_or_default() {
+        for child in self
+            .node
+            .map(|node| children(node, &self.key))
+            .unwrap_or_default()
+        {
             let name = text_of(child.name);
             if self.reported.contains(&child.key) {
                 continue;
             }
             if readers.iter().any(|(other, _)| *other == name) {
                 let message = format!("duplicate key `{name}`");
-                return Err(ReadError { is_key_wrong: true, ..ReadError::new(message) }.at(child.key));
+                return Err(ReadError {
+                    is_key_wrong: true,
+                    ..ReadError::new(message)
+                }
+                .at(child.key));
             }
-            readers.push((name, Self { node: Some(child.value), key: child.key, reported: self.reported }));
+            readers.push((
+                name,
+                Self {
+                    node: Some(child.value),
+                    key: child.key,
+                    reported: self.reported,
+                },
+            ));
         }
         for name in fields {
             let key = join(&self.key, name);
             if self.node.is_none() || self.reported.contains(&key) {
-                readers.push((name, Self { node: None, key, reported: self.reported }));
+                readers.push((
+                    name,
+                    Self {
+                        node: None,
+                        key,
+                        reported: self.reported,
+                    },
+                ));
             }
         }
-        Ok(Children { rest: readers.into_iter(), value: None })
+        Ok(Children {
+            rest: readers.into_iter(),
+            value: None,
+        })
     }
 
     /// The items of a list; a single text is a list of one.
     fn sequence(&self) -> Result<Children<'a>, ReadError> {
         let items = match self.node {
-            Some(node @ Node { value: NodeValue::Mapping(_), .. }) => return Err(mismatch("a list", node)),
-            Some(Node { value: NodeValue::Scalar(_), .. }) => vec![("", self.clone())],
+            Some(
+                node @ Node {
+                    value: NodeValue::Mapping(_),
+                    ..
+                },
+            ) => return Err(mismatch("a list", node)),
+            Some(Node {
+                value: NodeValue::Scalar(_),
+                ..
+            }) => vec![("", self.clone())],
             node => {
-                let items = node.map(|node| children(node, &self.key)).unwrap_or_default().into_iter();
+                let items = node
+                    .map(|node| children(node, &self.key))
+                    .unwrap_or_default()
+                    .into_iter();
                 let items = items.filter(|item| !self.reported.contains(&item.key));
-                items.map(|it| ("", Self { node: Some(it.value), key: it.key, reported: self.reported })).collect()
+                items
+                    .map(|it| {
+                        (
+                            "",
+                            Self {
+                                node: Some(it.value),
+                                key: it.key,
+                                reported: self.reported,
+                            },
+                        )
+                    })
+                    .collect()
             }
         };
-        Ok(Children { rest: items.into_iter(), value: None })
+        Ok(Children {
+            rest: items.into_iter(),
+            value: None,
+        })
     }
 }
 
@@ -237,12 +320,20 @@ impl<'de> Deserializer<'de> for Reader<'de> {
 
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ReadError> {
         match self.node {
-            None | Some(Node { value: NodeValue::Null, .. }) => visitor.visit_none(),
+            None
+            | Some(Node {
+                value: NodeValue::Null,
+                ..
+            }) => visitor.visit_none(),
             Some(_) => visitor.visit_some(self),
         }
     }
 
-    fn deserialize_newtype_struct<V: Visitor<'de>>(self, _: &'static str, visitor: V) -> Result<V::Value, ReadError> {
+    fn deserialize_newtype_struct<V: Visitor<'de>>(
+        self,
+        _: &'static str,
+        visitor: V,
+    ) -> Result<V::Value, ReadError> {
         visitor.visit_newtype_struct(self)
     }
 
@@ -261,7 +352,10 @@ impl<'de> Deserializer<'de> for Reader<'de> {
         visitor: V,
     ) -> Result<V::Value, ReadError> {
         if name == LOCATED {
-            return visitor.visit_seq(LocatedFields { key: self.key.clone(), value: Some(self) });
+            return visitor.visit_seq(LocatedFields {
+                key: self.key.clone(),
+                value: Some(self),
+            });
         }
         visitor.visit_map(self.mapping(fields)?)
     }
@@ -274,7 +368,9 @@ impl<'de> Deserializer<'de> for Reader<'de> {
     ) -> Result<V::Value, ReadError> {
         let text = match self.node {
             None => variants.first().copied().unwrap_or_default(),
-            Some(node) => node.scalar().ok_or_else(|| mismatch(&one_of(variants), node))?,
+            Some(node) => node
+                .scalar()
+                .ok_or_else(|| mismatch(&one_of(variants), node))?,
         };
         visitor.visit_enum(text.into_deserializer())
     }
@@ -294,16 +390,27 @@ struct Children<'a> {
 impl<'de> SeqAccess<'de> for Children<'de> {
     type Error = ReadError;
 
-    fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, ReadError> {
-        self.rest.next().map(|(_, reader)| reader.read(seed)).transpose()
+    fn next_element_seed<S: DeserializeSeed<'de>>(
+        &mut self,
+        seed: S,
+    ) -> Result<Option<S::Value>, ReadError> {
+        self.rest
+            .next()
+            .map(|(_, reader)| reader.read(seed))
+            .transpose()
     }
 }
 
 impl<'de> MapAccess<'de> for Children<'de> {
     type Error = ReadError;
 
-    fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, ReadError> {
-        let Some((name, reader)) = self.rest.next() else { return Ok(None) };
+    fn next_key_seed<S: DeserializeSeed<'de>>(
+        &mut self,
+        seed: S,
+    ) -> Result<Option<S::Value>, ReadError> {
+        let Some((name, reader)) = self.rest.next() else {
+            return Ok(None);
+        };
         let key = reader.key.clone();
         self.value = Some(reader);
         let name = seed.deserialize(name.into_deserializer());
@@ -311,7 +418,10 @@ impl<'de> MapAccess<'de> for Children<'de> {
     }
 
     fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, ReadError> {
-        self.value.take().expect("serde asks for the key first").read(seed)
+        self.value
+            .take()
+            .expect("serde asks for the key first")
+            .read(seed)
     }
 }
 
@@ -325,10 +435,15 @@ struct LocatedFields<'a> {
 impl<'de> SeqAccess<'de> for LocatedFields<'de> {
     type Error = ReadError;
 
-    fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, ReadError> {
+    fn next_element_seed<S: DeserializeSeed<'de>>(
+        &mut self,
+        seed: S,
+    ) -> Result<Option<S::Value>, ReadError> {
         match self.value.take() {
             Some(reader) => reader.read(seed).map(Some),
-            None => seed.deserialize(self.key.as_str().into_deserializer()).map(Some),
+            None => seed
+                .deserialize(self.key.as_str().into_deserializer())
+                .map(Some),
         }
     }
 }
@@ -368,17 +483,26 @@ impl ReadError {
     }
 
     pub(crate) fn at(self, key: String) -> Self {
-        Self { key: Some(key), ..self }
+        Self {
+            key: Some(key),
+            ..self
+        }
     }
 
     pub(crate) fn unknown(kind: &str, name: &str, known: &[&str]) -> Self {
         let similar = closest(name, known).map(|similar| format!("did you mean `{similar}`?"));
         let expected = || (!known.is_empty()).then(|| format!("expected {}", one_of(known)));
-        Self { help: similar.or_else(expected), ..Self::new(format!("unknown {kind} `{name}`")) }
+        Self {
+            help: similar.or_else(expected),
+            ..Self::new(format!("unknown {kind} `{name}`"))
+        }
     }
 
     pub(crate) fn unknown_key(name: &str, known: &[&str]) -> Self {
-        Self { is_key_wrong: true, ..Self::unknown("key", name, known) }
+        Self {
+            is_key_wrong: true,
+            ..Self::unknown("key", name, known)
+        }
     }
 }
 
@@ -394,7 +518,10 @@ impl serde::de::Error for ReadError {
     fn custom<T: Display>(message: T) -> Self {
         let message = message.to_string();
         // Serde reports unknown keys of a struct with `#[serde(flatten)]` only as text.
-        match message.strip_prefix("unknown field `").and_then(|rest| rest.strip_suffix('`')) {
+        match message
+            .strip_prefix("unknown field `")
+            .and_then(|rest| rest.strip_suffix('`'))
+        {
             Some(name) => Self {
                 is_key_wrong: true,
                 unknown: Some(name.to_owned()),
@@ -414,7 +541,10 @@ impl serde::de::Error for ReadError {
 
     fn unknown_variant(variant: &str, expected: &'static [&'static str]) -> Self {
         let help = closest(variant, expected).map(|name| format!("did you mean `{name}`?"));
-        Self { help, ..Self::new(format!("expected {}, found `{variant}`", one_of(expected))) }
+        Self {
+            help,
+            ..Self::new(format!("expected {}, found `{variant}`", one_of(expected)))
+        }
     }
 
     fn unknown_field(field: &str, expected: &'static [&'static str]) -> Self {
@@ -422,6 +552,9 @@ impl serde::de::Error for ReadError {
     }
 
     fn missing_field(field: &'static str) -> Self {
-        Self { missing: Some(field), ..Self::new(format!("missing key `{field}`")) }
+        Self {
+            missing: Some(field),
+            ..Self::new(format!("missing key `{field}`"))
+        }
     }
 }

@@ -7,8 +7,15 @@ pub fn offset_in(written: &str, value: &str, value_offset: usize) -> usize {
     let before = value.get(..value_offset).unwrap_or(value);
     let wanted = before.chars().filter(|c| !c.is_whitespace()).count();
     let body = body_start(written);
-    let quote = written.chars().next().filter(|first| matches!(first, '"' | '\''));
-    let mut characters = Characters { rest: &written[body..], at: body, quote };
+    let quote = written
+        .chars()
+        .next()
+        .filter(|first| matches!(first, '"' | '\''));
+    let mut characters = Characters {
+        rest: &written[body..],
+        at: body,
+        quote,
+    };
     characters.nth(wanted).unwrap_or(0)
 }
 
@@ -43,14 +50,19 @@ impl Iterator for Characters<'_> {
 
 /// Returns the length of an escape sequence in a double-quoted scalar, and whether it represents white space.
 fn escape(text: &str) -> (usize, bool) {
-    let Some(kind) = text[1..].chars().next() else { return (1, false) };
+    let Some(kind) = text[1..].chars().next() else {
+        return (1, false);
+    };
     match kind {
         'x' => (4, false),
         'u' => (6, false),
         'U' => (10, false),
         _ => (
             1 + kind.len_utf8(),
-            matches!(kind, 't' | 'n' | 'v' | 'f' | 'r' | ' ' | '_' | 'N' | 'L' | 'P' | '\n' | '\t'),
+            matches!(
+                kind,
+                't' | 'n' | 'v' | 'f' | 'r' | ' ' | '_' | 'N' | 'L' | 'P' | '\n' | '\t'
+            ),
         ),
     }
 }

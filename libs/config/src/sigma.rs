@@ -11,12 +11,19 @@ const KINDS: [&str; 4] = ["detection", "logsource", "correlation", "filter"];
 
 /// Returns whether a YAML document is a rule, correlation or filter of Sigma, valid or not.
 pub fn is_document(document: &Node) -> bool {
-    KINDS.iter().any(|key| document.get(key).is_some_and(|value| value.scalar().is_none()))
+    KINDS.iter().any(|key| {
+        document
+            .get(key)
+            .is_some_and(|value| value.scalar().is_none())
+    })
 }
 
 /// Returns whether a text is a Sigma file, valid or not.
 pub fn is_file(text: &str) -> bool {
-    yaml::parse(text).map_or_else(|_| text.contains("logsource"), |documents| documents.iter().any(is_document))
+    yaml::parse(text).map_or_else(
+        |_| text.contains("logsource"),
+        |documents| documents.iter().any(is_document),
+    )
 }
 
 /// Returns all files in a directory and its subdirectories, except hidden ones such as `.git`. It follows links, of which a
@@ -25,16 +32,25 @@ pub fn is_file(text: &str) -> bool {
 /// # Errors
 /// If a directory cannot be read.
 pub fn find(top: &Path) -> io::Result<Vec<PathBuf>> {
-    let mut seen: BTreeSet<_> = top.canonicalize()?.ancestors().map(Path::to_owned).collect();
+    let mut seen: BTreeSet<_> = top
+        .canonicalize()?
+        .ancestors()
+        .map(Path::to_owned)
+        .collect();
     let (mut files, mut directories) = (Vec::new(), BTreeSet::from([top.to_owned()]));
     while let Some(directory) = directories.pop_first() {
-        let failed = |error: io::Error| io::Error::new(error.kind(), format!("{}: {error}", directory.display()));
-        let entries = fs::read_dir(&directory).and_then(|it| it.map(|entry| Ok(entry?.path())).collect());
+        let failed = |error: io::Error| {
+            io::Error::new(error.kind(), format!("{}: {error}", directory.display()))
+        };
+        let entries =
+            fs::read_dir(&directory).and_then(|it| it.map(|entry| Ok(entry?.path())).collect());
         let entries: BTreeSet<PathBuf> = entries.map_err(failed)?;
         for path in entries {
             if !path.is_dir() {
                 files.push(path);
-            } else if path.file_name().is_some_and(|name| !name.as_encoded_bytes().starts_with(b"."))
+            } else if path
+                .file_name()
+                .is_some_and(|name| !name.as_encoded_bytes().starts_with(b"."))
                 && seen.insert(path.canonicalize()?)
             {
                 directories.insert(path);
@@ -49,19 +65,35 @@ mod tests {
     #[test]
     fn links_to_directories_are_followed_once() {
         let folder = tempfile::tempdir().unwrap();
-        let script = "mkdir -p top/..data/linux top/own; touch outside top/..data/linux/a top/own/b; cd top
+        let script =
+            "mkdir -p top/..data/linux top/own; touch outside top/..data/linux/a top/own/b; cd top
             ln -s ..data/linux linux; ln -s ../linux own/again; ln -s ../.. own/up";
         assert!(
-            std::process::Command::new("sh").args(["-ec", script]).current_dir(&folder).status().unwrap().success()
+            std::process::Command::new("sh")
+                .args(["-ec", script])
+                .current_dir(&folder)
+                .status()
+                .unwrap()
+                .success()
         );
         let top = folder.path().join("top");
-        assert_eq!(super::find(&top).unwrap(), [top.join("linux/a"), top.join("own/b")]);
+        assert_eq!(
+            super::find(&top).unwrap(),
+            [top.join("linux/a"), top.join("own/b")]
+        );
     }
 
     #[test]
     fn files_are_recognised_in_any_style_and_with_mistakes() {
-        let sigma = ["{title: a, detection: {s: 1}}", "  title: a\n  logsource: {product: linux}", "logsource: [\n"];
+        let sigma = [
+            "{title: a, detection: {s: 1}}",
+            "  title: a\n  logsource: {product: linux}",
+            "logsource: [\n",
+        ];
         assert_eq!(sigma.map(super::is_file), [true; 3]);
-        assert_eq!(["- correlation: a\n  steps: []", "kind: Pod", "title: a"].map(super::is_file), [false; 3]);
+        assert_eq!(
+            ["- correlation: a\n  steps: []", "kind: Pod", "title: a"].map(super::is_file),
+            [false; 3]
+        );
     }
 }

@@ -34,16 +34,25 @@ impl TryFrom<String> for ByteSize {
     type Error = String;
 
     fn try_from(text: String) -> Result<Self, String> {
-        let digits = text.find(|character: char| !character.is_ascii_digit()).unwrap_or(text.len());
+        let digits = text
+            .find(|character: char| !character.is_ascii_digit())
+            .unwrap_or(text.len());
         let (number, unit) = text.split_at(digits);
-        let unit = Some(unit.trim()).filter(|unit| !unit.is_empty()).unwrap_or("B");
-        let power = UNITS
-            .iter()
-            .position(|known| unit.eq_ignore_ascii_case(known) || unit.eq_ignore_ascii_case(&known.replace('i', "")));
+        let unit = Some(unit.trim())
+            .filter(|unit| !unit.is_empty())
+            .unwrap_or("B");
+        let power = UNITS.iter().position(|known| {
+            unit.eq_ignore_ascii_case(known) || unit.eq_ignore_ascii_case(&known.replace('i', ""))
+        });
         let factor = power.map(|power| 1_u64 << (10 * power));
-        let size = number.parse::<u64>().ok().zip(factor).and_then(|(number, factor)| number.checked_mul(factor));
-        size.map(Self)
-            .ok_or_else(|| format!("expected a size such as 512MiB, 1GiB or a number of bytes, found `{text}`"))
+        let size = number
+            .parse::<u64>()
+            .ok()
+            .zip(factor)
+            .and_then(|(number, factor)| number.checked_mul(factor));
+        size.map(Self).ok_or_else(|| {
+            format!("expected a size such as 512MiB, 1GiB or a number of bytes, found `{text}`")
+        })
     }
 }
 
@@ -55,7 +64,9 @@ impl fmt::Display for TimeSpan {
 
 impl fmt::Display for ByteSize {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let power = (0..UNITS.len()).rfind(|power| self.0.is_multiple_of(1 << (10 * power))).unwrap_or(0);
+        let power = (0..UNITS.len())
+            .rfind(|power| self.0.is_multiple_of(1 << (10 * power)))
+            .unwrap_or(0);
         write!(f, "{}{}", self.0 >> (10 * power), UNITS[power])
     }
 }

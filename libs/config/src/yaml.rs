@@ -56,15 +56,31 @@ pub fn parse(text: &str) -> Result<Vec<Node>, SyntaxError> {
     parse_with(text, DuplicateKeyPolicy::Error)
 }
 
-pub(crate) fn parse_with(text: &str, duplicate_keys: DuplicateKeyPolicy) -> Result<Vec<Node>, SyntaxError> {
-    let options: Options = serde_saphyr::options! { duplicate_keys: duplicate_keys, budget: Some(budget(text)) };
-    let documents: Vec<Placed> = serde_saphyr::from_multiple_with_options(text, options).map_err(|error| {
-        // Errors of the scanner count characters only.
-        let characters = error.location().map_or(0, |location| bytes(Some(location.span().offset())));
-        let offset = text.char_indices().nth(characters).map_or(text.len(), |(offset, _)| offset);
-        SyntaxError { offset, message: error.without_snippet().to_string() }
-    })?;
-    Ok(documents.into_iter().map(|document| node(document, text)).collect())
+pub(crate) fn parse_with(
+    text: &str,
+    duplicate_keys: DuplicateKeyPolicy,
+) -> Result<Vec<Node>, SyntaxError> {
+    let options: Options =
+        serde_saphyr::options! { duplicate_keys: duplicate_keys, budget: Some(budget(text)) };
+    let documents: Vec<Placed> =
+        serde_saphyr::from_multiple_with_options(text, options).map_err(|error| {
+            // Errors of the scanner count characters only.
+            let characters = error
+                .location()
+                .map_or(0, |location| bytes(Some(location.span().offset())));
+            let offset = text
+                .char_indices()
+                .nth(characters)
+                .map_or(text.len(), |(offset, _)| offset);
+            SyntaxError {
+                offset,
+                message: error.without_snippet().to_string(),
+            }
+        })?;
+    Ok(documents
+        .into_iter()
+        .map(|document| node(document, text))
+        .collect())
 }
 
 /// Returns limits that grow with the text: they are meant for aliases that multiply it, and not for long lists.
@@ -78,7 +94,10 @@ fn budget(text: &str) -> Budget {
 
 impl Node {
     pub fn get(&self, key: &str) -> Option<&Self> {
-        self.entries().iter().find(|(name, _)| name.scalar() == Some(key)).map(|(_, value)| value)
+        self.entries()
+            .iter()
+            .find(|(name, _)| name.scalar() == Some(key))
+            .map(|(_, value)| value)
     }
 
     /// The entries of a mapping, none for other nodes.
@@ -127,25 +146,52 @@ impl<'de> Deserialize<'de> for Placed {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let spanned = Spanned::<Parsed>::deserialize(deserializer)?;
         let span = spanned.defined.span();
-        Ok(Self { offset: bytes(span.byte_offset()), length: bytes(span.byte_len()), parsed: spanned.value })
+        Ok(Self {
+            offset: bytes(span.byte_offset()),
+            length: bytes(span.byte_len()),
+            parsed: spanned.value,
+        })
     }
 }
 
-fn node(Placed { offset, length, parsed }: Placed, text: &str) -> Node {
+fn node(
+    Placed {
+        offset,
+        length,
+        parsed,
+    }: Placed,
+    text: &str,
+) -> Node {
     let value = match parsed {
         Parsed::Null => NodeValue::Null,
         Parsed::Text(scalar) => NodeValue::Scalar(scalar),
-        Parsed::Typed => NodeValue::Scalar(text.get(offset..offset + length).unwrap_or_default().trim().to_owned()),
-        Parsed::Sequence(items) => NodeValue::Sequence(items.into_iter().map(|item| node(item, text)).collect()),
-        Parsed::Mapping(entries) => {
-            NodeValue::Mapping(entries.into_iter().map(|(key, value)| (node(key, text), node(value, text))).collect())
+        Parsed::Typed => NodeValue::Scalar(
+            text.get(offset..offset + length)
+                .unwrap_or_default()
+                .trim()
+                .to_owned(),
+        ),
+        Parsed::Sequence(items) => {
+            NodeValue::Sequence(items.into_iter().map(|item| node(item, text)).collect())
         }
+        Parsed::Mapping(entries) => NodeValue::Mapping(
+            entries
+                .into_iter()
+                .map(|(key, value)| (node(key, text), node(value, text)))
+                .collect(),
+        ),
     };
-    Node { offset, length, value }
+    Node {
+        offset,
+        length,
+        value,
+    }
 }
 
 fn bytes(number: Option<u64>) -> usize {
-    number.and_then(|number| usize::try_from(number).ok()).unwrap_or(0)
+    number
+        .and_then(|number| usize::try_from(number).ok())
+        .unwrap_or(0)
 }
 
 impl<'de> Deserialize<'de> for Parsed {
@@ -214,10 +260,22 @@ mod tests {
         let documents = parse(text).unwrap();
         let items = documents[0].sequence().unwrap();
         let list = items[0].get("items").unwrap().sequence().unwrap();
-        let texts: Vec<_> = list.iter().map(|item| item.scalar().unwrap_or("null")).collect();
-        assert_eq!(texts, ["010", "0x10", "yes", "1e3", "null", "1.50", "/a b", "1.50"]);
-        assert_eq!(&text[list[6].offset..list[6].offset + list[6].length], "/a b");
-        assert_eq!(items[1].get("macro").unwrap().scalar(), Some("folded text\n"));
+        let texts: Vec<_> = list
+            .iter()
+            .map(|item| item.scalar().unwrap_or("null"))
+            .collect();
+        assert_eq!(
+            texts,
+            ["010", "0x10", "yes", "1e3", "null", "1.50", "/a b", "1.50"]
+        );
+        assert_eq!(
+            &text[list[6].offset..list[6].offset + list[6].length],
+            "/a b"
+        );
+        assert_eq!(
+            items[1].get("macro").unwrap().scalar(),
+            Some("folded text\n")
+        );
     }
 
     #[test]
@@ -225,7 +283,10 @@ mod tests {
         assert_eq!(parse("- a\n---\n---\n- b\n").unwrap().len(), 2);
         let text = "- a: [1, 2\n- b: 3\n";
         let error = parse(text).unwrap_err();
-        assert_eq!((&text[error.offset..], error.message.is_empty()), (": 3\n", false));
+        assert_eq!(
+            (&text[error.offset..], error.message.is_empty()),
+            (": 3\n", false)
+        );
         assert!(parse("a: 1\na: 2\n").is_err());
     }
 }

@@ -18,7 +18,10 @@ pub struct PacedFile {
 impl PacedFile {
     /// Creates or truncates the file.
     pub fn create(path: &Path) -> io::Result<Self> {
-        Ok(Self { file: File::create(path)?, unsynced_bytes: 0 })
+        Ok(Self {
+            file: File::create(path)?,
+            unsynced_bytes: 0,
+        })
     }
 
     /// Makes the rest of the file durable.

@@ -102,22 +102,43 @@ impl Components {
             let now = Instant::now();
             let shown = entry.warning.as_ref().filter(|(until, _)| now < *until);
             let since_ms = shown.map_or_else(now_ms, |(_, shown)| shown.since_ms);
-            let warning =
-                Component { name: name.to_owned(), state: State::Degraded, reason: shortened(reason), since_ms };
+            let warning = Component {
+                name: name.to_owned(),
+                state: State::Degraded,
+                reason: shortened(reason),
+                since_ms,
+            };
             entry.warning = Some((now + duration, warning));
         });
     }
 
     /// Reports that the component is running. It fails unless it does so again within `timeout`.
     pub fn progress(&self, name: &str, timeout: Duration) {
-        let reason = format!("it has made no progress for more than {} s", timeout.as_secs());
-        let stalled = Component { name: name.to_owned(), state: State::Failed, reason, since_ms: now_ms() };
-        self.update(name, |entry| entry.stall = Some((Instant::now() + timeout, stalled)));
+        let reason = format!(
+            "it has made no progress for more than {} s",
+            timeout.as_secs()
+        );
+        let stalled = Component {
+            name: name.to_owned(),
+            state: State::Failed,
+            reason,
+            since_ms: now_ms(),
+        };
+        self.update(name, |entry| {
+            entry.stall = Some((Instant::now() + timeout, stalled))
+        });
     }
 
     /// Takes over what another process knows better.
     pub fn adopt(&self, component: Component) {
-        self.lock().insert(component.name.clone(), Entry { component, stall: None, warning: None });
+        self.lock().insert(
+            component.name.clone(),
+            Entry {
+                component,
+                stall: None,
+                warning: None,
+            },
+        );
     }
 
     pub fn retain(&self, is_kept: impl Fn(&Component) -> bool) {
@@ -131,7 +152,9 @@ impl Components {
 
     fn all_at(&self, now: Instant) -> Vec<Component> {
         let current = |entry: &Entry| match (entry.component.state, &entry.stall, &entry.warning) {
-            (State::Ok | State::Degraded, Some((deadline, stalled)), _) if now > *deadline => stalled.clone(),
+            (State::Ok | State::Degraded, Some((deadline, stalled)), _) if now > *deadline => {
+                stalled.clone()
+            }
             (State::Ok, _, Some((until, warning))) if now < *until => warning.clone(),
             (State::Ok | State::Degraded | State::Failed, _, _) => entry.component.clone(),
         };
@@ -140,8 +163,16 @@ impl Components {
 
     fn update(&self, name: &str, change: impl FnOnce(&mut Entry)) {
         change(self.lock().entry(name.to_owned()).or_insert_with(|| {
-            let component = Component { name: name.to_owned(), since_ms: now_ms(), ..Component::default() };
-            Entry { component, stall: None, warning: None }
+            let component = Component {
+                name: name.to_owned(),
+                since_ms: now_ms(),
+                ..Component::default()
+            };
+            Entry {
+                component,
+                stall: None,
+                warning: None,
+            }
         }));
     }
 
@@ -155,7 +186,9 @@ fn shortened(reason: &str) -> String {
 }
 
 fn now_ms() -> u64 {
-    let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let since_1970 = SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .unwrap_or_default();
     u64::try_from(since_1970.as_millis()).unwrap_or(u64::MAX)
 }
 
@@ -172,7 +205,10 @@ mod tests {
         let components = Components::default();
         components.progress("dispatcher", Duration::from_secs(100));
         components.set("dispatcher", State::Ok, "");
-        assert_eq!([0, 101].map(|seconds| state_after(&components, seconds)), [State::Ok, State::Failed]);
+        assert_eq!(
+            [0, 101].map(|seconds| state_after(&components, seconds)),
+            [State::Ok, State::Failed]
+        );
         components.progress("dispatcher", Duration::from_secs(1000));
         assert_eq!(state_after(&components, 101), State::Ok);
     }
@@ -182,7 +218,10 @@ mod tests {
         let components = Components::default();
         components.warn("archive", "gave up an alert", LOSS_SHOWN);
         components.set("archive", State::Ok, "");
-        assert_eq!([0, 901].map(|seconds| state_after(&components, seconds)), [State::Degraded, State::Ok]);
+        assert_eq!(
+            [0, 901].map(|seconds| state_after(&components, seconds)),
+            [State::Degraded, State::Ok]
+        );
         components.set("archive", State::Failed, "403");
         assert_eq!(state_after(&components, 0), State::Failed);
     }
@@ -190,10 +229,21 @@ mod tests {
     #[test]
     fn time_is_that_of_the_first_failure() {
         let components = Components::default();
-        let failed = Component { name: "a".to_owned(), state: State::Failed, reason: "403".to_owned(), since_ms: 7 };
+        let failed = Component {
+            name: "a".to_owned(),
+            state: State::Failed,
+            reason: "403".to_owned(),
+            since_ms: 7,
+        };
         components.adopt(failed.clone());
         components.set("a", State::Failed, "500");
-        assert_eq!(components.all(), [Component { reason: "500".to_owned(), ..failed }]);
+        assert_eq!(
+            components.all(),
+            [Component {
+                reason: "500".to_owned(),
+                ..failed
+            }]
+        );
         components.set("a", State::Ok, "");
         assert!(components.all()[0].since_ms > 7);
     }

@@ -70,12 +70,24 @@ impl HttpOptions {
             .user_agent(concat!("tiercel/", env!("CARGO_PKG_VERSION")))
             .redirect(redirect())
             .default_headers(self.headers(own_headers)?);
-        let proxy_url = self.proxy_url.as_ref().map(|text| parse_url("proxy_url", text)).transpose()?;
+        let proxy_url = self
+            .proxy_url
+            .as_ref()
+            .map(|text| parse_url("proxy_url", text))
+            .transpose()?;
         let (builder, proxies) = Proxies::configure(builder, &url, proxy_url);
         let client = builder.build().expect("all options were checked");
         let request = self.authorize(client.post(url.clone()))?.build();
-        request.map_err(|_| OptionError::new("bearer_token_file", "expected one token and nothing else"))?;
-        Ok(HttpClient { client, url, timeout, proxies, options: self.clone() })
+        request.map_err(|_| {
+            OptionError::new("bearer_token_file", "expected one token and nothing else")
+        })?;
+        Ok(HttpClient {
+            client,
+            url,
+            timeout,
+            proxies,
+            options: self.clone(),
+        })
     }
 }
 
@@ -87,7 +99,11 @@ impl HttpClient {
 
     /// Adds parameters to the URL, except those that it has.
     pub fn add_query(&mut self, parameters: &BTreeMap<String, String>) {
-        let known: Vec<String> = self.url.query_pairs().map(|(name, _)| name.into_owned()).collect();
+        let known: Vec<String> = self
+            .url
+            .query_pairs()
+            .map(|(name, _)| name.into_owned())
+            .collect();
         let missing = parameters.iter().filter(|(name, _)| !known.contains(name));
         for (name, value) in missing {
             self.url.query_pairs_mut().append_pair(name, value);
@@ -113,7 +129,10 @@ impl HttpClient {
 
     /// Returns a URL relative to the configured one, as for a link in a document. The server is always the same.
     pub fn url_relative(&self, reference: &str) -> Option<Url> {
-        self.url.join(reference).ok().filter(|url| url.origin() == self.url.origin())
+        self.url
+            .join(reference)
+            .ok()
+            .filter(|url| url.origin() == self.url.origin())
     }
 
     /// Starts a POST to another URL of the same server.
@@ -137,8 +156,17 @@ impl HttpClient {
     /// nor credentials go to a server that is not configured. [`Response::url`] is the final URL. `Authorization` is not
     /// sent again if scheme or port change.
     pub async fn send(&self, request: RequestBuilder) -> Result<Response, RequestError> {
-        let response = self.options.authorize(request)?.send().await.map_err(|error| self.no_response(&error))?;
-        if response.status().is_success() { Ok(response) } else { Err(self.error_response(response).await) }
+        let response = self
+            .options
+            .authorize(request)?
+            .send()
+            .await
+            .map_err(|error| self.no_response(&error))?;
+        if response.status().is_success() {
+            Ok(response)
+        } else {
+            Err(self.error_response(response).await)
+        }
     }
 
     fn no_response(&self, error: &reqwest::Error) -> RequestError {
@@ -166,19 +194,32 @@ impl HttpClient {
         let retry_after = retry_after(response.headers(), SystemTime::now());
         let mut message = format!("{} returned {status}", self.proxies.route(response.url()));
         let detail = match redirect_target(&response) {
-            Some(url) => format!("redirect to {}; set the URL to the new address", origin(&url)),
+            Some(url) => format!(
+                "redirect to {}; set the URL to the new address",
+                origin(&url)
+            ),
             None => read_start(response).await,
         };
         if !detail.is_empty() {
             message = format!("{message}: {detail}");
         }
-        RequestError { status: Some(status), retryable, retry_after, may_have_arrived, is_tls_error: false, message }
+        RequestError {
+            status: Some(status),
+            retryable,
+            retry_after,
+            may_have_arrived,
+            is_tls_error: false,
+            message,
+        }
     }
 }
 
 impl fmt::Debug for HttpClient {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.debug_struct("HttpClient").field("target", &self.target()).finish_non_exhaustive()
+        formatter
+            .debug_struct("HttpClient")
+            .field("target", &self.target())
+            .finish_non_exhaustive()
     }
 }
 
@@ -186,7 +227,14 @@ impl From<OptionError> for RequestError {
     /// A file that was readable at the start is not any more.
     fn from(error: OptionError) -> Self {
         let message = error.to_string();
-        Self { status: None, retryable: true, retry_after: None, may_have_arrived: false, is_tls_error: false, message }
+        Self {
+            status: None,
+            retryable: true,
+            retry_after: None,
+            may_have_arrived: false,
+            is_tls_error: false,
+            message,
+        }
     }
 }
 
@@ -201,7 +249,11 @@ pub async fn read_text(mut response: Response) -> Result<String, RequestError> {
         message: format!("failed to read response: {message}"),
     };
     let mut body = Vec::new();
-    while let Some(chunk) = response.chunk().await.map_err(|error| failed(root_cause(&error).to_string()))? {
+    while let Some(chunk) = response
+        .chunk()
+        .await
+        .map_err(|error| failed(root_cause(&error).to_string()))?
+    {
         if body.len() + chunk.len() > BODY_BYTES_MAX {
             return Err(failed(format!("it is larger than {BODY_BYTES_MAX} bytes")));
         }
@@ -215,7 +267,8 @@ fn redirect() -> Policy {
         let is_same_request = matches!(attempt.status().as_u16(), 307 | 308);
         let is_same_host = attempt.previous().last().is_some_and(|from| {
             let next = attempt.url();
-            next.host_str() == from.host_str() && (next.scheme() == "https" || from.scheme() == "http")
+            next.host_str() == from.host_str()
+                && (next.scheme() == "https" || from.scheme() == "http")
         });
         if is_same_request && is_same_host && attempt.previous().len() <= REDIRECTS_MAX {
             attempt.follow()
@@ -226,7 +279,10 @@ fn redirect() -> Policy {
 }
 
 fn redirect_target(response: &Response) -> Option<Url> {
-    let location = response.headers().get(LOCATION).filter(|_| response.status().is_redirection())?;
+    let location = response
+        .headers()
+        .get(LOCATION)
+        .filter(|_| response.status().is_redirection())?;
     response.url().join(location.to_str().ok()?).ok()
 }
 
@@ -250,7 +306,10 @@ fn retry_after(headers: &HeaderMap, now: SystemTime) -> Option<Duration> {
     let text = headers.get(RETRY_AFTER)?.to_str().ok()?;
     let pause = match text.parse() {
         Ok(seconds) => Duration::from_secs(seconds),
-        Err(_) => httpdate::parse_http_date(text).ok()?.duration_since(now).unwrap_or_default(),
+        Err(_) => httpdate::parse_http_date(text)
+            .ok()?
+            .duration_since(now)
+            .unwrap_or_default(),
     };
     Some(pause.min(RETRY_AFTER_MAX))
 }
@@ -264,14 +323,23 @@ async fn read_start(mut response: Response) -> String {
         body.extend_from_slice(&chunk[..chunk.len().min(ERROR_BODY_BYTES_MAX - body.len())]);
     }
     let text = String::from_utf8_lossy(&body);
-    text.trim().chars().map(|c| if c.is_control() { ' ' } else { c }).take(ERROR_BODY_CHARS_MAX).collect()
+    text.trim()
+        .chars()
+        .map(|c| if c.is_control() { ' ' } else { c })
+        .take(ERROR_BODY_CHARS_MAX)
+        .collect()
 }
 
 /// The error below the layers of the client, none of which adds anything but the URL.
 fn root_cause<'a>(error: &'a (dyn Error + 'static)) -> &'a (dyn Error + 'static) {
     // `source` of an I/O error skips the error that it wraps.
-    let wrapped = error.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
-    match wrapped.map(|it| it as &(dyn Error + 'static)).or_else(|| error.source()) {
+    let wrapped = error
+        .downcast_ref::<io::Error>()
+        .and_then(io::Error::get_ref);
+    match wrapped
+        .map(|it| it as &(dyn Error + 'static))
+        .or_else(|| error.source())
+    {
         Some(cause) => root_cause(cause),
         None => error,
     }
@@ -284,13 +352,20 @@ mod tests {
     #[test]
     fn a_status_says_whether_the_same_request_may_succeed_later() {
         let statuses = [
-            ((true, false), &[401, 403, 404, 405, 407, 408, 425, 429, 503][..]),
+            (
+                (true, false),
+                &[401, 403, 404, 405, 407, 408, 425, 429, 503][..],
+            ),
             ((true, true), &[301, 302, 303, 307, 308, 500, 502, 504]),
             ((false, false), &[400, 410, 413, 415, 422]),
         ];
         for (expected, statuses) in statuses {
             for status in statuses {
-                assert_eq!(classify(StatusCode::from_u16(*status).unwrap()), expected, "{status}");
+                assert_eq!(
+                    classify(StatusCode::from_u16(*status).unwrap()),
+                    expected,
+                    "{status}"
+                );
             }
         }
     }

@@ -83,7 +83,10 @@ pub struct OptionError {
 
 impl OptionError {
     pub(crate) fn new(key: &'static str, reason: impl Into<String>) -> Self {
-        Self { key, reason: reason.into() }
+        Self {
+            key,
+            reason: reason.into(),
+        }
     }
 }
 
@@ -93,10 +96,22 @@ impl HttpOptions {
         Ok(match (&self.basic_auth, &self.bearer_token_file) {
             (None, None) => request,
             (None, Some(path)) => request.bearer_auth(read_value("bearer_token_file", path)?),
-            (Some(BasicAuth { username, password_file }), None) => {
-                request.basic_auth(username, Some(read_value("basic_auth.password_file", password_file)?))
+            (
+                Some(BasicAuth {
+                    username,
+                    password_file,
+                }),
+                None,
+            ) => request.basic_auth(
+                username,
+                Some(read_value("basic_auth.password_file", password_file)?),
+            ),
+            (Some(_), Some(_)) => {
+                return Err(OptionError::new(
+                    "bearer_token_file",
+                    "`basic_auth` is set too",
+                ));
             }
-            (Some(_), Some(_)) => return Err(OptionError::new("bearer_token_file", "`basic_auth` is set too")),
         })
     }
 
@@ -111,23 +126,41 @@ impl HttpOptions {
     }
 
     pub(crate) fn timeout(&self) -> Result<Duration, OptionError> {
-        let Some(text) = &self.timeout else { return Ok(TIMEOUT_DEFAULT) };
-        let timeout = humantime::parse_duration(text).ok().filter(|it| !it.is_zero() && *it <= TIMEOUT_MAX);
+        let Some(text) = &self.timeout else {
+            return Ok(TIMEOUT_DEFAULT);
+        };
+        let timeout = humantime::parse_duration(text)
+            .ok()
+            .filter(|it| !it.is_zero() && *it <= TIMEOUT_MAX);
         timeout.ok_or_else(|| {
             let most = humantime::format_duration(TIMEOUT_MAX);
-            OptionError::new("timeout", format!("expected a time such as 5s, at most {most}, found `{text}`"))
+            OptionError::new(
+                "timeout",
+                format!("expected a time such as 5s, at most {most}, found `{text}`"),
+            )
         })
     }
 
     pub(crate) fn headers(&self, own_headers: &[&str]) -> Result<HeaderMap, OptionError> {
         let mut headers = HeaderMap::new();
         for (name, value) in &self.headers {
-            if RESERVED_HEADERS.iter().chain(own_headers).any(|reserved| reserved.eq_ignore_ascii_case(name)) {
-                return Err(OptionError::new("headers", format!("`{name}` is set by tiercel itself")));
+            if RESERVED_HEADERS
+                .iter()
+                .chain(own_headers)
+                .any(|reserved| reserved.eq_ignore_ascii_case(name))
+            {
+                return Err(OptionError::new(
+                    "headers",
+                    format!("`{name}` is set by tiercel itself"),
+                ));
             }
-            let (Ok(parsed_name), Ok(mut parsed_value)) = (HeaderName::try_from(name), HeaderValue::try_from(value))
+            let (Ok(parsed_name), Ok(mut parsed_value)) =
+                (HeaderName::try_from(name), HeaderValue::try_from(value))
             else {
-                return Err(OptionError::new("headers", format!("`{name}` or its value is not a valid header")));
+                return Err(OptionError::new(
+                    "headers",
+                    format!("`{name}` or its value is not a valid header"),
+                ));
             };
             // It may be a token: the client must not log it.
             parsed_value.set_sensitive(true);
@@ -139,13 +172,22 @@ impl HttpOptions {
 
 /// The error does not quote the text, which may contain a secret.
 pub(crate) fn parse_url(key: &'static str, text: &str) -> Result<Url, OptionError> {
-    let url = text.parse::<Url>().ok().filter(|url| ["http", "https"].contains(&url.scheme()));
-    url.ok_or_else(|| OptionError::new(key, "expected http://host[:port]/path or https://host[:port]/path"))
+    let url = text
+        .parse::<Url>()
+        .ok()
+        .filter(|url| ["http", "https"].contains(&url.scheme()));
+    url.ok_or_else(|| {
+        OptionError::new(
+            key,
+            "expected http://host[:port]/path or https://host[:port]/path",
+        )
+    })
 }
 
 /// Reads a file with one password, key or token. The error does not contain it.
 pub fn read_secret(path: &Path) -> Result<String, String> {
-    let text = fs::read_to_string(path).map_err(|error| format!("failed to read {}: {error}", path.display()))?;
+    let text = fs::read_to_string(path)
+        .map_err(|error| format!("failed to read {}: {error}", path.display()))?;
     match text.trim() {
         "" => Err(format!("{} is empty", path.display())),
         value => Ok(value.to_owned()),

@@ -13,7 +13,11 @@ impl Proxies {
     /// Sets the proxy of a client: the given one, or that of the environment. Servers on the loopback interface and those
     /// with link-local addresses, such as the metadata services of clouds, are always requested directly. So are Services of
     /// Kubernetes, unless the proxy is given.
-    pub fn configure(builder: ClientBuilder, server: &Url, proxy_url: Option<Url>) -> (ClientBuilder, Self) {
+    pub fn configure(
+        builder: ClientBuilder,
+        server: &Url,
+        proxy_url: Option<Url>,
+    ) -> (ClientBuilder, Self) {
         match proxy_url {
             _ if is_local(server) => (builder.no_proxy(), Self(Matcher::builder().build())),
             None if is_service(server) || is_excluded(server, &no_proxy()) => {
@@ -22,20 +26,30 @@ impl Proxies {
             None => (builder, Self(Matcher::from_env())),
             Some(url) => {
                 let matcher = Matcher::builder().all(url.as_str()).build();
-                (builder.proxy(Proxy::all(url).expect("an HTTP URL has a host")), Self(matcher))
+                (
+                    builder.proxy(Proxy::all(url).expect("an HTTP URL has a host")),
+                    Self(matcher),
+                )
             }
         }
     }
 
     /// Whether a request goes through a proxy.
     pub fn intercept(&self, url: &Url) -> bool {
-        url.as_str().parse().is_ok_and(|url| self.0.intercept(&url).is_some())
+        url.as_str()
+            .parse()
+            .is_ok_and(|url| self.0.intercept(&url).is_some())
     }
 
     /// Names the server and the proxy of a request for error messages. Paths, queries and passwords are left out.
     pub fn route(&self, url: &Url) -> String {
         let origin = url.origin().ascii_serialization();
-        match url.as_str().parse().ok().and_then(|url| self.0.intercept(&url)) {
+        match url
+            .as_str()
+            .parse()
+            .ok()
+            .and_then(|url| self.0.intercept(&url))
+        {
             Some(proxy) => format!("{origin} through proxy {}", proxy.uri()),
             None => origin,
         }
@@ -44,7 +58,8 @@ impl Proxies {
 
 /// Whether nobody on the network can read or change requests to this URL: it uses TLS, or the server is on this host.
 pub fn is_confidential(url: &Url) -> bool {
-    let is_loopback = || host(url) == "localhost" || address(url).is_some_and(|address| address.is_loopback());
+    let is_loopback =
+        || host(url) == "localhost" || address(url).is_some_and(|address| address.is_loopback());
     url.scheme() == "https" || (url.scheme() == "http" && is_loopback())
 }
 
@@ -59,20 +74,33 @@ fn is_local(url: &Url) -> bool {
 }
 
 fn is_service(url: &Url) -> bool {
-    host(url).trim_end_matches(".cluster.local").ends_with(".svc")
+    host(url)
+        .trim_end_matches(".cluster.local")
+        .ends_with(".svc")
 }
 
 fn host(url: &Url) -> &str {
-    url.host_str().unwrap_or_default().trim_matches(['[', ']']).trim_end_matches('.')
+    url.host_str()
+        .unwrap_or_default()
+        .trim_matches(['[', ']'])
+        .trim_end_matches('.')
 }
 
 fn address(url: &Url) -> Option<IpAddr> {
-    host(url).parse::<IpAddr>().ok().map(|address| address.to_canonical())
+    host(url)
+        .parse::<IpAddr>()
+        .ok()
+        .map(|address| address.to_canonical())
 }
 
 fn no_proxy() -> String {
-    let variables = ["NO_PROXY", "no_proxy"].into_iter().filter_map(|name| std::env::var(name).ok());
-    variables.into_iter().find(|value| !value.is_empty()).unwrap_or_default()
+    let variables = ["NO_PROXY", "no_proxy"]
+        .into_iter()
+        .filter_map(|name| std::env::var(name).ok());
+    variables
+        .into_iter()
+        .find(|value| !value.is_empty())
+        .unwrap_or_default()
 }
 
 /// Whether `NO_PROXY` contains the server. The client does not know two forms that programs in Go accept: `*.domain` and
@@ -80,15 +108,26 @@ fn no_proxy() -> String {
 fn is_excluded(server: &Url, no_proxy: &str) -> bool {
     let hosts = no_proxy.split(',').map(str::trim).filter_map(|entry| {
         let (host, port) = match entry.rsplit_once(':') {
-            Some((host, port)) if !host.contains(':') || host.ends_with(']') => (host, port.parse().ok()),
+            Some((host, port)) if !host.contains(':') || host.ends_with(']') => {
+                (host, port.parse().ok())
+            }
             Some(_) | None => (entry, None),
         };
         let host = host.trim_matches(['[', ']']);
-        let host = host.strip_prefix('*').filter(|domain| !domain.is_empty()).unwrap_or(host);
+        let host = host
+            .strip_prefix('*')
+            .filter(|domain| !domain.is_empty())
+            .unwrap_or(host);
         (port.is_none() || port == server.port_or_known_default()).then_some(host)
     });
-    let matcher = Matcher::builder().all("http://proxy").no(hosts.collect::<Vec<_>>().join(",")).build();
-    server.as_str().parse().is_ok_and(|url| matcher.intercept(&url).is_none())
+    let matcher = Matcher::builder()
+        .all("http://proxy")
+        .no(hosts.collect::<Vec<_>>().join(","))
+        .build();
+    server
+        .as_str()
+        .parse()
+        .is_ok_and(|url| matcher.intercept(&url).is_none())
 }
 
 #[cfg(test)]
@@ -147,8 +186,16 @@ mod tests {
     fn no_proxy_has_the_forms_of_curl_and_go() {
         #[track_caller]
         fn check(no_proxy: &str, excluded: &[&str], others: &[&str]) {
-            for (url, expected) in excluded.iter().map(|url| (url, true)).chain(others.iter().map(|url| (url, false))) {
-                assert_eq!(is_excluded(&url.parse().unwrap(), no_proxy), expected, "{url}");
+            for (url, expected) in excluded
+                .iter()
+                .map(|url| (url, true))
+                .chain(others.iter().map(|url| (url, false)))
+            {
+                assert_eq!(
+                    is_excluded(&url.parse().unwrap(), no_proxy),
+                    expected,
+                    "{url}"
+                );
             }
         }
         let (chat, pager) = ("https://chat.corp/hook", "http://pager.corp:8080/hook");
@@ -159,7 +206,11 @@ mod tests {
         check("*.corp", &[chat, pager], &["https://notcorp/"]);
         check("pager.corp:8080", &[pager], &[chat, "http://pager.corp/"]);
         check("chat.corp:443,pager.corp:80", &[chat], &[pager]);
-        check("10.0.0.0/8,192.0.2.1:81", &["http://10.9.8.7/", "http://192.0.2.1:81/"], &["http://192.0.2.1/"]);
+        check(
+            "10.0.0.0/8,192.0.2.1:81",
+            &["http://10.9.8.7/", "http://192.0.2.1:81/"],
+            &["http://192.0.2.1/"],
+        );
         check(
             "2001:db8::1,[2001:db8::2]:81",
             &["http://[2001:db8::1]/", "http://[2001:db8::2]:81/"],

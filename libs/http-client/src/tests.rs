@@ -13,7 +13,9 @@ use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::version::{TLS12, TLS13};
-use rustls::{RootCertStore, ServerConfig, ServerConnection, StreamOwned, SupportedProtocolVersion};
+use rustls::{
+    RootCertStore, ServerConfig, ServerConnection, StreamOwned, SupportedProtocolVersion,
+};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 
@@ -61,7 +63,11 @@ fn serve_with(
 const OK: &str = "200 OK\r\nconnection: close\r\ncontent-length: 0\r\n\r\n";
 
 fn options(url: String) -> HttpOptions {
-    HttpOptions { url: Some(url), timeout: Some("2s".to_owned()), ..HttpOptions::default() }
+    HttpOptions {
+        url: Some(url),
+        timeout: Some("2s".to_owned()),
+        ..HttpOptions::default()
+    }
 }
 
 async fn post(options: &HttpOptions) -> Result<Response, RequestError> {
@@ -73,8 +79,15 @@ async fn post(options: &HttpOptions) -> Result<Response, RequestError> {
 async fn an_error_response_is_explained_without_secrets() {
     let busy = "429 Too Many Requests\r\nretry-after: 7\r\nconnection: close\r\n\r\nslow\ndown\n";
     let (port, _requests) = serve(&[busy]);
-    let error = post(&options(format!("http://user:hidden@127.0.0.1:{port}/hidden?token=hidden"))).await.unwrap_err();
-    assert_eq!(error.to_string(), format!("http://127.0.0.1:{port} returned 429 Too Many Requests: slow down"));
+    let error = post(&options(format!(
+        "http://user:hidden@127.0.0.1:{port}/hidden?token=hidden"
+    )))
+    .await
+    .unwrap_err();
+    assert_eq!(
+        error.to_string(),
+        format!("http://127.0.0.1:{port} returned 429 Too Many Requests: slow down")
+    );
     assert_eq!((error.retryable, error.may_have_arrived), (true, false));
     assert_eq!(error.retry_after.unwrap().as_secs(), 7);
 }
@@ -83,11 +96,16 @@ async fn an_error_response_is_explained_without_secrets() {
 async fn a_redirect_on_the_same_host_keeps_the_request() {
     let moved = "308 Permanent Redirect\r\nlocation: /new\r\nconnection: close\r\ncontent-length: 0\r\n\r\n";
     let (port, requests) = serve(&[moved, OK]);
-    let response = post(&options(format!("http://127.0.0.1:{port}/old"))).await.unwrap();
+    let response = post(&options(format!("http://127.0.0.1:{port}/old")))
+        .await
+        .unwrap();
     assert_eq!(response.url().path(), "/new");
     assert!(requests.recv().unwrap().starts_with("POST /old "));
     let request = requests.recv().unwrap();
-    assert!(request.starts_with("POST /new ") && request.ends_with("\r\n\r\nalert"), "{request}");
+    assert!(
+        request.starts_with("POST /new ") && request.ends_with("\r\n\r\nalert"),
+        "{request}"
+    );
 }
 
 #[tokio::test]
@@ -97,12 +115,16 @@ async fn other_redirects_are_errors_that_name_the_new_address() {
         ("303 See Other", "http://127.0.0.1:9/hidden"),
         ("307 Temporary Redirect", "http://localhost:9/hidden"),
     ] {
-        let response = format!("{status}\r\nlocation: {location}\r\nconnection: close\r\n\r\nSee there");
+        let response =
+            format!("{status}\r\nlocation: {location}\r\nconnection: close\r\n\r\nSee there");
         let (port, _requests) = serve(&[&response]);
-        let error = post(&options(format!("http://127.0.0.1:{port}/"))).await.unwrap_err();
+        let error = post(&options(format!("http://127.0.0.1:{port}/")))
+            .await
+            .unwrap_err();
         let new = location.strip_suffix("/hidden").unwrap();
-        let expected =
-            format!("http://127.0.0.1:{port} returned {status}: redirect to {new}; set the URL to the new address");
+        let expected = format!(
+            "http://127.0.0.1:{port} returned {status}: redirect to {new}; set the URL to the new address"
+        );
         assert_eq!(error.to_string(), expected);
         assert!(error.retryable && error.may_have_arrived);
     }
@@ -113,15 +135,26 @@ async fn only_a_server_that_was_reached_may_have_received_the_request() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
     for (scheme, expected) in [("http", true), ("https", false)] {
-        let silent = HttpOptions { timeout: Some("300ms".to_owned()), ..options(format!("{scheme}://{address}/")) };
+        let silent = HttpOptions {
+            timeout: Some("300ms".to_owned()),
+            ..options(format!("{scheme}://{address}/"))
+        };
         let error = post(&silent).await.unwrap_err();
-        assert_eq!((error.retryable, error.may_have_arrived), (true, expected), "{error}");
+        assert_eq!(
+            (error.retryable, error.may_have_arrived),
+            (true, expected),
+            "{error}"
+        );
         assert!(error.to_string().ends_with("timed out"), "{error}");
     }
     drop(listener);
-    let error = post(&options(format!("http://{address}/hidden"))).await.unwrap_err();
+    let error = post(&options(format!("http://{address}/hidden")))
+        .await
+        .unwrap_err();
     assert!(error.retryable && !error.may_have_arrived);
-    assert!(error.to_string().starts_with(&format!("failed to send request to http://{address}: Connection refused")));
+    assert!(error.to_string().starts_with(&format!(
+        "failed to send request to http://{address}: Connection refused"
+    )));
 }
 
 #[tokio::test]
@@ -135,47 +168,101 @@ async fn credentials_are_read_for_each_request() {
     options.bearer_token_file = Some(secret.clone());
     let client = options.client(&[]).unwrap();
     client.send(client.post().body("alert")).await.unwrap();
-    assert!(requests.recv().unwrap().contains("\r\nauthorization: Bearer first\r\n"));
+    assert!(
+        requests
+            .recv()
+            .unwrap()
+            .contains("\r\nauthorization: Bearer first\r\n")
+    );
     fs::write(&secret, "second\n").unwrap();
     client.send(client.post().body("alert")).await.unwrap();
-    assert!(requests.recv().unwrap().contains("\r\nauthorization: Bearer second\r\n"));
+    assert!(
+        requests
+            .recv()
+            .unwrap()
+            .contains("\r\nauthorization: Bearer second\r\n")
+    );
 
     options.bearer_token_file = None;
-    options.basic_auth = Some(BasicAuth { username: "user".to_owned(), password_file: secret });
+    options.basic_auth = Some(BasicAuth {
+        username: "user".to_owned(),
+        password_file: secret,
+    });
     post(&options).await.unwrap();
-    assert!(requests.recv().unwrap().contains("\r\nauthorization: Basic dXNlcjpzZWNvbmQ=\r\n"));
+    assert!(
+        requests
+            .recv()
+            .unwrap()
+            .contains("\r\nauthorization: Basic dXNlcjpzZWNvbmQ=\r\n")
+    );
 }
 
 #[tokio::test]
 async fn errors_name_the_proxy_without_its_password() {
     let (port, requests) = serve(&["502 Bad Gateway\r\nconnection: close\r\n\r\n"]);
     let proxy_url = Some(format!("http://user:hidden@127.0.0.1:{port}"));
-    let error = post(&HttpOptions { proxy_url, ..options("http://receiver.example/hook".to_owned()) }).await;
-    let expected = format!("http://receiver.example through proxy http://127.0.0.1:{port}/ returned 502 Bad Gateway");
+    let error = post(&HttpOptions {
+        proxy_url,
+        ..options("http://receiver.example/hook".to_owned())
+    })
+    .await;
+    let expected = format!(
+        "http://receiver.example through proxy http://127.0.0.1:{port}/ returned 502 Bad Gateway"
+    );
     assert_eq!(error.unwrap_err().to_string(), expected);
-    assert!(requests.recv().unwrap().starts_with("POST http://receiver.example/hook HTTP/1.1\r\n"));
+    assert!(
+        requests
+            .recv()
+            .unwrap()
+            .starts_with("POST http://receiver.example/hook HTTP/1.1\r\n")
+    );
 }
 
 #[tokio::test]
 async fn loopback_is_requested_directly() {
     if std::env::var_os("HTTP_PROXY").is_none() {
         let mut itself = Command::new(std::env::current_exe().unwrap());
-        itself.args(["--exact", "tests::loopback_is_requested_directly"]).env("HTTP_PROXY", "http://127.0.0.1:9");
+        itself
+            .args(["--exact", "tests::loopback_is_requested_directly"])
+            .env("HTTP_PROXY", "http://127.0.0.1:9");
         assert!(itself.status().unwrap().success());
         return;
     }
     let (port, _requests) = serve(&[OK, OK]);
-    post(&options(format!("http://127.0.0.1:{port}/"))).await.unwrap();
+    post(&options(format!("http://127.0.0.1:{port}/")))
+        .await
+        .unwrap();
     let proxy_url = Some("http://127.0.0.1:9".to_owned());
-    post(&HttpOptions { proxy_url, ..options(format!("http://localhost:{port}/")) }).await.unwrap();
-    let error = post(&options("http://receiver.example/".to_owned())).await.unwrap_err().to_string();
-    assert!(error.contains("http://receiver.example through proxy http://127.0.0.1:9/: Connection refused"), "{error}");
+    post(&HttpOptions {
+        proxy_url,
+        ..options(format!("http://localhost:{port}/"))
+    })
+    .await
+    .unwrap();
+    let error = post(&options("http://receiver.example/".to_owned()))
+        .await
+        .unwrap_err()
+        .to_string();
+    assert!(
+        error.contains(
+            "http://receiver.example through proxy http://127.0.0.1:9/: Connection refused"
+        ),
+        "{error}"
+    );
 }
 
 /// Runs `openssl` in the directory.
 fn openssl(directory: &Path, arguments: &str) {
-    let output = Command::new("openssl").args(arguments.split(' ')).current_dir(directory).output().unwrap();
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let output = Command::new("openssl")
+        .args(arguments.split(' '))
+        .current_dir(directory)
+        .output()
+        .unwrap();
+    assert!(
+        output.status.success(),
+        "{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
 }
 
 /// Serves over TLS, with the certificate and the key in `server.crt` and `server.key`.
@@ -187,7 +274,10 @@ fn serve_tls(
 ) -> (u16, Receiver<String>) {
     let certificate = CertificateDer::from_pem_file(directory.join("server.crt")).unwrap();
     let key = PrivateKeyDer::from_pem_file(directory.join("server.key")).unwrap();
-    let key = CertifiedKey::new(vec![certificate], ring::sign::any_supported_type(&key).unwrap());
+    let key = CertifiedKey::new(
+        vec![certificate],
+        ring::sign::any_supported_type(&key).unwrap(),
+    );
     let config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
         .with_protocol_versions(&[version])
         .unwrap()
@@ -215,26 +305,50 @@ async fn a_server_certificate_in_ca_file_is_accepted() {
     let directory = tempfile::tempdir().unwrap();
     let directory = directory.path();
     let request = "-newkey rsa:2048 -nodes -subj /CN=localhost -keyout server.key";
-    let self_signed = format!("req -x509 {request} -addext subjectAltName=DNS:localhost -out server.crt");
+    let self_signed =
+        format!("req -x509 {request} -addext subjectAltName=DNS:localhost -out server.crt");
     // Version 1 before OpenSSL 3.2, and without alternative names.
     let without_extensions = format!("req {request} -out server.csr");
     openssl(directory, &self_signed);
     fs::rename(directory.join("server.crt"), directory.join("other.crt")).unwrap();
-    for commands in
-        [vec![&*self_signed], vec![&without_extensions, "x509 -req -in server.csr -signkey server.key -out server.crt"]]
-    {
-        commands.iter().for_each(|command| openssl(directory, command));
+    for commands in [
+        vec![&*self_signed],
+        vec![
+            &without_extensions,
+            "x509 -req -in server.csr -signkey server.key -out server.crt",
+        ],
+    ] {
+        commands
+            .iter()
+            .for_each(|command| openssl(directory, command));
         for version in [&TLS12, &TLS13] {
-            let (port, _requests) = serve_tls(directory, version, WebPkiClientVerifier::no_client_auth(), &[OK; 3]);
+            let (port, _requests) = serve_tls(
+                directory,
+                version,
+                WebPkiClientVerifier::no_client_auth(),
+                &[OK; 3],
+            );
             let ca_file = Some(directory.join("server.crt"));
-            let options = HttpOptions { ca_file, ..options(format!("https://localhost:{port}/")) };
+            let options = HttpOptions {
+                ca_file,
+                ..options(format!("https://localhost:{port}/"))
+            };
             post(&options).await.unwrap();
 
-            let other_name = HttpOptions { url: Some(format!("https://127.0.0.1:{port}/")), ..options.clone() };
+            let other_name = HttpOptions {
+                url: Some(format!("https://127.0.0.1:{port}/")),
+                ..options.clone()
+            };
             let error = post(&other_name).await.unwrap_err().to_string();
-            assert!(error.contains("not valid for name 127.0.0.1: it contains "), "{error}");
+            assert!(
+                error.contains("not valid for name 127.0.0.1: it contains "),
+                "{error}"
+            );
 
-            let other_file = HttpOptions { ca_file: Some(directory.join("other.crt")), ..options };
+            let other_file = HttpOptions {
+                ca_file: Some(directory.join("other.crt")),
+                ..options
+            };
             let error = post(&other_file).await.unwrap_err().to_string();
             assert!(error.contains("the certificate itself"), "{error}");
         }
@@ -245,13 +359,21 @@ async fn a_server_certificate_in_ca_file_is_accepted() {
 async fn a_copy_of_a_listed_certificate_is_useless_without_its_key() {
     let directory = tempfile::tempdir().unwrap();
     let path = |name: &str| directory.path().join(name);
-    let [listed, other] = [(); 2].map(|()| rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap());
+    let [listed, other] =
+        [(); 2].map(|()| rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap());
     fs::write(path("server.crt"), listed.cert.pem()).unwrap();
     fs::write(path("server.key"), other.signing_key.serialize_pem()).unwrap();
     for version in [&TLS12, &TLS13] {
-        let (port, _requests) = serve_tls(directory.path(), version, WebPkiClientVerifier::no_client_auth(), &[OK]);
-        let options =
-            HttpOptions { ca_file: Some(path("server.crt")), ..options(format!("https://localhost:{port}/")) };
+        let (port, _requests) = serve_tls(
+            directory.path(),
+            version,
+            WebPkiClientVerifier::no_client_auth(),
+            &[OK],
+        );
+        let options = HttpOptions {
+            ca_file: Some(path("server.crt")),
+            ..options(format!("https://localhost:{port}/"))
+        };
         let error = post(&options).await.unwrap_err().to_string();
         // `HandshakeError` describes every bad signature in this way.
         assert!(error.contains("unknown CA"), "{error}");
@@ -272,7 +394,9 @@ async fn a_renewed_client_certificate_is_used() {
     let mut accepted = RootCertStore::empty();
     accepted.add(create("renewed.crt", "renewed.key")).unwrap();
     let provider = Arc::new(ring::default_provider());
-    let clients = WebPkiClientVerifier::builder_with_provider(accepted.into(), provider).build().unwrap();
+    let clients = WebPkiClientVerifier::builder_with_provider(accepted.into(), provider)
+        .build()
+        .unwrap();
     let (port, _requests) = serve_tls(directory.path(), &TLS13, clients, &[OK, OK]);
 
     create("client.crt", "client.key");
@@ -284,7 +408,12 @@ async fn a_renewed_client_certificate_is_used() {
     };
     let client = client.client(&[]).unwrap();
     let error = client.send(client.post().body("alert")).await.unwrap_err();
-    assert!(error.to_string().contains("peer rejected our certificate or protocol"), "{error}");
+    assert!(
+        error
+            .to_string()
+            .contains("peer rejected our certificate or protocol"),
+        "{error}"
+    );
     assert_eq!((error.retryable, error.may_have_arrived), (true, false));
 
     fs::rename(path("renewed.crt"), path("client.crt")).unwrap();
@@ -301,23 +430,59 @@ fn an_unusable_option_is_named() {
         assert!(error.starts_with(expected), "{error}");
     }
     check("{}", "url: `url` or `url_file` is required");
-    check(r#"{"url": "http://a", "url_file": "b"}"#, "url_file: `url` is set too");
-    check(r#"{"url_file": "/nowhere"}"#, "url_file: failed to read /nowhere: No such file");
-    check(r#"{"url": "receiver.example/hidden"}"#, "url: expected http://host[:port]/path or https://");
+    check(
+        r#"{"url": "http://a", "url_file": "b"}"#,
+        "url_file: `url` is set too",
+    );
+    check(
+        r#"{"url_file": "/nowhere"}"#,
+        "url_file: failed to read /nowhere: No such file",
+    );
+    check(
+        r#"{"url": "receiver.example/hidden"}"#,
+        "url: expected http://host[:port]/path or https://",
+    );
     check(r#"{"url": "ftp://receiver.example"}"#, "url: expected http");
-    check(r#"{"url": "http://a", "timeout": "soon"}"#, "timeout: expected a time such as 5s, at most 1m, found `soon`");
-    check(r#"{"url": "http://a", "timeout": "2h"}"#, "timeout: expected");
-    check(r#"{"url": "http://a", "ca_file": "/nowhere"}"#, "ca_file: failed to read certificate /nowhere");
+    check(
+        r#"{"url": "http://a", "timeout": "soon"}"#,
+        "timeout: expected a time such as 5s, at most 1m, found `soon`",
+    );
+    check(
+        r#"{"url": "http://a", "timeout": "2h"}"#,
+        "timeout: expected",
+    );
+    check(
+        r#"{"url": "http://a", "ca_file": "/nowhere"}"#,
+        "ca_file: failed to read certificate /nowhere",
+    );
     check(
         r#"{"url": "http://a", "ca_file": "/dev/null"}"#,
         "ca_file: failed to load certificate /dev/null: file is empty",
     );
-    check(r#"{"url": "http://a", "cert_file": "/dev/null"}"#, "key_file: required with `cert_file`");
-    check(r#"{"url": "http://a", "proxy_url": "a:b@c"}"#, "proxy_url: expected http");
-    check(r#"{"url": "http://a", "headers": {"x-attempt": "1"}}"#, "headers: `x-attempt` is set by tiercel itself");
-    check(r#"{"url": "http://a", "headers": {"Host": "b"}}"#, "headers: `Host` is set by tiercel itself");
-    check(r#"{"url": "http://a", "headers": {"X-Two": "a\nb"}}"#, "headers: `X-Two` or its value is not a valid");
-    check(r#"{"url": "http://a", "bearer_token_file": "/dev/null"}"#, "bearer_token_file: /dev/null is empty");
+    check(
+        r#"{"url": "http://a", "cert_file": "/dev/null"}"#,
+        "key_file: required with `cert_file`",
+    );
+    check(
+        r#"{"url": "http://a", "proxy_url": "a:b@c"}"#,
+        "proxy_url: expected http",
+    );
+    check(
+        r#"{"url": "http://a", "headers": {"x-attempt": "1"}}"#,
+        "headers: `x-attempt` is set by tiercel itself",
+    );
+    check(
+        r#"{"url": "http://a", "headers": {"Host": "b"}}"#,
+        "headers: `Host` is set by tiercel itself",
+    );
+    check(
+        r#"{"url": "http://a", "headers": {"X-Two": "a\nb"}}"#,
+        "headers: `X-Two` or its value is not a valid",
+    );
+    check(
+        r#"{"url": "http://a", "bearer_token_file": "/dev/null"}"#,
+        "bearer_token_file: /dev/null is empty",
+    );
 }
 
 #[test]
@@ -331,10 +496,18 @@ fn options_are_part_of_a_larger_section() {
     }
     let parse = serde_json::from_str::<Receiver>;
     let receiver = parse(r##"{"url": "http://a", "channel": "#alerts"}"##).unwrap();
-    assert_eq!((receiver.http.url.as_deref(), &*receiver.channel), (Some("http://a"), "#alerts"));
-    let error = parse(r##"{"ulr": "http://a", "channel": "#alerts"}"##).unwrap_err().to_string();
+    assert_eq!(
+        (receiver.http.url.as_deref(), &*receiver.channel),
+        (Some("http://a"), "#alerts")
+    );
+    let error = parse(r##"{"ulr": "http://a", "channel": "#alerts"}"##)
+        .unwrap_err()
+        .to_string();
     assert!(error.contains("unknown field `ulr`"), "{error}");
     let schema = schemars::schema_for!(Receiver);
     let properties = schema.get("properties").unwrap().as_object().unwrap();
-    assert!(properties.contains_key("channel") && properties.contains_key("ca_file"), "{schema:?}");
+    assert!(
+        properties.contains_key("channel") && properties.contains_key("ca_file"),
+        "{schema:?}"
+    );
 }

@@ -5,12 +5,14 @@ use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{ResolvesClientCert, WebPkiServerVerifier, verify_server_name};
-use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms, ring, verify_tls13_signature_with_raw_key};
+use rustls::crypto::{
+    CryptoProvider, WebPkiSupportedAlgorithms, ring, verify_tls13_signature_with_raw_key,
+};
 use rustls::server::ParsedCertificate;
 use rustls::sign::CertifiedKey;
 use rustls::{
-    AlertDescription, CertificateError, ClientConfig, DigitallySignedStruct, Error as TlsError, RootCertStore,
-    SignatureScheme,
+    AlertDescription, CertificateError, ClientConfig, DigitallySignedStruct, Error as TlsError,
+    RootCertStore, SignatureScheme,
 };
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 use tiercel_tls::{HandshakeError, TlsFileError, check_validity, read_certificates, read_key_pair};
@@ -21,8 +23,20 @@ use crate::options::{HttpOptions, OptionError, TlsOptions};
 impl TlsOptions {
     /// Reads the files and returns the configuration of connections.
     pub fn client_config(&self) -> Result<ClientConfig, OptionError> {
-        let Self { ca_file, cert_file, key_file } = self.clone();
-        config(&HttpOptions { ca_file, cert_file, key_file, ..HttpOptions::default() }, true)
+        let Self {
+            ca_file,
+            cert_file,
+            key_file,
+        } = self.clone();
+        config(
+            &HttpOptions {
+                ca_file,
+                cert_file,
+                key_file,
+                ..HttpOptions::default()
+            },
+            true,
+        )
     }
 }
 
@@ -32,11 +46,14 @@ pub(crate) fn config(options: &HttpOptions, is_needed: bool) -> Result<ClientCon
         .with_safe_default_protocol_versions()
         .expect("the ring provider has cipher suites for TLS 1.2 and 1.3");
     let trusted = match &options.ca_file {
-        Some(path) => read_certificates(path).map_err(|error| OptionError::new("ca_file", error.to_string()))?,
+        Some(path) => read_certificates(path)
+            .map_err(|error| OptionError::new("ca_file", error.to_string()))?,
         None => rustls_native_certs::load_native_certs().certs,
     };
     let builder = match Trust::new(trusted, &provider) {
-        Ok(trust) => builder.dangerous().with_custom_certificate_verifier(Arc::new(trust)),
+        Ok(trust) => builder
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(trust)),
         // Minimal images have no CA certificates, and plain HTTP needs none.
         Err(_) if !is_needed => builder.with_root_certificates(RootCertStore::empty()),
         Err(error) => return Err(error),
@@ -46,7 +63,10 @@ pub(crate) fn config(options: &HttpOptions, is_needed: bool) -> Result<ClientCon
         (Some(cert_file), Some(key_file)) => {
             let cert_file = cert_file.clone();
             let key_file = key_file.clone();
-            let certificate = ClientCertificate { cert_file, key_file };
+            let certificate = ClientCertificate {
+                cert_file,
+                key_file,
+            };
             // An expired certificate of one receiver must not prevent the start.
             match check_validity(&certificate.cert_file, &certificate.key_file) {
                 Ok(()) => {}
@@ -64,7 +84,10 @@ pub(crate) fn config(options: &HttpOptions, is_needed: bool) -> Result<ClientCon
 pub fn describe(error: &HandshakeError) -> String {
     let solution = if matches!(error, HandshakeError::UnknownAuthority) {
         "; add it, or the certificate itself, to ca_file"
-    } else if matches!(error, HandshakeError::ByPeer(AlertDescription::HandshakeFailure)) {
+    } else if matches!(
+        error,
+        HandshakeError::ByPeer(AlertDescription::HandshakeFailure)
+    ) {
         // Servers send this alert for several reasons.
         "; it may require a client certificate (cert_file), or its key type is not supported"
     } else if matches!(error, HandshakeError::ByPeer(_)) {
@@ -84,7 +107,9 @@ struct ClientCertificate {
 
 impl ResolvesClientCert for ClientCertificate {
     fn resolve(&self, _: &[&[u8]], _: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
-        read_key_pair(&self.cert_file, &self.key_file).ok().map(Arc::new)
+        read_key_pair(&self.cert_file, &self.key_file)
+            .ok()
+            .map(Arc::new)
     }
 
     fn has_certs(&self) -> bool {
@@ -92,7 +117,8 @@ impl ResolvesClientCert for ClientCertificate {
     }
 }
 
-const NOT_LISTED: &str = "certificate is self-signed or has X.509 version 1; add the certificate itself to ca_file";
+const NOT_LISTED: &str =
+    "certificate is self-signed or has X.509 version 1; add the certificate itself to ca_file";
 
 /// Accepts what curl accepts: certificates that a trusted CA has signed, and trusted certificates themselves. The latter
 /// are often self-signed, which webpki rejects: as CA certificates, or because of version 1.
@@ -104,20 +130,35 @@ struct Trust {
 }
 
 impl Trust {
-    fn new(trusted: Vec<CertificateDer<'static>>, provider: &Arc<CryptoProvider>) -> Result<Self, OptionError> {
+    fn new(
+        trusted: Vec<CertificateDer<'static>>,
+        provider: &Arc<CryptoProvider>,
+    ) -> Result<Self, OptionError> {
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(trusted.iter().cloned());
-        let authorities = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), Arc::clone(provider)).build();
+        let authorities =
+            WebPkiServerVerifier::builder_with_provider(Arc::new(roots), Arc::clone(provider))
+                .build();
         let authorities = authorities.map_err(|_| {
-            OptionError::new("ca_file", "no CA certificates found; install those of the system, or set `ca_file`")
+            OptionError::new(
+                "ca_file",
+                "no CA certificates found; install those of the system, or set `ca_file`",
+            )
         })?;
-        Ok(Self { trusted, authorities, algorithms: provider.signature_verification_algorithms })
+        Ok(Self {
+            trusted,
+            authorities,
+            algorithms: provider.signature_verification_algorithms,
+        })
     }
 
     /// The certificate, if it is one of the trusted ones.
     fn listed<'a>(&self, certificate: &'a CertificateDer<'_>) -> Option<X509Certificate<'a>> {
         let is_listed = self.trusted.iter().any(|trusted| trusted == certificate);
-        X509Certificate::from_der(certificate).ok().filter(|_| is_listed).map(|(_, parsed)| parsed)
+        X509Certificate::from_der(certificate)
+            .ok()
+            .filter(|_| is_listed)
+            .map(|(_, parsed)| parsed)
     }
 }
 
@@ -134,11 +175,21 @@ impl ServerCertVerifier for Trust {
             verify_listed(end_entity, &certificate, server_name, now)?;
             return Ok(ServerCertVerified::assertion());
         }
-        let verified = self.authorities.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now);
+        let verified = self.authorities.verify_server_cert(
+            end_entity,
+            intermediates,
+            server_name,
+            ocsp_response,
+            now,
+        );
         verified.map_err(|error| {
             // How webpki rejects self-signed certificates and those of version 1 says nothing to an operator.
             let is_unclear = matches!(HandshakeError::of_tls(&error), HandshakeError::Other(_));
-            if is_unclear { HandshakeError::Other(NOT_LISTED.to_owned()).into_tls_error() } else { error }
+            if is_unclear {
+                HandshakeError::Other(NOT_LISTED.to_owned()).into_tls_error()
+            } else {
+                error
+            }
         })
     }
 
@@ -149,15 +200,27 @@ impl ServerCertVerifier for Trust {
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, TlsError> {
         let Some(listed) = self.listed(certificate) else {
-            return self.authorities.verify_tls12_signature(message, certificate, signature);
+            return self
+                .authorities
+                .verify_tls12_signature(message, certificate, signature);
         };
         // For TLS 1.2, rustls has no function that verifies with the key alone.
         let key = &listed.public_key().subject_public_key.data;
-        let algorithms = self.algorithms.mapping.iter().filter(|(scheme, _)| *scheme == signature.scheme);
+        let algorithms = self
+            .algorithms
+            .mapping
+            .iter()
+            .filter(|(scheme, _)| *scheme == signature.scheme);
         let is_valid = algorithms
             .flat_map(|(_, algorithms)| *algorithms)
-            .any(|algorithm| algorithm.verify_signature(key, message, signature.signature()).is_ok());
-        is_valid.then(HandshakeSignatureValid::assertion).ok_or(CertificateError::BadSignature.into())
+            .any(|algorithm| {
+                algorithm
+                    .verify_signature(key, message, signature.signature())
+                    .is_ok()
+            });
+        is_valid
+            .then(HandshakeSignatureValid::assertion)
+            .ok_or(CertificateError::BadSignature.into())
     }
 
     fn verify_tls13_signature(
@@ -167,10 +230,17 @@ impl ServerCertVerifier for Trust {
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, TlsError> {
         let Some(listed) = self.listed(certificate) else {
-            return self.authorities.verify_tls13_signature(message, certificate, signature);
+            return self
+                .authorities
+                .verify_tls13_signature(message, certificate, signature);
         };
         // With the key alone, because webpki cannot parse certificates of version 1.
-        verify_tls13_signature_with_raw_key(message, &listed.public_key().raw.into(), signature, &self.algorithms)
+        verify_tls13_signature_with_raw_key(
+            message,
+            &listed.public_key().raw.into(),
+            signature,
+            &self.algorithms,
+        )
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
@@ -195,12 +265,22 @@ fn verify_listed(
     if !matches!(certificate.subject_alternative_name(), Ok(None)) {
         return verify_server_name(&ParsedCertificate::try_from(der)?, server_name);
     }
-    let names = certificate.subject().iter_common_name().filter_map(|name| name.as_str().ok());
+    let names = certificate
+        .subject()
+        .iter_common_name()
+        .filter_map(|name| name.as_str().ok());
     let presented: Vec<String> = names.map(str::to_owned).collect();
-    if presented.iter().any(|name| name.eq_ignore_ascii_case(&server_name.to_str())) {
+    if presented
+        .iter()
+        .any(|name| name.eq_ignore_ascii_case(&server_name.to_str()))
+    {
         return Ok(());
     }
-    Err(CertificateError::NotValidForNameContext { expected: server_name.to_owned(), presented }.into())
+    Err(CertificateError::NotValidForNameContext {
+        expected: server_name.to_owned(),
+        presented,
+    }
+    .into())
 }
 
 #[cfg(test)]
@@ -214,11 +294,24 @@ mod tests {
         let trust = Trust::new(vec![der.clone()], &Arc::new(ring::default_provider())).unwrap();
         let verify = |name: &'static str, day: u64| {
             let now = UnixTime::since_unix_epoch(std::time::Duration::from_secs(day * 86_400));
-            trust.verify_server_cert(&der, &[], &name.try_into().unwrap(), &[], now).map(drop)
+            trust
+                .verify_server_cert(&der, &[], &name.try_into().unwrap(), &[], now)
+                .map(drop)
         };
         assert_eq!(verify("receiver.example", 20_000), Ok(()));
-        assert_eq!(verify("receiver.example", 0), Err(CertificateError::NotValidYet.into()));
-        assert_eq!(verify("receiver.example", 1_000_000), Err(CertificateError::Expired.into()));
-        assert!(verify("other.example", 20_000).unwrap_err().to_string().contains("not valid for name"));
+        assert_eq!(
+            verify("receiver.example", 0),
+            Err(CertificateError::NotValidYet.into())
+        );
+        assert_eq!(
+            verify("receiver.example", 1_000_000),
+            Err(CertificateError::Expired.into())
+        );
+        assert!(
+            verify("other.example", 20_000)
+                .unwrap_err()
+                .to_string()
+                .contains("not valid for name")
+        );
     }
 }

@@ -13,7 +13,8 @@ use actix_http::{HttpService, Protocol, Request};
 use actix_rt::net::TcpStream;
 use actix_server::Server;
 use actix_service::{
-    IntoServiceFactory, Service as _, ServiceFactory, ServiceFactoryExt as _, apply_fn_factory, fn_service, map_config,
+    IntoServiceFactory, Service as _, ServiceFactory, ServiceFactoryExt as _, apply_fn_factory,
+    fn_service, map_config,
 };
 use actix_web::body::MessageBody;
 use actix_web::dev::{AppConfig, Extensions, ServiceResponse};
@@ -74,7 +75,12 @@ pub fn serve<F, I, S, B>(
 where
     F: Fn() -> I + Send + Clone + 'static,
     I: IntoServiceFactory<S, Request>,
-    S: ServiceFactory<Request, Config = AppConfig, Response = ServiceResponse<B>, Error = actix_web::Error> + 'static,
+    S: ServiceFactory<
+            Request,
+            Config = AppConfig,
+            Response = ServiceResponse<B>,
+            Error = actix_web::Error,
+        > + 'static,
     S::InitError: Debug,
     B: MessageBody + 'static,
 {
@@ -85,7 +91,13 @@ where
     };
     // Clients of the HTTP input send few requests at a time.
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
-    serve_tls(listener, settings, Handshakes::new(config, settings.connections_max), |_, _| {}, app)
+    serve_tls(
+        listener,
+        settings,
+        Handshakes::new(config, settings.connections_max),
+        |_, _| {},
+        app,
+    )
 }
 
 /// Serves an application over TLS. `on_connect` adds data to a connection, for its requests.
@@ -102,12 +114,19 @@ pub fn serve_tls<F, I, S, B>(
 where
     F: Fn() -> I + Send + Clone + 'static,
     I: IntoServiceFactory<S, Request>,
-    S: ServiceFactory<Request, Config = AppConfig, Response = ServiceResponse<B>, Error = actix_web::Error> + 'static,
+    S: ServiceFactory<
+            Request,
+            Config = AppConfig,
+            Response = ServiceResponse<B>,
+            Error = actix_web::Error,
+        > + 'static,
     S::InitError: Debug,
     B: MessageBody + 'static,
 {
-    let accept =
-        move |socket| accept_tls(socket, handshakes.clone()).instrument(warn_span!("listener", key = settings.key));
+    let accept = move |socket| {
+        accept_tls(socket, handshakes.clone())
+            .instrument(warn_span!("listener", key = settings.key))
+    };
     listen(listener, settings, accept, on_connect, app)
 }
 
@@ -124,7 +143,12 @@ where
     R: Future<Output = Result<Accepted<T>, ()>> + 'static,
     F: Fn() -> I + Send + Clone + 'static,
     I: IntoServiceFactory<S, Request>,
-    S: ServiceFactory<Request, Config = AppConfig, Response = ServiceResponse<B>, Error = actix_web::Error> + 'static,
+    S: ServiceFactory<
+            Request,
+            Config = AppConfig,
+            Response = ServiceResponse<B>,
+            Error = actix_web::Error,
+        > + 'static,
     S::InitError: Debug,
     B: MessageBody + 'static,
 {
@@ -142,10 +166,17 @@ where
                 // Contains the address of the server, which our handlers do not use.
                 .finish(map_config(app, |()| AppConfig::default()));
             let serve = apply_fn_factory(http.map_err(drop), |accepted: Accepted<T>, http| {
-                let Accepted { connection, protocol, address, pending } = accepted;
+                let Accepted {
+                    connection,
+                    protocol,
+                    address,
+                    pending,
+                } = accepted;
                 let served = http.call((connection, protocol, Some(address)));
                 async move {
-                    let Some(mut pending) = pending else { return served.await };
+                    let Some(mut pending) = pending else {
+                        return served.await;
+                    };
                     tokio::select! {
                         result = served => result,
                         () = pending.evicted() => Ok(()),
@@ -181,7 +212,12 @@ async fn accept_plaintext(
     };
     match received {
         Ok(Ok(1)) if first[0] != TLS_HANDSHAKE => {
-            return Ok(Accepted { connection: socket, protocol: Protocol::Http1, address, pending: Some(pending) });
+            return Ok(Accepted {
+                connection: socket,
+                protocol: Protocol::Http1,
+                address,
+                pending: Some(pending),
+            });
         }
         Ok(Ok(1)) => {
             warn!(peer = %address, listener, "rejected connection: client uses TLS, but this listener has no certificate");
@@ -191,16 +227,28 @@ async fn accept_plaintext(
     Err(())
 }
 
-async fn accept_tls(socket: TcpStream, handshakes: Handshakes) -> Result<Accepted<TlsConnection>, ()> {
+async fn accept_tls(
+    socket: TcpStream,
+    handshakes: Handshakes,
+) -> Result<Accepted<TlsConnection>, ()> {
     let address = socket.peer_addr().map_err(drop)?;
     let (connection, pending) = handshakes.complete(socket, address).await.ok_or(())?;
     let tls = connection.get_ref().1;
-    let protocol = if tls.alpn_protocol() == Some(b"h2") { Protocol::Http2 } else { Protocol::Http1 };
+    let protocol = if tls.alpn_protocol() == Some(b"h2") {
+        Protocol::Http2
+    } else {
+        Protocol::Http1
+    };
     let pending = if tls.peer_certificates().is_none() {
         Some(pending)
     } else {
         pending.authenticated();
         None
     };
-    Ok(Accepted { connection, protocol, address, pending })
+    Ok(Accepted {
+        connection,
+        protocol,
+        address,
+        pending,
+    })
 }

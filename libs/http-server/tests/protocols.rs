@@ -44,7 +44,9 @@ impl Log {
 /// Sends bytes on a new connection. Returns its address and the response.
 fn send(server: SocketAddr, bytes: &[u8]) -> (SocketAddr, Vec<u8>) {
     let mut socket = TcpStream::connect(server).unwrap();
-    socket.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
+    socket
+        .set_read_timeout(Some(Duration::from_secs(10)))
+        .unwrap();
     socket.write_all(bytes).unwrap();
     let mut response = Vec::new();
     // A server that closes the connection before it has read everything resets it.
@@ -56,7 +58,10 @@ fn send(server: SocketAddr, bytes: &[u8]) -> (SocketAddr, Vec<u8>) {
 async fn wrong_protocol_is_logged_with_the_address_of_the_client() {
     let log = Log::default();
     let writer = log.clone();
-    tracing_subscriber::fmt().with_writer(move || writer.clone()).with_ansi(false).init();
+    tracing_subscriber::fmt()
+        .with_writer(move || writer.clone())
+        .with_ansi(false)
+        .init();
 
     let folder = tempfile::tempdir().unwrap();
     let validity = Validity::days(SystemTime::now(), 1);
@@ -67,7 +72,10 @@ async fn wrong_protocol_is_logged_with_the_address_of_the_client() {
         addresses: vec![Ipv4Addr::LOCALHOST.into()],
         validity,
     };
-    let issued = Ca::create(DEFAULT_TRUST_DOMAIN, validity).unwrap().issue(&request).unwrap();
+    let issued = Ca::create(DEFAULT_TRUST_DOMAIN, validity)
+        .unwrap()
+        .issue(&request)
+        .unwrap();
     let files = issued.save(folder.path(), Role::Aggregator, "a").unwrap();
     let tls = https_config(&files.certificate, &files.key, None).unwrap();
 
@@ -83,13 +91,21 @@ async fn wrong_protocol_is_logged_with_the_address_of_the_client() {
         let is_plaintext = tls.is_none();
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let address = listener.local_addr().unwrap();
-        let settings = Settings { key: "listen.test", workers: 1, connections_max: 8, cancels_requests: false };
+        let settings = Settings {
+            key: "listen.test",
+            workers: 1,
+            connections_max: 8,
+            cancels_requests: false,
+        };
         let app = || App::new().route("/", web::get().to(async || "served"));
         actix_web::rt::spawn(serve(listener, settings, tls, app).unwrap());
         let (client, response) = web::block(move || send(address, wrong)).await.unwrap();
         assert!(!response.starts_with(b"HTTP"), "{response:?}");
         let line = log.wait_for(&client.to_string()).await;
-        assert!(line.contains(expected) && line.contains("listen.test"), "{line}");
+        assert!(
+            line.contains(expected) && line.contains("listen.test"),
+            "{line}"
+        );
         if is_plaintext {
             let (_, response) = web::block(move || send(address, http)).await.unwrap();
             assert!(response.ends_with(b"served"), "{response:?}");
@@ -101,7 +117,12 @@ async fn wrong_protocol_is_logged_with_the_address_of_the_client() {
 async fn silent_clients_do_not_keep_out_others() {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
     let address = listener.local_addr().unwrap();
-    let settings = Settings { key: "listen.test", workers: 1, connections_max: 64, cancels_requests: false };
+    let settings = Settings {
+        key: "listen.test",
+        workers: 1,
+        connections_max: 64,
+        cancels_requests: false,
+    };
     let app = || App::new().route("/", web::get().to(async || "served"));
     actix_web::rt::spawn(serve(listener, settings, None, app).unwrap());
     let served = web::block(move || {
@@ -112,7 +133,10 @@ async fn silent_clients_do_not_keep_out_others() {
         };
         let _silent: Vec<_> = (0..200).map(open).collect();
         let started = Instant::now();
-        let (_, response) = send(address, b"GET / HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n");
+        let (_, response) = send(
+            address,
+            b"GET / HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n",
+        );
         (response.ends_with(b"served"), started.elapsed())
     });
     let (is_served, elapsed) = served.await.unwrap();
@@ -134,7 +158,12 @@ async fn request_is_cancelled_when_its_client_is_gone() {
         let ended = Arc::new(AtomicUsize::new(0));
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let address = listener.local_addr().unwrap();
-        let settings = Settings { key: "listen.test", workers: 1, connections_max: 8, cancels_requests };
+        let settings = Settings {
+            key: "listen.test",
+            workers: 1,
+            connections_max: 8,
+            cancels_requests,
+        };
         let counted = Arc::clone(&ended);
         let app = move || {
             let ended = Arc::clone(&counted);
@@ -150,7 +179,9 @@ async fn request_is_cancelled_when_its_client_is_gone() {
         };
         actix_web::rt::spawn(serve(listener, settings, None, app).unwrap());
         let mut client = TcpStream::connect(address).unwrap();
-        client.write_all(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n").unwrap();
+        client
+            .write_all(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n")
+            .unwrap();
         actix_web::rt::time::sleep(Duration::from_millis(200)).await;
         drop(client);
         actix_web::rt::time::sleep(Duration::from_secs(1)).await;

@@ -9,7 +9,9 @@ use flate2::read::GzDecoder;
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 use tiercel_http_client::header::{ACCEPT, HeaderName, LOCATION, WWW_AUTHENTICATE};
-use tiercel_http_client::{HttpOptions, RequestBuilder, Response, StatusCode, Url, is_confidential};
+use tiercel_http_client::{
+    HttpOptions, RequestBuilder, Response, StatusCode, Url, is_confidential,
+};
 
 const MANIFEST_TYPE: &str = "application/vnd.oci.image.manifest.v1+json";
 const LAYER_TYPE: &str = "application/vnd.cncf.falco.rulesfile.layer.v1+tar.gz";
@@ -89,30 +91,58 @@ impl Reference {
             Some(name) if name.starts_with("falco") || name == "application" => {
                 format!("{OFFICIAL_HOST}falcosecurity/rules/{text}")
             }
-            Some(plugin) => format!("{OFFICIAL_HOST}falcosecurity/plugins/ruleset/{plugin}{}", &text[short.len()..]),
+            Some(plugin) => format!(
+                "{OFFICIAL_HOST}falcosecurity/plugins/ruleset/{plugin}{}",
+                &text[short.len()..]
+            ),
         };
         let mirrored = mirror.zip(address.strip_prefix(OFFICIAL_HOST));
-        let address =
-            mirrored.map_or(address.clone(), |(mirror, path)| format!("{}/{path}", mirror.trim_end_matches('/')));
+        let address = mirrored.map_or(address.clone(), |(mirror, path)| {
+            format!("{}/{path}", mirror.trim_end_matches('/'))
+        });
         let (host, path) = address.split_once('/')?;
-        let name = path.split([':', '@']).next().filter(|name| !name.is_empty())?;
-        let version = path.split_once('@').or(path.split_once(':')).map_or("latest", |(_, version)| version);
-        let reference = Self { host: host.to_owned(), name: name.to_owned(), version: version.to_owned() };
+        let name = path
+            .split([':', '@'])
+            .next()
+            .filter(|name| !name.is_empty())?;
+        let version = path
+            .split_once('@')
+            .or(path.split_once(':'))
+            .map_or("latest", |(_, version)| version);
+        let reference = Self {
+            host: host.to_owned(),
+            name: name.to_owned(),
+            version: version.to_owned(),
+        };
         reference.repository(false).map(|_| reference)
     }
 
     /// Returns `https://HOST/v2/NAME/`. As with Docker, a registry on this host needs no TLS.
     fn repository(&self, plain_http: bool) -> Option<Url> {
-        let host = if self.host == "docker.io" { "registry-1.docker.io" } else { &self.host };
+        let host = if self.host == "docker.io" {
+            "registry-1.docker.io"
+        } else {
+            &self.host
+        };
         let url = |scheme: &str| Url::parse(&format!("{scheme}://{host}/v2/{}/", self.name)).ok();
-        url("http").filter(|url| plain_http || is_confidential(url)).or_else(|| url("https"))
+        url("http")
+            .filter(|url| plain_http || is_confidential(url))
+            .or_else(|| url("https"))
     }
 }
 
 impl std::fmt::Display for Reference {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Self { host, name, version } = self;
-        write!(formatter, "{host}/{name}{}{version}", if version.contains(':') { '@' } else { ':' })
+        let Self {
+            host,
+            name,
+            version,
+        } = self;
+        write!(
+            formatter,
+            "{host}/{name}{}{version}",
+            if version.contains(':') { '@' } else { ':' }
+        )
     }
 }
 
@@ -126,33 +156,60 @@ pub fn is_rule_file(name: &str) -> bool {
 /// # Errors
 /// If a request fails or takes more than a minute, or the artifact is not one with rules.
 pub async fn pull(reference: &Reference, registry: &Registry) -> anyhow::Result<Artifact> {
-    let repository = reference.repository(registry.plain_http).context("invalid host")?;
+    let repository = reference
+        .repository(registry.plain_http)
+        .context("invalid host")?;
     let version = &reference.version;
     let manifest = download(repository.join(&format!("manifests/{version}"))?, registry).await?;
     let found = sha256(&manifest);
-    ensure!(!version.contains(':') || *version == found, "the manifest has the digest {found}");
+    ensure!(
+        !version.contains(':') || *version == found,
+        "the manifest has the digest {found}"
+    );
     let Manifest { layers } = serde_json::from_slice(&manifest).context("invalid manifest")?;
     let layer = layers.iter().find(|layer| layer.media_type == LAYER_TYPE);
     let layer = layer.with_context(|| format!("the artifact has no layer of type {LAYER_TYPE}"))?;
-    let archive = download(repository.join(&format!("blobs/{}", layer.digest))?, registry).await?;
-    ensure!(sha256(&archive) == layer.digest, "the layer does not have the digest in the manifest");
+    let archive = download(
+        repository.join(&format!("blobs/{}", layer.digest))?,
+        registry,
+    )
+    .await?;
+    ensure!(
+        sha256(&archive) == layer.digest,
+        "the layer does not have the digest in the manifest"
+    );
     let files = unpack(&archive).context("the layer is invalid or too large")?;
-    ensure!(!files.is_empty(), "it contains no files named *.yaml or *.yml");
-    Ok(Artifact { digest: found, files })
+    ensure!(
+        !files.is_empty(),
+        "it contains no files named *.yaml or *.yml"
+    );
+    Ok(Artifact {
+        digest: found,
+        files,
+    })
 }
 
 async fn download(url: Url, registry: &Registry) -> anyhow::Result<Vec<u8>> {
     let mut request = get(&url, registry)?;
     let mut has_credentials = false;
     for _ in 0..REQUESTS_MAX {
-        let response = request.header(ACCEPT, MANIFEST_TYPE).send().await.map_err(reqwest::Error::without_url)?;
+        let response = request
+            .header(ACCEPT, MANIFEST_TYPE)
+            .send()
+            .await
+            .map_err(reqwest::Error::without_url)?;
         request = if response.status().is_redirection() {
             // Without credentials: they are for the registry only.
             get(&response.url().join(header(&response, LOCATION))?, registry)?
-        } else if response.status() == StatusCode::UNAUTHORIZED && *response.url() == url && !has_credentials {
+        } else if response.status() == StatusCode::UNAUTHORIZED
+            && *response.url() == url
+            && !has_credentials
+        {
             has_credentials = true;
             match header(&response, WWW_AUTHENTICATE).strip_prefix("Bearer ") {
-                Some(challenge) => get(&url, registry)?.bearer_auth(token(challenge, registry).await?),
+                Some(challenge) => {
+                    get(&url, registry)?.bearer_auth(token(challenge, registry).await?)
+                }
                 None => with_password(get(&url, registry)?, registry),
             }
         } else {
@@ -165,39 +222,77 @@ async fn download(url: Url, registry: &Registry) -> anyhow::Result<Vec<u8>> {
 /// Gets a token from the service in a challenge such as `realm="URL",service="NAME",scope="SCOPE"`. Most registries require
 /// one even for public artifacts.
 async fn token(challenge: &str, registry: &Registry) -> anyhow::Result<String> {
-    let parameter = |name: &str| challenge.split_once(&format!("{name}=\""))?.1.split('"').next();
-    let mut url: Url = parameter("realm").unwrap_or_default().parse().context("invalid URL of the token service")?;
-    url.query_pairs_mut().extend_pairs(["service", "scope"].iter().filter_map(|name| Some((name, parameter(name)?))));
+    let parameter = |name: &str| {
+        challenge
+            .split_once(&format!("{name}=\""))?
+            .1
+            .split('"')
+            .next()
+    };
+    let mut url: Url = parameter("realm")
+        .unwrap_or_default()
+        .parse()
+        .context("invalid URL of the token service")?;
+    url.query_pairs_mut().extend_pairs(
+        ["service", "scope"]
+            .iter()
+            .filter_map(|name| Some((name, parameter(name)?))),
+    );
     let response = with_password(get(&url, registry)?, registry).send().await?;
-    let Token { token, access_token } = serde_json::from_slice(&body(response).await?).context("invalid token")?;
-    token.or(access_token).context("the token service returned no token")
+    let Token {
+        token,
+        access_token,
+    } = serde_json::from_slice(&body(response).await?).context("invalid token")?;
+    token
+        .or(access_token)
+        .context("the token service returned no token")
 }
 
 fn get(url: &Url, registry: &Registry) -> anyhow::Result<RequestBuilder> {
     let origin = url.origin().ascii_serialization();
-    ensure!(registry.plain_http || is_confidential(url), "{origin} does not use TLS");
+    ensure!(
+        registry.plain_http || is_confidential(url),
+        "{origin} does not use TLS"
+    );
     let ca_file = registry.ca_file.clone().filter(|_| url.scheme() == "https");
-    let options = HttpOptions { url: Some(origin), ca_file, timeout: Some("60s".to_owned()), ..HttpOptions::default() };
+    let options = HttpOptions {
+        url: Some(origin),
+        ca_file,
+        timeout: Some("60s".to_owned()),
+        ..HttpOptions::default()
+    };
     Ok(options.client(&[])?.get(url.clone()))
 }
 
 fn with_password(request: RequestBuilder, registry: &Registry) -> RequestBuilder {
-    let Some((user, password)) = &registry.credentials else { return request };
+    let Some((user, password)) = &registry.credentials else {
+        return request;
+    };
     request.basic_auth(user, Some(password))
 }
 
 fn header(response: &Response, name: HeaderName) -> &str {
-    response.headers().get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
+    response
+        .headers()
+        .get(name)
+        .and_then(|value| value.to_str().ok())
+        .unwrap_or_default()
 }
 
 async fn body(mut response: Response) -> anyhow::Result<Vec<u8>> {
     let origin = response.url().origin().ascii_serialization();
     let status = response.status();
-    ensure!(status.is_success(), "{origin} returned {status}; check the name, the tag and the credentials");
+    ensure!(
+        status.is_success(),
+        "{origin} returned {status}; check the name, the tag and the credentials"
+    );
     let mut body = Vec::new();
     while let Some(chunk) = response.chunk().await? {
         body.extend(chunk);
-        ensure!(body.len() as u64 <= BYTES_MAX, "the response of {origin} exceeds {BYTES_MAX} bytes");
+        ensure!(
+            body.len() as u64 <= BYTES_MAX,
+            "the response of {origin} exceeds {BYTES_MAX} bytes"
+        );
     }
     Ok(body)
 }
@@ -211,12 +306,19 @@ fn unpack(archive: &[u8]) -> anyhow::Result<BTreeMap<String, String>> {
     let mut files = BTreeMap::new();
     for entry in archive.entries()? {
         let entry = entry?;
-        let name = entry.path()?.to_string_lossy().trim_start_matches("./").to_owned();
+        let name = entry
+            .path()?
+            .to_string_lossy()
+            .trim_start_matches("./")
+            .to_owned();
         if entry.header().entry_type().is_file() && is_rule_file(&name) {
             files.insert(name, std::io::read_to_string(entry)?);
         }
     }
-    ensure!(archive.into_inner().limit() > 0, "it exceeds {BYTES_MAX} bytes");
+    ensure!(
+        archive.into_inner().limit() > 0,
+        "it exceeds {BYTES_MAX} bytes"
+    );
     Ok(files)
 }
 
@@ -227,29 +329,60 @@ mod tests {
     #[test]
     fn references_have_a_repository_and_a_tag_or_digest() {
         for (text, expected) in [
-            ("falco-rules:5", "https://ghcr.io/v2/falcosecurity/rules/falco-rules/ 5"),
-            ("falco-rules:5@sha256:1f", "https://ghcr.io/v2/falcosecurity/rules/falco-rules/ sha256:1f"),
-            ("oci://example.org:5000/a/b", "https://example.org:5000/v2/a/b/ latest"),
-            ("oci://docker.io/a/b@sha256:1f", "https://registry-1.docker.io/v2/a/b/ sha256:1f"),
+            (
+                "falco-rules:5",
+                "https://ghcr.io/v2/falcosecurity/rules/falco-rules/ 5",
+            ),
+            (
+                "falco-rules:5@sha256:1f",
+                "https://ghcr.io/v2/falcosecurity/rules/falco-rules/ sha256:1f",
+            ),
+            (
+                "oci://example.org:5000/a/b",
+                "https://example.org:5000/v2/a/b/ latest",
+            ),
+            (
+                "oci://docker.io/a/b@sha256:1f",
+                "https://registry-1.docker.io/v2/a/b/ sha256:1f",
+            ),
             ("oci://localhost:5000/a:1", "http://localhost:5000/v2/a/ 1"),
-            ("falco-rules", "https://ghcr.io/v2/falcosecurity/rules/falco-rules/ latest"),
-            ("k8saudit-rules:0.16", "https://ghcr.io/v2/falcosecurity/plugins/ruleset/k8saudit/ 0.16"),
-            ("example.org/team/shop-rules:1", "https://example.org/v2/team/shop-rules/ 1"),
+            (
+                "falco-rules",
+                "https://ghcr.io/v2/falcosecurity/rules/falco-rules/ latest",
+            ),
+            (
+                "k8saudit-rules:0.16",
+                "https://ghcr.io/v2/falcosecurity/plugins/ruleset/k8saudit/ 0.16",
+            ),
+            (
+                "example.org/team/shop-rules:1",
+                "https://example.org/v2/team/shop-rules/ 1",
+            ),
             ("k8saudit:0.16", ""),
             ("example.org/", ""),
             ("https://example.org/a:1", ""),
         ] {
-            let found =
-                Reference::parse(text, None).map(|it| format!("{} {}", it.repository(false).unwrap(), it.version));
+            let found = Reference::parse(text, None)
+                .map(|it| format!("{} {}", it.repository(false).unwrap(), it.version));
             assert_eq!(found.unwrap_or_default(), expected);
         }
     }
 
     #[test]
     fn mirror_replaces_only_the_registry_of_falco() {
-        let mirrored = |text| Reference::parse(text, Some("harbor:8443/ghcr/")).unwrap().to_string();
-        assert_eq!(mirrored("falco-rules:5"), "harbor:8443/ghcr/falcosecurity/rules/falco-rules:5");
-        assert_eq!(mirrored("ghcr.io/a/b@sha256:1f"), "harbor:8443/ghcr/a/b@sha256:1f");
+        let mirrored = |text| {
+            Reference::parse(text, Some("harbor:8443/ghcr/"))
+                .unwrap()
+                .to_string()
+        };
+        assert_eq!(
+            mirrored("falco-rules:5"),
+            "harbor:8443/ghcr/falcosecurity/rules/falco-rules:5"
+        );
+        assert_eq!(
+            mirrored("ghcr.io/a/b@sha256:1f"),
+            "harbor:8443/ghcr/a/b@sha256:1f"
+        );
         assert_eq!(mirrored("quay.io/a/b:1"), "quay.io/a/b:1");
     }
 }

@@ -24,14 +24,21 @@ pub struct ReadBuffer {
 
 impl std::fmt::Debug for ReadBuffer {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("ReadBuffer").field("offset", &self.offset).finish_non_exhaustive()
+        f.debug_struct("ReadBuffer")
+            .field("offset", &self.offset)
+            .finish_non_exhaustive()
     }
 }
 
 impl ReadBuffer {
     /// Starts at the current position of the input.
     pub fn new(input: impl BufRead + Send + 'static) -> Self {
-        Self { input: Box::new(input), bytes: Vec::new(), taken: 0, offset: 0 }
+        Self {
+            input: Box::new(input),
+            bytes: Vec::new(),
+            taken: 0,
+            offset: 0,
+        }
     }
 
     /// Returns the position of the next byte in the input.

@@ -53,8 +53,12 @@ impl Incoming<TlsStream<TcpStream>> {
 impl<S: Send + 'static> Incoming<S> {
     fn start(listener: TcpListener, handshakes: Handshakes, identify: Identify<S>) -> Self {
         let (sender, connections) = mpsc::channel(CONNECTIONS_PENDING_MAX);
-        let accept_loop = tokio::spawn(accept(listener, handshakes, identify, sender)).abort_handle();
-        Self { connections, accept_loop }
+        let accept_loop =
+            tokio::spawn(accept(listener, handshakes, identify, sender)).abort_handle();
+        Self {
+            connections,
+            accept_loop,
+        }
     }
 }
 
@@ -68,7 +72,9 @@ impl<S> Stream for Incoming<S> {
     type Item = io::Result<S>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        self.connections.poll_recv(context).map(|connection| connection.map(Ok))
+        self.connections
+            .poll_recv(context)
+            .map(|connection| connection.map(Ok))
     }
 }
 
@@ -84,7 +90,13 @@ async fn accept<S: Send + 'static>(
         while tasks.try_join_next().is_some() {}
         match listener.accept().await {
             Ok((socket, address)) => {
-                tasks.spawn(admit(socket, address, handshakes.clone(), identify, connections.clone()));
+                tasks.spawn(admit(
+                    socket,
+                    address,
+                    handshakes.clone(),
+                    identify,
+                    connections.clone(),
+                ));
             }
             Err(error) => {
                 tracing::warn!(%error, "failed to accept connection");
@@ -101,8 +113,12 @@ async fn admit<S>(
     identify: Identify<S>,
     connections: mpsc::Sender<S>,
 ) {
-    let Some((stream, pending)) = handshakes.complete(socket, address).await else { return };
-    let Some(stream) = identify(stream, address) else { return };
+    let Some((stream, pending)) = handshakes.complete(socket, address).await else {
+        return;
+    };
+    let Some(stream) = identify(stream, address) else {
+        return;
+    };
     pending.authenticated();
     if connections.send(stream).await.is_err() {
         tracing::debug!(peer = %address, "dropped connection: server is stopping");
@@ -122,7 +138,10 @@ pub struct Peer {
 /// Returns the peer that sent a request received through [`Incoming`].
 pub fn peer<T>(request: &Request<T>) -> Result<&Peer, Status> {
     // Missing only if the server does not use `Incoming`; such requests must be rejected.
-    request.extensions().get().ok_or_else(|| Status::unauthenticated("connection has no verified peer"))
+    request
+        .extensions()
+        .get()
+        .ok_or_else(|| Status::unauthenticated("connection has no verified peer"))
 }
 
 /// TLS connection of a verified peer.
@@ -136,7 +155,14 @@ impl PeerStream {
     fn new(stream: TlsStream<TcpStream>, address: SocketAddr) -> Option<Self> {
         // The handshake requires a certificate with an identity.
         let (identity, not_before) = identity_of(stream.get_ref().1.peer_certificates())?;
-        Some(Self { stream, peer: Peer { identity: Arc::new(identity), not_before, address } })
+        Some(Self {
+            stream,
+            peer: Peer {
+                identity: Arc::new(identity),
+                not_before,
+                address,
+            },
+        })
     }
 }
 
@@ -159,7 +185,11 @@ impl AsyncRead for PeerStream {
 }
 
 impl AsyncWrite for PeerStream {
-    fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.stream).poll_write(context, bytes)
     }
 
@@ -188,7 +218,12 @@ impl AsyncWrite for PeerStream {
 /// one. The certificates are those of `ServerConnection::peer_certificates`, which are already verified.
 pub fn identity_of(certificates: Option<&[CertificateDer<'_>]>) -> Option<(Identity, SystemTime)> {
     let leaf = certificates?.first()?;
-    let seconds = X509Certificate::from_der(leaf).ok()?.1.validity().not_before.timestamp();
+    let seconds = X509Certificate::from_der(leaf)
+        .ok()?
+        .1
+        .validity()
+        .not_before
+        .timestamp();
     let not_before = SystemTime::UNIX_EPOCH + Duration::from_secs(seconds.try_into().unwrap_or(0));
     Some((Identity::from_certificate(leaf).ok()?, not_before))
 }

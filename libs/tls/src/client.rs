@@ -12,7 +12,10 @@ use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, Server
 use rustls::client::{ResolvesClientCert, Resumption};
 use rustls::sign::CertifiedKey;
 use rustls::version::{TLS12, TLS13};
-use rustls::{ClientConfig, DigitallySignedStruct, Error as TlsError, SignatureScheme, SupportedProtocolVersion};
+use rustls::{
+    ClientConfig, DigitallySignedStruct, Error as TlsError, SignatureScheme,
+    SupportedProtocolVersion,
+};
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 use tokio::io::{AsyncReadExt, Chain, Join, ReadHalf, WriteHalf};
 use tokio::net::{TcpStream, lookup_host};
@@ -56,12 +59,16 @@ pub struct ClientTls {
 impl ClientTls {
     /// Creates a client that presents our certificate.
     pub fn new(credentials: &Credentials) -> Self {
-        Self { current: credentials.current() }
+        Self {
+            current: credentials.current(),
+        }
     }
 
     /// Creates a client without a certificate, for API access with a token.
     pub fn anonymous(ca: &Path) -> Result<Self, TlsFileError> {
-        Ok(Self { current: CurrentCredentials::anonymous(ca)? })
+        Ok(Self {
+            current: CurrentCredentials::anonymous(ca)?,
+        })
     }
 
     /// Creates the configuration of an HTTPS client for the API.
@@ -71,14 +78,28 @@ impl ClientTls {
 
     /// Opens a gRPC connection to `host:port`. The certificate must match `server_name`, by default the host. Returns
     /// after both sides have accepted each other.
-    pub async fn connect(&self, address: &str, server_name: Option<&str>) -> Result<Channel, ConnectError> {
+    pub async fn connect(
+        &self,
+        address: &str,
+        server_name: Option<&str>,
+    ) -> Result<Channel, ConnectError> {
         let call = self.call(address, server_name)?;
-        let error = |source| ConnectError::Transport { address: address.to_owned(), source };
-        endpoint(address)?.connect_with_connector(call.connector()).await.map_err(error)
+        let error = |source| ConnectError::Transport {
+            address: address.to_owned(),
+            source,
+        };
+        endpoint(address)?
+            .connect_with_connector(call.connector())
+            .await
+            .map_err(error)
     }
 
     /// Like [`ClientTls::connect`], for members: connects at the first request and reconnects when the connection is lost.
-    pub fn connect_lazy(&self, address: &str, server_name: Option<&str>) -> Result<Channel, ConnectError> {
+    pub fn connect_lazy(
+        &self,
+        address: &str,
+        server_name: Option<&str>,
+    ) -> Result<Channel, ConnectError> {
         let call = self.call(address, server_name)?;
         let endpoint = endpoint(address)?
             .http2_keep_alive_interval(MEMBER_KEEP_ALIVE_INTERVAL)
@@ -87,15 +108,28 @@ impl ClientTls {
     }
 
     fn call(&self, address: &str, server_name: Option<&str>) -> Result<Call, ConnectError> {
-        let host = host_of(address).ok_or_else(|| ConnectError::Address { address: address.to_owned() })?;
+        let host = host_of(address).ok_or_else(|| ConnectError::Address {
+            address: address.to_owned(),
+        })?;
         let name = server_name.unwrap_or(host);
-        let server_name = ServerName::try_from(name.to_owned())
-            .map_err(|_| ConnectError::ServerName { address: address.to_owned(), name: name.to_owned() })?;
+        let server_name =
+            ServerName::try_from(name.to_owned()).map_err(|_| ConnectError::ServerName {
+                address: address.to_owned(),
+                name: name.to_owned(),
+            })?;
         let config = Arc::new(self.config(&[&TLS13], &[b"h2"]));
-        Ok(Call { address: address.to_owned(), server_name, connector: TlsConnector::from(config) })
+        Ok(Call {
+            address: address.to_owned(),
+            server_name,
+            connector: TlsConnector::from(config),
+        })
     }
 
-    fn config(&self, versions: &[&'static SupportedProtocolVersion], alpn: &[&[u8]]) -> ClientConfig {
+    fn config(
+        &self,
+        versions: &[&'static SupportedProtocolVersion],
+        alpn: &[&[u8]],
+    ) -> ClientConfig {
         let mut config = ClientConfig::builder_with_provider(super::provider())
             .with_protocol_versions(versions)
             .expect("the ring provider has cipher suites for TLS 1.2 and 1.3")
@@ -111,8 +145,10 @@ impl ClientTls {
 
 fn endpoint(address: &str) -> Result<Endpoint, ConnectError> {
     // `http`, because the connector returns connections that are already encrypted.
-    let endpoint = Endpoint::from_shared(format!("http://{address}"))
-        .map_err(|_| ConnectError::Address { address: address.to_owned() })?;
+    let endpoint =
+        Endpoint::from_shared(format!("http://{address}")).map_err(|_| ConnectError::Address {
+            address: address.to_owned(),
+        })?;
     Ok(endpoint
         .http2_keep_alive_interval(KEEP_ALIVE_INTERVAL)
         .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
@@ -132,26 +168,45 @@ type Encrypted = TokioIo<Greeted>;
 impl Call {
     fn connector(
         self,
-    ) -> impl tower::Service<Uri, Response = Encrypted, Error = ConnectError, Future: Send> + Send + 'static {
+    ) -> impl tower::Service<Uri, Response = Encrypted, Error = ConnectError, Future: Send>
+    + Send
+    + 'static {
         tower::service_fn(move |_: Uri| self.clone().connect())
     }
 
     async fn connect(self) -> Result<Encrypted, ConnectError> {
-        let timeout = ConnectError::Timeout { address: self.address.clone() };
-        tokio::time::timeout(CONNECT_TIMEOUT, self.connect_and_shake_hands()).await.unwrap_or(Err(timeout))
+        let timeout = ConnectError::Timeout {
+            address: self.address.clone(),
+        };
+        tokio::time::timeout(CONNECT_TIMEOUT, self.connect_and_shake_hands())
+            .await
+            .unwrap_or(Err(timeout))
     }
 
     async fn connect_and_shake_hands(self) -> Result<Encrypted, ConnectError> {
-        let Self { address, server_name, connector } = self;
+        let Self {
+            address,
+            server_name,
+            connector,
+        } = self;
         let resolve = || async { lookup_host(&address).await.map(Vec::from_iter) };
-        let found = resolve().await.map_err(|source| ConnectError::Name { address: address.clone(), source })?;
+        let found = resolve().await.map_err(|source| ConnectError::Name {
+            address: address.clone(),
+            source,
+        })?;
         let connected = async {
             let socket = connect_tcp(found, resolve).await?;
             socket.set_nodelay(true)?;
             Ok(socket)
         };
-        let socket = connected.await.map_err(|source| ConnectError::Tcp { address: address.clone(), source })?;
-        let failed = |error| ConnectError::Tls { address, reason: HandshakeError::of(&error) };
+        let socket = connected.await.map_err(|source| ConnectError::Tcp {
+            address: address.clone(),
+            source,
+        })?;
+        let failed = |error| ConnectError::Tls {
+            address,
+            reason: HandshakeError::of(&error),
+        };
         let greeting = async { greeted(connector.connect(server_name, socket).await?).await };
         greeting.await.map(TokioIo::new).map_err(failed)
     }
@@ -159,7 +214,10 @@ impl Call {
 
 /// Connects to one of the addresses of a name, and starts again if the name gets other addresses meanwhile. The previous
 /// address of a restarted pod neither accepts nor refuses a connection.
-async fn connect_tcp<F>(mut addresses: Vec<SocketAddr>, resolve: impl Fn() -> F) -> io::Result<TcpStream>
+async fn connect_tcp<F>(
+    mut addresses: Vec<SocketAddr>,
+    resolve: impl Fn() -> F,
+) -> io::Result<TcpStream>
 where
     F: Future<Output = io::Result<Vec<SocketAddr>>>,
 {
@@ -210,7 +268,10 @@ pub enum ConnectError {
     },
     /// The TLS handshake failed.
     #[error("failed to connect to {address}: {reason}")]
-    Tls { address: String, reason: HandshakeError },
+    Tls {
+        address: String,
+        reason: HandshakeError,
+    },
     /// The connection was not established in time.
     #[error("failed to connect to {address} within {CONNECT_TIMEOUT:?}")]
     Timeout { address: String },
@@ -224,7 +285,8 @@ pub enum ConnectError {
 }
 
 /// Connection with the first bytes of the server read ahead.
-type Greeted = Join<Chain<Cursor<BytesMut>, ReadHalf<TlsStream<TcpStream>>>, WriteHalf<TlsStream<TcpStream>>>;
+type Greeted =
+    Join<Chain<Cursor<BytesMut>, ReadHalf<TlsStream<TcpStream>>>, WriteHalf<TlsStream<TcpStream>>>;
 
 /// Waits for the first bytes of the server, which prove that it has accepted our certificate.
 ///
@@ -245,7 +307,12 @@ struct CurrentCertificate(CurrentCredentials);
 
 impl ResolvesClientCert for CurrentCertificate {
     fn resolve(&self, _: &[&[u8]], _: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
-        self.0.0.load().key_pair.as_ref().map(|key_pair| Arc::clone(&key_pair.certified))
+        self.0
+            .0
+            .load()
+            .key_pair
+            .as_ref()
+            .map(|key_pair| Arc::clone(&key_pair.certified))
     }
 
     fn has_certs(&self) -> bool {
@@ -267,9 +334,12 @@ impl ServerCertVerifier for MemberVerifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, TlsError> {
         let loaded = self.0.0.load();
-        loaded.ca.verify_server(end_entity, intermediates, Some(server_name), now)?;
+        loaded
+            .ca
+            .verify_server(end_entity, intermediates, Some(server_name), now)?;
         let ours = loaded.key_pair.as_ref().map(|key_pair| &key_pair.identity);
-        check_peer(end_entity, intermediates, ours, &[Role::Aggregator]).map_err(HandshakeError::into_tls_error)?;
+        check_peer(end_entity, intermediates, ours, &[Role::Aggregator])
+            .map_err(HandshakeError::into_tls_error)?;
         Ok(ServerCertVerified::assertion())
     }
 
@@ -279,7 +349,12 @@ impl ServerCertVerifier for MemberVerifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, TlsError> {
-        self.0.0.load().ca.clients.verify_tls12_signature(message, certificate, signature)
+        self.0
+            .0
+            .load()
+            .ca
+            .clients
+            .verify_tls12_signature(message, certificate, signature)
     }
 
     fn verify_tls13_signature(
@@ -288,7 +363,12 @@ impl ServerCertVerifier for MemberVerifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, TlsError> {
-        self.0.0.load().ca.clients.verify_tls13_signature(message, certificate, signature)
+        self.0
+            .0
+            .load()
+            .ca
+            .clients
+            .verify_tls13_signature(message, certificate, signature)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
@@ -314,7 +394,10 @@ mod tests {
         let current = listener.local_addr().unwrap();
 
         let connecting = connect_tcp(vec![previous], || async { Ok(vec![current]) });
-        let connected = tokio::time::timeout(CONNECT_TIMEOUT, connecting).await.unwrap().unwrap();
+        let connected = tokio::time::timeout(CONNECT_TIMEOUT, connecting)
+            .await
+            .unwrap()
+            .unwrap();
         assert_eq!(connected.peer_addr().unwrap(), current);
     }
 }

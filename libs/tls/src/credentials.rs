@@ -32,7 +32,12 @@ impl Credentials {
     pub fn load(files: TlsFiles, role: Role) -> Result<Self, TlsFileError> {
         let loaded = read(&files, role)?;
         let current = CurrentCredentials(Arc::new(ArcSwap::from_pointee(loaded)));
-        Ok(Self { files: Arc::new(files), role, current, rejections: Rejections::default() })
+        Ok(Self {
+            files: Arc::new(files),
+            role,
+            current,
+            rejections: Rejections::default(),
+        })
     }
 
     /// Returns an error if every peer will reject our certificate. `address` is the `host:port` at which other members
@@ -41,8 +46,14 @@ impl Credentials {
         self.verify_loaded(&self.current.0.load(), address)
     }
 
-    fn verify_loaded(&self, loaded: &LoadedCertificates, address: Option<&str>) -> Result<(), TlsFileError> {
-        let Err(error) = loaded.verify(self.role, address) else { return Ok(()) };
+    fn verify_loaded(
+        &self,
+        loaded: &LoadedCertificates,
+        address: Option<&str>,
+    ) -> Result<(), TlsFileError> {
+        let Err(error) = loaded.verify(self.role, address) else {
+            return Ok(());
+        };
         let error = HandshakeError::of_tls(&error);
         let reason = if error == HandshakeError::UnknownAuthority {
             format!("it was not issued by the CA in {}", self.files.ca.display())
@@ -53,7 +64,10 @@ impl Credentials {
         } else {
             error.to_string()
         };
-        Err(TlsFileError::Rejected { path: self.files.certificate.clone(), reason })
+        Err(TlsFileError::Rejected {
+            path: self.files.certificate.clone(),
+            reason,
+        })
     }
 
     /// Reloads the files. If one is invalid, or if peers would reject the new certificate, the previous ones stay in use.
@@ -84,7 +98,13 @@ impl Credentials {
 
     /// Returns whether an aggregator has issued our certificate, and so can renew it.
     pub fn are_renewable(&self) -> bool {
-        self.key_pair(|key_pair| key_pair.certified.cert.get(1).is_some_and(|issuer| role_of_ca(issuer).is_some()))
+        self.key_pair(|key_pair| {
+            key_pair
+                .certified
+                .cert
+                .get(1)
+                .is_some_and(|issuer| role_of_ca(issuer).is_some())
+        })
     }
 
     /// Returns how many connections the listeners with these credentials have rejected, by reason.
@@ -102,7 +122,12 @@ impl Credentials {
 
     fn key_pair<T>(&self, take: impl FnOnce(&KeyPair) -> T) -> T {
         let loaded = self.current.0.load();
-        take(loaded.key_pair.as_ref().expect("credentials are always loaded with a certificate of our own"))
+        take(
+            loaded
+                .key_pair
+                .as_ref()
+                .expect("credentials are always loaded with a certificate of our own"),
+        )
     }
 }
 
@@ -121,7 +146,11 @@ fn read(files: &TlsFiles, role: Role) -> Result<LoadedCertificates, TlsFileError
     let stamp = stamp(files);
     let ca = CaVerifiers::load(&files.ca)?;
     let key_pair = KeyPair::load(&files.certificate, &files.key, role)?;
-    Ok(LoadedCertificates { ca, key_pair: Some(key_pair), stamp })
+    Ok(LoadedCertificates {
+        ca,
+        key_pair: Some(key_pair),
+        stamp,
+    })
 }
 
 /// Certificates in use, shared by all listeners and connectors.
@@ -131,7 +160,11 @@ pub(super) struct CurrentCredentials(pub(super) Arc<ArcSwap<LoadedCertificates>>
 impl CurrentCredentials {
     /// Loads only the CA, for clients without a certificate.
     pub(super) fn anonymous(ca: &Path) -> Result<Self, TlsFileError> {
-        let loaded = LoadedCertificates { ca: CaVerifiers::load(ca)?, key_pair: None, stamp: Stamp::default() };
+        let loaded = LoadedCertificates {
+            ca: CaVerifiers::load(ca)?,
+            key_pair: None,
+            stamp: Stamp::default(),
+        };
         Ok(Self(Arc::new(ArcSwap::from_pointee(loaded))))
     }
 }
@@ -146,7 +179,11 @@ pub(super) struct LoadedCertificates {
 impl LoadedCertificates {
     /// Verifies our certificate as peers do.
     fn verify(&self, role: Role, address: Option<&str>) -> Result<(), TlsError> {
-        let Some((leaf, intermediates)) = self.key_pair.as_ref().and_then(|it| it.certified.cert.split_first()) else {
+        let Some((leaf, intermediates)) = self
+            .key_pair
+            .as_ref()
+            .and_then(|it| it.certified.cert.split_first())
+        else {
             return Ok(());
         };
         let now = UnixTime::now();
@@ -158,15 +195,22 @@ impl LoadedCertificates {
             let reason = "certificate has no host name (SAN DNS or IP address)".to_owned();
             return Err(HandshakeError::WrongName(reason).into_tls_error());
         }
-        let host = address.and_then(host_of).and_then(|host| ServerName::try_from(host).ok());
-        self.ca.verify_server(leaf, intermediates, host.as_ref(), now)
+        let host = address
+            .and_then(host_of)
+            .and_then(|host| ServerName::try_from(host).ok());
+        self.ca
+            .verify_server(leaf, intermediates, host.as_ref(), now)
     }
 }
 
 fn has_host_name(certificate: &[u8]) -> bool {
-    let Ok((_, certificate)) = X509Certificate::from_der(certificate) else { return false };
+    let Ok((_, certificate)) = X509Certificate::from_der(certificate) else {
+        return false;
+    };
     let names = certificate.subject_alternative_name().ok().flatten();
-    let is_host = |name: &GeneralName<'_>| matches!(name, GeneralName::DNSName(_) | GeneralName::IPAddress(_));
+    let is_host = |name: &GeneralName<'_>| {
+        matches!(name, GeneralName::DNSName(_) | GeneralName::IPAddress(_))
+    };
     names.is_some_and(|names| names.value.general_names.iter().any(is_host))
 }
 

@@ -13,7 +13,8 @@ use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::sign::SingleCertAndKey;
 use rustls::version::TLS13;
 use rustls::{
-    CertificateError, DigitallySignedStruct, DistinguishedName, Error as TlsError, ServerConfig, SignatureScheme,
+    CertificateError, DigitallySignedStruct, DistinguishedName, Error as TlsError, ServerConfig,
+    SignatureScheme,
 };
 use rustls_pki_types::{CertificateDer, SubjectPublicKeyInfoDer, UnixTime};
 use x509_parser::prelude::{FromDer, X509Certificate, X509Version};
@@ -25,7 +26,11 @@ use super::files::{CaVerifiers, TlsFileError, read_certificates, read_key_pair};
 ///
 /// # Errors
 /// Returns an error if a file cannot be read or is invalid.
-pub fn falco_config(certificate: &Path, key: &Path, client_ca: &Path) -> Result<ServerConfig, TlsFileError> {
+pub fn falco_config(
+    certificate: &Path,
+    key: &Path,
+    client_ca: &Path,
+) -> Result<ServerConfig, TlsFileError> {
     let verifier = FalcoClientVerifier::load(client_ca)?;
     let resolver = SingleCertAndKey::from(read_key_pair(certificate, key)?);
     let mut config = ServerConfig::builder_with_provider(super::provider())
@@ -51,12 +56,18 @@ impl FalcoClientVerifier {
         let ca = CaVerifiers::load(client_ca)?;
         let certificates = read_certificates(client_ca)?;
         let parsed = certificates.iter().filter_map(|der| parse(der).ok());
-        let ca_keys = parsed.map(|ca| ca.public_key().subject_public_key.data.to_vec()).collect();
+        let ca_keys = parsed
+            .map(|ca| ca.public_key().subject_public_key.data.to_vec())
+            .collect();
         Ok(Self { ca, ca_keys })
     }
 
     /// Verifies validity and signature of a certificate of version 1, which contains nothing else to verify.
-    fn verify_version_1(&self, certificate: &X509Certificate<'_>, now: UnixTime) -> Result<(), TlsError> {
+    fn verify_version_1(
+        &self,
+        certificate: &X509Certificate<'_>,
+        now: UnixTime,
+    ) -> Result<(), TlsError> {
         let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
         if now < certificate.validity().not_before.timestamp() {
             return Err(CertificateError::NotValidYet.into());
@@ -67,14 +78,24 @@ impl FalcoClientVerifier {
         let message = certificate.tbs_certificate.as_ref();
         let signature = &certificate.signature_value.data;
         let is_signed_by = |key: &Vec<u8>| {
-            self.ca.algorithms.all.iter().any(|algorithm| algorithm.verify_signature(key, message, signature).is_ok())
+            self.ca
+                .algorithms
+                .all
+                .iter()
+                .any(|algorithm| algorithm.verify_signature(key, message, signature).is_ok())
         };
-        if self.ca_keys.iter().any(is_signed_by) { Ok(()) } else { Err(CertificateError::UnknownIssuer.into()) }
+        if self.ca_keys.iter().any(is_signed_by) {
+            Ok(())
+        } else {
+            Err(CertificateError::UnknownIssuer.into())
+        }
     }
 }
 
 fn parse<'a>(der: &'a CertificateDer<'_>) -> Result<X509Certificate<'a>, TlsError> {
-    X509Certificate::from_der(der).map(|(_, parsed)| parsed).map_err(|_| CertificateError::BadEncoding.into())
+    X509Certificate::from_der(der)
+        .map(|(_, parsed)| parsed)
+        .map_err(|_| CertificateError::BadEncoding.into())
 }
 
 impl ClientCertVerifier for FalcoClientVerifier {
@@ -93,7 +114,9 @@ impl ClientCertVerifier for FalcoClientVerifier {
             self.verify_version_1(&certificate, now)?;
             return Ok(ClientCertVerified::assertion());
         }
-        self.ca.clients.verify_client_cert(end_entity, intermediates, now)
+        self.ca
+            .clients
+            .verify_client_cert(end_entity, intermediates, now)
     }
 
     fn verify_tls12_signature(
@@ -102,7 +125,9 @@ impl ClientCertVerifier for FalcoClientVerifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, TlsError> {
-        self.ca.clients.verify_tls12_signature(message, certificate, signature)
+        self.ca
+            .clients
+            .verify_tls12_signature(message, certificate, signature)
     }
 
     /// Verifies with the key alone, which works for all versions.

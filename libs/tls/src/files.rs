@@ -91,11 +91,17 @@ pub(super) struct CaVerifiers {
 
 impl CaVerifiers {
     pub(super) fn load(path: &Path) -> Result<Self, TlsFileError> {
-        let wrong = |reason: String| TlsFileError::Content { what: CA, path: path.to_owned(), reason };
+        let wrong = |reason: String| TlsFileError::Content {
+            what: CA,
+            path: path.to_owned(),
+            reason,
+        };
         let mut roots = RootCertStore::empty();
         for certificate in certificates(CA, path)? {
             check_ca(&certificate).map_err(wrong)?;
-            roots.add(certificate).map_err(|error| wrong(format!("not a usable CA certificate: {error}")))?;
+            roots
+                .add(certificate)
+                .map_err(|error| wrong(format!("not a usable CA certificate: {error}")))?;
         }
         let roots = Arc::new(roots);
         let provider = super::provider();
@@ -103,7 +109,11 @@ impl CaVerifiers {
         let clients = WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), provider)
             .build()
             .map_err(|error| wrong(error.to_string()))?;
-        Ok(Self { clients, roots, algorithms })
+        Ok(Self {
+            clients,
+            roots,
+            algorithms,
+        })
     }
 
     /// Verifies the certificate of a client, except its identity.
@@ -113,7 +123,9 @@ impl CaVerifiers {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<(), TlsError> {
-        let verified = self.clients.verify_client_cert(certificate, intermediates, now);
+        let verified = self
+            .clients
+            .verify_client_cert(certificate, intermediates, now);
         verified.map_err(|error| explain(error, certificate))?;
         check_key_of_peer(certificate)
     }
@@ -129,7 +141,13 @@ impl CaVerifiers {
         let verify = || {
             let parsed = ParsedCertificate::try_from(certificate)?;
             let algorithms = self.algorithms.all;
-            verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, intermediates, now, algorithms)?;
+            verify_server_cert_signed_by_trust_anchor(
+                &parsed,
+                &self.roots,
+                intermediates,
+                now,
+                algorithms,
+            )?;
             name.map_or(Ok(()), |name| verify_server_name(&parsed, name))
         };
         verify().map_err(|error| explain(error, certificate))?;
@@ -140,9 +158,13 @@ impl CaVerifiers {
 /// Other programs, such as browsers, accept only CA certificates. Our TLS library would also accept others, and reports a
 /// key that it does not support as an unknown CA.
 fn check_ca(certificate: &CertificateDer<'_>) -> Result<(), String> {
-    let (_, certificate) = X509Certificate::from_der(certificate).map_err(|_| IdentityError::Encoding.to_string())?;
+    let (_, certificate) =
+        X509Certificate::from_der(certificate).map_err(|_| IdentityError::Encoding.to_string())?;
     if certificate.version() == X509Version::V3 && !certificate.is_ca() {
-        return Err(format!("certificate of `{}` is not a CA certificate", certificate.subject()));
+        return Err(format!(
+            "certificate of `{}` is not a CA certificate",
+            certificate.subject()
+        ));
     }
     check_key(&certificate)
 }
@@ -150,7 +172,12 @@ fn check_ca(certificate: &CertificateDer<'_>) -> Result<(), String> {
 fn check_key(certificate: &X509Certificate<'_>) -> Result<(), String> {
     let key = certificate.public_key();
     let algorithm = key.algorithm.algorithm.to_id_string();
-    let curve = key.algorithm.parameters.as_ref().and_then(|it| it.as_oid().ok()).map(|oid| oid.to_id_string());
+    let curve = key
+        .algorithm
+        .parameters
+        .as_ref()
+        .and_then(|it| it.as_oid().ok())
+        .map(|oid| oid.to_id_string());
     let found = match (key.parsed(), curve.as_deref()) {
         (Ok(PublicKey::RSA(rsa)), _) if (2048..=8192).contains(&rsa.key_size()) => return Ok(()),
         (Ok(PublicKey::EC(_)), Some("1.2.840.10045.3.1.7" | "1.3.132.0.34")) => return Ok(()),
@@ -165,14 +192,20 @@ fn check_key(certificate: &X509Certificate<'_>) -> Result<(), String> {
 /// A peer with such a key could not complete the handshake, and the error would not name the reason.
 fn check_key_of_peer(certificate: &CertificateDer<'_>) -> Result<(), TlsError> {
     let parsed = X509Certificate::from_der(certificate);
-    let (_, parsed) = parsed.map_err(|_| HandshakeError::NoIdentity(IdentityError::Encoding).into_tls_error())?;
+    let (_, parsed) =
+        parsed.map_err(|_| HandshakeError::NoIdentity(IdentityError::Encoding).into_tls_error())?;
     check_key(&parsed).map_err(|reason| HandshakeError::UnsupportedKey(reason).into_tls_error())
 }
 
 /// Names the reason where the TLS library only prints a variant, such as `UnsupportedCertVersion`.
 fn explain(error: TlsError, certificate: &[u8]) -> TlsError {
-    match (HandshakeError::of_tls(&error), Identity::from_certificate(certificate)) {
-        (HandshakeError::Other(_), Err(reason)) => HandshakeError::NoIdentity(reason).into_tls_error(),
+    match (
+        HandshakeError::of_tls(&error),
+        Identity::from_certificate(certificate),
+    ) {
+        (HandshakeError::Other(_), Err(reason)) => {
+            HandshakeError::NoIdentity(reason).into_tls_error()
+        }
         _ => error,
     }
 }
@@ -189,14 +222,27 @@ impl KeyPair {
     pub(super) fn load(certificate: &Path, key: &Path, role: Role) -> Result<Self, TlsFileError> {
         let certified = read_key_pair(certificate, key)?;
         let leaf = &certified.cert[0];
-        let identity = Identity::from_certificate(leaf)
-            .map_err(|source| TlsFileError::Identity { path: certificate.to_owned(), source })?;
+        let identity =
+            Identity::from_certificate(leaf).map_err(|source| TlsFileError::Identity {
+                path: certificate.to_owned(),
+                source,
+            })?;
         if identity.role() != role {
-            return Err(TlsFileError::Role { path: certificate.to_owned(), identity, expected: role });
+            return Err(TlsFileError::Role {
+                path: certificate.to_owned(),
+                identity,
+                expected: role,
+            });
         }
-        let not_after = not_after(leaf)
-            .ok_or_else(|| TlsFileError::Identity { path: certificate.to_owned(), source: IdentityError::Encoding })?;
-        Ok(Self { certified: Arc::new(certified), identity, not_after })
+        let not_after = not_after(leaf).ok_or_else(|| TlsFileError::Identity {
+            path: certificate.to_owned(),
+            source: IdentityError::Encoding,
+        })?;
+        Ok(Self {
+            certified: Arc::new(certified),
+            identity,
+            not_after,
+        })
     }
 }
 
@@ -208,16 +254,26 @@ pub fn read_key_pair(certificate: &Path, key: &Path) -> Result<CertifiedKey, Tls
         path: key.to_owned(),
         reason: format!("key is damaged or its type is not supported; {ALGORITHMS}"),
     };
-    let signer = super::provider().key_provider.load_private_key(read_private_key(key)?).map_err(wrong_key)?;
+    let signer = super::provider()
+        .key_provider
+        .load_private_key(read_private_key(key)?)
+        .map_err(wrong_key)?;
     let has_key = |certificate: &CertificateDer<'_>| {
         let parsed = X509Certificate::from_der(certificate);
-        parsed.is_ok_and(|(_, it)| signer.public_key().is_some_and(|ours| *ours == *it.public_key().raw))
+        parsed.is_ok_and(|(_, it)| {
+            signer
+                .public_key()
+                .is_some_and(|ours| *ours == *it.public_key().raw)
+        })
     };
     // Some tools write the CA certificate first.
     let leaf = chain
         .iter()
         .position(has_key)
-        .ok_or_else(|| TlsFileError::Mismatch { certificate: certificate.into(), key: key.into() })?;
+        .ok_or_else(|| TlsFileError::Mismatch {
+            certificate: certificate.into(),
+            key: key.into(),
+        })?;
     chain.swap(0, leaf);
     Ok(CertifiedKey::new(chain, signer))
 }
@@ -225,17 +281,24 @@ pub fn read_key_pair(certificate: &Path, key: &Path) -> Result<CertifiedKey, Tls
 /// Returns an error if a certificate without Tiercel identity has expired or is not valid yet.
 pub fn check_validity(certificate: &Path, key: &Path) -> Result<(), TlsFileError> {
     let certified = read_key_pair(certificate, key)?;
-    let Ok((_, leaf)) = X509Certificate::from_der(&certified.cert[0]) else { return Ok(()) };
+    let Ok((_, leaf)) = X509Certificate::from_der(&certified.cert[0]) else {
+        return Ok(());
+    };
     let now = i64::try_from(UnixTime::now().as_secs()).unwrap_or(i64::MAX);
     let reason = if now < leaf.validity().not_before.timestamp() {
         HandshakeError::NotYetValid
     } else if now > leaf.validity().not_after.timestamp() {
         let seconds = now.abs_diff(leaf.validity().not_after.timestamp());
-        HandshakeError::Expired { days: Some(seconds / SECONDS_PER_DAY) }
+        HandshakeError::Expired {
+            days: Some(seconds / SECONDS_PER_DAY),
+        }
     } else {
         return Ok(());
     };
-    Err(TlsFileError::Rejected { path: certificate.to_owned(), reason: reason.to_string() })
+    Err(TlsFileError::Rejected {
+        path: certificate.to_owned(),
+        reason: reason.to_string(),
+    })
 }
 
 /// Reads all certificates of a PEM file, which has at least one.
@@ -243,12 +306,23 @@ pub fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Tl
     certificates(CERTIFICATE, path)
 }
 
-fn certificates(what: &'static str, path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsFileError> {
+fn certificates(
+    what: &'static str,
+    path: &Path,
+) -> Result<Vec<CertificateDer<'static>>, TlsFileError> {
     let text = read(what, path)?;
     let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&text).collect();
-    let wrong = |reason| TlsFileError::Content { what, path: path.to_owned(), reason };
+    let wrong = |reason| TlsFileError::Content {
+        what,
+        path: path.to_owned(),
+        reason,
+    };
     match found {
-        Ok(found) if found.is_empty() => Err(wrong(pem_reason(&pem::Error::NoItemsFound, &text, "certificate"))),
+        Ok(found) if found.is_empty() => Err(wrong(pem_reason(
+            &pem::Error::NoItemsFound,
+            &text,
+            "certificate",
+        ))),
         Ok(found) => Ok(found),
         Err(error) => Err(wrong(pem_reason(&error, &text, "certificate"))),
     }
@@ -266,7 +340,11 @@ pub fn read_private_key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsFileEr
 }
 
 fn read(what: &'static str, path: &Path) -> Result<Vec<u8>, TlsFileError> {
-    fs::read(path).map_err(|source| TlsFileError::Read { what, path: path.to_owned(), source })
+    fs::read(path).map_err(|source| TlsFileError::Read {
+        what,
+        path: path.to_owned(),
+        source,
+    })
 }
 
 /// First byte of a DER certificate or key: a sequence.
@@ -275,26 +353,45 @@ const DER_START: u8 = 0x30;
 /// Describes what the file contains instead; usually two paths were swapped.
 fn not_found(bytes: &[u8], expected: &str) -> String {
     let text = String::from_utf8_lossy(bytes);
-    match text.lines().find_map(|line| line.strip_prefix("-----BEGIN ")) {
-        Some(label) => format!("expected a {expected}, found {}", label.trim_end_matches('-')),
+    match text
+        .lines()
+        .find_map(|line| line.strip_prefix("-----BEGIN "))
+    {
+        Some(label) => format!(
+            "expected a {expected}, found {}",
+            label.trim_end_matches('-')
+        ),
         None if text.trim().is_empty() => "file is empty".to_owned(),
         None if bytes.first() == Some(&DER_START) => {
-            let command = if expected == CERTIFICATE { "x509" } else { "pkey" };
-            format!("expected PEM, found DER; convert it with `openssl {command} -inform DER -in FILE -out NEW_FILE`")
+            let command = if expected == CERTIFICATE {
+                "x509"
+            } else {
+                "pkey"
+            };
+            format!(
+                "expected PEM, found DER; convert it with `openssl {command} -inform DER -in FILE -out NEW_FILE`"
+            )
         }
         None => format!("expected a {expected}, found no PEM data"),
     }
 }
 
-#[expect(clippy::wildcard_enum_match_arm, reason = "the library's errors are an open enum")]
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "the library's errors are an open enum"
+)]
 fn pem_reason(error: &pem::Error, text: &[u8], expected: &str) -> String {
     // As a label in PKCS #8, as a header in older formats.
     if String::from_utf8_lossy(text).contains("ENCRYPTED") {
-        return format!("{expected} is encrypted; decrypt it with `openssl pkey -in FILE -out NEW_FILE`");
+        return format!(
+            "{expected} is encrypted; decrypt it with `openssl pkey -in FILE -out NEW_FILE`"
+        );
     }
     match error {
         pem::Error::NoItemsFound => not_found(text, expected),
-        pem::Error::MissingSectionEnd { .. } => format!("{expected} is truncated (END line missing)"),
+        pem::Error::MissingSectionEnd { .. } => {
+            format!("{expected} is truncated (END line missing)")
+        }
         pem::Error::Base64Decode(_) => format!("{expected} is corrupt (invalid base64)"),
         error => error.to_string(),
     }
@@ -307,7 +404,9 @@ fn not_after(certificate: &CertificateDer<'_>) -> Option<SystemTime> {
 }
 
 fn warn_if_readable_by_others(path: &Path) {
-    let Ok(metadata) = fs::metadata(path) else { return };
+    let Ok(metadata) = fs::metadata(path) else {
+        return;
+    };
     let mode = metadata.permissions().mode() & 0o777;
     if mode & 0o077 != 0 {
         tracing::warn!(path = %path.display(), mode = format!("{mode:04o}"), "private key is readable by other users, set mode 0600");

@@ -68,9 +68,14 @@ pub enum HandshakeError {
 impl HandshakeError {
     /// Extracts the reason from the error of the handshake.
     pub fn of(error: &io::Error) -> Self {
-        match error.get_ref().and_then(|inner| inner.downcast_ref::<TlsError>()) {
+        match error
+            .get_ref()
+            .and_then(|inner| inner.downcast_ref::<TlsError>())
+        {
             Some(error) => Self::of_tls(error),
-            None if error.kind() == io::ErrorKind::UnexpectedEof || error.kind() == io::ErrorKind::ConnectionReset => {
+            None if error.kind() == io::ErrorKind::UnexpectedEof
+                || error.kind() == io::ErrorKind::ConnectionReset =>
+            {
                 Self::Closed
             }
             None => Self::Other(error.to_string()),
@@ -83,13 +88,17 @@ impl HandshakeError {
     }
 
     /// Extracts the reason from an error of the TLS library.
-    #[expect(clippy::wildcard_enum_match_arm, reason = "the library's errors are open enums")]
+    #[expect(
+        clippy::wildcard_enum_match_arm,
+        reason = "the library's errors are open enums"
+    )]
     pub fn of_tls(error: &TlsError) -> Self {
         match error {
-            TlsError::InvalidMessage(InvalidMessage::InvalidContentType | InvalidMessage::UnknownProtocolVersion) => {
-                Self::Plaintext
-            }
-            TlsError::NoApplicationProtocol | TlsError::AlertReceived(AlertDescription::NoApplicationProtocol) => {
+            TlsError::InvalidMessage(
+                InvalidMessage::InvalidContentType | InvalidMessage::UnknownProtocolVersion,
+            ) => Self::Plaintext,
+            TlsError::NoApplicationProtocol
+            | TlsError::AlertReceived(AlertDescription::NoApplicationProtocol) => {
                 Self::OtherProtocol
             }
             TlsError::NoCertificatesPresented => Self::NoCertificate,
@@ -99,32 +108,56 @@ impl HandshakeError {
         }
     }
 
-    #[expect(clippy::wildcard_enum_match_arm, reason = "the library's errors are open enums")]
+    #[expect(
+        clippy::wildcard_enum_match_arm,
+        reason = "the library's errors are open enums"
+    )]
     fn of_certificate(error: &CertificateError) -> Self {
         match error {
             // The last two mean that another CA with the same name has issued the certificate.
             CertificateError::UnknownIssuer
             | CertificateError::BadSignature
-            | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => Self::UnknownAuthority,
+            | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => {
+                Self::UnknownAuthority
+            }
             CertificateError::Expired => Self::Expired { days: None },
             CertificateError::ExpiredContext { time, not_after } => {
                 let days = time.as_secs().saturating_sub(not_after.as_secs()) / SECONDS_PER_DAY;
                 Self::Expired { days: Some(days) }
             }
-            CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => Self::NotYetValid,
+            CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {
+                Self::NotYetValid
+            }
             CertificateError::NotValidForName => Self::WrongName(error.to_string()),
-            CertificateError::NotValidForNameContext { expected, presented } => {
+            CertificateError::NotValidForNameContext {
+                expected,
+                presented,
+            } => {
                 // The library describes them as `DnsName("localhost")`.
-                let names = presented.iter().filter(|name| !name.starts_with("UniformResourceIdentifier("));
-                let text =
-                    |name: &String| name.rsplit('(').next().unwrap_or(name).trim_end_matches(')').replace('"', "");
+                let names = presented
+                    .iter()
+                    .filter(|name| !name.starts_with("UniformResourceIdentifier("));
+                let text = |name: &String| {
+                    name.rsplit('(')
+                        .next()
+                        .unwrap_or(name)
+                        .trim_end_matches(')')
+                        .replace('"', "")
+                };
                 let names: Vec<String> = names.map(text).collect();
-                let names = if names.is_empty() { "no host name".to_owned() } else { names.join(", ") };
-                Self::WrongName(format!("certificate is not valid for name {}: it contains {names}", expected.to_str()))
+                let names = if names.is_empty() {
+                    "no host name".to_owned()
+                } else {
+                    names.join(", ")
+                };
+                Self::WrongName(format!(
+                    "certificate is not valid for name {}: it contains {names}",
+                    expected.to_str()
+                ))
             }
-            CertificateError::UnsupportedSignatureAlgorithmContext { .. } => {
-                Self::UnsupportedKey("certificate has an unsupported signature; sign it with SHA-256".to_owned())
-            }
+            CertificateError::UnsupportedSignatureAlgorithmContext { .. } => Self::UnsupportedKey(
+                "certificate has an unsupported signature; sign it with SHA-256".to_owned(),
+            ),
             CertificateError::Other(other) => match other.0.downcast_ref::<Self>() {
                 Some(error) => error.clone(),
                 None => Self::Other(error.to_string()),
@@ -163,23 +196,47 @@ impl fmt::Display for HandshakeError {
             Self::Plaintext => write!(formatter, "peer does not use TLS"),
             Self::OtherProtocol => write!(formatter, "peer uses another protocol on this port"),
             Self::UnknownAuthority => write!(formatter, "certificate was issued by an unknown CA"),
-            Self::Expired { days: Some(days) } => write!(formatter, "certificate expired {days} days ago"),
+            Self::Expired { days: Some(days) } => {
+                write!(formatter, "certificate expired {days} days ago")
+            }
             Self::Expired { days: None } => write!(formatter, "certificate has expired"),
-            Self::NotYetValid => write!(formatter, "certificate is not valid yet; check the clocks of both hosts"),
+            Self::NotYetValid => write!(
+                formatter,
+                "certificate is not valid yet; check the clocks of both hosts"
+            ),
             Self::NoCertificate => write!(formatter, "no certificate presented"),
             Self::NoIdentity(error) => error.fmt(formatter),
             Self::WrongRole { identity, accepted } => {
                 let accepted: Vec<_> = accepted.iter().map(|role| role.name()).collect();
-                write!(formatter, "certificate of {identity} has the wrong role, expected {}", accepted.join(" or "))
+                write!(
+                    formatter,
+                    "certificate of {identity} has the wrong role, expected {}",
+                    accepted.join(" or ")
+                )
             }
             Self::WrongTrustDomain { identity, expected } => {
-                write!(formatter, "certificate of {identity} has the wrong trust domain, expected {expected}")
+                write!(
+                    formatter,
+                    "certificate of {identity} has the wrong trust domain, expected {expected}"
+                )
             }
             Self::UnsupportedKey(text) | Self::WrongName(text) => formatter.write_str(text),
-            Self::ByPeer(alert) => write!(formatter, "peer rejected our certificate or protocol ({alert:?})"),
-            Self::Silent => write!(formatter, "peer did not start a TLS handshake within {CLIENT_HELLO_TIMEOUT:?}"),
-            Self::Timeout => write!(formatter, "handshake not completed within {HANDSHAKE_TIMEOUT:?}"),
-            Self::TooMany => write!(formatter, "too many connections without a completed handshake"),
+            Self::ByPeer(alert) => write!(
+                formatter,
+                "peer rejected our certificate or protocol ({alert:?})"
+            ),
+            Self::Silent => write!(
+                formatter,
+                "peer did not start a TLS handshake within {CLIENT_HELLO_TIMEOUT:?}"
+            ),
+            Self::Timeout => write!(
+                formatter,
+                "handshake not completed within {HANDSHAKE_TIMEOUT:?}"
+            ),
+            Self::TooMany => write!(
+                formatter,
+                "too many connections without a completed handshake"
+            ),
             Self::Closed => write!(formatter, "peer closed the connection during the handshake"),
             Self::Other(text) => formatter.write_str(text),
         }

@@ -16,7 +16,11 @@ use super::files::{CaVerifiers, TlsFileError, read_key_pair};
 ///
 /// # Errors
 /// Returns an error if a file cannot be read or is invalid.
-pub fn https_config(certificate: &Path, key: &Path, client_ca: Option<&Path>) -> Result<ServerConfig, TlsFileError> {
+pub fn https_config(
+    certificate: &Path,
+    key: &Path,
+    client_ca: Option<&Path>,
+) -> Result<ServerConfig, TlsFileError> {
     let clients: Arc<dyn ClientCertVerifier> = match client_ca {
         Some(path) => CaVerifiers::load(path)?.clients,
         None => Arc::new(NoClientAuth),

@@ -46,12 +46,16 @@ impl FromStr for Role {
         Self::ALL
             .into_iter()
             .find(|role| role.name() == text)
-            .ok_or_else(|| IdentityError::Role { role: text.to_owned() })
+            .ok_or_else(|| IdentityError::Role {
+                role: text.to_owned(),
+            })
     }
 }
 
 /// Role of an API client, which determines its permissions.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
+)]
 pub enum ClientRole {
     /// May read.
     #[default]
@@ -87,7 +91,9 @@ impl FromStr for ClientRole {
 
     fn from_str(text: &str) -> Result<Self, IdentityError> {
         let role = Self::ALL.into_iter().find(|role| role.name() == text);
-        role.ok_or_else(|| IdentityError::ClientRole { role: text.to_owned() })
+        role.ok_or_else(|| IdentityError::ClientRole {
+            role: text.to_owned(),
+        })
     }
 }
 
@@ -106,20 +112,32 @@ impl Identity {
     /// viewer.
     pub fn new(trust_domain: &str, role: Role, name: &str) -> Result<Self, IdentityError> {
         check_trust_domain(trust_domain)?;
-        check_part(name).map_err(|reason| IdentityError::Name { text: name.into(), reason })?;
+        check_part(name).map_err(|reason| IdentityError::Name {
+            text: name.into(),
+            reason,
+        })?;
         let client_role = (role == Role::Client).then_some(ClientRole::Viewer);
-        Ok(Self { trust_domain: trust_domain.to_owned(), role, client_role, name: name.to_owned() })
+        Ok(Self {
+            trust_domain: trust_domain.to_owned(),
+            role,
+            client_role,
+            name: name.to_owned(),
+        })
     }
 
     /// Gives a client another role. Other peers have none.
     #[must_use]
     pub fn with_client_role(self, client_role: ClientRole) -> Self {
-        Self { client_role: self.client_role.map(|_| client_role), ..self }
+        Self {
+            client_role: self.client_role.map(|_| client_role),
+            ..self
+        }
     }
 
     /// Reads the identity from a DER certificate, which must have exactly one SAN URI.
     pub fn from_certificate(der: &[u8]) -> Result<Self, IdentityError> {
-        let (_, certificate) = X509Certificate::from_der(der).map_err(|_| IdentityError::Encoding)?;
+        let (_, certificate) =
+            X509Certificate::from_der(der).map_err(|_| IdentityError::Encoding)?;
         if certificate.version() != X509Version::V3 {
             return Err(IdentityError::Version);
         }
@@ -167,7 +185,9 @@ impl FromStr for Identity {
     type Err = IdentityError;
 
     fn from_str(uri: &str) -> Result<Self, IdentityError> {
-        let wrong = || IdentityError::Uri { uri: uri.to_owned() };
+        let wrong = || IdentityError::Uri {
+            uri: uri.to_owned(),
+        };
         let path = uri.strip_prefix("spiffe://").ok_or_else(wrong)?;
         let (trust_domain, path) = path.split_once('/').ok_or_else(wrong)?;
         let (role, name) = path.split_once('/').ok_or_else(wrong)?;
@@ -181,9 +201,19 @@ impl FromStr for Identity {
 }
 
 fn uris<'a>(certificate: &X509Certificate<'a>) -> Result<Vec<&'a str>, IdentityError> {
-    let names = certificate.subject_alternative_name().map_err(|_| IdentityError::Encoding)?;
-    let names = names.map(|extension| extension.value.general_names.as_slice()).unwrap_or_default();
-    let uri = |name: &GeneralName<'a>| if let GeneralName::URI(uri) = name { Some(*uri) } else { None };
+    let names = certificate
+        .subject_alternative_name()
+        .map_err(|_| IdentityError::Encoding)?;
+    let names = names
+        .map(|extension| extension.value.general_names.as_slice())
+        .unwrap_or_default();
+    let uri = |name: &GeneralName<'a>| {
+        if let GeneralName::URI(uri) = name {
+            Some(*uri)
+        } else {
+            None
+        }
+    };
     Ok(names.iter().filter_map(uri).collect())
 }
 
@@ -191,13 +221,19 @@ fn uris<'a>(certificate: &X509Certificate<'a>) -> Result<Vec<&'a str>, IdentityE
 /// constraints of X.509 cannot express this, because they ignore the path.
 pub(super) fn role_of_ca(der: &[u8]) -> Option<String> {
     let (_, certificate) = X509Certificate::from_der(der).ok()?;
-    let limit = uris(&certificate).ok()?.into_iter().find_map(|uri| uri.strip_prefix("spiffe://")?.split_once('/'));
+    let limit = uris(&certificate)
+        .ok()?
+        .into_iter()
+        .find_map(|uri| uri.strip_prefix("spiffe://")?.split_once('/'));
     limit.map(|(_, role)| role.to_owned())
 }
 
 /// Checks that a string is a valid trust domain.
 pub fn check_trust_domain(text: &str) -> Result<(), IdentityError> {
-    check_part(text).map_err(|reason| IdentityError::TrustDomain { text: text.to_owned(), reason })
+    check_part(text).map_err(|reason| IdentityError::TrustDomain {
+        text: text.to_owned(),
+        reason,
+    })
 }
 
 fn check_part(text: &str) -> Result<(), &'static str> {
@@ -207,7 +243,10 @@ fn check_part(text: &str) -> Result<(), &'static str> {
     if text.len() > PART_BYTES_MAX {
         return Err("it is longer than 253 characters");
     }
-    if !text.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'-' | b'_')) {
+    if !text
+        .bytes()
+        .all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'-' | b'_'))
+    {
         return Err("only letters, digits, `.`, `-` and `_` are allowed");
     }
     if text.starts_with('.') || text.starts_with('-') {
@@ -217,8 +256,7 @@ fn check_part(text: &str) -> Result<(), &'static str> {
 }
 
 /// How to get a certificate with an identity.
-const ISSUE: &str =
-    "issue one with `tiercel-certs issue`, or with openssl and subjectAltName=URI:spiffe://TRUST_DOMAIN/ROLE/NAME";
+const ISSUE: &str = "issue one with `tiercel-certs issue`, or with openssl and subjectAltName=URI:spiffe://TRUST_DOMAIN/ROLE/NAME";
 
 /// Reason why a certificate or string is not a valid identity.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -276,7 +314,10 @@ mod tests {
             ("spiffe://tiercel/agent/web-1.example", None)
         );
         let client: Identity = "spiffe://tiercel/client/admin/ada".parse().unwrap();
-        assert_eq!((client.name(), client.client_role()), ("ada", Some(ClientRole::Admin)));
+        assert_eq!(
+            (client.name(), client.client_role()),
+            ("ada", Some(ClientRole::Admin))
+        );
         assert_eq!(client.to_string(), "spiffe://tiercel/client/admin/ada");
     }
 
@@ -292,15 +333,30 @@ mod tests {
             "https://tiercel/agent/web-1",
             &format!("invalid identity `https://tiercel/agent/web-1`: {expected}"),
         );
-        check_rejected("spiffe://tiercel/agent", &format!("invalid identity `spiffe://tiercel/agent`: {expected}"));
-        check_rejected("spiffe://tiercel/root/x", "unknown role `root`: expected agent, aggregator or client");
-        check_rejected("spiffe://t/client/ada", &format!("invalid identity `spiffe://t/client/ada`: {expected}"));
-        check_rejected("spiffe://t/client/x/ada", "unknown client role `x`: expected viewer, analyst or admin");
+        check_rejected(
+            "spiffe://tiercel/agent",
+            &format!("invalid identity `spiffe://tiercel/agent`: {expected}"),
+        );
+        check_rejected(
+            "spiffe://tiercel/root/x",
+            "unknown role `root`: expected agent, aggregator or client",
+        );
+        check_rejected(
+            "spiffe://t/client/ada",
+            &format!("invalid identity `spiffe://t/client/ada`: {expected}"),
+        );
+        check_rejected(
+            "spiffe://t/client/x/ada",
+            "unknown client role `x`: expected viewer, analyst or admin",
+        );
         check_rejected("spiffe:///agent/x", "invalid trust domain ``: it is empty");
         check_rejected(
             "spiffe://t/agent/../x",
             "invalid name `../x`: only letters, digits, `.`, `-` and `_` are allowed",
         );
-        check_rejected("spiffe://t/agent/..", "invalid name `..`: it starts with `.` or `-`");
+        check_rejected(
+            "spiffe://t/agent/..",
+            "invalid name `..`: it starts with `.` or `-`",
+        );
     }
 }

@@ -20,7 +20,9 @@ pub use accept::{Incoming, Peer, PeerStream, identity_of, peer};
 pub use client::{ClientTls, ConnectError};
 pub use credentials::Credentials;
 pub use falco::falco_config;
-pub use files::{TlsFileError, TlsFiles, check_validity, read_certificates, read_key_pair, read_private_key};
+pub use files::{
+    TlsFileError, TlsFiles, check_validity, read_certificates, read_key_pair, read_private_key,
+};
 pub use handshake_error::HandshakeError;
 pub use handshakes::Handshakes;
 pub use https::https_config;

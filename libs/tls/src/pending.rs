@@ -36,7 +36,12 @@ impl PendingPeers {
     pub fn add(&self, address: IpAddr) -> Option<PendingPeer> {
         let network = network_of(address);
         let (id, evicted) = self.lock().add(network, Instant::now())?;
-        Some(PendingPeer { peers: self.clone(), network, id, evicted })
+        Some(PendingPeer {
+            peers: self.clone(),
+            network,
+            id,
+            evicted,
+        })
     }
 
     fn lock(&self) -> MutexGuard<'_, Table> {
@@ -62,7 +67,11 @@ impl PendingPeer {
     /// Protects the connection while its handshake is in progress.
     pub(super) fn protect(&self) {
         let mut table = self.peers.lock();
-        if let Some(connection) = table.networks.get_mut(&self.network).and_then(|them| them.get_mut(&self.id)) {
+        if let Some(connection) = table
+            .networks
+            .get_mut(&self.network)
+            .and_then(|them| them.get_mut(&self.id))
+        {
             connection.protected_until = Instant::now() + HANDSHAKE_PROTECTION;
         }
     }
@@ -101,7 +110,13 @@ struct Connection {
 
 impl Table {
     fn new(connections_max: usize) -> Self {
-        Self { connections_max, networks: HashMap::new(), count: 0, last_id: 0, known: HashSet::new() }
+        Self {
+            connections_max,
+            networks: HashMap::new(),
+            count: 0,
+            last_id: 0,
+            known: HashSet::new(),
+        }
     }
 
     fn add(&mut self, network: IpAddr, now: Instant) -> Option<(u64, oneshot::Receiver<()>)> {
@@ -112,22 +127,35 @@ impl Table {
         let (open, evicted) = oneshot::channel();
         self.last_id += 1;
         self.count += 1;
-        let connection = Connection { protected_until: now, _open: open };
-        self.networks.entry(network).or_default().insert(self.last_id, connection);
+        let connection = Connection {
+            protected_until: now,
+            _open: open,
+        };
+        self.networks
+            .entry(network)
+            .or_default()
+            .insert(self.last_id, connection);
         Some((self.last_id, evicted))
     }
 
     /// Returns the connection that makes room for one of this network.
     fn victim(&self, newcomer: IpAddr, now: Instant) -> Option<(IpAddr, u64)> {
         let rank = |network: &IpAddr, count: usize| (!self.known.contains(network), count);
-        let (network, connections) = self.networks.iter().max_by_key(|(network, connections)| {
-            (rank(network, connections.len()), Reverse(connections.first_key_value().map(|(id, _)| *id)))
-        })?;
-        let unprotected = connections.iter().find(|(_, connection)| connection.protected_until <= now);
+        let (network, connections) =
+            self.networks.iter().max_by_key(|(network, connections)| {
+                (
+                    rank(network, connections.len()),
+                    Reverse(connections.first_key_value().map(|(id, _)| *id)),
+                )
+            })?;
+        let unprotected = connections
+            .iter()
+            .find(|(_, connection)| connection.protected_until <= now);
         // Protection does not help a network against those with fewer connections.
         let own = self.networks.get(&newcomer).map_or(0, BTreeMap::len) + 1;
         let has_priority = rank(&newcomer, own) < rank(network, connections.len());
-        let (id, _) = unprotected.or_else(|| connections.first_key_value().filter(|_| has_priority))?;
+        let (id, _) =
+            unprotected.or_else(|| connections.first_key_value().filter(|_| has_priority))?;
         Some((*network, *id))
     }
 
@@ -139,7 +167,9 @@ impl Table {
     }
 
     fn remove(&mut self, network: IpAddr, id: u64) -> bool {
-        let Some(connections) = self.networks.get_mut(&network) else { return false };
+        let Some(connections) = self.networks.get_mut(&network) else {
+            return false;
+        };
         let is_removed = connections.remove(&id).is_some();
         if connections.is_empty() {
             self.networks.remove(&network);
@@ -162,7 +192,9 @@ impl Table {
 fn network_of(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V4(address) => address.into(),
-        IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() & !u128::from(u64::MAX)).into(),
+        IpAddr::V6(address) => {
+            Ipv6Addr::from_bits(address.to_bits() & !u128::from(u64::MAX)).into()
+        }
     }
 }
 
@@ -186,7 +218,11 @@ mod tests {
     }
 
     fn protect(table: &mut Table, until: Instant) {
-        table.networks.values_mut().flat_map(BTreeMap::values_mut).for_each(|it| it.protected_until = until);
+        table
+            .networks
+            .values_mut()
+            .flat_map(BTreeMap::values_mut)
+            .for_each(|it| it.protected_until = until);
     }
 
     fn is_evicted(connection: &mut (IpAddr, oneshot::Receiver<()>)) -> bool {
@@ -201,8 +237,14 @@ mod tests {
             assert!(table.add(network(newcomer), now).is_some());
         }
         assert_eq!(table.count, PENDING_MAX);
-        let evicted: Vec<_> = (0..added.len()).filter(|index| is_evicted(&mut added[*index])).collect();
-        assert_eq!(evicted, [1, 2, 4], "both IPv6 addresses are in the same network");
+        let evicted: Vec<_> = (0..added.len())
+            .filter(|index| is_evicted(&mut added[*index]))
+            .collect();
+        assert_eq!(
+            evicted,
+            [1, 2, 4],
+            "both IPv6 addresses are in the same network"
+        );
     }
 
     #[test]
@@ -213,11 +255,17 @@ mod tests {
         assert!(table.add(network("192.0.2.1"), now).is_none());
         assert!(table.add(network("192.0.2.2"), now).is_some());
         assert!(is_evicted(&mut added[0]) && !is_evicted(&mut added[1]));
-        assert!(table.add(network("192.0.2.1"), now + HANDSHAKE_PROTECTION).is_some());
+        assert!(
+            table
+                .add(network("192.0.2.1"), now + HANDSHAKE_PROTECTION)
+                .is_some()
+        );
         assert!(is_evicted(&mut added[1]));
 
         // All agents connect at once, each from its own address.
-        let agents: Vec<_> = (0..PENDING_MAX).map(|n| format!("10.0.{}.{}", n / 256, n % 256)).collect();
+        let agents: Vec<_> = (0..PENDING_MAX)
+            .map(|n| format!("10.0.{}.{}", n / 256, n % 256))
+            .collect();
         let (mut table, _added) = full(&agents.iter().map(String::as_str).collect::<Vec<_>>(), now);
         protect(&mut table, now + HANDSHAKE_PROTECTION);
         assert!(table.add(network("10.1.0.0"), now).is_none());
@@ -241,10 +289,16 @@ mod tests {
     fn authenticated_connections_do_not_count() {
         let peers = PendingPeers::new(PENDING_MAX);
         for _ in 0..=PENDING_MAX {
-            peers.add("192.0.2.1".parse().unwrap()).unwrap().authenticated();
+            peers
+                .add("192.0.2.1".parse().unwrap())
+                .unwrap()
+                .authenticated();
         }
         drop(peers.add("192.0.2.2".parse().unwrap()));
         let table = peers.lock();
-        assert_eq!((table.count, table.networks.len(), table.known.len()), (0, 0, 1));
+        assert_eq!(
+            (table.count, table.networks.len(), table.known.len()),
+            (0, 0, 1)
+        );
     }
 }

@@ -29,7 +29,10 @@ impl Rejections {
     /// Returns the number of rejected peers by reason.
     pub(super) fn totals(&self) -> BTreeMap<&'static str, u64> {
         let rejections = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        rejections.iter().map(|(reason, rejected)| (*reason, rejected.total)).collect()
+        rejections
+            .iter()
+            .map(|(reason, rejected)| (*reason, rejected.total))
+            .collect()
     }
 
     pub(super) fn report(&self, peer: SocketAddr, error: &HandshakeError) {
@@ -44,7 +47,12 @@ impl Rejections {
     /// Counts a rejection. If it should be logged, returns how many were not since the last line.
     fn count(&self, reason: &'static str, now: Instant) -> Option<u64> {
         let mut rejections = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let new = Rejected { total: 0, interval_start: now, logged: 0, omitted: 0 };
+        let new = Rejected {
+            total: 0,
+            interval_start: now,
+            logged: 0,
+            omitted: 0,
+        };
         let rejected = rejections.entry(reason).or_insert(new);
         if now.duration_since(rejected.interval_start) >= LOG_INTERVAL {
             (rejected.interval_start, rejected.logged) = (now, 0);
@@ -67,11 +75,16 @@ mod tests {
     fn flood_of_one_reason_is_counted_and_does_not_hide_others() {
         let rejections = Rejections::default();
         let now = Instant::now();
-        let logged = (0..500).filter_map(|_| rejections.count("silent", now)).count();
+        let logged = (0..500)
+            .filter_map(|_| rejections.count("silent", now))
+            .count();
         assert_eq!(logged, 20);
         assert_eq!(rejections.count("expired", now), Some(0));
         assert_eq!(rejections.count("silent", now + LOG_INTERVAL), Some(480));
         assert_eq!(rejections.count("silent", now + LOG_INTERVAL), Some(0));
-        assert_eq!(rejections.totals(), BTreeMap::from([("expired", 1), ("silent", 502)]));
+        assert_eq!(
+            rejections.totals(),
+            BTreeMap::from([("expired", 1), ("silent", 502)])
+        );
     }
 }

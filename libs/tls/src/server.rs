@@ -33,19 +33,30 @@ pub struct ServerTls {
 impl ServerTls {
     /// Creates settings that accept peers with these roles.
     pub fn new(credentials: &Credentials, accepted: &[Role]) -> Self {
-        Self { current: credentials.current(), accepted: accepted.into(), rejections: credentials.rejections() }
+        Self {
+            current: credentials.current(),
+            accepted: accepted.into(),
+            rejections: credentials.rejections(),
+        }
     }
 
     /// Accepts gRPC connections: HTTP/2, TLS 1.3, client certificate required.
     pub fn incoming(&self, listener: TcpListener) -> Incoming {
         let config = self.config(ClientAuth::Required, &[&TLS13], &[b"h2"]);
-        Incoming::new(listener, Handshakes::new(config, PENDING_MAX).counted_in(self.rejections.clone()))
+        Incoming::new(
+            listener,
+            Handshakes::new(config, PENDING_MAX).counted_in(self.rejections.clone()),
+        )
     }
 
     /// Creates the configuration of the HTTPS server for browsers and API clients: HTTP/2 and HTTP/1.1, also TLS 1.2; the
     /// client certificate is optional but must be valid if presented. [`crate::identity_of`] returns its identity.
     pub fn web_config(&self) -> ServerConfig {
-        self.config(ClientAuth::Optional, &[&TLS13, &TLS12], &[b"h2", b"http/1.1"])
+        self.config(
+            ClientAuth::Optional,
+            &[&TLS13, &TLS12],
+            &[b"h2", b"http/1.1"],
+        )
     }
 
     /// Performs the handshakes of that server.
@@ -59,8 +70,11 @@ impl ServerTls {
         versions: &[&'static SupportedProtocolVersion],
         protocols: &[&[u8]],
     ) -> ServerConfig {
-        let verifier =
-            ClientVerifier { current: self.current.clone(), accepted: Arc::clone(&self.accepted), client_auth };
+        let verifier = ClientVerifier {
+            current: self.current.clone(),
+            accepted: Arc::clone(&self.accepted),
+            client_auth,
+        };
         let mut config = ServerConfig::builder_with_provider(super::provider())
             .with_protocol_versions(versions)
             .expect("the ring provider has cipher suites for TLS 1.2 and 1.3")
@@ -86,15 +100,24 @@ pub(super) fn check_peer(
     // The chain contains the issuer, or it could not have been verified.
     let mut limits = intermediates.iter().filter_map(|issuer| role_of_ca(issuer));
     if let Some(role) = limits.find(|role| role != identity.role().name()) {
-        return Err(HandshakeError::NoIdentity(IdentityError::Issuer { identity: identity.to_string(), role }));
+        return Err(HandshakeError::NoIdentity(IdentityError::Issuer {
+            identity: identity.to_string(),
+            role,
+        }));
     }
     if let Some(ours) = ours
         && ours.trust_domain() != identity.trust_domain()
     {
-        return Err(HandshakeError::WrongTrustDomain { identity, expected: ours.trust_domain().to_owned() });
+        return Err(HandshakeError::WrongTrustDomain {
+            identity,
+            expected: ours.trust_domain().to_owned(),
+        });
     }
     if !accepted.contains(&identity.role()) {
-        return Err(HandshakeError::WrongRole { identity, accepted: accepted.to_vec() });
+        return Err(HandshakeError::WrongRole {
+            identity,
+            accepted: accepted.to_vec(),
+        });
     }
     Ok(identity)
 }
@@ -111,7 +134,12 @@ struct CurrentCertificate(CurrentCredentials);
 
 impl ResolvesServerCert for CurrentCertificate {
     fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        self.0.0.load().key_pair.as_ref().map(|key_pair| Arc::clone(&key_pair.certified))
+        self.0
+            .0
+            .load()
+            .key_pair
+            .as_ref()
+            .map(|key_pair| Arc::clone(&key_pair.certified))
     }
 }
 
@@ -142,7 +170,8 @@ impl ClientCertVerifier for ClientVerifier {
         let loaded = self.current.0.load();
         loaded.ca.verify_client(end_entity, intermediates, now)?;
         let ours = loaded.key_pair.as_ref().map(|key_pair| &key_pair.identity);
-        check_peer(end_entity, intermediates, ours, &self.accepted).map_err(HandshakeError::into_tls_error)?;
+        check_peer(end_entity, intermediates, ours, &self.accepted)
+            .map_err(HandshakeError::into_tls_error)?;
         Ok(ClientCertVerified::assertion())
     }
 
@@ -152,7 +181,12 @@ impl ClientCertVerifier for ClientVerifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, TlsError> {
-        self.current.0.load().ca.clients.verify_tls12_signature(message, certificate, signature)
+        self.current
+            .0
+            .load()
+            .ca
+            .clients
+            .verify_tls12_signature(message, certificate, signature)
     }
 
     fn verify_tls13_signature(
@@ -161,7 +195,12 @@ impl ClientCertVerifier for ClientVerifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, TlsError> {
-        self.current.0.load().ca.clients.verify_tls13_signature(message, certificate, signature)
+        self.current
+            .0
+            .load()
+            .ca
+            .clients
+            .verify_tls13_signature(message, certificate, signature)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

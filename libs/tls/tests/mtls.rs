@@ -1,5 +1,8 @@
 //! Which peers a listener accepts, and what it logs about the others.
-#![expect(clippy::unwrap_used, reason = "a test that cannot be set up has failed")]
+#![expect(
+    clippy::unwrap_used,
+    reason = "a test that cannot be set up has failed"
+)]
 
 use std::io::{self, Write};
 use std::path::Path;
@@ -14,8 +17,8 @@ use tempfile::TempDir;
 use tiercel_certs::{Ca, KeyPairFiles, Request, SigningRequest, Validity};
 use tiercel_proto::error::Chain;
 use tiercel_tls::{
-    ClientTls, Credentials, Handshakes, Identity, Incoming, PENDING_MAX, PeerStream, Role, ServerTls, TlsFiles,
-    falco_config, read_certificates, read_key_pair, read_private_key,
+    ClientTls, Credentials, Handshakes, Identity, Incoming, PENDING_MAX, PeerStream, Role,
+    ServerTls, TlsFiles, falco_config, read_certificates, read_key_pair, read_private_key,
 };
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream};
@@ -40,18 +43,36 @@ impl Pki {
     }
 
     fn issue(&self, role: Role, name: &str, validity: Validity) -> TlsFiles {
-        let request = Request { role, name: name.to_owned(), dns_names: Vec::new(), addresses: Vec::new(), validity };
-        self.authority.issue(&request).unwrap().save(self.dir.path(), role, name).unwrap();
+        let request = Request {
+            role,
+            name: name.to_owned(),
+            dns_names: Vec::new(),
+            addresses: Vec::new(),
+            validity,
+        };
+        self.authority
+            .issue(&request)
+            .unwrap()
+            .save(self.dir.path(), role, name)
+            .unwrap();
         self.files(role, name)
     }
 
     fn files(&self, role: Role, name: &str) -> TlsFiles {
         let pair = KeyPairFiles::of(self.dir.path(), role, name);
-        TlsFiles { ca: self.dir.path().join("ca.pem"), certificate: pair.certificate, key: pair.key }
+        TlsFiles {
+            ca: self.dir.path().join("ca.pem"),
+            certificate: pair.certificate,
+            key: pair.key,
+        }
     }
 
     fn credentials(&self, role: Role, name: &str) -> Credentials {
-        Credentials::load(self.issue(role, name, Validity::days(SystemTime::now(), 1)), role).unwrap()
+        Credentials::load(
+            self.issue(role, name, Validity::days(SystemTime::now(), 1)),
+            role,
+        )
+        .unwrap()
     }
 }
 
@@ -66,12 +87,20 @@ struct TestListener {
 impl TestListener {
     async fn open(credentials: &Credentials) -> Self {
         let log = Log::default();
-        let subscriber = tracing_subscriber::fmt().with_writer(log.clone()).with_ansi(false).finish();
+        let subscriber = tracing_subscriber::fmt()
+            .with_writer(log.clone())
+            .with_ansi(false)
+            .finish();
         let guard = tracing::subscriber::set_default(subscriber);
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let incoming = ServerTls::new(credentials, &[Role::Agent]).incoming(listener);
-        Self { incoming, address, log, _guard: guard }
+        Self {
+            incoming,
+            address,
+            log,
+            _guard: guard,
+        }
     }
 
     /// Accepts a connection and sends the first frame of an HTTP/2 server: empty settings.
@@ -84,7 +113,10 @@ impl TestListener {
 
     async fn next(&mut self) -> PeerStream {
         let mut stream = self.incoming.next().await.unwrap().unwrap();
-        stream.write_all(&[0, 0, 0, 4, 0, 0, 0, 0, 0]).await.unwrap();
+        stream
+            .write_all(&[0, 0, 0, 4, 0, 0, 0, 0, 0])
+            .await
+            .unwrap();
         stream.flush().await.unwrap();
         stream
     }
@@ -92,7 +124,12 @@ impl TestListener {
     /// Waits for the log line about a rejected peer.
     async fn rejection(&self) -> String {
         for _ in 0..1000 {
-            if let Some(line) = self.log.lines().into_iter().find(|line| line.contains("rejected connection")) {
+            if let Some(line) = self
+                .log
+                .lines()
+                .into_iter()
+                .find(|line| line.contains("rejected connection"))
+            {
                 return line;
             }
             tokio::time::sleep(Duration::from_millis(10)).await;
@@ -106,7 +143,10 @@ struct Log(Arc<Mutex<Vec<u8>>>);
 
 impl Log {
     fn lines(&self) -> Vec<String> {
-        String::from_utf8_lossy(&self.0.lock().unwrap()).lines().map(str::to_owned).collect()
+        String::from_utf8_lossy(&self.0.lock().unwrap())
+            .lines()
+            .map(str::to_owned)
+            .collect()
     }
 }
 
@@ -132,11 +172,20 @@ impl<'a> MakeWriter<'a> for Log {
 async fn check_rejected(server: &Pki, client: ClientTls, kind: &str, reason: &str) {
     let listener = TestListener::open(&server.credentials(Role::Aggregator, "a1")).await;
     let error = client.connect(&listener.address, None).await.unwrap_err();
-    assert!(Chain(&error).to_string().contains("peer rejected our certificate"), "{}", Chain(&error));
+    assert!(
+        Chain(&error)
+            .to_string()
+            .contains("peer rejected our certificate"),
+        "{}",
+        Chain(&error)
+    );
     let line = listener.rejection().await;
     assert!(line.contains(" WARN "), "{line}");
     assert!(line.contains("peer=127.0.0.1:"), "{line}");
-    assert!(line.contains(&format!("kind=\"{kind}\" error={reason}")), "{line}");
+    assert!(
+        line.contains(&format!("kind=\"{kind}\" error={reason}")),
+        "{line}"
+    );
 }
 
 #[tokio::test]
@@ -154,7 +203,8 @@ async fn agent_is_accepted_with_its_identity() {
 async fn wrong_role_is_rejected() {
     let pki = Pki::new("tiercel");
     let client = ClientTls::new(&pki.credentials(Role::Client, "ops"));
-    let reason = "certificate of spiffe://tiercel/client/viewer/ops has the wrong role, expected agent";
+    let reason =
+        "certificate of spiffe://tiercel/client/viewer/ops has the wrong role, expected agent";
     check_rejected(&pki, client, "wrong_role", reason).await;
 }
 
@@ -162,13 +212,33 @@ async fn wrong_role_is_rejected() {
 async fn ca_for_agents_cannot_issue_other_certificates() {
     let pki = Pki::new("tiercel");
     let validity = Validity::days(SystemTime::now(), 1);
-    let ca = Ca::read(&pki.authority.create_agent_ca(pki.dir.path(), validity).unwrap()).unwrap();
+    let ca = Ca::read(
+        &pki.authority
+            .create_agent_ca(pki.dir.path(), validity)
+            .unwrap(),
+    )
+    .unwrap();
     let credentials = |role: Role| {
-        let request = Request { role, name: "x".to_owned(), dns_names: Vec::new(), addresses: Vec::new(), validity };
+        let request = Request {
+            role,
+            name: "x".to_owned(),
+            dns_names: Vec::new(),
+            addresses: Vec::new(),
+            validity,
+        };
         let signing_request = SigningRequest::create().unwrap();
         let path = pki.dir.path().join(role.name());
-        let files = TlsFiles { ca: pki.dir.path().join("ca.pem"), certificate: path.clone(), key: path };
-        signing_request.save(&ca.sign(&request, &signing_request.request_pem).unwrap(), &files).unwrap();
+        let files = TlsFiles {
+            ca: pki.dir.path().join("ca.pem"),
+            certificate: path.clone(),
+            key: path,
+        };
+        signing_request
+            .save(
+                &ca.sign(&request, &signing_request.request_pem).unwrap(),
+                &files,
+            )
+            .unwrap();
         Credentials::load(files, role).unwrap()
     };
     let agent = credentials(Role::Agent);
@@ -177,10 +247,19 @@ async fn ca_for_agents_cannot_issue_other_certificates() {
         let mut listener = TestListener::open(&pki.credentials(Role::Aggregator, "a0")).await;
         listener.admit(&ClientTls::new(&agent)).await;
         let impostor = TestListener::open(&credentials(Role::Aggregator)).await;
-        ClientTls::new(&agent).connect(&impostor.address, None).await.unwrap_err();
+        ClientTls::new(&agent)
+            .connect(&impostor.address, None)
+            .await
+            .unwrap_err();
     }
     let reason = "certificate of spiffe://tiercel/client/viewer/x was issued by a CA that is limited to role agent";
-    check_rejected(&pki, ClientTls::new(&credentials(Role::Client)), "no_identity", reason).await;
+    check_rejected(
+        &pki,
+        ClientTls::new(&credentials(Role::Client)),
+        "no_identity",
+        reason,
+    )
+    .await;
 }
 
 #[tokio::test]
@@ -189,7 +268,13 @@ async fn unknown_ca_is_rejected() {
     let mut files = other.issue(Role::Agent, "web-1", Validity::days(SystemTime::now(), 1));
     files.ca = pki.dir.path().join("ca.pem");
     let client = ClientTls::new(&Credentials::load(files, Role::Agent).unwrap());
-    check_rejected(&pki, client, "unknown_authority", "certificate was issued by an unknown CA").await;
+    check_rejected(
+        &pki,
+        client,
+        "unknown_authority",
+        "certificate was issued by an unknown CA",
+    )
+    .await;
 }
 
 #[tokio::test]
@@ -207,14 +292,23 @@ async fn certificate_without_extensions_is_named_in_words() {
     files.certificate = pki.dir.path().join("v1.pem");
     let command = "openssl req -new -key agent-web-1.key -subj /CN=web-1 |
         openssl x509 -req -CA ca.pem -CAkey ca.key -set_serial 1 -out v1.pem";
-    let status = std::process::Command::new("sh").args(["-c", command]).current_dir(pki.dir.path()).status().unwrap();
+    let status = std::process::Command::new("sh")
+        .args(["-c", command])
+        .current_dir(pki.dir.path())
+        .status()
+        .unwrap();
     assert!(status.success());
     let listener = TestListener::open(&pki.credentials(Role::Aggregator, "a1")).await;
     let socket = TcpStream::connect(&listener.address).await.unwrap();
     let name = "localhost".try_into().unwrap();
-    let _connection = TlsConnector::from(Arc::new(trusting_client(&files))).connect(name, socket).await;
+    let _connection = TlsConnector::from(Arc::new(trusting_client(&files)))
+        .connect(name, socket)
+        .await;
     let line = listener.rejection().await;
-    assert!(line.contains("kind=\"no_identity\" error=certificate has X.509 version 1"), "{line}");
+    assert!(
+        line.contains("kind=\"no_identity\" error=certificate has X.509 version 1"),
+        "{line}"
+    );
 }
 
 #[tokio::test]
@@ -227,7 +321,11 @@ async fn missing_certificate_is_rejected() {
 /// Two installations that trust each other's CA, as while one is being split.
 fn twins() -> (Pki, Pki) {
     let (one, other) = (Pki::new("tiercel"), Pki::new("another"));
-    let both = [one.authority.certificate_pem(), other.authority.certificate_pem()].concat();
+    let both = [
+        one.authority.certificate_pem(),
+        other.authority.certificate_pem(),
+    ]
+    .concat();
     for pki in [&one, &other] {
         std::fs::write(pki.dir.path().join("ca.pem"), &both).unwrap();
     }
@@ -242,7 +340,9 @@ async fn server_rejects_other_trust_domain() {
     // Not our own client, which would reject this server.
     let socket = TcpStream::connect(&listener.address).await.unwrap();
     let name = "localhost".try_into().unwrap();
-    let _connection = TlsConnector::from(Arc::new(trusting_client(&files))).connect(name, socket).await;
+    let _connection = TlsConnector::from(Arc::new(trusting_client(&files)))
+        .connect(name, socket)
+        .await;
     let line = listener.rejection().await;
     let reason = "error=certificate of spiffe://another/agent/web-1 has the wrong trust domain, expected tiercel";
     assert!(line.contains(reason), "{line}");
@@ -250,7 +350,11 @@ async fn server_rejects_other_trust_domain() {
 
 fn trusting_client(files: &TlsFiles) -> rustls::ClientConfig {
     let mut roots = rustls::RootCertStore::empty();
-    roots.add_parsable_certificates(CertificateDer::pem_file_iter(&files.ca).unwrap().map(Result::unwrap));
+    roots.add_parsable_certificates(
+        CertificateDer::pem_file_iter(&files.ca)
+            .unwrap()
+            .map(Result::unwrap),
+    );
     let certified = read_key_pair(&files.certificate, &files.key).unwrap();
     rustls::ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
         .with_safe_default_protocol_versions()
@@ -265,14 +369,23 @@ async fn client_rejects_other_trust_domain() {
     let listener = TestListener::open(&pki.credentials(Role::Aggregator, "a1")).await;
     let client = ClientTls::new(&other.credentials(Role::Agent, "web-1"));
     let text = Chain(&client.connect(&listener.address, None).await.unwrap_err()).to_string();
-    assert!(text.contains("certificate of spiffe://tiercel/aggregator/a1 has the wrong trust domain"), "{text}");
+    assert!(
+        text.contains("certificate of spiffe://tiercel/aggregator/a1 has the wrong trust domain"),
+        "{text}"
+    );
     let line = listener.rejection().await;
-    assert!(line.contains("error=peer rejected our certificate or protocol"), "{line}");
+    assert!(
+        line.contains("error=peer rejected our certificate or protocol"),
+        "{line}"
+    );
 }
 
 #[tokio::test]
 async fn plaintext_is_rejected() {
-    for bytes in ["PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", "GET / HTTP/1.1\r\nHost: x\r\n\r\n"] {
+    for bytes in [
+        "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n",
+        "GET / HTTP/1.1\r\nHost: x\r\n\r\n",
+    ] {
         let pki = Pki::new("tiercel");
         let listener = TestListener::open(&pki.credentials(Role::Aggregator, "a1")).await;
         let mut socket = TcpStream::connect(&listener.address).await.unwrap();
@@ -297,7 +410,10 @@ async fn client_rejects_server_with_other_host_name() {
     let pki = Pki::new("tiercel");
     let listener = TestListener::open(&pki.credentials(Role::Aggregator, "a1")).await;
     let agent = ClientTls::new(&pki.credentials(Role::Agent, "web-1"));
-    let error = agent.connect(&listener.address, Some("elsewhere.example")).await.unwrap_err();
+    let error = agent
+        .connect(&listener.address, Some("elsewhere.example"))
+        .await
+        .unwrap_err();
     let text = Chain(&error).to_string();
     assert!(text.contains("failed to connect to 127.0.0.1:"), "{text}");
     assert!(text.contains("elsewhere.example"), "{text}");
@@ -315,7 +431,11 @@ async fn reload_applies_to_new_connections() {
     std::fs::copy(&renewed.key, &files.key).unwrap();
     let error = credentials.reload().unwrap_err().to_string();
     assert!(error.contains("does not match certificate"), "{error}");
-    assert_eq!(credentials.identity().name(), "web-1", "an invalid pair must not replace the previous one");
+    assert_eq!(
+        credentials.identity().name(),
+        "web-1",
+        "an invalid pair must not replace the previous one"
+    );
 
     std::fs::copy(&renewed.certificate, &files.certificate).unwrap();
     credentials.reload().unwrap();
@@ -325,8 +445,13 @@ async fn reload_applies_to_new_connections() {
 
 #[track_caller]
 fn check_files(files: TlsFiles, expected: &str) {
-    let error = Credentials::load(files, Role::Agent).unwrap_err().to_string();
-    assert!(error.contains(expected), "expected {expected:?} in {error:?}");
+    let error = Credentials::load(files, Role::Agent)
+        .unwrap_err()
+        .to_string();
+    assert!(
+        error.contains(expected),
+        "expected {expected:?} in {error:?}"
+    );
 }
 
 #[test]
@@ -339,24 +464,72 @@ fn invalid_files_are_named_with_reason() {
         std::fs::write(&path, text).unwrap();
         path
     };
-    let with_certificate = |path: &Path| TlsFiles { certificate: path.to_owned(), ..good.clone() };
+    let with_certificate = |path: &Path| TlsFiles {
+        certificate: path.to_owned(),
+        ..good.clone()
+    };
 
     check_files(
         with_certificate(Path::new("/nonexistent.pem")),
         "failed to read certificate /nonexistent.pem: No such",
     );
-    check_files(with_certificate(&write("empty.pem", "")), "empty.pem: file is empty");
-    check_files(with_certificate(&write("text.pem", "hello")), "text.pem: expected a certificate, found no PEM data");
-    check_files(with_certificate(&good.key), "expected a certificate, found PRIVATE KEY");
+    check_files(
+        with_certificate(&write("empty.pem", "")),
+        "empty.pem: file is empty",
+    );
+    check_files(
+        with_certificate(&write("text.pem", "hello")),
+        "text.pem: expected a certificate, found no PEM data",
+    );
+    check_files(
+        with_certificate(&good.key),
+        "expected a certificate, found PRIVATE KEY",
+    );
     let cut = std::fs::read_to_string(&good.certificate).unwrap()[..200].to_owned();
-    check_files(with_certificate(&write("cut.pem", &cut)), "cut.pem: certificate is truncated (END line missing)");
+    check_files(
+        with_certificate(&write("cut.pem", &cut)),
+        "cut.pem: certificate is truncated (END line missing)",
+    );
     let ca_key = good.ca.with_extension("key");
-    check_files(TlsFiles { key: ca_key, ..with_certificate(&good.ca) }, "CA certificate found instead of");
-    check_files(other.clone(), "belongs to spiffe://tiercel/client/viewer/ops, expected role agent");
-    check_files(TlsFiles { key: good.ca.clone(), ..good.clone() }, "expected a private key, found CERTIFICATE");
-    check_files(TlsFiles { key: other.key.clone(), ..good.clone() }, "does not match certificate");
-    check_files(TlsFiles { ca: write("ca2.pem", "x"), ..good.clone() }, "failed to load CA certificate");
-    check_files(TlsFiles { ca: good.certificate.clone(), ..good }, "`O=Tiercel, CN=web-1` is not a CA certificate");
+    check_files(
+        TlsFiles {
+            key: ca_key,
+            ..with_certificate(&good.ca)
+        },
+        "CA certificate found instead of",
+    );
+    check_files(
+        other.clone(),
+        "belongs to spiffe://tiercel/client/viewer/ops, expected role agent",
+    );
+    check_files(
+        TlsFiles {
+            key: good.ca.clone(),
+            ..good.clone()
+        },
+        "expected a private key, found CERTIFICATE",
+    );
+    check_files(
+        TlsFiles {
+            key: other.key.clone(),
+            ..good.clone()
+        },
+        "does not match certificate",
+    );
+    check_files(
+        TlsFiles {
+            ca: write("ca2.pem", "x"),
+            ..good.clone()
+        },
+        "failed to load CA certificate",
+    );
+    check_files(
+        TlsFiles {
+            ca: good.certificate.clone(),
+            ..good
+        },
+        "`O=Tiercel, CN=web-1` is not a CA certificate",
+    );
 }
 
 /// Files as others create them: a CA, and the key and certificate of an aggregator in the variables of the script.
@@ -375,8 +548,16 @@ openssl ecparam -name prime256v1 -genkey -out key.pem
 #[track_caller]
 fn run_openssl(dir: &Path, script: &str) {
     let mut shell = std::process::Command::new("sh");
-    let output = shell.args(["-ec", &[OPENSSL, script].concat()]).current_dir(dir).output().unwrap();
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let output = shell
+        .args(["-ec", &[OPENSSL, script].concat()])
+        .current_dir(dir)
+        .output()
+        .unwrap();
+    assert!(
+        output.status.success(),
+        "{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
 }
 
 /// An empty text is expected for a certificate that peers accept.
@@ -385,10 +566,22 @@ fn check_openssl(script: &str, expected: &str) {
     let dir = TempDir::new().unwrap();
     run_openssl(dir.path(), script);
     let path = |name: &str| dir.path().join(name);
-    let files = TlsFiles { ca: path("ca.pem"), certificate: path("cert.pem"), key: path("key.pem") };
-    let verified = Credentials::load(files, Role::Aggregator).and_then(|it| it.verify(Some("localhost:5051")));
+    let files = TlsFiles {
+        ca: path("ca.pem"),
+        certificate: path("cert.pem"),
+        key: path("key.pem"),
+    };
+    let verified =
+        Credentials::load(files, Role::Aggregator).and_then(|it| it.verify(Some("localhost:5051")));
     let text = verified.map_or_else(|error| error.to_string(), |()| String::new());
-    assert!(if expected.is_empty() { text.is_empty() } else { text.contains(expected) }, "{script}: {text}");
+    assert!(
+        if expected.is_empty() {
+            text.is_empty()
+        } else {
+            text.contains(expected)
+        },
+        "{script}: {text}"
+    );
 }
 
 #[test]
@@ -409,14 +602,26 @@ fn certificates_of_openssl_are_accepted() {
 #[test]
 fn certificates_that_peers_reject_are_explained() {
     for (script, expected) in [
-        ("openssl ecparam -name secp521r1 -genkey -out key.pem; issue", "its type is not supported; use ECDSA P-256"),
-        ("openssl genrsa -out key.pem 1024; issue", "its type is not supported; use ECDSA P-256"),
-        ("authority rsa:1024; issue", "key type is not supported (RSA with 1024 bits)"),
+        (
+            "openssl ecparam -name secp521r1 -genkey -out key.pem; issue",
+            "its type is not supported; use ECDSA P-256",
+        ),
+        (
+            "openssl genrsa -out key.pem 1024; issue",
+            "its type is not supported; use ECDSA P-256",
+        ),
+        (
+            "authority rsa:1024; issue",
+            "key type is not supported (RSA with 1024 bits)",
+        ),
         (
             "issue; openssl pkcs8 -topk8 -passout pass:x -in key.pem -out x; mv x key.pem",
             "key is encrypted; decrypt it with",
         ),
-        ("issue; openssl ec -aes128 -passout pass:x -in key.pem -out x; mv x key.pem", "decrypt it with `openssl"),
+        (
+            "issue; openssl ec -aes128 -passout pass:x -in key.pem -out x; mv x key.pem",
+            "decrypt it with `openssl",
+        ),
         (
             "issue; openssl x509 -in cert.pem -outform DER -out x; mv x cert.pem",
             "found DER; convert it with `openssl x509",
@@ -425,19 +630,46 @@ fn certificates_that_peers_reject_are_explained() {
             "issue; openssl pkey -in key.pem -outform DER -out x; mv x key.pem",
             "found DER; convert it with `openssl pkey",
         ),
-        ("issue; mv key.pem x; mv cert.pem key.pem; mv x cert.pem", "expected a certificate, found EC PARAMETERS"),
-        ("issue; openssl x509 -req -in csr.pem -signkey key.pem -out cert.pem", "X.509 version 1"),
+        (
+            "issue; mv key.pem x; mv cert.pem key.pem; mv x cert.pem",
+            "expected a certificate, found EC PARAMETERS",
+        ),
+        (
+            "issue; openssl x509 -req -in csr.pem -signkey key.pem -out cert.pem",
+            "X.509 version 1",
+        ),
         (
             "names=DNS:localhost; issue",
             "certificate has no identity; issue one with `tiercel-certs issue`, or with openssl",
         ),
-        ("names=URI:spiffe://lab/aggregator/one; issue", "certificate has no host name"),
-        ("names=URI:spiffe://lab/aggregator/one,DNS:two; issue", "add the name with `tiercel-certs renew"),
-        ("more=basicConstraints=CA:TRUE; issue", "CA certificate found instead of the certificate of a peer"),
-        ("more=extendedKeyUsage=serverAuth; issue", "client authentication"),
-        ("issue -sha1", "certificate has an unsupported signature; sign it with SHA-256"),
-        ("issue; authority ed25519", "cert.pem: it was not issued by the CA in"),
-        ("issue; cp cert.pem ca.pem", "`CN=one` is not a CA certificate"),
+        (
+            "names=URI:spiffe://lab/aggregator/one; issue",
+            "certificate has no host name",
+        ),
+        (
+            "names=URI:spiffe://lab/aggregator/one,DNS:two; issue",
+            "add the name with `tiercel-certs renew",
+        ),
+        (
+            "more=basicConstraints=CA:TRUE; issue",
+            "CA certificate found instead of the certificate of a peer",
+        ),
+        (
+            "more=extendedKeyUsage=serverAuth; issue",
+            "client authentication",
+        ),
+        (
+            "issue -sha1",
+            "certificate has an unsupported signature; sign it with SHA-256",
+        ),
+        (
+            "issue; authority ed25519",
+            "cert.pem: it was not issued by the CA in",
+        ),
+        (
+            "issue; cp cert.pem ca.pem",
+            "`CN=one` is not a CA certificate",
+        ),
     ] {
         check_openssl(script, expected);
     }
@@ -467,7 +699,11 @@ async fn clients_of_falco_need_a_certificate_of_the_ca() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let config = falco_config(&path("cert.pem"), &path("key.pem"), &path("trusted.pem")).unwrap();
     let handshakes = Handshakes::new(config, PENDING_MAX);
-    let files = TlsFiles { ca: path("trusted.pem"), certificate: path("named.pem"), key: path("named.key") };
+    let files = TlsFiles {
+        ca: path("trusted.pem"),
+        certificate: path("named.pem"),
+        key: path("named.key"),
+    };
     for (name, is_accepted) in [
         ("named", true),
         ("version-1", true),
@@ -478,14 +714,20 @@ async fn clients_of_falco_need_a_certificate_of_the_ca() {
         ("authority", false),
     ] {
         let key = read_private_key(&path(&format!("{name}.key"))).unwrap();
-        let signer = rustls::crypto::ring::default_provider().key_provider.load_private_key(key).unwrap();
+        let signer = rustls::crypto::ring::default_provider()
+            .key_provider
+            .load_private_key(key)
+            .unwrap();
         let chain = read_certificates(&path(&format!("{name}.pem"))).unwrap();
         let mut config = trusting_client(&files);
-        config.client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(CertifiedKey::new(chain, signer)));
+        config.client_auth_cert_resolver =
+            Arc::new(SingleCertAndKey::from(CertifiedKey::new(chain, signer)));
         let address = listener.local_addr().unwrap();
         let client = async {
             let socket = TcpStream::connect(address).await.unwrap();
-            TlsConnector::from(Arc::new(config)).connect("localhost".try_into().unwrap(), socket).await
+            TlsConnector::from(Arc::new(config))
+                .connect("localhost".try_into().unwrap(), socket)
+                .await
         };
         let server = async {
             let (socket, address) = listener.accept().await.unwrap();
@@ -507,7 +749,10 @@ fn documented_certificates_are_accepted() {
     // The host name in the recipe is not the one that the other tests use.
     let recipe = recipe.replace("one.example.org", "localhost");
     check_openssl(&[files, &recipe, names].concat(), "");
-    let uri = manifest.split('"').find(|text| text.starts_with("spiffe://")).unwrap();
+    let uri = manifest
+        .split('"')
+        .find(|text| text.starts_with("spiffe://"))
+        .unwrap();
     assert_eq!(uri.parse::<Identity>().unwrap().role(), Role::Aggregator);
 }
 
@@ -518,20 +763,29 @@ fn certificate_that_peers_reject_does_not_replace_a_valid_one() {
     let files = pki.files(Role::Agent, "web-1");
     let now = SystemTime::now();
     let expired = pki.issue(Role::Agent, "old", Validity::ended(now, 2));
-    let later = Validity { not_before: now + Duration::from_secs(900), ..Validity::days(now, 1) };
+    let later = Validity {
+        not_before: now + Duration::from_secs(900),
+        ..Validity::days(now, 1)
+    };
     let early = pki.issue(Role::Agent, "new", later);
     let other = Pki::new("tiercel");
     let foreign = other.issue(Role::Agent, "web-1", Validity::days(now, 1));
-    for (bad, reason) in
-        [(expired, "expired 2 days ago; renew it"), (early, "not valid yet"), (foreign, "not issued by the CA")]
-    {
+    for (bad, reason) in [
+        (expired, "expired 2 days ago; renew it"),
+        (early, "not valid yet"),
+        (foreign, "not issued by the CA"),
+    ] {
         std::fs::copy(&bad.certificate, &files.certificate).unwrap();
         std::fs::copy(&bad.key, &files.key).unwrap();
         let error = credentials.refresh().unwrap_err().to_string();
         assert!(error.contains(reason), "{error}");
         credentials.verify(None).unwrap();
         // A program that starts now has no other certificate.
-        let error = Credentials::load(files.clone(), Role::Agent).unwrap().verify(None).unwrap_err().to_string();
+        let error = Credentials::load(files.clone(), Role::Agent)
+            .unwrap()
+            .verify(None)
+            .unwrap_err()
+            .to_string();
         assert!(error.contains(reason), "{error}");
     }
 }
@@ -547,14 +801,18 @@ async fn silent_connections_do_not_keep_out_agents() {
     let mut client_hello = Vec::new();
     let files = pki.issue(Role::Agent, "scanner", Validity::days(SystemTime::now(), 1));
     let config = Arc::new(trusting_client(&files));
-    let mut connection = rustls::ClientConnection::new(config, "localhost".try_into().unwrap()).unwrap();
+    let mut connection =
+        rustls::ClientConnection::new(config, "localhost".try_into().unwrap()).unwrap();
     connection.write_tls(&mut client_hello).unwrap();
     let mut silent = Vec::new();
     for index in 0..PENDING_MAX + 500 {
         let mut socket = TcpStream::connect(&listener.address).await.unwrap();
         match index % 3 {
             0 => {}
-            1 => socket.write_all(&client_hello[..client_hello.len() / 2]).await.unwrap(),
+            1 => socket
+                .write_all(&client_hello[..client_hello.len() / 2])
+                .await
+                .unwrap(),
             _ => {
                 let client_hello = client_hello.clone();
                 tokio::spawn(async move {
@@ -572,7 +830,13 @@ async fn silent_connections_do_not_keep_out_agents() {
     }
     for name in ["web-1", "web-2", "web-3"] {
         let agent = ClientTls::new(&pki.credentials(Role::Agent, name));
-        tokio::time::timeout(Duration::from_secs(1), listener.admit(&agent)).await.unwrap();
+        tokio::time::timeout(Duration::from_secs(1), listener.admit(&agent))
+            .await
+            .unwrap();
     }
-    assert!(listener.log.lines().len() < 100, "{:?}", listener.log.lines());
+    assert!(
+        listener.log.lines().len() < 100,
+        "{:?}",
+        listener.log.lines()
+    );
 }

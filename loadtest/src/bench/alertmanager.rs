@@ -49,8 +49,13 @@ pub(super) struct Alertmanagers {
 
 /// Returns a message if Alertmanager is not installed.
 pub(super) fn missing_requirement() -> Option<String> {
-    let output = run_bounded(std::process::Command::new(PROGRAM).arg("--version"), SETTLE_LIMIT);
-    output.is_err().then(|| format!("{PROGRAM} is missing: run `make bench-cluster`, which installs it"))
+    let output = run_bounded(
+        std::process::Command::new(PROGRAM).arg("--version"),
+        SETTLE_LIMIT,
+    );
+    output
+        .is_err()
+        .then(|| format!("{PROGRAM} is missing: run `make bench-cluster`, which installs it"))
 }
 
 /// Measures the rate of accepted alerts.
@@ -63,26 +68,46 @@ pub(super) fn measure(directory: &Path, report: &Report<'_>) -> anyhow::Result<(
     // Nothing listens here; no notification is due during the measurement.
     let webhook = format!("http://{}/hook", free_address()?);
     let alertmanagers = Alertmanagers::start(&hosts, directory, &webhook, Grouping::ByName)?;
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
     let started_at = Instant::now();
     let producers = (0..PRODUCERS).map(async |producer| {
         let mut taken = 0;
         while started_at.elapsed() < FLOOD && taken < FLOOD_ALERTS / PRODUCERS as u64 {
-            let alerts: Vec<Value> = (taken..taken + BATCH).map(|number| alert(producer, number)).collect();
-            anyhow::ensure!(alertmanagers.post(&alerts).await == 3, "an Alertmanager rejected alerts");
+            let alerts: Vec<Value> = (taken..taken + BATCH)
+                .map(|number| alert(producer, number))
+                .collect();
+            anyhow::ensure!(
+                alertmanagers.post(&alerts).await == 3,
+                "an Alertmanager rejected alerts"
+            );
             taken += BATCH;
         }
         anyhow::Ok(taken)
     });
-    let taken = runtime.block_on(join_all(producers)).into_iter().sum::<anyhow::Result<u64>>()?;
+    let taken = runtime
+        .block_on(join_all(producers))
+        .into_iter()
+        .sum::<anyhow::Result<u64>>()?;
     let rate = taken as f64 / started_at.elapsed().as_secs_f64();
-    report.result("Alertmanager: same alerts, in memory of three nodes", rate, "/s", Goal::None);
+    report.result(
+        "Alertmanager: same alerts, in memory of three nodes",
+        rate,
+        "/s",
+        Goal::None,
+    );
     Ok(())
 }
 
 impl Alertmanagers {
     /// Starts one node per host and waits until they have found each other.
-    pub(super) fn start(hosts: &[Host], directory: &Path, webhook: &str, grouping: Grouping) -> anyhow::Result<Self> {
+    pub(super) fn start(
+        hosts: &[Host],
+        directory: &Path,
+        webhook: &str,
+        grouping: Grouping,
+    ) -> anyhow::Result<Self> {
         std::fs::create_dir_all(directory)?;
         let config = directory.join("alertmanager.yml");
         std::fs::write(&config, configuration(webhook, grouping).to_string())?;
@@ -105,25 +130,58 @@ impl Alertmanagers {
             arguments.extend(peers.iter().map(|peer| format!("--cluster.peer={peer}")));
             peers.push(gossip.to_string());
             let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
-            let daemon = Daemon::start_in(host.network.as_deref(), &name, Path::new(PROGRAM), &arguments, directory)?;
+            let daemon = Daemon::start_in(
+                host.network.as_deref(),
+                &name,
+                Path::new(PROGRAM),
+                &arguments,
+                directory,
+            )?;
             // The first node must start first: it sends the notifications.
-            wait_for("an Alertmanager", SETTLE_LIMIT, || get(web, "/-/ready").ok())
-                .with_context(|| daemon.log_tail())?;
+            wait_for("an Alertmanager", SETTLE_LIMIT, || {
+                get(web, "/-/ready").ok()
+            })
+            .with_context(|| daemon.log_tail())?;
             nodes.push((daemon, web));
         }
-        let alertmanagers = Self { nodes, client: client(directory)? };
-        let have_settled = || alertmanagers.nodes.iter().all(|(_, web)| has_settled(*web, hosts.len())).then_some(());
-        wait_for("all Alertmanagers to find each other", SETTLE_LIMIT, have_settled)?;
+        let alertmanagers = Self {
+            nodes,
+            client: client(directory)?,
+        };
+        let have_settled = || {
+            alertmanagers
+                .nodes
+                .iter()
+                .all(|(_, web)| has_settled(*web, hosts.len()))
+                .then_some(())
+        };
+        wait_for(
+            "all Alertmanagers to find each other",
+            SETTLE_LIMIT,
+            have_settled,
+        )?;
         Ok(alertmanagers)
     }
 
     /// Sends alerts to all nodes; returns how many accepted them.
     pub(super) async fn post(&self, alerts: &[Value]) -> usize {
         let posts = self.nodes.iter().map(|(_, web)| {
-            let request = self.client.post(format!("http://{web}/api/v2/alerts")).json(alerts);
-            async { request.send().await.is_ok_and(|response| response.status().is_success()) }
+            let request = self
+                .client
+                .post(format!("http://{web}/api/v2/alerts"))
+                .json(alerts);
+            async {
+                request
+                    .send()
+                    .await
+                    .is_ok_and(|response| response.status().is_success())
+            }
         });
-        join_all(posts).await.into_iter().filter(|is_taken| *is_taken).count()
+        join_all(posts)
+            .await
+            .into_iter()
+            .filter(|is_taken| *is_taken)
+            .count()
     }
 
     /// Kills the node that sends the notifications.
@@ -169,9 +227,12 @@ fn configuration(webhook: &str, grouping: Grouping) -> Value {
 }
 
 fn has_settled(web: SocketAddr, members: usize) -> bool {
-    let Ok((200, status)) = get(web, "/api/v2/status") else { return false };
+    let Ok((200, status)) = get(web, "/api/v2/status") else {
+        return false;
+    };
     let status: Value = serde_json::from_str(&status).unwrap_or_default();
-    status["cluster"]["status"] == "ready" && status["cluster"]["peers"].as_array().map(Vec::len) == Some(members)
+    status["cluster"]["status"] == "ready"
+        && status["cluster"]["peers"].as_array().map(Vec::len) == Some(members)
 }
 
 /// reqwest is built without a default TLS provider, so the client needs a configuration even for plain HTTP.
@@ -179,5 +240,8 @@ fn client(directory: &Path) -> anyhow::Result<reqwest::Client> {
     let files = Pki::create(&directory.join("pki"))?.issue(Role::Client, "producer")?;
     let tls = ClientTls::new(&Credentials::load(files, Role::Client)?);
     let builder = reqwest::Client::builder().tls_backend_preconfigured(tls.web_config());
-    builder.timeout(Duration::from_secs(10)).build().context("failed to create an HTTP client")
+    builder
+        .timeout(Duration::from_secs(10))
+        .build()
+        .context("failed to create an HTTP client")
 }

@@ -8,7 +8,8 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use serde_json::{Value, json};
 use tiercel_tests::harness::{
-    Cluster, ClusterSetup, Host, Kafka, Pki, Postgresql, WebhookReceiver, metric_sum, resident_mib, wait_for,
+    Cluster, ClusterSetup, Host, Kafka, Pki, Postgresql, WebhookReceiver, metric_sum, resident_mib,
+    wait_for,
 };
 
 use super::archive_servers::{ArchiveServers, Stored};
@@ -25,14 +26,26 @@ const CONNECTIONS: u64 = 4;
 /// Time limit of each step on a busy machine.
 const TIME_LIMIT: Duration = Duration::from_secs(120);
 
-pub(super) fn measure(directory: &Path, outage: Duration, rate: u64, report: &Report<'_>) -> anyhow::Result<()> {
+pub(super) fn measure(
+    directory: &Path,
+    outage: Duration,
+    rate: u64,
+    report: &Report<'_>,
+) -> anyhow::Result<()> {
     let Some(mut servers) = ArchiveServers::start(directory)? else {
-        report.skip("archive", "a server is not installed; `dev/setup.sh bench` installs it");
+        report.skip(
+            "archive",
+            "a server is not installed; `dev/setup.sh bench` installs it",
+        );
         return Ok(());
     };
     let webhook = WebhookReceiver::start()?;
     let pki = Pki::create(&directory.join("pki"))?;
-    let setup = ClusterSetup { members: 3, webhook: webhook.url(), rate_per_minute: 60 };
+    let setup = ClusterSetup {
+        members: 3,
+        webhook: webhook.url(),
+        rate_per_minute: 60,
+    };
     let mut receivers = servers.receivers();
     receivers.push(json!({ "name": "hook", "webhook": { "url": webhook.url() } }));
     let settings = json!({ "agents": { "offline_after": "1h" }, "receivers": receivers });
@@ -41,8 +54,19 @@ pub(super) fn measure(directory: &Path, outage: Duration, rate: u64, report: &Re
 
     let duration = outage + MARGIN * 2;
     let sent = (rate * duration.as_secs()).next_multiple_of(6);
-    let load = load::start("outage", &cluster, &pki, Amount { alerts: sent, rate, duration: duration + TIME_LIMIT })?;
-    wait_for("the first archived alert", TIME_LIMIT, || servers.kafka.messages().ok().filter(|count| *count > 0))?;
+    let load = load::start(
+        "outage",
+        &cluster,
+        &pki,
+        Amount {
+            alerts: sent,
+            rate,
+            duration: duration + TIME_LIMIT,
+        },
+    )?;
+    wait_for("the first archived alert", TIME_LIMIT, || {
+        servers.kafka.messages().ok().filter(|count| *count > 0)
+    })?;
     sleep(MARGIN.saturating_sub(load.started_at().elapsed()));
     servers.begin_outage()?;
     let down_at = Instant::now();
@@ -58,13 +82,46 @@ pub(super) fn measure(directory: &Path, outage: Duration, rate: u64, report: &Re
     let acked = load.finish()?.acked;
     anyhow::ensure!(acked == sent, "{acked} of {sent} alerts were acked");
     // Without an error: the table shows what is missing.
-    let lag = || Some(metric_sum(&cluster.metrics(leader).ok()?, "tiercel_aggregator_archive_lag_alerts"));
-    wait_for("all alerts in the archives", 3 * TIME_LIMIT, || lag().filter(|lag| *lag == 0)).ok();
-    let what = format!("archive down for {} s at {rate} alerts/s, leader killed", outage.as_secs());
-    report.result(&format!("{what}: accepted"), acked as f64, "alerts", Goal::None);
-    for (server, Stored { alerts, distinct_ids }) in servers.stored()? {
-        report.result(&format!("{server}: lost"), acked as f64 - distinct_ids as f64, "alerts", Goal::Exactly(0.0));
-        report.result(&format!("{server}: twice"), (alerts - distinct_ids) as f64, "alerts", Goal::Exactly(0.0));
+    let lag = || {
+        Some(metric_sum(
+            &cluster.metrics(leader).ok()?,
+            "tiercel_aggregator_archive_lag_alerts",
+        ))
+    };
+    wait_for("all alerts in the archives", 3 * TIME_LIMIT, || {
+        lag().filter(|lag| *lag == 0)
+    })
+    .ok();
+    let what = format!(
+        "archive down for {} s at {rate} alerts/s, leader killed",
+        outage.as_secs()
+    );
+    report.result(
+        &format!("{what}: accepted"),
+        acked as f64,
+        "alerts",
+        Goal::None,
+    );
+    for (
+        server,
+        Stored {
+            alerts,
+            distinct_ids,
+        },
+    ) in servers.stored()?
+    {
+        report.result(
+            &format!("{server}: lost"),
+            acked as f64 - distinct_ids as f64,
+            "alerts",
+            Goal::Exactly(0.0),
+        );
+        report.result(
+            &format!("{server}: twice"),
+            (alerts - distinct_ids) as f64,
+            "alerts",
+            Goal::Exactly(0.0),
+        );
     }
     let what = "growth of the largest node in the last 3/4 of the outage";
     report.result(what, after - before, "MiB", Goal::AtMost(64.0));
@@ -80,14 +137,24 @@ fn throughput(
     directory: &Path,
     report: &Report<'_>,
 ) -> anyhow::Result<()> {
-    let count = |table: &str| database.query(&format!("SELECT count(*) FROM {table}")).ok()?.parse().ok();
+    let count = |table: &str| {
+        database
+            .query(&format!("SELECT count(*) FROM {table}"))
+            .ok()?
+            .parse()
+            .ok()
+    };
     let alerts: f64 = count("falco_alerts").context("the database has no alerts")?;
     let mut fill = |kind: &str, options: Value, stored: &dyn Fn() -> Option<f64>| {
         receivers.push(json!({ "name": kind, (kind): options }));
         cluster.apply_config(&json!({ "receivers": receivers }))?;
-        let first = wait_for("the first alerts", TIME_LIMIT, || stored().filter(|stored| *stored > 0.0))?;
+        let first = wait_for("the first alerts", TIME_LIMIT, || {
+            stored().filter(|stored| *stored > 0.0)
+        })?;
         let started_at = Instant::now();
-        wait_for("all alerts", TIME_LIMIT, || stored().filter(|stored| *stored >= alerts))?;
+        wait_for("all alerts", TIME_LIMIT, || {
+            stored().filter(|stored| *stored >= alerts)
+        })?;
         let rate = (alerts - first) / started_at.elapsed().as_secs_f64();
         report.result(&format!("{kind} in batches"), rate, "alerts/s", Goal::None);
         anyhow::Ok(())
@@ -97,13 +164,28 @@ fn throughput(
     });
     fill("postgresql", options, &|| count("batches"))?;
     let what = format!("with one request per alert, {CONNECTIONS} connections");
-    report.result(&format!("postgresql {what}"), insert_singly(database, directory)?, "alerts/s", Goal::None);
+    report.result(
+        &format!("postgresql {what}"),
+        insert_singly(database, directory)?,
+        "alerts/s",
+        Goal::None,
+    );
     let Some(kafka) = Kafka::start(directory)? else {
-        report.skip("throughput of Kafka", "confluent-kafka is not installed; `dev/setup.sh bench` installs it");
+        report.skip(
+            "throughput of Kafka",
+            "confluent-kafka is not installed; `dev/setup.sh bench` installs it",
+        );
         return Ok(());
     };
-    fill("kafka", json!({ "brokers": [kafka.address()] }), &|| Some(kafka.messages().ok()? as f64))?;
-    report.result(&format!("kafka {what}"), kafka.produce(SINGLE, CONNECTIONS)?, "alerts/s", Goal::None);
+    fill("kafka", json!({ "brokers": [kafka.address()] }), &|| {
+        Some(kafka.messages().ok()? as f64)
+    })?;
+    report.result(
+        &format!("kafka {what}"),
+        kafka.produce(SINGLE, CONNECTIONS)?,
+        "alerts/s",
+        Goal::None,
+    );
     Ok(())
 }
 
@@ -124,15 +206,27 @@ fn insert_singly(database: &Postgresql, directory: &Path) -> anyhow::Result<f64>
     }
     let started_at = Instant::now();
     std::thread::scope(|scope| {
-        let running: Vec<_> = files.iter().map(|file| scope.spawn(|| database.execute(file))).collect();
-        running.into_iter().try_for_each(|it| it.join().map_err(|_| anyhow::anyhow!("a client panicked"))?)
+        let running: Vec<_> = files
+            .iter()
+            .map(|file| scope.spawn(|| database.execute(file)))
+            .collect();
+        running.into_iter().try_for_each(|it| {
+            it.join()
+                .map_err(|_| anyhow::anyhow!("a client panicked"))?
+        })
     })?;
     let elapsed = started_at.elapsed().as_secs_f64();
-    Ok(database.query("SELECT count(*) FROM single")?.parse::<f64>()? / elapsed)
+    Ok(database
+        .query("SELECT count(*) FROM single")?
+        .parse::<f64>()?
+        / elapsed)
 }
 
 /// Returns the memory of the largest node.
 fn memory(cluster: &Cluster) -> anyhow::Result<f64> {
-    let nodes = (0..cluster.len()).map(|position| resident_mib(cluster.node(position).daemon().pid()));
-    nodes.collect::<anyhow::Result<Vec<_>>>().map(|nodes| nodes.into_iter().fold(0.0, f64::max))
+    let nodes =
+        (0..cluster.len()).map(|position| resident_mib(cluster.node(position).daemon().pid()));
+    nodes
+        .collect::<anyhow::Result<Vec<_>>>()
+        .map(|nodes| nodes.into_iter().fold(0.0, f64::max))
 }

@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use serde_json::{Value, json};
-use tiercel_tests::harness::{Daemon, Kafka, Postgresql, free_address, get, run_bounded, tool, wait_for};
+use tiercel_tests::harness::{
+    Daemon, Kafka, Postgresql, free_address, get, run_bounded, tool, wait_for,
+};
 
 /// Time limit of the start of a server, and of reading all its alerts.
 const TIME_LIMIT: Duration = Duration::from_secs(120);
@@ -25,7 +27,8 @@ with open(sys.argv[2], 'wb') as file:
         file.write(gzip.decompress(entry.get()['Body'].read()))";
 
 /// The account of a new MinIO server.
-const CREDENTIALS: &str = "[default]\naws_access_key_id=minioadmin\naws_secret_access_key=minioadmin\n";
+const CREDENTIALS: &str =
+    "[default]\naws_access_key_id=minioadmin\naws_secret_access_key=minioadmin\n";
 
 /// One server of each kind; stopped when dropped.
 pub(super) struct ArchiveServers<'a> {
@@ -51,21 +54,46 @@ impl<'a> ArchiveServers<'a> {
     /// Starts the servers; `None` if one is not installed.
     pub(super) fn start(directory: &'a Path) -> anyhow::Result<Option<Self>> {
         std::fs::create_dir_all(directory)?;
-        let [index, bucket] = ["opensearch", "minio"].map(|name| directory.join(name).display().to_string());
+        let [index, bucket] =
+            ["opensearch", "minio"].map(|name| directory.join(name).display().to_string());
         let address = free_address()?;
         let arguments = [&*index, &address.port().to_string()];
-        let Some(opensearch) = HttpServer::start("opensearch", &arguments, address, "/", directory)? else {
+        let Some(opensearch) =
+            HttpServer::start("opensearch", &arguments, address, "/", directory)?
+        else {
             return Ok(None);
         };
         let (address, console) = (free_address()?, free_address()?.to_string());
-        let arguments =
-            ["server", "--quiet", "--address", &address.to_string(), "--console-address", &console, &bucket];
-        let Some(s3) = HttpServer::start("minio", &arguments, address, "/minio/health/cluster", directory)? else {
+        let arguments = [
+            "server",
+            "--quiet",
+            "--address",
+            &address.to_string(),
+            "--console-address",
+            &console,
+            &bucket,
+        ];
+        let Some(s3) = HttpServer::start(
+            "minio",
+            &arguments,
+            address,
+            "/minio/health/cluster",
+            directory,
+        )?
+        else {
             return Ok(None);
         };
-        let Some((postgresql, kafka)) = Postgresql::start()?.zip(Kafka::start(directory)?) else { return Ok(None) };
+        let Some((postgresql, kafka)) = Postgresql::start()?.zip(Kafka::start(directory)?) else {
+            return Ok(None);
+        };
         std::fs::write(directory.join("credentials"), CREDENTIALS)?;
-        let servers = Self { postgresql, kafka, s3, opensearch, directory };
+        let servers = Self {
+            postgresql,
+            kafka,
+            s3,
+            opensearch,
+            directory,
+        };
         servers.read_bucket()?;
         Ok(Some(servers))
     }
@@ -97,7 +125,11 @@ impl<'a> ArchiveServers<'a> {
     }
 
     fn paused(&self) -> [&Daemon; 3] {
-        [self.kafka.daemon(), &self.s3.daemon, &self.opensearch.daemon]
+        [
+            self.kafka.daemon(),
+            &self.s3.daemon,
+            &self.opensearch.daemon,
+        ]
     }
 
     /// Counts the alerts in each server.
@@ -106,23 +138,47 @@ impl<'a> ArchiveServers<'a> {
             let sql = format!("SELECT count({what}) FROM falco_alerts WHERE rule LIKE 'Storm%'");
             anyhow::Ok(self.postgresql.query(&sql)?.parse()?)
         };
-        wait_for("a refresh", TIME_LIMIT, || get(self.opensearch.address, "/_refresh").ok())?;
-        let found: Value = serde_json::from_str(&get(self.opensearch.address, "/_count?q=rule:Storm*")?.1)?;
+        wait_for("a refresh", TIME_LIMIT, || {
+            get(self.opensearch.address, "/_refresh").ok()
+        })?;
+        let found: Value =
+            serde_json::from_str(&get(self.opensearch.address, "/_count?q=rule:Storm*")?.1)?;
         // The ID of a document is that of its alert.
-        let documents = found["count"].as_u64().with_context(|| format!("OpenSearch responded with {found}"))?;
+        let documents = found["count"]
+            .as_u64()
+            .with_context(|| format!("OpenSearch responded with {found}"))?;
         Ok([
-            ("PostgreSQL", Stored { alerts: count("*")?, distinct_ids: count("DISTINCT alert_id")? }),
+            (
+                "PostgreSQL",
+                Stored {
+                    alerts: count("*")?,
+                    distinct_ids: count("DISTINCT alert_id")?,
+                },
+            ),
             ("Kafka", Stored::count(&self.kafka.values()?.concat())?),
             ("S3", Stored::count(&self.read_bucket()?)?),
-            ("OpenSearch", Stored { alerts: documents, distinct_ids: documents }),
+            (
+                "OpenSearch",
+                Stored {
+                    alerts: documents,
+                    distinct_ids: documents,
+                },
+            ),
         ])
     }
 
     fn read_bucket(&self) -> anyhow::Result<Vec<u8>> {
         let file = self.directory.join("objects");
         let mut python = Command::new(tool("python3").context("Python is not installed")?);
-        let output = run_bounded(python.args(["-c", READ_BUCKET, &self.s3.url()]).arg(&file), TIME_LIMIT)?;
-        anyhow::ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        let output = run_bounded(
+            python.args(["-c", READ_BUCKET, &self.s3.url()]).arg(&file),
+            TIME_LIMIT,
+        )?;
+        anyhow::ensure!(
+            output.status.success(),
+            "{}",
+            String::from_utf8_lossy(&output.stderr)
+        );
         Ok(std::fs::read(file)?)
     }
 }
@@ -136,9 +192,15 @@ impl HttpServer {
         ready: &str,
         directory: &Path,
     ) -> anyhow::Result<Option<Self>> {
-        let Some(program) = tool(name) else { return Ok(None) };
+        let Some(program) = tool(name) else {
+            return Ok(None);
+        };
         let daemon = Daemon::start(name, &program, arguments, directory)?;
-        let is_ready = || get(address, ready).ok().filter(|(status, _)| *status == 200);
+        let is_ready = || {
+            get(address, ready)
+                .ok()
+                .filter(|(status, _)| *status == 200)
+        };
         wait_for(name, TIME_LIMIT, is_ready).with_context(|| daemon.log_tail())?;
         Ok(Some(Self { address, daemon }))
     }
@@ -153,10 +215,16 @@ impl Stored {
         let mut ids = Vec::new();
         for document in serde_json::Deserializer::from_slice(documents).into_iter::<Value>() {
             let document = document?;
-            if document["rule"].as_str().is_some_and(|rule| rule.starts_with("Storm")) {
+            if document["rule"]
+                .as_str()
+                .is_some_and(|rule| rule.starts_with("Storm"))
+            {
                 ids.push(document["tiercel"]["alert_id"].to_string());
             }
         }
-        Ok(Self { alerts: ids.len() as u64, distinct_ids: BTreeSet::from_iter(ids).len() as u64 })
+        Ok(Self {
+            alerts: ids.len() as u64,
+            distinct_ids: BTreeSet::from_iter(ids).len() as u64,
+        })
     }
 }

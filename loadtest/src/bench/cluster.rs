@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 use serde_json::json;
 use tiercel_tests::harness::{
-    Cluster, ClusterSetup, Host, Pki, WebhookReceiver, metric_sum, peak_resident_mib, processor_ns, resident_mib,
-    wait_for,
+    Cluster, ClusterSetup, Host, Pki, WebhookReceiver, metric_sum, peak_resident_mib, processor_ns,
+    resident_mib, wait_for,
 };
 
 use super::disk::sync_times;
@@ -83,7 +83,9 @@ pub(super) fn measure(
         (Part::Idle, &|stage| stage.idle()),
         (Part::Accept, &|stage| stage.accept()),
         (Part::Findings, &|stage| stage.remember(arguments.findings)),
-        (Part::Failover, &|stage| stage.kill_leaders().and_then(|()| stage.freeze_leader())),
+        (Part::Failover, &|stage| {
+            stage.kill_leaders().and_then(|()| stage.freeze_leader())
+        }),
         (Part::Restart, &|stage| stage.restart_all()),
         (Part::Agents, &|stage| stage.connect(arguments.agents)),
     ];
@@ -92,7 +94,11 @@ pub(super) fn measure(
     }
     let receiver = WebhookReceiver::start()?;
     let pki = Pki::create(&directory.join("pki"))?;
-    let setup = ClusterSetup { members: MEMBERS, webhook: receiver.url(), rate_per_minute: 60 };
+    let setup = ClusterSetup {
+        members: MEMBERS,
+        webhook: receiver.url(),
+        rate_per_minute: 60,
+    };
     let settings = json!({
         // Keeps all findings for the whole run.
         "dedup": { "window": "1h" },
@@ -102,7 +108,12 @@ pub(super) fn measure(
     });
     let hosts: Vec<Host> = (0..MEMBERS).map(|_| Host::loopback()).collect();
     let cluster = Cluster::start_on(&hosts, directory, &pki, &setup, &settings)?;
-    let mut stage = Stage { directory, pki, cluster, report };
+    let mut stage = Stage {
+        directory,
+        pki,
+        cluster,
+        report,
+    };
     for (part, measure) in parts.into_iter().filter(|(part, _)| wants(*part)) {
         let measured = measure(&mut stage);
         report.outcome(part, measured);
@@ -117,29 +128,59 @@ impl Stage<'_> {
             let writes = metric_sum(&self.cluster.metrics(position)?, LOG_WRITES);
             anyhow::Ok((processor_ns(self.pid(position))?, writes as f64))
         };
-        let before = self.positions().map(sample).collect::<anyhow::Result<Vec<_>>>()?;
+        let before = self
+            .positions()
+            .map(sample)
+            .collect::<anyhow::Result<Vec<_>>>()?;
         let started_at = Instant::now();
         sleep(IDLE);
         let seconds = started_at.elapsed().as_secs_f64();
-        let after = self.positions().map(sample).collect::<anyhow::Result<Vec<_>>>()?;
+        let after = self
+            .positions()
+            .map(sample)
+            .collect::<anyhow::Result<Vec<_>>>()?;
         let most = |of: fn(&(f64, f64)) -> f64| {
-            let rates = before.iter().zip(&after).map(|(before, after)| (of(after) - of(before)) / seconds);
+            let rates = before
+                .iter()
+                .zip(&after)
+                .map(|(before, after)| (of(after) - of(before)) / seconds);
             rates.fold(0.0, f64::max)
         };
         let processor = most(|(processor_ns, _)| *processor_ns) / 1e7;
-        self.report.result("idle: CPU of the busiest node", processor, "%", Goal::AtMost(1.0));
-        self.report.result("idle: log writes", most(|(_, writes)| *writes), "/s", Goal::AtMost(5.0));
+        self.report.result(
+            "idle: CPU of the busiest node",
+            processor,
+            "%",
+            Goal::AtMost(1.0),
+        );
+        self.report.result(
+            "idle: log writes",
+            most(|(_, writes)| *writes),
+            "/s",
+            Goal::AtMost(5.0),
+        );
         Ok(())
     }
 
     fn accept(&self) -> anyhow::Result<()> {
         let fsync_ms = milliseconds(quantile(&mut sync_times(self.directory)?, 0.99));
         let rate = self.flood("flood", FLOOD_ALERTS, FLOOD)?.per_second();
-        self.report.result("accepted: distinct alerts of 512 bytes", rate, "/s", Goal::AtLeast(15_000.0));
-        #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "a rate that was measured")]
+        self.report.result(
+            "accepted: distinct alerts of 512 bytes",
+            rate,
+            "/s",
+            Goal::AtLeast(15_000.0),
+        );
+        #[expect(
+            clippy::cast_possible_truncation,
+            clippy::cast_sign_loss,
+            reason = "a rate that was measured"
+        )]
         let half = (rate / 2.0) as u64;
         let goal = Goal::AtMost(5.0 * fsync_ms);
-        self.report.note(&format!("the target of p99 is 5 times that of an fsync on the idle disk, {fsync_ms:.2} ms"));
+        self.report.note(&format!(
+            "the target of p99 is 5 times that of an fsync on the idle disk, {fsync_ms:.2} ms"
+        ));
         self.steady("half", "half of that rate", half, goal)?;
         self.steady("low", &format!("{LOW_RATE} alerts/s"), LOW_RATE, Goal::None)
     }
@@ -149,35 +190,73 @@ impl Stage<'_> {
         self.wait_ready()?;
         let term = self.highest(TERM)?;
         let dropped = self.highest(HISTORY_DROPPED)?;
-        let taken = load::start(name, &self.cluster, &self.pki, Amount { alerts, rate: 0, duration })?.finish()?;
+        let taken = load::start(
+            name,
+            &self.cluster,
+            &self.pki,
+            Amount {
+                alerts,
+                rate: 0,
+                duration,
+            },
+        )?
+        .finish()?;
         sleep(CALM);
-        wait_for("the history to be written", TIME_LIMIT, || (self.highest(HISTORY_QUEUED).ok()? == 0).then_some(()))?;
-        for (what, metric, before) in
-            [("elections", TERM, term), ("alerts dropped by the history", HISTORY_DROPPED, dropped)]
-        {
+        wait_for("the history to be written", TIME_LIMIT, || {
+            (self.highest(HISTORY_QUEUED).ok()? == 0).then_some(())
+        })?;
+        for (what, metric, before) in [
+            ("elections", TERM, term),
+            ("alerts dropped by the history", HISTORY_DROPPED, dropped),
+        ] {
             let what = format!("full load for {} s: {what}", taken.duration.as_secs());
-            self.report.result(&what, (self.highest(metric)? - before) as f64, "", Goal::AtMost(0.0));
+            self.report.result(
+                &what,
+                (self.highest(metric)? - before) as f64,
+                "",
+                Goal::AtMost(0.0),
+            );
         }
         Ok(taken)
     }
 
     /// Measures the latency of acks and of log writes at a constant rate.
     fn steady(&self, name: &str, what: &str, rate: u64, p99_goal: Goal) -> anyhow::Result<()> {
-        let amount = Amount { alerts: rate * STEADY.as_secs(), rate, duration: STEADY * 2 };
+        let amount = Amount {
+            alerts: rate * STEADY.as_secs(),
+            rate,
+            duration: STEADY * 2,
+        };
         let taken = load::start(name, &self.cluster, &self.pki, amount)?.finish()?;
         for (name, part, goal) in [("p50", 0.5, Goal::None), ("p99", 0.99, p99_goal)] {
-            self.report.result(&format!("ack latency at {what}, {name}"), latency_ms(&taken.waits, part), "ms", goal);
+            self.report.result(
+                &format!("ack latency at {what}, {name}"),
+                latency_ms(&taken.waits, part),
+                "ms",
+                goal,
+            );
         }
         let health = self.cluster.get(0, "/api/v1/cluster/doctor")?;
-        let write_us = health["nodes"][0]["log_write_p99_us"].as_f64().context("the node reports no log writes")?;
-        self.report.result("last 1024 log writes of a member, with fsync, p99", write_us / 1e3, "ms", Goal::None);
+        let write_us = health["nodes"][0]["log_write_p99_us"]
+            .as_f64()
+            .context("the node reports no log writes")?;
+        self.report.result(
+            "last 1024 log writes of a member, with fsync, p99",
+            write_us / 1e3,
+            "ms",
+            Goal::None,
+        );
         Ok(())
     }
 
     /// Starts a light load that runs until it is stopped. Also returns the position of the leader.
     fn before_fault(&self, name: &str) -> anyhow::Result<(Load, usize)> {
         self.wait_ready()?;
-        let amount = Amount { alerts: FLOOD_ALERTS, rate: FAILOVER_RATE, duration: Duration::MAX };
+        let amount = Amount {
+            alerts: FLOOD_ALERTS,
+            rate: FAILOVER_RATE,
+            duration: Duration::MAX,
+        };
         let load = load::start(name, &self.cluster, &self.pki, amount)?;
         sleep(CALM);
         Ok((load, self.cluster.wait_for_leader(TIME_LIMIT)?))
@@ -193,7 +272,8 @@ impl Stage<'_> {
             self.cluster.node_mut(leader).restart()?;
         }
         let what = format!("leader killed {KILLS} times: longest wait for an ack");
-        self.report.result(&what, longest.as_secs_f64(), "s", Goal::AtMost(2.0));
+        self.report
+            .result(&what, longest.as_secs_f64(), "s", Goal::AtMost(2.0));
         Ok(())
     }
 
@@ -206,7 +286,9 @@ impl Stage<'_> {
         sleep(FAILOVER);
         let taken = load.stop();
         daemon.resume()?;
-        let elapsed = taken?.first_ack_after(frozen_at).map_or(FAILOVER, |acked_at| acked_at - frozen_at);
+        let elapsed = taken?
+            .first_ack_after(frozen_at)
+            .map_or(FAILOVER, |acked_at| acked_at - frozen_at);
         self.report.result(
             "leader frozen: time until the first new ack",
             elapsed.as_secs_f64(),
@@ -219,14 +301,24 @@ impl Stage<'_> {
     /// Restarts each member as soon as the previous one is ready. The leader is the first, so it changes at least twice.
     fn restart_all(&mut self) -> anyhow::Result<()> {
         let (load, leader) = self.before_fault("restart")?;
-        for position in self.positions().cycle().skip(leader).take(self.cluster.len()) {
+        for position in self
+            .positions()
+            .cycle()
+            .skip(leader)
+            .take(self.cluster.len())
+        {
             self.cluster.node_mut(position).terminate()?;
             self.cluster.node_mut(position).restart()?;
             self.wait_ready()?;
         }
         sleep(CALM);
         let longest = load.stop()?.longest_wait().as_secs_f64();
-        self.report.result("rolling restart of all members: longest wait for an ack", longest, "s", Goal::AtMost(1.0));
+        self.report.result(
+            "rolling restart of all members: longest wait for an ack",
+            longest,
+            "s",
+            Goal::AtMost(1.0),
+        );
         Ok(())
     }
 
@@ -234,15 +326,29 @@ impl Stage<'_> {
     fn connect(&self, agents: u64) -> anyhow::Result<()> {
         self.wait_ready()?;
         let before = resident_mib(self.pid(0))?;
-        let fleet = fleet::connect(self.directory, agents, &self.cluster.ingest_addresses()[0].to_string())?;
+        let fleet = fleet::connect(
+            self.directory,
+            agents,
+            &self.cluster.ingest_addresses()[0].to_string(),
+        )?;
         let connected = || {
             let page = self.cluster.metrics(0).ok()?;
             (metric_sum(&page, "tiercel_aggregator_ingest_streams") >= agents).then_some(())
         };
         wait_for("all agents to be connected", TIME_LIMIT, connected)?;
         let what = format!("memory with {agents} connected agents, {before:.0} MiB before");
-        self.report.result(&what, resident_mib(self.pid(0))?, "MiB", Goal::AtMost(1536.0));
-        self.report.result("agents connected, including TLS handshake", fleet.per_second(), "/s", Goal::None);
+        self.report.result(
+            &what,
+            resident_mib(self.pid(0))?,
+            "MiB",
+            Goal::AtMost(1536.0),
+        );
+        self.report.result(
+            "agents connected, including TLS handshake",
+            fleet.per_second(),
+            "/s",
+            Goal::None,
+        );
         Ok(())
     }
 
@@ -251,25 +357,45 @@ impl Stage<'_> {
         let known = self.counter("accepted")?;
         let missing = findings.saturating_sub(known);
         let taken = self.flood("fill", missing.next_multiple_of(6) + 6, FILLING)?;
-        let evicted = metric_sum(&self.cluster.metrics(0)?, "tiercel_aggregator_findings_evicted_total");
+        let evicted = metric_sum(
+            &self.cluster.metrics(0)?,
+            "tiercel_aggregator_findings_evicted_total",
+        );
         let findings = known + taken.acked - evicted;
-        self.report.note(&format!("{findings} findings stored, {evicted} evicted"));
+        self.report
+            .note(&format!("{findings} findings stored, {evicted} evicted"));
 
         self.snapshot()?;
         let largest = |mib: fn(u32) -> anyhow::Result<f64>| {
-            self.positions().try_fold(0.0, |most, position| anyhow::Ok(mib(self.pid(position))?.max(most)))
+            self.positions().try_fold(0.0, |most, position| {
+                anyhow::Ok(mib(self.pid(position))?.max(most))
+            })
         };
         let what = "memory of the largest member with these findings";
-        self.report.result(what, largest(resident_mib)?, "MiB", Goal::AtMost(600.0));
-        self.report.result("highest memory of a member so far", largest(peak_resident_mib)?, "MiB", Goal::None);
+        self.report
+            .result(what, largest(resident_mib)?, "MiB", Goal::AtMost(600.0));
+        self.report.result(
+            "highest memory of a member so far",
+            largest(peak_resident_mib)?,
+            "MiB",
+            Goal::None,
+        );
 
-        let follower = self.positions().find(|position| self.cluster.leader() != Some(*position)).unwrap_or(0);
+        let follower = self
+            .positions()
+            .find(|position| self.cluster.leader() != Some(*position))
+            .unwrap_or(0);
         self.cluster.node_mut(follower).kill()?;
         let started_at = Instant::now();
         self.cluster.node_mut(follower).restart()?;
         self.cluster.wait_until_ready(follower, TIME_LIMIT)?;
         let elapsed = started_at.elapsed().as_secs_f64();
-        self.report.result("restart with these findings: time until ready", elapsed, "s", Goal::AtMost(10.0));
+        self.report.result(
+            "restart with these findings: time until ready",
+            elapsed,
+            "s",
+            Goal::AtMost(10.0),
+        );
         Ok(())
     }
 
@@ -277,35 +403,52 @@ impl Stage<'_> {
     fn snapshot(&self) -> anyhow::Result<()> {
         let leader = self.cluster.wait_for_leader(TIME_LIMIT)?;
         let rate = 3_000;
-        let amount = Amount { alerts: rate * STEADY.as_secs(), rate, duration: TIME_LIMIT };
+        let amount = Amount {
+            alerts: rate * STEADY.as_secs(),
+            rate,
+            duration: TIME_LIMIT,
+        };
         let load = load::start("snapshot", &self.cluster, &self.pki, amount)?;
         sleep((STEADY / 2).saturating_sub(load.started_at().elapsed()));
         let from = load.started_at().elapsed();
-        self.cluster.post(leader, "/api/v1/cluster/snapshot", &json!({}))?;
+        self.cluster
+            .post(leader, "/api/v1/cluster/snapshot", &json!({}))?;
         let to = load.started_at().elapsed();
         let taken = load.finish()?;
-        self.report.result("snapshot of these findings on the leader", (to - from).as_secs_f64(), "s", Goal::None);
-        let (during, others): (Vec<Wait>, Vec<Wait>) =
-            taken.waits.into_iter().partition(|wait| wait.acked_at >= from && wait.acked_at - wait.latency <= to);
+        self.report.result(
+            "snapshot of these findings on the leader",
+            (to - from).as_secs_f64(),
+            "s",
+            Goal::None,
+        );
+        let (during, others): (Vec<Wait>, Vec<Wait>) = taken
+            .waits
+            .into_iter()
+            .partition(|wait| wait.acked_at >= from && wait.acked_at - wait.latency <= to);
         for (what, waits) in [("during the snapshot", during), ("otherwise", others)] {
             let what = format!("ack latency at {rate} alerts/s {what}, p99");
-            self.report.result(&what, latency_ms(&waits, 0.99), "ms", Goal::None);
+            self.report
+                .result(&what, latency_ms(&waits, 0.99), "ms", Goal::None);
         }
         Ok(())
     }
 
     /// Returns the highest value of a metric among the members.
     fn highest(&self, metric: &str) -> anyhow::Result<u64> {
-        self.positions()
-            .try_fold(0, |most, position| Ok(metric_sum(&self.cluster.metrics(position)?, metric).max(most)))
+        self.positions().try_fold(0, |most, position| {
+            Ok(metric_sum(&self.cluster.metrics(position)?, metric).max(most))
+        })
     }
 
     fn counter(&self, name: &str) -> anyhow::Result<u64> {
-        Ok(self.cluster.get(0, "/api/v1/counters")?[name].as_u64().unwrap_or_default())
+        Ok(self.cluster.get(0, "/api/v1/counters")?[name]
+            .as_u64()
+            .unwrap_or_default())
     }
 
     fn wait_ready(&self) -> anyhow::Result<()> {
-        self.positions().try_for_each(|position| self.cluster.wait_until_ready(position, TIME_LIMIT))
+        self.positions()
+            .try_for_each(|position| self.cluster.wait_until_ready(position, TIME_LIMIT))
     }
 
     fn positions(&self) -> std::ops::Range<usize> {

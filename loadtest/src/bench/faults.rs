@@ -11,7 +11,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use serde_json::{Value, json};
-use tiercel_tests::harness::{Cluster, ClusterSetup, Delivery, Network, Pki, WebhookReceiver, wait_for};
+use tiercel_tests::harness::{
+    Cluster, ClusterSetup, Delivery, Network, Pki, WebhookReceiver, wait_for,
+};
 
 use super::alertmanager::{self, Alertmanagers, Grouping, alert};
 use super::load::{self, Amount};
@@ -66,8 +68,11 @@ pub(super) fn measure(directory: &Path, report: &Report<'_>) -> anyhow::Result<(
     }
     std::thread::scope(|scope| {
         let faults = [Fault::Killed, Fault::Isolated];
-        let runs =
-            faults.into_iter().flat_map(|fault| systems.iter().map(move |(name, system)| (fault, *name, *system)));
+        let runs = faults.into_iter().flat_map(|fault| {
+            systems
+                .iter()
+                .map(move |(name, system)| (fault, *name, *system))
+        });
         let runs = runs.map(|(fault, name, system)| {
             let directory = directory.join(format!("{name}-{fault:?}"));
             (fault, name, scope.spawn(move || system(&directory, fault)))
@@ -75,13 +80,23 @@ pub(super) fn measure(directory: &Path, report: &Report<'_>) -> anyhow::Result<(
         for (fault, name, run) in runs.collect::<Vec<_>>() {
             let counts = run.join().map_err(|_| anyhow::anyhow!("a run panicked"))?;
             let counts = counts.with_context(|| format!("{name}, {fault}"))?;
-            let goal = if name == "Tiercel" { Goal::Exactly(0.0) } else { Goal::None };
-            for (what, count, goal) in [("lost", counts.lost, goal), ("duplicate", counts.duplicates, Goal::None)] {
+            let goal = if name == "Tiercel" {
+                Goal::Exactly(0.0)
+            } else {
+                Goal::None
+            };
+            for (what, count, goal) in [
+                ("lost", counts.lost, goal),
+                ("duplicate", counts.duplicates, Goal::None),
+            ] {
                 let what = format!("{fault}: {what} of {ALERTS} notifications, {name}");
                 report.result(&what, count as f64, "", goal);
             }
             if counts.marked > 0 {
-                report.note(&format!("{} notifications marked as possible duplicates", counts.marked));
+                report.note(&format!(
+                    "{} notifications marked as possible duplicates",
+                    counts.marked
+                ));
             }
         }
         Ok(())
@@ -93,10 +108,23 @@ fn tiercel(directory: &Path, fault: Fault) -> anyhow::Result<Notifications> {
     let network = Network::create(3, directory)?;
     let receiver = WebhookReceiver::start_at((Network::router(), 0).into())?;
     let pki = Pki::create(&directory.join("pki"))?;
-    let setup = ClusterSetup { members: 3, webhook: receiver.url(), rate_per_minute: 1_000_000 };
+    let setup = ClusterSetup {
+        members: 3,
+        webhook: receiver.url(),
+        rate_per_minute: 1_000_000,
+    };
     let settings = json!({ "agents": { "offline_after": "1h" } });
     let mut cluster = Cluster::start_on(network.hosts(), directory, &pki, &setup, &settings)?;
-    let load = load::start("faults", &cluster, &pki, Amount { alerts: ALERTS, rate: RATE, duration: TIME_LIMIT })?;
+    let load = load::start(
+        "faults",
+        &cluster,
+        &pki,
+        Amount {
+            alerts: ALERTS,
+            rate: RATE,
+            duration: TIME_LIMIT,
+        },
+    )?;
     sleep(FAULT_AFTER.saturating_sub(load.started_at().elapsed()));
     let leader = cluster.wait_for_leader(TIME_LIMIT)?;
     let other = (leader + 1) % cluster.len();
@@ -105,26 +133,39 @@ fn tiercel(directory: &Path, fault: Fault) -> anyhow::Result<Notifications> {
         Fault::Isolated => isolate(&network, leader)?,
     }
     let taken = load.finish()?;
-    anyhow::ensure!(taken.acked == ALERTS, "{} of {ALERTS} alerts were acked", taken.acked);
+    anyhow::ensure!(
+        taken.acked == ALERTS,
+        "{} of {ALERTS} alerts were acked",
+        taken.acked
+    );
     let all_delivered = || {
         let counters = cluster.get(other, "/api/v1/counters").ok()?;
-        let is_over = counters["accepted"].as_u64() >= Some(ALERTS) && counters["notifications"]["pending"] == 0;
+        let is_over = counters["accepted"].as_u64() >= Some(ALERTS)
+            && counters["notifications"]["pending"] == 0;
         is_over.then_some(())
     };
     wait_for("all notifications", TIME_LIMIT, all_delivered)?;
-    Ok(Notifications::new(&receiver.deliveries(), |body| vec![body["tiercel"]["alert_id"].clone()]))
+    Ok(Notifications::new(&receiver.deliveries(), |body| {
+        vec![body["tiercel"]["alert_id"].clone()]
+    }))
 }
 
 fn gossip(directory: &Path, fault: Fault) -> anyhow::Result<Notifications> {
     std::fs::create_dir_all(directory)?;
     let network = Network::create(3, directory)?;
     let receiver = WebhookReceiver::start_at((Network::router(), 0).into())?;
-    let mut alertmanagers = Alertmanagers::start(network.hosts(), directory, &receiver.url(), Grouping::Alone)?;
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let mut alertmanagers =
+        Alertmanagers::start(network.hosts(), directory, &receiver.url(), Grouping::Alone)?;
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
     let started_at = Instant::now();
     let mut is_healthy = true;
     for number in 0..ALERTS {
-        sleep(Duration::from_secs_f64(number as f64 / RATE as f64).saturating_sub(started_at.elapsed()));
+        sleep(
+            Duration::from_secs_f64(number as f64 / RATE as f64)
+                .saturating_sub(started_at.elapsed()),
+        );
         if is_healthy && started_at.elapsed() >= FAULT_AFTER {
             is_healthy = false;
             match fault {
@@ -140,24 +181,33 @@ fn gossip(directory: &Path, fault: Fault) -> anyhow::Result<Notifications> {
     sleep(OVER_AFTER.saturating_sub(started_at.elapsed()));
     Ok(Notifications::new(&receiver.deliveries(), |body| {
         let alerts = body["alerts"].as_array().into_iter().flatten();
-        alerts.map(|alert| alert["labels"]["number"].clone()).collect()
+        alerts
+            .map(|alert| alert["labels"]["number"].clone())
+            .collect()
     }))
 }
 
 /// Isolates a host from the other two.
 fn isolate(network: &Network, host: usize) -> anyhow::Result<()> {
-    (0..network.hosts().len()).filter(|other| *other != host).try_for_each(|other| {
-        network.cut(host, other)?;
-        network.cut(other, host)
-    })
+    (0..network.hosts().len())
+        .filter(|other| *other != host)
+        .try_for_each(|other| {
+            network.cut(host, other)?;
+            network.cut(other, host)
+        })
 }
 
 impl Notifications {
     fn new(deliveries: &[Delivery], alerts: impl Fn(&Value) -> Vec<Value>) -> Self {
-        let alerts: Vec<String> =
-            deliveries.iter().flat_map(|delivery| alerts(&delivery.body)).map(|alert| alert.to_string()).collect();
+        let alerts: Vec<String> = deliveries
+            .iter()
+            .flat_map(|delivery| alerts(&delivery.body))
+            .map(|alert| alert.to_string())
+            .collect();
         let distinct = alerts.iter().collect::<BTreeSet<_>>().len() as u64;
-        let marked = deliveries.iter().filter(|delivery| delivery.header("x-possible-duplicate") == Some("true"));
+        let marked = deliveries
+            .iter()
+            .filter(|delivery| delivery.header("x-possible-duplicate") == Some("true"));
         Self {
             lost: ALERTS.saturating_sub(distinct),
             duplicates: alerts.len() as u64 - distinct,

@@ -40,12 +40,21 @@ pub(super) fn connect(directory: &Path, agents: u64, address: &str) -> anyhow::R
     let agents_directory = directory.join("fleet");
     let certificates = (0..agents).map(|number| issue(&ca, directory, &agents_directory, number));
     let certificates = certificates.collect::<anyhow::Result<Vec<_>>>()?;
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(1)
+        .enable_all()
+        .build()?;
     let started_at = Instant::now();
-    let connecting = stream::iter(certificates).map(|tls| open_stream(tls, address)).buffer_unordered(HANDSHAKES);
+    let connecting = stream::iter(certificates)
+        .map(|tls| open_stream(tls, address))
+        .buffer_unordered(HANDSHAKES);
     let agents: Vec<anyhow::Result<Agent>> = runtime.block_on(connecting.collect());
     let agents = agents.into_iter().collect::<anyhow::Result<Vec<_>>>()?;
-    Ok(Fleet { agents, duration: started_at.elapsed(), _runtime: runtime })
+    Ok(Fleet {
+        agents,
+        duration: started_at.elapsed(),
+        _runtime: runtime,
+    })
 }
 
 impl Fleet {
@@ -54,7 +63,12 @@ impl Fleet {
     }
 }
 
-fn issue(ca: &Ca, directory: &Path, agents_directory: &Path, number: u64) -> anyhow::Result<ClientTls> {
+fn issue(
+    ca: &Ca,
+    directory: &Path,
+    agents_directory: &Path,
+    number: u64,
+) -> anyhow::Result<ClientTls> {
     let name = format!("fleet-{number}");
     let request = Request {
         role: Role::Agent,
@@ -63,9 +77,15 @@ fn issue(ca: &Ca, directory: &Path, agents_directory: &Path, number: u64) -> any
         addresses: Vec::new(),
         validity: Validity::days(SystemTime::now(), 1),
     };
-    let files = ca.issue(&request)?.save(agents_directory, Role::Agent, &name)?;
+    let files = ca
+        .issue(&request)?
+        .save(agents_directory, Role::Agent, &name)?;
     let ca = directory.join("pki/ca.pem");
-    let files = TlsFiles { ca, certificate: files.certificate, key: files.key };
+    let files = TlsFiles {
+        ca,
+        certificate: files.certificate,
+        key: files.key,
+    };
     Ok(ClientTls::new(&Credentials::load(files, Role::Agent)?))
 }
 
@@ -80,9 +100,21 @@ async fn open_stream(tls: ClientTls, address: &str) -> anyhow::Result<Agent> {
         generation: 1,
         kernel_release: "6.1.0".to_owned(),
     };
-    for kind in [Kind::Hello(hello), Kind::Heartbeat(v1::Heartbeat::default())] {
-        requests.send(v1::ForwardRequest { kind: Some(kind) }).await.context("failed to send Hello")?;
+    for kind in [
+        Kind::Hello(hello),
+        Kind::Heartbeat(v1::Heartbeat::default()),
+    ] {
+        requests
+            .send(v1::ForwardRequest { kind: Some(kind) })
+            .await
+            .context("failed to send Hello")?;
     }
-    let responses = IngestClient::new(channel).forward(ReceiverStream::new(receiver)).await?.into_inner();
-    Ok(Agent { _requests: requests, _responses: responses })
+    let responses = IngestClient::new(channel)
+        .forward(ReceiverStream::new(receiver))
+        .await?
+        .into_inner();
+    Ok(Agent {
+        _requests: requests,
+        _responses: responses,
+    })
 }

@@ -20,7 +20,10 @@ pub(super) struct Senders {
     pub(super) rules: u64,
 }
 
-const SENDERS: Senders = Senders { agents: 6, rules: 100 };
+const SENDERS: Senders = Senders {
+    agents: 6,
+    rules: 100,
+};
 
 /// Alerts per batch, as sent by real agents.
 const BATCH: u64 = 100;
@@ -58,7 +61,12 @@ pub(super) struct Taken {
 }
 
 /// Starts the load. Loads with different names have different findings.
-pub(super) fn start(name: &str, cluster: &Cluster, pki: &Pki, amount: Amount) -> anyhow::Result<Load> {
+pub(super) fn start(
+    name: &str,
+    cluster: &Cluster,
+    pki: &Pki,
+    amount: Amount,
+) -> anyhow::Result<Load> {
     start_from(SENDERS, name, cluster, pki, amount)
 }
 
@@ -70,30 +78,51 @@ pub(super) fn start_from(
     pki: &Pki,
     amount: Amount,
 ) -> anyhow::Result<Load> {
-    let names: Vec<String> = (1..=agents).map(|number| format!("{name}-{number}")).collect();
-    let certificates = names.iter().map(|name| pki.issue(Role::Agent, name)).collect::<anyhow::Result<Vec<_>>>()?;
+    let names: Vec<String> = (1..=agents)
+        .map(|number| format!("{name}-{number}"))
+        .collect();
+    let certificates = names
+        .iter()
+        .map(|name| pki.issue(Role::Agent, name))
+        .collect::<anyhow::Result<Vec<_>>>()?;
     let started_at = Instant::now();
     let stop = watch::Sender::new(());
-    let senders = (0..).zip(names.into_iter().zip(certificates)).map(|(number, (name, tls))| {
-        let alerts = amount.alerts / agents as u64;
-        let rate = amount.rate / agents as u64;
-        let traffic = Traffic {
-            alerts,
-            // With a rate, an agent sends a batch every 20 ms.
-            batch: if rate == 0 { BATCH } else { (rate / 50).clamp(1, BATCH) },
-            window: WINDOW,
-            rules,
-            files: alerts,
-            rate,
-        };
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let storm = Storm::against(cluster, number, tls, SpoolId::random(), traffic)?.below(&name);
-        let mut stopped = stop.subscribe();
-        let end = async move { tokio::time::timeout(amount.duration, stopped.changed()).await };
-        let run = move || runtime.block_on(storm.run_until(end, |_| {}));
-        std::thread::Builder::new().name(name).spawn(run).context("failed to start an agent")
-    });
-    Ok(Load { agents: senders.collect::<anyhow::Result<_>>()?, started_at, stop })
+    let senders = (0..)
+        .zip(names.into_iter().zip(certificates))
+        .map(|(number, (name, tls))| {
+            let alerts = amount.alerts / agents as u64;
+            let rate = amount.rate / agents as u64;
+            let traffic = Traffic {
+                alerts,
+                // With a rate, an agent sends a batch every 20 ms.
+                batch: if rate == 0 {
+                    BATCH
+                } else {
+                    (rate / 50).clamp(1, BATCH)
+                },
+                window: WINDOW,
+                rules,
+                files: alerts,
+                rate,
+            };
+            let runtime = tokio::runtime::Builder::new_current_thread()
+                .enable_all()
+                .build()?;
+            let storm =
+                Storm::against(cluster, number, tls, SpoolId::random(), traffic)?.below(&name);
+            let mut stopped = stop.subscribe();
+            let end = async move { tokio::time::timeout(amount.duration, stopped.changed()).await };
+            let run = move || runtime.block_on(storm.run_until(end, |_| {}));
+            std::thread::Builder::new()
+                .name(name)
+                .spawn(run)
+                .context("failed to start an agent")
+        });
+    Ok(Load {
+        agents: senders.collect::<anyhow::Result<_>>()?,
+        started_at,
+        stop,
+    })
 }
 
 impl Load {
@@ -115,12 +144,20 @@ impl Load {
     }
 
     fn collect(self, acks_expected_until: Duration) -> anyhow::Result<Taken> {
-        let mut taken = Taken { acked: 0, duration: Duration::ZERO, waits: Vec::new(), longest_gap: Duration::ZERO };
+        let mut taken = Taken {
+            acked: 0,
+            duration: Duration::ZERO,
+            waits: Vec::new(),
+            longest_gap: Duration::ZERO,
+        };
         for agent in self.agents {
-            let (sums, waits) = agent.join().map_err(|_| anyhow::anyhow!("an agent panicked"))?;
+            let (sums, waits) = agent
+                .join()
+                .map_err(|_| anyhow::anyhow!("an agent panicked"))?;
             taken.acked += sums.acked;
             let last_ack = Duration::from_millis(sums.elapsed_ms);
-            let gap = Duration::from_millis(sums.longest_gap_ms).max(acks_expected_until.saturating_sub(last_ack));
+            let gap = Duration::from_millis(sums.longest_gap_ms)
+                .max(acks_expected_until.saturating_sub(last_ack));
             taken.duration = taken.duration.max(last_ack);
             taken.longest_gap = taken.longest_gap.max(gap);
             taken.waits.extend(waits);
@@ -132,12 +169,19 @@ impl Load {
 impl Taken {
     /// Returns the longest time that an agent waited for an ack.
     pub(super) fn longest_wait(&self) -> Duration {
-        self.waits.iter().map(|wait| wait.latency).fold(self.longest_gap, Duration::max)
+        self.waits
+            .iter()
+            .map(|wait| wait.latency)
+            .fold(self.longest_gap, Duration::max)
     }
 
     /// Returns when the first of the batches that were due after this time was acked.
     pub(super) fn first_ack_after(&self, time: Duration) -> Option<Duration> {
-        self.waits.iter().filter(|wait| wait.acked_at - wait.latency > time).map(|wait| wait.acked_at).min()
+        self.waits
+            .iter()
+            .filter(|wait| wait.acked_at - wait.latency > time)
+            .map(|wait| wait.acked_at)
+            .min()
     }
 
     pub(super) fn per_second(&self) -> f64 {

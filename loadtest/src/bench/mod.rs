@@ -96,9 +96,15 @@ pub fn run(arguments: &BenchArguments) -> anyhow::Result<()> {
         (Part::Outage, &outage::measure),
         (Part::Alertmanager, &alertmanager::measure),
         (Part::Faults, &faults::measure),
-        (Part::Archive, &|directory, report| archive::measure(directory, outage, arguments.rate, report)),
-        (Part::Storm, &|directory, report| storm::measure(directory, arguments.alerts, report)),
-        (Part::Routes, &|directory, report| routes::measure(directory, arguments.rate / 2, report)),
+        (Part::Archive, &|directory, report| {
+            archive::measure(directory, outage, arguments.rate, report)
+        }),
+        (Part::Storm, &|directory, report| {
+            storm::measure(directory, arguments.alerts, report)
+        }),
+        (Part::Routes, &|directory, report| {
+            routes::measure(directory, arguments.rate / 2, report)
+        }),
     ];
     for (part, measure) in others.into_iter().filter(|(part, _)| wants(*part)) {
         report.outcome(part, measure(&scratch.join(&format!("{part:?}")), &report));

@@ -18,19 +18,48 @@ pub(super) fn measure(directory: &Path, report: &Report<'_>) -> anyhow::Result<(
     let pki = Pki::create(&directory.join("pki"))?;
     let address = free_address()?;
     // No rate limit: one notification per alert.
-    let setup = ClusterSetup { members: 3, webhook: format!("http://{address}/hook"), rate_per_minute: 1_000_000 };
+    let setup = ClusterSetup {
+        members: 3,
+        webhook: format!("http://{address}/hook"),
+        rate_per_minute: 1_000_000,
+    };
     let cluster = Cluster::start(directory, &pki, &setup)?;
-    load::start("pending", &cluster, &pki, Amount { alerts: PENDING, rate: 0, duration: TIME_LIMIT })?.finish()?;
+    load::start(
+        "pending",
+        &cluster,
+        &pki,
+        Amount {
+            alerts: PENDING,
+            rate: 0,
+            duration: TIME_LIMIT,
+        },
+    )?
+    .finish()?;
     let receiver = WebhookReceiver::start_at(address)?;
     let back_at = Instant::now();
-    wait_for("the first notification", TIME_LIMIT, || (receiver.deliveries_len() > 0).then_some(()))?;
+    wait_for("the first notification", TIME_LIMIT, || {
+        (receiver.deliveries_len() > 0).then_some(())
+    })?;
     let first_at = Instant::now();
     let pending = usize::try_from(PENDING)?;
     // On a slow machine not all arrive in time; the rate is computed from those that do.
-    wait_for("all notifications", TIME_LIMIT, || (receiver.deliveries_len() >= pending).then_some(())).ok();
+    wait_for("all notifications", TIME_LIMIT, || {
+        (receiver.deliveries_len() >= pending).then_some(())
+    })
+    .ok();
     let rate = receiver.deliveries_len() as f64 / first_at.elapsed().as_secs_f64();
-    report.result(&format!("receiver back: delivery of {PENDING} pending notifications"), rate, "/s", Goal::None);
+    report.result(
+        &format!("receiver back: delivery of {PENDING} pending notifications"),
+        rate,
+        "/s",
+        Goal::None,
+    );
     let pause = first_at.duration_since(back_at).as_secs_f64();
-    report.result("receiver back: time until the next attempt", pause, "s", Goal::None);
+    report.result(
+        "receiver back: time until the next attempt",
+        pause,
+        "s",
+        Goal::None,
+    );
     Ok(())
 }

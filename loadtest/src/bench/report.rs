@@ -29,9 +29,19 @@ pub(super) enum Goal {
 impl<'a> Report<'a> {
     pub(super) fn begin(directory: &'a Path) -> anyhow::Result<Self> {
         let cores = std::thread::available_parallelism()?;
-        say(&format!("{cores} CPUs, {} build, all processes on this machine", profile()));
-        say(&format!("{:<66} {:>12} {:<9} {:>10}", "benchmark", "result", "", "target"));
-        let report = Self { directory, started_at: Instant::now(), failed: Cell::new(0) };
+        say(&format!(
+            "{cores} CPUs, {} build, all processes on this machine",
+            profile()
+        ));
+        say(&format!(
+            "{:<66} {:>12} {:<9} {:>10}",
+            "benchmark", "result", "", "target"
+        ));
+        let report = Self {
+            directory,
+            started_at: Instant::now(),
+            failed: Cell::new(0),
+        };
         report.disk("before")?;
         Ok(report)
     }
@@ -48,7 +58,11 @@ impl<'a> Report<'a> {
             self.failed.set(self.failed.get() + 1);
         }
         let mark = if is_met { "" } else { "  missed" };
-        say(format!("{what:<66} {:>12} {unit:<9} {wanted:>10}{mark}", number(value)).trim_end());
+        say(format!(
+            "{what:<66} {:>12} {unit:<9} {wanted:>10}{mark}",
+            number(value)
+        )
+        .trim_end());
     }
 
     /// Prints an explanation.
@@ -71,7 +85,10 @@ impl<'a> Report<'a> {
 
     pub(super) fn end(self) -> anyhow::Result<()> {
         self.disk("after")?;
-        say(&format!("took {:.0} s", self.started_at.elapsed().as_secs_f64()));
+        say(&format!(
+            "took {:.0} s",
+            self.started_at.elapsed().as_secs_f64()
+        ));
         anyhow::ensure!(self.failed.get() == 0, "{} failures", self.failed.get());
         Ok(())
     }
@@ -80,7 +97,12 @@ impl<'a> Report<'a> {
         let mut times = sync_times(self.directory)?;
         for (name, part) in [("p50", 0.5), ("p99", 0.99)] {
             let what = format!("fsync of 4 KiB {when} the benchmarks, {name}");
-            self.result(&what, milliseconds(quantile(&mut times, part)), "ms", Goal::None);
+            self.result(
+                &what,
+                milliseconds(quantile(&mut times, part)),
+                "ms",
+                Goal::None,
+            );
         }
         Ok(())
     }
@@ -90,7 +112,11 @@ impl<'a> Report<'a> {
 pub(super) fn quantile(times: &mut [Duration], part: f64) -> Duration {
     times.sort_unstable();
     let last = times.len().saturating_sub(1);
-    #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "a part of a length")]
+    #[expect(
+        clippy::cast_possible_truncation,
+        clippy::cast_sign_loss,
+        reason = "a part of a length"
+    )]
     let place = (last as f64 * part).round() as usize;
     times.get(place).copied().unwrap_or_default()
 }
@@ -112,7 +138,12 @@ fn number(value: f64) -> String {
 /// Returns the name of the folder in `target`.
 fn profile() -> String {
     let program = std::env::current_exe().unwrap_or_default();
-    program.parent().and_then(Path::file_name).unwrap_or_default().display().to_string()
+    program
+        .parent()
+        .and_then(Path::file_name)
+        .unwrap_or_default()
+        .display()
+        .to_string()
 }
 
 #[expect(clippy::print_stdout, reason = "output of the command")]

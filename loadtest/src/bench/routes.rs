@@ -13,7 +13,10 @@ use super::load::{self, Amount, Senders};
 use super::report::{Goal, Report};
 
 /// One agent: the same finding on further ones would be collected in a group.
-const SENDERS: Senders = Senders { agents: 1, rules: 100 };
+const SENDERS: Senders = Senders {
+    agents: 1,
+    rules: 100,
+};
 
 /// Number of changes, and the time between them.
 const CHANGES: usize = 10;
@@ -29,52 +32,102 @@ pub(super) fn measure(directory: &Path, rate: u64, report: &Report<'_>) -> anyho
     let webhooks = [WebhookReceiver::start()?, WebhookReceiver::start()?];
     let pki = Pki::create(&directory.join("pki"))?;
     // No rate limit: one notification per alert.
-    let setup = ClusterSetup { members: 3, webhook: webhooks[0].url(), rate_per_minute: 1_000_000 };
+    let setup = ClusterSetup {
+        members: 3,
+        webhook: webhooks[0].url(),
+        rate_per_minute: 1_000_000,
+    };
     let receivers = RECEIVERS.iter().zip(&webhooks);
-    let receivers = receivers.map(|(name, webhook)| json!({ "name": name, "webhook": { "url": webhook.url() } }));
-    let settings = json!({ "agents": { "offline_after": "1h" }, "receivers": receivers.collect::<Vec<_>>() });
+    let receivers = receivers
+        .map(|(name, webhook)| json!({ "name": name, "webhook": { "url": webhook.url() } }));
+    let settings =
+        json!({ "agents": { "offline_after": "1h" }, "receivers": receivers.collect::<Vec<_>>() });
     let hosts: Vec<Host> = (0..setup.members).map(|_| Host::loopback()).collect();
     let cluster = Cluster::start_on(&hosts, directory, &pki, &setup, &settings)?;
 
     let alerts = rate * PAUSE.as_secs() * (CHANGES as u64 + 1);
-    let amount = Amount { alerts, rate, duration: TIME_LIMIT };
+    let amount = Amount {
+        alerts,
+        rate,
+        duration: TIME_LIMIT,
+    };
     let load = load::start_from(SENDERS, "routes", &cluster, &pki, amount)?;
     for receiver in RECEIVERS.iter().cycle().skip(1).take(CHANGES) {
         sleep(PAUSE);
         cluster.apply_config(&json!({ "route": { "receiver": receiver } }))?;
     }
-    let current = || anyhow::Ok(cluster.get(0, "/api/v1/config/versions")?["versions"][0]["version"].clone());
+    let current =
+        || anyhow::Ok(cluster.get(0, "/api/v1/config/versions")?["versions"][0]["version"].clone());
     let version = current()?;
     let rejected = cluster.apply_config(&json!({ "route": { "receiver": "missing" } }));
-    let reason = rejected.err().context("an invalid configuration was applied")?.to_string();
-    anyhow::ensure!(current()? == version, "an invalid configuration changed the version");
-    let reason = reason.split("\\n").find(|line| line.starts_with("error: ")).unwrap_or(&reason);
+    let reason = rejected
+        .err()
+        .context("an invalid configuration was applied")?
+        .to_string();
+    anyhow::ensure!(
+        current()? == version,
+        "an invalid configuration changed the version"
+    );
+    let reason = reason
+        .split("\\n")
+        .find(|line| line.starts_with("error: "))
+        .unwrap_or(&reason);
     report.note(&format!("invalid configuration was rejected: {reason}"));
     let acked = load.finish()?.acked;
     anyhow::ensure!(acked == alerts, "{acked} of {alerts} alerts were acked");
 
-    let arrived = || webhooks.iter().map(WebhookReceiver::deliveries_len).sum::<usize>() as u64;
+    let arrived = || {
+        webhooks
+            .iter()
+            .map(WebhookReceiver::deliveries_len)
+            .sum::<usize>() as u64
+    };
     // Without an error: the table shows what is missing.
-    wait_for("all notifications", TIME_LIMIT, || (arrived() >= alerts).then_some(())).ok();
+    wait_for("all notifications", TIME_LIMIT, || {
+        (arrived() >= alerts).then_some(())
+    })
+    .ok();
     // A second notification would follow soon.
     sleep(PAUSE);
     let [first, second] = webhooks.map(|webhook| notified(&webhook));
     let lost = alerts as f64 - first.union(&second).count() as f64;
     let both = first.intersection(&second).count() as f64;
     for (what, alerts, goal) in [
-        ("notified by the first version", first.len() as f64, Goal::None),
-        ("notified by the second version", second.len() as f64, Goal::None),
+        (
+            "notified by the first version",
+            first.len() as f64,
+            Goal::None,
+        ),
+        (
+            "notified by the second version",
+            second.len() as f64,
+            Goal::None,
+        ),
         ("notified by both", both, Goal::Exactly(0.0)),
         ("lost", lost, Goal::Exactly(0.0)),
     ] {
-        report.result(&format!("route changed {CHANGES} times at {rate}/s: {what}"), alerts, "alerts", goal);
+        report.result(
+            &format!("route changed {CHANGES} times at {rate}/s: {what}"),
+            alerts,
+            "alerts",
+            goal,
+        );
     }
     Ok(())
 }
 
 /// Returns the IDs of the alerts of which a receiver was notified, without those of the cluster itself.
 fn notified(webhook: &WebhookReceiver) -> BTreeSet<String> {
-    let bodies = webhook.deliveries().into_iter().map(|delivery| delivery.body);
-    let storm = bodies.filter(|body| body["rule"].as_str().is_some_and(|rule| rule.starts_with("Storm")));
-    storm.filter_map(|body| Some(body["tiercel"]["alert_id"].as_str()?.to_owned())).collect()
+    let bodies = webhook
+        .deliveries()
+        .into_iter()
+        .map(|delivery| delivery.body);
+    let storm = bodies.filter(|body| {
+        body["rule"]
+            .as_str()
+            .is_some_and(|rule| rule.starts_with("Storm"))
+    });
+    storm
+        .filter_map(|body| Some(body["tiercel"]["alert_id"].as_str()?.to_owned()))
+        .collect()
 }

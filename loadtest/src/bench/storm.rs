@@ -5,13 +5,18 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
-use tiercel_tests::harness::{Cluster, ClusterSetup, Host, Pki, WebhookReceiver, metric_sum, wait_for};
+use tiercel_tests::harness::{
+    Cluster, ClusterSetup, Host, Pki, WebhookReceiver, metric_sum, wait_for,
+};
 
 use super::load::{self, Amount, Senders};
 use super::report::{Goal, Report, milliseconds};
 
 /// Nodes and rules of the storm.
-const SENDERS: Senders = Senders { agents: 50, rules: 3 };
+const SENDERS: Senders = Senders {
+    agents: 50,
+    rules: 3,
+};
 
 const CRITICAL: &str = "Critical alert in the storm";
 
@@ -24,7 +29,11 @@ pub(super) fn measure(directory: &Path, alerts: u64, report: &Report<'_>) -> any
     let hanging = TcpListener::bind(("127.0.0.1", 0))?;
     let hanging = format!("http://{}/", hanging.local_addr()?);
     let pki = Pki::create(&directory.join("pki"))?;
-    let setup = ClusterSetup { members: 3, webhook: pager.url(), rate_per_minute: 60 };
+    let setup = ClusterSetup {
+        members: 3,
+        webhook: pager.url(),
+        rate_per_minute: 60,
+    };
     let settings = json!({
         "agents": { "offline_after": "1h" },
         "route": {
@@ -40,10 +49,17 @@ pub(super) fn measure(directory: &Path, alerts: u64, report: &Report<'_>) -> any
     let hosts: Vec<Host> = (0..setup.members).map(|_| Host::loopback()).collect();
     let cluster = Cluster::start_on(&hosts, directory, &pki, &setup, &settings)?;
     let alerts = alerts.next_multiple_of(SENDERS.agents as u64);
-    let amount = Amount { alerts, rate: 0, duration: TIME_LIMIT };
+    let amount = Amount {
+        alerts,
+        rate: 0,
+        duration: TIME_LIMIT,
+    };
     let load = load::start_from(SENDERS, "storm", &cluster, &pki, amount)?;
     let half = || {
-        let accepted = metric_sum(&cluster.metrics(0).ok()?, "tiercel_aggregator_alerts_accepted_total");
+        let accepted = metric_sum(
+            &cluster.metrics(0).ok()?,
+            "tiercel_aggregator_alerts_accepted_total",
+        );
         (accepted >= alerts / 2).then_some(())
     };
     wait_for("half of the storm", TIME_LIMIT, half)?;
@@ -52,9 +68,18 @@ pub(super) fn measure(directory: &Path, alerts: u64, report: &Report<'_>) -> any
         "output_fields": { "proc.name": "sh" },
     });
     let sent_at = Instant::now();
-    anyhow::ensure!(cluster.post_alert(0, &critical)? == 200, "the critical alert was rejected");
+    anyhow::ensure!(
+        cluster.post_alert(0, &critical)? == 200,
+        "the critical alert was rejected"
+    );
     let is_critical = |body: &Value| body.to_string().contains(CRITICAL);
-    let arrived = || pager.deliveries().iter().any(|delivery| is_critical(&delivery.body)).then_some(());
+    let arrived = || {
+        pager
+            .deliveries()
+            .iter()
+            .any(|delivery| is_critical(&delivery.body))
+            .then_some(())
+    };
     wait_for("the critical alert", TIME_LIMIT, arrived)?;
     let latency = milliseconds(sent_at.elapsed());
     let acked = load.finish()?.acked;
@@ -63,20 +88,37 @@ pub(super) fn measure(directory: &Path, alerts: u64, report: &Report<'_>) -> any
     let counted = || {
         let bodies = pager.deliveries().into_iter().map(|delivery| delivery.body);
         let storm = bodies.filter(|body| body.to_string().contains("Storm rule"));
-        storm.map(|body| body["tiercel"]["alerts"].as_u64().unwrap_or_default()).collect::<Vec<_>>()
+        storm
+            .map(|body| body["tiercel"]["alerts"].as_u64().unwrap_or_default())
+            .collect::<Vec<_>>()
     };
     // Without an error: the table shows what is missing.
-    wait_for("notifications about all alerts", TIME_LIMIT, || (counted().iter().sum::<u64>() >= alerts).then_some(()))
-        .ok();
-    let what = format!("storm of {alerts} alerts of {} rules from {} nodes", SENDERS.rules, SENDERS.agents);
+    wait_for("notifications about all alerts", TIME_LIMIT, || {
+        (counted().iter().sum::<u64>() >= alerts).then_some(())
+    })
+    .ok();
+    let what = format!(
+        "storm of {alerts} alerts of {} rules from {} nodes",
+        SENDERS.rules, SENDERS.agents
+    );
     let counted = counted();
-    report.result(&format!("{what}: messages"), counted.len() as f64, "", Goal::AtMost(50.0));
+    report.result(
+        &format!("{what}: messages"),
+        counted.len() as f64,
+        "",
+        Goal::AtMost(50.0),
+    );
     report.result(
         &format!("{what}: sum of their counts"),
         counted.iter().sum::<u64>() as f64,
         "alerts",
         Goal::Exactly(alerts as f64),
     );
-    report.result("critical alert in the middle, beside a hanging receiver", latency, "ms", Goal::AtMost(1_000.0));
+    report.result(
+        "critical alert in the middle, beside a hanging receiver",
+        latency,
+        "ms",
+        Goal::AtMost(1_000.0),
+    );
     Ok(())
 }

@@ -13,7 +13,9 @@ use jiff::Timestamp;
 pub use report::Report;
 pub use workload::{Outcome, Workload};
 
-use tiercel_tests::harness::{Agent, AgentSetup, Scope, Scratch, default_rules, missing_kernel_support, run_bounded};
+use tiercel_tests::harness::{
+    Agent, AgentSetup, Scope, Scratch, default_rules, missing_kernel_support, run_bounded,
+};
 
 /// Arguments of `tiercel-loadtest benign`.
 #[derive(Debug, Clone, clap::Args)]
@@ -55,10 +57,20 @@ pub fn run(arguments: &BenignArguments) -> anyhow::Result<()> {
         println!("{report}");
     }
     let (alerts, warnings) = (report.alert_count(), report.warning_count());
-    anyhow::ensure!(warnings == 0, "{warnings} alerts with the priority Warning or higher, expected none");
+    anyhow::ensure!(
+        warnings == 0,
+        "{warnings} alerts with the priority Warning or higher, expected none"
+    );
     anyhow::ensure!(report.failures().is_empty(), "workloads failed");
-    anyhow::ensure!(alerts <= arguments.alerts_max, "{alerts} alerts, expected at most {}", arguments.alerts_max);
-    anyhow::ensure!(report.has_completed(), "all workloads were skipped or failed");
+    anyhow::ensure!(
+        alerts <= arguments.alerts_max,
+        "{alerts} alerts, expected at most {}",
+        arguments.alerts_max
+    );
+    anyhow::ensure!(
+        report.has_completed(),
+        "all workloads were skipped or failed"
+    );
     Ok(())
 }
 
@@ -70,15 +82,28 @@ pub fn run_workloads(arguments: &BenignArguments) -> anyhow::Result<Report> {
     let workloads = selected(&arguments.only)?;
     let scratch = Scratch::new("benign")?;
     // The process tree, because containers leave the cgroup in which they were started.
-    let rules = if arguments.rules.is_empty() { vec![default_rules()] } else { arguments.rules.clone() };
-    let setup = AgentSetup { rules, scope: Scope::ProcessTree.section(), uplink: None };
+    let rules = if arguments.rules.is_empty() {
+        vec![default_rules()]
+    } else {
+        arguments.rules.clone()
+    };
+    let setup = AgentSetup {
+        rules,
+        scope: Scope::ProcessTree.section(),
+        uplink: None,
+    };
     let mut agent = Agent::start_with(&scratch.join("agent"), &setup, |config| {
-        config["containers"] = serde_json::json!({ "sockets": { "docker": [scratch.join("shared/docker.sock")] } });
+        config["containers"] =
+            serde_json::json!({ "sockets": { "docker": [scratch.join("shared/docker.sock")] } });
     })?;
 
     let deadline = Instant::now() + Duration::from_secs(arguments.minutes * 60);
     let mut report = Report::default();
-    for workload in workloads.iter().cycle().take(if arguments.once { workloads.len() } else { usize::MAX }) {
+    for workload in workloads.iter().cycle().take(if arguments.once {
+        workloads.len()
+    } else {
+        usize::MAX
+    }) {
         let started = Timestamp::now();
         report.add_workload(&workload.name, started, workload.run(scratch.path())?);
         if !arguments.once && Instant::now() >= deadline {
@@ -93,8 +118,13 @@ pub fn run_workloads(arguments: &BenignArguments) -> anyhow::Result<Report> {
         .alerts()
         .into_iter()
         .filter(|alert| alert["output_fields"]["proc.pid"] != std::process::id())
-        .partition(|alert| alert["rule"] == CONTROL_RULE && alert["output_fields"]["proc.name"] == "xmrig");
-    anyhow::ensure!(!control.is_empty(), "the agent did not report the control step");
+        .partition(|alert| {
+            alert["rule"] == CONTROL_RULE && alert["output_fields"]["proc.name"] == "xmrig"
+        });
+    anyhow::ensure!(
+        !control.is_empty(),
+        "the agent did not report the control step"
+    );
     report.add_alerts(&alerts);
     Ok(report)
 }
@@ -102,16 +132,27 @@ pub fn run_workloads(arguments: &BenignArguments) -> anyhow::Result<Report> {
 /// Control step: proves that the agent reports attacks.
 fn start_miner(directory: &Path) -> anyhow::Result<()> {
     let miner = directory.join("xmrig");
-    std::fs::copy("/bin/true", &miner).context("failed to create the program of the control step")?;
+    std::fs::copy("/bin/true", &miner)
+        .context("failed to create the program of the control step")?;
     run_bounded(&mut Command::new(miner), CONTROL_LIMIT)?;
     Ok(())
 }
 
 fn selected(only: &[String]) -> anyhow::Result<Vec<Workload>> {
-    let mut workloads = Workload::all(&Path::new(env!("CARGO_MANIFEST_DIR")).join("benign-workloads"))?;
-    if let Some(unknown) = only.iter().find(|name| workloads.iter().all(|workload| workload.name != **name)) {
-        let names: Vec<&str> = workloads.iter().map(|workload| workload.name.as_str()).collect();
-        anyhow::bail!("unknown workload `{unknown}`: expected one of {}", names.join(", "));
+    let mut workloads =
+        Workload::all(&Path::new(env!("CARGO_MANIFEST_DIR")).join("benign-workloads"))?;
+    if let Some(unknown) = only
+        .iter()
+        .find(|name| workloads.iter().all(|workload| workload.name != **name))
+    {
+        let names: Vec<&str> = workloads
+            .iter()
+            .map(|workload| workload.name.as_str())
+            .collect();
+        anyhow::bail!(
+            "unknown workload `{unknown}`: expected one of {}",
+            names.join(", ")
+        );
     }
     workloads.retain(|workload| only.is_empty() || only.contains(&workload.name));
     Ok(workloads)

@@ -59,10 +59,19 @@ impl Report {
         for alert in alerts {
             let text = |value: &Value| value.as_str().unwrap_or("-").to_owned();
             let workload = self.workload_at(alert["time"].as_str().unwrap_or_default());
-            let key = (text(&alert["rule"]), text(&alert["output_fields"]["proc.name"]), workload);
-            let entry = self.alerts.entry(key).or_insert_with(|| Alerts { count: 0, output: text(&alert["output"]) });
+            let key = (
+                text(&alert["rule"]),
+                text(&alert["output_fields"]["proc.name"]),
+                workload,
+            );
+            let entry = self.alerts.entry(key).or_insert_with(|| Alerts {
+                count: 0,
+                output: text(&alert["output"]),
+            });
             entry.count += 1;
-            self.warnings += usize::from(!["Notice", "Informational", "Debug"].contains(&&*text(&alert["priority"])));
+            self.warnings += usize::from(
+                !["Notice", "Informational", "Debug"].contains(&&*text(&alert["priority"])),
+            );
         }
     }
 
@@ -83,15 +92,22 @@ impl Report {
 
     /// Returns failed workloads with their output.
     pub fn failures(&self) -> Vec<String> {
-        let each =
-            self.workloads.iter().flat_map(|(name, counts)| counts.failed.iter().map(move |output| (name, output)));
-        each.map(|(name, output)| format!("{name}: {output}")).collect()
+        let each = self
+            .workloads
+            .iter()
+            .flat_map(|(name, counts)| counts.failed.iter().map(move |output| (name, output)));
+        each.map(|(name, output)| format!("{name}: {output}"))
+            .collect()
     }
 
     fn workload_at(&self, time: &str) -> String {
-        let Ok(time) = time.parse::<Timestamp>() else { return "-".to_owned() };
+        let Ok(time) = time.parse::<Timestamp>() else {
+            return "-".to_owned();
+        };
         let before = self.starts.partition_point(|(started, _)| *started <= time);
-        before.checked_sub(1).map_or_else(|| "-".to_owned(), |index| self.starts[index].1.clone())
+        before
+            .checked_sub(1)
+            .map_or_else(|| "-".to_owned(), |index| self.starts[index].1.clone())
     }
 }
 
@@ -103,12 +119,20 @@ impl fmt::Display for Report {
                 write!(formatter, ", SKIPPED: {why}")?;
             }
             if let Some(output) = counts.failed.last() {
-                write!(formatter, ", failed {} times, last: {output}", counts.failed.len())?;
+                write!(
+                    formatter,
+                    ", failed {} times, last: {output}",
+                    counts.failed.len()
+                )?;
             }
             writeln!(formatter)?;
         }
         for ((rule, program, workload), alerts) in &self.alerts {
-            writeln!(formatter, "\n{} x {rule}: {program}, during {workload}\n  {}", alerts.count, alerts.output)?;
+            writeln!(
+                formatter,
+                "\n{} x {rule}: {program}, during {workload}\n  {}",
+                alerts.count, alerts.output
+            )?;
         }
         write!(
             formatter,
@@ -129,15 +153,33 @@ mod tests {
     #[test]
     fn alerts_are_counted_by_rule_program_and_workload() {
         let mut report = Report::default();
-        report.add_workload("build", "2026-01-01T10:00:00Z".parse().unwrap(), Outcome::Done);
-        report.add_workload("backup", "2026-01-01T10:01:00Z".parse().unwrap(), Outcome::Skipped("no tar".to_owned()));
-        let alert =
-            |time: &str| json!({ "time": time, "rule": "A", "output": "text", "output_fields": { "proc.name": "cc" } });
-        report.add_alerts(&["2026-01-01T10:00:59.9Z", "2026-01-01T10:01:00Z", "2026-01-01T10:02:00Z"].map(alert));
+        report.add_workload(
+            "build",
+            "2026-01-01T10:00:00Z".parse().unwrap(),
+            Outcome::Done,
+        );
+        report.add_workload(
+            "backup",
+            "2026-01-01T10:01:00Z".parse().unwrap(),
+            Outcome::Skipped("no tar".to_owned()),
+        );
+        let alert = |time: &str| json!({ "time": time, "rule": "A", "output": "text", "output_fields": { "proc.name": "cc" } });
+        report.add_alerts(
+            &[
+                "2026-01-01T10:00:59.9Z",
+                "2026-01-01T10:01:00Z",
+                "2026-01-01T10:02:00Z",
+            ]
+            .map(alert),
+        );
         let text = report.to_string();
-        assert!(text.contains("1 x A: cc, during build") && text.contains("2 x A: cc, during backup"), "{text}");
         assert!(
-            text.contains("SKIPPED: no tar") && text.ends_with("3 alerts; 0 events evaluated, 0 dropped"),
+            text.contains("1 x A: cc, during build") && text.contains("2 x A: cc, during backup"),
+            "{text}"
+        );
+        assert!(
+            text.contains("SKIPPED: no tar")
+                && text.ends_with("3 alerts; 0 events evaluated, 0 dropped"),
             "{text}"
         );
     }

@@ -44,11 +44,21 @@ impl Workload {
         let mut workloads = Vec::new();
         for entry in entries {
             let script = entry.context("failed to read the workloads")?.path();
-            if let (Some("sh"), Some(name)) = (extension(&script), script.file_stem().and_then(|name| name.to_str())) {
-                workloads.push(Self { name: name.to_owned(), script: script.clone() });
+            if let (Some("sh"), Some(name)) = (
+                extension(&script),
+                script.file_stem().and_then(|name| name.to_str()),
+            ) {
+                workloads.push(Self {
+                    name: name.to_owned(),
+                    script: script.clone(),
+                });
             }
         }
-        anyhow::ensure!(!workloads.is_empty(), "no workload (*.sh) in {}", directory.display());
+        anyhow::ensure!(
+            !workloads.is_empty(),
+            "no workload (*.sh) in {}",
+            directory.display()
+        );
         workloads.sort_by(|one, other| one.name.cmp(&other.name));
         Ok(workloads)
     }
@@ -66,12 +76,17 @@ impl Workload {
             .tempdir_in(directory)
             .context("failed to create a directory")?;
         let mut command = Command::new("bash");
-        command.args(["-c", &format!("{PRELUDE}\n. \"$0\" > \"$T/output\" 2>&1")]).arg(&self.script);
+        command
+            .args(["-c", &format!("{PRELUDE}\n. \"$0\" > \"$T/output\" 2>&1")])
+            .arg(&self.script);
         keep_rust_tools(&mut command);
-        command.env("T", own.path()).env("SHARED", &shared).env("HOME", &shared);
+        command
+            .env("T", own.path())
+            .env("SHARED", &shared)
+            .env("HOME", &shared);
         command.env("PORT", free_address()?.port().to_string());
-        let output =
-            run_bounded(&mut command, WORKLOAD_LIMIT).with_context(|| format!("failed to run {}", self.name))?;
+        let output = run_bounded(&mut command, WORKLOAD_LIMIT)
+            .with_context(|| format!("failed to run {}", self.name))?;
         if let Ok(why) = fs::read_to_string(own.path().join("skipped")) {
             return Ok(Outcome::Skipped(why.trim().to_owned()));
         }
@@ -79,14 +94,17 @@ impl Workload {
             return Ok(Outcome::Done);
         }
         let output_text = fs::read(own.path().join("output")).unwrap_or_default();
-        let output_text = String::from_utf8_lossy(&output_text).into_owned() + &String::from_utf8_lossy(&output.stderr);
+        let output_text = String::from_utf8_lossy(&output_text).into_owned()
+            + &String::from_utf8_lossy(&output.stderr);
         Ok(Outcome::Failed(last_lines(&output_text)))
     }
 }
 
 /// Cargo and rustup are installed below the caller's home directory, which workloads do not use.
 fn keep_rust_tools(command: &mut Command) {
-    let home = std::env::var_os("HOME").map(PathBuf::from).unwrap_or_default();
+    let home = std::env::var_os("HOME")
+        .map(PathBuf::from)
+        .unwrap_or_default();
     for (variable, directory) in [("CARGO_HOME", ".cargo"), ("RUSTUP_HOME", ".rustup")] {
         if std::env::var_os(variable).is_none() {
             command.env(variable, home.join(directory));
@@ -113,14 +131,24 @@ mod tests {
         fs::write(directory.path().join("x.sh"), script).unwrap();
         let workloads = Workload::all(directory.path()).unwrap();
         assert_eq!(&workloads[0].run(directory.path()).unwrap(), expected);
-        let left: Vec<_> = fs::read_dir(directory.path()).unwrap().map(|entry| entry.unwrap().file_name()).collect();
-        assert_eq!(left.len(), 2, "a workload leaves only the shared directory: {left:?}");
+        let left: Vec<_> = fs::read_dir(directory.path())
+            .unwrap()
+            .map(|entry| entry.unwrap().file_name())
+            .collect();
+        assert_eq!(
+            left.len(),
+            2,
+            "a workload leaves only the shared directory: {left:?}"
+        );
     }
 
     #[test]
     fn workload_reports_its_result() {
         check("touch x; until_true 'test -e x'", &Outcome::Done);
-        check("need no-such-program; false", &Outcome::Skipped("no-such-program is not installed".to_owned()));
+        check(
+            "need no-such-program; false",
+            &Outcome::Skipped("no-such-program is not installed".to_owned()),
+        );
         check("echo why; false; true", &Outcome::Failed("why".to_owned()));
     }
 }

@@ -60,21 +60,48 @@ impl Fleet<'_> {
         let mut spool = || SpoolId(random.random());
         let timeout = self.duration + self.grace_period;
         let original = spool();
-        let steady = |tls, spool| Sender { tls, spool, rate: RATE, after: Duration::ZERO, timeout };
-        let [first, second, third] = ["storm-0", "storm-1", "storm-copy"].map(|name| self.pki.issue(Role::Agent, name));
+        let steady = |tls, spool| Sender {
+            tls,
+            spool,
+            rate: RATE,
+            after: Duration::ZERO,
+            timeout,
+        };
+        let [first, second, third] =
+            ["storm-0", "storm-1", "storm-copy"].map(|name| self.pki.issue(Role::Agent, name));
         let second = second?;
         // The agent loses its spool with the disk, but keeps its name.
-        let wiped = Sender { rate: RATE_OF_OTHERS, after: self.duration / 2, ..steady(second.clone(), spool()) };
+        let wiped = Sender {
+            rate: RATE_OF_OTHERS,
+            after: self.duration / 2,
+            ..steady(second.clone(), spool())
+        };
         let senders = [steady(first?, original), steady(second, spool()), wiped];
-        let senders = senders.into_iter().map(|sender| self.send(sender)).collect::<anyhow::Result<_>>()?;
+        let senders = senders
+            .into_iter()
+            .map(|sender| self.send(sender))
+            .collect::<anyhow::Result<_>>()?;
         wait_for_original(original)?;
         // Uses the same alert IDs for other alerts; the cluster must not accept them.
-        let copy = Sender { rate: RATE_OF_OTHERS, timeout: self.duration, ..steady(third?, original) };
-        Ok(Agents { senders, copy: self.send(copy)? })
+        let copy = Sender {
+            rate: RATE_OF_OTHERS,
+            timeout: self.duration,
+            ..steady(third?, original)
+        };
+        Ok(Agents {
+            senders,
+            copy: self.send(copy)?,
+        })
     }
 
     fn send(&self, sender: Sender) -> anyhow::Result<JoinHandle<Counters>> {
-        let Sender { tls, spool, rate, after, timeout } = sender;
+        let Sender {
+            tls,
+            spool,
+            rate,
+            after,
+            timeout,
+        } = sender;
         let traffic = Traffic {
             alerts: rate * self.duration.as_secs().max(1),
             // Large enough to sustain the rate on a busy machine, where acks take longer.
@@ -86,9 +113,15 @@ impl Fleet<'_> {
             rate,
         };
         // Each agent finds something else. Otherwise the first one is notified, and the others are collected.
-        let directory: String = spool.0[..8].iter().map(|byte| char::from(b'a' + byte % 26)).collect();
-        let storm = Storm::against(self.cluster, usize::from(spool.0[0]), tls, spool, traffic)?.below(&directory);
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+        let directory: String = spool.0[..8]
+            .iter()
+            .map(|byte| char::from(b'a' + byte % 26))
+            .collect();
+        let storm = Storm::against(self.cluster, usize::from(spool.0[0]), tls, spool, traffic)?
+            .below(&directory);
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build();
         let runtime = runtime.context("failed to create a runtime")?;
         let run = move || {
             runtime.block_on(async {
@@ -96,15 +129,26 @@ impl Fleet<'_> {
                 storm.run(timeout, |_| {}).await
             })
         };
-        std::thread::Builder::new().name("storm".to_owned()).spawn(run).context("failed to start an agent")
+        std::thread::Builder::new()
+            .name("storm".to_owned())
+            .spawn(run)
+            .context("failed to start an agent")
     }
 }
 
 impl Agents {
     /// Waits until all agents have finished; returns the counters of the regular agents and those of the copy.
     pub(super) fn finish(self) -> anyhow::Result<(Vec<Counters>, Counters)> {
-        let end = |storm: JoinHandle<Counters>| storm.join().map_err(|_| anyhow::anyhow!("an agent panicked"));
-        let senders = self.senders.into_iter().map(end).collect::<anyhow::Result<_>>()?;
+        let end = |storm: JoinHandle<Counters>| {
+            storm
+                .join()
+                .map_err(|_| anyhow::anyhow!("an agent panicked"))
+        };
+        let senders = self
+            .senders
+            .into_iter()
+            .map(end)
+            .collect::<anyhow::Result<_>>()?;
         Ok((senders, end(self.copy)?))
     }
 }

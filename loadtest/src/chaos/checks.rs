@@ -82,31 +82,58 @@ impl Evidence {
         for member in &self.members {
             self.check_member(member, &mut note);
         }
-        let unarchived = self.ids(|agent| agent.acked).difference(&self.archived).count() as u64;
+        let unarchived = self
+            .ids(|agent| agent.acked)
+            .difference(&self.archived)
+            .count() as u64;
         note(unarchived, "acked alerts missing in the archive".to_owned());
         self.check_replicas(&mut note);
         self.check_notifications(&mut note);
         self.check_claims(&mut note);
         self.check_silence(&mut note);
-        let Observations { reads, writes, contradictions } = &self.observations;
-        note(u64::from(*reads == 0 || *writes == 0), "observer without successful reads or writes".to_owned());
-        contradictions.iter().for_each(|contradiction| note(1, format!("contradiction: {contradiction}")));
-        note(self.copy.acked, "alerts with copied IDs accepted".to_owned());
+        let Observations {
+            reads,
+            writes,
+            contradictions,
+        } = &self.observations;
+        note(
+            u64::from(*reads == 0 || *writes == 0),
+            "observer without successful reads or writes".to_owned(),
+        );
+        contradictions
+            .iter()
+            .for_each(|contradiction| note(1, format!("contradiction: {contradiction}")));
+        note(
+            self.copy.acked,
+            "alerts with copied IDs accepted".to_owned(),
+        );
         findings
     }
 
     /// Returns the counts for the report.
     pub(super) fn counts(&self) -> Counts {
-        let ids = self.accepted().map(|arrival| &arrival.id).collect::<BTreeSet<_>>().len() as u64;
+        let ids = self
+            .accepted()
+            .map(|arrival| &arrival.id)
+            .collect::<BTreeSet<_>>()
+            .len() as u64;
         let acked = self.ids(|agent| agent.acked);
         let lost = self.members.iter().map(|member| {
             let known = member.ids();
-            acked.iter().filter(|id| !known.contains_key(id.as_str())).count() as u64
+            acked
+                .iter()
+                .filter(|id| !known.contains_key(id.as_str()))
+                .count() as u64
         });
         Counts {
             produced: self.agents.iter().map(|agent| agent.alerts).sum(),
             acked: acked.len() as u64,
-            counted: self.members.iter().map(|member| number(&member.counters["accepted"])).min().unwrap_or_default(),
+            counted: self
+                .members
+                .iter()
+                .map(|member| number(&member.counters["accepted"]))
+                .min()
+                .unwrap_or_default(),
             notified: ids,
             duplicates: self.accepted().count() as u64 - ids,
             lost: lost.max().unwrap_or_default(),
@@ -122,23 +149,52 @@ impl Evidence {
         let counters = &member.counters;
         let counted = number(&counters["accepted"]);
         note(u64::from(!member.is_running), format!("{name} exited"));
-        note(counted.abs_diff(known.len() as u64), format!("difference between counters and history of {name}"));
-        note(number(&counters["imbalance"]), format!("imbalance of the counters of {name}"));
-        note(sum(&counters["dropped"]), format!("alerts dropped by agents according to {name}"));
-        let missing = acked.iter().filter(|id| !known.contains_key(id.as_str())).count() as u64;
-        note(missing, format!("acked alerts missing in the history of {name}"));
-        let of_agents = || known.iter().filter(|(_, alert)| !self.is_about_fault(alert));
+        note(
+            counted.abs_diff(known.len() as u64),
+            format!("difference between counters and history of {name}"),
+        );
+        note(
+            number(&counters["imbalance"]),
+            format!("imbalance of the counters of {name}"),
+        );
+        note(
+            sum(&counters["dropped"]),
+            format!("alerts dropped by agents according to {name}"),
+        );
+        let missing = acked
+            .iter()
+            .filter(|id| !known.contains_key(id.as_str()))
+            .count() as u64;
+        note(
+            missing,
+            format!("acked alerts missing in the history of {name}"),
+        );
+        let of_agents = || {
+            known
+                .iter()
+                .filter(|(_, alert)| !self.is_about_fault(alert))
+        };
         let invented = of_agents().filter(|(id, _)| !sent.contains(**id)).count() as u64;
-        note(invented, format!("alerts in the history of {name} never sent"));
+        note(
+            invented,
+            format!("alerts in the history of {name} never sent"),
+        );
         let twice = member.alerts.len() as u64 - known.len() as u64;
         note(twice, format!("duplicate alerts in the history of {name}"));
-        let changed = of_agents().filter(|(id, alert)| !is_unchanged(id, alert)).count() as u64;
-        note(changed, format!("alerts in the history of {name} with changed content"));
+        let changed = of_agents()
+            .filter(|(id, alert)| !is_unchanged(id, alert))
+            .count() as u64;
+        note(
+            changed,
+            format!("alerts in the history of {name} with changed content"),
+        );
     }
 
     /// Returns whether the cluster has raised the alert about a component that the injected faults break.
     fn is_about_fault(&self, alert: &Value) -> bool {
-        let reports_difference = alert["output"].as_str().is_some_and(|output| output.contains("member that differs"));
+        let reports_difference = alert["output"]
+            .as_str()
+            .is_some_and(|output| output.contains("member that differs"));
         alert["source"] == "internal"
             && match alert["output_fields"]["component.name"].as_str() {
                 Some("receiver/hook" | "history") => true,
@@ -148,28 +204,54 @@ impl Evidence {
     }
 
     fn check_replicas(&self, note: &mut impl FnMut(u64, String)) {
-        let states: BTreeSet<String> = self.members.iter().map(|member| member.replica.to_string()).collect();
-        note((states.len() as u64).saturating_sub(1), format!("different states: {states:?}"));
+        let states: BTreeSet<String> = self
+            .members
+            .iter()
+            .map(|member| member.replica.to_string())
+            .collect();
+        note(
+            (states.len() as u64).saturating_sub(1),
+            format!("different states: {states:?}"),
+        );
     }
 
     /// All notifications were delivered or are counted as failed, and all repeated deliveries are marked.
     fn check_notifications(&self, note: &mut impl FnMut(u64, String)) {
-        let Some(member) = self.members.first() else { return };
+        let Some(member) = self.members.first() else {
+            return;
+        };
         let notifications = &member.counters["notifications"];
         let failed = sum(&notifications["failed"]);
-        note(number(&notifications["pending"]), "notifications still pending".to_owned());
-        let confirmed: BTreeSet<_> =
-            self.arrivals.iter().filter(|it| it.mode == ResponseMode::Good).map(|arrival| &arrival.id).collect();
-        let unconfirmed = number(&notifications["delivered"]).saturating_sub(confirmed.len() as u64);
-        note(unconfirmed, "notifications counted as delivered but never confirmed".to_owned());
+        note(
+            number(&notifications["pending"]),
+            "notifications still pending".to_owned(),
+        );
+        let confirmed: BTreeSet<_> = self
+            .arrivals
+            .iter()
+            .filter(|it| it.mode == ResponseMode::Good)
+            .map(|arrival| &arrival.id)
+            .collect();
+        let unconfirmed =
+            number(&notifications["delivered"]).saturating_sub(confirmed.len() as u64);
+        note(
+            unconfirmed,
+            "notifications counted as delivered but never confirmed".to_owned(),
+        );
 
         let expected: BTreeSet<&str> = member.with_outcome("notified").collect();
-        let received: BTreeSet<&str> = self.accepted().filter_map(|arrival| arrival.alert_id.as_deref()).collect();
+        let received: BTreeSet<&str> = self
+            .accepted()
+            .filter_map(|arrival| arrival.alert_id.as_deref())
+            .collect();
         // An alert whose finding has a pending notification is merged into it.
         let merged = failed + number(&notifications["coalesced"]);
         let missing = (expected.difference(&received).count() as u64).saturating_sub(merged);
         note(missing, "missing notifications".to_owned());
-        note(received.difference(&expected).count() as u64, "unexpected notifications".to_owned());
+        note(
+            received.difference(&expected).count() as u64,
+            "unexpected notifications".to_owned(),
+        );
 
         // A summary can grow until it is delivered, so the last attempt counts.
         let summaries: BTreeMap<&str, (u64, u64)> = self
@@ -177,14 +259,19 @@ impl Evidence {
             .filter(|arrival| arrival.alert_id.is_none())
             .map(|arrival| (arrival.id.as_str(), (arrival.attempt, arrival.alerts)))
             .fold(BTreeMap::new(), |mut last, (id, summary)| {
-                last.entry(id).and_modify(|known| *known = summary.max(*known)).or_insert(summary);
+                last.entry(id)
+                    .and_modify(|known| *known = summary.max(*known))
+                    .or_insert(summary);
                 last
             });
         let summarised: u64 = summaries.values().map(|(_, alerts)| alerts).sum();
         let routed = &member.counters["routed"];
         let rate_limited = number(&routed["rate_limited"]) + number(&routed["outbox_full"]);
         if failed == 0 {
-            note(rate_limited.abs_diff(summarised), "difference between rate-limited and summarised alerts".to_owned());
+            note(
+                rate_limited.abs_diff(summarised),
+                "difference between rate-limited and summarised alerts".to_owned(),
+            );
         }
 
         // Counted regardless of order: a delayed first delivery can arrive after the repeated one.
@@ -193,35 +280,65 @@ impl Evidence {
             *unmarked.entry(&arrival.id).or_default() += 1;
         }
         let unmarked = unmarked.values().map(|times| times - 1).sum();
-        note(unmarked, "repeated deliveries not marked as possible duplicates".to_owned());
+        note(
+            unmarked,
+            "repeated deliveries not marked as possible duplicates".to_owned(),
+        );
     }
 
     /// Each request has its own claim in the log.
     fn check_claims(&self, note: &mut impl FnMut(u64, String)) {
-        let Some(member) = self.members.first() else { return };
-        let claims: BTreeSet<_> = self.arrivals.iter().map(|arrival| (&arrival.id, arrival.attempt)).collect();
+        let Some(member) = self.members.first() else {
+            return;
+        };
+        let claims: BTreeSet<_> = self
+            .arrivals
+            .iter()
+            .map(|arrival| (&arrival.id, arrival.attempt))
+            .collect();
         let repeated = self.arrivals.len() - claims.len();
         note(repeated as u64, "requests with a reused claim".to_owned());
         let claimed = number(&member.counters["notifications"]["attempts"]);
-        note((claims.len() as u64).saturating_sub(claimed), "requests without a claim".to_owned());
+        note(
+            (claims.len() as u64).saturating_sub(claimed),
+            "requests without a claim".to_owned(),
+        );
     }
 
     /// The silence exists since before the first alert.
     fn check_silence(&self, note: &mut impl FnMut(u64, String)) {
         for member in &self.members {
-            let of_rule = || member.alerts.iter().filter(|alert| alert["rule"] == SILENCED_RULE);
+            let of_rule = || {
+                member
+                    .alerts
+                    .iter()
+                    .filter(|alert| alert["rule"] == SILENCED_RULE)
+            };
             let with = |kinds: &[&str]| {
-                of_rule().filter(|alert| kinds.iter().any(|kind| alert["outcome"]["kind"] == *kind)).count() as u64
+                of_rule()
+                    .filter(|alert| kinds.iter().any(|kind| alert["outcome"]["kind"] == *kind))
+                    .count() as u64
             };
             let notified = with(&["notified", "rate_limited"]);
-            note(notified, format!("notifications for silenced alerts according to {}", member.name));
-            note(u64::from(with(&["silenced"]) == 0), format!("silence without effect according to {}", member.name));
+            note(
+                notified,
+                format!(
+                    "notifications for silenced alerts according to {}",
+                    member.name
+                ),
+            );
+            note(
+                u64::from(with(&["silenced"]) == 0),
+                format!("silence without effect according to {}", member.name),
+            );
         }
     }
 
     /// Returns the requests that the receiver accepted, whatever its response was.
     fn accepted(&self) -> impl Iterator<Item = &Arrival> {
-        self.arrivals.iter().filter(|arrival| arrival.mode != ResponseMode::Busy)
+        self.arrivals
+            .iter()
+            .filter(|arrival| arrival.mode != ResponseMode::Busy)
     }
 
     /// Returns the IDs of all alerts of each agent up to a sequence.
@@ -236,7 +353,10 @@ impl Evidence {
 
 impl Member {
     fn ids(&self) -> BTreeMap<&str, &Value> {
-        self.alerts.iter().filter_map(|alert| Some((alert["id"].as_str()?, alert))).collect()
+        self.alerts
+            .iter()
+            .filter_map(|alert| Some((alert["id"].as_str()?, alert)))
+            .collect()
     }
 
     fn with_outcome(&self, kind: &str) -> impl Iterator<Item = &str> {
@@ -249,8 +369,13 @@ impl Member {
 
 /// Returns whether the output contains the sequence of the alert, as written by the agent.
 fn is_unchanged(id: &str, alert: &Value) -> bool {
-    let written = alert["output"].as_str().and_then(|output| output.rsplit_once("number="));
-    written.is_some_and(|(_, number)| id.rsplit_once('/').is_some_and(|(_, sequence)| sequence == number))
+    let written = alert["output"]
+        .as_str()
+        .and_then(|output| output.rsplit_once("number="));
+    written.is_some_and(|(_, number)| {
+        id.rsplit_once('/')
+            .is_some_and(|(_, sequence)| sequence == number)
+    })
 }
 
 fn number(value: &Value) -> u64 {
@@ -258,7 +383,12 @@ fn number(value: &Value) -> u64 {
 }
 
 fn sum(by_reason: &Value) -> u64 {
-    by_reason.as_object().into_iter().flatten().map(|(_, count)| number(count)).sum()
+    by_reason
+        .as_object()
+        .into_iter()
+        .flatten()
+        .map(|(_, count)| number(count))
+        .sum()
 }
 
 #[cfg(test)]
@@ -286,7 +416,11 @@ mod tests {
             name: name.to_owned(),
             is_running: true,
             counters: counters.clone(),
-            alerts: vec![alert(3, "silenced"), alert(2, "rate_limited"), alert(1, "notified")],
+            alerts: vec![
+                alert(3, "silenced"),
+                alert(2, "rate_limited"),
+                alert(1, "notified"),
+            ],
             replica: json!([7, "sum"]),
         };
         let arrival = |id: &str, alert_id: Option<String>| Arrival {
@@ -297,7 +431,10 @@ mod tests {
             alert_id,
             alerts: 1,
         };
-        let arrivals = vec![arrival("notification", Some(format!("{spool_id}/1/1/1"))), arrival("summary", None)];
+        let arrivals = vec![
+            arrival("notification", Some(format!("{spool_id}/1/1/1"))),
+            arrival("summary", None),
+        ];
         let agent = Counters {
             spool_id: spool_id.clone(),
             alerts: 3,
@@ -309,16 +446,33 @@ mod tests {
             longest_gap_ms: 0,
             elapsed_ms: 0,
         };
-        let copy = Counters { acked: 0, ..agent.clone() };
-        let observations = Observations { reads: 5, writes: 1, contradictions: Vec::new() };
+        let copy = Counters {
+            acked: 0,
+            ..agent.clone()
+        };
+        let observations = Observations {
+            reads: 5,
+            writes: 1,
+            contradictions: Vec::new(),
+        };
         let members = vec![member("one"), member("two")];
         let archived = members[0].ids().into_keys().map(str::to_owned).collect();
-        Evidence { agents: vec![agent], copy, observations, members, arrivals, archived, had_wrong_state: false }
+        Evidence {
+            agents: vec![agent],
+            copy,
+            observations,
+            members,
+            arrivals,
+            archived,
+            had_wrong_state: false,
+        }
     }
 
     #[test]
     fn alert_that_is_not_archived_is_found() {
-        check("missing in the archive", |evidence| drop(evidence.archived.pop_first()));
+        check("missing in the archive", |evidence| {
+            drop(evidence.archived.pop_first())
+        });
     }
 
     /// Changes consistent evidence and expects a failed check.
@@ -327,31 +481,54 @@ mod tests {
         let mut evidence = evidence();
         damage(&mut evidence);
         let findings = evidence.findings();
-        assert!(findings.iter().any(|finding| finding.what.contains(expected)), "{expected}: {findings:?}");
+        assert!(
+            findings
+                .iter()
+                .any(|finding| finding.what.contains(expected)),
+            "{expected}: {findings:?}"
+        );
     }
 
     #[test]
     fn consistent_evidence_has_no_findings() {
         assert_eq!(evidence().findings(), []);
-        let counts = Counts { produced: 3, acked: 3, counted: 3, notified: 2, duplicates: 0, lost: 0 };
+        let counts = Counts {
+            produced: 3,
+            acked: 3,
+            counted: 3,
+            notified: 2,
+            duplicates: 0,
+            lost: 0,
+        };
         assert_eq!(evidence().counts(), counts);
     }
 
     #[test]
     fn lost_or_changed_alerts_are_detected() {
         check("never acked", |evidence| evidence.agents[0].acked = 1);
-        check("two exited", |evidence| evidence.members[1].is_running = false);
-        check("missing in the history of two", |evidence| drop(evidence.members[1].alerts.pop()));
+        check("two exited", |evidence| {
+            evidence.members[1].is_running = false
+        });
+        check("missing in the history of two", |evidence| {
+            drop(evidence.members[1].alerts.pop())
+        });
         check("difference between counters and history", |evidence| {
             evidence.members[0].counters["accepted"] = json!(4)
         });
-        check("never sent", |evidence| evidence.members[0].alerts[0]["id"] = json!("cd/1/1/2"));
         check("never sent", |evidence| {
-            let fields = json!({"component.name": "dispatcher"});
-            evidence.members[0].alerts.push(json!({"id": "00/0/1/1", "source": "internal", "output_fields": fields}));
+            evidence.members[0].alerts[0]["id"] = json!("cd/1/1/2")
         });
         check("never sent", |evidence| {
-            let (fields, output) = (json!({"component.name": "history_replica"}), "stop the member that differs");
+            let fields = json!({"component.name": "dispatcher"});
+            evidence.members[0]
+                .alerts
+                .push(json!({"id": "00/0/1/1", "source": "internal", "output_fields": fields}));
+        });
+        check("never sent", |evidence| {
+            let (fields, output) = (
+                json!({"component.name": "history_replica"}),
+                "stop the member that differs",
+            );
             let alert = json!({"id": "00/0/1/1", "source": "internal", "output": output, "output_fields": fields});
             evidence.members[0].alerts.push(alert);
         });
@@ -359,37 +536,69 @@ mod tests {
             let alert = evidence.members[0].alerts[0].clone();
             evidence.members[0].alerts.push(alert);
         });
-        check("changed content", |evidence| evidence.members[0].alerts[0]["output"] = json!("number=1"));
-        check("imbalance", |evidence| evidence.members[0].counters["imbalance"] = json!(1));
-        check("dropped by agents", |evidence| evidence.members[0].counters["dropped"] = json!({ "over_quota": 1 }));
-        check("different states", |evidence| evidence.members[1].replica = json!([7, "other"]));
-        check("still pending", |evidence| evidence.members[0].counters["notifications"]["pending"] = json!(1));
+        check("changed content", |evidence| {
+            evidence.members[0].alerts[0]["output"] = json!("number=1")
+        });
+        check("imbalance", |evidence| {
+            evidence.members[0].counters["imbalance"] = json!(1)
+        });
+        check("dropped by agents", |evidence| {
+            evidence.members[0].counters["dropped"] = json!({ "over_quota": 1 })
+        });
+        check("different states", |evidence| {
+            evidence.members[1].replica = json!([7, "other"])
+        });
+        check("still pending", |evidence| {
+            evidence.members[0].counters["notifications"]["pending"] = json!(1)
+        });
     }
 
     #[test]
     fn wrong_notifications_are_detected() {
-        check("missing notifications", |evidence| drop(evidence.arrivals.remove(0)));
-        check("never confirmed", |evidence| evidence.arrivals[0].mode = ResponseMode::Slow);
-        check("unexpected notifications", |evidence| evidence.arrivals[0].alert_id = Some("another".to_owned()));
-        check("summarised alerts", |evidence| evidence.arrivals[1].alerts = 5);
+        check("missing notifications", |evidence| {
+            drop(evidence.arrivals.remove(0))
+        });
+        check("never confirmed", |evidence| {
+            evidence.arrivals[0].mode = ResponseMode::Slow
+        });
+        check("unexpected notifications", |evidence| {
+            evidence.arrivals[0].alert_id = Some("another".to_owned())
+        });
+        check("summarised alerts", |evidence| {
+            evidence.arrivals[1].alerts = 5
+        });
         check("not marked", |evidence| {
-            let again = Arrival { attempt: 2, ..evidence.arrivals[0].clone() };
+            let again = Arrival {
+                attempt: 2,
+                ..evidence.arrivals[0].clone()
+            };
             evidence.arrivals.push(again);
         });
     }
 
     #[test]
     fn violated_invariants_are_detected() {
-        check("reused claim", |evidence| evidence.arrivals.push(evidence.arrivals[0].clone()));
-        check("without a claim", |evidence| evidence.members[0].counters["notifications"]["attempts"] = json!(1));
+        check("reused claim", |evidence| {
+            evidence.arrivals.push(evidence.arrivals[0].clone())
+        });
+        check("without a claim", |evidence| {
+            evidence.members[0].counters["notifications"]["attempts"] = json!(1)
+        });
         check("for silenced alerts", |evidence| {
             evidence.members[1].alerts[0]["outcome"]["kind"] = json!("notified");
         });
-        check("without effect", |evidence| evidence.members[1].alerts[0]["outcome"]["kind"] = json!("duplicate"));
-        check("contradiction: 3 decreased", |evidence| {
-            evidence.observations.contradictions.push("3 decreased".to_owned());
+        check("without effect", |evidence| {
+            evidence.members[1].alerts[0]["outcome"]["kind"] = json!("duplicate")
         });
-        check("observer without", |evidence| evidence.observations.reads = 0);
+        check("contradiction: 3 decreased", |evidence| {
+            evidence
+                .observations
+                .contradictions
+                .push("3 decreased".to_owned());
+        });
+        check("observer without", |evidence| {
+            evidence.observations.reads = 0
+        });
         check("copied IDs", |evidence| evidence.copy.acked = 1);
     }
 
@@ -397,7 +606,12 @@ mod tests {
     fn marked_duplicate_is_permitted() {
         let mut evidence = evidence();
         evidence.arrivals[0].mode = ResponseMode::Silent;
-        let again = Arrival { attempt: 2, is_marked: true, mode: ResponseMode::Good, ..evidence.arrivals[0].clone() };
+        let again = Arrival {
+            attempt: 2,
+            is_marked: true,
+            mode: ResponseMode::Good,
+            ..evidence.arrivals[0].clone()
+        };
         evidence.arrivals.push(again);
         assert_eq!(evidence.findings(), []);
         assert_eq!(evidence.counts().duplicates, 1);

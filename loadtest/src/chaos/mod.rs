@@ -45,9 +45,14 @@ pub fn run(arguments: &ChaosArguments) -> anyhow::Result<()> {
     let next = AtomicU64::new(0);
     let failed = AtomicU64::new(0);
     std::thread::scope(|scope| {
-        let workers = (0..arguments.jobs.max(1)).map(|_| scope.spawn(|| work(arguments, &next, &failed)));
+        let workers =
+            (0..arguments.jobs.max(1)).map(|_| scope.spawn(|| work(arguments, &next, &failed)));
         let workers: Vec<_> = workers.collect();
-        workers.into_iter().try_for_each(|worker| worker.join().unwrap_or_else(|_| anyhow::bail!("a trial panicked")))
+        workers.into_iter().try_for_each(|worker| {
+            worker
+                .join()
+                .unwrap_or_else(|_| anyhow::bail!("a trial panicked"))
+        })
     })?;
     let failed = failed.into_inner();
     anyhow::ensure!(failed == 0, "{failed} of {} seeds failed", arguments.seeds);
@@ -66,7 +71,11 @@ fn work(arguments: &ChaosArguments, next: &AtomicU64, failed: &AtomicU64) -> any
         if turn >= arguments.seeds {
             return Ok(());
         }
-        if !run_seed(arguments.seed.saturating_add(turn), arguments.seconds, network.as_ref()) {
+        if !run_seed(
+            arguments.seed.saturating_add(turn),
+            arguments.seconds,
+            network.as_ref(),
+        ) {
             failed.fetch_add(1, Ordering::Relaxed);
         }
     }
@@ -75,7 +84,11 @@ fn work(arguments: &ChaosArguments, next: &AtomicU64, failed: &AtomicU64) -> any
 fn run_seed(seed: u64, seconds: u64, network: Option<&Network>) -> bool {
     let (mut scratch, outcome) = match Scratch::new(&format!("chaos-{seed}")) {
         Ok(scratch) => {
-            let setting = trial::Setting { directory: scratch.path(), network, duration: Duration::from_secs(seconds) };
+            let setting = trial::Setting {
+                directory: scratch.path(),
+                network,
+                duration: Duration::from_secs(seconds),
+            };
             let outcome = trial::run(seed, &setting);
             (scratch, outcome)
         }
@@ -89,14 +102,17 @@ fn run_seed(seed: u64, seconds: u64, network: Option<&Network>) -> bool {
         Ok(outcome) => outcome
             .findings
             .iter()
-            .fold(outcome.to_string(), |text, finding| format!("{text}\n  {} {}", finding.count, finding.what)),
+            .fold(outcome.to_string(), |text, finding| {
+                format!("{text}\n  {} {}", finding.count, finding.what)
+            }),
         Err(error) => format!("seed {seed}: aborted: {error:#}"),
     };
     let has_passed = outcome.is_ok_and(|outcome| outcome.findings.is_empty());
     if !has_passed {
         scratch.keep();
         report += &format!("\n  logs: {}", scratch.path().display());
-        report += &format!("\n  reproduce: tiercel-loadtest chaos --seed {seed} --seconds {seconds}");
+        report +=
+            &format!("\n  reproduce: tiercel-loadtest chaos --seed {seed} --seconds {seconds}");
     }
     say(&report);
     has_passed

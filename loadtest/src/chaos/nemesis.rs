@@ -76,10 +76,12 @@ impl Nemesis<'_> {
         match fault {
             Fault::Kill(target) => self.cluster.node_mut(position(target)).kill(),
             Fault::Pause(target) => self.cluster.node(position(target)).daemon().pause(),
-            Fault::RestartAll => (0..members).try_for_each(|node| self.cluster.node_mut(node).kill()),
-            Fault::Isolate(target) => {
-                self.cut_outgoing(position(target)).and_then(|()| self.cut_incoming(position(target)))
+            Fault::RestartAll => {
+                (0..members).try_for_each(|node| self.cluster.node_mut(node).kill())
             }
+            Fault::Isolate(target) => self
+                .cut_outgoing(position(target))
+                .and_then(|()| self.cut_incoming(position(target))),
             Fault::CutOutgoing(target) => self.cut_outgoing(position(target)),
             Fault::CutIncoming(target) => self.cut_incoming(position(target)),
             Fault::Bridge => {
@@ -102,7 +104,11 @@ impl Nemesis<'_> {
             Fault::Transfer => {
                 self.permanent_fault = PermanentFault::MembershipChange;
                 // Repeated, because the election can time out on a busy machine.
-                let transfer = || self.cluster.post(leader, "/api/v1/cluster/transfer-leadership", &json!({})).ok();
+                let transfer = || {
+                    self.cluster
+                        .post(leader, "/api/v1/cluster/transfer-leadership", &json!({}))
+                        .ok()
+                };
                 wait_for("leadership transfer", START_LIMIT, transfer).map(drop)
             }
         }
@@ -110,14 +116,15 @@ impl Nemesis<'_> {
 
     /// Ends the fault, and returns whether it had an effect.
     pub(super) fn recover(&mut self) -> anyhow::Result<bool> {
-        let mut had_effect = match std::mem::replace(&mut self.permanent_fault, PermanentFault::None) {
-            PermanentFault::None => false,
-            PermanentFault::MembershipChange => true,
-            PermanentFault::FullDisk => self.free_disk()?,
-            PermanentFault::Damaged { member, file } => self.repair_damage(member, &file)?,
-            PermanentFault::WrongState { member } => self.repair_state(member)?,
-            PermanentFault::WrongClock { member } => self.restore_clock(member)?,
-        };
+        let mut had_effect =
+            match std::mem::replace(&mut self.permanent_fault, PermanentFault::None) {
+                PermanentFault::None => false,
+                PermanentFault::MembershipChange => true,
+                PermanentFault::FullDisk => self.free_disk()?,
+                PermanentFault::Damaged { member, file } => self.repair_damage(member, &file)?,
+                PermanentFault::WrongState { member } => self.repair_state(member)?,
+                PermanentFault::WrongClock { member } => self.restore_clock(member)?,
+            };
         for position in 0..self.cluster.len() {
             let node = self.cluster.node_mut(position);
             // Restarts only members killed by this test; a member that exited by itself is reported by the checks.
@@ -156,12 +163,18 @@ impl Nemesis<'_> {
     fn has_exited(&mut self, member: usize) -> anyhow::Result<bool> {
         wait_for("a member to respond or to exit", START_LIMIT, || {
             let has_exited = !self.cluster.node_mut(member).is_running();
-            (has_exited || self.cluster.get(member, "/api/v1/counters").is_ok()).then_some(has_exited)
+            (has_exited || self.cluster.get(member, "/api/v1/counters").is_ok())
+                .then_some(has_exited)
         })
     }
 
     /// Stops a member, damages one of its files and restarts it.
-    fn damage(&mut self, member: usize, disk_fault: DiskFault, file: DamagedFile) -> anyhow::Result<()> {
+    fn damage(
+        &mut self,
+        member: usize,
+        disk_fault: DiskFault,
+        file: DamagedFile,
+    ) -> anyhow::Result<()> {
         let file = match file {
             DamagedFile::Log => {
                 self.cluster.node_mut(member).kill()?;
@@ -175,7 +188,8 @@ impl Nemesis<'_> {
             DiskFault::FlippedBit => {
                 // Only written parts; most of the log is preallocated.
                 let written: Vec<usize> = (0..bytes.len()).filter(|at| bytes[*at] != 0).collect();
-                bytes[written[self.random.random_range(0..written.len())]] ^= 1 << self.random.random_range(0..8);
+                bytes[written[self.random.random_range(0..written.len())]] ^=
+                    1 << self.random.random_range(0..8);
             }
         }
         fs::write(&file, bytes).context("failed to damage the file")?;
@@ -189,7 +203,10 @@ impl Nemesis<'_> {
     fn repair_damage(&mut self, member: usize, file: &Path) -> anyhow::Result<bool> {
         if self.has_exited(member)? {
             let log = self.cluster.node(member).daemon().log_tail();
-            anyhow::ensure!(log.contains(&*file.to_string_lossy()), "the log does not name the damaged file: {log}");
+            anyhow::ensure!(
+                log.contains(&*file.to_string_lossy()),
+                "the log does not name the damaged file: {log}"
+            );
             self.replace(member)?;
         }
         Ok(true)
@@ -210,7 +227,8 @@ impl Nemesis<'_> {
 
     /// Makes a member write a snapshot, then kills it; returns the file.
     fn stop_with_snapshot(&mut self, member: usize) -> anyhow::Result<PathBuf> {
-        self.cluster.post(member, "/api/v1/cluster/snapshot", &json!({}))?;
+        self.cluster
+            .post(member, "/api/v1/cluster/snapshot", &json!({}))?;
         let node = self.cluster.node_mut(member);
         node.kill()?;
         only_snapshot(&node.data().join("snapshots"))
@@ -221,11 +239,14 @@ impl Nemesis<'_> {
     fn corrupt_state(&mut self, member: usize) -> anyhow::Result<()> {
         let file = self.stop_with_snapshot(member)?;
         let mut bytes = fs::read(&file).context("failed to read the snapshot")?;
-        let position = bytes.windows(AGENT_NAME.len()).position(|text| text == AGENT_NAME);
+        let position = bytes
+            .windows(AGENT_NAME.len())
+            .position(|text| text == AGENT_NAME);
         let position = position.context("the snapshot contains no agent")?;
         bytes[position..position + AGENT_NAME.len()].copy_from_slice(CORRUPT_NAME);
         let checksum = crc32fast::hash(&bytes[SNAPSHOT_HEADER_BYTES..]);
-        bytes[SNAPSHOT_HEADER_BYTES - 4..SNAPSHOT_HEADER_BYTES].copy_from_slice(&checksum.to_be_bytes());
+        bytes[SNAPSHOT_HEADER_BYTES - 4..SNAPSHOT_HEADER_BYTES]
+            .copy_from_slice(&checksum.to_be_bytes());
         fs::write(&file, bytes).context("failed to write the snapshot")?;
         // The observer must not read from this member until it has detected the difference.
         let mut endpoints = self.cluster.api_addresses();
@@ -240,10 +261,16 @@ impl Nemesis<'_> {
     fn repair_state(&mut self, member: usize) -> anyhow::Result<bool> {
         let is_quarantined = || {
             let status = self.cluster.get(member, "/api/v1/status").ok()?;
-            status["not_ready"].as_str()?.contains("quarantined").then_some(())
+            status["not_ready"]
+                .as_str()?
+                .contains("quarantined")
+                .then_some(())
         };
         wait_for("a member to be quarantined", START_LIMIT, is_quarantined)?;
-        let responds = self.cluster.get(member, "/api/v1/counters?consistency=stale").is_ok();
+        let responds = self
+            .cluster
+            .get(member, "/api/v1/counters?consistency=stale")
+            .is_ok();
         anyhow::ensure!(!responds, "a quarantined member serves reads");
         self.replace(member)?;
         Ok(true)
@@ -259,16 +286,24 @@ impl Nemesis<'_> {
         wait_for("a member with a skewed clock", START_LIMIT, responds)?;
         // If another member is elected, the clock skew is only reported.
         let target = json!({ "to": self.cluster.node(member).id() });
-        self.cluster.post(member, "/api/v1/cluster/transfer-leadership", &target).ok();
+        self.cluster
+            .post(member, "/api/v1/cluster/transfer-leadership", &target)
+            .ok();
         Ok(())
     }
 
     /// The other members must have detected the skew.
     fn restore_clock(&mut self, member: usize) -> anyhow::Result<bool> {
-        let report = self.cluster.get((member + 1) % self.cluster.len(), "/api/v1/cluster/doctor")?;
+        let report = self
+            .cluster
+            .get((member + 1) % self.cluster.len(), "/api/v1/cluster/doctor")?;
         let id = self.cluster.node(member).id();
         let is_member = |node: &&Value| node["id"] == id;
-        let node = report["nodes"].as_array().into_iter().flatten().find(is_member);
+        let node = report["nodes"]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .find(is_member);
         let skew = node.and_then(|node| node["clock_skew_ms"].as_i64());
         self.cluster.node_mut(member).kill()?;
         Ok(skew.is_some_and(|skew| skew.abs() >= CLOCK_SKEW_MIN_MS))
@@ -281,12 +316,14 @@ impl Nemesis<'_> {
 
     /// Drops all packets from a member to the others.
     fn cut_outgoing(&self, member: usize) -> anyhow::Result<()> {
-        self.others(member).try_for_each(|other| self.network()?.cut(member, other))
+        self.others(member)
+            .try_for_each(|other| self.network()?.cut(member, other))
     }
 
     /// Drops all packets from the others to a member.
     fn cut_incoming(&self, member: usize) -> anyhow::Result<()> {
-        self.others(member).try_for_each(|other| self.network()?.cut(other, member))
+        self.others(member)
+            .try_for_each(|other| self.network()?.cut(other, member))
     }
 
     fn others(&self, member: usize) -> impl Iterator<Item = usize> + use<> {
@@ -299,7 +336,13 @@ impl Nemesis<'_> {
 }
 
 fn only_snapshot(directory: &Path) -> anyhow::Result<PathBuf> {
-    let files = fs::read_dir(directory).context("failed to list snapshots")?.flatten().map(|file| file.path());
-    let mut snapshots = files.filter(|path| path.extension().is_some_and(|extension| extension == "snapshot"));
+    let files = fs::read_dir(directory)
+        .context("failed to list snapshots")?
+        .flatten()
+        .map(|file| file.path());
+    let mut snapshots = files.filter(|path| {
+        path.extension()
+            .is_some_and(|extension| extension == "snapshot")
+    });
     snapshots.next().context("there is no snapshot to damage")
 }

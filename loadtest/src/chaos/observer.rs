@@ -56,26 +56,44 @@ impl Observer {
     /// Fails if the silence cannot be added.
     pub(super) fn start(api: Api, endpoints: Vec<SocketAddr>) -> anyhow::Result<Self> {
         let first = *endpoints.first().context("a cluster has members")?;
-        let register = wait_for("a silence", START_LIMIT, || Register::create(&api, first).ok())?;
+        let register = wait_for("a silence", START_LIMIT, || {
+            Register::create(&api, first).ok()
+        })?;
         let endpoints = Endpoints::new(Mutex::new(endpoints));
         let stop = Arc::new(AtomicBool::new(false));
         let seen = endpoints.clone();
         let stopped = stop.clone();
-        let watch = Watch { api, seen: Observations::default(), counters: Value::Null, register: Some(register) };
+        let watch = Watch {
+            api,
+            seen: Observations::default(),
+            counters: Value::Null,
+            register: Some(register),
+        };
         let run = move || watch.run(&seen, &stopped);
-        let thread = std::thread::Builder::new().name("observer".to_owned()).spawn(run);
-        Ok(Self { endpoints, stop, thread: thread.context("failed to start the observer")? })
+        let thread = std::thread::Builder::new()
+            .name("observer".to_owned())
+            .spawn(run);
+        Ok(Self {
+            endpoints,
+            stop,
+            thread: thread.context("failed to start the observer")?,
+        })
     }
 
     /// Updates the addresses of the members.
     pub(super) fn set_endpoints(&self, endpoints: Vec<SocketAddr>) {
-        *self.endpoints.lock().unwrap_or_else(PoisonError::into_inner) = endpoints;
+        *self
+            .endpoints
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner) = endpoints;
     }
 
     /// Stops the observer and returns its results.
     pub(super) fn finish(self) -> anyhow::Result<Observations> {
         self.stop.store(true, Ordering::Relaxed);
-        self.thread.join().map_err(|_| anyhow::anyhow!("the observer panicked"))
+        self.thread
+            .join()
+            .map_err(|_| anyhow::anyhow!("the observer panicked"))
     }
 }
 
@@ -88,17 +106,28 @@ struct Register {
 
 impl Register {
     fn create(api: &Api, endpoint: SocketAddr) -> anyhow::Result<Self> {
-        Ok(Self { id: Self::set(api, endpoint, None, 0)?, written: 0 })
+        Ok(Self {
+            id: Self::set(api, endpoint, None, 0)?,
+            written: 0,
+        })
     }
 
-    fn set(api: &Api, endpoint: SocketAddr, id: Option<&str>, value: u64) -> anyhow::Result<String> {
+    fn set(
+        api: &Api,
+        endpoint: SocketAddr,
+        id: Option<&str>,
+        value: u64,
+    ) -> anyhow::Result<String> {
         let matchers = [format!("rule = \"{SILENCED_RULE}\"")];
         let mut silence = json!({ "matchers": matchers, "endsAt": SILENCE_ENDS_AT, "comment": value.to_string() });
         if let Some(id) = id {
             silence["id"] = id.into();
         }
         let made = api.post(endpoint, "/api/v2/silences", &silence)?;
-        made["silenceID"].as_str().map(str::to_owned).context("the response has no silence ID")
+        made["silenceID"]
+            .as_str()
+            .map(str::to_owned)
+            .context("the response has no silence ID")
     }
 }
 
@@ -133,16 +162,24 @@ impl Watch {
 
     /// Counters must never decrease, whichever member returns them.
     fn check_counters(&mut self, endpoint: SocketAddr) {
-        let Ok(counters) = self.api.get(endpoint, "/api/v1/counters") else { return };
+        let Ok(counters) = self.api.get(endpoint, "/api/v1/counters") else {
+            return;
+        };
         self.seen.reads += 1;
         let decreased = decreased(&self.counters, &counters, "");
-        self.seen.contradictions.extend(decreased.into_iter().map(|what| format!("{what} at {endpoint}")));
+        self.seen.contradictions.extend(
+            decreased
+                .into_iter()
+                .map(|what| format!("{what} at {endpoint}")),
+        );
         self.counters = counters;
     }
 
     /// Every member must return the last confirmed value.
     fn check_register(&mut self, endpoint: SocketAddr) {
-        let Some(Register { id, written }) = &self.register else { return };
+        let Some(Register { id, written }) = &self.register else {
+            return;
+        };
         let shown = match self.api.get(endpoint, &format!("/api/v2/silence/{id}")) {
             Ok(silence) => silence["comment"].as_str().unwrap_or_default().to_owned(),
             Err(error) if is_not_found(&error) => "nothing".to_owned(),
@@ -150,17 +187,21 @@ impl Watch {
         };
         self.seen.reads += 1;
         if shown != written.to_string() {
-            self.seen
-                .contradictions
-                .push(format!("{written} was written and confirmed, but {endpoint} returns {shown}"));
+            self.seen.contradictions.push(format!(
+                "{written} was written and confirmed, but {endpoint} returns {shown}"
+            ));
         }
     }
 
     fn write_register(&mut self, endpoint: SocketAddr) {
         let changed = match self.register.take() {
             None => Register::create(&self.api, endpoint),
-            Some(Register { id, written }) => Register::set(&self.api, endpoint, Some(&id), written + 1)
-                .map(|id| Register { id, written: written + 1 }),
+            Some(Register { id, written }) => {
+                Register::set(&self.api, endpoint, Some(&id), written + 1).map(|id| Register {
+                    id,
+                    written: written + 1,
+                })
+            }
         };
         self.seen.writes += u64::from(changed.is_ok());
         self.register = changed.ok();
@@ -169,7 +210,10 @@ impl Watch {
 
 /// Checks the status, because the message contains the address, which can contain any number.
 fn is_not_found(error: &anyhow::Error) -> bool {
-    error.downcast_ref::<reqwest::Error>().and_then(reqwest::Error::status) == Some(reqwest::StatusCode::NOT_FOUND)
+    error
+        .downcast_ref::<reqwest::Error>()
+        .and_then(reqwest::Error::status)
+        == Some(reqwest::StatusCode::NOT_FOUND)
 }
 
 /// Gauges, which may decrease.
@@ -179,8 +223,12 @@ const GAUGES: [&str; 2] = ["pending", "imbalance"];
 fn decreased(before: &Value, now: &Value, name: &str) -> Vec<String> {
     match (before, now) {
         (Value::Object(before), Value::Object(now)) => {
-            let known = before.iter().filter(|(key, _)| !GAUGES.contains(&key.as_str()));
-            known.flat_map(|(key, value)| decreased(value, &now[key], &format!("{name}/{key}"))).collect()
+            let known = before
+                .iter()
+                .filter(|(key, _)| !GAUGES.contains(&key.as_str()));
+            known
+                .flat_map(|(key, value)| decreased(value, &now[key], &format!("{name}/{key}")))
+                .collect()
         }
         (Value::Number(before), now) if now.as_u64() < before.as_u64() => {
             vec![format!("{name} decreased from {before} to {now}")]
@@ -197,19 +245,28 @@ mod tests {
     fn only_status_404_is_not_found() {
         let error = |status: u16| {
             let response = hyper::Response::builder().status(status).body("").unwrap();
-            anyhow::Error::new(reqwest::Response::from(response).error_for_status().unwrap_err()).context("rejected")
+            anyhow::Error::new(
+                reqwest::Response::from(response)
+                    .error_for_status()
+                    .unwrap_err(),
+            )
+            .context("rejected")
         };
         assert!(is_not_found(&error(404)));
         assert!(!is_not_found(&error(503)));
-        assert!(!is_not_found(&anyhow::anyhow!("failed to fetch https://10.77.0.1:2802/api/v2/silence/404")));
+        assert!(!is_not_found(&anyhow::anyhow!(
+            "failed to fetch https://10.77.0.1:2802/api/v2/silence/404"
+        )));
     }
 
     #[test]
     fn decreasing_counters_are_detected() {
-        let counters =
-            |accepted: u64, pending: u64| json!({"accepted": accepted, "notifications": {"pending": pending}});
+        let counters = |accepted: u64, pending: u64| json!({"accepted": accepted, "notifications": {"pending": pending}});
         assert_eq!(decreased(&Value::Null, &counters(5, 3), ""), [""; 0]);
         assert_eq!(decreased(&counters(5, 3), &counters(6, 0), ""), [""; 0]);
-        assert_eq!(decreased(&counters(5, 3), &counters(4, 3), ""), ["/accepted decreased from 5 to 4"]);
+        assert_eq!(
+            decreased(&counters(5, 3), &counters(4, 3), ""),
+            ["/accepted decreased from 5 to 4"]
+        );
     }
 }

@@ -151,7 +151,12 @@ pub(super) fn draw(seed: u64, duration: Duration, capabilities: Capabilities) ->
     let mut planned = Duration::ZERO;
     for (fault, mode) in faults.into_iter().cycle().zip(modes.into_iter().cycle()) {
         let mut time = |range| Duration::from_millis(random.random_range(range));
-        let episode = Episode { fault, mode, duration: time(FAULT_MS), pause: time(PAUSE_MS) };
+        let episode = Episode {
+            fault,
+            mode,
+            duration: time(FAULT_MS),
+            pause: time(PAUSE_MS),
+        };
         planned += episode.duration + episode.pause;
         if planned > duration && !episodes.is_empty() {
             break;
@@ -173,7 +178,9 @@ impl fmt::Display for Fault {
             Self::Bridge => write!(formatter, "leader and follower separated"),
             Self::SlowLink(target) => write!(formatter, "{target} with slow link"),
             Self::FullDisk => write!(formatter, "disk full"),
-            Self::Damage(FlippedBit, file) => write!(formatter, "bit flip in the {file} of a follower"),
+            Self::Damage(FlippedBit, file) => {
+                write!(formatter, "bit flip in the {file} of a follower")
+            }
             Self::Damage(Truncated, file) => write!(formatter, "truncated {file} of a follower"),
             Self::WrongState => write!(formatter, "corrupt state in a follower"),
             Self::WrongClock(seconds) => write!(formatter, "clock skew {seconds:+} s"),
@@ -207,8 +214,14 @@ mod tests {
     use super::*;
 
     const LONG: Duration = Duration::from_secs(240);
-    const ALL: Capabilities = Capabilities { network: true, clock: true };
-    const NONE: Capabilities = Capabilities { network: false, clock: false };
+    const ALL: Capabilities = Capabilities {
+        network: true,
+        clock: true,
+    };
+    const NONE: Capabilities = Capabilities {
+        network: false,
+        clock: false,
+    };
 
     fn all() -> impl Iterator<Item = Fault> {
         OF_PROCESSES.into_iter().chain(OF_NETWORKS).chain(OF_CLOCKS)
@@ -222,15 +235,27 @@ mod tests {
 
     #[test]
     fn long_run_includes_every_fault() {
-        let faults: Vec<Fault> = draw(1, LONG, ALL).into_iter().map(|episode| episode.fault).collect();
+        let faults: Vec<Fault> = draw(1, LONG, ALL)
+            .into_iter()
+            .map(|episode| episode.fault)
+            .collect();
         assert!(all().all(|fault| faults.contains(&fault)), "{faults:?}");
-        let without: Vec<Fault> = draw(1, LONG, NONE).into_iter().map(|episode| episode.fault).collect();
-        assert!(without.iter().all(|fault| OF_PROCESSES.contains(fault)), "{without:?}");
+        let without: Vec<Fault> = draw(1, LONG, NONE)
+            .into_iter()
+            .map(|episode| episode.fault)
+            .collect();
+        assert!(
+            without.iter().all(|fault| OF_PROCESSES.contains(fault)),
+            "{without:?}"
+        );
     }
 
     #[test]
     fn consecutive_seeds_cover_every_fault() {
-        let firsts: Vec<Fault> = (40..65).flat_map(|seed| draw(seed, Duration::ZERO, ALL)).map(|it| it.fault).collect();
+        let firsts: Vec<Fault> = (40..65)
+            .flat_map(|seed| draw(seed, Duration::ZERO, ALL))
+            .map(|it| it.fault)
+            .collect();
         assert_eq!(firsts.len(), 25);
         assert!(all().all(|fault| firsts.contains(&fault)), "{firsts:?}");
     }

@@ -51,7 +51,13 @@ pub(super) enum ResponseMode {
 
 impl ResponseMode {
     /// All modes except `Good`.
-    pub(super) const FAILING: [Self; 5] = [Self::Down, Self::Slow, Self::Failing, Self::Busy, Self::Silent];
+    pub(super) const FAILING: [Self; 5] = [
+        Self::Down,
+        Self::Slow,
+        Self::Failing,
+        Self::Busy,
+        Self::Silent,
+    ];
 
     /// Returns the description for reports.
     pub(super) fn name(self) -> &'static str {
@@ -99,19 +105,29 @@ impl Receiver {
     /// # Errors
     /// Fails if it cannot listen.
     pub(super) fn start(address: IpAddr) -> anyhow::Result<Self> {
-        let listener = TcpListener::bind((address, 0)).context("failed to listen for notifications")?;
-        let address = listener.local_addr().context("failed to read the address of the receiver")?;
+        let listener =
+            TcpListener::bind((address, 0)).context("failed to listen for notifications")?;
+        let address = listener
+            .local_addr()
+            .context("failed to read the address of the receiver")?;
         drop(listener);
         let arrivals = Arrivals::default();
         let (mode, watched) = watch::channel(ResponseMode::Good);
-        let runtime =
-            tokio::runtime::Builder::new_current_thread().enable_all().build().context("failed to create a runtime")?;
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()
+            .context("failed to create a runtime")?;
         let kept = arrivals.clone();
         let thread = std::thread::Builder::new()
             .name("receiver".to_owned())
             .spawn(move || runtime.block_on(serve(address, watched, kept)))
             .context("failed to start the receiver")?;
-        Ok(Self { address, mode: Some(mode), arrivals, thread: Some(thread) })
+        Ok(Self {
+            address,
+            mode: Some(mode),
+            arrivals,
+            thread: Some(thread),
+        })
     }
 
     /// Returns the URL for notifications.
@@ -128,7 +144,10 @@ impl Receiver {
 
     /// Returns all received requests.
     pub(super) fn arrivals(&self) -> Vec<Arrival> {
-        self.arrivals.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.arrivals
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone()
     }
 }
 
@@ -144,7 +163,12 @@ impl Drop for Receiver {
 
 async fn serve(address: SocketAddr, mut mode: watch::Receiver<ResponseMode>, arrivals: Arrivals) {
     // Both fail after the sender is dropped.
-    while mode.wait_for(|mode| *mode != ResponseMode::Down).await.is_ok() && mode.has_changed().is_ok() {
+    while mode
+        .wait_for(|mode| *mode != ResponseMode::Down)
+        .await
+        .is_ok()
+        && mode.has_changed().is_ok()
+    {
         let Ok(listener) = tokio::net::TcpListener::bind(address).await else {
             tokio::time::sleep(LISTEN_PAUSE).await;
             continue;
@@ -167,7 +191,10 @@ async fn serve(address: SocketAddr, mut mode: watch::Receiver<ResponseMode>, arr
 async fn answer(connection: TcpStream, mode: watch::Receiver<ResponseMode>, arrivals: Arrivals) {
     let service = service_fn(|request| take(request, mode.clone(), arrivals.clone()));
     // Errors are expected: some modes close the connection.
-    http1::Builder::new().serve_connection(TokioIo::new(connection), service).await.ok();
+    http1::Builder::new()
+        .serve_connection(TokioIo::new(connection), service)
+        .await
+        .ok();
 }
 
 /// An error returned by the service closes the connection without a response.
@@ -177,10 +204,17 @@ async fn take(
     arrivals: Arrivals,
 ) -> anyhow::Result<Response<String>> {
     let (head, body) = request.into_parts();
-    let body = Limited::new(body, BODY_BYTES_MAX).collect().await.map_err(|error| anyhow::anyhow!(error))?.to_bytes();
+    let body = Limited::new(body, BODY_BYTES_MAX)
+        .collect()
+        .await
+        .map_err(|error| anyhow::anyhow!(error))?
+        .to_bytes();
     let mode = *mode.borrow();
     let arrival = Arrival::read(&head.headers, &body, mode);
-    arrivals.lock().unwrap_or_else(PoisonError::into_inner).push(arrival);
+    arrivals
+        .lock()
+        .unwrap_or_else(PoisonError::into_inner)
+        .push(arrival);
     let mut response = Response::new(String::new());
     match mode {
         ResponseMode::Good => {}
@@ -197,7 +231,12 @@ async fn take(
 
 impl Arrival {
     fn read(headers: &HeaderMap, body: &[u8], mode: ResponseMode) -> Self {
-        let header = |name: &str| headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
+        let header = |name: &str| {
+            headers
+                .get(name)
+                .and_then(|value| value.to_str().ok())
+                .unwrap_or_default()
+        };
         let body: Value = serde_json::from_slice(body).unwrap_or_default();
         let envelope = &body["tiercel"];
         Self {

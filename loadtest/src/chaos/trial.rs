@@ -11,7 +11,9 @@ use anyhow::Context;
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 use serde_json::{Value, json};
-use tiercel_tests::harness::{Api, Cluster, ClusterSetup, Host, Network, Pki, SkewedClock, SmallDisk, wait_for};
+use tiercel_tests::harness::{
+    Api, Cluster, ClusterSetup, Host, Network, Pki, SkewedClock, SmallDisk, wait_for,
+};
 use tiercel_tls::Role;
 
 use super::agents::{Fleet, RATE};
@@ -72,22 +74,44 @@ pub(super) struct Setting<'a> {
 /// # Errors
 /// Fails if the run could not be completed.
 pub(super) fn run(seed: u64, setting: &Setting<'_>) -> anyhow::Result<Outcome> {
-    let capabilities = Capabilities { network: setting.network.is_some(), clock: SkewedClock::new(0).is_some() };
+    let capabilities = Capabilities {
+        network: setting.network.is_some(),
+        clock: SkewedClock::new(0).is_some(),
+    };
     let plan = draw(seed, setting.duration, capabilities);
     let random = &mut StdRng::seed_from_u64(seed);
     let pki = Pki::create(&setting.directory.join("pki"))?;
-    let receiver = Receiver::start(setting.network.map_or(IpAddr::from([127, 0, 0, 1]), |_| Network::router()))?;
-    let disk = setting.network.map(|_| SmallDisk::mount(&setting.directory.join("disk"), DISK_BYTES)).transpose()?;
+    let receiver = Receiver::start(
+        setting
+            .network
+            .map_or(IpAddr::from([127, 0, 0, 1]), |_| Network::router()),
+    )?;
+    let disk = setting
+        .network
+        .map(|_| SmallDisk::mount(&setting.directory.join("disk"), DISK_BYTES))
+        .transpose()?;
     let mut cluster = start_cluster(setting, disk.as_ref(), &pki, &receiver)?;
-    let observer = Observer::start(Api::new(pki.issue(Role::Client, "observer")?)?, cluster.api_addresses())?;
-    let fleet = Fleet { cluster: &cluster, pki: &pki, duration: setting.duration, grace_period: DELIVERY_LIMIT };
+    let observer = Observer::start(
+        Api::new(pki.issue(Role::Client, "observer")?)?,
+        cluster.api_addresses(),
+    )?;
+    let fleet = Fleet {
+        cluster: &cluster,
+        pki: &pki,
+        duration: setting.duration,
+        grace_period: DELIVERY_LIMIT,
+    };
     let running = fleet.start(seed, |spool| {
         let is_known = || knows(&cluster, &spool.to_string()).then_some(());
         wait_for("the first alerts of an agent", RECOVERY_LIMIT, is_known)
     })?;
 
     // Faults start only after alerts were accepted.
-    let has_some = || counters(&cluster, 0)?["accepted"].as_u64().filter(|accepted| *accepted >= RATE);
+    let has_some = || {
+        counters(&cluster, 0)?["accepted"]
+            .as_u64()
+            .filter(|accepted| *accepted >= RATE)
+    };
     wait_for("the first alerts to be counted", RECOVERY_LIMIT, has_some)?;
 
     let mut faults = Vec::new();
@@ -112,7 +136,10 @@ pub(super) fn run(seed: u64, setting: &Setting<'_>) -> anyhow::Result<Outcome> {
         had_wrong_state |= episode.fault == Fault::WrongState;
         faults.push(describe(episode, seen.was_notified));
         if !seen.had_effect {
-            findings.push(Finding { count: 1, what: format!("fault without effect: {}", episode.fault) });
+            findings.push(Finding {
+                count: 1,
+                what: format!("fault without effect: {}", episode.fault),
+            });
         }
     }
     let (agents, copy) = running.finish()?;
@@ -121,15 +148,27 @@ pub(super) fn run(seed: u64, setting: &Setting<'_>) -> anyhow::Result<Outcome> {
     // The cluster reports that the receiver has recovered, and evidence from before and after that alert would not agree.
     let (members, arrivals, delivered_after) = loop {
         let before = accepted(&cluster);
-        let replicas =
-            wait_for_delivery(&cluster, acked.max(before), DELIVERY_LIMIT.saturating_sub(recovered_at.elapsed()));
+        let replicas = wait_for_delivery(
+            &cluster,
+            acked.max(before),
+            DELIVERY_LIMIT.saturating_sub(recovered_at.elapsed()),
+        );
         let delivered_after = recovered_at.elapsed();
         let has_failed = replicas.is_err();
         let replicas = replicas.unwrap_or_else(|error| {
-            findings.push(Finding { count: 1, what: format!("{error:#}") });
-            (0..cluster.len()).map(|member| replica(&cluster, member).unwrap_or_default()).collect()
+            findings.push(Finding {
+                count: 1,
+                what: format!("{error:#}"),
+            });
+            (0..cluster.len())
+                .map(|member| replica(&cluster, member).unwrap_or_default())
+                .collect()
         });
-        let collected = (collect(&mut cluster, &replicas)?, receiver.arrivals(), delivered_after);
+        let collected = (
+            collect(&mut cluster, &replicas)?,
+            receiver.arrivals(),
+            delivered_after,
+        );
         if has_failed || delivered_after > DELIVERY_LIMIT || accepted(&cluster) == before {
             break collected;
         }
@@ -141,17 +180,43 @@ pub(super) fn run(seed: u64, setting: &Setting<'_>) -> anyhow::Result<Outcome> {
     };
     // The checks report what is missing.
     drop(wait_for("the archive", RECOVERY_LIMIT, is_archived));
-    let evidence = Evidence { agents, copy, observations, members, arrivals, archived, had_wrong_state };
+    let evidence = Evidence {
+        agents,
+        copy,
+        observations,
+        members,
+        arrivals,
+        archived,
+        had_wrong_state,
+    };
     findings.extend(evidence.findings());
     let written = serde_json::to_vec(&evidence).context("failed to write the evidence")?;
-    std::fs::write(setting.directory.join("evidence.json"), written).context("failed to write the evidence")?;
-    Ok(Outcome { seed, counts: evidence.counts(), findings, faults, recovery, delivered_after })
+    std::fs::write(setting.directory.join("evidence.json"), written)
+        .context("failed to write the evidence")?;
+    Ok(Outcome {
+        seed,
+        counts: evidence.counts(),
+        findings,
+        faults,
+        recovery,
+        delivered_after,
+    })
 }
 
 /// Returns the IDs of the alerts. A leader that is killed can leave half a line, which the next one repeats.
 fn read_archive(path: &Path) -> BTreeSet<String> {
-    let id = |line: &str| Some(line.parse::<Value>().ok()?["tiercel"]["alert_id"].as_str()?.to_owned());
-    std::fs::read_to_string(path).unwrap_or_default().lines().filter_map(id).collect()
+    let id = |line: &str| {
+        Some(
+            line.parse::<Value>().ok()?["tiercel"]["alert_id"]
+                .as_str()?
+                .to_owned(),
+        )
+    };
+    std::fs::read_to_string(path)
+        .unwrap_or_default()
+        .lines()
+        .filter_map(id)
+        .collect()
 }
 
 fn start_cluster(
@@ -160,7 +225,11 @@ fn start_cluster(
     pki: &Pki,
     receiver: &Receiver,
 ) -> anyhow::Result<Cluster> {
-    let setup = ClusterSetup { members: MEMBERS.into(), webhook: receiver.url(), rate_per_minute: RATE_LIMIT };
+    let setup = ClusterSetup {
+        members: MEMBERS.into(),
+        webhook: receiver.url(),
+        rate_per_minute: RATE_LIMIT,
+    };
     let timeout = format!("{}ms", RESPONSE_TIMEOUT.as_millis());
     let archive = json!({ "name": "archive", "file": { "path": setting.directory.join(ARCHIVE) } });
     let settings = json!({
@@ -171,7 +240,9 @@ fn start_cluster(
         "cluster": { "checksum_interval": "1s" },
     });
     let loopback = || (0..MEMBERS).map(|_| Host::loopback()).collect();
-    let mut hosts = setting.network.map_or_else(loopback, |network| network.hosts().to_vec());
+    let mut hosts = setting
+        .network
+        .map_or_else(loopback, |network| network.hosts().to_vec());
     hosts[SMALL_DISK].disk = disk.map(|disk| disk.path().to_owned());
     Cluster::start_on(&hosts, setting.directory, pki, &setup, &settings)
 }
@@ -188,7 +259,11 @@ struct Effects {
     was_notified: bool,
 }
 
-fn run_episode(episode: &Episode, mut nemesis: Nemesis<'_>, receiver: &Receiver) -> anyhow::Result<Effects> {
+fn run_episode(
+    episode: &Episode,
+    mut nemesis: Nemesis<'_>,
+    receiver: &Receiver,
+) -> anyhow::Result<Effects> {
     let leader = nemesis.cluster.wait_for_leader(RECOVERY_LIMIT)?;
     let before = retries(nemesis.cluster);
     receiver.set(episode.mode);
@@ -199,20 +274,37 @@ fn run_episode(episode: &Episode, mut nemesis: Nemesis<'_>, receiver: &Receiver)
     let had_effect = nemesis.recover().with_context(failed)?;
     let recovered_at = Instant::now();
     let cluster = nemesis.cluster;
-    let have_recovered = || (0..cluster.len()).all(|member| is_serving(cluster, member)).then_some(());
+    let have_recovered = || {
+        (0..cluster.len())
+            .all(|member| is_serving(cluster, member))
+            .then_some(())
+    };
     wait_for("all members to respond", RECOVERY_LIMIT, have_recovered)
         .with_context(|| format!("failed to recover: {}", episode.fault))?;
     let recovery = recovered_at.elapsed();
-    let retried = wait_for("a delivery attempt", MODE_LIMIT, || (retries(cluster) > before).then_some(()));
+    let retried = wait_for("a delivery attempt", MODE_LIMIT, || {
+        (retries(cluster) > before).then_some(())
+    });
     receiver.set(ResponseMode::Good);
     std::thread::sleep(episode.pause);
-    Ok(Effects { had_effect, recovered_at, recovery, was_notified: retried.is_ok() })
+    Ok(Effects {
+        had_effect,
+        recovered_at,
+        recovery,
+        was_notified: retried.is_ok(),
+    })
 }
 
 /// Returns whether the history contains an alert of this spool.
 fn knows(cluster: &Cluster, spool: &str) -> bool {
-    let page = cluster.get(0, "/api/v1/alerts?limit=1000").unwrap_or_default();
-    let mut ids = page["alerts"].as_array().into_iter().flatten().filter_map(|alert| alert["id"].as_str());
+    let page = cluster
+        .get(0, "/api/v1/alerts?limit=1000")
+        .unwrap_or_default();
+    let mut ids = page["alerts"]
+        .as_array()
+        .into_iter()
+        .flatten()
+        .filter_map(|alert| alert["id"].as_str());
     ids.any(|id| id.starts_with(spool))
 }
 
@@ -224,30 +316,48 @@ fn is_serving(cluster: &Cluster, member: usize) -> bool {
 /// Returns the highest number of delivery retries known to any member.
 fn retries(cluster: &Cluster) -> u64 {
     let counters = (0..cluster.len()).filter_map(|member| counters(cluster, member));
-    counters.filter_map(|counters| counters["notifications"]["retries"].as_u64()).max().unwrap_or_default()
+    counters
+        .filter_map(|counters| counters["notifications"]["retries"].as_u64())
+        .max()
+        .unwrap_or_default()
 }
 
 /// Returns the highest number of accepted alerts known to any member.
 fn accepted(cluster: &Cluster) -> u64 {
-    (0..cluster.len()).filter_map(|member| counters(cluster, member)?["accepted"].as_u64()).max().unwrap_or_default()
+    (0..cluster.len())
+        .filter_map(|member| counters(cluster, member)?["accepted"].as_u64())
+        .max()
+        .unwrap_or_default()
 }
 
 /// Returns the local counters of a member.
 fn counters(cluster: &Cluster, member: usize) -> Option<Value> {
-    cluster.get(member, "/api/v1/counters?consistency=stale").ok()
+    cluster
+        .get(member, "/api/v1/counters?consistency=stale")
+        .ok()
 }
 
 fn describe(episode: &Episode, was_notified: bool) -> String {
     let seconds = episode.duration.as_secs_f64();
-    let receiver = if was_notified { episode.mode.name() } else { "not used" };
+    let receiver = if was_notified {
+        episode.mode.name()
+    } else {
+        "not used"
+    };
     format!("{} {seconds:.1} s (receiver {receiver})", episode.fault)
 }
 
 /// Waits until all members have counted that many alerts, no notification is pending, and all states are equal; returns
 /// the states.
-fn wait_for_delivery(cluster: &Cluster, alerts: u64, limit: Duration) -> anyhow::Result<Vec<Value>> {
+fn wait_for_delivery(
+    cluster: &Cluster,
+    alerts: u64,
+    limit: Duration,
+) -> anyhow::Result<Vec<Value>> {
     let is_complete = |member| {
-        let Some(counters) = counters(cluster, member) else { return false };
+        let Some(counters) = counters(cluster, member) else {
+            return false;
+        };
         let routed = |key: &str| counters["routed"][key].as_u64().unwrap_or_default();
         counters["accepted"].as_u64() >= Some(alerts)
             && counters["notifications"]["pending"] == 0
@@ -256,12 +366,23 @@ fn wait_for_delivery(cluster: &Cluster, alerts: u64, limit: Duration) -> anyhow:
             && cluster.history(member).is_ok_and(|alerts| alerts.len() == counters["accepted"])
             && cluster.get(member, "/api/v1/status").is_ok_and(|it| it["history"]["alerts"] == counters["accepted"])
     };
-    wait_for("all notifications to be delivered", limit, || (0..cluster.len()).all(is_complete).then_some(()))?;
+    wait_for("all notifications to be delivered", limit, || {
+        (0..cluster.len()).all(is_complete).then_some(())
+    })?;
     let is_same = || {
-        let replicas = (0..cluster.len()).map(|member| replica(cluster, member).ok()).collect::<Option<Vec<_>>>()?;
-        replicas.windows(2).all(|pair| pair[0] == pair[1]).then_some(replicas)
+        let replicas = (0..cluster.len())
+            .map(|member| replica(cluster, member).ok())
+            .collect::<Option<Vec<_>>>()?;
+        replicas
+            .windows(2)
+            .all(|pair| pair[0] == pair[1])
+            .then_some(replicas)
     };
-    wait_for("all members to have the same state", RECOVERY_LIMIT, is_same)
+    wait_for(
+        "all members to have the same state",
+        RECOVERY_LIMIT,
+        is_same,
+    )
 }
 
 fn collect(cluster: &mut Cluster, replicas: &[Value]) -> anyhow::Result<Vec<Member>> {
@@ -283,14 +404,25 @@ fn collect(cluster: &mut Cluster, replicas: &[Value]) -> anyhow::Result<Vec<Memb
 /// Returns log index and state checksum of a member, from the manifest of a backup.
 fn replica(cluster: &Cluster, member: usize) -> anyhow::Result<Value> {
     let backup = cluster.fetch(member, "/api/v1/cluster/backup")?;
-    let line = backup.split(|byte| *byte == b'\n').next().unwrap_or_default();
-    let manifest: Value = serde_json::from_slice(line).context("failed to read the first line of a backup")?;
+    let line = backup
+        .split(|byte| *byte == b'\n')
+        .next()
+        .unwrap_or_default();
+    let manifest: Value =
+        serde_json::from_slice(line).context("failed to read the first line of a backup")?;
     Ok(json!([manifest["last_log"], manifest["sha256"]]))
 }
 
 impl fmt::Display for Outcome {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Counts { produced, acked, counted, notified, duplicates, lost } = self.counts;
+        let Counts {
+            produced,
+            acked,
+            counted,
+            notified,
+            duplicates,
+            lost,
+        } = self.counts;
         let errors: u64 = self.findings.iter().map(|finding| finding.count).sum();
         write!(
             formatter,

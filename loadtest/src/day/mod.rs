@@ -60,18 +60,35 @@ pub struct DayArguments {
 /// Fails if an alert is not accepted.
 #[expect(clippy::print_stdout, reason = "result of the command")]
 pub fn run(arguments: &DayArguments) -> anyhow::Result<()> {
-    let first = arguments.seed.unwrap_or_else(|| rand::random::<u32>().into());
+    let first = arguments
+        .seed
+        .unwrap_or_else(|| rand::random::<u32>().into());
     let (directory, mut agents) = (tempfile::tempdir()?, BTreeMap::new());
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
     for seed in first..first.saturating_add(arguments.days) {
-        let day = generate(seed, arguments.alerts, jiff::Timestamp::now().as_millisecond().cast_unsigned());
+        let day = generate(
+            seed,
+            arguments.alerts,
+            jiff::Timestamp::now().as_millisecond().cast_unsigned(),
+        );
         for round in day.chunks(ROUND_ALERTS) {
             let sent = async {
-                tokio::time::timeout(ROUND_TIMEOUT, send(arguments, directory.path(), &mut agents, round)).await
+                tokio::time::timeout(
+                    ROUND_TIMEOUT,
+                    send(arguments, directory.path(), &mut agents, round),
+                )
+                .await
             };
-            runtime.block_on(sent).context("the cluster does not accept alerts")??;
+            runtime
+                .block_on(sent)
+                .context("the cluster does not accept alerts")??;
         }
-        let attacks: BTreeMap<_, _> = day.iter().filter_map(|it| Some((it.attack?, &it.alert.hostname))).collect();
+        let attacks: BTreeMap<_, _> = day
+            .iter()
+            .filter_map(|it| Some((it.attack?, &it.alert.hostname)))
+            .collect();
         println!(
             "{}",
             serde_json::json!({"seed": seed, "alerts": day.len(), "attacked": Vec::from_iter(attacks.values())})
@@ -89,18 +106,40 @@ async fn send(
     let (falco, others): (Vec<_>, Vec<_>) = round.iter().partition(|it| it.is_from_falco);
     for DayAlert { alert, .. } in &others {
         if !agents.contains_key(&alert.hostname) {
-            agents.insert(alert.hostname.clone(), Agent::connect(arguments, directory, &alert.hostname).await?);
+            agents.insert(
+                alert.hostname.clone(),
+                Agent::connect(arguments, directory, &alert.hostname).await?,
+            );
         }
     }
-    let of_host =
-        |name: &Text| others.iter().filter(|it| it.alert.hostname == *name).map(|it| (&it.alert).into()).collect();
-    try_join_all(agents.iter_mut().map(|(name, agent)| agent.send(of_host(name)))).await?;
+    let of_host = |name: &Text| {
+        others
+            .iter()
+            .filter(|it| it.alert.hostname == *name)
+            .map(|it| (&it.alert).into())
+            .collect()
+    };
+    try_join_all(
+        agents
+            .iter_mut()
+            .map(|(name, agent)| agent.send(of_host(name))),
+    )
+    .await?;
     if !falco.is_empty() {
         let lines: Vec<String> = falco.iter().map(|it| it.alert.to_falco_json()).collect();
         let tls = ClientTls::anonymous(&arguments.certs.join("ca.pem"))?.web_config();
-        let client = reqwest::Client::builder().tls_backend_preconfigured(tls).no_proxy().build()?;
-        let response = client.post(&arguments.http_input).body(format!("[{}]", lines.join(","))).send().await?;
-        response.error_for_status().context("failed to post the alerts of Falco")?;
+        let client = reqwest::Client::builder()
+            .tls_backend_preconfigured(tls)
+            .no_proxy()
+            .build()?;
+        let response = client
+            .post(&arguments.http_input)
+            .body(format!("[{}]", lines.join(",")))
+            .send()
+            .await?;
+        response
+            .error_for_status()
+            .context("failed to post the alerts of Falco")?;
     }
     Ok(())
 }
@@ -114,7 +153,11 @@ struct Agent {
 }
 
 impl Agent {
-    async fn connect(arguments: &DayArguments, directory: &Path, name: &str) -> anyhow::Result<Self> {
+    async fn connect(
+        arguments: &DayArguments,
+        directory: &Path,
+        name: &str,
+    ) -> anyhow::Result<Self> {
         let validity = Validity::days(SystemTime::now(), 1);
         let request = Request {
             role: Role::Agent,
@@ -123,21 +166,50 @@ impl Agent {
             addresses: Vec::new(),
             validity,
         };
-        let pair = Ca::load(&arguments.certs)?.issue(&request)?.save(directory, Role::Agent, name)?;
-        let files = TlsFiles { ca: arguments.certs.join("ca.pem"), certificate: pair.certificate, key: pair.key };
+        let pair =
+            Ca::load(&arguments.certs)?
+                .issue(&request)?
+                .save(directory, Role::Agent, name)?;
+        let files = TlsFiles {
+            ca: arguments.certs.join("ca.pem"),
+            certificate: pair.certificate,
+            key: pair.key,
+        };
         let tls = ClientTls::new(&Credentials::load(files, Role::Agent)?);
-        let channel = tls.connect(&arguments.aggregator, arguments.server_name.as_deref()).await?;
+        let channel = tls
+            .connect(&arguments.aggregator, arguments.server_name.as_deref())
+            .await?;
         let ((requests, receiver), spool) = (mpsc::channel(2), SpoolId::random());
-        let hello = v1::Hello { spool_id: spool.0.to_vec().into(), generation: 1, ..v1::Hello::default() };
-        requests.send(v1::ForwardRequest { kind: Some(Kind::Hello(hello)) }).await?;
-        let responses = IngestClient::new(channel).forward(ReceiverStream::new(receiver)).await?.into_inner();
-        Ok(Self { requests, responses, spool, acked: 0 })
+        let hello = v1::Hello {
+            spool_id: spool.0.to_vec().into(),
+            generation: 1,
+            ..v1::Hello::default()
+        };
+        requests
+            .send(v1::ForwardRequest {
+                kind: Some(Kind::Hello(hello)),
+            })
+            .await?;
+        let responses = IngestClient::new(channel)
+            .forward(ReceiverStream::new(receiver))
+            .await?
+            .into_inner();
+        Ok(Self {
+            requests,
+            responses,
+            spool,
+            acked: 0,
+        })
     }
 
     /// Sends one batch until it is acked.
     async fn send(&mut self, alerts: Vec<v1::Alert>) -> anyhow::Result<()> {
-        let items: Vec<_> =
-            alerts.into_iter().map(|alert| v1::Item { kind: Some(v1::item::Kind::Alert(alert)) }).collect();
+        let items: Vec<_> = alerts
+            .into_iter()
+            .map(|alert| v1::Item {
+                kind: Some(v1::item::Kind::Alert(alert)),
+            })
+            .collect();
         let (last, lane) = (self.acked + items.len() as u64, Lane::Important.number());
         let batch = v1::Batch {
             spool_id: self.spool.0.to_vec().into(),
@@ -149,9 +221,18 @@ impl Agent {
         let mut is_due = true;
         while self.acked < last {
             if std::mem::take(&mut is_due) {
-                self.requests.send(v1::ForwardRequest { kind: Some(Kind::Batch(batch.clone())) }).await?;
+                self.requests
+                    .send(v1::ForwardRequest {
+                        kind: Some(Kind::Batch(batch.clone())),
+                    })
+                    .await?;
             }
-            match self.responses.message().await?.map(|response| response.kind) {
+            match self
+                .responses
+                .message()
+                .await?
+                .map(|response| response.kind)
+            {
                 Some(Some(Response::Ack(ack))) => self.acked = ack.sequence,
                 Some(Some(Response::Retry(retry))) => {
                     tokio::time::sleep(Duration::from_millis(retry.after_milliseconds)).await;

@@ -72,17 +72,44 @@ pub struct Traffic {
 /// # Errors
 /// Fails if the files cannot be read, or if not all alerts are acked before the timeout.
 pub fn run(arguments: &StormArguments) -> anyhow::Result<()> {
-    let StormArguments { aggregators, server_name, ca, certificate, key, traffic, timeout } = arguments.clone();
-    let files = TlsFiles { ca, certificate, key };
-    let credentials = Credentials::load(files, Role::Agent).context("failed to load the certificate")?;
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
-    let storm = Storm::new(aggregators, server_name, &credentials, SpoolId::random(), traffic);
+    let StormArguments {
+        aggregators,
+        server_name,
+        ca,
+        certificate,
+        key,
+        traffic,
+        timeout,
+    } = arguments.clone();
+    let files = TlsFiles {
+        ca,
+        certificate,
+        key,
+    };
+    let credentials =
+        Credentials::load(files, Role::Agent).context("failed to load the certificate")?;
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(2)
+        .enable_all()
+        .build()?;
+    let storm = Storm::new(
+        aggregators,
+        server_name,
+        &credentials,
+        SpoolId::random(),
+        traffic,
+    );
     let sums = runtime.block_on(storm.run(Duration::from_secs(timeout), announce));
     #[expect(clippy::print_stdout, reason = "the result of the command")]
     {
         println!("{}", serde_json::to_string(&sums)?);
     }
-    anyhow::ensure!(sums.acked == sums.alerts, "{} of {} alerts were not acked", sums.alerts - sums.acked, sums.alerts);
+    anyhow::ensure!(
+        sums.acked == sums.alerts,
+        "{} of {} alerts were not acked",
+        sums.alerts - sums.acked,
+        sums.alerts
+    );
     Ok(())
 }
 
@@ -103,14 +130,25 @@ const ALERT_BYTES: usize = 512;
 
 /// Writes a number in letters. A file whose name is a number is not a finding of its own.
 fn letters(number: u64) -> String {
-    number.to_string().bytes().map(|digit| char::from(digit - b'0' + b'a')).collect()
+    number
+        .to_string()
+        .bytes()
+        .map(|digit| char::from(digit - b'0' + b'a'))
+        .collect()
 }
 
 fn alert(traffic: &Traffic, directory: &str, sequence: u64) -> v1::Alert {
     let rule = sequence % traffic.rules.max(1);
     let file = (sequence / traffic.rules.max(1)) % traffic.files.max(1);
-    let text = |value: String| Some(v1::FieldValue { kind: Some(v1::field_value::Kind::Text(value)) });
-    let field = |name: &str, value: String| v1::Field { name: name.to_owned(), value: text(value) };
+    let text = |value: String| {
+        Some(v1::FieldValue {
+            kind: Some(v1::field_value::Kind::Text(value)),
+        })
+    };
+    let field = |name: &str, value: String| v1::Field {
+        name: name.to_owned(),
+        value: text(value),
+    };
     let path = format!("/{directory}/{}", letters(file));
     let mut alert = v1::Alert {
         time_unix_nanos: 1_700_000_000_000_000_000 + sequence,
@@ -129,7 +167,9 @@ fn alert(traffic: &Traffic, directory: &str, sequence: u64) -> v1::Alert {
     };
     let missing = ALERT_BYTES.saturating_sub(alert.encoded_len() + COMMAND_LINE_OVERHEAD_BYTES);
     let digits = missing.saturating_sub("storm ".len());
-    alert.fields.push(field("proc.cmdline", format!("storm {sequence:0digits$}")));
+    alert
+        .fields
+        .push(field("proc.cmdline", format!("storm {sequence:0digits$}")));
     alert
 }
 
@@ -139,9 +179,19 @@ mod tests {
 
     #[test]
     fn alerts_have_constant_size() {
-        let traffic = Traffic { alerts: 0, batch: 0, window: 0, rules: 10, files: 1_000_000, rate: 0 };
+        let traffic = Traffic {
+            alerts: 0,
+            batch: 0,
+            window: 0,
+            rules: 10,
+            files: 1_000_000,
+            rate: 0,
+        };
         for sequence in [1, 1_000, 1_000_000, 10_000_000] {
-            assert_eq!(alert(&traffic, "storm", sequence).encoded_len(), ALERT_BYTES);
+            assert_eq!(
+                alert(&traffic, "storm", sequence).encoded_len(),
+                ALERT_BYTES
+            );
         }
     }
 }

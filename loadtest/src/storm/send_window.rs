@@ -77,13 +77,18 @@ impl SendWindow {
 
     /// Returns the next sequences to send, or `None` if the window is full or all are sent.
     pub fn take_batch(&mut self) -> Option<Range<u64>> {
-        let end = (self.next + self.batch).min(self.alerts + 1).min(self.acked + self.window + 1);
+        let end = (self.next + self.batch)
+            .min(self.alerts + 1)
+            .min(self.acked + self.window + 1);
         if self.next >= end {
             return None;
         }
         let range = self.next..end;
         self.sent += end - self.next;
-        self.retransmitted += self.high_water.saturating_sub(self.next - 1).min(end - self.next);
+        self.retransmitted += self
+            .high_water
+            .saturating_sub(self.next - 1)
+            .min(end - self.next);
         self.high_water = self.high_water.max(end - 1);
         self.next = end;
         Some(range)

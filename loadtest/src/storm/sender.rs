@@ -123,25 +123,45 @@ impl Storm {
         spool: SpoolId,
         traffic: Traffic,
     ) -> anyhow::Result<Self> {
-        let credentials = Credentials::load(certificate, Role::Agent).context("failed to load the certificate")?;
-        let mut aggregators: Vec<String> = cluster.ingest_addresses().iter().map(ToString::to_string).collect();
+        let credentials = Credentials::load(certificate, Role::Agent)
+            .context("failed to load the certificate")?;
+        let mut aggregators: Vec<String> = cluster
+            .ingest_addresses()
+            .iter()
+            .map(ToString::to_string)
+            .collect();
         aggregators.rotate_left(first % cluster.len());
-        Ok(Self::new(aggregators, Some("localhost".to_owned()), &credentials, spool, traffic))
+        Ok(Self::new(
+            aggregators,
+            Some("localhost".to_owned()),
+            &credentials,
+            spool,
+            traffic,
+        ))
     }
 
     /// Sets the directory in the file names, which gives the agent distinct findings. Digits in the name are ignored.
     #[must_use]
     pub fn below(self, directory: &str) -> Self {
-        Self { directory: directory.to_owned(), ..self }
+        Self {
+            directory: directory.to_owned(),
+            ..self
+        }
     }
 
     /// Sends until all alerts are acked or `timeout` has passed, and returns the counters.
     pub async fn run(self, timeout: Duration, announce: impl Fn(u64)) -> Counters {
-        self.run_until(tokio::time::sleep(timeout), announce).await.0
+        self.run_until(tokio::time::sleep(timeout), announce)
+            .await
+            .0
     }
 
     /// Like [`Storm::run`], but ends with `stop`; also returns the ack latencies.
-    pub async fn run_until(mut self, stop: impl Future, announce: impl Fn(u64)) -> (Counters, Vec<Wait>) {
+    pub async fn run_until(
+        mut self,
+        stop: impl Future,
+        announce: impl Fn(u64),
+    ) -> (Counters, Vec<Wait>) {
         self.started = Instant::now();
         // The counters show how many alerts are not acked.
         tokio::select! {
@@ -149,14 +169,20 @@ impl Storm {
             _ = stop => {}
         }
         announce(self.send_window.acked());
-        let sums = self.send_window.counters(self.spool.to_string(), self.connections.saturating_sub(1), self.retries);
+        let sums = self.send_window.counters(
+            self.spool.to_string(),
+            self.connections.saturating_sub(1),
+            self.retries,
+        );
         (sums, self.waits)
     }
 
     async fn send_everything(&mut self, announce: &impl Fn(u64)) {
         for turn in 0_usize.. {
             let address = self.aggregators[turn % self.aggregators.len()].clone();
-            if let Ok(Ok(channel)) = tokio::time::timeout(CONNECT_TIMEOUT, self.connect(&address)).await {
+            if let Ok(Ok(channel)) =
+                tokio::time::timeout(CONNECT_TIMEOUT, self.connect(&address)).await
+            {
                 self.connections += 1;
                 if matches!(self.use_connection(channel, announce).await, Closed::Done) {
                     return;
@@ -168,8 +194,14 @@ impl Storm {
         }
     }
 
-    async fn connect(&self, address: &str) -> anyhow::Result<IngestClient<tonic::transport::Channel>> {
-        let channel = self.tls.connect(address, self.server_name.as_deref()).await?;
+    async fn connect(
+        &self,
+        address: &str,
+    ) -> anyhow::Result<IngestClient<tonic::transport::Channel>> {
+        let channel = self
+            .tls
+            .connect(address, self.server_name.as_deref())
+            .await?;
         Ok(IngestClient::new(channel))
     }
 
@@ -182,8 +214,14 @@ impl Storm {
         if requests.try_send(self.hello()).is_err() {
             return Closed::Lost;
         }
-        let opened = tokio::time::timeout(CONNECT_TIMEOUT, client.forward(ReceiverStream::new(receiver))).await;
-        let Ok(Ok(response)) = opened else { return Closed::Lost };
+        let opened = tokio::time::timeout(
+            CONNECT_TIMEOUT,
+            client.forward(ReceiverStream::new(receiver)),
+        )
+        .await;
+        let Ok(Ok(response)) = opened else {
+            return Closed::Lost;
+        };
         let mut responses = response.into_inner();
         self.last_response_at = Instant::now();
         (self.unanswered, self.outdated) = (0, 0);
@@ -203,14 +241,20 @@ impl Storm {
     async fn fill_window(&mut self, requests: &mpsc::Sender<v1::ForwardRequest>) -> bool {
         while self.until_due().is_zero() {
             let due = self.due();
-            let Some(range) = self.send_window.take_batch() else { break };
+            let Some(range) = self.send_window.take_batch() else {
+                break;
+            };
             if self.in_flight.is_empty() {
                 self.last_response_at = Instant::now();
             }
             self.in_flight.push_back((range.end - 1, due));
             let first_sequence = range.start;
             let alert = |sequence| alert(&self.traffic, &self.directory, sequence);
-            let items = range.map(|sequence| v1::Item { kind: Some(v1::item::Kind::Alert(alert(sequence))) }).collect();
+            let items = range
+                .map(|sequence| v1::Item {
+                    kind: Some(v1::item::Kind::Alert(alert(sequence))),
+                })
+                .collect();
             let batch = v1::Batch {
                 spool_id: self.spool.0.to_vec().into(),
                 generation: 1,
@@ -218,7 +262,13 @@ impl Storm {
                 first_sequence,
                 items,
             };
-            if requests.send(v1::ForwardRequest { kind: Some(Request::Batch(batch)) }).await.is_err() {
+            if requests
+                .send(v1::ForwardRequest {
+                    kind: Some(Request::Batch(batch)),
+                })
+                .await
+                .is_err()
+            {
                 return false;
             }
             self.unanswered += 1;
@@ -239,12 +289,21 @@ impl Storm {
     }
 
     /// Reads one response, or waits until the next batch is due. Returns `None` if the connection is lost or timed out.
-    async fn wait_for_response(&mut self, responses: &mut Streaming<v1::ForwardResponse>) -> Option<()> {
+    async fn wait_for_response(
+        &mut self,
+        responses: &mut Streaming<v1::ForwardResponse>,
+    ) -> Option<()> {
         let timeout = match self.in_flight.is_empty() {
             true => self.response_timeout,
-            false => self.response_timeout.saturating_sub(self.last_response_at.elapsed()),
+            false => self
+                .response_timeout
+                .saturating_sub(self.last_response_at.elapsed()),
         };
-        let next = if self.send_window.has_room() { self.until_due() } else { Duration::MAX };
+        let next = if self.send_window.has_room() {
+            self.until_due()
+        } else {
+            Duration::MAX
+        };
         let response = match tokio::time::timeout(timeout.min(next), responses.message()).await {
             Ok(response) => response.ok()??,
             Err(_) => return (next <= timeout || self.in_flight.is_empty()).then_some(()),
@@ -258,7 +317,8 @@ impl Storm {
             Response::Retry(retry) => {
                 if self.count_response() {
                     self.retries += 1;
-                    tokio::time::sleep(Duration::from_millis(retry.after_milliseconds.min(1_000))).await;
+                    tokio::time::sleep(Duration::from_millis(retry.after_milliseconds.min(1_000)))
+                        .await;
                     self.retransmit();
                     self.outdated = self.unanswered;
                 }
@@ -283,7 +343,10 @@ impl Storm {
     fn ack(&mut self, sequence: u64) {
         let now = self.started.elapsed();
         while let Some((_, due)) = self.in_flight.pop_front_if(|(last, _)| *last <= sequence) {
-            self.waits.push(Wait { acked_at: now, latency: now.saturating_sub(due) });
+            self.waits.push(Wait {
+                acked_at: now,
+                latency: now.saturating_sub(due),
+            });
         }
         self.send_window.ack(sequence, now);
         self.response_timeout = RESPONSE_TIMEOUT_MIN;
@@ -309,6 +372,8 @@ impl Storm {
             generation: 1,
             kernel_release: String::new(),
         };
-        v1::ForwardRequest { kind: Some(Request::Hello(hello)) }
+        v1::ForwardRequest {
+            kind: Some(Request::Hello(hello)),
+        }
     }
 }

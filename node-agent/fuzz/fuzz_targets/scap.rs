@@ -7,9 +7,9 @@ use std::io::Cursor;
 
 use jiff::tz::TimeZone;
 use libfuzzer_sys::fuzz_target;
-use tiercel_scap::file::{Reader, ScapError};
-use tiercel_scap::CaptureState;
 use tiercel_detection::{Engine, LoadOptions, Matching, OutputContext, RuleFile, RuleSet};
+use tiercel_scap::CaptureState;
+use tiercel_scap::file::{Reader, ScapError};
 
 thread_local! {
     /// Made once: the rules do not change and the engine keeps nothing of an event.
@@ -18,7 +18,10 @@ thread_local! {
 
 fuzz_target!(|bytes: &[u8]| {
     if let Err(error) = replay(bytes.to_owned()) {
-        assert!(error.to_string().contains("offset"), "an error without a place: {error}");
+        assert!(
+            error.to_string().contains("offset"),
+            "an error without a place: {error}"
+        );
     }
 });
 
@@ -28,7 +31,9 @@ fn replay(bytes: Vec<u8>) -> Result<(), ScapError> {
     let mut state = CaptureState::new(&metadata);
     let mut alerts = Vec::new();
     while let Some(captured) = reader.next_event()? {
-        let Some(event) = state.handle(&captured) else { continue };
+        let Some(event) = state.handle(&captured) else {
+            continue;
+        };
         ENGINE.with_borrow_mut(|engine| engine.evaluate(&event, &mut alerts));
         for alert in alerts.drain(..) {
             drop(alert.to_falco_json());
@@ -38,11 +43,16 @@ fn replay(bytes: Vec<u8>) -> Result<(), ScapError> {
 }
 
 fn engine() -> Engine {
-    let files = [RuleFile { name: "rules.yaml".into(), text: include_str!("../rules.yaml").into() }];
-    let options = LoadOptions { matching: Matching::All, ..LoadOptions::default() };
+    let files = [RuleFile {
+        name: "rules.yaml".into(),
+        text: include_str!("../rules.yaml").into(),
+    }];
+    let options = LoadOptions {
+        matching: Matching::All,
+        ..LoadOptions::default()
+    };
     let (rules, report) = RuleSet::load(&files, &options);
     assert!(report.is_ok(), "{report}");
-    let context =
-        OutputContext::new("fuzz".into(), TimeZone::UTC);
+    let context = OutputContext::new("fuzz".into(), TimeZone::UTC);
     Engine::new(rules, context)
 }

@@ -70,7 +70,10 @@ pub fn run(config: &Config, config_source: Box<dyn ConfigSource>) -> anyhow::Res
 
 /// Opens what needs all privileges, and then drops them. Must be called before the first thread is started, which would keep
 /// them.
-fn drop_privileges(config: &Config, config_source: &dyn ConfigSource) -> anyhow::Result<Option<Watches>> {
+fn drop_privileges(
+    config: &Config,
+    config_source: &dyn ConfigSource,
+) -> anyhow::Result<Option<Watches>> {
     let is_live = matches!(config.capture.source, CaptureSource::Kernel { .. });
     let watches = is_live.then(|| Watches::open(config, config_source.files()));
     if let Some(Err(error)) = is_live.then(|| helper::start(enrich::LOOKUPS)) {
@@ -86,7 +89,10 @@ fn drop_privileges(config: &Config, config_source: &dyn ConfigSource) -> anyhow:
 }
 
 fn runtime() -> Runtime {
-    let runtime = runtime::Builder::new_multi_thread().worker_threads(RUNTIME_THREADS).enable_all().build();
+    let runtime = runtime::Builder::new_multi_thread()
+        .worker_threads(RUNTIME_THREADS)
+        .enable_all()
+        .build();
     runtime.expect("the kernel grants threads and an epoll instance at the start")
 }
 

@@ -31,7 +31,11 @@ pub(super) struct Watches {
 
 impl Watches {
     pub(super) fn open(config: &Config, config_files: Vec<PathBuf>) -> Self {
-        Self { files: FileWatch::open(config, &config_files), rule_writers: RuleWriters::open(), config_files }
+        Self {
+            files: FileWatch::open(config, &config_files),
+            rule_writers: RuleWriters::open(),
+            config_files,
+        }
     }
 }
 
@@ -61,13 +65,23 @@ impl Parts {
         supervision: &mut Supervision,
     ) -> anyhow::Result<Self> {
         let (rules, rule_sources) = load_rules(config)?;
-        let Input { source, enricher, context, engine_name, boot_ns, self_protection } =
-            open_input(config, &rules.rules)?;
-        let context =
-            OutputContext { hostname: config.node_name.as_str().into(), time_format: config.time_format, ..context };
+        let Input {
+            source,
+            enricher,
+            context,
+            engine_name,
+            boot_ns,
+            self_protection,
+        } = open_input(config, &rules.rules)?;
+        let context = OutputContext {
+            hostname: config.node_name.as_str().into(),
+            time_format: config.time_format,
+            ..context
+        };
         memory::unmap_ring_copies();
         status::publish_identity(&config.node_name, engine_name, boot_ns);
-        let outputs = Outputs::start(&config.outputs).context("failed to open the local outputs")?;
+        let outputs =
+            Outputs::start(&config.outputs).context("failed to open the local outputs")?;
         let uplink = config.uplink.as_ref().map(open_uplink).transpose()?;
         if let (Some(bundles), Some(uplink)) = (&rule_sources.bundles, &uplink) {
             // The first heartbeat already names the bundle.
@@ -77,7 +91,9 @@ impl Parts {
         let dependencies = Dependencies {
             context: context.clone(),
             outputs,
-            forwarder: uplink.clone().map(|uplink| AlertForwarder::new(uplink, &rules)),
+            forwarder: uplink
+                .clone()
+                .map(|uplink| AlertForwarder::new(uplink, &rules)),
             drop_policy: config.capture.event_drops.clone(),
             failure: supervision.failure.clone(),
             shutdown_report: Arc::clone(&supervision.shutdown_report),
@@ -87,14 +103,27 @@ impl Parts {
         detector.set_metadata_timeout(config.containers.metadata_timeout);
         let detect = DetectActor::new(detector, dependencies);
 
-        let monitor = self_protection.zip(watches).map(|(programs, watches)| MonitorOptions {
-            programs,
-            files: watches.files,
-            rule_writers: watches.rule_writers,
-            enforce: config.self_protection.enforce.then(|| protected_paths(config, &watches.config_files)),
-            state_directory: config.state_directory(),
-        });
-        Ok(Self { source, engine_name, context, detect, uplink, rule_sources, monitor })
+        let monitor = self_protection
+            .zip(watches)
+            .map(|(programs, watches)| MonitorOptions {
+                programs,
+                files: watches.files,
+                rule_writers: watches.rule_writers,
+                enforce: config
+                    .self_protection
+                    .enforce
+                    .then(|| protected_paths(config, &watches.config_files)),
+                state_directory: config.state_directory(),
+            });
+        Ok(Self {
+            source,
+            engine_name,
+            context,
+            detect,
+            uplink,
+            rule_sources,
+            monitor,
+        })
     }
 }
 
@@ -102,14 +131,31 @@ impl Parts {
 fn load_rules(config: &Config) -> anyhow::Result<(LoadedRules, RuleSources)> {
     let watch = RuleWatch::of(&config.rules);
     let recorded = rules::recorded_by(&config.capture.source);
-    let artifacts = config.rules.pull.clone().map(|pull| Artifacts::open(pull, config.state_directory()).start());
-    let mut pulled = artifacts.transpose()?.unwrap_or_else(|| watch::channel(Pulled::Unused).1);
+    let artifacts = config
+        .rules
+        .pull
+        .clone()
+        .map(|pull| Artifacts::open(pull, config.state_directory()).start());
+    let mut pulled = artifacts
+        .transpose()?
+        .unwrap_or_else(|| watch::channel(Pulled::Unused).1);
     let mut loader = RuleLoader::new(config.rules.clone(), recorded, config.state_directory())
         .with_pulled(pulled.borrow_and_update().clone())
         .with_kubernetes_api(config.containers.kubernetes_api.is_some());
     let mut bundles = config.bundles.clone().map(Bundles::new);
-    let rules = bundles.as_mut().and_then(|bundles| bundles.start(&mut loader)).map_or_else(|| loader.start(), Ok)?;
-    Ok((rules, RuleSources { loader, watch, bundles, pulled }))
+    let rules = bundles
+        .as_mut()
+        .and_then(|bundles| bundles.start(&mut loader))
+        .map_or_else(|| loader.start(), Ok)?;
+    Ok((
+        rules,
+        RuleSources {
+            loader,
+            watch,
+            bundles,
+            pulled,
+        },
+    ))
 }
 
 fn open_input(config: &Config, rules: &RuleSet) -> anyhow::Result<Input> {
@@ -137,20 +183,27 @@ fn open_input(config: &Config, rules: &RuleSet) -> anyhow::Result<Input> {
 
 fn open_uplink(config: &UplinkConfig) -> anyhow::Result<UplinkHandle> {
     let fallback = config.fallback.as_ref().map(open_fallback).transpose()?;
-    let boot_id = fs::read_to_string("/proc/sys/kernel/random/boot_id").context("failed to read the boot ID")?;
+    let boot_id = fs::read_to_string("/proc/sys/kernel/random/boot_id")
+        .context("failed to read the boot ID")?;
     let kernel = nix::sys::utsname::uname().context("failed to read the kernel release")?;
     let uplink_config = uplink::UplinkConfig {
         aggregators: config.aggregators.clone(),
         server_name: config.server_name.clone(),
         tls: config.tls.clone(),
         join: config.join.clone(),
-        spool: SpoolOptions { directory: config.spool.directory.clone(), bytes_max: config.spool.max_size },
+        spool: SpoolOptions {
+            directory: config.spool.directory.clone(),
+            bytes_max: config.spool.max_size,
+        },
         agent_version: env!("CARGO_PKG_VERSION").to_owned(),
         boot_id: boot_id.trim().to_owned(),
         kernel_release: kernel.release().to_string_lossy().into_owned(),
     };
     let handle = uplink::start(uplink_config, fallback).context("failed to start the uplink")?;
-    if let Some(Err(error)) = handle.verify_certificate().filter(|_| config.join.is_none()) {
+    if let Some(Err(error)) = handle
+        .verify_certificate()
+        .filter(|_| config.join.is_none())
+    {
         error!(%error, "alerts are kept in the spool until the certificate is replaced");
     }
     info!(aggregators = config.aggregators.join(","), spool = %config.spool.directory.display(), "started uplink");
@@ -158,6 +211,7 @@ fn open_uplink(config: &UplinkConfig) -> anyhow::Result<UplinkHandle> {
 }
 
 fn open_fallback(config: &FallbackConfig) -> anyhow::Result<Fallback> {
-    let output = Outputs::start_fallback(&config.output).context("failed to open the output of `uplink.fallback`")?;
+    let output = Outputs::start_fallback(&config.output)
+        .context("failed to open the output of `uplink.fallback`")?;
     Ok(Fallback::new(config.after, output, Instant::now()))
 }

@@ -58,7 +58,15 @@ impl Running {
         parts: Parts,
         supervision: &mut Supervision,
     ) -> anyhow::Result<Self> {
-        let Parts { source, engine_name, context, detect, uplink, rule_sources, monitor } = parts;
+        let Parts {
+            source,
+            engine_name,
+            context,
+            detect,
+            uplink,
+            rule_sources,
+            monitor,
+        } = parts;
         let express = detect.express();
         let detect = start_on_arbiter(c"detect", detect);
         if let Some(uplink) = &uplink {
@@ -66,12 +74,23 @@ impl Running {
             report_lost_alerts(uplink, &context, &detect).await?;
         }
         let capture = start_capture(source, engine_name, &detect, supervision).await?;
-        let self_protection = monitor.and_then(|monitor| start_self_protection(monitor, &context, &detect, &capture));
+        let self_protection =
+            monitor.and_then(|monitor| start_self_protection(monitor, &context, &detect, &capture));
         let audit = kubernetes_audit::start(&config.kubernetes_audit, &detect.clone().recipient())?;
         if let Some((snapshots, metrics)) = config.snapshots.clone().zip(metrics) {
-            status::start_snapshots(snapshots, metrics.clone(), context.clone(), detect.clone().recipient())?;
+            status::start_snapshots(
+                snapshots,
+                metrics.clone(),
+                context.clone(),
+                detect.clone().recipient(),
+            )?;
         }
-        let RuleSources { loader, watch, bundles, pulled } = rule_sources;
+        let RuleSources {
+            loader,
+            watch,
+            bundles,
+            pulled,
+        } = rule_sources;
         let reloader = Reloader {
             config_source,
             loader,
@@ -87,7 +106,14 @@ impl Running {
         };
         reloader.start(hangup).await?;
         let shutdown_report = Arc::clone(&supervision.shutdown_report);
-        Ok(Self { audit, self_protection, capture, detect, uplink, shutdown_report })
+        Ok(Self {
+            audit,
+            self_protection,
+            capture,
+            detect,
+            uplink,
+            shutdown_report,
+        })
     }
 
     /// Stops reading events, evaluates those that were read, sends the alerts, and closes the connections.
@@ -99,24 +125,41 @@ impl Running {
             audit.stop().await;
         }
         if let Some(actor) = self.self_protection {
-            shutdown::step("self_protection", Instant::now() + AFTER_DETECT, actor.send(StopSelfProtection)).await;
+            shutdown::step(
+                "self_protection",
+                Instant::now() + AFTER_DETECT,
+                actor.send(StopSelfProtection),
+            )
+            .await;
         }
         info!(reason = ?stop, "stopping");
         let deadline = Instant::now() + GRACE_PERIOD;
-        shutdown::step("capture", deadline - AFTER_CAPTURE, self.capture.send(StopCapture)).await;
-        let finish = Finish { deadline: (deadline - AFTER_DETECT).into_std() };
-        let statistics = shutdown::step("detect", deadline - AFTER_FLUSH, self.detect.send(finish)).await;
+        shutdown::step(
+            "capture",
+            deadline - AFTER_CAPTURE,
+            self.capture.send(StopCapture),
+        )
+        .await;
+        let finish = Finish {
+            deadline: (deadline - AFTER_DETECT).into_std(),
+        };
+        let statistics =
+            shutdown::step("detect", deadline - AFTER_FLUSH, self.detect.send(finish)).await;
         if let Some(uplink) = &self.uplink {
             stop_uplink(uplink, deadline).await;
         }
         shutdown::step("status", deadline, server.stop()).await;
-        self.shutdown_report.log(self.uplink.map(|uplink| uplink.status().spool.spooled));
+        self.shutdown_report
+            .log(self.uplink.map(|uplink| uplink.status().spool.spooled));
         statistics.and_then(Result::ok).unwrap_or_default()
     }
 }
 
 /// Starts an actor on its own thread with this name.
-fn start_on_arbiter<A: Actor<Context = Context<A>> + Send>(name: &'static CStr, actor: A) -> Addr<A> {
+fn start_on_arbiter<A: Actor<Context = Context<A>> + Send>(
+    name: &'static CStr,
+    actor: A,
+) -> Addr<A> {
     A::start_in_arbiter(&Arbiter::new().handle(), move |_| {
         rustix::thread::set_name(name).expect("a thread may name itself");
         actor
@@ -129,8 +172,13 @@ async fn report_lost_alerts(
     context: &OutputContext,
     detect: &Addr<DetectActor>,
 ) -> anyhow::Result<()> {
-    let Some(alert) = uplink.status().lost_alerts(context, now()) else { return Ok(()) };
-    detect.send(InternalAlert(Box::new(alert))).await.context("detection has stopped")
+    let Some(alert) = uplink.status().lost_alerts(context, now()) else {
+        return Ok(());
+    };
+    detect
+        .send(InternalAlert(Box::new(alert)))
+        .await
+        .context("detection has stopped")
 }
 
 async fn start_capture(
@@ -139,13 +187,26 @@ async fn start_capture(
     detect: &Addr<DetectActor>,
     supervision: &mut Supervision,
 ) -> anyhow::Result<Addr<CaptureActor>> {
-    let capture =
-        CaptureActor::new(source, detect.clone().recipient(), detect.clone().recipient(), supervision.failure.clone());
+    let capture = CaptureActor::new(
+        source,
+        detect.clone().recipient(),
+        detect.clone().recipient(),
+        supervision.failure.clone(),
+    );
     let capabilities = capture.capabilities();
     supervision.check_hooks(capabilities.clone(), engine_name);
-    let capture = start_on_arbiter(c"capture", capture.with_shutdown_report(Arc::clone(&supervision.shutdown_report)));
-    let subscribers = RuleSubscribers { capture: capture.clone().recipient(), capabilities };
-    detect.send(subscribers).await.context("detection has stopped")?;
+    let capture = start_on_arbiter(
+        c"capture",
+        capture.with_shutdown_report(Arc::clone(&supervision.shutdown_report)),
+    );
+    let subscribers = RuleSubscribers {
+        capture: capture.clone().recipient(),
+        capabilities,
+    };
+    detect
+        .send(subscribers)
+        .await
+        .context("detection has stopped")?;
     Ok(capture)
 }
 
@@ -157,8 +218,11 @@ fn start_self_protection(
     capture: &Addr<CaptureActor>,
 ) -> Option<Addr<SelfProtectionActor>> {
     let monitor = Monitor::start(options, now(), context);
-    gauge("tiercel_agent_self_protection_active", "1 if the BPF programs of self-protection are loaded.")
-        .set(if monitor.is_ok() { 1.0 } else { 0.0 });
+    gauge(
+        "tiercel_agent_self_protection_active",
+        "1 if the BPF programs of self-protection are loaded.",
+    )
+    .set(if monitor.is_ok() { 1.0 } else { 0.0 });
     match monitor {
         Ok(monitor) => {
             let detect = detect.clone().recipient();
@@ -168,7 +232,10 @@ fn start_self_protection(
         }
         Err(error) => {
             let error = format!("{:#}", anyhow::Error::new(error));
-            error!(error, "self-protection is disabled: failed to load BPF programs");
+            error!(
+                error,
+                "self-protection is disabled: failed to load BPF programs"
+            );
             report_problem(
                 Stage::SelfProtection.name(),
                 Some(format!("attacks on the agent are not reported: {error}")),
@@ -179,10 +246,17 @@ fn start_self_protection(
 }
 
 async fn stop_uplink(uplink: &UplinkHandle, deadline: Instant) {
-    let is_connected = matches!(uplink.status().connection, ConnectionState::Connected { .. });
+    let is_connected = matches!(
+        uplink.status().connection,
+        ConnectionState::Connected { .. }
+    );
     let remaining = deadline.saturating_duration_since(Instant::now());
     // Without a connection, waiting would only delay a restart: the alerts are safe on disk.
-    let grace = if is_connected { remaining.saturating_sub(AFTER_FLUSH) } else { AFTER_FLUSH };
+    let grace = if is_connected {
+        remaining.saturating_sub(AFTER_FLUSH)
+    } else {
+        AFTER_FLUSH
+    };
     if let Some(pending) = shutdown::step("uplink", deadline, uplink.flush(grace)).await {
         info!(?pending, "alerts remain in the spool");
     }

@@ -52,11 +52,23 @@ impl Supervision {
     }
 
     /// Capture has failed while a hook that the rules need is not attached.
-    pub(super) fn check_hooks(&mut self, capabilities: SharedCapabilities, engine_name: &'static str) {
+    pub(super) fn check_hooks(
+        &mut self,
+        capabilities: SharedCapabilities,
+        engine_name: &'static str,
+    ) {
         self.add_probe(move || {
             let capabilities = capabilities.get();
             let reason = format!("{engine_name}: {}", capabilities.hook_states().join(" "));
-            components().set("capture", if capabilities.is_complete() { State::Ok } else { State::Failed }, &reason);
+            components().set(
+                "capture",
+                if capabilities.is_complete() {
+                    State::Ok
+                } else {
+                    State::Failed
+                },
+                &reason,
+            );
         });
     }
 
@@ -67,13 +79,26 @@ impl Supervision {
     }
 
     /// Starts watching the components. Returns the data of the status server, if there are metrics.
-    pub(super) fn start(self, metrics: Option<PrometheusHandle>, engine_name: &'static str) -> Option<Status> {
-        let Self { probes, rules, uplink, .. } = self;
+    pub(super) fn start(
+        self,
+        metrics: Option<PrometheusHandle>,
+        engine_name: &'static str,
+    ) -> Option<Status> {
+        let Self {
+            probes,
+            rules,
+            uplink,
+            ..
+        } = self;
         let probe = Arc::new(move || probes.iter().for_each(|probe| probe()));
         let is_stuck = Arc::new(AtomicBool::new(false));
         actix_rt::spawn(watch(probe.clone(), Arc::clone(&is_stuck)));
         let uplink = uplink.map(|uplink| (uplink, UplinkMetrics::default()));
-        let refresh = Box::new(move || uplink.iter().for_each(|(uplink, metrics)| metrics.publish(&uplink.status())));
+        let refresh = Box::new(move || {
+            uplink
+                .iter()
+                .for_each(|(uplink, metrics)| metrics.publish(&uplink.status()))
+        });
         Some(Status {
             probe,
             is_stuck,
@@ -98,10 +123,20 @@ async fn watch(probe: Arc<dyn Fn() + Send + Sync>, is_stuck: Arc<AtomicBool>) {
                 publish(component, previous);
             }
         }
-        let is_stalled = |it: &Component| it.state == State::Failed && Stage::ALL.map(Stage::name).contains(&&*it.name);
-        stalled_rounds = if all.iter().any(is_stalled) { stalled_rounds + 1 } else { 0 };
+        let is_stalled = |it: &Component| {
+            it.state == State::Failed && Stage::ALL.map(Stage::name).contains(&&*it.name)
+        };
+        stalled_rounds = if all.iter().any(is_stalled) {
+            stalled_rounds + 1
+        } else {
+            0
+        };
         is_stuck.store(stalled_rounds >= STALLED_ROUNDS_MAX, Ordering::Relaxed);
-        let message = if stalled_rounds < STALLED_ROUNDS_MAX { "WATCHDOG=1" } else { "WATCHDOG=trigger" };
+        let message = if stalled_rounds < STALLED_ROUNDS_MAX {
+            "WATCHDOG=1"
+        } else {
+            "WATCHDOG=trigger"
+        };
         if let Err(error) = notify_systemd(message) {
             warn!(%error, "failed to notify the watchdog of systemd");
         }
@@ -109,14 +144,34 @@ async fn watch(probe: Arc<dyn Fn() + Send + Sync>, is_stuck: Arc<AtomicBool>) {
     }
 }
 
-fn publish(Component { name, state, reason, .. }: &Component, previous: Option<State>) {
+fn publish(
+    Component {
+        name,
+        state,
+        reason,
+        ..
+    }: &Component,
+    previous: Option<State>,
+) {
     for other in State::ALL {
-        let labels = [("component", name.clone()), ("state", other.name().to_owned())];
-        gauge_with("tiercel_agent_component_state", "1 for the current state of each component.", &labels)
-            .set(u8::from(other == *state));
+        let labels = [
+            ("component", name.clone()),
+            ("state", other.name().to_owned()),
+        ];
+        gauge_with(
+            "tiercel_agent_component_state",
+            "1 for the current state of each component.",
+            &labels,
+        )
+        .set(u8::from(other == *state));
     }
     if *state != State::Ok {
-        warn!(component = name, state = state.name(), reason, "component needs attention");
+        warn!(
+            component = name,
+            state = state.name(),
+            reason,
+            "component needs attention"
+        );
     } else if previous.is_some() {
         info!(component = name, "component has recovered");
     }
@@ -124,13 +179,14 @@ fn publish(Component { name, state, reason, .. }: &Component, previous: Option<S
 
 /// Does nothing unless the unit has `WatchdogSec`. See sd_notify(3).
 fn notify_systemd(message: &str) -> std::io::Result<()> {
-    let Some((path, _)) = std::env::var_os("NOTIFY_SOCKET").zip(std::env::var_os("WATCHDOG_USEC")) else {
+    let Some((path, _)) = std::env::var_os("NOTIFY_SOCKET").zip(std::env::var_os("WATCHDOG_USEC"))
+    else {
         return Ok(());
     };
-    let address = path
-        .as_bytes()
-        .strip_prefix(b"@")
-        .map_or_else(|| SocketAddr::from_pathname(&path), SocketAddr::from_abstract_name);
+    let address = path.as_bytes().strip_prefix(b"@").map_or_else(
+        || SocketAddr::from_pathname(&path),
+        SocketAddr::from_abstract_name,
+    );
     let socket = UnixDatagram::unbound()?;
     socket.set_nonblocking(true)?;
     socket.send_to_addr(message.as_bytes(), &address?).map(drop)
@@ -143,22 +199,37 @@ fn check_uplink(uplink: &UplinkHandle) {
         ConnectionState::Connected { address } => format!("connected to {address}"),
         ConnectionState::Connecting { address } => format!("connecting to {address}"),
         ConnectionState::Disconnected { reason } => {
-            format!("not connected ({})", reason.as_deref().unwrap_or("no attempt yet"))
+            format!(
+                "not connected ({})",
+                reason.as_deref().unwrap_or("no attempt yet")
+            )
         }
     };
-    let (state, reason) = if !uplink.is_running() || status.progress_at.elapsed() > PROGRESS_TIMEOUT {
-        (State::Failed, "the spool makes no progress, so no alert is sent; check its disk".to_owned())
+    let (state, reason) = if !uplink.is_running() || status.progress_at.elapsed() > PROGRESS_TIMEOUT
+    {
+        (
+            State::Failed,
+            "the spool makes no progress, so no alert is sent; check its disk".to_owned(),
+        )
     } else if status.spool.is_degraded {
-        (State::Failed, format!("{connection}, spool cannot be written to disk"))
+        (
+            State::Failed,
+            format!("{connection}, spool cannot be written to disk"),
+        )
     } else {
-        (State::Ok, format!("{connection}, {} alerts pending", status.spool.pending))
+        (
+            State::Ok,
+            format!("{connection}, {} alerts pending", status.spool.pending),
+        )
     };
     components().set("uplink", state, &reason);
     // Unlike a connection, a certificate does not recover without an operator.
     match uplink.verify_certificate() {
-        None => {
-            components().set("certificate", State::Degraded, "the agent has not joined yet; alerts wait in the spool")
-        }
+        None => components().set(
+            "certificate",
+            State::Degraded,
+            "the agent has not joined yet; alerts wait in the spool",
+        ),
         Some(Ok(())) => components().set("certificate", State::Ok, "valid"),
         Some(Err(error)) => components().set("certificate", State::Failed, &error.to_string()),
     }

@@ -14,7 +14,9 @@ use tracing::{debug, error, info, warn};
 
 use super::metrics::{CaptureMetrics, publish_hooks};
 use super::ring::SETTLE_NS;
-use super::{DropReport, KernelEvent, Progress, Repair, RequiredSyscalls, SharedCapabilities, Source};
+use super::{
+    DropReport, KernelEvent, Progress, Repair, RequiredSyscalls, SharedCapabilities, Source,
+};
 use crate::health::{HEARTBEAT, Stage};
 use crate::shutdown::{Failure, ShutdownReport};
 
@@ -81,7 +83,9 @@ pub struct CaptureActor {
 
 impl std::fmt::Debug for CaptureActor {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("CaptureActor").field("finished", &self.finished).finish_non_exhaustive()
+        f.debug_struct("CaptureActor")
+            .field("finished", &self.finished)
+            .finish_non_exhaustive()
     }
 }
 
@@ -112,7 +116,10 @@ impl CaptureActor {
     /// Adds the events of this actor to the shutdown report.
     #[must_use]
     pub fn with_shutdown_report(self, shutdown_report: Arc<ShutdownReport>) -> Self {
-        Self { shutdown_report, ..self }
+        Self {
+            shutdown_report,
+            ..self
+        }
     }
 
     /// Returns the hooks of the source and their states, updated after each change of the rules.
@@ -128,7 +135,9 @@ impl CaptureActor {
 
     /// Sends the pending batch; returns `false` if the mailbox of detection is still full.
     fn send_pending(&mut self) -> bool {
-        let Some(batch) = self.pending.take() else { return true };
+        let Some(batch) = self.pending.take() else {
+            return true;
+        };
         match self.detect.try_send(batch) {
             Ok(()) => {
                 self.metrics.queued.increment(1);
@@ -172,9 +181,15 @@ impl CaptureActor {
             }
             match self.read_batch() {
                 Progress::More => {}
-                Progress::CaughtUp if self.pending.is_none() => return Some(self.source.poll_interval()),
+                Progress::CaughtUp if self.pending.is_none() => {
+                    return Some(self.source.poll_interval());
+                }
                 Progress::CaughtUp => {
-                    let delay = if self.send_pending() { self.source.poll_interval() } else { RETRY };
+                    let delay = if self.send_pending() {
+                        self.source.poll_interval()
+                    } else {
+                        RETRY
+                    };
                     return Some(delay);
                 }
                 Progress::Finished => {
@@ -193,7 +208,11 @@ impl CaptureActor {
         if self.finished && self.pending.is_none() {
             return;
         }
-        let next = if self.finished { (!self.send_pending()).then_some(RETRY) } else { self.turn() };
+        let next = if self.finished {
+            (!self.send_pending()).then_some(RETRY)
+        } else {
+            self.turn()
+        };
         self.schedule(next, ctx);
     }
 
@@ -221,7 +240,9 @@ impl CaptureActor {
                 Ok(ring) => {
                     ctx.spawn(forward_wakeups(ring, ctx.address()).into_actor(self));
                 }
-                Err(error) => warn!(%error, "failed to watch a ring buffer, it is read by timer only"),
+                Err(error) => {
+                    warn!(%error, "failed to watch a ring buffer, it is read by timer only")
+                }
             }
         }
     }
@@ -301,7 +322,10 @@ impl Handler<VerifyHooks> for CaptureActor {
 
     fn handle(&mut self, _: VerifyHooks, _: &mut Self::Context) -> Self::Result {
         let repairs = self.source.verify_hooks().unwrap_or_else(|error| {
-            error!(error = format!("{:#}", anyhow::Error::new(error)), "failed to verify the hooks");
+            error!(
+                error = format!("{:#}", anyhow::Error::new(error)),
+                "failed to verify the hooks"
+            );
             Vec::new()
         });
         if !repairs.is_empty() {

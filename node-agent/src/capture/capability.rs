@@ -82,22 +82,34 @@ pub struct CapabilityMatrix {
 impl CapabilityMatrix {
     /// Returns whether every hook that is needed is attached.
     pub fn is_complete(&self) -> bool {
-        !self.hooks.iter().any(|hook| matches!(hook.state, HookState::Failed(_)))
+        !self
+            .hooks
+            .iter()
+            .any(|hook| matches!(hook.state, HookState::Failed(_)))
     }
 
     /// Returns the number of attached hooks.
     pub fn attached(&self) -> usize {
-        self.hooks.iter().filter(|hook| matches!(hook.state, HookState::Attached(_))).count()
+        self.hooks
+            .iter()
+            .filter(|hook| matches!(hook.state, HookState::Attached(_)))
+            .count()
     }
 
     /// Returns what is not captured because hooks failed.
     pub fn not_monitored(&self) -> impl Iterator<Item = &'static str> {
-        self.hooks.iter().filter(|hook| matches!(hook.state, HookState::Failed(_))).map(|hook| hook.purpose)
+        self.hooks
+            .iter()
+            .filter(|hook| matches!(hook.state, HookState::Failed(_)))
+            .map(|hook| hook.purpose)
     }
 
     /// Returns `NAME=STATE` for each hook, for example `sys_exit=tp_btf`.
     pub fn hook_states(&self) -> Vec<String> {
-        self.hooks.iter().map(|hook| format!("{}={}", hook.name, hook.state.name())).collect()
+        self.hooks
+            .iter()
+            .map(|hook| format!("{}={}", hook.name, hook.state.name()))
+            .collect()
     }
 }
 
@@ -112,6 +124,9 @@ impl SharedCapabilities {
     }
 
     pub fn get(&self) -> CapabilityMatrix {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.0
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone()
     }
 }

@@ -435,11 +435,19 @@ pub struct Scalar {
 }
 
 /// Reads a member at the end of an event, which older capture files do not contain.
-fn or_default<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(deserializer: D) -> Result<T, D::Error> {
+fn or_default<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(
+    deserializer: D,
+) -> Result<T, D::Error> {
     Ok(T::deserialize(deserializer).unwrap_or_default())
 }
 
 /// Reads frequent texts of a capture file with at most one allocation; serde would need two.
 fn text<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Text, D::Error> {
-    <&str>::deserialize(deserializer).map(|text| if text.is_empty() { Text::default() } else { text.into() })
+    <&str>::deserialize(deserializer).map(|text| {
+        if text.is_empty() {
+            Text::default()
+        } else {
+            text.into()
+        }
+    })
 }

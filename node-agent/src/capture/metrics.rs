@@ -8,11 +8,23 @@ use super::{CapabilityMatrix, Class, ClassDrops, DropReport, HookState};
 use crate::metrics::{counter, counter_with, gauge, gauge_with};
 
 /// Classes of events with the values of the label `class`.
-const CLASSES: [(Class, &str); 3] = [(Class::Critical, "critical"), (Class::Normal, "normal"), (Class::Bulk, "bulk")];
+const CLASSES: [(Class, &str); 3] = [
+    (Class::Critical, "critical"),
+    (Class::Normal, "normal"),
+    (Class::Bulk, "bulk"),
+];
 
 /// Values of the label `drop` in Falco. The first three stand for the classes above, the others are always 0.
-const FALCO_DROPS: [&str; 8] =
-    ["execve", "other_interest", "open", "clone_fork", "connect", "dir_file", "close", "proc"];
+const FALCO_DROPS: [&str; 8] = [
+    "execve",
+    "other_interest",
+    "open",
+    "clone_fork",
+    "connect",
+    "dir_file",
+    "close",
+    "proc",
+];
 
 /// Metrics of the event source.
 #[derive(Debug)]
@@ -35,22 +47,40 @@ pub(super) struct CaptureMetrics {
 impl Default for CaptureMetrics {
     fn default() -> Self {
         let captured = |class| {
-            let description = "Events recorded by the kernel programs, including dropped ones, by class.";
-            counter_with("tiercel_agent_events_captured_total", description, &[("class", class)])
+            let description =
+                "Events recorded by the kernel programs, including dropped ones, by class.";
+            counter_with(
+                "tiercel_agent_events_captured_total",
+                description,
+                &[("class", class)],
+            )
         };
         let dropped = |class| {
             let description = "Events dropped before detection, by class. Class rate_limited: bulk events above the rate limit \
                                of their cgroup. Class malformed: records that could not be decoded.";
-            counter_with("tiercel_agent_events_dropped_total", description, &[("class", class)])
+            counter_with(
+                "tiercel_agent_events_dropped_total",
+                description,
+                &[("class", class)],
+            )
         };
         let filtered = |reason| {
-            let description = "System calls excluded in the kernel because no rule can match them, by reason.";
-            counter_with("tiercel_agent_syscalls_filtered_total", description, &[("reason", reason)])
+            let description =
+                "System calls excluded in the kernel because no rule can match them, by reason.";
+            counter_with(
+                "tiercel_agent_syscalls_filtered_total",
+                description,
+                &[("reason", reason)],
+            )
         };
         let falco_dropped = |dir: &'static str, drop| {
             let description = "Events dropped because a ring buffer was full. execve: class critical, open: class bulk, \
                                other_interest: class normal.";
-            counter_with("falcosecurity_scap_n_drops_buffer_total", description, &[("dir", dir), ("drop", drop)])
+            counter_with(
+                "falcosecurity_scap_n_drops_buffer_total",
+                description,
+                &[("dir", dir), ("drop", drop)],
+            )
         };
         // Neither exists here: events are recorded at the end of a system call, directly in the ring buffer.
         for drop in FALCO_DROPS {
@@ -62,7 +92,10 @@ impl Default for CaptureMetrics {
                 "falcosecurity_scap_n_evts_total",
                 "Events recorded by the kernel programs, including dropped ones.",
             ),
-            dropped: counter("falcosecurity_scap_n_drops_total", "Events dropped before detection."),
+            dropped: counter(
+                "falcosecurity_scap_n_drops_total",
+                "Events dropped before detection.",
+            ),
             by_cpu: HashMap::new(),
             captured_by_class: CLASSES.map(|(_, name)| captured(name)),
             dropped_by_class: CLASSES.map(|(_, name)| dropped(name)),
@@ -84,10 +117,17 @@ impl CaptureMetrics {
     /// Publishes a report, which is cumulative.
     pub(super) fn publish(&mut self, report: &DropReport) {
         self.captured.absolute(report.captured());
-        self.dropped.absolute(report.undelivered() + report.malformed);
+        self.dropped
+            .absolute(report.undelivered() + report.malformed);
         for (index, (class, _)) in CLASSES.into_iter().enumerate() {
-            let sum =
-                |count: fn(&ClassDrops) -> u64| report.classes.iter().filter(|row| row.class == class).map(count).sum();
+            let sum = |count: fn(&ClassDrops) -> u64| {
+                report
+                    .classes
+                    .iter()
+                    .filter(|row| row.class == class)
+                    .map(count)
+                    .sum()
+            };
             self.captured_by_class[index].absolute(sum(|row| row.captured));
             self.dropped_by_class[index].absolute(sum(|row| row.dropped));
             self.falco_dropped[index].absolute(sum(|row| row.dropped));
@@ -111,8 +151,16 @@ impl CaptureMetrics {
             let counters = self.by_cpu.entry(cpu).or_insert_with(|| {
                 let labels = [("cpu", cpu.to_string())];
                 [
-                    counter_with("falcosecurity_scap_n_evts_cpu_total", "Events recorded on this CPU.", &labels),
-                    counter_with("falcosecurity_scap_n_drops_cpu_total", "Events dropped on this CPU.", &labels),
+                    counter_with(
+                        "falcosecurity_scap_n_evts_cpu_total",
+                        "Events recorded on this CPU.",
+                        &labels,
+                    ),
+                    counter_with(
+                        "falcosecurity_scap_n_drops_cpu_total",
+                        "Events dropped on this CPU.",
+                        &labels,
+                    ),
                 ]
             });
             counters[0].absolute(captured);
@@ -123,7 +171,10 @@ impl CaptureMetrics {
 
 /// Returns the length of the queue between capture, which increments it, and detection, which decrements it.
 pub(crate) fn queued_batches() -> Gauge {
-    gauge("tiercel_agent_detect_queue_batches", "Batches of events queued for detection.")
+    gauge(
+        "tiercel_agent_detect_queue_batches",
+        "Batches of events queued for detection.",
+    )
 }
 
 /// Publishes the state of each hook.
@@ -131,8 +182,11 @@ pub(super) fn publish_hooks(capabilities: &CapabilityMatrix) {
     for hook in &capabilities.hooks {
         for state in HookState::NAMES {
             let labels = [("hook", hook.name), ("state", state)];
-            let gauge =
-                gauge_with("tiercel_agent_hook_state", "1 for the current state of the hook, otherwise 0.", &labels);
+            let gauge = gauge_with(
+                "tiercel_agent_hook_state",
+                "1 for the current state of the hook, otherwise 0.",
+                &labels,
+            );
             gauge.set(if hook.state.name() == state { 1.0 } else { 0.0 });
         }
     }

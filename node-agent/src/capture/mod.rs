@@ -18,8 +18,8 @@ pub use capability::{BackEnd, CapabilityMatrix, Hook, HookState, SharedCapabilit
 pub use drops::{CgroupDrops, ClassDrops, DropReport, FilteredSyscalls};
 pub(crate) use kernel::BpfObjects;
 pub use kernel::{
-    Attachment, BpfMapError, CGROUP_RATE_LIMIT_DEFAULT, KernelOptions, KernelSource, OpenError, ProcessIter,
-    ProcessIterError, SelfProtectionLevel,
+    Attachment, BpfMapError, CGROUP_RATE_LIMIT_DEFAULT, KernelOptions, KernelSource, OpenError,
+    ProcessIter, ProcessIterError, SelfProtectionLevel,
 };
 pub use kernel_event::{Class, KernelEvent};
 pub(crate) use metrics::queued_batches;
@@ -75,7 +75,10 @@ pub struct NoEvents(CapabilityMatrix);
 
 impl Source for NoEvents {
     fn next_batch(&mut self, _: &mut Vec<KernelEvent>) -> Result<ReadResult, SourceError> {
-        Ok(ReadResult { events: 0, progress: Progress::CaughtUp })
+        Ok(ReadResult {
+            events: 0,
+            progress: Progress::CaughtUp,
+        })
     }
 
     fn poll_interval(&self) -> Duration {

@@ -44,14 +44,24 @@ pub(super) struct CgroupScope {
 impl CgroupScope {
     /// Returns the ID (inode number) and the depth of a cgroup v2 directory.
     pub(super) fn find(path: &Path) -> Result<Self, ScopeError> {
-        let failed = |source| ScopeError::Cgroup { path: path.to_owned(), source };
+        let failed = |source| ScopeError::Cgroup {
+            path: path.to_owned(),
+            source,
+        };
         let directory = path.canonicalize().map_err(failed)?;
         if !is_unified(&directory).map_err(failed)? {
             return Err(ScopeError::NotUnified(path.to_owned()));
         }
         let id = directory.metadata().map_err(failed)?.ino();
-        let above = directory.ancestors().skip(1).take_while(|parent| is_unified(parent).unwrap_or(false)).count();
-        Ok(Self { id, level: u32::try_from(above).unwrap_or(u32::MAX) })
+        let above = directory
+            .ancestors()
+            .skip(1)
+            .take_while(|parent| is_unified(parent).unwrap_or(false))
+            .count();
+        Ok(Self {
+            id,
+            level: u32::try_from(above).unwrap_or(u32::MAX),
+        })
     }
 }
 
@@ -79,10 +89,15 @@ pub(super) fn descendants_of(root: u32) -> BTreeSet<u32> {
 
 /// Returns (process, parent) for all readable processes.
 fn parents() -> impl Iterator<Item = (u32, u32)> {
-    let processes = procfs::process::all_processes_with_root(crate::host_files::host_proc()).into_iter().flatten();
+    let processes = procfs::process::all_processes_with_root(crate::host_files::host_proc())
+        .into_iter()
+        .flatten();
     processes.filter_map(Result::ok).filter_map(|process| {
         let stat = process.stat().ok()?;
-        Some((u32::try_from(stat.pid).ok()?, u32::try_from(stat.ppid).ok()?))
+        Some((
+            u32::try_from(stat.pid).ok()?,
+            u32::try_from(stat.ppid).ok()?,
+        ))
     })
 }
 
@@ -92,13 +107,22 @@ mod tests {
 
     #[test]
     fn directory_outside_cgroups_is_rejected() {
-        assert!(matches!(CgroupScope::find(Path::new("/tmp")), Err(ScopeError::NotUnified(_))));
-        assert!(matches!(CgroupScope::find(Path::new("/no/such/place")), Err(ScopeError::Cgroup { .. })));
+        assert!(matches!(
+            CgroupScope::find(Path::new("/tmp")),
+            Err(ScopeError::NotUnified(_))
+        ));
+        assert!(matches!(
+            CgroupScope::find(Path::new("/no/such/place")),
+            Err(ScopeError::Cgroup { .. })
+        ));
     }
 
     #[test]
     fn descendants_include_children_but_not_parents() {
-        let mut child = std::process::Command::new("sleep").arg("5").spawn().unwrap();
+        let mut child = std::process::Command::new("sleep")
+            .arg("5")
+            .spawn()
+            .unwrap();
         let own = std::process::id();
         let found = descendants_of(own);
         child.kill().unwrap();

@@ -14,11 +14,22 @@ pub(super) fn check(arguments: &ConfigArguments) -> anyhow::Result<bool> {
     check_certificates(&config)?;
     let (loaded, pulled) = load_rules(&config)?;
     pulled?;
-    if loaded.report.errors().chain(loaded.report.warnings()).next().is_some() {
+    if loaded
+        .report
+        .errors()
+        .chain(loaded.report.warnings())
+        .next()
+        .is_some()
+    {
         writeln!(out, "{}", loaded.report)?;
     }
-    loaded.warnings().try_for_each(|warning| writeln!(out, "warning: {warning}"))?;
-    let aggregators = config.uplink.as_ref().map_or("none".to_owned(), |uplink| uplink.aggregators.join(", "));
+    loaded
+        .warnings()
+        .try_for_each(|warning| writeln!(out, "warning: {warning}"))?;
+    let aggregators = config
+        .uplink
+        .as_ref()
+        .map_or("none".to_owned(), |uplink| uplink.aggregators.join(", "));
     writeln!(out, "configuration: ok")?;
     writeln!(out, "  node          {}", config.node_name)?;
     writeln!(out, "  capture       {}", capture(&config))?;
@@ -37,10 +48,19 @@ pub(super) fn check(arguments: &ConfigArguments) -> anyhow::Result<bool> {
 }
 
 fn check_certificates(config: &Config) -> anyhow::Result<()> {
-    if let Some(uplink) = config.uplink.as_ref().filter(|uplink| uplink.join.is_none()) {
+    if let Some(uplink) = config
+        .uplink
+        .as_ref()
+        .filter(|uplink| uplink.join.is_none())
+    {
         Credentials::load(uplink.tls.clone(), Role::Agent)?.verify(None)?;
     }
-    if let Some(tls) = config.kubernetes_audit.webhook.as_ref().and_then(|webhook| webhook.tls.as_ref()) {
+    if let Some(tls) = config
+        .kubernetes_audit
+        .webhook
+        .as_ref()
+        .and_then(|webhook| webhook.tls.as_ref())
+    {
         https_config(&tls.certificate, &tls.key, tls.client_ca.as_deref())?;
         check_validity(&tls.certificate, &tls.key)?;
     }
@@ -49,7 +69,9 @@ fn check_certificates(config: &Config) -> anyhow::Result<()> {
 
 fn capture(config: &Config) -> String {
     let source = match &config.capture.source {
-        CaptureSource::Kernel { ring_buffer_size } => format!("kernel, ring buffer of {ring_buffer_size} bytes"),
+        CaptureSource::Kernel { ring_buffer_size } => {
+            format!("kernel, ring buffer of {ring_buffer_size} bytes")
+        }
         CaptureSource::Recording(path) => format!("capture file {}", path.display()),
         CaptureSource::Nothing => "none".to_owned(),
     };

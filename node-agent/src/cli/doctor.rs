@@ -34,13 +34,33 @@ pub(super) fn doctor(arguments: &ConfigArguments) -> anyhow::Result<bool> {
     let config = arguments.load()?;
     let (loaded, pulled) = super::load_rules(&config)?;
     let calls = RequiredSyscalls::for_kinds(&loaded.rules.required_kinds());
-    let mut checks = vec![kernel(), btf(), locked_memory(), cgroup2(), processes(), rules(&loaded.report)];
-    checks.extend(loaded.warnings().map(|warning| check("rules", Status::Limited, warning)));
-    checks.extend(pulled.err().map(|error| check("rule artifacts", Status::Limited, format!("{error:#}"))));
+    let mut checks = vec![
+        kernel(),
+        btf(),
+        locked_memory(),
+        cgroup2(),
+        processes(),
+        rules(&loaded.report),
+    ];
+    checks.extend(
+        loaded
+            .warnings()
+            .map(|warning| check("rules", Status::Limited, warning)),
+    );
+    checks.extend(
+        pulled
+            .err()
+            .map(|error| check("rule artifacts", Status::Limited, format!("{error:#}"))),
+    );
     checks.extend(container_runtimes(&config.containers));
     checks.extend(programs(calls));
     let out = &mut stdout();
-    for Check { subject, status, detail } in &checks {
+    for Check {
+        subject,
+        status,
+        detail,
+    } in &checks
+    {
         let status = match status {
             Status::Ok => "ok",
             Status::Limited => "limited",
@@ -55,12 +75,17 @@ pub(super) fn doctor(arguments: &ConfigArguments) -> anyhow::Result<bool> {
 }
 
 fn check(subject: &str, status: Status, detail: impl Into<String>) -> Check {
-    Check { subject: subject.to_owned(), status, detail: detail.into() }
+    Check {
+        subject: subject.to_owned(),
+        status,
+        detail: detail.into(),
+    }
 }
 
 fn kernel() -> Check {
     let names = nix::sys::utsname::uname().ok();
-    let text = |value: Option<&std::ffi::OsStr>| value.unwrap_or_default().to_string_lossy().into_owned();
+    let text =
+        |value: Option<&std::ffi::OsStr>| value.unwrap_or_default().to_string_lossy().into_owned();
     let release = text(names.as_ref().map(|names| names.release()));
     let machine = text(names.as_ref().map(|names| names.machine()));
     check("kernel", Status::Ok, format!("{release} {machine}"))
@@ -68,8 +93,16 @@ fn kernel() -> Check {
 
 fn btf() -> Check {
     match fs::metadata("/sys/kernel/btf/vmlinux") {
-        Ok(metadata) => check("kernel type information", Status::Ok, format!("{} bytes of BTF", metadata.len())),
-        Err(error) => check("kernel type information", Status::Missing, format!("/sys/kernel/btf/vmlinux: {error}")),
+        Ok(metadata) => check(
+            "kernel type information",
+            Status::Ok,
+            format!("{} bytes of BTF", metadata.len()),
+        ),
+        Err(error) => check(
+            "kernel type information",
+            Status::Missing,
+            format!("/sys/kernel/btf/vmlinux: {error}"),
+        ),
     }
 }
 
@@ -78,7 +111,9 @@ fn locked_memory() -> Check {
         Ok((_, RLIM_INFINITY)) => (Status::Ok, "unlimited".to_owned()),
         Ok((soft, hard)) => (
             Status::Ok,
-            format!("limit {soft}, maximum {hard} bytes; kernels before 5.11 count BPF maps as locked memory"),
+            format!(
+                "limit {soft}, maximum {hard} bytes; kernels before 5.11 count BPF maps as locked memory"
+            ),
         ),
         Err(error) => (Status::Limited, error.to_string()),
     };
@@ -94,7 +129,11 @@ fn cgroup2() -> Check {
     });
     match mounted {
         Some(path) => check("cgroup v2", Status::Ok, path),
-        None => check("cgroup v2", Status::Limited, "not mounted: `capture.scope.cgroup` cannot be used"),
+        None => check(
+            "cgroup v2",
+            Status::Limited,
+            "not mounted: `capture.scope.cgroup` cannot be used",
+        ),
     }
 }
 
@@ -111,10 +150,17 @@ fn processes() -> Check {
 }
 
 fn rules(report: &LoadReport) -> Check {
-    let enabled = format!("{} of {} enabled", report.rules_enabled, report.rules_loaded);
+    let enabled = format!(
+        "{} of {} enabled",
+        report.rules_enabled, report.rules_loaded
+    );
     match report.errors().count() {
         0 => check("rules", Status::Ok, enabled),
-        errors => check("rules", Status::Limited, format!("{enabled}, {errors} errors: run `tiercel-agent check`")),
+        errors => check(
+            "rules",
+            Status::Limited,
+            format!("{enabled}, {errors} errors: run `tiercel-agent check`"),
+        ),
     }
 }
 
@@ -128,7 +174,9 @@ fn container_runtimes(options: &ContainerOptions) -> Vec<Check> {
         let subject = format!("container runtime {}", socket.engine.name());
         let path = socket.path.display();
         match runtime {
-            Ok(Runtime { name, version }) => check(&subject, Status::Ok, format!("{name} {version} at {path}")),
+            Ok(Runtime { name, version }) => {
+                check(&subject, Status::Ok, format!("{name} {version} at {path}"))
+            }
             Err(error) => check(&subject, Status::Limited, format!("{path}: {error:#}")),
         }
     };
@@ -136,19 +184,47 @@ fn container_runtimes(options: &ContainerOptions) -> Vec<Check> {
 }
 
 fn programs(calls: RequiredSyscalls) -> Vec<Check> {
-    let options = KernelOptions { ring_buffer_size: RING_BYTES, syscalls: calls, ..KernelOptions::default() };
+    let options = KernelOptions {
+        ring_buffer_size: RING_BYTES,
+        syscalls: calls,
+        ..KernelOptions::default()
+    };
     let source = match KernelSource::open(&options) {
         Ok(source) => source,
-        Err(error) => return vec![check("BPF programs", Status::Missing, format!("{:#}", anyhow::Error::new(error)))],
+        Err(error) => {
+            return vec![check(
+                "BPF programs",
+                Status::Missing,
+                format!("{:#}", anyhow::Error::new(error)),
+            )];
+        }
     };
     let capabilities = source.capabilities();
     let hooks = capabilities.hooks.iter().map(|hook| match &hook.state {
-        HookState::Attached(back_end) => {
-            check(hook.name, Status::Ok, format!("{} ({}), for {}", hook.purpose, back_end.name(), hook.needed_for))
-        }
-        HookState::NotNeeded => check(hook.name, Status::Ok, format!("{}: not needed by any rule", hook.purpose)),
-        HookState::Failed(reason) => check(hook.name, Status::Limited, format!("{}: {reason}", hook.purpose)),
+        HookState::Attached(back_end) => check(
+            hook.name,
+            Status::Ok,
+            format!(
+                "{} ({}), for {}",
+                hook.purpose,
+                back_end.name(),
+                hook.needed_for
+            ),
+        ),
+        HookState::NotNeeded => check(
+            hook.name,
+            Status::Ok,
+            format!("{}: not needed by any rule", hook.purpose),
+        ),
+        HookState::Failed(reason) => check(
+            hook.name,
+            Status::Limited,
+            format!("{}: {reason}", hook.purpose),
+        ),
     });
-    let notes = capabilities.notes.iter().map(|note| check("note", Status::Limited, note.as_str()));
+    let notes = capabilities
+        .notes
+        .iter()
+        .map(|note| check("note", Status::Limited, note.as_str()));
     hooks.chain(notes).collect()
 }

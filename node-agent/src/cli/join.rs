@@ -45,7 +45,11 @@ pub(super) struct Arguments {
 #[tokio::main(flavor = "current_thread")]
 pub(super) async fn join(arguments: &Arguments) -> anyhow::Result<bool> {
     let config = arguments.config.load()?;
-    let file = arguments.config.config.as_deref().unwrap_or(Path::new(DEFAULT_PATH));
+    let file = arguments
+        .config
+        .config
+        .as_deref()
+        .unwrap_or(Path::new(DEFAULT_PATH));
     let uplink = config.uplink.as_ref();
     ensure!(
         uplink.is_some() || !file.exists(),
@@ -55,8 +59,11 @@ pub(super) async fn join(arguments: &Arguments) -> anyhow::Result<bool> {
     let tls = uplink.map_or_else(new_files, |uplink| uplink.tls.clone());
     let (server, name) = (&arguments.server, &config.node_name);
     // The file of an attempt that is still waiting is replaced, because its address may be wrong.
-    let waiting = uplink.and_then(|uplink| Some(waiting_config(&uplink.join.as_ref()?.server, &tls)));
-    let is_waiting = waiting.is_some() && waiting == fs::read_to_string(file).ok() && !has_certificate(&tls, name);
+    let waiting =
+        uplink.and_then(|uplink| Some(waiting_config(&uplink.join.as_ref()?.server, &tls)));
+    let is_waiting = waiting.is_some()
+        && waiting == fs::read_to_string(file).ok()
+        && !has_certificate(&tls, name);
     let uplink = uplink.filter(|_| !is_waiting);
     let mut message = format!("joined as {name}");
     let is_revoked = match uplink.filter(|_| has_certificate(&tls, name)) {
@@ -68,20 +75,30 @@ pub(super) async fn join(arguments: &Arguments) -> anyhow::Result<bool> {
         match (uplink::join(server, &token, name, &tls).await, uplink) {
             (Ok(aggregators), None) => write(file, &new_config(&aggregators, server, &tls), 0o644)?,
             (Ok(_), Some(_)) => {}
-            (Err(error), _) if is_temporary(&error) && uplink.is_none_or(|uplink| uplink.join.is_some()) => {
-                let configured = uplink.and_then(|uplink| Some(uplink.join.as_ref()?.token_file.clone()));
+            (Err(error), _)
+                if is_temporary(&error) && uplink.is_none_or(|uplink| uplink.join.is_some()) =>
+            {
+                let configured =
+                    uplink.and_then(|uplink| Some(uplink.join.as_ref()?.token_file.clone()));
                 write(&configured.unwrap_or_else(new_token_file), &token, 0o600)?;
                 if uplink.is_none() {
                     write(file, &waiting_config(server, &tls), 0o644)?;
                 }
-                message =
-                    format!("not joined yet: {error:#}\nThe agent keeps its alerts, and joins as soon as it can.");
+                message = format!(
+                    "not joined yet: {error:#}\nThe agent keeps its alerts, and joins as soon as it can."
+                );
             }
             (Err(error), _) => return Err(error),
         }
     } else {
-        let (file, own) = (tls.certificate.display(), fs::read_to_string(&tls.ca).unwrap_or_default());
-        let of_token = arguments.token().ok().and_then(|token| split_token(&token).1);
+        let (file, own) = (
+            tls.certificate.display(),
+            fs::read_to_string(&tls.ca).unwrap_or_default(),
+        );
+        let of_token = arguments
+            .token()
+            .ok()
+            .and_then(|token| split_token(&token).1);
         ensure!(
             of_token.is_none_or(|ca| shares_a_ca(&own, &ca)),
             "this host belongs to another cluster; remove {file} and move agent.yaml away first"
@@ -97,7 +114,9 @@ pub(super) async fn join(arguments: &Arguments) -> anyhow::Result<bool> {
     writeln!(stdout(), "{message}")?;
     if Path::new(SYSTEMD).exists() {
         for command in ["enable", if is_waiting { "restart" } else { "start" }] {
-            let status = Command::new("systemctl").args([command, "tiercel-agent"]).status();
+            let status = Command::new("systemctl")
+                .args([command, "tiercel-agent"])
+                .status();
             ensure!(
                 status.context("failed to run systemctl")?.success(),
                 "failed to {command} the service tiercel-agent"
@@ -109,13 +128,19 @@ pub(super) async fn join(arguments: &Arguments) -> anyhow::Result<bool> {
 
 fn new_files() -> TlsFiles {
     let [ca, own] = ["ca.pem", "agent.pem"].map(|name| Path::new(CERTIFICATES).join(name));
-    TlsFiles { ca, certificate: own.clone(), key: own }
+    TlsFiles {
+        ca,
+        certificate: own.clone(),
+        key: own,
+    }
 }
 
 /// Compares two lists of certificates in PEM.
 fn shares_a_ca(first: &str, second: &str) -> bool {
     let bare = |text: &str| text.split_whitespace().collect::<String>();
-    bare(second).split_inclusive("-----ENDCERTIFICATE-----").any(|certificate| bare(first).contains(certificate))
+    bare(second)
+        .split_inclusive("-----ENDCERTIFICATE-----")
+        .any(|certificate| bare(first).contains(certificate))
 }
 
 fn new_token_file() -> PathBuf {
@@ -134,12 +159,25 @@ impl Arguments {
 
 /// A conflict means that the aggregators have not noticed yet that the previous agent of this name is gone.
 fn is_temporary(error: &anyhow::Error) -> bool {
-    let failed = error.downcast_ref::<RequestError>().filter(|error| !error.is_tls_error);
-    failed.is_some_and(|error| error.status.is_none_or(|it| it.is_server_error() || it == StatusCode::CONFLICT))
+    let failed = error
+        .downcast_ref::<RequestError>()
+        .filter(|error| !error.is_tls_error);
+    failed.is_some_and(|error| {
+        error
+            .status
+            .is_none_or(|it| it.is_server_error() || it == StatusCode::CONFLICT)
+    })
 }
 
 fn write(path: &Path, text: &str, mode: u32) -> anyhow::Result<()> {
-    let open = |()| OpenOptions::new().write(true).create(true).truncate(true).mode(mode).open(path);
+    let open = |()| {
+        OpenOptions::new()
+            .write(true)
+            .create(true)
+            .truncate(true)
+            .mode(mode)
+            .open(path)
+    };
     let file = fs::create_dir_all(path.parent().unwrap_or(Path::new(""))).and_then(open);
     let written = file.and_then(|mut file| file.write_all(text.as_bytes()));
     written.with_context(|| format!("failed to write {}", path.display()))
@@ -148,7 +186,9 @@ fn write(path: &Path, text: &str, mode: u32) -> anyhow::Result<()> {
 /// A single aggregator may only know that it listens on all interfaces.
 fn reachable(address: &str, server: &str) -> String {
     match (address.parse::<SocketAddr>(), server.rsplit_once(':')) {
-        (Ok(listen), Some((host, _))) if listen.ip().is_unspecified() => format!("{host}:{}", listen.port()),
+        (Ok(listen), Some((host, _))) if listen.ip().is_unspecified() => {
+            format!("{host}:{}", listen.port())
+        }
         _ => address.to_owned(),
     }
 }
@@ -156,11 +196,25 @@ fn reachable(address: &str, server: &str) -> String {
 /// Returns a configuration with which the agent joins by itself.
 fn waiting_config(server: &str, tls: &TlsFiles) -> String {
     let known = new_config(&[format!("0.0.0.0:{INGEST_PORT}")], server, tls);
-    format!("{known}  join: {{server: {server:?}, token_file: {}}}\n", new_token_file().display())
+    format!(
+        "{known}  join: {{server: {server:?}, token_file: {}}}\n",
+        new_token_file().display()
+    )
 }
 
-fn new_config(aggregators: &[String], server: &str, TlsFiles { ca, certificate, key }: &TlsFiles) -> String {
-    let aggregators: Vec<_> = aggregators.iter().map(|address| reachable(address, server)).collect();
+fn new_config(
+    aggregators: &[String],
+    server: &str,
+    TlsFiles {
+        ca,
+        certificate,
+        key,
+    }: &TlsFiles,
+) -> String {
+    let aggregators: Vec<_> = aggregators
+        .iter()
+        .map(|address| reachable(address, server))
+        .collect();
     format!(
         "# Created by `tiercel-agent join`. More keys: /usr/share/doc/tiercel-agent/examples/agent.yaml
 uplink:

@@ -91,9 +91,16 @@ impl ConfigArguments {
 
 /// Loads the rules that the agent would use. Artifacts of which the node has no copy are pulled, which can fail by itself.
 fn load_rules(config: &Config) -> anyhow::Result<(LoadedRules, anyhow::Result<()>)> {
-    let pulled = config.rules.pull.clone().map(|pull| Artifacts::open(pull, config.state_directory()).get());
+    let pulled = config
+        .rules
+        .pull
+        .clone()
+        .map(|pull| Artifacts::open(pull, config.state_directory()).get());
     let (pulled, result) = pulled.unwrap_or((Pulled::Unused, Ok(())));
-    Ok((load_for(&config.rules, &pulled, recorded_by(&config.capture.source))?, result))
+    Ok((
+        load_for(&config.rules, &pulled, recorded_by(&config.capture.source))?,
+        result,
+    ))
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
@@ -119,7 +126,9 @@ pub(crate) fn main() -> ExitCode {
     let cli = match Cli::try_parse_from(&arguments) {
         Ok(cli) => cli,
         // Falco exits with 1 for invalid flags as well.
-        Err(error) if error.use_stderr() && arguments.get(1).is_some_and(|command| command == "falco") => {
+        Err(error)
+            if error.use_stderr() && arguments.get(1).is_some_and(|command| command == "falco") =>
+        {
             eprint!("{}", error.render());
             return ExitCode::from(FAILED);
         }
@@ -144,7 +153,10 @@ pub(crate) fn main() -> ExitCode {
         Command::Replay(arguments) => replay::replay(&arguments),
         Command::Falco(arguments) => falco::run(&arguments),
         Command::Helper { role } => helper::serve(role, enrich::LOOKUPS).map(|()| true),
-        Command::Generate(generate) => generate.run(Cli::command()).map(|()| true).map_err(Into::into),
+        Command::Generate(generate) => generate
+            .run(Cli::command())
+            .map(|()| true)
+            .map_err(Into::into),
     };
     match result {
         Ok(true) => ExitCode::SUCCESS,
@@ -161,7 +173,9 @@ pub(crate) fn main() -> ExitCode {
 /// Returns the arguments. If the program was started as `falco`, adds the command of that name.
 fn arguments() -> Vec<OsString> {
     let mut arguments: Vec<_> = std::env::args_os().collect();
-    let name = arguments.first().and_then(|program| Path::new(program).file_name());
+    let name = arguments
+        .first()
+        .and_then(|program| Path::new(program).file_name());
     if name.is_some_and(|name| name == "falco") {
         arguments.insert(1, "falco".into());
     }
@@ -174,5 +188,7 @@ fn stdout() -> impl Write {
 }
 
 fn is_broken_pipe(error: &anyhow::Error) -> bool {
-    error.downcast_ref::<io::Error>().is_some_and(|error| error.kind() == io::ErrorKind::BrokenPipe)
+    error
+        .downcast_ref::<io::Error>()
+        .is_some_and(|error| error.kind() == io::ErrorKind::BrokenPipe)
 }

@@ -33,7 +33,9 @@ impl Arguments {
         let (rules, recording) = match (&self.recording, self.rules.as_slice()) {
             (Some(recording), rules) => (rules, recording),
             (None, [rules @ .., recording]) if !rules.is_empty() => (rules, recording),
-            (None, _) => anyhow::bail!("missing capture file: rules profile --rules FILE... CAPTURE"),
+            (None, _) => {
+                anyhow::bail!("missing capture file: rules profile --rules FILE... CAPTURE")
+            }
         };
         Ok((rules, recording))
     }
@@ -49,7 +51,11 @@ struct Cost {
 
 impl Cost {
     fn ns_per_event(self) -> f64 {
-        if self.events == 0 { 0.0 } else { self.time.as_nanos() as f64 / self.events as f64 }
+        if self.events == 0 {
+            0.0
+        } else {
+            self.time.as_nanos() as f64 / self.events as f64
+        }
     }
 }
 
@@ -72,13 +78,20 @@ pub(super) fn profile(arguments: &Arguments) -> anyhow::Result<bool> {
 }
 
 fn recording(path: &Path, profiler: &mut Profiler) -> anyhow::Result<()> {
-    let Input { mut source, mut enricher, .. } = Input::recording(path)?;
+    let Input {
+        mut source,
+        mut enricher,
+        ..
+    } = Input::recording(path)?;
     enricher.set_event_kinds(profiler.engine.rules().required_kinds());
     enricher.set_paths(profiler.engine.rules().literal_paths());
     let mut batch = Vec::new();
     loop {
         let drained = source.next_batch(&mut batch)?;
-        batch.iter().filter_map(|kernel_event| enricher.handle(kernel_event)).for_each(|event| profiler.add(event));
+        batch
+            .iter()
+            .filter_map(|kernel_event| enricher.handle(kernel_event))
+            .for_each(|event| profiler.add(event));
         batch.clear();
         if drained.progress == Progress::Finished {
             return Ok(());
@@ -109,7 +122,12 @@ impl Profiler {
     fn new(rules: RuleSet) -> Self {
         let costs = vec![Cost::default(); rules.rules().len()];
         let context = OutputContext::new("localhost".into(), TimeZone::UTC);
-        Self { engine: Engine::new(rules, context), chunk: Vec::new(), costs, all_rules: Cost::default() }
+        Self {
+            engine: Engine::new(rules, context),
+            chunk: Vec::new(),
+            costs,
+            all_rules: Cost::default(),
+        }
     }
 
     fn add(&mut self, event: Event) {
@@ -123,15 +141,24 @@ impl Profiler {
     fn measure(&mut self) {
         let mut alerts = Vec::new();
         let started = Instant::now();
-        self.chunk.iter().for_each(|event| self.engine.evaluate(event, &mut alerts));
+        self.chunk
+            .iter()
+            .for_each(|event| self.engine.evaluate(event, &mut alerts));
         self.all_rules.time += started.elapsed();
         self.all_rules.events += self.chunk.len() as u64;
         self.all_rules.matches += alerts.len() as u64;
         for (rule, cost) in self.costs.iter_mut().enumerate() {
             let kinds = self.engine.rules().rules()[rule].kinds;
-            let events: Vec<&Event> = self.chunk.iter().filter(|event| kinds.contains(event.kind)).collect();
+            let events: Vec<&Event> = self
+                .chunk
+                .iter()
+                .filter(|event| kinds.contains(event.kind))
+                .collect();
             let started = Instant::now();
-            let matches = events.iter().filter(|event| self.engine.would_fire(rule, event)).count();
+            let matches = events
+                .iter()
+                .filter(|event| self.engine.would_fire(rule, event))
+                .count();
             cost.time += started.elapsed();
             cost.matches += matches as u64;
             cost.events += events.len() as u64;
@@ -141,9 +168,22 @@ impl Profiler {
 
     fn print(&self, out: &mut impl Write) -> std::io::Result<()> {
         let rules = self.engine.rules().rules();
-        let name =
-            |rule: &Rule| format!("{}{}", rule.name, if rule.correlation.is_some() { " (any step)" } else { "" });
-        let mut rows: Vec<_> = rules.iter().map(name).zip(self.costs.iter().copied()).collect();
+        let name = |rule: &Rule| {
+            format!(
+                "{}{}",
+                rule.name,
+                if rule.correlation.is_some() {
+                    " (any step)"
+                } else {
+                    ""
+                }
+            )
+        };
+        let mut rows: Vec<_> = rules
+            .iter()
+            .map(name)
+            .zip(self.costs.iter().copied())
+            .collect();
         rows.sort_by_key(|(_, cost)| std::cmp::Reverse(cost.time));
         writeln!(
             out,
@@ -153,11 +193,21 @@ impl Profiler {
         for (name, cost) in rows.iter().filter(|(_, cost)| cost.events > 0) {
             row(out, name, *cost)?;
         }
-        row(out, "all rules together, as the agent evaluates them", self.all_rules)
+        row(
+            out,
+            "all rules together, as the agent evaluates them",
+            self.all_rules,
+        )
     }
 }
 
 fn row(out: &mut impl Write, name: &str, cost: Cost) -> std::io::Result<()> {
     let microseconds = cost.time.as_micros();
-    writeln!(out, "{microseconds:>10} {:>9.0} {:>9} {:>9}  {name}", cost.ns_per_event(), cost.events, cost.matches)
+    writeln!(
+        out,
+        "{microseconds:>10} {:>9.0} {:>9} {:>9}  {name}",
+        cost.ns_per_event(),
+        cost.events,
+        cost.matches
+    )
 }

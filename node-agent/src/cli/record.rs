@@ -57,18 +57,23 @@ pub(super) fn record(arguments: &Arguments) -> anyhow::Result<bool> {
     let config = Config::load(arguments.config.as_deref())?;
     let ring_buffer_size = match config.capture.source {
         CaptureSource::Kernel { ring_buffer_size } => ring_buffer_size,
-        CaptureSource::Recording(_) | CaptureSource::Nothing => KernelOptions::default().ring_buffer_size,
+        CaptureSource::Recording(_) | CaptureSource::Nothing => {
+            KernelOptions::default().ring_buffer_size
+        }
     };
     let rules = rule_sets(&config)?;
     let recorder = Recorder {
         ring_buffer_size,
         scope: arguments.scope(&config),
-        environment: arguments.environment || rules.iter().any(tiercel_agent::capture::reads_environment),
+        environment: arguments.environment
+            || rules.iter().any(tiercel_agent::capture::reads_environment),
         paths: rules.iter().flat_map(RuleSet::literal_paths).collect(),
         bytes_max: arguments.max_size.0,
     };
     let is_signalled = stop_on_signal()?;
-    let until = arguments.seconds.map(|seconds| Instant::now() + Duration::from_secs(seconds));
+    let until = arguments
+        .seconds
+        .map(|seconds| Instant::now() + Duration::from_secs(seconds));
     let mut has_started = false;
     let summary = recorder.record(&arguments.file, || {
         // This line means that the hooks are attached. Scripts wait for it.
@@ -77,11 +82,21 @@ pub(super) fn record(arguments: &Arguments) -> anyhow::Result<bool> {
         }
         is_signalled.load(Ordering::Acquire) || until.is_some_and(|until| Instant::now() >= until)
     })?;
-    let Summary { events, bytes, drops } = summary;
+    let Summary {
+        events,
+        bytes,
+        drops,
+    } = summary;
     let dropped = drops.undelivered() + drops.malformed;
-    writeln!(stdout(), "{events} events, {bytes} bytes, {dropped} dropped")?;
+    writeln!(
+        stdout(),
+        "{events} events, {bytes} bytes, {dropped} dropped"
+    )?;
     if bytes >= arguments.max_size.0 {
-        eprintln!("stopped because the file has reached {}; see --max-size", arguments.max_size);
+        eprintln!(
+            "stopped because the file has reached {}; see --max-size",
+            arguments.max_size
+        );
     }
     Ok(true)
 }
@@ -106,10 +121,15 @@ fn rule_sets(config: &Config) -> anyhow::Result<[RuleSet; 2]> {
 fn stop_on_signal() -> anyhow::Result<Arc<AtomicBool>> {
     use tokio::signal::unix::{SignalKind, signal};
     let ended = Arc::new(AtomicBool::new(false));
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
     let (mut interrupt, mut terminate) = {
         let _entered = runtime.enter();
-        (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?)
+        (
+            signal(SignalKind::interrupt())?,
+            signal(SignalKind::terminate())?,
+        )
     };
     let flag = Arc::clone(&ended);
     let body = move || {
@@ -121,6 +141,8 @@ fn stop_on_signal() -> anyhow::Result<Arc<AtomicBool>> {
         });
         flag.store(true, Ordering::Release);
     };
-    std::thread::Builder::new().name("signals".to_owned()).spawn(body)?;
+    std::thread::Builder::new()
+        .name("signals".to_owned())
+        .spawn(body)?;
     Ok(ended)
 }

@@ -54,7 +54,8 @@ pub(super) fn replay(arguments: &Arguments) -> anyhow::Result<bool> {
 /// Replays a capture file.
 fn capture(arguments: &Arguments, rules: RuleSet, out: &mut impl Write) -> anyhow::Result<()> {
     let print = |alert| Ok(writeln!(out, "{}", line(&alert, arguments.output.into()))?);
-    let dropped = tiercel_agent::replay::replay(&arguments.file, rules, default_threads(), print)?.dropped;
+    let dropped =
+        tiercel_agent::replay::replay(&arguments.file, rules, default_threads(), print)?.dropped;
     if dropped > 0 {
         eprintln!("warning: {dropped} events are missing in this file");
     }

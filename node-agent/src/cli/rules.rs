@@ -12,7 +12,9 @@ use tiercel_agent::rules::{self, builtin};
 use tiercel_detection::event::EventKind;
 use tiercel_detection::field::{Field, FieldFlags, FieldId};
 use tiercel_detection::rule::{Diagnostic, Selector, Switch};
-use tiercel_detection::{Engine, FieldMap, LoadOptions, Matching, OutputContext, RuleFile, RuleSet};
+use tiercel_detection::{
+    Engine, FieldMap, LoadOptions, Matching, OutputContext, RuleFile, RuleSet,
+};
 
 use super::{profile, stdout};
 
@@ -100,7 +102,10 @@ pub(super) fn run(command: &Command) -> anyhow::Result<bool> {
 fn check(files: &[PathBuf], json: bool) -> anyhow::Result<bool> {
     let out = &mut stdout();
     let files = rules::read_with_sigma(files)?;
-    let options = LoadOptions { recorded: Some(recorded_kinds()), ..LoadOptions::default() };
+    let options = LoadOptions {
+        recorded: Some(recorded_kinds()),
+        ..LoadOptions::default()
+    };
     let (report, lints) = RuleSet::check(&files, &options);
     if json {
         let mut result = report.to_json();
@@ -118,7 +123,11 @@ fn check(files: &[PathBuf], json: bool) -> anyhow::Result<bool> {
     let warnings = report.warnings().count();
     match report.is_ok() {
         true => writeln!(out, "ok, {} rules", report.rules_loaded)?,
-        false => writeln!(out, "{errors} errors, {warnings} warnings, {} valid rules", report.rules_loaded)?,
+        false => writeln!(
+            out,
+            "{errors} errors, {warnings} warnings, {} valid rules",
+            report.rules_loaded
+        )?,
     }
     Ok(report.is_ok())
 }
@@ -128,19 +137,42 @@ fn list_rules(files: &[PathBuf]) -> anyhow::Result<bool> {
     let (set, report) = RuleSet::load(&files_or_builtin(files)?, &LoadOptions::default());
     for rule in set.rules() {
         let state = if rule.enabled { "" } else { " (disabled)" };
-        let kind = if rule.correlation.is_some() { " (correlation)" } else { "" };
-        writeln!(out, "{:<13} {}{kind}{state}", rule.priority.name(), rule.name)?;
-        let description = rule.description.split_whitespace().collect::<Vec<_>>().join(" ");
+        let kind = if rule.correlation.is_some() {
+            " (correlation)"
+        } else {
+            ""
+        };
+        writeln!(
+            out,
+            "{:<13} {}{kind}{state}",
+            rule.priority.name(),
+            rule.name
+        )?;
+        let description = rule
+            .description
+            .split_whitespace()
+            .collect::<Vec<_>>()
+            .join(" ");
         writeln!(out, "{:<13} {description}", "")?;
         writeln!(out, "{:<13} tags: {}\n", "", rule.tags.join(", "))?;
     }
-    writeln!(out, "{} rules, {} enabled", report.rules_loaded, report.rules_enabled)?;
+    writeln!(
+        out,
+        "{} rules, {} enabled",
+        report.rules_loaded, report.rules_enabled
+    )?;
     Ok(report.is_ok())
 }
 
 fn list_fields(out: &mut impl Write) -> io::Result<()> {
     for field in FieldId::all().map(FieldId::field) {
-        writeln!(out, "{:<32} {}{}", field.name, field.description, state(field))?;
+        writeln!(
+            out,
+            "{:<32} {}{}",
+            field.name,
+            field.description,
+            state(field)
+        )?;
     }
     Ok(())
 }
@@ -152,13 +184,20 @@ fn state(field: &Field) -> &'static str {
         (FieldFlags::UNSET, " [not supported yet]"),
         (FieldFlags::NEVER, " [always empty]"),
     ];
-    states.iter().find(|(flag, _)| field.flags.has(*flag)).map_or("", |(_, state)| state)
+    states
+        .iter()
+        .find(|(flag, _)| field.flags.has(*flag))
+        .map_or("", |(_, state)| state)
 }
 
 fn list_events(out: &mut impl Write) -> io::Result<()> {
     let recorded = recorded_kinds();
     for kind in EventKind::all() {
-        let state = if recorded.contains(kind) { "" } else { " [not recorded]" };
+        let state = if recorded.contains(kind) {
+            ""
+        } else {
+            " [not recorded]"
+        };
         writeln!(out, "{}{state}", kind.name())?;
     }
     Ok(())
@@ -167,8 +206,17 @@ fn list_events(out: &mut impl Write) -> io::Result<()> {
 fn test(files: &[PathBuf]) -> anyhow::Result<bool> {
     let out = &mut stdout();
     // Disabled rules too, because each example runs for its own rule only.
-    let switches = vec![Switch { selector: Selector::Name("*".to_owned()), enabled: true }];
-    let (set, report) = RuleSet::load(&files_or_builtin(files)?, &LoadOptions { switches, ..LoadOptions::default() });
+    let switches = vec![Switch {
+        selector: Selector::Name("*".to_owned()),
+        enabled: true,
+    }];
+    let (set, report) = RuleSet::load(
+        &files_or_builtin(files)?,
+        &LoadOptions {
+            switches,
+            ..LoadOptions::default()
+        },
+    );
     // A misspelt key of an example is only a warning.
     if !report.is_ok() || report.warnings().next().is_some() {
         writeln!(out, "{report}")?;
@@ -179,7 +227,10 @@ fn test(files: &[PathBuf]) -> anyhow::Result<bool> {
         writeln!(out, "{failure}")?;
     }
     let tested = engine.rules().rules();
-    let untested = tested.iter().filter(|rule| rule.examples.fires.is_empty()).count();
+    let untested = tested
+        .iter()
+        .filter(|rule| rule.examples.fires.is_empty())
+        .count();
     writeln!(
         out,
         "{} examples passed, {} failed; {untested} of {} rules have no example that matches",
@@ -193,8 +244,13 @@ fn test(files: &[PathBuf]) -> anyhow::Result<bool> {
 fn eval(files: &[PathBuf], events: &Path, all: bool) -> anyhow::Result<bool> {
     let out = &mut stdout();
     let matching = if all { Matching::All } else { Matching::First };
-    let (set, report) =
-        RuleSet::load(&rules::read_with_sigma(files)?, &LoadOptions { matching, ..LoadOptions::default() });
+    let (set, report) = RuleSet::load(
+        &rules::read_with_sigma(files)?,
+        &LoadOptions {
+            matching,
+            ..LoadOptions::default()
+        },
+    );
     if !report.is_ok() {
         eprintln!("{report}");
     }
@@ -231,7 +287,11 @@ fn open(path: &Path) -> anyhow::Result<Box<dyn BufRead>> {
 }
 
 fn files_or_builtin(files: &[PathBuf]) -> Result<Vec<RuleFile>, rules::ReadError> {
-    if files.is_empty() { Ok(builtin::files()) } else { rules::read_with_sigma(files) }
+    if files.is_empty() {
+        Ok(builtin::files())
+    } else {
+        rules::read_with_sigma(files)
+    }
 }
 
 /// Returns a fixed context, so that the output is the same on every machine.

@@ -19,11 +19,18 @@ pub enum DropAction {
 
 impl DropAction {
     /// All actions with their names in configuration files.
-    pub const NAMES: [(&'static str, Self); 4] =
-        [("ignore", Self::Ignore), ("log", Self::Log), ("alert", Self::Alert), ("exit", Self::Exit)];
+    pub const NAMES: [(&'static str, Self); 4] = [
+        ("ignore", Self::Ignore),
+        ("log", Self::Log),
+        ("alert", Self::Alert),
+        ("exit", Self::Exit),
+    ];
 
     pub fn from_name(name: &str) -> Option<Self> {
-        Self::NAMES.iter().find(|(known, _)| *known == name).map(|(_, action)| *action)
+        Self::NAMES
+            .iter()
+            .find(|(known, _)| *known == name)
+            .map(|(_, action)| *action)
     }
 }
 
@@ -44,6 +51,11 @@ impl Default for DropPolicy {
     /// Logs and sends an alert for every drop, at most once in ten seconds: a flood that causes drops must not cause a flood
     /// of alerts. Each alert covers all drops since the previous one.
     fn default() -> Self {
-        Self { threshold: 0.0, actions: vec![DropAction::Log, DropAction::Alert], rate: 0.1, max_burst: 1.0 }
+        Self {
+            threshold: 0.0,
+            actions: vec![DropAction::Log, DropAction::Alert],
+            rate: 0.1,
+            max_burst: 1.0,
+        }
     }
 }

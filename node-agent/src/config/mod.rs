@@ -81,7 +81,12 @@ pub struct WebserverOptions {
 
 impl Default for WebserverOptions {
     fn default() -> Self {
-        Self { health_path: "/healthz".to_owned(), serves_metrics: true, certificate: None, workers: 1 }
+        Self {
+            health_path: "/healthz".to_owned(),
+            serves_metrics: true,
+            certificate: None,
+            workers: 1,
+        }
     }
 }
 
@@ -368,25 +373,46 @@ pub enum Format {
 impl Config {
     /// Returns the directory for files that outlive the agent: the spool, else the one from the service manager.
     pub fn state_directory(&self) -> Option<PathBuf> {
-        let spool = self.uplink.as_ref().map(|uplink| uplink.spool.directory.clone());
+        let spool = self
+            .uplink
+            .as_ref()
+            .map(|uplink| uplink.spool.directory.clone());
         spool.or_else(|| std::env::var_os("STATE_DIRECTORY").map(PathBuf::from))
     }
 
     /// Returns whether any output starts programs.
     pub fn starts_programs(&self) -> bool {
-        let fallback = self.uplink.as_ref().and_then(|uplink| uplink.fallback.as_ref());
-        let outputs = [Some(&self.outputs), fallback.map(|fallback| &fallback.output)];
-        outputs.into_iter().flatten().any(|outputs| outputs.program.is_some())
+        let fallback = self
+            .uplink
+            .as_ref()
+            .and_then(|uplink| uplink.fallback.as_ref());
+        let outputs = [
+            Some(&self.outputs),
+            fallback.map(|fallback| &fallback.output),
+        ];
+        outputs
+            .into_iter()
+            .flatten()
+            .any(|outputs| outputs.program.is_some())
     }
 
     /// Reads the file, or the default one if it exists, and the environment.
     pub fn load(path: Option<&Path>) -> anyhow::Result<Self> {
         let file = path.unwrap_or(Path::new(DEFAULT_PATH));
         let text = match std::fs::read_to_string(file) {
-            Err(error) if path.is_none() && error.kind() == std::io::ErrorKind::NotFound => String::new(),
-            text => text.with_context(|| format!("failed to read configuration {}", file.display()))?,
+            Err(error) if path.is_none() && error.kind() == std::io::ErrorKind::NotFound => {
+                String::new()
+            }
+            text => {
+                text.with_context(|| format!("failed to read configuration {}", file.display()))?
+            }
         };
-        Ok(Self::parse(&file.display().to_string(), &text, environment(), &host_name())?)
+        Ok(Self::parse(
+            &file.display().to_string(),
+            &text,
+            environment(),
+            &host_name(),
+        )?)
     }
 
     /// Reads a text and environment variables (`TIERCEL_AGENT__WEBSERVER__LISTEN`) and reports all errors at once.
@@ -405,7 +431,10 @@ impl Config {
 
 /// Returns the name of this machine.
 pub fn host_name() -> String {
-    nix::unistd::gethostname().map_or_else(|_| "localhost".to_owned(), |name| name.to_string_lossy().into_owned())
+    nix::unistd::gethostname().map_or_else(
+        |_| "localhost".to_owned(),
+        |name| name.to_string_lossy().into_owned(),
+    )
 }
 
 #[cfg(test)]

@@ -7,8 +7,8 @@ use tiercel_config::{Document, Located, TimeSpan};
 use super::raw::{RawFallback, RawFile, RawGrpc, RawHttp, RawOutputs, RawProgram, RawServerTls};
 use super::validate::{address, existing_file};
 use super::{
-    FallbackConfig, FileOutput, Format, GrpcOutput, HttpOutput, JsonKeys, OutputsConfig, ProgramOutput, SyslogOutput,
-    TlsFiles,
+    FallbackConfig, FileOutput, Format, GrpcOutput, HttpOutput, JsonKeys, OutputsConfig,
+    ProgramOutput, SyslogOutput, TlsFiles,
 };
 
 /// Falco's socket, so that its clients need no configuration.
@@ -27,7 +27,8 @@ const FALLBACK_AFTER: std::ops::RangeInclusive<TimeSpan> =
 
 pub(super) fn outputs(raw: RawOutputs, document: &mut Document) -> OutputsConfig {
     OutputsConfig {
-        stdout: is_on(raw.stdout.enabled.as_ref()).then(|| raw.stdout.format.unwrap_or(Format::Text)),
+        stdout: is_on(raw.stdout.enabled.as_ref())
+            .then(|| raw.stdout.format.unwrap_or(Format::Text)),
         file: file(raw.file, document),
         syslog: is_on(raw.syslog.enabled.as_ref()).then(|| SyslogOutput {
             socket: raw.syslog.socket.unwrap_or_else(|| "/dev/log".into()),
@@ -41,18 +42,46 @@ pub(super) fn outputs(raw: RawOutputs, document: &mut Document) -> OutputsConfig
 }
 
 /// `None` if no output is enabled.
-pub(super) fn fallback(raw: RawFallback, has_cluster: bool, document: &mut Document) -> Option<FallbackConfig> {
-    let RawFallback { after, stdout, file, syslog, program, http } = raw;
+pub(super) fn fallback(
+    raw: RawFallback,
+    has_cluster: bool,
+    document: &mut Document,
+) -> Option<FallbackConfig> {
+    let RawFallback {
+        after,
+        stdout,
+        file,
+        syslog,
+        program,
+        http,
+    } = raw;
     let http_enabled = http.as_ref().and_then(|http| http.value.enabled.as_ref());
-    let others = [&stdout.enabled, &file.enabled, &syslog.enabled, &program.enabled];
+    let others = [
+        &stdout.enabled,
+        &file.enabled,
+        &syslog.enabled,
+        &program.enabled,
+    ];
     let switches = others.into_iter().flatten().chain(http_enabled);
     let enabled: Vec<_> = switches.filter(|enabled| enabled.value).cloned().collect();
-    let after = document.in_range(after, FALLBACK_AFTER, FALLBACK_AFTER_DEFAULT).0;
-    let raw = RawOutputs { stdout, file, syslog, program, http, grpc: RawGrpc::default() };
+    let after = document
+        .in_range(after, FALLBACK_AFTER, FALLBACK_AFTER_DEFAULT)
+        .0;
+    let raw = RawOutputs {
+        stdout,
+        file,
+        syslog,
+        program,
+        http,
+        grpc: RawGrpc::default(),
+    };
     let output = outputs(raw, document);
     let first = enabled.first()?;
     if !has_cluster {
-        document.error(first, "has no effect without `uplink.aggregators`; use `outputs`, which receive every alert");
+        document.error(
+            first,
+            "has no effect without `uplink.aggregators`; use `outputs`, which receive every alert",
+        );
     }
     for other in &enabled[1..] {
         document.error(other, "only one output can be the fallback");
@@ -67,19 +96,30 @@ fn is_on(enabled: Option<&Located<bool>>) -> bool {
 fn file(raw: RawFile, document: &mut Document) -> Option<FileOutput> {
     let enabled = raw.enabled.filter(|enabled| enabled.value)?;
     let path = required(raw.path, "path", &enabled, document)?;
-    Some(FileOutput { path: path.into(), format: raw.format.unwrap_or(Format::Json) })
+    Some(FileOutput {
+        path: path.into(),
+        format: raw.format.unwrap_or(Format::Json),
+    })
 }
 
 fn program(raw: RawProgram, document: &mut Document) -> Option<ProgramOutput> {
     let enabled = raw.enabled.filter(|enabled| enabled.value)?;
     let timeout = document.in_range(raw.timeout, TIMEOUTS, TIMEOUT_DEFAULT).0;
     let command = required(raw.command, "command", &enabled, document)?;
-    Some(ProgramOutput { command, keep_alive: raw.keep_alive, timeout, format: raw.format.unwrap_or(Format::Json) })
+    Some(ProgramOutput {
+        command,
+        keep_alive: raw.keep_alive,
+        timeout,
+        format: raw.format.unwrap_or(Format::Json),
+    })
 }
 
 fn http(raw: Option<Located<RawHttp>>, document: &mut Document) -> Option<HttpOutput> {
     let raw = raw.filter(|raw| is_on(raw.value.enabled.as_ref()))?;
-    let output = HttpOutput { options: raw.value.options.clone(), format: raw.value.format.unwrap_or(Format::Json) };
+    let output = HttpOutput {
+        options: raw.value.options.clone(),
+        format: raw.value.format.unwrap_or(Format::Json),
+    };
     if let Err(error) = output.client() {
         document.error(&raw.child(error.key), error.reason);
     }
@@ -91,7 +131,10 @@ fn grpc(raw: RawGrpc, document: &mut Document) -> Vec<GrpcOutput> {
         return Vec::new();
     }
     let first = grpc_listener(raw.listen, raw.tls, document);
-    let second = raw.socket.map(GrpcOutput::Unix).filter(|socket| Some(socket) != first.as_ref());
+    let second = raw
+        .socket
+        .map(GrpcOutput::Unix)
+        .filter(|socket| Some(socket) != first.as_ref());
     first.into_iter().chain(second).collect()
 }
 
@@ -100,13 +143,23 @@ fn grpc_listener(
     tls: Option<RawServerTls>,
     document: &mut Document,
 ) -> Option<GrpcOutput> {
-    let Some(listen) = listen else { return Some(GrpcOutput::Unix(GRPC_SOCKET.into())) };
+    let Some(listen) = listen else {
+        return Some(GrpcOutput::Unix(GRPC_SOCKET.into()));
+    };
     if let Some(path) = listen.value.strip_prefix("unix://") {
         return Some(GrpcOutput::Unix(path.into()));
     }
     let address = address(&listen, document)?;
-    let Some(RawServerTls { cert_file, key_file, client_ca_file: Some(client_ca_file) }) = tls else {
-        document.error(&listen, "`tls` with `client_ca_file` is required; for local clients, use unix://PATH instead");
+    let Some(RawServerTls {
+        cert_file,
+        key_file,
+        client_ca_file: Some(client_ca_file),
+    }) = tls
+    else {
+        document.error(
+            &listen,
+            "`tls` with `client_ca_file` is required; for local clients, use unix://PATH instead",
+        );
         return None;
     };
     let tls = TlsFiles {
@@ -117,9 +170,17 @@ fn grpc_listener(
     Some(GrpcOutput::Tcp { address, tls })
 }
 
-fn required<T>(value: Option<T>, name: &str, enabled: &Located<bool>, document: &mut Document) -> Option<T> {
+fn required<T>(
+    value: Option<T>,
+    name: &str,
+    enabled: &Located<bool>,
+    document: &mut Document,
+) -> Option<T> {
     if value.is_none() {
-        document.error(enabled, format!("`{name}` is required if the output is enabled"));
+        document.error(
+            enabled,
+            format!("`{name}` is required if the output is enabled"),
+        );
     }
     value
 }

@@ -21,23 +21,40 @@ pub(super) fn rules(raw: RawRules, with_audit: bool, document: &mut Document) ->
     let minimum_priority = raw.minimum_priority.and_then(|text| {
         let priority = Priority::from_name(&text.value);
         if priority.is_none() {
-            let names = Priority::ALL.map(|priority| priority.name().to_lowercase()).join(", ");
-            document.error(&text, format!("expected one of {names}, found `{}`", text.value));
+            let names = Priority::ALL
+                .map(|priority| priority.name().to_lowercase())
+                .join(", ");
+            document.error(
+                &text,
+                format!("expected one of {names}, found `{}`", text.value),
+            );
         }
         priority
     });
     let minimum_sigma_level = raw.sigma.minimum_level.and_then(|text| {
         let level = LEVELS.into_iter().find(|(name, _)| *name == text.value);
         if level.is_none() {
-            document
-                .error(&text, format!("expected one of {}, found `{}`", LEVELS.map(|it| it.0).join(", "), text.value));
+            document.error(
+                &text,
+                format!(
+                    "expected one of {}, found `{}`",
+                    LEVELS.map(|it| it.0).join(", "),
+                    text.value
+                ),
+            );
         }
         level.map(|(_, priority)| priority)
     });
-    if let Some(size) = raw.correlation_memory.as_ref().filter(|size| !CORRELATION_MEMORY.contains(&size.value.0)) {
+    if let Some(size) = raw
+        .correlation_memory
+        .as_ref()
+        .filter(|size| !CORRELATION_MEMORY.contains(&size.value.0))
+    {
         document.error(size, "expected 64KiB to 1GiB");
     }
-    let correlation_memory = raw.correlation_memory.and_then(|size| size.value.0.try_into().ok());
+    let correlation_memory = raw
+        .correlation_memory
+        .and_then(|size| size.value.0.try_into().ok());
     RulesConfig {
         files: raw.files,
         sigma_files: raw.sigma.files,
@@ -51,7 +68,11 @@ pub(super) fn rules(raw: RawRules, with_audit: bool, document: &mut Document) ->
             minimum_priority: minimum_priority.unwrap_or(Priority::Debug),
             minimum_sigma_level: minimum_sigma_level.unwrap_or(DEFAULT_LEVEL),
             correlation_memory: correlation_memory.unwrap_or(MEMORY_BYTES),
-            switches: raw.switches.iter().flat_map(|raw| switches(raw, document)).collect(),
+            switches: raw
+                .switches
+                .iter()
+                .flat_map(|raw| switches(raw, document))
+                .collect(),
             additions: raw.append_output.into_iter().map(addition).collect(),
             ..LoadOptions::default()
         },
@@ -63,41 +84,112 @@ pub(super) fn rules(raw: RawRules, with_audit: bool, document: &mut Document) ->
 }
 
 fn pull(raw: &Located<RawPull>, document: &mut Document) -> Option<PullConfig> {
-    let RawPull { artifacts: texts, files, at_start, interval, mirror, credentials_file, ca_file, plain_http } =
-        raw.value.clone();
+    let RawPull {
+        artifacts: texts,
+        files,
+        at_start,
+        interval,
+        mirror,
+        credentials_file,
+        ca_file,
+        plain_http,
+    } = raw.value.clone();
     if texts.is_none() {
-        document.error(raw, "expected `artifacts`, such as [\"falco-rules:5\"]; without them nothing is pulled");
+        document.error(
+            raw,
+            "expected `artifacts`, such as [\"falco-rules:5\"]; without them nothing is pulled",
+        );
     }
-    if let Some(mirror) = mirror.as_ref().filter(|mirror| mirror.value.contains("://")) {
-        document.error(mirror, "expected HOST or HOST/PATH without a scheme; for HTTP, set `plain_http`");
+    if let Some(mirror) = mirror
+        .as_ref()
+        .filter(|mirror| mirror.value.contains("://"))
+    {
+        document.error(
+            mirror,
+            "expected HOST or HOST/PATH without a scheme; for HTTP, set `plain_http`",
+        );
     }
     let mut artifacts = Vec::new();
     for text in texts.iter().flatten() {
         match Reference::parse(&text.value, mirror.as_ref().map(|mirror| &*mirror.value)) {
             Some(reference) => artifacts.push(reference),
-            None => document.error(text, "expected a name such as falco-rules:5, HOST/NAME:TAG or HOST/NAME@DIGEST"),
+            None => document.error(
+                text,
+                "expected a name such as falco-rules:5, HOST/NAME:TAG or HOST/NAME@DIGEST",
+            ),
         }
     }
     let at_start = at_start.unwrap_or(true);
-    let interval = interval.map(|interval| interval.0).filter(|interval| *interval > Duration::ZERO);
-    let config = PullConfig { artifacts, files, at_start, interval, credentials_file, ca_file, plain_http };
+    let interval = interval
+        .map(|interval| interval.0)
+        .filter(|interval| *interval > Duration::ZERO);
+    let config = PullConfig {
+        artifacts,
+        files,
+        at_start,
+        interval,
+        credentials_file,
+        ca_file,
+        plain_http,
+    };
     (!config.artifacts.is_empty()).then_some(config)
 }
 
 /// As in Falco, an entry with a rule and a tag applies to both.
 fn switches(raw: &Located<RawSwitch>, document: &mut Document) -> Vec<Switch> {
     let RawSwitch { enable, disable } = &raw.value;
-    let selectors =
-        |RawSelector { rule, tag }: &RawSelector| [rule.clone().map(Selector::Name), tag.clone().map(Selector::Tag)];
-    let selectors = enable.as_ref().xor(disable.as_ref()).into_iter().flat_map(selectors).flatten();
-    let switches: Vec<_> = selectors.map(|selector| Switch { selector, enabled: enable.is_some() }).collect();
+    let selectors = |RawSelector { rule, tag }: &RawSelector| {
+        [
+            rule.clone().map(Selector::Name),
+            tag.clone().map(Selector::Tag),
+        ]
+    };
+    let selectors = enable
+        .as_ref()
+        .xor(disable.as_ref())
+        .into_iter()
+        .flat_map(selectors)
+        .flatten();
+    let switches: Vec<_> = selectors
+        .map(|selector| Switch {
+            selector,
+            enabled: enable.is_some(),
+        })
+        .collect();
     if switches.is_empty() {
-        document.error(raw, "expected either `enable` or `disable`, with `rule` or `tag`");
+        document.error(
+            raw,
+            "expected either `enable` or `disable`, with `rule` or `tag`",
+        );
     }
     switches
 }
 
-fn addition(RawAddition { rule, source, tags, text, fields, formatted_fields }: RawAddition) -> Addition {
-    let formatted = formatted_fields.into_iter().map(|(key, format)| AddedField::Formatted { key: key.into(), format });
-    Addition { rule, source, tags, text, fields: fields.into_iter().map(AddedField::Field).chain(formatted).collect() }
+fn addition(
+    RawAddition {
+        rule,
+        source,
+        tags,
+        text,
+        fields,
+        formatted_fields,
+    }: RawAddition,
+) -> Addition {
+    let formatted = formatted_fields
+        .into_iter()
+        .map(|(key, format)| AddedField::Formatted {
+            key: key.into(),
+            format,
+        });
+    Addition {
+        rule,
+        source,
+        tags,
+        text,
+        fields: fields
+            .into_iter()
+            .map(AddedField::Field)
+            .chain(formatted)
+            .collect(),
+    }
 }

@@ -38,13 +38,21 @@ impl ConfigSource for AgentFile {
             Ok(new) => {
                 let changed = self.keys.changed(&new.keys).join(", ");
                 if !changed.is_empty() {
-                    warn!(changed, "configuration has changed, but only rules are reloaded: restart the agent");
+                    warn!(
+                        changed,
+                        "configuration has changed, but only rules are reloaded: restart the agent"
+                    );
                 }
             }
             Err(error) => {
-                let lines = error.downcast_ref().map_or_else(|| vec![format!("{error:#}")], ConfigErrors::lines);
+                let lines = error
+                    .downcast_ref()
+                    .map_or_else(|| vec![format!("{error:#}")], ConfigErrors::lines);
                 for error in lines {
-                    error!(error, "configuration is invalid: keeping the previous one, but the next start will fail");
+                    error!(
+                        error,
+                        "configuration is invalid: keeping the previous one, but the next start will fail"
+                    );
                 }
             }
         }

@@ -13,7 +13,10 @@ fn parse(text: &str) -> Result<Config, ConfigErrors> {
 fn check_errors(cases: &[(&str, &str)]) {
     for (text, expected) in cases {
         let errors = parse(text).unwrap_err().to_string();
-        assert!(errors.starts_with("1 error ") && errors.contains(expected), "{text}: {errors}");
+        assert!(
+            errors.starts_with("1 error ") && errors.contains(expected),
+            "{text}: {errors}"
+        );
     }
 }
 
@@ -24,8 +27,18 @@ fn example_shows_the_defaults() {
     let example = parse(&certificates.replace_all(example, "/dev/null")).unwrap();
     let default = parse("").unwrap();
     assert_eq!(example.uplink.as_ref().unwrap().spool.max_size, 512 << 20);
-    assert_eq!(Config { uplink: None, keys: default.keys.clone(), ..example }, default);
-    assert_eq!((default.node_name.as_str(), default.threads), ("web-1", None));
+    assert_eq!(
+        Config {
+            uplink: None,
+            keys: default.keys.clone(),
+            ..example
+        },
+        default
+    );
+    assert_eq!(
+        (default.node_name.as_str(), default.threads),
+        ("web-1", None)
+    );
 }
 
 #[test]
@@ -42,18 +55,39 @@ rules: {public_keys: [KEY]}";
     check_errors(&[(text, "tiercelctl rules keygen")]);
     let config = parse(&text.replace("KEY", &format!("{}=", "A".repeat(43)))).unwrap();
     let bundles = config.bundles.unwrap();
-    assert_eq!(format!("{:?}", bundles.labels), r#"{"canary": "true", "hostname": "web-1"}"#);
-    assert_eq!((&*bundles.kubernetes_api.unwrap().node, config.containers.kubernetes_api), ("web-1", None));
+    assert_eq!(
+        format!("{:?}", bundles.labels),
+        r#"{"canary": "true", "hostname": "web-1"}"#
+    );
+    assert_eq!(
+        (
+            &*bundles.kubernetes_api.unwrap().node,
+            config.containers.kubernetes_api
+        ),
+        ("web-1", None)
+    );
 }
 
 #[test]
 fn settings_of_rules_that_would_do_nothing_are_errors() {
     check_errors(&[
-        ("rules: {pull: {mirror: harbor.example.org}}", "expected `artifacts`"),
-        ("rules: {pull: {artifacts: [falco-rules], mirror: 'https://harbor'}}", "without a scheme"),
+        (
+            "rules: {pull: {mirror: harbor.example.org}}",
+            "expected `artifacts`",
+        ),
+        (
+            "rules: {pull: {artifacts: [falco-rules], mirror: 'https://harbor'}}",
+            "without a scheme",
+        ),
         ("rules: {switches: [{disable: {}}]}", "with `rule` or `tag`"),
     ]);
-    assert_eq!(parse("rules: {pull: {artifacts: [], interval: 1h}}").unwrap().rules.pull, None);
+    assert_eq!(
+        parse("rules: {pull: {artifacts: [], interval: 1h}}")
+            .unwrap()
+            .rules
+            .pull,
+        None
+    );
 }
 
 #[test]
@@ -69,7 +103,10 @@ outputs:
   file: {enabled: maybe}
   program: {enabled: true, timeout: 2h}
 ";
-    let variables = [("TIERCEL_AGENT__RULES__WATCH".to_owned(), "perhaps".to_owned())];
+    let variables = [(
+        "TIERCEL_AGENT__RULES__WATCH".to_owned(),
+        "perhaps".to_owned(),
+    )];
     let errors = Config::parse("agent.yaml", text, variables, "web-1").unwrap_err();
     expect![[r#"
         10 errors in the configuration
@@ -140,11 +177,18 @@ outputs:
 #[test]
 fn environment_overrides_the_file() {
     let text = "webserver: {listen: 127.0.0.1:1}\nrules: {files: [/etc/a]}\n";
-    let variables = [("WEBSERVER__LISTEN", "127.0.0.1:9"), ("RULES__FILES", "[/etc/b, /etc/c]")];
-    let variables = variables.map(|(name, value)| (format!("TIERCEL_AGENT__{name}"), value.to_owned()));
+    let variables = [
+        ("WEBSERVER__LISTEN", "127.0.0.1:9"),
+        ("RULES__FILES", "[/etc/b, /etc/c]"),
+    ];
+    let variables =
+        variables.map(|(name, value)| (format!("TIERCEL_AGENT__{name}"), value.to_owned()));
     let config = Config::parse("agent.yaml", text, variables, "web-1").unwrap();
     assert_eq!(config.webserver_listen.unwrap().port(), 9);
-    assert_eq!(config.rules.files, [PathBuf::from("/etc/b"), PathBuf::from("/etc/c")]);
+    assert_eq!(
+        config.rules.files,
+        [PathBuf::from("/etc/b"), PathBuf::from("/etc/c")]
+    );
 }
 
 #[test]
@@ -159,38 +203,83 @@ outputs:
     let outputs = parse(text).unwrap().outputs;
     let timeout = Duration::from_secs(5);
     let command = "logger -t alerts".to_owned();
-    assert_eq!(outputs.syslog, Some(SyslogOutput { socket: "/dev/log".into(), format: Format::Text }));
-    assert_eq!(outputs.program, Some(ProgramOutput { command, keep_alive: false, timeout, format: Format::Json }));
+    assert_eq!(
+        outputs.syslog,
+        Some(SyslogOutput {
+            socket: "/dev/log".into(),
+            format: Format::Text
+        })
+    );
+    assert_eq!(
+        outputs.program,
+        Some(ProgramOutput {
+            command,
+            keep_alive: false,
+            timeout,
+            format: Format::Json
+        })
+    );
     let options = HttpOptions {
         url: Some("http://127.0.0.1:2801/".to_owned()),
         timeout: Some("2s".to_owned()),
         ..HttpOptions::default()
     };
-    assert_eq!(outputs.http, Some(HttpOutput { options, format: Format::Text }));
-    assert_eq!(outputs.grpc, ["/run/falco/falco.sock", "/run/second.sock"].map(|path| GrpcOutput::Unix(path.into())));
+    assert_eq!(
+        outputs.http,
+        Some(HttpOutput {
+            options,
+            format: Format::Text
+        })
+    );
+    assert_eq!(
+        outputs.grpc,
+        ["/run/falco/falco.sock", "/run/second.sock"].map(|path| GrpcOutput::Unix(path.into()))
+    );
     check_errors(&[
-        ("outputs: {http: {enabled: true, url: 'ftp://x/'}}", "expected http://host[:port]/path or https://"),
+        (
+            "outputs: {http: {enabled: true, url: 'ftp://x/'}}",
+            "expected http://host[:port]/path or https://",
+        ),
         (
             "outputs: {http: {enabled: true, url: 'http://x/', ca_file: /none.pem}}",
             "failed to read certificate /none.pem",
         ),
-        ("outputs: {http: {enabled: true}}", "`url` or `url_file` is required"),
+        (
+            "outputs: {http: {enabled: true}}",
+            "`url` or `url_file` is required",
+        ),
         ("outputs: {http: {urll: 'http://x/'}}", "unknown key `urll`"),
-        ("outputs: {grpc: {enabled: true, listen: \"0.0.0.0:5060\"}}", "`tls` with `client_ca_file` is required"),
-        ("outputs: {syslog: {path: /dev/log}}", "expected `enabled`, `socket` or `format`"),
+        (
+            "outputs: {grpc: {enabled: true, listen: \"0.0.0.0:5060\"}}",
+            "`tls` with `client_ca_file` is required",
+        ),
+        (
+            "outputs: {syslog: {path: /dev/log}}",
+            "expected `enabled`, `socket` or `format`",
+        ),
     ]);
 }
 
 #[test]
 fn kubernetes_audit_webhook_has_the_path_of_falco() {
-    let webhook = "kubernetes_audit: {file: /var/log/audit.log, webhook: {listen: \"127.0.0.1:9765\"}}";
+    let webhook =
+        "kubernetes_audit: {file: /var/log/audit.log, webhook: {listen: \"127.0.0.1:9765\"}}";
     let config = parse(webhook).unwrap();
     assert_eq!(config.kubernetes_audit.webhook.unwrap().path, "/k8s-audit");
     assert!(config.rules.with_audit);
     check_errors(&[
-        ("kubernetes_audit: {webhook: {path: /x}}", "missing key `kubernetes_audit.webhook.listen`"),
-        ("kubernetes_audit: {webhook: {listen: here}}", "expected address:port, found `here`"),
-        ("kubernetes_audit: {webhook: {listen: \"127.0.0.1:1\", path: x}}", "expected a path such as /k8s-audit"),
+        (
+            "kubernetes_audit: {webhook: {path: /x}}",
+            "missing key `kubernetes_audit.webhook.listen`",
+        ),
+        (
+            "kubernetes_audit: {webhook: {listen: here}}",
+            "expected address:port, found `here`",
+        ),
+        (
+            "kubernetes_audit: {webhook: {listen: \"127.0.0.1:1\", path: x}}",
+            "expected a path such as /k8s-audit",
+        ),
         (
             "kubernetes_audit: {webhook: {listen: \"127.0.0.1:1\", tls: {key_file: /dev/null}}}",
             "missing key `kubernetes_audit.webhook.tls.cert_file`",
@@ -205,20 +294,49 @@ fn fallback_is_one_output() {
         format!("uplink: {{aggregators: [\"one:5050\"], {tls}, fallback: {{{fallback}}}}}")
     };
     let fallback = |text: &str| parse(&with(text)).unwrap().uplink.unwrap().fallback;
-    let syslog = SyslogOutput { socket: "/dev/log".into(), format: Format::Text };
-    let output = OutputsConfig { syslog: Some(syslog), ..OutputsConfig::default() };
-    let config = FallbackConfig { after: Duration::from_secs(60), output };
+    let syslog = SyslogOutput {
+        socket: "/dev/log".into(),
+        format: Format::Text,
+    };
+    let output = OutputsConfig {
+        syslog: Some(syslog),
+        ..OutputsConfig::default()
+    };
+    let config = FallbackConfig {
+        after: Duration::from_secs(60),
+        output,
+    };
     assert_eq!(fallback("syslog: {enabled: true}"), Some(config));
     assert_eq!(fallback("after: 5m"), None, "no output is enabled");
-    assert!(!parse(&with("syslog: {enabled: true}")).unwrap().starts_programs());
-    assert!(parse(&with("program: {enabled: true, command: cat}")).unwrap().starts_programs());
+    assert!(
+        !parse(&with("syslog: {enabled: true}"))
+            .unwrap()
+            .starts_programs()
+    );
+    assert!(
+        parse(&with("program: {enabled: true, command: cat}"))
+            .unwrap()
+            .starts_programs()
+    );
     check_errors(&[
         (&with("after: 60"), "expected a duration such as"),
         (&with("after: 0s"), "expected 1s to 1day, found 0s"),
-        (&with("stdout: {enabled: true}, syslog: {enabled: true}"), "only one output can be the fallback"),
-        (&with("file: {enabled: true}"), "`path` is required if the output is enabled"),
-        ("uplink: {fallback: {stdout: {enabled: true}}}", "has no effect without `uplink.aggregators`"),
-        ("uplink: {aggregators: [\"a:1\"]}", "`uplink.tls` is required"),
+        (
+            &with("stdout: {enabled: true}, syslog: {enabled: true}"),
+            "only one output can be the fallback",
+        ),
+        (
+            &with("file: {enabled: true}"),
+            "`path` is required if the output is enabled",
+        ),
+        (
+            "uplink: {fallback: {stdout: {enabled: true}}}",
+            "has no effect without `uplink.aggregators`",
+        ),
+        (
+            "uplink: {aggregators: [\"a:1\"]}",
+            "`uplink.tls` is required",
+        ),
     ]);
 }
 
@@ -231,15 +349,39 @@ containers:
   kubernetes_api: {enabled: true}
 ";
     let containers = parse(text).unwrap().containers;
-    assert_eq!((containers.metadata_timeout, containers.label_max_len), (Duration::ZERO, 100));
-    assert_eq!((containers.sockets.docker.len(), containers.sockets.podman_rootless), (0, false));
+    assert_eq!(
+        (containers.metadata_timeout, containers.label_max_len),
+        (Duration::ZERO, 100)
+    );
+    assert_eq!(
+        (
+            containers.sockets.docker.len(),
+            containers.sockets.podman_rootless
+        ),
+        (0, false)
+    );
     assert_eq!(containers.sockets.cri, [PathBuf::from("/x.sock")]);
     let server = containers.kubernetes_api.unwrap();
-    assert_eq!((server.url.as_str(), &*server.node), ("https://kubernetes.default.svc/", "web-1"));
-    assert_eq!(server.token, PathBuf::from("/var/run/secrets/kubernetes.io/serviceaccount/token"));
+    assert_eq!(
+        (server.url.as_str(), &*server.node),
+        ("https://kubernetes.default.svc/", "web-1")
+    );
+    assert_eq!(
+        server.token,
+        PathBuf::from("/var/run/secrets/kubernetes.io/serviceaccount/token")
+    );
     check_errors(&[
-        ("containers: {metadata_timeout: 1h}", "expected 0s to 10s, found 1h"),
-        ("containers: {sockets: {cri: [x.sock]}}", "expected an absolute path"),
-        ("containers: {kubernetes_api: {enabled: true, url: \"http://api\"}}", "expected https://host"),
+        (
+            "containers: {metadata_timeout: 1h}",
+            "expected 0s to 10s, found 1h",
+        ),
+        (
+            "containers: {sockets: {cri: [x.sock]}}",
+            "expected an absolute path",
+        ),
+        (
+            "containers: {kubernetes_api: {enabled: true, url: \"http://api\"}}",
+            "expected https://host",
+        ),
     ]);
 }

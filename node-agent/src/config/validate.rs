@@ -12,13 +12,14 @@ use tiercel_proto::bundle::PublicKey;
 
 use super::outputs::{fallback, outputs};
 use super::raw::{
-    RawAuditWebhook, RawCapture, RawConfig, RawContainers, RawEventDrops, RawKubernetesApi, RawNode, RawScope,
-    RawServerTls, RawSource, RawTls, RawUplink,
+    RawAuditWebhook, RawCapture, RawConfig, RawContainers, RawEventDrops, RawKubernetesApi,
+    RawNode, RawScope, RawServerTls, RawSource, RawTls, RawUplink,
 };
 use super::rules::rules;
 use super::{
-    BundlesConfig, CaptureConfig, CaptureSource, Config, DropAction, DropPolicy, JoinConfig, KubernetesAuditConfig,
-    Scope, SelfProtectionConfig, SpoolConfig, TlsFiles, UplinkConfig, WebhookConfig, WebhookTls,
+    BundlesConfig, CaptureConfig, CaptureSource, Config, DropAction, DropPolicy, JoinConfig,
+    KubernetesAuditConfig, Scope, SelfProtectionConfig, SpoolConfig, TlsFiles, UplinkConfig,
+    WebhookConfig, WebhookTls,
 };
 use crate::capture::CGROUP_RATE_LIMIT_DEFAULT;
 use crate::containers::{ApiServer, ContainerOptions, RuntimeSockets};
@@ -32,7 +33,8 @@ const SPOOL_SIZE_MIN: ByteSize = ByteSize(1 << 20);
 /// Longer waits would delay alerts for longer than anybody who reads them expects.
 const METADATA_TIMEOUT_MAX: TimeSpan = TimeSpan(Duration::from_secs(10));
 /// Falco's port, so that probes and scrapers find what they know.
-const WEBSERVER_LISTEN_DEFAULT: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), 8765);
+const WEBSERVER_LISTEN_DEFAULT: SocketAddr =
+    SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), 8765);
 /// Falco's path, so that existing webhook configurations need another address only.
 const AUDIT_PATH_DEFAULT: &str = "/k8s-audit";
 /// Where a pod finds the API server and its own credentials.
@@ -41,17 +43,33 @@ const SERVICE_ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 
 /// Checks every key. Errors are reported to `document`, and the values in question read as defaults.
 pub(super) fn validate(raw: RawConfig, host_name: &str, document: &mut Document) -> Config {
-    let node_name = raw.node.name.clone().map_or_else(|| host_name.to_owned(), |name| node_name(name, document));
+    let node_name = raw
+        .node
+        .name
+        .clone()
+        .map_or_else(|| host_name.to_owned(), |name| node_name(name, document));
     let kubernetes_audit = KubernetesAuditConfig {
-        webhook: raw.kubernetes_audit.webhook.and_then(|webhook| audit_webhook(webhook, document)),
+        webhook: raw
+            .kubernetes_audit
+            .webhook
+            .and_then(|webhook| audit_webhook(webhook, document)),
         file: raw.kubernetes_audit.file,
         reads_old_events: false,
     };
     let uses_api = raw.containers.kubernetes_api.enabled || raw.node.kubernetes_labels;
-    let api = uses_api.then(|| kubernetes_api(&raw.containers.kubernetes_api, &node_name, document)).flatten();
+    let api = uses_api
+        .then(|| kubernetes_api(&raw.containers.kubernetes_api, &node_name, document))
+        .flatten();
     let uplink = uplink(raw.uplink, &node_name, document);
     Config {
-        bundles: bundles(&raw.rules.public_keys, raw.node, &node_name, api.clone(), uplink.as_ref(), document),
+        bundles: bundles(
+            &raw.rules.public_keys,
+            raw.node,
+            &node_name,
+            api.clone(),
+            uplink.as_ref(),
+            document,
+        ),
         threads: usize::from(raw.rules.threads).try_into().ok(),
         rules: rules(raw.rules, kubernetes_audit.is_on(), document),
         capture: capture(raw.capture, document),
@@ -78,7 +96,12 @@ pub(super) fn validate(raw: RawConfig, host_name: &str, document: &mut Document)
 }
 
 fn node_name(name: Located<String>, document: &mut Document) -> String {
-    if name.value.is_empty() || name.value.chars().any(|c| c.is_whitespace() || c.is_control()) {
+    if name.value.is_empty()
+        || name
+            .value
+            .chars()
+            .any(|c| c.is_whitespace() || c.is_control())
+    {
         document.error(&name, "expected a name without blanks");
     }
     name.value
@@ -100,33 +123,71 @@ fn bundles(
         }
     }
     // A host may have the keys before it joins a cluster.
-    let directory = uplink.filter(|_| !public_keys.is_empty())?.spool.directory.clone();
+    let directory = uplink
+        .filter(|_| !public_keys.is_empty())?
+        .spool
+        .directory
+        .clone();
     let mut labels = node.labels;
     labels.insert("hostname".to_owned(), node_name.to_owned());
-    Some(BundlesConfig { public_keys, labels, kubernetes_api: api.filter(|_| node.kubernetes_labels), directory })
+    Some(BundlesConfig {
+        public_keys,
+        labels,
+        kubernetes_api: api.filter(|_| node.kubernetes_labels),
+        directory,
+    })
 }
 
 fn capture(raw: RawCapture, document: &mut Document) -> CaptureConfig {
     let size = raw.ring_buffer_size.clone();
-    let ring_buffer_size = document.in_range(raw.ring_buffer_size, RING_BUFFER_SIZES, ring_buffer_size_default()).0;
+    let ring_buffer_size = document
+        .in_range(
+            raw.ring_buffer_size,
+            RING_BUFFER_SIZES,
+            ring_buffer_size_default(),
+        )
+        .0;
     if let Some(size) = size.filter(|size| !size.value.0.is_power_of_two()) {
         document.error(&size, "expected a power of two, such as 8MiB");
     }
     let source = match (raw.source, raw.recording) {
-        (Some(Located { value: RawSource::Recording, .. }), Some(path)) => {
-            CaptureSource::Recording(existing_file(path, document))
-        }
-        (Some(source @ Located { value: RawSource::Recording, .. }), None) => {
-            document.error(&source, "`capture.recording` is required with `source: recording`");
+        (
+            Some(Located {
+                value: RawSource::Recording,
+                ..
+            }),
+            Some(path),
+        ) => CaptureSource::Recording(existing_file(path, document)),
+        (
+            Some(
+                source @ Located {
+                    value: RawSource::Recording,
+                    ..
+                },
+            ),
+            None,
+        ) => {
+            document.error(
+                &source,
+                "`capture.recording` is required with `source: recording`",
+            );
             CaptureSource::Recording(PathBuf::new())
         }
-        (Some(Located { value: RawSource::None, .. }), None) => CaptureSource::Nothing,
+        (
+            Some(Located {
+                value: RawSource::None,
+                ..
+            }),
+            None,
+        ) => CaptureSource::Nothing,
         (_, recording) => {
             if let Some(path) = recording {
                 document.error(&path, "has no effect without `source: recording`");
             }
             // A size out of range was reported.
-            CaptureSource::Kernel { ring_buffer_size: u32::try_from(ring_buffer_size).unwrap_or(u32::MAX) }
+            CaptureSource::Kernel {
+                ring_buffer_size: u32::try_from(ring_buffer_size).unwrap_or(u32::MAX),
+            }
         }
     };
     CaptureConfig {
@@ -141,7 +202,10 @@ fn capture(raw: RawCapture, document: &mut Document) -> CaptureConfig {
 fn event_drops(raw: RawEventDrops, document: &mut Document) -> DropPolicy {
     let default = DropPolicy::default();
     let actions = raw.actions.map_or(default.actions, |actions| {
-        if let Some(ignore) = actions.iter().find(|it| it.value == DropAction::Ignore && actions.len() > 1) {
+        if let Some(ignore) = actions
+            .iter()
+            .find(|it| it.value == DropAction::Ignore && actions.len() > 1)
+        {
             document.error(ignore, "`ignore` cannot be combined with other actions");
         }
         actions.into_iter().map(|action| action.value).collect()
@@ -159,7 +223,10 @@ fn scope(raw: RawScope, document: &mut Document) -> Scope {
         (None, None) => Scope::Host,
         (Some(path), None) => {
             if !path.value.is_dir() {
-                document.error(&path, "expected the directory of a cgroup, such as /sys/fs/cgroup/system.slice");
+                document.error(
+                    &path,
+                    "expected the directory of a cgroup, such as /sys/fs/cgroup/system.slice",
+                );
             }
             Scope::Cgroup(path.value)
         }
@@ -172,23 +239,43 @@ fn scope(raw: RawScope, document: &mut Document) -> Scope {
 }
 
 fn audit_webhook(raw: RawAuditWebhook, document: &mut Document) -> Option<WebhookConfig> {
-    if let Some(path) =
-        raw.path.as_ref().filter(|it| !it.value.starts_with('/') || it.value.contains(['{', '}', '?', '#']))
+    if let Some(path) = raw
+        .path
+        .as_ref()
+        .filter(|it| !it.value.starts_with('/') || it.value.contains(['{', '}', '?', '#']))
     {
-        document.error(path, format!("expected a path such as {AUDIT_PATH_DEFAULT}, found `{}`", path.value));
+        document.error(
+            path,
+            format!(
+                "expected a path such as {AUDIT_PATH_DEFAULT}, found `{}`",
+                path.value
+            ),
+        );
     }
     Some(WebhookConfig {
         listen: address(&raw.listen, document)?,
-        path: raw.path.map_or_else(|| AUDIT_PATH_DEFAULT.to_owned(), |path| path.value),
-        tls: raw.tls.map(|RawServerTls { cert_file, key_file, client_ca_file }| WebhookTls {
-            certificate: existing_file(cert_file, document),
-            key: existing_file(key_file, document),
-            client_ca: client_ca_file.map(|path| existing_file(path, document)),
-        }),
+        path: raw
+            .path
+            .map_or_else(|| AUDIT_PATH_DEFAULT.to_owned(), |path| path.value),
+        tls: raw.tls.map(
+            |RawServerTls {
+                 cert_file,
+                 key_file,
+                 client_ca_file,
+             }| WebhookTls {
+                certificate: existing_file(cert_file, document),
+                key: existing_file(key_file, document),
+                client_ca: client_ca_file.map(|path| existing_file(path, document)),
+            },
+        ),
     })
 }
 
-fn containers(raw: RawContainers, api: Option<ApiServer>, document: &mut Document) -> ContainerOptions {
+fn containers(
+    raw: RawContainers,
+    api: Option<ApiServer>,
+    document: &mut Document,
+) -> ContainerOptions {
     let default = ContainerOptions::default();
     let timeouts = TimeSpan(Duration::ZERO)..=METADATA_TIMEOUT_MAX;
     let mut paths = |given: Option<Vec<Located<PathBuf>>>, default| match given {
@@ -203,11 +290,20 @@ fn containers(raw: RawContainers, api: Option<ApiServer>, document: &mut Documen
     let sockets = RuntimeSockets {
         docker: paths(raw.sockets.docker, default.sockets.docker),
         podman: paths(raw.sockets.podman, default.sockets.podman),
-        podman_rootless: raw.sockets.podman_rootless.unwrap_or(default.sockets.podman_rootless),
+        podman_rootless: raw
+            .sockets
+            .podman_rootless
+            .unwrap_or(default.sockets.podman_rootless),
         cri: paths(raw.sockets.cri, default.sockets.cri),
     };
     ContainerOptions {
-        metadata_timeout: document.in_range(raw.metadata_timeout, timeouts, TimeSpan(default.metadata_timeout)).0,
+        metadata_timeout: document
+            .in_range(
+                raw.metadata_timeout,
+                timeouts,
+                TimeSpan(default.metadata_timeout),
+            )
+            .0,
         label_max_len: raw.label_max_len.unwrap_or(default.label_max_len),
         sockets,
         kubernetes_api: api.filter(|_| raw.kubernetes_api.enabled),
@@ -215,7 +311,11 @@ fn containers(raw: RawContainers, api: Option<ApiServer>, document: &mut Documen
 }
 
 /// The token is not opened: it may appear later than the agent.
-fn kubernetes_api(raw: &RawKubernetesApi, node_name: &str, document: &mut Document) -> Option<ApiServer> {
+fn kubernetes_api(
+    raw: &RawKubernetesApi,
+    node_name: &str,
+    document: &mut Document,
+) -> Option<ApiServer> {
     let url = match &raw.url {
         Some(given) => https_url(given, document)?,
         None => KUBERNETES_API.parse().expect("the constant is a URL"),
@@ -223,15 +323,25 @@ fn kubernetes_api(raw: &RawKubernetesApi, node_name: &str, document: &mut Docume
     let of_account = |name: &str| PathBuf::from(SERVICE_ACCOUNT).join(name);
     Some(ApiServer {
         url,
-        ca: raw.ca_file.clone().map_or_else(|| of_account("ca.crt"), |path| existing_file(path, document)),
-        token: raw.token_file.clone().unwrap_or_else(|| of_account("token")),
+        ca: raw.ca_file.clone().map_or_else(
+            || of_account("ca.crt"),
+            |path| existing_file(path, document),
+        ),
+        token: raw
+            .token_file
+            .clone()
+            .unwrap_or_else(|| of_account("token")),
         node: raw.node.clone().unwrap_or_else(|| node_name.to_owned()),
     })
 }
 
 /// Rejects `http`, because a token must not be sent in plain text.
 fn https_url(text: &Located<String>, document: &mut Document) -> Option<Url> {
-    let url = text.value.parse::<Url>().ok().filter(|url| url.scheme() == "https" && url.has_host());
+    let url = text
+        .value
+        .parse::<Url>()
+        .ok()
+        .filter(|url| url.scheme() == "https" && url.has_host());
     if url.is_none() {
         document.error(text, "expected https://host[:port]");
     }
@@ -243,25 +353,54 @@ fn uplink(raw: RawUplink, node_name: &str, document: &mut Document) -> Option<Up
     if let Some(server) = server.filter(|_| raw.aggregators.is_empty()) {
         document.error(server, "has no effect without `uplink.aggregators`");
     }
-    for address in raw.aggregators.iter().chain(server).filter(|address| !is_host_and_port(&address.value)) {
-        document.error(address, format!("expected host:port, found `{}`", address.value));
+    for address in raw
+        .aggregators
+        .iter()
+        .chain(server)
+        .filter(|address| !is_host_and_port(&address.value))
+    {
+        document.error(
+            address,
+            format!("expected host:port, found `{}`", address.value),
+        );
     }
     let fallback = fallback(raw.fallback, !raw.aggregators.is_empty(), document);
     let first = raw.aggregators.first()?;
-    let Some(RawTls { ca_file, cert_file, key_file }) = raw.tls else {
-        document.error(first, "`uplink.tls` is required; `tiercel-certs issue agent NAME` creates the files");
+    let Some(RawTls {
+        ca_file,
+        cert_file,
+        key_file,
+    }) = raw.tls
+    else {
+        document.error(
+            first,
+            "`uplink.tls` is required; `tiercel-certs issue agent NAME` creates the files",
+        );
         return None;
     };
     let spool = SpoolConfig {
-        directory: raw.spool.directory.unwrap_or_else(|| "/var/lib/tiercel/spool".into()),
-        max_size: document.in_range(raw.spool.max_size, SPOOL_SIZE_MIN.., SPOOL_SIZE_DEFAULT).0,
+        directory: raw
+            .spool
+            .directory
+            .unwrap_or_else(|| "/var/lib/tiercel/spool".into()),
+        max_size: document
+            .in_range(raw.spool.max_size, SPOOL_SIZE_MIN.., SPOOL_SIZE_DEFAULT)
+            .0,
     };
     Some(UplinkConfig {
-        aggregators: raw.aggregators.into_iter().map(|address| address.value).collect(),
+        aggregators: raw
+            .aggregators
+            .into_iter()
+            .map(|address| address.value)
+            .collect(),
         server_name: raw.server_name,
         tls: TlsFiles {
             // They are missing until the agent has joined.
-            ca: if raw.join.is_some() { ca_file.value } else { existing_file(ca_file, document) },
+            ca: if raw.join.is_some() {
+                ca_file.value
+            } else {
+                existing_file(ca_file, document)
+            },
             certificate: cert_file.value,
             key: key_file.value,
         },
@@ -278,21 +417,33 @@ fn uplink(raw: RawUplink, node_name: &str, document: &mut Document) -> Option<Up
 fn is_host_and_port(text: &str) -> bool {
     text.rsplit_once(':').is_some_and(|(host, port)| {
         let bracketed = host.starts_with('[') && host.ends_with(']');
-        !host.is_empty() && (bracketed || !host.contains([':', '/'])) && port.parse::<u16>().is_ok_and(|port| port > 0)
+        !host.is_empty()
+            && (bracketed || !host.contains([':', '/']))
+            && port.parse::<u16>().is_ok_and(|port| port > 0)
     })
 }
 
 pub(super) fn address(text: &Located<String>, document: &mut Document) -> Option<SocketAddr> {
-    let address = text.value.to_socket_addrs().ok().and_then(|mut addresses| addresses.next());
+    let address = text
+        .value
+        .to_socket_addrs()
+        .ok()
+        .and_then(|mut addresses| addresses.next());
     if address.is_none() {
-        document.error(text, format!("expected address:port, found `{}`", text.value));
+        document.error(
+            text,
+            format!("expected address:port, found `{}`", text.value),
+        );
     }
     address
 }
 
 pub(super) fn existing_file(path: Located<PathBuf>, document: &mut Document) -> PathBuf {
     if let Err(error) = File::open(&path.value) {
-        document.error(&path, format!("failed to open `{}`: {error}", path.value.display()));
+        document.error(
+            &path,
+            format!("failed to open `{}`: {error}", path.value.display()),
+        );
     }
     path.value
 }
@@ -300,5 +451,9 @@ pub(super) fn existing_file(path: Located<PathBuf>, document: &mut Document) -> 
 /// All CPUs of the machine write into the ring buffers, whichever the agent may use.
 fn ring_buffer_size_default() -> ByteSize {
     let cpus = nix::unistd::sysconf(nix::unistd::SysconfVar::_NPROCESSORS_CONF);
-    ByteSize(if matches!(cpus, Ok(Some(..=4))) { 4 << 20 } else { 8 << 20 })
+    ByteSize(if matches!(cpus, Ok(Some(..=4))) {
+        4 << 20
+    } else {
+        8 << 20
+    })
 }

@@ -141,15 +141,33 @@ pub(crate) fn from_details(id: &Text, details: &ContainerDetails) -> Arc<Contain
 }
 
 pub(super) fn find_label(labels: &[(Text, Text)], key: &str) -> Option<Text> {
-    labels.iter().find(|(name, _)| **name == *key).map(|(_, value)| value.clone())
+    labels
+        .iter()
+        .find(|(name, _)| **name == *key)
+        .map(|(_, value)| value.clone())
 }
 
 /// Converts labels, which are already sorted by key.
 pub(super) fn sorted_labels(labels: BTreeMap<String, String>) -> Labels {
-    labels.into_iter().map(|(key, value)| (key.into(), value.into())).collect()
+    labels
+        .into_iter()
+        .map(|(key, value)| (key.into(), value.into()))
+        .collect()
 }
 
 fn mount(mount: &ContainerMount) -> Mount {
-    let ContainerMount { source, destination, mode, writable, propagation } = mount.clone();
-    Mount { source, destination, mode, writable, propagation }
+    let ContainerMount {
+        source,
+        destination,
+        mode,
+        writable,
+        propagation,
+    } = mount.clone();
+    Mount {
+        source,
+        destination,
+        mode,
+        writable,
+        propagation,
+    }
 }

@@ -21,7 +21,11 @@ pub(super) fn parse(reference: &str) -> ImageReference {
         Some((repository, tag)) if !tag.contains('/') => (repository, tag),
         _ => (name, ""),
     };
-    ImageReference { repository: repository.into(), tag: tag.into(), digest: digest.into() }
+    ImageReference {
+        repository: repository.into(),
+        tag: tag.into(),
+        digest: digest.into(),
+    }
 }
 
 /// Returns an image ID without the name of its hash algorithm.
@@ -37,13 +41,27 @@ mod tests {
     fn references_are_parsed() {
         for (text, repository, tag, digest) in [
             ("busybox", "busybox", "", ""),
-            ("docker.io/library/nginx:1.27", "docker.io/library/nginx", "1.27", ""),
+            (
+                "docker.io/library/nginx:1.27",
+                "docker.io/library/nginx",
+                "1.27",
+                "",
+            ),
             ("registry:5000/web", "registry:5000/web", "", ""),
-            ("registry:5000/web:v1@sha256:ab", "registry:5000/web", "v1", "sha256:ab"),
+            (
+                "registry:5000/web:v1@sha256:ab",
+                "registry:5000/web",
+                "v1",
+                "sha256:ab",
+            ),
             ("web@sha256:ab", "web", "", "sha256:ab"),
             ("sha256:0123", "", "", ""),
         ] {
-            let expected = ImageReference { repository: repository.into(), tag: tag.into(), digest: digest.into() };
+            let expected = ImageReference {
+                repository: repository.into(),
+                tag: tag.into(),
+                digest: digest.into(),
+            };
             assert_eq!(parse(text), expected, "{text}");
         }
     }

@@ -112,13 +112,22 @@ impl RuntimeSockets {
     /// system runtime knows.
     pub fn existing(&self) -> Vec<Socket> {
         let with_engine = |engine: Engine, paths: &[PathBuf]| -> Vec<Socket> {
-            paths.iter().map(|path| Socket { engine, path: path.clone() }).collect()
+            paths
+                .iter()
+                .map(|path| Socket {
+                    engine,
+                    path: path.clone(),
+                })
+                .collect()
         };
         let mut sockets = with_engine(Engine::Docker, &self.docker);
         sockets.extend(with_engine(Engine::Podman, &self.podman));
         sockets.extend(with_engine(Engine::Cri, &self.cri));
         if self.podman_rootless {
-            sockets.extend(with_engine(Engine::Podman, &rootless_sockets(Path::new(USER_DIRECTORIES))));
+            sockets.extend(with_engine(
+                Engine::Podman,
+                &rootless_sockets(Path::new(USER_DIRECTORIES)),
+            ));
         }
         sockets.retain_mut(|socket| {
             let path = resolve_on_host(&socket.path).map(|path| host_path(&path));
@@ -136,8 +145,14 @@ impl RuntimeSockets {
 }
 
 fn rootless_sockets(directory: &Path) -> Vec<PathBuf> {
-    let entries = fs::read_dir(host_path(directory)).into_iter().flatten().take(USERS_MAX).filter_map(Result::ok);
-    let mut paths: Vec<_> = entries.map(|entry| directory.join(entry.file_name()).join("podman/podman.sock")).collect();
+    let entries = fs::read_dir(host_path(directory))
+        .into_iter()
+        .flatten()
+        .take(USERS_MAX)
+        .filter_map(Result::ok);
+    let mut paths: Vec<_> = entries
+        .map(|entry| directory.join(entry.file_name()).join("podman/podman.sock"))
+        .collect();
     paths.sort();
     paths
 }
@@ -154,10 +169,19 @@ mod tests {
             fs::write(&path, "").unwrap();
             vec![path, directory.path().join("absent")]
         };
-        let sockets =
-            RuntimeSockets { docker: make("docker"), podman: make("podman"), podman_rootless: false, cri: make("cri") };
-        let used =
-            |engine: &str| -> Vec<_> { sockets.for_engine(engine).iter().map(|socket| socket.engine.name()).collect() };
+        let sockets = RuntimeSockets {
+            docker: make("docker"),
+            podman: make("podman"),
+            podman_rootless: false,
+            cri: make("cri"),
+        };
+        let used = |engine: &str| -> Vec<_> {
+            sockets
+                .for_engine(engine)
+                .iter()
+                .map(|socket| socket.engine.name())
+                .collect()
+        };
         assert_eq!(used("docker"), ["docker", "cri"]);
         assert_eq!(used("containerd"), ["docker", "cri"]);
         assert_eq!(used("podman"), ["podman"]);

@@ -58,21 +58,39 @@ struct Mount {
 impl Specification {
     /// Returns whether the container has all capabilities and no masked or read-only paths.
     pub(super) fn is_privileged(&self) -> bool {
-        let bounding = self.process.capabilities.as_ref().and_then(|capabilities| capabilities.bounding.as_ref());
-        is_privileged(bounding, self.linux.masked_paths.as_ref(), self.linux.readonly_paths.as_ref())
+        let bounding = self
+            .process
+            .capabilities
+            .as_ref()
+            .and_then(|capabilities| capabilities.bounding.as_ref());
+        is_privileged(
+            bounding,
+            self.linux.masked_paths.as_ref(),
+            self.linux.readonly_paths.as_ref(),
+        )
     }
 
     /// Returns the metadata in the specification, which contains neither name nor image.
     pub(super) fn into_details(self) -> ContainerDetails {
         // Without an entry, the container uses the namespace of the host.
-        let shares = |kind: &str| !self.linux.namespaces.iter().any(|namespace| namespace.kind == kind);
+        let shares = |kind: &str| {
+            !self
+                .linux
+                .namespaces
+                .iter()
+                .any(|namespace| namespace.kind == kind)
+        };
         let propagation = &self.linux.rootfs_propagation;
         let mount = |mount: &Mount| {
             let options = mount.options.as_deref().unwrap_or_default();
             ContainerMount {
                 source: mount.source.as_str().into(),
                 destination: mount.destination.as_str().into(),
-                mode: options.iter().find_map(|option| option.strip_prefix("mode=")).unwrap_or_default().into(),
+                mode: options
+                    .iter()
+                    .find_map(|option| option.strip_prefix("mode="))
+                    .unwrap_or_default()
+                    .into(),
                 writable: !options.iter().any(|option| option == "ro"),
                 propagation: propagation.as_str().into(),
             }

@@ -29,27 +29,49 @@ pub(crate) fn find(candidate: &ContainerCandidate) -> Option<RuntimeContainer> {
 /// The state of runc contains the cgroups that it has created, which confirms the candidate.
 fn runc(states: &Path, candidate: &ContainerCandidate) -> Option<RuntimeContainer> {
     let state: RuncState = read(&states.join(&*candidate.name).join("state.json"))?;
-    let created = state.cgroup_paths.values().any(|path| path.ends_with(&*candidate.cgroup));
+    let created = state
+        .cgroup_paths
+        .values()
+        .any(|path| path.ends_with(&*candidate.cgroup));
     if !created {
         return None;
     }
     let privileged = is_privileged(
-        state.config.capabilities.unwrap_or_default().bounding.as_ref(),
+        state
+            .config
+            .capabilities
+            .unwrap_or_default()
+            .bounding
+            .as_ref(),
         state.config.mask_paths.as_ref(),
         state.config.readonly_paths.as_ref(),
     );
-    let labels = state.config.labels.iter().flatten().filter_map(|label| label.split_once('='));
+    let labels = state
+        .config
+        .labels
+        .iter()
+        .flatten()
+        .filter_map(|label| label.split_once('='));
     Some(RuntimeContainer {
         id: state.id.into(),
         engine: "runc".into(),
         privileged: Some(privileged),
-        labels: sorted_labels(labels.map(|(key, value)| (key.to_owned(), value.to_owned())).collect()),
+        labels: sorted_labels(
+            labels
+                .map(|(key, value)| (key.to_owned(), value.to_owned()))
+                .collect(),
+        ),
     })
 }
 
 fn containerd(bundles: &Path, candidate: &ContainerCandidate) -> Option<RuntimeContainer> {
     let namespace = candidate.namespace.as_ref()?;
-    let bundle: Specification = read(&bundles.join(&**namespace).join(&*candidate.name).join("config.json"))?;
+    let bundle: Specification = read(
+        &bundles
+            .join(&**namespace)
+            .join(&*candidate.name)
+            .join("config.json"),
+    )?;
     Some(RuntimeContainer {
         id: candidate.name.clone(),
         engine: "containerd".into(),
@@ -61,7 +83,11 @@ fn containerd(bundles: &Path, candidate: &ContainerCandidate) -> Option<RuntimeC
 /// Reads a JSON file; `None` if it is missing or invalid.
 pub(super) fn read<T: DeserializeOwned>(path: &Path) -> Option<T> {
     let mut text = String::new();
-    File::open(path).ok()?.take(STATE_BYTES_MAX).read_to_string(&mut text).ok()?;
+    File::open(path)
+        .ok()?
+        .take(STATE_BYTES_MAX)
+        .read_to_string(&mut text)
+        .ok()?;
     serde_json::from_str(&text)
         .inspect_err(|error| tracing::debug!(%error, ?path, "failed to parse container state file"))
         .ok()
@@ -96,7 +122,11 @@ mod tests {
     use super::*;
 
     fn candidate(cgroup: &str) -> ContainerCandidate {
-        ContainerCandidate { cgroup: cgroup.into(), name: "web".into(), namespace: Some("default".into()) }
+        ContainerCandidate {
+            cgroup: cgroup.into(),
+            name: "web".into(),
+            namespace: Some("default".into()),
+        }
     }
 
     fn write(directory: &Path, file: &str, text: &str) {
@@ -116,7 +146,10 @@ mod tests {
         let found = runc(states.path(), &candidate("/web")).unwrap();
         assert_eq!(&*found.id, "web");
         assert_eq!(found.privileged, Some(false));
-        assert_eq!(found.labels, [("a.b".into(), "c=d".into()), ("bundle".into(), "/b".into())]);
+        assert_eq!(
+            found.labels,
+            [("a.b".into(), "c=d".into()), ("bundle".into(), "/b".into())]
+        );
         assert!(runc(states.path(), &candidate("/process_api/web")).is_some());
         assert_eq!(runc(states.path(), &candidate("/system/web")), None);
     }
@@ -132,8 +165,14 @@ mod tests {
         );
         write(&bundles.path().join("default/web"), "config.json", &text);
         let found = containerd(bundles.path(), &candidate("/default/web")).unwrap();
-        assert_eq!((&*found.engine, found.privileged), ("containerd", Some(true)));
-        assert_eq!(found.labels, [("io.kubernetes.pod.name".into(), "web-0".into())]);
+        assert_eq!(
+            (&*found.engine, found.privileged),
+            ("containerd", Some(true))
+        );
+        assert_eq!(
+            found.labels,
+            [("io.kubernetes.pod.name".into(), "web-0".into())]
+        );
     }
 
     #[test]

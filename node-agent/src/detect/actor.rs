@@ -60,7 +60,10 @@ pub struct AlertForwarder {
 impl AlertForwarder {
     /// Creates a forwarder that reports these rules.
     pub fn new(uplink: UplinkHandle, rules: &LoadedRules) -> Self {
-        let mut forwarder = Self { uplink, report: NodeReport::default() };
+        let mut forwarder = Self {
+            uplink,
+            report: NodeReport::default(),
+        };
         forwarder.set_rules(rules);
         forwarder
     }
@@ -113,7 +116,14 @@ pub struct DetectActor {
 
 impl DetectActor {
     pub fn new(detector: Detector, dependencies: Dependencies) -> Self {
-        let Dependencies { context, outputs, forwarder, drop_policy, failure, shutdown_report } = dependencies;
+        let Dependencies {
+            context,
+            outputs,
+            forwarder,
+            drop_policy,
+            failure,
+            shutdown_report,
+        } = dependencies;
         let (express, requests) = Express::new();
         Self {
             detector,
@@ -149,24 +159,38 @@ impl DetectActor {
         alerts.iter().for_each(|alert| self.statistics.count(alert));
         self.usage.count(&alerts);
         self.outputs.try_send(&alerts);
-        let Some(AlertForwarder { uplink, .. }) = &self.forwarder else { return };
+        let Some(AlertForwarder { uplink, .. }) = &self.forwarder else {
+            return;
+        };
         self.shutdown_report.count_alerts(alerts.len());
-        let Err(alerts) = uplink.try_send(alerts) else { return };
+        let Err(alerts) = uplink.try_send(alerts) else {
+            return;
+        };
         let count = alerts.len() as u64;
         // The actor handles no other message until the uplink has accepted the alerts.
-        ctx.wait(uplink.send(alerts).into_actor(self).map(move |is_sent, actor, _| {
-            if !is_sent {
-                error!(alerts = count, "dropped alerts because the uplink has stopped");
-                actor.metrics.alerts_dropped.increment(count);
-            }
-        }));
+        ctx.wait(
+            uplink
+                .send(alerts)
+                .into_actor(self)
+                .map(move |is_sent, actor, _| {
+                    if !is_sent {
+                        error!(
+                            alerts = count,
+                            "dropped alerts because the uplink has stopped"
+                        );
+                        actor.metrics.alerts_dropped.increment(count);
+                    }
+                }),
+        );
     }
 
     /// Does the periodic work.
     fn tick(&mut self, ctx: &mut Context<Self>) {
         self.ticked_at = Instant::now();
         match self.requests.try_recv() {
-            Ok(Request::TakeUsage(reply)) => drop(reply.send(self.usage.take(self.dropped.total()))),
+            Ok(Request::TakeUsage(reply)) => {
+                drop(reply.send(self.usage.take(self.dropped.total())))
+            }
             Ok(Request::ReplaceRules(loaded)) => self.handle(ReplaceRules(loaded), ctx),
             Err(_) => {}
         }
@@ -186,7 +210,9 @@ impl DetectActor {
         if self.must_notify_capture {
             self.notify_capture();
         }
-        let Some(AlertForwarder { uplink, report }) = &mut self.forwarder else { return };
+        let Some(AlertForwarder { uplink, report }) = &mut self.forwarder else {
+            return;
+        };
         if let Some(subscribers) = &self.subscribers {
             let capabilities = subscribers.capabilities.get();
             report.capabilities = capabilities.hook_states();
@@ -203,15 +229,18 @@ impl DetectActor {
 
     /// Sends the system calls that the rules need to capture.
     fn notify_capture(&mut self) {
-        let Some(RuleSubscribers { capture, .. }) = &self.subscribers else { return };
-        self.must_notify_capture = match capture.try_send(SetSyscalls(self.detector.required_syscalls())) {
-            Ok(()) => false,
-            Err(SendError::Full(_)) => true,
-            Err(SendError::Closed(_)) => {
-                error!("failed to apply new rules to capture: it has stopped");
-                false
-            }
+        let Some(RuleSubscribers { capture, .. }) = &self.subscribers else {
+            return;
         };
+        self.must_notify_capture =
+            match capture.try_send(SetSyscalls(self.detector.required_syscalls())) {
+                Ok(()) => false,
+                Err(SendError::Full(_)) => true,
+                Err(SendError::Closed(_)) => {
+                    error!("failed to apply new rules to capture: it has stopped");
+                    false
+                }
+            };
     }
 
     fn apply(&mut self, notice: DropNotice, ctx: &mut Context<Self>) {
@@ -220,7 +249,8 @@ impl DetectActor {
         }
         self.send(notice.alerts, ctx);
         if notice.exit {
-            self.failure.report("events were dropped, and capture.event_drops.actions contains exit");
+            self.failure
+                .report("events were dropped, and capture.event_drops.actions contains exit");
         }
     }
 }

@@ -57,7 +57,12 @@ impl Detector {
     }
 
     /// Creates a detector that evaluates events on this number of threads, including the calling thread.
-    pub fn with_threads(mut enricher: Enricher, rules: RuleSet, context: OutputContext, threads: NonZeroUsize) -> Self {
+    pub fn with_threads(
+        mut enricher: Enricher,
+        rules: RuleSet,
+        context: OutputContext,
+        threads: NonZeroUsize,
+    ) -> Self {
         prepare(&mut enricher, &rules);
         Self {
             enricher,
@@ -95,7 +100,11 @@ impl Detector {
         self.enricher.update_containers();
         self.enricher.continue_resync_when_idle();
         self.pending.tick(|id| {
-            if **id == *HOST { self.enricher.awaits_any_name() } else { self.enricher.awaits_metadata_of(id) }
+            if **id == *HOST {
+                self.enricher.awaits_any_name()
+            } else {
+                self.enricher.awaits_metadata_of(id)
+            }
         });
         self.evaluate_ready()
     }
@@ -132,7 +141,10 @@ impl Detector {
     /// Replaces the rules. Keeps the process table, the delayed events, and the state of the correlations that have not changed.
     pub fn replace_rules(&mut self, rules: RuleSet) {
         prepare(&mut self.enricher, &rules);
-        let previous = std::mem::replace(&mut self.engines, EnginePool::new(rules, self.context.clone(), self.threads));
+        let previous = std::mem::replace(
+            &mut self.engines,
+            EnginePool::new(rules, self.context.clone(), self.threads),
+        );
         self.engines.continue_from(previous);
     }
 
@@ -170,7 +182,9 @@ impl Detector {
 
     fn evaluate_or_delay(&mut self, mut event: Event) {
         if self.enricher.awaits_metadata(&event) {
-            let Some(due) = self.pending.delay(event) else { return };
+            let Some(due) = self.pending.delay(event) else {
+                return;
+            };
             event = due;
         }
         // The name service may have answered since the event was built.
@@ -179,7 +193,9 @@ impl Detector {
     }
 
     fn evaluate_ready(&mut self) -> Vec<Alert> {
-        let ready = self.pending.ready(|event| self.enricher.awaits_metadata(event));
+        let ready = self
+            .pending
+            .ready(|event| self.enricher.awaits_metadata(event));
         self.evaluate_delayed(ready)
     }
 

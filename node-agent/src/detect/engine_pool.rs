@@ -76,8 +76,14 @@ impl EnginePool {
     /// Starts a pool with this number of threads.
     pub fn new(rules: RuleSet, context: OutputContext, threads: NonZeroUsize) -> Self {
         let engine = Engine::new(rules, context);
-        let workers = NonZeroUsize::new(threads.get() - 1).map(|count| Workers::start(&engine, count));
-        Self { engine, workers, alerts: Vec::new(), hits: HitQueue::default() }
+        let workers =
+            NonZeroUsize::new(threads.get() - 1).map(|count| Workers::start(&engine, count));
+        Self {
+            engine,
+            workers,
+            alerts: Vec::new(),
+            hits: HitQueue::default(),
+        }
     }
 
     /// Takes over the partial matches of the correlations that have not changed, and the events that wait for their turn.
@@ -93,7 +99,9 @@ impl EnginePool {
     }
 
     /// Returns what has happened to each correlation since the last call.
-    pub fn take_correlation_counters(&mut self) -> impl Iterator<Item = (&Text, CorrelationCounters)> {
+    pub fn take_correlation_counters(
+        &mut self,
+    ) -> impl Iterator<Item = (&Text, CorrelationCounters)> {
         self.engine.take_correlation_counters()
     }
 
@@ -131,7 +139,12 @@ impl EnginePool {
     }
 
     /// Evaluates one Kubernetes audit event. There are too few of them to distribute.
-    pub fn evaluate_audit_event(&mut self, event: &AuditEvent, now: Timestamp, alerts: &mut Vec<Alert>) {
+    pub fn evaluate_audit_event(
+        &mut self,
+        event: &AuditEvent,
+        now: Timestamp,
+        alerts: &mut Vec<Alert>,
+    ) {
         self.engine.evaluate_audit_event(event, now, alerts);
     }
 }
@@ -152,7 +165,10 @@ impl Workers {
                     }
                 }
             };
-            thread::Builder::new().name(format!("engine-{number}")).spawn(work).expect("the kernel grants a thread");
+            thread::Builder::new()
+                .name(format!("engine-{number}"))
+                .spawn(work)
+                .expect("the kernel grants a thread");
         }
         Self {
             position: 0,
@@ -194,18 +210,29 @@ impl Workers {
             self.collect(chunk.evaluate(engine), hits);
         }
         while self.pending > 0 {
-            let evaluated = self.evaluated.recv().expect("a worker exits only with the process");
+            let evaluated = self
+                .evaluated
+                .recv()
+                .expect("a worker exits only with the process");
             self.pending -= 1;
             self.collect(evaluated, hits);
         }
         self.position = 0;
         self.results.sort_unstable_by_key(|(position, _)| *position);
-        self.results.drain(..).for_each(|(_, mut found)| alerts.append(&mut found));
+        self.results
+            .drain(..)
+            .for_each(|(_, mut found)| alerts.append(&mut found));
     }
 
     fn take_chunk(&mut self) -> Chunk {
-        let next = self.spare.pop().unwrap_or_else(|| Vec::with_capacity(CHUNK_EVENTS));
-        let chunk = Chunk { position: self.position, events: std::mem::replace(&mut self.next, next) };
+        let next = self
+            .spare
+            .pop()
+            .unwrap_or_else(|| Vec::with_capacity(CHUNK_EVENTS));
+        let chunk = Chunk {
+            position: self.position,
+            events: std::mem::replace(&mut self.next, next),
+        };
         self.position += 1;
         chunk
     }
@@ -233,6 +260,11 @@ impl Chunk {
                 .map(|hits| (index, hits.into()))
         });
         let hits = hits.collect();
-        Evaluated { position: self.position, alerts, hits, events: self.events }
+        Evaluated {
+            position: self.position,
+            alerts,
+            hits,
+            events: self.events,
+        }
     }
 }

@@ -126,22 +126,38 @@ impl DropLog {
     }
 
     /// Takes the current counters and returns the actions that are due.
-    pub(super) fn update(&mut self, report: DropReport, now: Timestamp, context: &OutputContext) -> DropNotice {
+    pub(super) fn update(
+        &mut self,
+        report: DropReport,
+        now: Timestamp,
+        context: &OutputContext,
+    ) -> DropNotice {
         self.latest = report;
         let dropped = self.unreported();
-        let captured = self.latest.captured().saturating_sub(self.reported.captured());
+        let captured = self
+            .latest
+            .captured()
+            .saturating_sub(self.reported.captured());
         let ratio = dropped.total() as f64 / captured.max(1) as f64;
         if dropped.untracked == 0 && ratio <= self.threshold {
             self.reported = self.latest.clone();
             self.reported_at = now;
             return DropNotice::default();
         }
-        if self.rate_limit.take(now) { self.report(now, context) } else { DropNotice::default() }
+        if self.rate_limit.take(now) {
+            self.report(now, context)
+        } else {
+            DropNotice::default()
+        }
     }
 
     /// Reports the remaining drops when the agent stops.
     pub(super) fn finish(&mut self, now: Timestamp, context: &OutputContext) -> DropNotice {
-        if self.unreported() == DroppedEvents::default() { DropNotice::default() } else { self.report(now, context) }
+        if self.unreported() == DroppedEvents::default() {
+            DropNotice::default()
+        } else {
+            self.report(now, context)
+        }
     }
 
     fn unreported(&self) -> DroppedEvents {
@@ -187,7 +203,11 @@ fn drops_by_cgroup(before: &[CgroupDrops], after: &[CgroupDrops]) -> Vec<CgroupD
             ..row.clone()
         }
     };
-    let mut cgroups: Vec<_> = after.iter().map(drops).filter(|cgroup| cgroup.undelivered() > 0).collect();
+    let mut cgroups: Vec<_> = after
+        .iter()
+        .map(drops)
+        .filter(|cgroup| cgroup.undelivered() > 0)
+        .collect();
     cgroups.sort_by_key(|cgroup| std::cmp::Reverse(cgroup.undelivered()));
     cgroups
 }
@@ -212,10 +232,20 @@ struct Interval {
 
 impl Interval {
     fn message(&self) -> String {
-        let seconds = self.end.0.saturating_sub(self.start.0).div_ceil(1_000_000_000);
-        let mut message = format!("{DROP_RULE}. {} events dropped in the last {seconds} s.", self.dropped.total());
+        let seconds = self
+            .end
+            .0
+            .saturating_sub(self.start.0)
+            .div_ceil(1_000_000_000);
+        let mut message = format!(
+            "{DROP_RULE}. {} events dropped in the last {seconds} s.",
+            self.dropped.total()
+        );
         if self.dropped.untracked > 0 {
-            message += &format!(" {} processes are not monitored: the scope table is full.", self.dropped.untracked);
+            message += &format!(
+                " {} processes are not monitored: the scope table is full.",
+                self.dropped.untracked
+            );
         }
         message
     }
@@ -239,13 +269,27 @@ impl Interval {
             fields.extend(cgroup_fields(first));
         }
         // Without exec, fork and credential events the process table is wrong.
-        let priority = if dropped.critical > 0 { Priority::Critical } else { Priority::Warning };
-        internal_alert::alert(context, DROP_RULE, priority, &self.message(), fields, self.end)
+        let priority = if dropped.critical > 0 {
+            Priority::Critical
+        } else {
+            Priority::Warning
+        };
+        internal_alert::alert(
+            context,
+            DROP_RULE,
+            priority,
+            &self.message(),
+            fields,
+            self.end,
+        )
     }
 
     /// Returns an alert about the cgroup with the most drops, if there were many.
     fn rate_alert(&self, context: &OutputContext) -> Option<Alert> {
-        let first = self.cgroups.first().filter(|first| first.undelivered() >= CGROUP_DROPS_MIN)?;
+        let first = self
+            .cgroups
+            .first()
+            .filter(|first| first.undelivered() >= CGROUP_DROPS_MIN)?;
         let mut fields = cgroup_fields(first);
         fields.extend([
             number("n_drops", first.undelivered()),
@@ -254,13 +298,23 @@ impl Interval {
             number("interval_start_ns", self.start.0),
             number("interval_end_ns", self.end.0),
         ]);
-        let name = first.path.as_ref().map_or_else(|| format!("with ID {}", first.id), ToString::to_string);
+        let name = first
+            .path
+            .as_ref()
+            .map_or_else(|| format!("with ID {}", first.id), ToString::to_string);
         let message = format!(
             "{RATE_RULE}. Cgroup {name} causes more events than the agent can process: {} dropped because a buffer was full, \
              {} above the rate limit.",
             first.dropped, first.rate_limited,
         );
-        Some(internal_alert::alert(context, RATE_RULE, Priority::Warning, &message, fields, self.end))
+        Some(internal_alert::alert(
+            context,
+            RATE_RULE,
+            Priority::Warning,
+            &message,
+            fields,
+            self.end,
+        ))
     }
 }
 
@@ -282,7 +336,10 @@ mod tests {
             rate_limited,
         };
         DropReport {
-            classes: vec![row(Class::Critical, critical, 0), row(Class::Bulk, bulk, rate_limited)],
+            classes: vec![
+                row(Class::Critical, critical, 0),
+                row(Class::Bulk, bulk, rate_limited),
+            ],
             cgroups: vec![
                 CgroupDrops {
                     id: 7,
@@ -290,7 +347,12 @@ mod tests {
                     dropped: critical,
                     rate_limited: 0,
                 },
-                CgroupDrops { id: 9, path: None, dropped: bulk, rate_limited },
+                CgroupDrops {
+                    id: 9,
+                    path: None,
+                    dropped: bulk,
+                    rate_limited,
+                },
             ],
             ..DropReport::default()
         }
@@ -304,12 +366,20 @@ mod tests {
         let mut text = String::new();
         let mut end = Timestamp(0);
         let mut print = |head: &str, notice: DropNotice| {
-            text.extend(notice.alerts.iter().map(|alert| format!("{head}{}\n", alert.output)));
+            text.extend(
+                notice
+                    .alerts
+                    .iter()
+                    .map(|alert| format!("{head}{}\n", alert.output)),
+            );
             text.extend(notice.exit.then(|| format!("{head}exit\n")));
         };
         for &(second, critical, bulk, rate_limited) in steps {
             end = Timestamp(second * 1_000_000_000);
-            print("", log.update(report(critical, bulk, rate_limited), end, &context));
+            print(
+                "",
+                log.update(report(critical, bulk, rate_limited), end, &context),
+            );
         }
         print("end ", log.finish(end, &context));
         expected.assert_eq(&text);
@@ -317,14 +387,26 @@ mod tests {
 
     #[test]
     fn no_drops_cause_no_alert() {
-        check(DropPolicy::default(), &[(1, 0, 0, 0), (2, 0, 0, 0)], expect![[""]]);
+        check(
+            DropPolicy::default(),
+            &[(1, 0, 0, 0), (2, 0, 0, 0)],
+            expect![[""]],
+        );
     }
 
     #[test]
     fn each_drop_is_reported_once_with_its_interval() {
         check(
             DropPolicy::default(),
-            &[(1, 0, 0, 0), (2, 0, 5, 0), (3, 0, 9, 0), (4, 1, 9, 0), (13, 1, 9, 0), (14, 1, 10, 0), (20, 1, 11, 0)],
+            &[
+                (1, 0, 0, 0),
+                (2, 0, 5, 0),
+                (3, 0, 9, 0),
+                (4, 1, 9, 0),
+                (13, 1, 9, 0),
+                (14, 1, 10, 0),
+                (20, 1, 11, 0),
+            ],
             expect![[r#"
                 00:00:02.000000000: Warning Tiercel internal: syscall event drop. 5 events dropped in the last 1 s. (cgroup.id=9 interval_end_ns=2000000000 interval_start_ns=1000000000 n_drops=5 n_drops_bulk=5 n_drops_cgroup=5 n_drops_critical=0 n_drops_malformed=0 n_drops_normal=0 n_drops_rate_limited=0 n_drops_since_start=5 n_processes_untracked=0)
                 00:00:13.000000000: Critical Tiercel internal: syscall event drop. 5 events dropped in the last 11 s. (cgroup.id=9 interval_end_ns=13000000000 interval_start_ns=2000000000 n_drops=5 n_drops_bulk=4 n_drops_cgroup=4 n_drops_critical=1 n_drops_malformed=0 n_drops_normal=0 n_drops_rate_limited=0 n_drops_since_start=10 n_processes_untracked=0)
@@ -347,7 +429,11 @@ mod tests {
 
     #[test]
     fn drops_below_the_threshold_are_ignored_and_the_exit_action_stops_the_agent() {
-        let policy = DropPolicy { threshold: 0.1, actions: vec![DropAction::Exit], ..DropPolicy::default() };
+        let policy = DropPolicy {
+            threshold: 0.1,
+            actions: vec![DropAction::Exit],
+            ..DropPolicy::default()
+        };
         check(
             policy,
             &[(1, 0, 100, 0), (2, 0, 100, 0), (3, 0, 2000, 0)],

@@ -24,7 +24,9 @@ pub(super) struct HitQueue {
 
 impl HitQueue {
     pub(super) fn add(&mut self, matched: Matched) {
-        let position = self.events.partition_point(|(event, _)| event.number <= matched.0.number);
+        let position = self
+            .events
+            .partition_point(|(event, _)| event.number <= matched.0.number);
         self.events.insert(position, matched);
     }
 

@@ -45,24 +45,57 @@ struct CorrelationMetrics {
 }
 
 const CORRELATION_COUNTERS: [(&str, &str); 5] = [
-    ("tiercel_agent_correlation_hits_total", "Events that matched a step, by correlation."),
-    ("tiercel_agent_correlation_alerts_total", "Alerts, by correlation."),
-    ("tiercel_agent_correlation_expired_total", "Partial matches that were older than `within`."),
-    ("tiercel_agent_correlation_evicted_total", "Partial matches removed because rules.correlation_memory was full."),
-    ("tiercel_agent_correlation_missing_key_total", "Hits ignored because a field of `by` or `distinct` was absent."),
+    (
+        "tiercel_agent_correlation_hits_total",
+        "Events that matched a step, by correlation.",
+    ),
+    (
+        "tiercel_agent_correlation_alerts_total",
+        "Alerts, by correlation.",
+    ),
+    (
+        "tiercel_agent_correlation_expired_total",
+        "Partial matches that were older than `within`.",
+    ),
+    (
+        "tiercel_agent_correlation_evicted_total",
+        "Partial matches removed because rules.correlation_memory was full.",
+    ),
+    (
+        "tiercel_agent_correlation_missing_key_total",
+        "Hits ignored because a field of `by` or `distinct` was absent.",
+    ),
 ];
 
 impl CorrelationMetrics {
     fn new(correlation: &str) -> Self {
         let labels = || vec![Label::new("correlation", correlation.to_owned())];
         Self {
-            counters: CORRELATION_COUNTERS.map(|(name, description)| counter_with(name, description, labels())),
-            bytes: gauge_with("tiercel_agent_correlation_bytes", "Memory of the partial matches.", labels()),
+            counters: CORRELATION_COUNTERS
+                .map(|(name, description)| counter_with(name, description, labels())),
+            bytes: gauge_with(
+                "tiercel_agent_correlation_bytes",
+                "Memory of the partial matches.",
+                labels(),
+            ),
         }
     }
 
-    fn add(&self, CorrelationCounters { hits, alerts, expired, evicted, missing_key, bytes }: CorrelationCounters) {
-        let counts = self.counters.iter().zip([hits, alerts, expired, evicted, missing_key]);
+    fn add(
+        &self,
+        CorrelationCounters {
+            hits,
+            alerts,
+            expired,
+            evicted,
+            missing_key,
+            bytes,
+        }: CorrelationCounters,
+    ) {
+        let counts = self
+            .counters
+            .iter()
+            .zip([hits, alerts, expired, evicted, missing_key]);
         counts.for_each(|(counter, count)| counter.increment(count));
         self.bytes.set(bytes as f64);
     }
@@ -71,9 +104,15 @@ impl CorrelationMetrics {
 impl Default for DetectMetrics {
     fn default() -> Self {
         Self {
-            received: ["tiercel_agent_events_received_total", "falcosecurity_falco_n_evts_total"]
-                .map(|name| counter(name, "Events received from the kernel programs.")),
-            evaluated: counter("tiercel_agent_events_evaluated_total", "Events evaluated against the rules."),
+            received: [
+                "tiercel_agent_events_received_total",
+                "falcosecurity_falco_n_evts_total",
+            ]
+            .map(|name| counter(name, "Events received from the kernel programs.")),
+            evaluated: counter(
+                "tiercel_agent_events_evaluated_total",
+                "Events evaluated against the rules.",
+            ),
             out_of_scope: counter(
                 "tiercel_agent_events_out_of_scope_total",
                 "Events of processes outside capture.scope.",
@@ -104,7 +143,10 @@ impl Default for DetectMetrics {
                 "Events that were correlated before earlier ones, because too many waited for those.",
             ),
             correlations: BTreeMap::new(),
-            alerts: counter("tiercel_agent_alerts_total", "Alerts of the rules and internal alerts."),
+            alerts: counter(
+                "tiercel_agent_alerts_total",
+                "Alerts of the rules and internal alerts.",
+            ),
             alerts_by_rule: HashMap::new(),
             alerts_dropped: counter_with(
                 "tiercel_agent_queue_alerts_dropped_total",
@@ -119,8 +161,16 @@ impl Default for DetectMetrics {
 impl DetectMetrics {
     /// Publishes the counters of the detector, which are cumulative.
     pub(super) fn publish(&mut self, detector: &mut Detector) {
-        let DetectCounters { received, evaluated, out_of_scope, state_only, audit_events } = detector.counters();
-        self.received.iter().for_each(|counter| counter.absolute(received));
+        let DetectCounters {
+            received,
+            evaluated,
+            out_of_scope,
+            state_only,
+            audit_events,
+        } = detector.counters();
+        self.received
+            .iter()
+            .for_each(|counter| counter.absolute(received));
         self.evaluated.absolute(evaluated);
         self.out_of_scope.absolute(out_of_scope);
         self.state_only.absolute(state_only);
@@ -132,7 +182,10 @@ impl DetectMetrics {
         self.enrich.publish(detector.enricher());
         self.unordered.absolute(detector.engines().unordered());
         for (name, counters) in detector.engines().take_correlation_counters() {
-            self.correlations.entry(name.clone()).or_insert_with(|| CorrelationMetrics::new(name)).add(counters);
+            self.correlations
+                .entry(name.clone())
+                .or_insert_with(|| CorrelationMetrics::new(name))
+                .add(counters);
         }
     }
 
@@ -141,7 +194,8 @@ impl DetectMetrics {
         self.alerts.increment(alerts.len() as u64);
         for alert in alerts {
             if !self.alerts_by_rule.contains_key(&alert.rule) {
-                self.alerts_by_rule.insert(alert.rule.clone(), rule_counter(alert));
+                self.alerts_by_rule
+                    .insert(alert.rule.clone(), rule_counter(alert));
             }
             self.alerts_by_rule[&alert.rule].increment(1);
         }
@@ -150,7 +204,9 @@ impl DetectMetrics {
     /// Registers the counters of the rules again: after a reload, a rule may have another priority or other tags.
     pub(super) fn rules_changed(&mut self) {
         self.alerts_by_rule.clear();
-        std::mem::take(&mut self.correlations).values().for_each(|metrics| metrics.bytes.set(0.0));
+        std::mem::take(&mut self.correlations)
+            .values()
+            .for_each(|metrics| metrics.bytes.set(0.0));
     }
 }
 
@@ -160,11 +216,22 @@ fn rule_counter(alert: &Alert) -> Counter {
         Label::new("priority", alert.priority.number().to_string()),
         Label::new("source", alert.source.to_string()),
     ];
-    labels.extend(alert.tags.iter().map(|tag| Label::new(format!("tag_{}", label_name(tag)), "true")));
-    counter_with("falcosecurity_falco_rules_matches_total", "Alerts, by rule.", labels)
+    labels.extend(
+        alert
+            .tags
+            .iter()
+            .map(|tag| Label::new(format!("tag_{}", label_name(tag)), "true")),
+    );
+    counter_with(
+        "falcosecurity_falco_rules_matches_total",
+        "Alerts, by rule.",
+        labels,
+    )
 }
 
 /// Replaces the characters that are not allowed in label names.
 fn label_name(text: &str) -> String {
-    text.chars().map(|c| if c.is_ascii_alphanumeric() { c } else { '_' }).collect()
+    text.chars()
+        .map(|c| if c.is_ascii_alphanumeric() { c } else { '_' })
+        .collect()
 }

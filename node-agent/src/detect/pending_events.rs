@@ -39,7 +39,10 @@ pub(super) struct PendingEvents {
 impl PendingEvents {
     /// Delays events for at most `ticks_max` ticks; 0 disables the delay.
     pub(super) fn new(ticks_max: u32) -> Self {
-        Self { ticks_max, ..Self::default() }
+        Self {
+            ticks_max,
+            ..Self::default()
+        }
     }
 
     /// Delays an event whose metadata is pending. Returns the event if it must not be delayed.
@@ -47,7 +50,11 @@ impl PendingEvents {
         if self.ticks_max == 0 {
             return Some(event);
         }
-        match self.containers.iter().find(|(id, _)| **id == *place(&event)) {
+        match self
+            .containers
+            .iter()
+            .find(|(id, _)| **id == *place(&event))
+        {
             Some((_, 0)) => {
                 self.counts.without_metadata += 1;
                 return Some(event);
@@ -82,7 +89,9 @@ impl PendingEvents {
     }
 
     fn has_time_left(&self, event: &Event) -> bool {
-        self.containers.iter().any(|(id, ticks)| **id == *place(event) && *ticks > 0)
+        self.containers
+            .iter()
+            .any(|(id, ticks)| **id == *place(event) && *ticks > 0)
     }
 
     /// Advances the time by one tick, and removes the containers that have metadata now.
@@ -106,13 +115,20 @@ impl PendingEvents {
 
     /// Returns the counters.
     pub(super) fn counts(&self) -> PendingCounts {
-        PendingCounts { pending: self.events.len() as u64, ..self.counts }
+        PendingCounts {
+            pending: self.events.len() as u64,
+            ..self.counts
+        }
     }
 }
 
 /// Returns the ID of the event's container, or [`HOST`].
 fn place(event: &Event) -> &str {
-    event.process.container.as_ref().map_or(HOST, |container| &container.full_id)
+    event
+        .process
+        .container
+        .as_ref()
+        .map_or(HOST, |container| &container.full_id)
 }
 
 #[cfg(test)]
@@ -120,13 +136,21 @@ mod tests {
     use std::sync::Arc;
 
     use tiercel_alert::Timestamp;
-    use tiercel_detection::event::{Container, EventContext, Parameters, Process, SyscallInterface, Trust, kinds};
+    use tiercel_detection::event::{
+        Container, EventContext, Parameters, Process, SyscallInterface, Trust, kinds,
+    };
 
     use super::*;
 
     fn event(number: u64, id: &str) -> Event {
-        let container = Some(Arc::new(Container { full_id: id.into(), ..Container::default() }));
-        let process = Arc::new(Process { container, ..Process::default() });
+        let container = Some(Arc::new(Container {
+            full_id: id.into(),
+            ..Container::default()
+        }));
+        let process = Arc::new(Process {
+            container,
+            ..Process::default()
+        });
         Event {
             number,
             time: Timestamp(0),
@@ -152,7 +176,11 @@ mod tests {
     }
 
     fn is(event: &Event, id: &str) -> bool {
-        event.process.container.as_ref().is_some_and(|container| &*container.full_id == id)
+        event
+            .process
+            .container
+            .as_ref()
+            .is_some_and(|container| &*container.full_id == id)
     }
 
     #[test]
@@ -163,7 +191,14 @@ mod tests {
         }
         assert!(pending.ready(|_| true).is_empty());
         assert_eq!(numbers(&pending.ready(|event| is(event, "b"))), [1, 3]);
-        assert_eq!(pending.counts(), PendingCounts { delayed: 3, without_metadata: 0, pending: 1 });
+        assert_eq!(
+            pending.counts(),
+            PendingCounts {
+                delayed: 3,
+                without_metadata: 0,
+                pending: 1
+            }
+        );
     }
 
     #[test]
@@ -175,7 +210,14 @@ mod tests {
         pending.tick(|_| true);
         assert_eq!(numbers(&pending.ready(|_| true)), [1]);
         assert_eq!(pending.delay(event(2, "a")).unwrap().number, 2);
-        assert_eq!(pending.counts(), PendingCounts { delayed: 1, without_metadata: 2, pending: 0 });
+        assert_eq!(
+            pending.counts(),
+            PendingCounts {
+                delayed: 1,
+                without_metadata: 2,
+                pending: 0
+            }
+        );
     }
 
     #[test]
@@ -190,7 +232,10 @@ mod tests {
 
     #[test]
     fn events_of_the_host_are_delayed_for_a_limited_time() {
-        let on_host = || Event { process: Arc::new(Process::default()), ..event(1, "a") };
+        let on_host = || Event {
+            process: Arc::new(Process::default()),
+            ..event(1, "a")
+        };
         assert!(PendingEvents::new(0).delay(on_host()).is_some());
         let mut pending = PendingEvents::new(1);
         assert!(pending.delay(on_host()).is_none());

@@ -20,7 +20,11 @@ impl Statistics {
             return;
         }
         *self.by_priority.entry(alert.priority).or_default() += 1;
-        match self.by_rule.iter_mut().find(|(name, _)| *name == alert.rule) {
+        match self
+            .by_rule
+            .iter_mut()
+            .find(|(name, _)| *name == alert.rule)
+        {
             Some((_, count)) => *count += 1,
             None => self.by_rule.push((alert.rule.clone(), 1)),
         }
@@ -28,12 +32,18 @@ impl Statistics {
 
     /// Prints the statistics in Falco's format.
     pub fn print(&self, out: &mut impl Write) -> io::Result<()> {
-        writeln!(out, "Events detected: {}", self.by_priority.values().sum::<u64>())?;
+        writeln!(
+            out,
+            "Events detected: {}",
+            self.by_priority.values().sum::<u64>()
+        )?;
         writeln!(out, "Rule counts by severity:")?;
         for (priority, count) in &self.by_priority {
             writeln!(out, "   {}: {count}", priority.name().to_uppercase())?;
         }
         writeln!(out, "Triggered rules by rule name:")?;
-        self.by_rule.iter().try_for_each(|(name, count)| writeln!(out, "   {name}: {count}"))
+        self.by_rule
+            .iter()
+            .try_for_each(|(name, count)| writeln!(out, "   {name}: {count}"))
     }
 }

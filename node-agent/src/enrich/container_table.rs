@@ -103,7 +103,10 @@ pub(super) struct Containers {
 impl Containers {
     /// Creates an empty table, given the namespaces of the host.
     pub(super) fn new(host_namespaces: [u32; 4]) -> Self {
-        Self { host_namespaces, ..Self::default() }
+        Self {
+            host_namespaces,
+            ..Self::default()
+        }
     }
 
     /// Returns the number of containers.
@@ -124,7 +127,9 @@ impl Containers {
             Membership::Host => {}
             // The runtime writes its state file later, and the next cgroup with this name may be another container.
             Membership::Candidate(_) => self.remove_cgroup(&change.path, now_ns),
-            Membership::Container { engine, id } if cgroup::is_container_root(&change.path, &id) => {
+            Membership::Container { engine, id }
+                if cgroup::is_container_root(&change.path, &id) =>
+            {
                 if change.created {
                     self.prefetch(&change.path, engine, &id, now_ns, host);
                 } else {
@@ -137,9 +142,20 @@ impl Containers {
         }
     }
 
-    fn prefetch(&mut self, path: &Text, engine: &'static str, id: &str, now_ns: u64, host: &mut dyn Host) {
+    fn prefetch(
+        &mut self,
+        path: &Text,
+        engine: &'static str,
+        id: &str,
+        now_ns: u64,
+        host: &mut dyn Host,
+    ) {
         // Other hierarchies contain a cgroup with the same name, and podman creates another one within it.
-        if self.containers.get(id).is_some_and(|known| !known.is_removed) {
+        if self
+            .containers
+            .get(id)
+            .is_some_and(|known| !known.is_removed)
+        {
             return;
         }
         self.make_room();
@@ -151,32 +167,50 @@ impl Containers {
     }
 
     fn mark_removed(&mut self, id: &Text, now_ns: u64) {
-        if let Some(known) = self.containers.get_mut(id).filter(|known| !known.is_removed) {
+        if let Some(known) = self
+            .containers
+            .get_mut(id)
+            .filter(|known| !known.is_removed)
+        {
             known.is_removed = true;
             self.removed.push_back((now_ns, id.clone()));
         }
     }
 
     fn remove_cgroup(&mut self, path: &Text, now_ns: u64) {
-        if let Some(id) = self.cgroups.remove(path).and_then(|cgroup| cgroup.container_id) {
+        if let Some(id) = self
+            .cgroups
+            .remove(path)
+            .and_then(|cgroup| cgroup.container_id)
+        {
             self.mark_removed(&id, now_ns);
         }
     }
 
     /// Deletes containers that were removed longer ago than [`REMOVED_KEPT_NS`], with all their cgroup paths.
     fn expire_removed(&mut self, now_ns: u64) {
-        let is_expired = |(removed_ns, _): &(u64, Text)| now_ns.saturating_sub(*removed_ns) > REMOVED_KEPT_NS;
+        let is_expired =
+            |(removed_ns, _): &(u64, Text)| now_ns.saturating_sub(*removed_ns) > REMOVED_KEPT_NS;
         if !self.removed.front().is_some_and(is_expired) {
             return;
         }
         let mut expired = FxHashSet::default();
         while let Some((_, id)) = self.removed.pop_front_if(|entry| is_expired(entry)) {
-            if self.containers.get(&id).is_some_and(|known| known.is_removed) {
+            if self
+                .containers
+                .get(&id)
+                .is_some_and(|known| known.is_removed)
+            {
                 self.remove_container(&id);
                 expired.insert(id);
             }
         }
-        self.cgroups.retain(|_, cgroup| cgroup.container_id.as_ref().is_none_or(|id| !expired.contains(id)));
+        self.cgroups.retain(|_, cgroup| {
+            cgroup
+                .container_id
+                .as_ref()
+                .is_none_or(|id| !expired.contains(id))
+        });
     }
 
     fn remove_container(&mut self, id: &str) {
@@ -199,7 +233,9 @@ impl Containers {
         let inherited = process.inherited;
         match self.by_cgroup(process, now_ns, host) {
             Some(container) if !self.has_host_namespaces(process.namespaces) => Some(container),
-            Some(container) if inherited.is_some_and(|inherited| inherited.full_id == container.full_id) => {
+            Some(container)
+                if inherited.is_some_and(|inherited| inherited.full_id == container.full_id) =>
+            {
                 Some(container)
             }
             Some(_) => {
@@ -214,10 +250,18 @@ impl Containers {
         }
     }
 
-    fn by_cgroup(&mut self, process: &ProcessOrigin<'_>, now_ns: u64, host: &mut dyn Host) -> Option<Arc<Container>> {
+    fn by_cgroup(
+        &mut self,
+        process: &ProcessOrigin<'_>,
+        now_ns: u64,
+        host: &mut dyn Host,
+    ) -> Option<Arc<Container>> {
         let path = process.cgroup;
         if let Some(cgroup) = self.cgroups.get_mut(path)
-            && (!process.confirm || cgroup.valid_until_ns.is_none_or(|until_ns| now_ns < until_ns))
+            && (!process.confirm
+                || cgroup
+                    .valid_until_ns
+                    .is_none_or(|until_ns| now_ns < until_ns))
         {
             cgroup.used_ns = now_ns;
             let id = cgroup.container_id.as_ref()?;
@@ -240,7 +284,12 @@ impl Containers {
                 }
                 let from_state = describe::from_state(&host.container(&candidate)?);
                 let container = self.by_state(from_state, host);
-                self.insert_cgroup(path, Some(&container), Some(now_ns.saturating_add(CONFIRMED_NS)), now_ns);
+                self.insert_cgroup(
+                    path,
+                    Some(&container),
+                    Some(now_ns.saturating_add(CONFIRMED_NS)),
+                    now_ns,
+                );
                 Some(container)
             }
         }
@@ -250,11 +299,16 @@ impl Containers {
     /// from containerd.
     fn by_state(&mut self, from_state: Arc<Container>, host: &mut dyn Host) -> Arc<Container> {
         let id = from_state.full_id.clone();
-        if let Some(known) = self.containers.get(&id).filter(|known| known.from_state.as_ref() == Some(&from_state)) {
+        if let Some(known) = self
+            .containers
+            .get(&id)
+            .filter(|known| known.from_state.as_ref() == Some(&from_state))
+        {
             return known.container.clone();
         }
         self.remove_container(&id);
-        let is_requested = &*from_state.engine == "containerd" && host.request_container(&id, &from_state.engine);
+        let is_requested =
+            &*from_state.engine == "containerd" && host.request_container(&id, &from_state.engine);
         let known = self.new_container(from_state.clone(), Some(from_state.clone()), is_requested);
         self.containers.insert(id, known);
         from_state
@@ -279,8 +333,18 @@ impl Containers {
         is_requested: bool,
     ) -> KnownContainer {
         self.pending += usize::from(is_requested);
-        let pending = if is_requested { Pending::Metadata } else { Pending::Nothing };
-        KnownContainer { container, from_state, pending, is_removed: false, added_at: self.seconds }
+        let pending = if is_requested {
+            Pending::Metadata
+        } else {
+            Pending::Nothing
+        };
+        KnownContainer {
+            container,
+            from_state,
+            pending,
+            is_removed: false,
+            added_at: self.seconds,
+        }
     }
 
     /// Fetches metadata at most once per [`POLL_NS`]; returns the updated containers.
@@ -297,7 +361,10 @@ impl Containers {
         if self.pending == 0 {
             return Vec::new();
         }
-        host.container_updates().into_iter().filter_map(|update| self.update(&update, host)).collect()
+        host.container_updates()
+            .into_iter()
+            .filter_map(|update| self.update(&update, host))
+            .collect()
     }
 
     /// Repeats the requests that are due; returns the updated containers. A runtime is checked with one of its running
@@ -305,16 +372,33 @@ impl Containers {
     pub(super) fn renew(&mut self, host: &mut dyn Host) -> Vec<Arc<Container>> {
         self.seconds += 1;
         let updates = host.container_updates();
-        let mut updated: Vec<_> = updates.iter().filter_map(|update| self.update(update, host)).collect();
+        let mut updated: Vec<_> = updates
+            .iter()
+            .filter_map(|update| self.update(update, host))
+            .collect();
         let mut checked = FxHashSet::default();
-        for known in self.containers.values_mut().filter(|known| !known.is_removed) {
-            let Container { full_id, engine, image_repository, .. } = &*known.container;
+        for known in self
+            .containers
+            .values_mut()
+            .filter(|known| !known.is_removed)
+        {
+            let Container {
+                full_id,
+                engine,
+                image_repository,
+                ..
+            } = &*known.container;
             let is_known = image_repository.is_some();
             let is_due = match is_known {
-                true => self.seconds.is_multiple_of(REPEAT_SECONDS) && checked.insert(engine.clone()),
+                true => {
+                    self.seconds.is_multiple_of(REPEAT_SECONDS) && checked.insert(engine.clone())
+                }
                 false => (self.seconds - known.added_at).is_multiple_of(REPEAT_SECONDS),
             };
-            if is_due && known.pending != Pending::Remainder && host.repeat_request(full_id, engine, is_known) {
+            if is_due
+                && known.pending != Pending::Remainder
+                && host.repeat_request(full_id, engine, is_known)
+            {
                 self.pending += usize::from(known.pending == Pending::Nothing);
                 known.pending = Pending::Remainder;
             }
@@ -329,7 +413,11 @@ impl Containers {
     fn update(&mut self, update: &ContainerUpdate, host: &dyn Host) -> Option<Arc<Container>> {
         let known = self.containers.get_mut(&update.id)?;
         if known.pending != Pending::Nothing {
-            known.pending = if update.is_partial { Pending::Remainder } else { Pending::Nothing };
+            known.pending = if update.is_partial {
+                Pending::Remainder
+            } else {
+                Pending::Nothing
+            };
             self.pending -= usize::from(!update.is_partial);
         }
         let container = describe::from_details(&update.id, update.details.as_deref()?);
@@ -340,12 +428,18 @@ impl Containers {
 
     /// Returns whether events of the container with this full ID must wait for its metadata.
     pub(super) fn awaits_metadata(&self, id: &str) -> bool {
-        self.pending > 0 && self.containers.get(id).is_some_and(|known| known.pending == Pending::Metadata)
+        self.pending > 0
+            && self
+                .containers
+                .get(id)
+                .is_some_and(|known| known.pending == Pending::Metadata)
     }
 
     /// Returns the container with its latest metadata.
     pub(super) fn current(&self, container: &Container) -> Option<Arc<Container>> {
-        self.containers.get(&container.full_id).map(|known| known.container.clone())
+        self.containers
+            .get(&container.full_id)
+            .map(|known| known.container.clone())
     }
 
     /// Returns whose users and groups apply to a process. `through_pid` is a process in the container's root directory.
@@ -357,7 +451,10 @@ impl Containers {
     ) -> AccountScope {
         match container {
             Some(container) if mount_namespace != self.host_namespaces[1] => {
-                AccountScope::Container { id: container.full_id.clone(), through_pid }
+                AccountScope::Container {
+                    id: container.full_id.clone(),
+                    through_pid,
+                }
             }
             _ => AccountScope::Host,
         }
@@ -381,7 +478,14 @@ impl Containers {
         now_ns: u64,
     ) {
         let container_id = container.map(|container| container.full_id.clone());
-        self.cgroups.insert(path.clone(), Cgroup { container_id, valid_until_ns, used_ns: now_ns });
+        self.cgroups.insert(
+            path.clone(),
+            Cgroup {
+                container_id,
+                valid_until_ns,
+                used_ns: now_ns,
+            },
+        );
     }
 
     /// Evicts the least recently used half of a full table, and the containers without a remaining cgroup path.
@@ -395,16 +499,28 @@ impl Containers {
         let before = self.cgroups.len();
         self.cgroups.retain(|_, cgroup| cgroup.used_ns > *median_ns);
         self.counts.evicted += (before - self.cgroups.len()) as u64;
-        let remaining: FxHashSet<Text> =
-            self.cgroups.values().filter_map(|cgroup| cgroup.container_id.clone()).collect();
+        let remaining: FxHashSet<Text> = self
+            .cgroups
+            .values()
+            .filter_map(|cgroup| cgroup.container_id.clone())
+            .collect();
         self.containers.retain(|id, _| remaining.contains(id));
         self.removed.retain(|(_, id)| remaining.contains(id));
-        self.pending = self.containers.values().filter(|known| known.pending != Pending::Nothing).count();
+        self.pending = self
+            .containers
+            .values()
+            .filter(|known| known.pending != Pending::Nothing)
+            .count();
     }
 }
 
 /// Returns the container with the current objects of its pod, if they have changed.
 fn with_current_pod(container: &Container, host: &dyn Host) -> Option<Arc<Container>> {
-    let pod_objects = host.pod_objects(container.pod_uid.as_ref()?).filter(|it| *it != container.pod_objects)?;
-    Some(Arc::new(Container { pod_objects, ..container.clone() }))
+    let pod_objects = host
+        .pod_objects(container.pod_uid.as_ref()?)
+        .filter(|it| *it != container.pod_objects)?;
+    Some(Arc::new(Container {
+        pod_objects,
+        ..container.clone()
+    }))
 }

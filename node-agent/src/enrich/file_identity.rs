@@ -50,10 +50,20 @@ struct KnownFile {
 
 impl KnownFile {
     /// Returns whether a file with the numbers of this one belongs to another volume. `look_up` finds it by its path.
-    fn is_in_other_volume(&self, file: &FileObject, look_up: impl FnOnce() -> Option<NamedFile>) -> bool {
-        let Some(volume) = self.volume else { return false };
+    fn is_in_other_volume(
+        &self,
+        file: &FileObject,
+        look_up: impl FnOnce() -> Option<NamedFile>,
+    ) -> bool {
+        let Some(volume) = self.volume else {
+            return false;
+        };
         // The mount of a directory can be gone before the lookup, but it keeps the last name.
-        if self.names.iter().any(|name| name.rsplit('/').next() == file.path.rsplit('/').next()) {
+        if self
+            .names
+            .iter()
+            .any(|name| name.rsplit('/').next() == file.path.rsplit('/').next())
+        {
             return false;
         }
         match look_up().filter(|found| found.inode == file.inode) {
@@ -69,7 +79,8 @@ impl FileIdentities {
         let mut paths = paths.into_iter();
         self.paths = paths.by_ref().take(NAMED_PATHS_MAX).collect();
         let omitted = paths.count();
-        let description = "Paths in rules that are not recognised under other names, because there are too many.";
+        let description =
+            "Paths in rules that are not recognised under other names, because there are too many.";
         gauge("tiercel_agent_paths_untracked", description).set(omitted as f64);
         if omitted > 0 {
             tracing::warn!(
@@ -103,7 +114,10 @@ impl FileIdentities {
             return &[];
         }
         let visible = (file.device, file.inode);
-        let key = file.in_layer.filter(|_| !self.files.contains_key(&visible)).unwrap_or(visible);
+        let key = file
+            .in_layer
+            .filter(|_| !self.files.contains_key(&visible))
+            .unwrap_or(visible);
         let may_be_link = file.links > 1 && !self.files.contains_key(&key);
         if (may_be_link && self.is_older_than(REFRESH_ON_DEMAND_NS, now_ns))
             || self.is_outdated(key, file, now_ns, host)
@@ -115,21 +129,34 @@ impl FileIdentities {
             }
         }
         let look_up = || host.resolve(&pids(), &file.path);
-        let known = self.files.get(&key).filter(|known| !known.is_in_other_volume(file, look_up));
+        let known = self
+            .files
+            .get(&key)
+            .filter(|known| !known.is_in_other_volume(file, look_up));
         known.map_or(&[], |known| known.names.as_slice())
     }
 
     /// Returns whether the inode number belonged to another file at the time of the event. A file with several hard links
     /// is assumed to be the known one, because an attacker could use a link to hide the access.
-    fn is_outdated(&mut self, key: (u64, u64), file: &FileObject, now_ns: u64, host: &mut dyn Host) -> bool {
-        let Some(known) = self.files.get_mut(&key) else { return false };
+    fn is_outdated(
+        &mut self,
+        key: (u64, u64),
+        file: &FileObject,
+        now_ns: u64,
+        host: &mut dyn Host,
+    ) -> bool {
+        let Some(known) = self.files.get_mut(&key) else {
+            return false;
+        };
         let is_expected = known.names.contains(&file.path) || known.verified.contains(&file.path);
         if is_expected || file.links > 1 || known.verified.len() >= VERIFIED_MAX {
             return false;
         }
         let timeouts = host.timeouts();
-        let is_same =
-            host.named_files(&known.names, Some(now_ns)).iter().any(|named| (named.device, named.inode) == key);
+        let is_same = host
+            .named_files(&known.names, Some(now_ns))
+            .iter()
+            .any(|named| (named.device, named.inode) == key);
         if is_same {
             known.verified.push(file.path.clone());
         }
@@ -137,22 +164,34 @@ impl FileIdentities {
     }
 
     fn is_older_than(&self, age_ns: u64, now_ns: u64) -> bool {
-        self.refreshed_ns.is_none_or(|at_ns| now_ns.saturating_sub(at_ns) >= age_ns)
+        self.refreshed_ns
+            .is_none_or(|at_ns| now_ns.saturating_sub(at_ns) >= age_ns)
     }
 
     fn refresh(&mut self, now_ns: u64, host: &mut dyn Host) {
         self.refreshed_ns = Some(now_ns);
         let timeouts = host.timeouts();
-        let files = if self.paths.is_empty() { Vec::new() } else { host.named_files(&self.paths, None) };
+        let files = if self.paths.is_empty() {
+            Vec::new()
+        } else {
+            host.named_files(&self.paths, None)
+        };
         if host.timeouts() > timeouts {
             return;
         }
         self.files.clear();
         let mut files = files.into_iter().peekable();
-        while let Some(NamedFile { path, device, inode }) = files.next() {
+        while let Some(NamedFile {
+            path,
+            device,
+            inode,
+        }) = files.next()
+        {
             let known = self.files.entry((device, inode)).or_default();
-            known.volume =
-                files.peek().filter(|next| next.path == path && next.device != device).map(|next| next.device);
+            known.volume = files
+                .peek()
+                .filter(|next| next.path == path && next.device != device)
+                .map(|next| next.device);
             known.names.push(path);
         }
     }

@@ -31,7 +31,9 @@ mod tests {
     #[test]
     fn limit_applies_to_each_second() {
         let mut budget = LookupBudget::default();
-        let granted = |budget: &mut LookupBudget, now_ns| (0..1_000).filter(|_| budget.try_take(now_ns)).count();
+        let granted = |budget: &mut LookupBudget, now_ns| {
+            (0..1_000).filter(|_| budget.try_take(now_ns)).count()
+        };
         assert_eq!(granted(&mut budget, 5), 100);
         assert_eq!(granted(&mut budget, SECOND_NS - 1), 0);
         assert_eq!(granted(&mut budget, SECOND_NS), 100);

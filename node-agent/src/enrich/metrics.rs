@@ -33,12 +33,24 @@ impl Default for EnrichMetrics {
                 "tiercel_agent_processes_evicted_total",
                 "falcosecurity_scap_n_drops_full_threadtable_total",
             ]
-            .map(|name| counter(name, "Running processes evicted from the full process table.")),
+            .map(|name| {
+                counter(
+                    name,
+                    "Running processes evicted from the full process table.",
+                )
+            }),
             corrections: Corrections::default().by_kind().map(|(kind, _)| {
                 let description = "Corrections of the process table after dropped events, by kind.";
-                counter_with("tiercel_agent_process_table_corrections_total", description, &[("kind", kind)])
+                counter_with(
+                    "tiercel_agent_process_table_corrections_total",
+                    description,
+                    &[("kind", kind)],
+                )
             }),
-            containers: gauge("tiercel_agent_containers", "Containers with cached metadata."),
+            containers: gauge(
+                "tiercel_agent_containers",
+                "Containers with cached metadata.",
+            ),
             prefetched: counter(
                 "tiercel_agent_containers_prefetched_total",
                 "Containers whose metadata was requested before their first process started.",
@@ -55,11 +67,21 @@ impl Default for EnrichMetrics {
                 "tiercel_agent_container_cgroups_evicted_total",
                 "Cgroups evicted from the full container table.",
             ),
-            lookups: counter("tiercel_agent_container_lookups_total", "Metadata lookups at container runtimes."),
-            lookup_retries: counter("tiercel_agent_container_lookup_retries_total", "Retried metadata lookups."),
+            lookups: counter(
+                "tiercel_agent_container_lookups_total",
+                "Metadata lookups at container runtimes.",
+            ),
+            lookup_retries: counter(
+                "tiercel_agent_container_lookup_retries_total",
+                "Retried metadata lookups.",
+            ),
             lookup_results: LOOKUP_RESULTS.map(|result| {
                 let description = "Finished metadata lookups, by result.";
-                counter_with("tiercel_agent_container_lookup_results_total", description, &[("result", result)])
+                counter_with(
+                    "tiercel_agent_container_lookup_results_total",
+                    description,
+                    &[("result", result)],
+                )
             }),
         }
     }
@@ -70,7 +92,9 @@ impl EnrichMetrics {
     pub fn publish(&self, enricher: &Enricher) {
         let counters = enricher.counters();
         self.processes.set(counters.processes as f64);
-        self.processes_evicted.iter().for_each(|counter| counter.absolute(counters.processes_evicted));
+        self.processes_evicted
+            .iter()
+            .for_each(|counter| counter.absolute(counters.processes_evicted));
         for (counter, (_, count)) in self.corrections.iter().zip(counters.corrections.by_kind()) {
             counter.absolute(count);
         }
@@ -82,7 +106,12 @@ impl EnrichMetrics {
         self.cgroups_evicted.absolute(table.evicted);
         self.lookups.absolute(lookups.requests);
         self.lookup_retries.absolute(lookups.retries);
-        let results = [lookups.found, lookups.unknown, lookups.failed, lookups.rejected];
+        let results = [
+            lookups.found,
+            lookups.unknown,
+            lookups.failed,
+            lookups.rejected,
+        ];
         for (counter, count) in self.lookup_results.iter().zip(results) {
             counter.absolute(count);
         }

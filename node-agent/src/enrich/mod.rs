@@ -20,7 +20,10 @@ pub use accounts::name_service;
 pub use container_table::TableCounts;
 pub use enricher::{Corrections, Counters, Enricher, Options};
 pub use host::recording::{Answer, AnswerLog, HostRecorder, HostRecording};
-pub use host::{Account, AccountTables, Host, HostChange, RunningProcess, RunningProcesses, ScannedProcess, Snapshot};
+pub use host::{
+    Account, AccountTables, Host, HostChange, RunningProcess, RunningProcesses, ScannedProcess,
+    Snapshot,
+};
 pub use linux_host::LinuxHost;
 pub use metrics::EnrichMetrics;
 pub use on_demand::OnDemandState;

@@ -78,7 +78,10 @@ pub(super) fn kind(socket: &SocketObject, peer: Option<Endpoint>) -> FdKind {
         AF_UNIX => FdKind::Unix,
         AF_NETLINK => FdKind::Netlink,
         AF_INET => FdKind::Ipv4,
-        AF_INET6 => match peer.or_else(|| endpoint(socket.local.as_ref())).map(|end| end.address) {
+        AF_INET6 => match peer
+            .or_else(|| endpoint(socket.local.as_ref()))
+            .map(|end| end.address)
+        {
             Some(IpAddr::V4(address)) if !address.is_unspecified() => FdKind::Ipv4,
             Some(IpAddr::V4(_) | IpAddr::V6(_)) | None => FdKind::Ipv6,
         },
@@ -108,7 +111,10 @@ pub(super) fn protocol(socket: &SocketObject) -> L4Protocol {
 /// Returns the IP address and port of an address.
 pub(super) fn endpoint(address: Option<&Address>) -> Option<Endpoint> {
     match address? {
-        Address::Ip(address, port) => Some(Endpoint { address: address.to_canonical(), port: *port }),
+        Address::Ip(address, port) => Some(Endpoint {
+            address: address.to_canonical(),
+            port: *port,
+        }),
         Address::Unix(_) | Address::Other(_) => None,
     }
 }
@@ -125,16 +131,24 @@ pub(super) fn address_text(address: &Address) -> Option<String> {
 /// Formats a connection as `source->destination`.
 pub(super) fn tuple_text(from: Option<Endpoint>, to: Option<Endpoint>) -> Option<String> {
     let to = to?;
-    let from = from.unwrap_or(Endpoint { address: unspecified_like(to.address), port: 0 });
+    let from = from.unwrap_or(Endpoint {
+        address: unspecified_like(to.address),
+        port: 0,
+    });
     Some(format!("{from}->{to}"))
 }
 
 /// Formats a Unix socket: kernel addresses of both sockets, and the path of the server.
 pub(super) fn unix_tuple_text(socket: &SocketObject, given: Option<&Address>) -> String {
-    let path = [given, socket.remote.as_ref(), socket.local.as_ref()].into_iter().flatten().find_map(|address| {
-        let Address::Unix(path) = address else { return None };
-        (!path.is_empty()).then(|| path.clone())
-    });
+    let path = [given, socket.remote.as_ref(), socket.local.as_ref()]
+        .into_iter()
+        .flatten()
+        .find_map(|address| {
+            let Address::Unix(path) = address else {
+                return None;
+            };
+            (!path.is_empty()).then(|| path.clone())
+        });
     let [own, peer] = socket.unix_pointers;
     format!("{own:x}->{peer:x} {}", path.as_deref().unwrap_or_default())
 }
@@ -144,7 +158,11 @@ pub(super) fn unix_tuple_text(socket: &SocketObject, given: Option<&Address>) ->
 pub(super) fn descriptor(number: i64, socket: &SocketObject, state: SocketState) -> FileDescriptor {
     let local = endpoint(socket.local.as_ref());
     let ip = matches!(socket.family, AF_INET | AF_INET6);
-    let protocol = if state.role == Role::Unknown { L4Protocol::Unknown } else { protocol(socket) };
+    let protocol = if state.role == Role::Unknown {
+        L4Protocol::Unknown
+    } else {
+        protocol(socket)
+    };
     FileDescriptor {
         number,
         kind: Some(kind(socket, state.peer)),
@@ -181,7 +199,10 @@ pub(super) fn infer(socket: &SocketObject) -> SocketState {
     let local = endpoint(socket.local.as_ref());
     let peer = endpoint(socket.remote.as_ref()).filter(|end| end.port != 0);
     let role = match (local, peer) {
-        (Some(local), Some(peer)) => match (local.port >= FIRST_EPHEMERAL_PORT, peer.port >= FIRST_EPHEMERAL_PORT) {
+        (Some(local), Some(peer)) => match (
+            local.port >= FIRST_EPHEMERAL_PORT,
+            peer.port >= FIRST_EPHEMERAL_PORT,
+        ) {
             (true, false) => Role::Client,
             (false, true) => Role::Server,
             (true, true) | (false, false) => Role::Unknown,
@@ -189,7 +210,11 @@ pub(super) fn infer(socket: &SocketObject) -> SocketState {
         _ => Role::Unknown,
     };
     let connected = peer.is_some() || socket.family == AF_UNIX && socket.unix_pointers[1] != 0;
-    SocketState { role, peer, connected }
+    SocketState {
+        role,
+        peer,
+        connected,
+    }
 }
 
 fn unspecified_like(address: IpAddr) -> IpAddr {
@@ -205,7 +230,12 @@ mod tests {
 
     #[test]
     fn multipath_tcp_is_tcp() {
-        let socket = SocketObject { family: AF_INET, kind: SOCK_STREAM, protocol: 262, ..SocketObject::default() };
+        let socket = SocketObject {
+            family: AF_INET,
+            kind: SOCK_STREAM,
+            protocol: 262,
+            ..SocketObject::default()
+        };
         assert_eq!(protocol(&socket), L4Protocol::Tcp);
     }
 }

@@ -25,7 +25,10 @@ pub(crate) use worker::{Supervisor, Worker};
 
 /// Capture and enrichment both need the files that rules name.
 pub(crate) const NAMED_FILES: Lookup<(Vec<Text>, bool, Option<SystemTime>), Vec<NamedFile>> =
-    Lookup { name: "rule_paths", run: named_files };
+    Lookup {
+        name: "rule_paths",
+        run: named_files,
+    };
 
 /// A function from a request `Q` to an answer `A` that a worker can run.
 #[derive(Debug)]
@@ -53,6 +56,9 @@ impl<Q: DeserializeOwned, A: Serialize> AnyLookup for Lookup<Q, A> {
 
     fn answer(&self, request: &[u8]) -> postcard::Result<Vec<u8>> {
         let started = std::time::Instant::now();
-        postcard::to_stdvec(&((self.run)(postcard::from_bytes(request)?), started.elapsed()))
+        postcard::to_stdvec(&(
+            (self.run)(postcard::from_bytes(request)?),
+            started.elapsed(),
+        ))
     }
 }

@@ -34,7 +34,12 @@ const LOSS_SHOWN: Duration = Duration::from_secs(10);
 /// After this time the supervisor gets another chance, because the machine may only have been busy.
 const RETRY: Duration = Duration::from_secs(20);
 
-static POOL: Mutex<Pool> = Mutex::new(Pool { idle: Vec::new(), stuck: Vec::new(), paid_at: None, failed_at: None });
+static POOL: Mutex<Pool> = Mutex::new(Pool {
+    idle: Vec::new(),
+    stuck: Vec::new(),
+    paid_at: None,
+    failed_at: None,
+});
 
 static LOOKUPS: OnceLock<&[&dyn AnyLookup]> = OnceLock::new();
 
@@ -57,11 +62,14 @@ pub(crate) fn start(lookups: &'static [&dyn AnyLookup]) -> std::io::Result<()> {
 
 fn new_worker() -> Option<Worker> {
     let process = Worker::start(Role::Files);
-    let failed_before = std::mem::replace(&mut pool().failed_at, process.is_err().then(Instant::now));
+    let failed_before =
+        std::mem::replace(&mut pool().failed_at, process.is_err().then(Instant::now));
     if failed_before.is_some() && process.is_ok() {
         pool().idle.clear();
     }
-    process.ok().or_else(|| Worker::start_thread(LOOKUPS.get()?).ok())
+    process
+        .ok()
+        .or_else(|| Worker::start_thread(LOOKUPS.get()?).ok())
 }
 
 /// Returns the pool, without the workers that have come back.
@@ -73,14 +81,19 @@ fn pool() -> MutexGuard<'static, Pool> {
 
 impl Pool {
     fn take_idle(&mut self) -> Option<Worker> {
-        self.idle.pop().filter(|_| self.failed_at.is_none_or(|failed_at| failed_at.elapsed() < RETRY))
+        self.idle.pop().filter(|_| {
+            self.failed_at
+                .is_none_or(|failed_at| failed_at.elapsed() < RETRY)
+        })
     }
 
     fn admits(&self, name: &str, subject: u32) -> bool {
         let mut stuck = self.stuck.iter().filter(|(stuck, ..)| *stuck == name);
         stuck.clone().count() < STUCK_MAX
             && !stuck.any(|(_, stuck, _)| *stuck == subject)
-            && self.paid_at.is_none_or(|paid_at| paid_at <= Instant::now() + DEBT_MAX)
+            && self
+                .paid_at
+                .is_none_or(|paid_at| paid_at <= Instant::now() + DEBT_MAX)
     }
 }
 
@@ -92,12 +105,22 @@ impl<Q: Serialize, A: DeserializeOwned> Lookup<Q, A> {
             return Some((self.run)(request));
         }
         let is_admitted = pool().admits(self.name, subject);
-        let answer = is_admitted.then(|| self.call_worker(subject, &request)).flatten();
+        let answer = is_admitted
+            .then(|| self.call_worker(subject, &request))
+            .flatten();
         if answer.is_none() {
-            let description =
-                "Lookups in /proc and in file systems that timed out or were omitted because others hang.";
-            counter_with("tiercel_agent_lookup_timeouts_total", description, &[("lookup", self.name)]).increment(1);
-            components().warn("lookups", "lookups were too slow, so events can lack names", LOSS_SHOWN);
+            let description = "Lookups in /proc and in file systems that timed out or were omitted because others hang.";
+            counter_with(
+                "tiercel_agent_lookup_timeouts_total",
+                description,
+                &[("lookup", self.name)],
+            )
+            .increment(1);
+            components().warn(
+                "lookups",
+                "lookups were too slow, so events can lack names",
+                LOSS_SHOWN,
+            );
         }
         answer
     }
@@ -105,15 +128,22 @@ impl<Q: Serialize, A: DeserializeOwned> Lookup<Q, A> {
     fn call_worker(&self, subject: u32, request: &Q) -> Option<A> {
         let idle = pool().take_idle();
         // An idle worker may have been killed.
-        let workers = idle.into_iter().chain(std::iter::once_with(new_worker).flatten());
+        let workers = idle
+            .into_iter()
+            .chain(std::iter::once_with(new_worker).flatten());
         let mut results = workers.map(|worker| (worker.call(self, request, TIMEOUT), worker));
-        let result =
-            results.find(|(answer, _)| answer.as_ref().err().is_none_or(|error| error.kind() == ErrorKind::WouldBlock));
+        let result = results.find(|(answer, _)| {
+            answer
+                .as_ref()
+                .err()
+                .is_none_or(|error| error.kind() == ErrorKind::WouldBlock)
+        });
         let (mut pool, now) = (pool(), Instant::now());
         let (answer, worker) = result?;
         let took = answer.as_ref().map_or(TIMEOUT, |(_, took)| *took);
         if took > SLOW {
-            pool.paid_at = Some(pool.paid_at.map_or(now, |paid_at| paid_at.max(now)) + took * SLOW_FACTOR);
+            pool.paid_at =
+                Some(pool.paid_at.map_or(now, |paid_at| paid_at.max(now)) + took * SLOW_FACTOR);
         }
         match answer {
             Ok(_) => pool.idle.push(worker),
@@ -130,11 +160,20 @@ pub(crate) fn reset_budget() {
 
 /// Updates the component `lookups`.
 pub(crate) fn report_health() {
-    let stuck = Vec::from_iter(pool().stuck.iter().map(|(name, ..)| *name).collect::<BTreeSet<_>>()).join(", ");
-    let has_supervisor = Supervisor::get().is_some_and(Supervisor::is_running) && pool().failed_at.is_none();
+    let stuck = Vec::from_iter(
+        pool()
+            .stuck
+            .iter()
+            .map(|(name, ..)| *name)
+            .collect::<BTreeSet<_>>(),
+    )
+    .join(", ");
+    let has_supervisor =
+        Supervisor::get().is_some_and(Supervisor::is_running) && pool().failed_at.is_none();
     let problem = if stuck.is_empty() {
-        (!has_supervisor)
-            .then(|| "tiercel-helper does not answer, so getent cannot be used; restart the agent".to_owned())
+        (!has_supervisor).then(|| {
+            "tiercel-helper does not answer, so getent cannot be used; restart the agent".to_owned()
+        })
     } else {
         Some(format!(
             "a file system does not answer lookups ({stuck}), so events can lack names; check network and FUSE mounts"

@@ -10,7 +10,9 @@ use std::process::{Command, Stdio};
 use anyhow::Context as _;
 use nix::sys::signal::{SigSet, Signal};
 use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg};
-use rustix::thread::{CapabilitySet, CapabilitySets, capabilities, set_capabilities, set_name, set_no_new_privs};
+use rustix::thread::{
+    CapabilitySet, CapabilitySets, capabilities, set_capabilities, set_name, set_no_new_privs,
+};
 
 use super::AnyLookup;
 use super::worker::{receive, send};
@@ -48,8 +50,13 @@ impl Role {
     pub(super) fn command(self, socket: OwnedFd) -> Command {
         let (argument, name) = self.names();
         let mut command = Command::new("/proc/self/exe");
-        command.arg0(&*name.to_string_lossy()).args([COMMAND, argument]);
-        command.stdin(socket).stdout(Stdio::null()).stderr(Stdio::null());
+        command
+            .arg0(&*name.to_string_lossy())
+            .args([COMMAND, argument]);
+        command
+            .stdin(socket)
+            .stdout(Stdio::null())
+            .stderr(Stdio::null());
         command
     }
 }
@@ -61,7 +68,13 @@ impl Role {
 pub fn serve(role: Role, lookups: &[&dyn AnyLookup]) -> anyhow::Result<()> {
     set_name(role.names().1)?;
     // Service managers and `pkill` send them to these processes too, while the agent still needs them.
-    SigSet::from_iter([Signal::SIGHUP, Signal::SIGINT, Signal::SIGTERM, Signal::SIGUSR1]).thread_block()?;
+    SigSet::from_iter([
+        Signal::SIGHUP,
+        Signal::SIGINT,
+        Signal::SIGTERM,
+        Signal::SIGUSR1,
+    ])
+    .thread_block()?;
     let socket = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
     match role {
         Role::Supervisor => keep_only(READING | CapabilitySet::SYS_CHROOT)?,
@@ -75,7 +88,11 @@ pub fn serve(role: Role, lookups: &[&dyn AnyLookup]) -> anyhow::Result<()> {
         }
     }
     nix::sys::prctl::set_pdeathsig(Signal::SIGKILL)?;
-    if role == Role::Supervisor { supervise(&socket) } else { answer(&socket, lookups) }
+    if role == Role::Supervisor {
+        supervise(&socket)
+    } else {
+        answer(&socket, lookups)
+    }
 }
 
 /// Says that it is ready, and then answers one request after the other.
@@ -84,7 +101,10 @@ pub(super) fn answer(socket: &UnixStream, lookups: &[&dyn AnyLookup]) -> anyhow:
     loop {
         let message = receive(socket)?;
         let (name, request) = postcard::take_from_bytes::<&str>(&message)?;
-        let lookup = lookups.iter().find(|lookup| lookup.name() == name).context("unknown lookup")?;
+        let lookup = lookups
+            .iter()
+            .find(|lookup| lookup.name() == name)
+            .context("unknown lookup")?;
         send(socket, &lookup.answer(request)?)?;
     }
 }
@@ -93,11 +113,25 @@ pub(super) fn answer(socket: &UnixStream, lookups: &[&dyn AnyLookup]) -> anyhow:
 fn supervise(socket: &UnixStream) -> anyhow::Result<()> {
     send(socket, &postcard::to_stdvec(&own_host_pid())?)?;
     loop {
-        let (mut role, mut space) = ([0], [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))]);
+        let (mut role, mut space) = (
+            [0],
+            [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))],
+        );
         let mut control = RecvAncillaryBuffer::new(&mut space);
-        recvmsg(socket, &mut [IoSliceMut::new(&mut role)], &mut control, RecvFlags::CMSG_CLOEXEC)?;
-        let Some(RecvAncillaryMessage::ScmRights(mut sockets)) = control.drain().next() else { return Ok(()) };
-        let role = if role == [Role::Names as u8] { Role::Names } else { Role::Files };
+        recvmsg(
+            socket,
+            &mut [IoSliceMut::new(&mut role)],
+            &mut control,
+            RecvFlags::CMSG_CLOEXEC,
+        )?;
+        let Some(RecvAncillaryMessage::ScmRights(mut sockets)) = control.drain().next() else {
+            return Ok(());
+        };
+        let role = if role == [Role::Names as u8] {
+            Role::Names
+        } else {
+            Role::Files
+        };
         // The agent notices a failure, because the socket is closed.
         if let Some(Ok(mut worker)) = sockets.next().map(|socket| role.command(socket).spawn()) {
             drop(std::thread::Builder::new().spawn(move || worker.wait()));
@@ -110,5 +144,12 @@ fn keep_only(kept: CapabilitySet) -> io::Result<()> {
     let own = held.permitted & kept;
     set_no_new_privs(true)?;
     // Without root, the workers inherit their capabilities.
-    Ok(set_capabilities(None, CapabilitySets { effective: own, permitted: own, inheritable: held.inheritable & own })?)
+    Ok(set_capabilities(
+        None,
+        CapabilitySets {
+            effective: own,
+            permitted: own,
+            inheritable: held.inheritable & own,
+        },
+    )?)
 }

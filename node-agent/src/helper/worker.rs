@@ -38,10 +38,17 @@ impl Supervisor {
     /// Must be called before the agent drops its privileges.
     pub(super) fn start() -> io::Result<()> {
         let (socket, theirs) = UnixStream::pair()?;
-        let process = Role::Supervisor.command(OwnedFd::from(theirs)).spawn()?.into();
+        let process = Role::Supervisor
+            .command(OwnedFd::from(theirs))
+            .spawn()?
+            .into();
         socket.set_read_timeout(Some(SUPERVISOR_TIMEOUT))?;
         let pid = postcard::from_bytes(&receive(&socket)?).map_err(io::Error::other)?;
-        SUPERVISOR.get_or_init(|| Self { process, socket, pid });
+        SUPERVISOR.get_or_init(|| Self {
+            process,
+            socket,
+            pid,
+        });
         Ok(())
     }
 
@@ -50,7 +57,13 @@ impl Supervisor {
     }
 
     pub(super) fn is_running(&self) -> bool {
-        matches!(self.process.lock().unwrap_or_else(PoisonError::into_inner).try_wait(), Ok(None))
+        matches!(
+            self.process
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .try_wait(),
+            Ok(None)
+        )
     }
 }
 
@@ -68,7 +81,12 @@ impl Worker {
         let mut control = SendAncillaryBuffer::new(&mut space);
         control.push(SendAncillaryMessage::ScmRights(&descriptors));
         let flags = SendFlags::DONTWAIT | SendFlags::NOSIGNAL;
-        sendmsg(&supervisor.socket, &[IoSlice::new(&[role as u8])], &mut control, flags)?;
+        sendmsg(
+            &supervisor.socket,
+            &[IoSlice::new(&[role as u8])],
+            &mut control,
+            flags,
+        )?;
         drop(theirs);
         Self::when_ready(ours)
     }
@@ -76,7 +94,9 @@ impl Worker {
     /// Starts a thread instead of a process. If it gets stuck in the kernel, the agent cannot exit completely.
     pub(super) fn start_thread(lookups: &'static [&dyn AnyLookup]) -> io::Result<Self> {
         let (ours, theirs) = UnixStream::pair()?;
-        std::thread::Builder::new().name("lookups".to_owned()).spawn(move || serve::answer(&theirs, lookups))?;
+        std::thread::Builder::new()
+            .name("lookups".to_owned())
+            .spawn(move || serve::answer(&theirs, lookups))?;
         Self::when_ready(ours)
     }
 
@@ -89,12 +109,20 @@ impl Worker {
     /// Returns the answer, and how long the lookup itself has taken.
     ///
     /// Fails with [`io::ErrorKind::WouldBlock`] after the timeout. The worker cannot be used after any error.
-    pub(crate) fn call<Q, A>(&self, lookup: &Lookup<Q, A>, request: &Q, timeout: Duration) -> io::Result<(A, Duration)>
+    pub(crate) fn call<Q, A>(
+        &self,
+        lookup: &Lookup<Q, A>,
+        request: &Q,
+        timeout: Duration,
+    ) -> io::Result<(A, Duration)>
     where
         Q: Serialize,
         A: DeserializeOwned,
     {
-        send(&self.0, &postcard::to_stdvec(&(lookup.name, request)).map_err(io::Error::other)?)?;
+        send(
+            &self.0,
+            &postcard::to_stdvec(&(lookup.name, request)).map_err(io::Error::other)?,
+        )?;
         self.0.set_read_timeout(Some(timeout))?;
         postcard::from_bytes(&receive(&self.0)?).map_err(io::Error::other)
     }

@@ -25,21 +25,36 @@ const LANDMARKS: [&str; 3] = ["/", "/etc/passwd", "/etc/shadow"];
 /// `PROC_PID_INIT_INO`
 const INITIAL_PID_NAMESPACE: u32 = 0xEFFF_FFFC;
 
-static MOUNTED_ROOT: LazyLock<Option<PathBuf>> =
-    LazyLock::new(|| fs::canonicalize(std::env::var_os("HOST_ROOT")?).ok().filter(|root| root != Path::new("/")));
+static MOUNTED_ROOT: LazyLock<Option<PathBuf>> = LazyLock::new(|| {
+    fs::canonicalize(std::env::var_os("HOST_ROOT")?)
+        .ok()
+        .filter(|root| root != Path::new("/"))
+});
 
 static PROC: LazyLock<PathBuf> = LazyLock::new(|| {
     let mounted = MOUNTED_ROOT.as_ref().map(|root| root.join("proc"));
-    mounted.filter(|proc| proc.join("self").exists()).unwrap_or_else(|| "/proc".into())
+    mounted
+        .filter(|proc| proc.join("self").exists())
+        .unwrap_or_else(|| "/proc".into())
 });
 
 /// The directories that contain files of the host, the preferred one first. Empty on the host.
 static ROOTS: LazyLock<Vec<PathBuf>> = LazyLock::new(|| {
-    let identity = |path: &Path| fs::metadata(path).map(|metadata| (metadata.dev(), metadata.ino())).ok();
+    let identity = |path: &Path| {
+        fs::metadata(path)
+            .map(|metadata| (metadata.dev(), metadata.ino()))
+            .ok()
+    };
     let of_init = host_proc().join("1/root");
-    let differs = |path: &Path| identity(&below(&of_init, path)).is_some_and(|file| Some(file) != identity(path));
+    let differs = |path: &Path| {
+        identity(&below(&of_init, path)).is_some_and(|file| Some(file) != identity(path))
+    };
     let is_other = LANDMARKS.map(Path::new).into_iter().any(differs);
-    MOUNTED_ROOT.iter().cloned().chain(is_other.then_some(of_init)).collect()
+    MOUNTED_ROOT
+        .iter()
+        .cloned()
+        .chain(is_other.then_some(of_init))
+        .collect()
 });
 
 /// Returns whether the host has other files than the agent.
@@ -52,7 +67,8 @@ static HAS_ENTERED_HOST: OnceLock<bool> = OnceLock::new();
 /// Makes the root directory of the host that of this process.
 pub(crate) fn enter_host() {
     let chroot = || std::os::unix::fs::chroot(host_root_of(Path::new("/bin/getent"))).is_ok();
-    HAS_ENTERED_HOST.get_or_init(|| (!is_in_pod() || chroot()) && std::env::set_current_dir("/").is_ok());
+    HAS_ENTERED_HOST
+        .get_or_init(|| (!is_in_pod() || chroot()) && std::env::set_current_dir("/").is_ok());
 }
 
 pub(crate) fn has_entered_host() -> bool {
@@ -63,14 +79,22 @@ pub(crate) fn has_entered_host() -> bool {
 pub(crate) fn check_access() {
     const PROBLEM: &str = "the agent has no access to the root directory of the host, so names of users and paths in rules refer \
         to its own image; run it in the PID namespace of the host with the capability SYS_PTRACE, or set HOST_ROOT";
-    let has_host_root = ROOTS.iter().any(|root| open_in(root, Path::new("/etc")).is_some())
+    let has_host_root = ROOTS
+        .iter()
+        .any(|root| open_in(root, Path::new("/etc")).is_some())
         || namespaces(1)[0] == INITIAL_PID_NAMESPACE;
     if has_host_root {
         return;
     }
-    if ["KUBERNETES_SERVICE_HOST", "HOST_ROOT"].iter().any(|name| std::env::var_os(name).is_some()) {
+    if ["KUBERNETES_SERVICE_HOST", "HOST_ROOT"]
+        .iter()
+        .any(|name| std::env::var_os(name).is_some())
+    {
         crate::health::report_problem("host_files", Some(PROBLEM.to_owned()));
-    } else if ["/.dockerenv", "/run/.containerenv"].iter().any(|marker| Path::new(marker).exists()) {
+    } else if ["/.dockerenv", "/run/.containerenv"]
+        .iter()
+        .any(|marker| Path::new(marker).exists())
+    {
         // Some virtual machines are made from images of containers, and have these files too.
         tracing::warn!("if this is a container, {PROBLEM}");
     }
@@ -84,7 +108,8 @@ pub fn host_proc() -> &'static Path {
 /// Returns the process ID of the agent on the host.
 pub(crate) fn own_host_pid() -> u32 {
     let link = fs::read_link(host_proc().join("self")).ok();
-    link.and_then(|link| link.to_str()?.parse().ok()).unwrap_or_else(std::process::id)
+    link.and_then(|link| link.to_str()?.parse().ok())
+        .unwrap_or_else(std::process::id)
 }
 
 /// Returns whether the agent has the PID namespace of the host, as far as it can know.
@@ -94,7 +119,10 @@ pub(crate) fn has_host_pids() -> bool {
 
 /// Returns the directory that is the root of the host for this file.
 pub(crate) fn host_root_of(path: &Path) -> &'static Path {
-    let root = ROOTS.iter().find(|root| open_in(root, path).is_some()).or(ROOTS.last());
+    let root = ROOTS
+        .iter()
+        .find(|root| open_in(root, path).is_some())
+        .or(ROOTS.last());
     root.map_or(Path::new("/"), PathBuf::as_path)
 }
 
@@ -116,7 +144,9 @@ pub(crate) fn resolve_on_host(path: &Path) -> Option<PathBuf> {
 }
 
 fn open_in(root: &Path, path: &Path) -> Option<OwnedFd> {
-    let how = OpenHow::new().flags(OFlag::O_PATH | OFlag::O_CLOEXEC).resolve(ResolveFlag::RESOLVE_IN_ROOT);
+    let how = OpenHow::new()
+        .flags(OFlag::O_PATH | OFlag::O_CLOEXEC)
+        .resolve(ResolveFlag::RESOLVE_IN_ROOT);
     openat2(File::open(root).ok()?, path, how).ok()
 }
 

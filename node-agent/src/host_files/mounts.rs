@@ -16,9 +16,21 @@ pub(super) struct Mounts(Vec<(PathBuf, u64)>);
 impl Mounts {
     /// Reads the mount table of the host; the result is empty if it cannot be read.
     pub(super) fn read() -> Self {
-        let process = if is_in_pod() { Process::new_with_root(host_proc().join("1")) } else { Process::myself() };
-        let mounts = process.and_then(|process| process.mountinfo()).map(|infos| infos.0).unwrap_or_default();
-        Self(mounts.into_iter().filter_map(|mount| Some((mount.mount_point, device(&mount.majmin)?))).collect())
+        let process = if is_in_pod() {
+            Process::new_with_root(host_proc().join("1"))
+        } else {
+            Process::myself()
+        };
+        let mounts = process
+            .and_then(|process| process.mountinfo())
+            .map(|infos| infos.0)
+            .unwrap_or_default();
+        Self(
+            mounts
+                .into_iter()
+                .filter_map(|mount| Some((mount.mount_point, device(&mount.majmin)?)))
+                .collect(),
+        )
     }
 
     /// Returns the kernel's device number for a file; `reported` is that of `stat`.
@@ -26,9 +38,14 @@ impl Mounts {
         if self.0.iter().any(|(_, device)| *device == reported) {
             return reported;
         }
-        let containing = self.0.iter().filter(|(point, _)| canonical.starts_with(point));
+        let containing = self
+            .0
+            .iter()
+            .filter(|(point, _)| canonical.starts_with(point));
         // A later mount on the same mount point covers the earlier one; `max_by_key` returns the last maximum.
-        containing.max_by_key(|(point, _)| point.components().count()).map_or(reported, |(_, device)| *device)
+        containing
+            .max_by_key(|(point, _)| point.components().count())
+            .map_or(reported, |(_, device)| *device)
     }
 }
 
@@ -44,7 +61,12 @@ mod tests {
 
     #[test]
     fn innermost_mount_determines_the_device() {
-        let mounts = Mounts(vec![("/".into(), 1), ("/home".into(), 2), ("/home/a".into(), 3), ("/home/a".into(), 4)]);
+        let mounts = Mounts(vec![
+            ("/".into(), 1),
+            ("/home".into(), 2),
+            ("/home/a".into(), 3),
+            ("/home/a".into(), 4),
+        ]);
         assert_eq!(mounts.device_of(Path::new("/etc/shadow"), 1), 1);
         assert_eq!(mounts.device_of(Path::new("/home/a/b"), 99), 4);
         assert_eq!(mounts.device_of(Path::new("/homes/b"), 99), 1);

@@ -27,11 +27,19 @@ pub struct NamedFile {
 /// Returns the files that currently exist at the paths, with the devices that records contain. With `with_volumes`, a file for
 /// which `stat` reports another device is followed by a copy with that one. Files that were created after `until` are left
 /// out, if their file system knows that. It can block.
-pub(crate) fn named_files((paths, with_volumes, until): (Vec<Text>, bool, Option<SystemTime>)) -> Vec<NamedFile> {
+pub(crate) fn named_files(
+    (paths, with_volumes, until): (Vec<Text>, bool, Option<SystemTime>),
+) -> Vec<NamedFile> {
     let mounts = Mounts::read();
     let mut files = Vec::new();
-    for (file, device) in paths.iter().filter_map(|path| named_file(path, until, &mounts)) {
-        let in_volume = (with_volumes && device != file.device).then(|| NamedFile { device, ..file.clone() });
+    for (file, device) in paths
+        .iter()
+        .filter_map(|path| named_file(path, until, &mounts))
+    {
+        let in_volume = (with_volumes && device != file.device).then(|| NamedFile {
+            device,
+            ..file.clone()
+        });
         files.push(file);
         files.extend(in_volume);
     }
@@ -43,12 +51,25 @@ pub(crate) fn named_files((paths, with_volumes, until): (Vec<Text>, bool, Option
 /// Accepts only regular files. Other paths, such as `/dev/stdout` or `/proc/self/...`, refer to different files in each
 /// process.
 fn named_file(path: &Text, until: Option<SystemTime>, mounts: &Mounts) -> Option<(NamedFile, u64)> {
-    let canonical = resolve_on_host(Path::new(&**path)).filter(|canonical| !canonical.starts_with("/proc"))?;
-    let metadata = fs::metadata(host_path(&canonical)).ok().filter(fs::Metadata::is_file)?;
+    let canonical =
+        resolve_on_host(Path::new(&**path)).filter(|canonical| !canonical.starts_with("/proc"))?;
+    let metadata = fs::metadata(host_path(&canonical))
+        .ok()
+        .filter(fs::Metadata::is_file)?;
     // A time in the future says only that the clock was set back.
-    if until.zip(metadata.created().ok()).is_some_and(|(until, created)| until < created && created.elapsed().is_ok()) {
+    if until
+        .zip(metadata.created().ok())
+        .is_some_and(|(until, created)| until < created && created.elapsed().is_ok())
+    {
         return None;
     }
     let device = mounts.device_of(&canonical, metadata.dev());
-    Some((NamedFile { path: path.clone(), device, inode: metadata.ino() }, metadata.dev()))
+    Some((
+        NamedFile {
+            path: path.clone(),
+            device,
+            inode: metadata.ino(),
+        },
+        metadata.dev(),
+    ))
 }

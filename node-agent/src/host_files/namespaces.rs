@@ -14,17 +14,27 @@ pub(crate) fn mount_namespace(pid: u32) -> u32 {
 }
 
 fn namespace(pid: u32, name: &str) -> u32 {
-    inode(&std::fs::read_link(host_proc().join(format!("{pid}/ns/{name}"))).unwrap_or_default()).unwrap_or(0)
+    inode(&std::fs::read_link(host_proc().join(format!("{pid}/ns/{name}"))).unwrap_or_default())
+        .unwrap_or(0)
 }
 
 /// Returns the namespaces of the host. If init has more capabilities than the agent, its namespaces are hidden. Then those of
 /// kthreadd are read, which are the same.
 pub(crate) fn host_namespaces() -> [u32; 4] {
     const INIT_AND_KTHREADD: [u32; 2] = [1, 2];
-    INIT_AND_KTHREADD.into_iter().map(namespaces).find(|found| found[0] != 0).unwrap_or_default()
+    INIT_AND_KTHREADD
+        .into_iter()
+        .map(namespaces)
+        .find(|found| found[0] != 0)
+        .unwrap_or_default()
 }
 
 /// Parses a link such as `pid:[4026531836]`.
 fn inode(link: &Path) -> Option<u32> {
-    link.to_str()?.split_once(":[")?.1.strip_suffix(']')?.parse().ok()
+    link.to_str()?
+        .split_once(":[")?
+        .1
+        .strip_suffix(']')?
+        .parse()
+        .ok()
 }

@@ -30,7 +30,13 @@ impl AuditFile {
     /// When the file cannot be opened.
     pub fn open(path: &Path) -> io::Result<Self> {
         let reader = BufReader::new(File::open(path)?);
-        Ok(Self { reader, splitter: Splitter::default(), ready: VecDeque::new(), last_number: 0, invalid: 0 })
+        Ok(Self {
+            reader,
+            splitter: Splitter::default(),
+            ready: VecDeque::new(),
+            last_number: 0,
+            invalid: 0,
+        })
     }
 
     /// Returns the next event, or `None` at the end. Invalid events are skipped, counted and logged.
@@ -41,14 +47,20 @@ impl AuditFile {
         while self.ready.is_empty() {
             let mut line = Vec::new();
             let end = self.reader.read_until(b'\n', &mut line)? == 0;
-            let text = if end { self.splitter.finish() } else { self.splitter.push(&line) };
+            let text = if end {
+                self.splitter.finish()
+            } else {
+                self.splitter.push(&line)
+            };
             match text {
                 Some(text) => self.invalid += parse_logged(&text, &mut self.ready),
                 None if end => return Ok(None),
                 None => {}
             }
         }
-        let Some(mut event) = self.ready.pop_front() else { return Ok(None) };
+        let Some(mut event) = self.ready.pop_front() else {
+            return Ok(None);
+        };
         self.last_number += 1;
         event.number = self.last_number;
         Ok(Some(event))
@@ -66,5 +78,8 @@ impl AuditFile {
 /// When the file cannot be read.
 pub fn is_audit_log(path: &Path) -> io::Result<bool> {
     let mut reader = BufReader::with_capacity(SNIFF_BYTES, File::open(path)?);
-    Ok(matches!(reader.fill_buf()?.trim_ascii_start().first(), Some(b'{' | b'[')))
+    Ok(matches!(
+        reader.fill_buf()?.trim_ascii_start().first(),
+        Some(b'{' | b'[')
+    ))
 }

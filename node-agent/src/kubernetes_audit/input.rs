@@ -19,17 +19,29 @@ pub struct AuditBatch(pub Vec<AuditEvent>);
 ///
 /// # Errors
 /// When the webhook cannot listen or its certificate cannot be loaded.
-pub fn start(config: &KubernetesAuditConfig, detect: &Recipient<AuditBatch>) -> anyhow::Result<Option<Webhook>> {
+pub fn start(
+    config: &KubernetesAuditConfig,
+    detect: &Recipient<AuditBatch>,
+) -> anyhow::Result<Option<Webhook>> {
     if let Some(file) = &config.file {
         tail(file.clone(), config.reads_old_events, sink(detect.clone()));
         info!(file = %file.display(), "tailing audit log");
     }
-    let Some(WebhookConfig { listen, path, tls }) = &config.webhook else { return Ok(None) };
-    if let Some(Err(error)) = tls.as_ref().map(|tls| check_validity(&tls.certificate, &tls.key)) {
+    let Some(WebhookConfig { listen, path, tls }) = &config.webhook else {
+        return Ok(None);
+    };
+    if let Some(Err(error)) = tls
+        .as_ref()
+        .map(|tls| check_validity(&tls.certificate, &tls.key))
+    {
         error!(%error, "the API server cannot connect to the audit webhook");
     }
-    let tls = tls.as_ref().map(|tls| https_config(&tls.certificate, &tls.key, tls.client_ca.as_deref()));
-    let tls = tls.transpose().context("failed to load the certificate of the audit webhook")?;
+    let tls = tls
+        .as_ref()
+        .map(|tls| https_config(&tls.certificate, &tls.key, tls.client_ca.as_deref()));
+    let tls = tls
+        .transpose()
+        .context("failed to load the certificate of the audit webhook")?;
     serve(*listen, path, tls, sink(detect.clone())).map(Some)
 }
 

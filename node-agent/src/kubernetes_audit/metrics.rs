@@ -11,5 +11,10 @@ pub(super) fn count_invalid(events: u64) {
 /// Counts a request to the webhook that was rejected.
 pub(super) fn count_rejected(reason: &'static str) {
     let description = "Requests to the audit webhook that were rejected, by reason.";
-    counter_with("tiercel_agent_audit_requests_rejected_total", description, &[("reason", reason)]).increment(1);
+    counter_with(
+        "tiercel_agent_audit_requests_rejected_total",
+        description,
+        &[("reason", reason)],
+    )
+    .increment(1);
 }

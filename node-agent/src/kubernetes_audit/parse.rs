@@ -16,7 +16,9 @@ pub enum NotAudit {
     #[error("failed to parse audit events: {0}")]
     Json(#[from] serde_json::Error),
     /// Valid JSON of another kind.
-    #[error("data not recognized as a k8s audit event: neither an Event nor an EventList of audit.k8s.io")]
+    #[error(
+        "data not recognized as a k8s audit event: neither an Event nor an EventList of audit.k8s.io"
+    )]
     Kind,
 }
 
@@ -37,7 +39,8 @@ pub fn parse(text: &[u8]) -> Result<Parsed, NotAudit> {
     let mut parsed = Parsed::default();
     let value = serde_json::from_slice(text).or_else(|error| {
         // Whoever creates an object chooses how deep it is nested, and must not hide the other events of the batch.
-        let corrected = lenient_json::correct(String::from_utf8_lossy(text).trim_start()).ok_or(error)?;
+        let corrected =
+            lenient_json::correct(String::from_utf8_lossy(text).trim_start()).ok_or(error)?;
         serde_json::from_str(&corrected.text)
     })?;
     collect(value, &mut parsed)?;
@@ -55,7 +58,8 @@ fn collect(value: Json, parsed: &mut Parsed) -> Result<(), NotAudit> {
                 }
                 // Go encodes an empty list as null.
                 Some(Json::Null) => Ok(()),
-                Some(Json::Bool(_) | Json::Number(_) | Json::String(_) | Json::Object(_)) | None => Err(NotAudit::Kind),
+                Some(Json::Bool(_) | Json::Number(_) | Json::String(_) | Json::Object(_))
+                | None => Err(NotAudit::Kind),
             },
             Some("Event") => {
                 event(Json::Object(object), parsed);
@@ -83,7 +87,11 @@ pub(super) fn parse_logged(text: &[u8], events: &mut impl Extend<AuditEvent>) ->
 
 fn event(value: Json, parsed: &mut Parsed) {
     match stage_time(&value) {
-        Some(time) => parsed.events.push(AuditEvent { number: 0, time, value }),
+        Some(time) => parsed.events.push(AuditEvent {
+            number: 0,
+            time,
+            value,
+        }),
         None => parsed.invalid += 1,
     }
 }

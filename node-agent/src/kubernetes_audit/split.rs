@@ -15,7 +15,8 @@ impl Splitter {
         self.text.extend_from_slice(line);
         line.iter().for_each(|byte| self.scan(*byte));
         // Bounds memory if brackets are never closed.
-        let complete = self.depth == 0 && !self.in_string || self.text.len() > super::BODY_BYTES_MAX;
+        let complete =
+            self.depth == 0 && !self.in_string || self.text.len() > super::BODY_BYTES_MAX;
         if complete { self.finish() } else { None }
     }
 

@@ -30,14 +30,19 @@ pub fn tail(path: PathBuf, reads_old_events: bool, sink: AuditSink) {
                 (tail, events)
             });
             // A blocking task fails only while the runtime shuts down.
-            let Ok((returned, read)) = read.await else { return };
+            let Ok((returned, read)) = read.await else {
+                return;
+            };
             tail = returned;
             match read {
                 Ok(events) if events.is_empty() => tokio::time::sleep(POLL_INTERVAL).await,
                 Ok(events) => {
                     let count = events.len();
                     if sink(events).await.is_err() {
-                        warn!(events = count, "dropped audit events: the detection stage has stopped");
+                        warn!(
+                            events = count,
+                            "dropped audit events: the detection stage has stopped"
+                        );
                         return;
                     }
                 }
@@ -65,8 +70,14 @@ pub(super) struct Tail {
 impl Tail {
     /// With `at_end`, a restarted agent does not evaluate old events again.
     pub(super) fn new(path: PathBuf, at_end: bool) -> Self {
-        let mut tail =
-            Self { path, file: None, inode: 0, position: 0, line: Vec::new(), splitter: Splitter::default() };
+        let mut tail = Self {
+            path,
+            file: None,
+            inode: 0,
+            position: 0,
+            line: Vec::new(),
+            splitter: Splitter::default(),
+        };
         if let Err(error) = tail.open(at_end) {
             info!(%error, path = %tail.path.display(), "audit log does not exist yet, waiting for it");
         }
@@ -83,7 +94,9 @@ impl Tail {
             }
         }
         while events.len() < BATCH_EVENTS_MAX {
-            let Some(file) = &mut self.file else { return Ok(events) };
+            let Some(file) = &mut self.file else {
+                return Ok(events);
+            };
             let count = file.read_until(b'\n', &mut self.line)?;
             self.position += count as u64;
             if !self.line.ends_with(b"\n") {
@@ -103,7 +116,11 @@ impl Tail {
 
     fn open(&mut self, at_end: bool) -> io::Result<()> {
         let mut file = File::open(&self.path)?;
-        self.position = if at_end { file.seek(SeekFrom::End(0))? } else { 0 };
+        self.position = if at_end {
+            file.seek(SeekFrom::End(0))?
+        } else {
+            0
+        };
         self.inode = file.metadata()?.ino();
         self.file = Some(BufReader::new(file));
         self.line.clear();
@@ -113,6 +130,7 @@ impl Tail {
 
     /// Returns whether the path names another file now, or the file was truncated.
     fn is_replaced(&self) -> bool {
-        std::fs::metadata(Path::new(&self.path)).is_ok_and(|now| now.ino() != self.inode || now.len() < self.position)
+        std::fs::metadata(Path::new(&self.path))
+            .is_ok_and(|now| now.ino() != self.inode || now.len() < self.position)
     }
 }

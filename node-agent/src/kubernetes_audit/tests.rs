@@ -13,39 +13,76 @@ fn event(id: &str) -> String {
 }
 
 fn ids(events: &[tiercel_detection::event::AuditEvent]) -> Vec<&str> {
-    events.iter().map(|event| event.value["auditID"].as_str().unwrap()).collect()
+    events
+        .iter()
+        .map(|event| event.value["auditID"].as_str().unwrap())
+        .collect()
 }
 
 #[test]
 fn events_lists_and_arrays_are_read() {
     for (text, expected) in [
         (event("a"), vec!["a"]),
-        (format!(r#"{{"kind":"EventList","items":[{},{}]}}"#, event("a"), event("b")), vec!["a", "b"]),
+        (
+            format!(
+                r#"{{"kind":"EventList","items":[{},{}]}}"#,
+                event("a"),
+                event("b")
+            ),
+            vec!["a", "b"],
+        ),
         (format!("[{},[{}]]", event("a"), event("b")), vec!["a", "b"]),
         (r#"{"kind":"EventList","items":null}"#.to_owned(), vec![]),
     ] {
         let parsed = parse(text.as_bytes()).unwrap();
-        assert_eq!((ids(&parsed.events), parsed.invalid), (expected, 0), "{text}");
+        assert_eq!(
+            (ids(&parsed.events), parsed.invalid),
+            (expected, 0),
+            "{text}"
+        );
     }
-    assert_eq!(parse(event("a").as_bytes()).unwrap().events[0].time.0, 1_772_359_200_500_000_000);
+    assert_eq!(
+        parse(event("a").as_bytes()).unwrap().events[0].time.0,
+        1_772_359_200_500_000_000
+    );
 }
 
 #[test]
 fn deeply_nested_object_does_not_hide_other_events() {
     let deep = format!("{}1{}", r#"{"spec":"#.repeat(200), "}".repeat(200));
-    let create = event("a").replace(r#""verb":"get""#, &format!(r#""verb":"create","requestObject":{deep}"#));
-    let parsed = parse(format!(r#"{{"kind":"EventList","items":[{create},{}]}}"#, event("b")).as_bytes()).unwrap();
+    let create = event("a").replace(
+        r#""verb":"get""#,
+        &format!(r#""verb":"create","requestObject":{deep}"#),
+    );
+    let parsed = parse(
+        format!(
+            r#"{{"kind":"EventList","items":[{create},{}]}}"#,
+            event("b")
+        )
+        .as_bytes(),
+    )
+    .unwrap();
     assert_eq!(ids(&parsed.events), ["a", "b"]);
     assert!(parsed.events[0].value["requestObject"].to_string().len() > deep.len());
 }
 
 #[test]
 fn invalid_events_are_detected() {
-    for text in [r#"{"kind":"Pod"}"#, "{}", "7", r#"{"kind":"EventList"}"#, "[7]"] {
-        assert!(matches!(parse(text.as_bytes()), Err(NotAudit::Kind)), "{text}");
+    for text in [
+        r#"{"kind":"Pod"}"#,
+        "{}",
+        "7",
+        r#"{"kind":"EventList"}"#,
+        "[7]",
+    ] {
+        assert!(
+            matches!(parse(text.as_bytes()), Err(NotAudit::Kind)),
+            "{text}"
+        );
     }
     assert!(matches!(parse(b"{"), Err(NotAudit::Json(_))));
-    let without_time = r#"{"kind":"EventList","items":[{"auditID":"a"},{"auditID":"b","stageTimestamp":"noon"}]}"#;
+    let without_time =
+        r#"{"kind":"EventList","items":[{"auditID":"a"},{"auditID":"b","stageTimestamp":"noon"}]}"#;
     assert_eq!(parse(without_time.as_bytes()).unwrap().invalid, 2);
 }
 
@@ -53,8 +90,15 @@ fn invalid_events_are_detected() {
 fn log_files_may_hold_compact_and_formatted_events() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("audit.log");
-    let pretty = serde_json::to_string_pretty(&serde_json::from_str::<serde_json::Value>(&event("c}\\\"{")).unwrap());
-    let text = format!("{}\nnot json\n\n{}\n{}", event("a"), event("b"), pretty.unwrap());
+    let pretty = serde_json::to_string_pretty(
+        &serde_json::from_str::<serde_json::Value>(&event("c}\\\"{")).unwrap(),
+    );
+    let text = format!(
+        "{}\nnot json\n\n{}\n{}",
+        event("a"),
+        event("b"),
+        pretty.unwrap()
+    );
     std::fs::write(&path, text).unwrap();
     assert!(is_audit_log(&path).unwrap());
     let mut file = AuditFile::open(&path).unwrap();
@@ -63,7 +107,10 @@ fn log_files_may_hold_compact_and_formatted_events() {
         events.push(event);
     }
     assert_eq!(ids(&events), ["a", "b", "c}\"{"]);
-    assert_eq!(events.iter().map(|event| event.number).collect::<Vec<_>>(), [1, 2, 3]);
+    assert_eq!(
+        events.iter().map(|event| event.number).collect::<Vec<_>>(),
+        [1, 2, 3]
+    );
     assert_eq!(file.invalid(), 1);
 }
 
@@ -73,7 +120,10 @@ fn tail_continues_after_rotation() {
     let path = folder.path().join("audit.log");
     std::fs::write(&path, format!("{}\n", event("old"))).unwrap();
     let mut tail = Tail::new(path.clone(), true);
-    let mut log = std::fs::OpenOptions::new().append(true).open(&path).unwrap();
+    let mut log = std::fs::OpenOptions::new()
+        .append(true)
+        .open(&path)
+        .unwrap();
     assert!(tail.read().unwrap().is_empty());
 
     let (first, second) = (event("a"), event("b"));
@@ -87,7 +137,10 @@ fn tail_continues_after_rotation() {
     assert_eq!(ids(&tail.read().unwrap()), ["c"]);
     assert!(tail.read().unwrap().is_empty());
     std::fs::write(&path, format!("{}\n", event("d"))).unwrap();
-    assert!(tail.read().unwrap().is_empty(), "this read detects the rotation");
+    assert!(
+        tail.read().unwrap().is_empty(),
+        "this read detects the rotation"
+    );
     assert_eq!(ids(&tail.read().unwrap()), ["d"]);
 }
 
@@ -97,25 +150,68 @@ async fn webhook_replies_like_the_falco_plugin() {
     let received: std::sync::Arc<Mutex<Vec<String>>> = std::sync::Arc::default();
     let sink_events = std::sync::Arc::clone(&received);
     let sink: AuditSink = std::sync::Arc::new(move |events| {
-        sink_events.lock().unwrap().extend(ids(&events).into_iter().map(str::to_owned));
-        let overloaded = events.iter().any(|event| event.value["auditID"] == "too much");
-        Box::pin(std::future::ready(if overloaded { Err(Overloaded) } else { Ok(()) }))
+        sink_events
+            .lock()
+            .unwrap()
+            .extend(ids(&events).into_iter().map(str::to_owned));
+        let overloaded = events
+            .iter()
+            .any(|event| event.value["auditID"] == "too much");
+        Box::pin(std::future::ready(if overloaded {
+            Err(Overloaded)
+        } else {
+            Ok(())
+        }))
     });
     let webhook = serve("127.0.0.1:0".parse().unwrap(), "/k8s-audit", None, sink).unwrap();
     drop(rustls::crypto::ring::default_provider().install_default());
     let client = reqwest::Client::new();
     let url = format!("http://{}/k8s-audit", webhook.address);
-    let send = |kind: &'static str, body: String| client.post(&url).header("Content-Type", kind).body(body).send();
+    let send = |kind: &'static str, body: String| {
+        client
+            .post(&url)
+            .header("Content-Type", kind)
+            .body(body)
+            .send()
+    };
 
-    let list = format!(r#"{{"kind":"EventList","items":[{},{}]}}"#, event("a"), event("b"));
+    let list = format!(
+        r#"{{"kind":"EventList","items":[{},{}]}}"#,
+        event("a"),
+        event("b")
+    );
     assert_eq!(send("application/json", list).await.unwrap().status(), 200);
-    assert_eq!(send("application/json; charset=utf-8", event("c")).await.unwrap().status(), 200);
+    assert_eq!(
+        send("application/json; charset=utf-8", event("c"))
+            .await
+            .unwrap()
+            .status(),
+        200
+    );
     assert_eq!(send("text/plain", event("x")).await.unwrap().status(), 415);
-    assert_eq!(send("application/json", "{".to_owned()).await.unwrap().status(), 400);
-    assert_eq!(send("application/json", " ".repeat(BODY_BYTES_MAX + 1)).await.unwrap().status(), 400);
+    assert_eq!(
+        send("application/json", "{".to_owned())
+            .await
+            .unwrap()
+            .status(),
+        400
+    );
+    assert_eq!(
+        send("application/json", " ".repeat(BODY_BYTES_MAX + 1))
+            .await
+            .unwrap()
+            .status(),
+        400
+    );
     assert_eq!(client.get(&url).send().await.unwrap().status(), 405);
     let rejected = send("application/json", event("too much")).await.unwrap();
-    assert_eq!((rejected.status().as_u16(), rejected.headers()["Retry-After"].to_str().unwrap()), (429, "1"));
+    assert_eq!(
+        (
+            rejected.status().as_u16(),
+            rejected.headers()["Retry-After"].to_str().unwrap()
+        ),
+        (429, "1")
+    );
     assert_eq!(*received.lock().unwrap(), ["a", "b", "c", "too much"]);
     webhook.stop().await;
 }

@@ -57,7 +57,9 @@ pub struct Webhook {
 
 impl fmt::Debug for Webhook {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Webhook").field("address", &self.address).finish_non_exhaustive()
+        f.debug_struct("Webhook")
+            .field("address", &self.address)
+            .finish_non_exhaustive()
     }
 }
 
@@ -77,25 +79,39 @@ struct WebhookState {
 ///
 /// # Errors
 /// When the address cannot be bound.
-pub fn serve(listen: SocketAddr, path: &str, tls: Option<ServerConfig>, sink: AuditSink) -> anyhow::Result<Webhook> {
-    let listener =
-        tiercel_http_server::bind(listen).with_context(|| format!("failed to listen for audit events on {listen}"))?;
-    let address = listener.local_addr().context("failed to read the address of the audit webhook")?;
+pub fn serve(
+    listen: SocketAddr,
+    path: &str,
+    tls: Option<ServerConfig>,
+    sink: AuditSink,
+) -> anyhow::Result<Webhook> {
+    let listener = tiercel_http_server::bind(listen)
+        .with_context(|| format!("failed to listen for audit events on {listen}"))?;
+    let address = listener
+        .local_addr()
+        .context("failed to read the address of the audit webhook")?;
     if tls.is_none() && !address.ip().is_loopback() {
         warn!(%address, "audit webhook listens without TLS: any host that can connect can send events");
     }
     let with_tls = tls.is_some();
-    let state = web::Data::new(WebhookState { sink, capacity: Semaphore::new(BATCHES_MAX) });
+    let state = web::Data::new(WebhookState {
+        sink,
+        capacity: Semaphore::new(BATCHES_MAX),
+    });
     let route = path.to_owned();
-    let app = move || App::new().app_data(state.clone()).service(web::resource(&route).route(web::post().to(receive)));
+    let app = move || {
+        App::new()
+            .app_data(state.clone())
+            .service(web::resource(&route).route(web::post().to(receive)))
+    };
     let settings = Settings {
         key: "kubernetes_audit.webhook.listen",
         workers: WORKERS,
         connections_max: CONNECTIONS_MAX,
         cancels_requests: false,
     };
-    let server =
-        tiercel_http_server::serve(listener, settings, tls, app).context("failed to start the audit webhook")?;
+    let server = tiercel_http_server::serve(listener, settings, tls, app)
+        .context("failed to start the audit webhook")?;
     let handle = server.handle();
     actix_rt::spawn(async move {
         if let Err(error) = server.await {
@@ -106,26 +122,45 @@ pub fn serve(listen: SocketAddr, path: &str, tls: Option<ServerConfig>, sink: Au
     Ok(Webhook { address, handle })
 }
 
-async fn receive(request: HttpRequest, payload: web::Payload, state: web::Data<WebhookState>) -> HttpResponse {
+async fn receive(
+    request: HttpRequest,
+    payload: web::Payload,
+    state: web::Data<WebhookState>,
+) -> HttpResponse {
     if !is_json(&request) {
-        return reject("content_type", HttpResponse::UnsupportedMediaType().body("expected application/json"));
+        return reject(
+            "content_type",
+            HttpResponse::UnsupportedMediaType().body("expected application/json"),
+        );
     }
-    let busy = || HttpResponse::TooManyRequests().insert_header((RETRY_AFTER, RETRY_SECONDS)).finish();
-    let Ok(_permit) = state.capacity.try_acquire() else { return reject("busy", busy()) };
-    let body = match tokio::time::timeout(BODY_TIMEOUT, payload.to_bytes_limited(BODY_BYTES_MAX)).await {
-        Ok(Ok(Ok(body))) => body,
-        Ok(Ok(Err(_))) => return reject("body", HttpResponse::BadRequest().body("incomplete body")),
-        Ok(Err(_)) => {
-            let message = format!("body exceeds {BODY_BYTES_MAX} bytes");
-            return reject("too_large", HttpResponse::BadRequest().body(message));
-        }
-        Err(_) => return reject("timeout", HttpResponse::RequestTimeout().finish()),
+    let busy = || {
+        HttpResponse::TooManyRequests()
+            .insert_header((RETRY_AFTER, RETRY_SECONDS))
+            .finish()
     };
+    let Ok(_permit) = state.capacity.try_acquire() else {
+        return reject("busy", busy());
+    };
+    let body =
+        match tokio::time::timeout(BODY_TIMEOUT, payload.to_bytes_limited(BODY_BYTES_MAX)).await {
+            Ok(Ok(Ok(body))) => body,
+            Ok(Ok(Err(_))) => {
+                return reject("body", HttpResponse::BadRequest().body("incomplete body"));
+            }
+            Ok(Err(_)) => {
+                let message = format!("body exceeds {BODY_BYTES_MAX} bytes");
+                return reject("too_large", HttpResponse::BadRequest().body(message));
+            }
+            Err(_) => return reject("timeout", HttpResponse::RequestTimeout().finish()),
+        };
     let parsed = match parse(&body) {
         Ok(parsed) => parsed,
         Err(error) => {
             warn!(%error, peer = request.peer_addr().map(tracing::field::display), "rejected audit events");
-            return reject("not_audit", HttpResponse::BadRequest().body(error.to_string()));
+            return reject(
+                "not_audit",
+                HttpResponse::BadRequest().body(error.to_string()),
+            );
         }
     };
     // Frees the body before evaluation, since the parsed events hold copies.
@@ -138,7 +173,10 @@ async fn receive(request: HttpRequest, payload: web::Payload, state: web::Data<W
 }
 
 fn is_json(request: &HttpRequest) -> bool {
-    let kind = request.headers().get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
+    let kind = request
+        .headers()
+        .get(CONTENT_TYPE)
+        .and_then(|value| value.to_str().ok());
     kind.is_some_and(|kind| kind.contains("application/json"))
 }
 

@@ -63,7 +63,10 @@ impl Grpc {
     ) -> anyhow::Result<Self> {
         let (queue, unread) = broadcast::channel(QUEUE_ALERTS_MAX);
         let (running, mut stopped) = watch::channel(());
-        let alerts = AlertService { queue: Arc::new(Mutex::new(Queue { unread, clients: 0 })), stats };
+        let alerts = AlertService {
+            queue: Arc::new(Mutex::new(Queue { unread, clients: 0 })),
+            stats,
+        };
         let runtime = Builder::new_current_thread().enable_all().build()?;
         let (config_copy, stopping) = (config.clone(), stopped.clone());
         let mut stats = alerts.stats.clone();
@@ -100,8 +103,15 @@ impl Grpc {
                 () = timeout => {}
             }
         };
-        threads.push(std::thread::Builder::new().name("output-grpc".to_owned()).spawn(move || runtime.block_on(task))?);
-        Ok(Self { queue, _running: running })
+        threads.push(
+            std::thread::Builder::new()
+                .name("output-grpc".to_owned())
+                .spawn(move || runtime.block_on(task))?,
+        );
+        Ok(Self {
+            queue,
+            _running: running,
+        })
     }
 
     pub(super) fn write(&self, alert: &Alert) {
@@ -111,7 +121,11 @@ impl Grpc {
 }
 
 /// Opens the socket. The returned task accepts clients until `stopped` changes, then waits for their streams.
-fn serve(config: &GrpcOutput, alerts: AlertService, mut stopped: watch::Receiver<()>) -> anyhow::Result<ServerTask> {
+fn serve(
+    config: &GrpcOutput,
+    alerts: AlertService,
+    mut stopped: watch::Receiver<()>,
+) -> anyhow::Result<ServerTask> {
     let router = Server::builder()
         .http2_keepalive_interval(Some(KEEP_ALIVE_INTERVAL))
         .add_service(outputs::service_server::ServiceServer::new(alerts))
@@ -123,7 +137,10 @@ fn serve(config: &GrpcOutput, alerts: AlertService, mut stopped: watch::Receiver
             Box::pin(router.serve_with_incoming_shutdown(clients, stop))
         }
         GrpcOutput::Tcp { address, tls } => {
-            let handshakes = Handshakes::new(falco_config(&tls.certificate, &tls.key, &tls.ca)?, PENDING_MAX);
+            let handshakes = Handshakes::new(
+                falco_config(&tls.certificate, &tls.key, &tls.ca)?,
+                PENDING_MAX,
+            );
             let listener = tiercel_http_server::bind(address)?;
             listener.set_nonblocking(true)?;
             let clients = Incoming::without_identity(TcpListener::from_std(listener)?, handshakes);
@@ -159,7 +176,11 @@ impl Queue {
         }
         self.clients += 1;
         let new = self.unread.resubscribe();
-        Some(if self.clients == 1 { std::mem::replace(&mut self.unread, new) } else { new })
+        Some(if self.clients == 1 {
+            std::mem::replace(&mut self.unread, new)
+        } else {
+            new
+        })
     }
 
     /// Keeps what the last client has not read.
@@ -181,15 +202,24 @@ type Alerts = ReceiverStream<Result<outputs::Response, Status>>;
 
 impl AlertService {
     /// Starts a task that sends alerts: until `requests` ends, or those that are in the queue.
-    fn send(&self, requests: Option<Streaming<outputs::Request>>) -> Result<Response<Alerts>, Status> {
+    fn send(
+        &self,
+        requests: Option<Streaming<outputs::Request>>,
+    ) -> Result<Response<Alerts>, Status> {
         let queue = Arc::clone(&self.queue);
-        let unread = queue.lock().unwrap_or_else(PoisonError::into_inner).connect();
+        let unread = queue
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .connect();
         let mut unread = unread.ok_or_else(|| Status::resource_exhausted("too many clients"))?;
         let (client, alerts) = mpsc::channel(1);
         let mut stats = self.stats.clone();
         tokio::spawn(async move {
             send_all(&mut unread, requests, &client, &mut stats).await;
-            queue.lock().unwrap_or_else(PoisonError::into_inner).disconnect(unread);
+            queue
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .disconnect(unread);
         });
         Ok(Response::new(ReceiverStream::new(alerts)))
     }
@@ -233,7 +263,10 @@ impl outputs::service_server::Service for AlertService {
     type subStream = Alerts;
     type getStream = Alerts;
 
-    async fn sub(&self, requests: Request<Streaming<outputs::Request>>) -> Result<Response<Alerts>, Status> {
+    async fn sub(
+        &self,
+        requests: Request<Streaming<outputs::Request>>,
+    ) -> Result<Response<Alerts>, Status> {
         self.send(Some(requests.into_inner()))
     }
 
@@ -246,7 +279,10 @@ struct VersionService;
 
 #[tonic::async_trait]
 impl version::service_server::Service for VersionService {
-    async fn version(&self, _: Request<version::Request>) -> Result<Response<version::Response>, Status> {
+    async fn version(
+        &self,
+        _: Request<version::Request>,
+    ) -> Result<Response<version::Response>, Status> {
         let [major, minor, patch] = numbers(env!("CARGO_PKG_VERSION"));
         let [engine_major, engine_minor, engine_patch] = numbers(ENGINE_VERSION);
         Ok(Response::new(version::Response {
@@ -266,7 +302,9 @@ impl version::service_server::Service for VersionService {
 
 /// Returns major, minor and patch version.
 fn numbers(version: &str) -> [u32; 3] {
-    let mut numbers = version.split(['.', '-']).map(|part| part.parse().unwrap_or_default());
+    let mut numbers = version
+        .split(['.', '-'])
+        .map(|part| part.parse().unwrap_or_default());
     std::array::from_fn(|_| numbers.next().unwrap_or_default())
 }
 
@@ -283,7 +321,11 @@ fn message(alert: &Alert) -> outputs::Response {
         source_deprecated: source.into(),
         rule: alert.rule.to_string(),
         output: alert.output.to_string(),
-        output_fields: alert.fields.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect(),
+        output_fields: alert
+            .fields
+            .iter()
+            .map(|(name, value)| (name.to_string(), value.to_string()))
+            .collect(),
         hostname: alert.hostname.to_string(),
         tags: alert.tags.iter().map(ToString::to_string).collect(),
         source: alert.source.to_string(),
@@ -302,8 +344,18 @@ mod tests {
         let counters = OutputCounters::of_all_alerts();
         let (queue, unread) = broadcast::channel(QUEUE_ALERTS_MAX);
         let queue_of_clients = Arc::new(Mutex::new(Queue { unread, clients: 0 }));
-        let service = AlertService { queue: queue_of_clients, stats: OutputStats::new(&counters, "grpc", "test") };
-        (Grpc { queue, _running: watch::channel(()).0 }, service, counters)
+        let service = AlertService {
+            queue: queue_of_clients,
+            stats: OutputStats::new(&counters, "grpc", "test"),
+        };
+        (
+            Grpc {
+                queue,
+                _running: watch::channel(()).0,
+            },
+            service,
+            counters,
+        )
     }
 
     async fn read(service: &AlertService) -> Vec<String> {

@@ -15,12 +15,17 @@ pub(super) struct Http {
 
 impl Http {
     pub(super) fn new(output: &HttpOutput) -> anyhow::Result<Self> {
-        let client = output.client().context("failed to set up the HTTP output")?;
+        let client = output
+            .client()
+            .context("failed to set up the HTTP output")?;
         let content_type = match output.format {
             Format::Text => "text/plain",
             Format::Json => "application/json",
         };
-        Ok(Self { client, content_type })
+        Ok(Self {
+            client,
+            content_type,
+        })
     }
 
     pub(super) fn target(&self) -> String {
@@ -30,12 +35,19 @@ impl Http {
 
 impl LineWriter for Http {
     async fn deliver(&mut self, line: &str) -> Result<(), Failure> {
-        let request = self.client.post().header(CONTENT_TYPE, self.content_type).body(line.to_owned());
+        let request = self
+            .client
+            .post()
+            .header(CONTENT_TYPE, self.content_type)
+            .body(line.to_owned());
         match self.client.send(request).await {
             Ok(_) => Ok(()),
             Err(error) if error.retryable => {
                 let delay = error.retry_after.unwrap_or_default();
-                Err(Failure::Retryable { error: error.into(), delay })
+                Err(Failure::Retryable {
+                    error: error.into(),
+                    delay,
+                })
             }
             Err(error) => Err(Failure::Permanent(error.into())),
         }

@@ -26,5 +26,9 @@ impl Style {
 
 /// Returns the line as Falco prints it with its default keys, without the line end.
 pub fn line(alert: &Alert, format: Format) -> String {
-    Style { format, keys: JsonKeys::default() }.line(alert)
+    Style {
+        format,
+        keys: JsonKeys::default(),
+    }
+    .line(alert)
 }

@@ -59,7 +59,9 @@ pub struct Outputs {
 
 impl std::fmt::Debug for Outputs {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Outputs").field("threads", &self.threads).finish_non_exhaustive()
+        f.debug_struct("Outputs")
+            .field("threads", &self.threads)
+            .finish_non_exhaustive()
     }
 }
 
@@ -86,10 +88,22 @@ impl Outputs {
         let workers = start_workers(config, &counters, removed, &mut threads)?;
         let start_grpc = |grpc| {
             let stats = OutputStats::new(&counters, "grpc", format!("{grpc}"));
-            Grpc::start(grpc, stats, &mut threads).with_context(|| format!("failed to serve gRPC clients on {grpc}"))
+            Grpc::start(grpc, stats, &mut threads)
+                .with_context(|| format!("failed to serve gRPC clients on {grpc}"))
         };
-        let grpc = config.grpc.iter().map(start_grpc).collect::<anyhow::Result<_>>()?;
-        Ok(Self { workers, grpc, threads, counters, removals, next_report_at: Instant::now() })
+        let grpc = config
+            .grpc
+            .iter()
+            .map(start_grpc)
+            .collect::<anyhow::Result<_>>()?;
+        Ok(Self {
+            workers,
+            grpc,
+            threads,
+            counters,
+            removals,
+            next_report_at: Instant::now(),
+        })
     }
 
     /// Queues alerts without blocking. Alerts that find a queue full are dropped and counted.
@@ -98,7 +112,9 @@ impl Outputs {
             self.grpc.iter().for_each(|grpc| grpc.write(alert));
             if !self.workers.is_empty() {
                 let alert = Arc::new(alert.clone());
-                self.workers.iter().for_each(|worker| worker.try_send(&alert));
+                self.workers
+                    .iter()
+                    .for_each(|worker| worker.try_send(&alert));
             }
         }
     }
@@ -121,7 +137,9 @@ impl Outputs {
             self.next_report_at = now + REPORT_INTERVAL;
         }
         if let Ok(path) = self.removals.try_recv() {
-            let message = format!("{FILE_REMOVED}. The alerts in it are lost; new alerts are written to a new file.");
+            let message = format!(
+                "{FILE_REMOVED}. The alerts in it are lost; new alerts are written to a new file."
+            );
             let fields = vec![text("fd.name", &path.to_string_lossy())];
             alerts.push(internal_alert::alert(
                 context,
@@ -172,21 +190,43 @@ fn start_workers(
     let mut workers = Vec::new();
     if let Some(format) = config.stdout {
         let stats = OutputStats::new(counters, "stdout", "stdout");
-        workers.push(Worker::start(Lines::stdout()?, lines(format), stats, threads)?);
+        workers.push(Worker::start(
+            Lines::stdout()?,
+            lines(format),
+            stats,
+            threads,
+        )?);
     }
     if let Some(file) = &config.file {
         let stats = OutputStats::new(counters, "file", file.path.display().to_string());
-        workers.push(Worker::start(LogFile::new(&file.path, removals), lines(file.format), stats, threads)?);
+        workers.push(Worker::start(
+            LogFile::new(&file.path, removals),
+            lines(file.format),
+            stats,
+            threads,
+        )?);
     }
     if let Some(syslog) = &config.syslog {
         let stats = OutputStats::new(counters, "syslog", syslog.socket.display().to_string());
         let line = lines(syslog.format);
-        let datagrams = move |alert: &Alert| datagram(alert, &line(alert), std::process::id(), &TimeZone::system());
-        workers.push(Worker::start(Syslog::new(&syslog.socket)?, datagrams, stats, threads)?);
+        let datagrams = move |alert: &Alert| {
+            datagram(alert, &line(alert), std::process::id(), &TimeZone::system())
+        };
+        workers.push(Worker::start(
+            Syslog::new(&syslog.socket)?,
+            datagrams,
+            stats,
+            threads,
+        )?);
     }
     if let Some(program) = &config.program {
         let stats = OutputStats::new(counters, "program", &program.command);
-        workers.push(Worker::start(Program::new(program), lines(program.format), stats, threads)?);
+        workers.push(Worker::start(
+            Program::new(program),
+            lines(program.format),
+            stats,
+            threads,
+        )?);
     }
     if let Some(http) = &config.http {
         let writer = Http::new(http)?;
@@ -197,7 +237,16 @@ fn start_workers(
 }
 
 fn dropped_alert(output: &str, dropped: u64, context: &OutputContext) -> Alert {
-    let message = format!("{DROPPED}. The output `{output}` is too slow or fails; other outputs are not affected.");
+    let message = format!(
+        "{DROPPED}. The output `{output}` is too slow or fails; other outputs are not affected."
+    );
     let fields = vec![text("output", output), number("n_drops", dropped)];
-    internal_alert::alert(context, DROPPED, Priority::Error, &message, fields, clock::now())
+    internal_alert::alert(
+        context,
+        DROPPED,
+        Priority::Error,
+        &message,
+        fields,
+        clock::now(),
+    )
 }

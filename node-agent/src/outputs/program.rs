@@ -25,8 +25,18 @@ pub(super) struct Program {
 
 impl Program {
     pub(super) fn new(output: &ProgramOutput) -> Self {
-        let ProgramOutput { command, timeout, keep_alive, format: _ } = output.clone();
-        Self { command, timeout, keep_alive, running: None }
+        let ProgramOutput {
+            command,
+            timeout,
+            keep_alive,
+            format: _,
+        } = output.clone();
+        Self {
+            command,
+            timeout,
+            keep_alive,
+            running: None,
+        }
     }
 
     /// Starts a process for one line and waits until it exits.
@@ -37,7 +47,10 @@ impl Program {
             running.close().await
         });
         match exited.await {
-            Err(_) => Err(Failure::Permanent(anyhow!("program did not exit within {:?} and was killed", self.timeout))),
+            Err(_) => Err(Failure::Permanent(anyhow!(
+                "program did not exit within {:?} and was killed",
+                self.timeout
+            ))),
             Ok(Err(error)) => Err(Failure::Permanent(error.context("failed to run program"))),
             Ok(Ok(())) => Ok(()),
         }
@@ -50,7 +63,10 @@ impl Program {
             None => self.start()?,
         };
         match timeout(self.timeout, running.write(line)).await {
-            Err(_) => Err(retryable(anyhow!("program read no input within {:?} and was killed", self.timeout))),
+            Err(_) => Err(retryable(anyhow!(
+                "program read no input within {:?} and was killed",
+                self.timeout
+            ))),
             Ok(Err(error)) => Err(retryable(error.context("failed to write to program"))),
             Ok(Ok(())) => {
                 self.running = Some(running);
@@ -73,19 +89,29 @@ impl Program {
 }
 
 fn retryable(error: anyhow::Error) -> Failure {
-    Failure::Retryable { error, delay: Duration::ZERO }
+    Failure::Retryable {
+        error,
+        delay: Duration::ZERO,
+    }
 }
 
 impl LineWriter for Program {
     async fn deliver(&mut self, line: &str) -> Result<(), Failure> {
-        if self.keep_alive { self.write_to_running(line).await } else { self.run_once(line).await }
+        if self.keep_alive {
+            self.write_to_running(line).await
+        } else {
+            self.run_once(line).await
+        }
     }
 
     async fn finish(&mut self) {
         if let Some(mut running) = self.running.take()
             && !matches!(timeout(self.timeout, running.close()).await, Ok(Ok(())))
         {
-            tracing::warn!(command = self.command, "output program failed or did not exit in time");
+            tracing::warn!(
+                command = self.command,
+                "output program failed or did not exit in time"
+            );
         }
     }
 }
@@ -97,7 +123,12 @@ struct Running {
 
 impl Running {
     async fn write(&mut self, line: &str) -> anyhow::Result<()> {
-        let input = self.child.stdin.as_mut().ok_or(io::ErrorKind::BrokenPipe).map_err(io::Error::from)?;
+        let input = self
+            .child
+            .stdin
+            .as_mut()
+            .ok_or(io::ErrorKind::BrokenPipe)
+            .map_err(io::Error::from)?;
         input.write_all(format!("{line}\n").as_bytes()).await?;
         Ok(input.flush().await?)
     }
@@ -106,7 +137,11 @@ impl Running {
     async fn close(&mut self) -> anyhow::Result<()> {
         drop(self.child.stdin.take());
         let status = self.child.wait().await?;
-        if status.success() { Ok(()) } else { Err(anyhow!("program exited with {status}")) }
+        if status.success() {
+            Ok(())
+        } else {
+            Err(anyhow!("program exited with {status}"))
+        }
     }
 }
 

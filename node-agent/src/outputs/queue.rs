@@ -51,8 +51,13 @@ impl Queue {
             return false;
         }
         state.pushed += 1;
-        let queued =
-            Queued { alert: Arc::clone(alert), lane, failed_at: None, number: state.pushed, at: Instant::now() };
+        let queued = Queued {
+            alert: Arc::clone(alert),
+            lane,
+            failed_at: None,
+            number: state.pushed,
+            at: Instant::now(),
+        };
         state.lane(lane).push_back(queued);
         self.changed.notify_one();
         true
@@ -77,7 +82,9 @@ impl Queue {
 
     /// Returns whether a more urgent lane has an alert.
     pub(super) fn has_alerts_above(&self, lane: Lane) -> bool {
-        self.lock().lanes[..lane.index()].iter().any(|alerts| !alerts.is_empty())
+        self.lock().lanes[..lane.index()]
+            .iter()
+            .any(|alerts| !alerts.is_empty())
     }
 
     pub(super) fn is_full(&self, lane: Lane) -> bool {
@@ -110,7 +117,9 @@ impl State {
     fn pop(&mut self, now: Instant) -> Option<Queued> {
         let heads = || self.lanes.iter().filter_map(VecDeque::front);
         let overdue = heads().find(|head| now >= head.at + OVERTAKE_AFTER);
-        let lane = overdue.or_else(|| heads().min_by_key(|head| head.number))?.lane;
+        let lane = overdue
+            .or_else(|| heads().min_by_key(|head| head.number))?
+            .lane;
         self.lane(lane).pop_front()
     }
 }
@@ -124,7 +133,13 @@ mod tests {
     fn alerts_keep_their_order_unless_the_output_is_behind() {
         let order = |delay: Option<Duration>| {
             let (queue, start) = (Queue::default(), Instant::now());
-            for lane in [Lane::Rest, Lane::Important, Lane::Critical, Lane::Rest, Lane::Critical] {
+            for lane in [
+                Lane::Rest,
+                Lane::Important,
+                Lane::Critical,
+                Lane::Rest,
+                Lane::Critical,
+            ] {
                 assert!(queue.push(&Arc::new(alert("line")), lane));
             }
             let now = delay.map_or(start, |delay| Instant::now() + delay);

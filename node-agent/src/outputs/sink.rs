@@ -25,7 +25,10 @@ pub(super) struct Lines<W> {
 
 impl Lines<File> {
     pub(super) fn stdout() -> io::Result<Self> {
-        Ok(Self { writer: io::stdout().as_fd().try_clone_to_owned()?.into(), is_torn: false })
+        Ok(Self {
+            writer: io::stdout().as_fd().try_clone_to_owned()?.into(),
+            is_torn: false,
+        })
     }
 }
 
@@ -59,7 +62,11 @@ struct OpenFile {
 
 impl LogFile {
     pub(super) fn new(path: &Path, removals: SyncSender<PathBuf>) -> Self {
-        Self { path: path.to_owned(), open: None, removals }
+        Self {
+            path: path.to_owned(),
+            open: None,
+            removals,
+        }
     }
 
     fn current(&mut self) -> io::Result<&mut Lines<File>> {
@@ -71,7 +78,10 @@ impl LogFile {
                 _ = self.removals.try_send(self.path.clone());
             }
         }
-        let open = self.open.take().map_or_else(|| OpenFile::new(&self.path), Ok)?;
+        let open = self
+            .open
+            .take()
+            .map_or_else(|| OpenFile::new(&self.path), Ok)?;
         Ok(&mut self.open.insert(open).lines)
     }
 }
@@ -92,16 +102,30 @@ impl OpenFile {
     fn new(path: &Path) -> io::Result<Self> {
         // Opening a named pipe would block until it has a reader. Only writes may block.
         let flags = libc::O_NONBLOCK | link_flags(path)?;
-        let file = OpenOptions::new().create(true).append(true).mode(FILE_MODE).custom_flags(flags).open(path)?;
+        let file = OpenOptions::new()
+            .create(true)
+            .append(true)
+            .mode(FILE_MODE)
+            .custom_flags(flags)
+            .open(path)?;
         fcntl(&file, FcntlArg::F_SETFL(OFlag::O_APPEND))?;
         let identity = identity(&file.metadata()?);
-        Ok(Self { identity, resolved: resolved(&file), lines: Lines { writer: file, is_torn: false } })
+        Ok(Self {
+            identity,
+            resolved: resolved(&file),
+            lines: Lines {
+                writer: file,
+                is_torn: false,
+            },
+        })
     }
 
     /// Returns whether the file was removed under its own name. Log rotation renames it first.
     fn was_removed(&self) -> bool {
         let file = &self.lines.writer;
-        let is_lost = file.metadata().is_ok_and(|file| file.nlink() == 0 && file.len() > 0);
+        let is_lost = file
+            .metadata()
+            .is_ok_and(|file| file.nlink() == 0 && file.len() > 0);
         is_lost && resolved(file) == Path::new(&format!("{} (deleted)", self.resolved.display()))
     }
 }
@@ -109,10 +133,16 @@ impl OpenFile {
 /// Returns the flags with which `open` follows only links of root and of the agent's user. Otherwise whoever can write to the
 /// directory could append their command lines to any file.
 fn link_flags(path: &Path) -> io::Result<i32> {
-    match fs::symlink_metadata(path).ok().filter(fs::Metadata::is_symlink).map(|link| link.uid()) {
+    match fs::symlink_metadata(path)
+        .ok()
+        .filter(fs::Metadata::is_symlink)
+        .map(|link| link.uid())
+    {
         None => Ok(libc::O_NOFOLLOW),
         Some(owner) if owner == 0 || owner == geteuid().as_raw() => Ok(0),
-        Some(owner) => Err(io::Error::other(format!("it is a symbolic link of user {owner}; remove the link"))),
+        Some(owner) => Err(io::Error::other(format!(
+            "it is a symbolic link of user {owner}; remove the link"
+        ))),
     }
 }
 
@@ -138,7 +168,11 @@ mod tests {
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
             let taken = bytes.len().min(self.free);
             self.free -= taken;
-            if taken == 0 { Err(io::ErrorKind::StorageFull.into()) } else { self.content.write(&bytes[..taken]) }
+            if taken == 0 {
+                Err(io::ErrorKind::StorageFull.into())
+            } else {
+                self.content.write(&bytes[..taken])
+            }
         }
 
         fn flush(&mut self) -> io::Result<()> {
@@ -161,8 +195,17 @@ mod tests {
     #[tokio::test]
     async fn line_that_a_full_disk_rejected_is_complete_after_the_retry() {
         for (free, expected) in [(0, "line\n"), (2, "li\nline\n")] {
-            let mut lines = Lines { writer: Disk { content: Vec::new(), free }, is_torn: false };
-            assert!(matches!(lines.deliver("line").await, Err(Failure::Retryable { .. })));
+            let mut lines = Lines {
+                writer: Disk {
+                    content: Vec::new(),
+                    free,
+                },
+                is_torn: false,
+            };
+            assert!(matches!(
+                lines.deliver("line").await,
+                Err(Failure::Retryable { .. })
+            ));
             lines.writer.free = 100;
             lines.deliver("line").await.unwrap();
             assert_eq!(lines.writer.content, expected.as_bytes());

@@ -72,11 +72,20 @@ impl OutputCounters {
 
     /// Counts alerts that failed before they were queued.
     pub(super) fn count_failed(&self, reason: &'static str, alerts: u64) {
-        counter_with(self.failed.name, self.failed.description, &[("reason", reason)]).increment(alerts);
+        counter_with(
+            self.failed.name,
+            self.failed.description,
+            &[("reason", reason)],
+        )
+        .increment(alerts);
     }
 
     fn failed(&self, output: &'static str, reason: &'static str) -> Counter {
-        counter_with(self.failed.name, self.failed.description, &[("reason", reason), ("output", output)])
+        counter_with(
+            self.failed.name,
+            self.failed.description,
+            &[("reason", reason), ("output", output)],
+        )
     }
 }
 
@@ -92,9 +101,15 @@ pub(super) struct OutputStats {
 }
 
 impl OutputStats {
-    pub(super) fn new(counters: &OutputCounters, output: &'static str, target: impl Into<String>) -> Self {
+    pub(super) fn new(
+        counters: &OutputCounters,
+        output: &'static str,
+        target: impl Into<String>,
+    ) -> Self {
         let Metric { name, description } = counters.written;
-        REASONS.into_iter().for_each(|reason| counters.failed(output, reason).increment(0));
+        REASONS
+            .into_iter()
+            .for_each(|reason| counters.failed(output, reason).increment(0));
         Self {
             counters: counters.clone(),
             output,
@@ -119,7 +134,11 @@ impl OutputStats {
     /// Ends a failure, if there is one.
     pub(super) fn recovered(&mut self) {
         if std::mem::take(&mut self.is_failing) {
-            info!(output = self.output, target = self.target, "output has recovered");
+            info!(
+                output = self.output,
+                target = self.target,
+                "output has recovered"
+            );
             report_problem(&format!("output/{}", self.output), None);
         }
     }
@@ -134,14 +153,19 @@ impl OutputStats {
     pub(super) fn log_failure(&mut self, error: &dyn Display) {
         if !std::mem::replace(&mut self.is_failing, true) {
             warn!(%error, output = self.output, target = self.target, "failed to write alerts");
-            report_problem(&format!("output/{}", self.output), Some(format!("failed to write alerts: {error}")));
+            report_problem(
+                &format!("output/{}", self.output),
+                Some(format!("failed to write alerts: {error}")),
+            );
         }
     }
 
     /// Counts an alert that will not be written, without logging it.
     pub(super) fn count_failed(&self, reason: &'static str) {
         self.counters.failed(self.output, reason).increment(1);
-        self.counters.falco_dropped.increment(u64::from(reason == "queue_full"));
+        self.counters
+            .falco_dropped
+            .increment(u64::from(reason == "queue_full"));
         self.counters.completed.fetch_add(1, Ordering::Release);
     }
 }

@@ -29,7 +29,10 @@ impl Syslog {
     pub(super) fn new(path: &Path) -> io::Result<Self> {
         let socket = UnixDatagram::unbound()?;
         socket.set_write_timeout(Some(SEND_TIMEOUT))?;
-        Ok(Self { socket, path: path.to_owned() })
+        Ok(Self {
+            socket,
+            path: path.to_owned(),
+        })
     }
 }
 
@@ -44,7 +47,9 @@ impl LineWriter for Syslog {
     async fn deliver(&mut self, datagram: &str) -> Result<(), Failure> {
         match self.socket.send_to(datagram.as_bytes(), &self.path) {
             Ok(_) => Ok(()),
-            Err(error) if error.raw_os_error() == Some(libc::EMSGSIZE) => Err(Failure::Permanent(error.into())),
+            Err(error) if error.raw_os_error() == Some(libc::EMSGSIZE) => {
+                Err(Failure::Permanent(error.into()))
+            }
             Err(error) => Err(error.into()),
         }
     }
@@ -53,9 +58,13 @@ impl LineWriter for Syslog {
 /// Formats a message as in RFC 3164, without the host name, which local sockets omit. Falco's priorities have the numbers
 /// of the severities of syslog.
 pub(super) fn datagram(alert: &Alert, line: &str, process_id: u32, time_zone: &TimeZone) -> String {
-    let timestamp = jiff::Timestamp::from_nanosecond(i128::from(alert.time.0)).unwrap_or(jiff::Timestamp::MAX);
+    let timestamp =
+        jiff::Timestamp::from_nanosecond(i128::from(alert.time.0)).unwrap_or(jiff::Timestamp::MAX);
     let time = jiff::ZonedDateTime::new(timestamp, time_zone.clone()).strftime("%b %e %H:%M:%S");
-    format!("<{}>{time} {IDENTITY}[{process_id}]: {line}", FACILITY * 8 + alert.priority.number())
+    format!(
+        "<{}>{time} {IDENTITY}[{process_id}]: {line}",
+        FACILITY * 8 + alert.priority.number()
+    )
 }
 
 #[cfg(test)]
@@ -68,7 +77,11 @@ mod tests {
     #[test]
     fn datagram_contains_facility_severity_time_and_sender() {
         let mut alert = alert("the line");
-        for (priority, number) in [(Priority::Emergency, 8), (Priority::Notice, 13), (Priority::Debug, 15)] {
+        for (priority, number) in [
+            (Priority::Emergency, 8),
+            (Priority::Notice, 13),
+            (Priority::Debug, 15),
+        ] {
             alert.priority = priority;
             let expected = format!("<{number}>Jan  1 00:00:01 tiercel-agent[7]: the line");
             assert_eq!(datagram(&alert, "the line", 7, &TimeZone::UTC), expected);

@@ -61,14 +61,20 @@ pub(super) trait LineWriter: Send + 'static {
 #[derive(Debug)]
 pub(super) enum Failure {
     /// Another attempt may succeed, not before the delay that the destination asked for.
-    Retryable { error: anyhow::Error, delay: Duration },
+    Retryable {
+        error: anyhow::Error,
+        delay: Duration,
+    },
     /// Every further attempt would fail as well.
     Permanent(anyhow::Error),
 }
 
 impl From<io::Error> for Failure {
     fn from(error: io::Error) -> Self {
-        Self::Retryable { error: error.into(), delay: Duration::ZERO }
+        Self::Retryable {
+            error: error.into(),
+            delay: Duration::ZERO,
+        }
     }
 }
 
@@ -97,8 +103,17 @@ impl Worker {
     ) -> io::Result<Self> {
         let runtime = Builder::new_current_thread().enable_all().build()?;
         let thread = std::thread::Builder::new().name(format!("output-{}", stats.output()));
-        let shared = Arc::new(Shared { queue: Queue::default(), stats, is_failing: false.into(), dropped: 0.into() });
-        let mut delivery = Delivery { writer, stats: shared.stats.clone(), shared: Arc::clone(&shared) };
+        let shared = Arc::new(Shared {
+            queue: Queue::default(),
+            stats,
+            is_failing: false.into(),
+            dropped: 0.into(),
+        });
+        let mut delivery = Delivery {
+            writer,
+            stats: shared.stats.clone(),
+            shared: Arc::clone(&shared),
+        };
         delivery.check();
         threads.push(thread.spawn(move || runtime.block_on(delivery.run(format)))?);
         Ok(Self { shared })
@@ -107,12 +122,21 @@ impl Worker {
     /// Queues an alert by its priority, or drops it.
     pub(super) fn try_send(&self, alert: &Arc<Alert>) {
         // The report of a flood must not be lost in it.
-        self.push(alert, if *alert.rule == *DROPPED { Lane::Critical } else { Lane::of(alert.priority) });
+        self.push(
+            alert,
+            if *alert.rule == *DROPPED {
+                Lane::Critical
+            } else {
+                Lane::of(alert.priority)
+            },
+        );
     }
 
     /// Queues an alert after all earlier ones. Waits for a slow destination, but not for one that fails.
     pub(super) fn send(&self, alert: &Arc<Alert>) {
-        while self.shared.queue.is_full(Lane::Rest) && !self.shared.is_failing.load(Ordering::Relaxed) {
+        while self.shared.queue.is_full(Lane::Rest)
+            && !self.shared.is_failing.load(Ordering::Relaxed)
+        {
             std::thread::sleep(WAIT_INTERVAL);
         }
         self.push(alert, Lane::Rest);
@@ -140,7 +164,8 @@ impl Drop for Worker {
 impl Shared {
     fn count_dropped(&self, alert: &Alert, reason: &'static str) {
         // Otherwise an output that rejects everything would cause reports forever.
-        self.dropped.fetch_add(u64::from(*alert.rule != *DROPPED), Ordering::Relaxed);
+        self.dropped
+            .fetch_add(u64::from(*alert.rule != *DROPPED), Ordering::Relaxed);
         self.stats.count_failed(reason);
     }
 }
@@ -157,10 +182,17 @@ impl<W: LineWriter> Delivery<W> {
         loop {
             match tokio::time::timeout(CHECK_INTERVAL, self.shared.queue.pop()).await {
                 Ok(Some(queued)) => {
-                    if self.deliver(&format(&queued.alert), queued).await.is_break() {
+                    if self
+                        .deliver(&format(&queued.alert), queued)
+                        .await
+                        .is_break()
+                    {
                         let output = self.stats.output();
                         let alerts = self.shared.queue.len() + 1;
-                        return warn!(output, alerts, "dropped alerts that could not be written before shutdown");
+                        return warn!(
+                            output,
+                            alerts, "dropped alerts that could not be written before shutdown"
+                        );
                     }
                 }
                 Err(_) => self.check(),
@@ -183,7 +215,13 @@ impl<W: LineWriter> Delivery<W> {
             let is_last_attempt = W::IS_LOCAL && self.shared.queue.is_closed();
             let delay = match self.attempt(line).await {
                 Ok(()) => return ControlFlow::Continue(()),
-                Err(Failure::Permanent(_)) => break if W::IS_LOCAL { "write_failed" } else { "delivery_failed" },
+                Err(Failure::Permanent(_)) => {
+                    break if W::IS_LOCAL {
+                        "write_failed"
+                    } else {
+                        "delivery_failed"
+                    };
+                }
                 Err(Failure::Retryable { .. }) if is_last_attempt => return ControlFlow::Break(()),
                 Err(Failure::Retryable { delay, .. }) => delay.max(retry_delay),
             };
@@ -208,7 +246,9 @@ impl<W: LineWriter> Delivery<W> {
 
     async fn attempt(&mut self, line: &str) -> Result<(), Failure> {
         let result = self.writer.deliver(line).await;
-        self.shared.is_failing.store(result.is_err(), Ordering::Relaxed);
+        self.shared
+            .is_failing
+            .store(result.is_err(), Ordering::Relaxed);
         match &result {
             Ok(()) => self.stats.written(),
             Err(Failure::Permanent(error) | Failure::Retryable { error, .. }) => {
@@ -264,7 +304,10 @@ mod tests {
         async fn deliver(&mut self, line: &str) -> Result<(), Failure> {
             if line == "invalid" {
                 self.attempts.send(()).unwrap();
-                return Err(Failure::Retryable { error: anyhow::anyhow!("rejected"), delay: Duration::ZERO });
+                return Err(Failure::Retryable {
+                    error: anyhow::anyhow!("rejected"),
+                    delay: Duration::ZERO,
+                });
             }
             self.accepted.fetch_add(1, Ordering::Relaxed);
             Ok(())
@@ -278,8 +321,17 @@ mod tests {
         let counters = OutputCounters::of_all_alerts();
         let stats = OutputStats::new(&counters, "test", "nowhere");
         let mut threads = Vec::new();
-        let writer = Picky { attempts, accepted: Arc::clone(&accepted) };
-        let worker = Worker::start(writer, |alert| alert.output.to_string(), stats, &mut threads).unwrap();
+        let writer = Picky {
+            attempts,
+            accepted: Arc::clone(&accepted),
+        };
+        let worker = Worker::start(
+            writer,
+            |alert| alert.output.to_string(),
+            stats,
+            &mut threads,
+        )
+        .unwrap();
         worker.try_send(&Arc::new(alert("invalid")));
         (0..2).for_each(|_| attempted.recv().unwrap());
         (0..LANE_ALERTS_MAX).for_each(|_| worker.try_send(&Arc::new(alert("valid"))));
@@ -296,8 +348,17 @@ mod tests {
     impl LineWriter for Recovering {
         async fn deliver(&mut self, line: &str) -> Result<(), Failure> {
             self.0 |= line != "invalid";
-            self.1.send(format!("{line} {}", if self.0 { "accepted" } else { "rejected" })).unwrap();
-            if self.0 { Ok(()) } else { Err(io::Error::other("rejected").into()) }
+            self.1
+                .send(format!(
+                    "{line} {}",
+                    if self.0 { "accepted" } else { "rejected" }
+                ))
+                .unwrap();
+            if self.0 {
+                Ok(())
+            } else {
+                Err(io::Error::other("rejected").into())
+            }
         }
     }
 
@@ -306,18 +367,32 @@ mod tests {
         let (attempts, attempted) = sync_channel(0);
         let stats = OutputStats::new(&OutputCounters::of_all_alerts(), "test", "nowhere");
         let writer = Recovering(false, attempts);
-        let worker = Worker::start(writer, |alert| alert.output.to_string(), stats, &mut Vec::new()).unwrap();
+        let worker = Worker::start(
+            writer,
+            |alert| alert.output.to_string(),
+            stats,
+            &mut Vec::new(),
+        )
+        .unwrap();
         worker.push(&Arc::new(alert("invalid")), Lane::Rest);
         assert_eq!(attempted.recv().unwrap(), "invalid rejected");
         worker.push(&Arc::new(alert("urgent")), Lane::Critical);
-        let accepted: Vec<_> = attempted.iter().take(5).filter(|line| line.ends_with("accepted")).take(2).collect();
+        let accepted: Vec<_> = attempted
+            .iter()
+            .take(5)
+            .filter(|line| line.ends_with("accepted"))
+            .take(2)
+            .collect();
         assert_eq!(accepted, ["urgent accepted", "invalid accepted"]);
     }
 
     #[test]
     fn alert_is_retried_for_a_day() {
         assert_eq!(drop_reason(false, Duration::from_hours(23)), None);
-        assert_eq!(drop_reason(false, Duration::from_hours(24)), Some("delivery_failed"));
+        assert_eq!(
+            drop_reason(false, Duration::from_hours(24)),
+            Some("delivery_failed")
+        );
         assert_eq!(drop_reason(true, Duration::ZERO), Some("queue_full"));
     }
 
@@ -328,8 +403,13 @@ mod tests {
         metrics::with_local_recorder(&recorder, || {
             let stats = OutputStats::new(&OutputCounters::of_all_alerts(), "test", "nowhere");
             let mut threads = Vec::new();
-            let worker =
-                Worker::start(Stalled(stalled), |alert| alert.output.to_string(), stats, &mut threads).unwrap();
+            let worker = Worker::start(
+                Stalled(stalled),
+                |alert| alert.output.to_string(),
+                stats,
+                &mut threads,
+            )
+            .unwrap();
             // The writer holds one line, or has not taken it yet.
             (0..LANE_ALERTS_MAX + 11).for_each(|_| worker.try_send(&Arc::new(alert("line"))));
             drop(resume);
@@ -337,8 +417,14 @@ mod tests {
             threads.remove(0).join().unwrap();
         });
         let metrics = recorder.handle().render();
-        let line = "tiercel_agent_output_alerts_failed_total{reason=\"queue_full\",output=\"test\"} ";
-        let failed = metrics.lines().find_map(|it| it.strip_prefix(line)).unwrap().parse::<usize>().unwrap();
+        let line =
+            "tiercel_agent_output_alerts_failed_total{reason=\"queue_full\",output=\"test\"} ";
+        let failed = metrics
+            .lines()
+            .find_map(|it| it.strip_prefix(line))
+            .unwrap()
+            .parse::<usize>()
+            .unwrap();
         assert!((10..=11).contains(&failed), "{failed} failed");
     }
 }

@@ -41,7 +41,11 @@ pub(super) struct Frame<'a> {
 
 impl Frame<'_> {
     pub(super) fn verify(&self) -> Result<(), RecordingError> {
-        if crc32fast::hash(self.payload) == self.checksum { Ok(()) } else { Err(self.damaged(Damage::Checksum)) }
+        if crc32fast::hash(self.payload) == self.checksum {
+            Ok(())
+        } else {
+            Err(self.damaged(Damage::Checksum))
+        }
     }
 
     pub(super) fn content(&self) -> Result<Content, RecordingError> {
@@ -63,7 +67,10 @@ impl Frame<'_> {
     }
 
     pub(super) fn damaged(&self, damage: Damage) -> RecordingError {
-        RecordingError::Damaged { offset: self.offset, damage }
+        RecordingError::Damaged {
+            offset: self.offset,
+            damage,
+        }
     }
 }
 
@@ -73,11 +80,18 @@ pub(super) struct Frames(ReadBuffer);
 
 impl Frames {
     pub(super) fn open(path: &Path) -> Result<Self, RecordingError> {
-        let file =
-            tiercel_read_buffer::open(path).map_err(|source| RecordingError::Open { path: path.to_owned(), source })?;
+        let file = tiercel_read_buffer::open(path).map_err(|source| RecordingError::Open {
+            path: path.to_owned(),
+            source,
+        })?;
         let mut input = ReadBuffer::new(file);
-        let header = input.take(MAGIC.len() + size_of::<u16>()).map_err(RecordingError::Read)?;
-        let version = header.strip_prefix(&MAGIC).and_then(<[u8]>::first_chunk).ok_or(RecordingError::NotARecording)?;
+        let header = input
+            .take(MAGIC.len() + size_of::<u16>())
+            .map_err(RecordingError::Read)?;
+        let version = header
+            .strip_prefix(&MAGIC)
+            .and_then(<[u8]>::first_chunk)
+            .ok_or(RecordingError::NotARecording)?;
         match u16::from_le_bytes(*version) {
             VERSION_MIN..=VERSION => Ok(Self(input)),
             found => Err(RecordingError::Version { found }),
@@ -93,7 +107,9 @@ impl Frames {
         if head.is_empty() {
             return Ok(None);
         }
-        let (Some(length), Some(checksum)) = (word(head, 0), word(head, 4)) else { return damaged(Damage::Cut) };
+        let (Some(length), Some(checksum)) = (word(head, 0), word(head, 4)) else {
+            return damaged(Damage::Cut);
+        };
         if length > FRAME_BYTES_MAX {
             return damaged(Damage::Length);
         }
@@ -101,6 +117,10 @@ impl Frames {
         if payload.len() < length as usize {
             return damaged(Damage::Cut);
         }
-        Ok(Some(Frame { offset, checksum, payload }))
+        Ok(Some(Frame {
+            offset,
+            checksum,
+            payload,
+        }))
     }
 }

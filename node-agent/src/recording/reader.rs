@@ -7,7 +7,8 @@ use std::time::Duration;
 use super::frame::{Content, Frames};
 use super::{Damage, HEADER_BYTES, RecordingError};
 use crate::capture::{
-    CapabilityMatrix, ClassDrops, DropReport, KernelEvent, Progress, ReadResult, Source, SourceError,
+    CapabilityMatrix, ClassDrops, DropReport, KernelEvent, Progress, ReadResult, Source,
+    SourceError,
 };
 use crate::enrich::{HostRecording, Snapshot};
 
@@ -35,13 +36,22 @@ impl Recording {
             frame.verify()?;
             match (frame.content()?, &snapshot) {
                 (Content::Snapshot, None) => snapshot = Some(frame.decode()?),
-                (Content::Snapshot, Some(_)) | (_, None) => return Err(frame.damaged(Damage::Order)),
+                (Content::Snapshot, Some(_)) | (_, None) => {
+                    return Err(frame.damaged(Damage::Order));
+                }
                 (Content::KernelEvent, Some(_)) => {}
                 (Content::Answer, Some(_)) => answers.add(frame.decode()?),
             }
         }
-        let snapshot = snapshot.ok_or(RecordingError::Damaged { offset: HEADER_BYTES, damage: Damage::Order })?;
-        Ok(Self { snapshot, answers, source: RecordingSource::new(Frames::open(path)?) })
+        let snapshot = snapshot.ok_or(RecordingError::Damaged {
+            offset: HEADER_BYTES,
+            damage: Damage::Order,
+        })?;
+        Ok(Self {
+            snapshot,
+            answers,
+            source: RecordingSource::new(Frames::open(path)?),
+        })
     }
 }
 
@@ -60,13 +70,19 @@ impl RecordingSource {
             hooks: Vec::new(),
             notes: vec!["events are read from a capture file, not from this host".to_owned()],
         };
-        Self { frames, drops: DropReport::default(), capabilities }
+        Self {
+            frames,
+            drops: DropReport::default(),
+            capabilities,
+        }
     }
 
     fn read(&mut self, batch: &mut Vec<KernelEvent>) -> Result<Progress, RecordingError> {
         let limit = batch.len() + BATCH_MAX;
         while batch.len() < limit {
-            let Some(frame) = self.frames.next()? else { return Ok(Progress::Finished) };
+            let Some(frame) = self.frames.next()? else {
+                return Ok(Progress::Finished);
+            };
             if frame.content()? == Content::KernelEvent {
                 batch.push(frame.decode()?);
             }
@@ -76,15 +92,30 @@ impl RecordingSource {
 
     /// Gaps in the sequence numbers of a class on a CPU are dropped events.
     fn count(&mut self, event: &KernelEvent) {
-        let KernelEvent { class, cpu, sequence, .. } = *event;
-        let known = self.drops.classes.iter_mut().find(|row| row.class == class && row.cpu == cpu);
+        let KernelEvent {
+            class,
+            cpu,
+            sequence,
+            ..
+        } = *event;
+        let known = self
+            .drops
+            .classes
+            .iter_mut()
+            .find(|row| row.class == class && row.cpu == cpu);
         match known {
             Some(row) => {
                 let step = sequence.saturating_sub(row.captured);
                 row.dropped += step.saturating_sub(1);
                 row.captured = row.captured.max(sequence);
             }
-            None => self.drops.classes.push(ClassDrops { class, cpu, captured: sequence, dropped: 0, rate_limited: 0 }),
+            None => self.drops.classes.push(ClassDrops {
+                class,
+                cpu,
+                captured: sequence,
+                dropped: 0,
+                rate_limited: 0,
+            }),
         }
     }
 }
@@ -92,9 +123,14 @@ impl RecordingSource {
 impl Source for RecordingSource {
     fn next_batch(&mut self, batch: &mut Vec<KernelEvent>) -> Result<ReadResult, SourceError> {
         let before = batch.len();
-        let progress = self.read(batch).map_err(|error| SourceError::Read(io::Error::other(error)))?;
+        let progress = self
+            .read(batch)
+            .map_err(|error| SourceError::Read(io::Error::other(error)))?;
         batch[before..].iter().for_each(|event| self.count(event));
-        Ok(ReadResult { events: batch.len() - before, progress })
+        Ok(ReadResult {
+            events: batch.len() - before,
+            progress,
+        })
     }
 
     fn poll_interval(&self) -> Duration {

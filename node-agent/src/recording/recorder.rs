@@ -7,7 +7,9 @@ use anyhow::Context as _;
 use tiercel_alert::Text;
 
 use super::Writer;
-use crate::capture::{DropReport, KernelOptions, KernelSource, Progress, RequiredSyscalls, Scope, Source};
+use crate::capture::{
+    DropReport, KernelOptions, KernelSource, Progress, RequiredSyscalls, Scope, Source,
+};
 use crate::containers::{ContainerOptions, Lookups};
 use crate::enrich::{Enricher, HostRecorder, LinuxHost, Options, Snapshot};
 
@@ -43,7 +45,11 @@ impl Recorder {
     ///
     /// # Errors
     /// If the BPF programs cannot be attached, or the file cannot be written.
-    pub fn record(self, file: &Path, mut is_finished: impl FnMut() -> bool) -> anyhow::Result<Summary> {
+    pub fn record(
+        self,
+        file: &Path,
+        mut is_finished: impl FnMut() -> bool,
+    ) -> anyhow::Result<Summary> {
         let options = KernelOptions {
             ring_buffer_size: self.ring_buffer_size,
             syscalls: RequiredSyscalls::all().with_environment(self.environment),
@@ -51,16 +57,26 @@ impl Recorder {
             ..KernelOptions::default()
         };
         let mut source = KernelSource::open(&options)?;
-        let runtimes =
-            Lookups::start(ContainerOptions::default()).context("failed to start container metadata lookups")?;
-        let host = if self.environment { LinuxHost::new() } else { LinuxHost::without_environments() };
+        let runtimes = Lookups::start(ContainerOptions::default())
+            .context("failed to start container metadata lookups")?;
+        let host = if self.environment {
+            LinuxHost::new()
+        } else {
+            LinuxHost::without_environments()
+        };
         let mut host = host.with_runtimes(runtimes);
-        let mut snapshot = host.snapshot().context("failed to read the processes of this host")?;
+        let mut snapshot = host
+            .snapshot()
+            .context("failed to read the processes of this host")?;
         limit_to_scope(&mut snapshot, &self.scope);
         let mut writer = Writer::create(file, &snapshot)?;
         // The enricher makes the same lookups as in a replay, and their results are recorded.
         let (recorder, answers) = HostRecorder::new(Box::new(host));
-        let mut enricher = Enricher::new(&snapshot, Box::new(recorder), Options::for_scope(&self.scope));
+        let mut enricher = Enricher::new(
+            &snapshot,
+            Box::new(recorder),
+            Options::for_scope(&self.scope),
+        );
         enricher.set_paths(self.paths);
         let mut batch = Vec::new();
         loop {
@@ -80,7 +96,11 @@ impl Recorder {
                 Progress::Finished => break,
             }
         }
-        let summary = Summary { events: writer.events(), bytes: writer.bytes(), drops: source.drops() };
+        let summary = Summary {
+            events: writer.events(),
+            bytes: writer.bytes(),
+            drops: source.drops(),
+        };
         writer.finish()?;
         Ok(summary)
     }

@@ -9,15 +9,32 @@ use crate::containers::ContainerCandidate;
 use crate::enrich::{Answer, Host, ScannedProcess, Snapshot};
 
 fn snapshot() -> Snapshot {
-    let init = ScannedProcess { pid: 1, name: "init".into(), ..ScannedProcess::default() };
-    Snapshot { hostname: "web-1".to_owned(), boot_offset_ns: 7, processes: vec![init], ..Snapshot::default() }
+    let init = ScannedProcess {
+        pid: 1,
+        name: "init".into(),
+        ..ScannedProcess::default()
+    };
+    Snapshot {
+        hostname: "web-1".to_owned(),
+        boot_offset_ns: 7,
+        processes: vec![init],
+        ..Snapshot::default()
+    }
 }
 
 fn kernel_event(sequence: u64) -> KernelEvent {
     let data = if sequence.is_multiple_of(2) {
-        KernelEventData::Exit(Exit { code: 256, last_thread: true, reaper_pid: 1 })
+        KernelEventData::Exit(Exit {
+            code: 256,
+            last_thread: true,
+            reaper_pid: 1,
+        })
     } else {
-        KernelEventData::Open(Open { given: "/etc/shadow".into(), result: -13, ..Open::default() })
+        KernelEventData::Open(Open {
+            given: "/etc/shadow".into(),
+            result: -13,
+            ..Open::default()
+        })
     };
     KernelEvent {
         boot_ns: sequence * 10,
@@ -38,7 +55,9 @@ fn recorded(sequences: &[u64]) -> Vec<u8> {
     let mut writer = Writer::new(Vec::new(), &snapshot()).unwrap();
     for sequence in sequences {
         writer.event(&kernel_event(*sequence)).unwrap();
-        writer.answer(&Answer::Process(u32::try_from(*sequence).unwrap(), None)).unwrap();
+        writer
+            .answer(&Answer::Process(u32::try_from(*sequence).unwrap(), None))
+            .unwrap();
     }
     let bytes = writer.bytes();
     let output = writer.finish().unwrap();
@@ -64,27 +83,54 @@ fn written_events_are_read_unchanged() {
     let mut recording = open(&recorded(&sequences)).unwrap();
     assert_eq!(recording.snapshot.hostname, "web-1");
     assert_eq!(recording.snapshot.processes, snapshot().processes);
-    let expected: Vec<_> = sequences.iter().map(|sequence| format!("{:?}", kernel_event(*sequence))).collect();
+    let expected: Vec<_> = sequences
+        .iter()
+        .map(|sequence| format!("{:?}", kernel_event(*sequence)))
+        .collect();
     assert_eq!(events(&mut recording.source), expected);
     let mut batch = Vec::new();
     let read = recording.source.next_batch(&mut batch).unwrap();
-    assert_eq!(read, ReadResult { events: 0, progress: Progress::Finished });
+    assert_eq!(
+        read,
+        ReadResult {
+            events: 0,
+            progress: Progress::Finished
+        }
+    );
 }
 
 #[test]
 fn answers_are_replayed_in_order() {
     let mut writer = Writer::new(Vec::new(), &snapshot()).unwrap();
-    let candidate = ContainerCandidate { cgroup: "/web".into(), name: "web".into(), namespace: None };
+    let candidate = ContainerCandidate {
+        cgroup: "/web".into(),
+        name: "web".into(),
+        namespace: None,
+    };
     for pid in [7, 8] {
-        let found = ScannedProcess { pid, start_ticks: u64::from(pid), ..ScannedProcess::default() };
-        writer.answer(&Answer::Process(7, Some(Box::new(found)))).unwrap();
-        writer.answer(&Answer::Container(candidate.clone(), None)).unwrap();
+        let found = ScannedProcess {
+            pid,
+            start_ticks: u64::from(pid),
+            ..ScannedProcess::default()
+        };
+        writer
+            .answer(&Answer::Process(7, Some(Box::new(found))))
+            .unwrap();
+        writer
+            .answer(&Answer::Container(candidate.clone(), None))
+            .unwrap();
     }
     let mut recording = open(&writer.finish().unwrap()).unwrap();
     let host = &mut recording.answers;
     assert_eq!(host.container(&candidate), None);
     assert_eq!(
-        [host.process(7), host.process(7), host.process(7), host.process(9)].map(|found| found.map(|p| p.pid)),
+        [
+            host.process(7),
+            host.process(7),
+            host.process(7),
+            host.process(9)
+        ]
+        .map(|found| found.map(|p| p.pid)),
         [Some(7), Some(8), None, None]
     );
 }
@@ -109,7 +155,10 @@ fn other_formats_and_versions_are_rejected() {
         error(&newer),
         "failed to read capture file: format version 9 is not supported, this agent reads versions 4 to 7"
     );
-    assert_eq!(error(&recorded(&[])[..10]), "failed to read capture file: missing or repeated snapshot at byte 10");
+    assert_eq!(
+        error(&recorded(&[])[..10]),
+        "failed to read capture file: missing or repeated snapshot at byte 10"
+    );
 }
 
 #[test]
@@ -132,7 +181,10 @@ fn flipped_bit_is_detected_unless_it_names_another_readable_version() {
         bytes[bit / 8] ^= 1 << (bit % 8);
         if let Ok(mut recording) = open(&bytes) {
             assert_eq!(bit / 8, super::MAGIC.len());
-            assert_eq!(events(&mut recording.source), events(&mut open(&intact).unwrap().source));
+            assert_eq!(
+                events(&mut recording.source),
+                events(&mut open(&intact).unwrap().source)
+            );
         }
     }
 }

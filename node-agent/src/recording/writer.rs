@@ -21,8 +21,16 @@ impl Writer<BufWriter<File>> {
     /// Creates or replaces the file. Only its owner can read it, because arguments of programs may contain secrets.
     pub fn create(path: &Path, snapshot: &Snapshot) -> Result<Self, RecordingError> {
         use std::os::unix::fs::OpenOptionsExt;
-        let file = File::options().write(true).create(true).truncate(true).mode(0o600).open(path);
-        let file = file.map_err(|source| RecordingError::Open { path: path.to_owned(), source })?;
+        let file = File::options()
+            .write(true)
+            .create(true)
+            .truncate(true)
+            .mode(0o600)
+            .open(path);
+        let file = file.map_err(|source| RecordingError::Open {
+            path: path.to_owned(),
+            source,
+        })?;
         Self::new(BufWriter::new(file), snapshot)
     }
 }
@@ -31,8 +39,14 @@ impl<W: Write> Writer<W> {
     /// Writes the header and the snapshot of the host.
     pub fn new(mut output: W, snapshot: &Snapshot) -> Result<Self, RecordingError> {
         output.write_all(&MAGIC).map_err(RecordingError::Write)?;
-        output.write_all(&VERSION.to_le_bytes()).map_err(RecordingError::Write)?;
-        let mut writer = Self { output, events: 0, bytes: HEADER_BYTES };
+        output
+            .write_all(&VERSION.to_le_bytes())
+            .map_err(RecordingError::Write)?;
+        let mut writer = Self {
+            output,
+            events: 0,
+            bytes: HEADER_BYTES,
+        };
         writer.frame(&FrameRef::Snapshot(snapshot))?;
         Ok(writer)
     }
@@ -66,13 +80,19 @@ impl<W: Write> Writer<W> {
 
     fn frame(&mut self, frame: &FrameRef<'_>) -> Result<(), RecordingError> {
         let payload = postcard::to_stdvec(frame).map_err(RecordingError::Encode)?;
-        let length = u32::try_from(payload.len()).ok().filter(|length| *length <= FRAME_BYTES_MAX);
+        let length = u32::try_from(payload.len())
+            .ok()
+            .filter(|length| *length <= FRAME_BYTES_MAX);
         let length = length.ok_or(RecordingError::Encode(postcard::Error::SerializeBufferFull))?;
         let mut head = [0; 8];
         head[..4].copy_from_slice(&length.to_le_bytes());
         head[4..].copy_from_slice(&crc32fast::hash(&payload).to_le_bytes());
-        self.output.write_all(&head).map_err(RecordingError::Write)?;
-        self.output.write_all(&payload).map_err(RecordingError::Write)?;
+        self.output
+            .write_all(&head)
+            .map_err(RecordingError::Write)?;
+        self.output
+            .write_all(&payload)
+            .map_err(RecordingError::Write)?;
         self.bytes += head.len() as u64 + u64::from(length);
         Ok(())
     }

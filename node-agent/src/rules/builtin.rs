@@ -10,7 +10,11 @@ const AUDIT: &str = "kubernetes_audit.yaml";
 
 /// Returns the default rules for system calls.
 pub fn files() -> Vec<RuleFile> {
-    FILES.iter().filter(|(name, _)| *name != AUDIT).map(file).collect()
+    FILES
+        .iter()
+        .filter(|(name, _)| *name != AUDIT)
+        .map(file)
+        .collect()
 }
 
 /// Returns all default rules, including those for Kubernetes audit events.
@@ -19,5 +23,8 @@ pub fn with_audit() -> Vec<RuleFile> {
 }
 
 fn file((name, text): &(&str, &str)) -> RuleFile {
-    RuleFile { name: format!("built-in/{name}"), text: (*text).to_owned() }
+    RuleFile {
+        name: format!("built-in/{name}"),
+        text: (*text).to_owned(),
+    }
 }

@@ -33,6 +33,9 @@ impl Express {
 
     /// Replaces the rules. Returns false if detection has stopped.
     pub(crate) async fn replace_rules(&self, rules: LoadedRules) -> bool {
-        self.0.send(Request::ReplaceRules(Box::new(rules))).await.is_ok()
+        self.0
+            .send(Request::ReplaceRules(Box::new(rules)))
+            .await
+            .is_ok()
     }
 }

@@ -48,14 +48,19 @@ impl LoadedRules {
     pub fn warnings(&self) -> impl Iterator<Item = &str> {
         let none = (self.report.rules_enabled == 0)
             .then_some("no rule is enabled, so nothing is detected without a rule bundle");
-        none.into_iter().chain(self.unused_switches.iter().map(String::as_str))
+        none.into_iter()
+            .chain(self.unused_switches.iter().map(String::as_str))
     }
 
     /// Describes the rules for the cluster: see [`v1::Rules`](tiercel_proto::v1::Rules).
     pub fn description(&self) -> Bytes {
         let mut document = self.rules.describe_conditions();
         for items in ["rules", "macros"] {
-            document[items].as_array_mut().into_iter().flatten().for_each(shorten_condition);
+            document[items]
+                .as_array_mut()
+                .into_iter()
+                .flatten()
+                .for_each(shorten_condition);
         }
         let described = document["rules"].as_array_mut().into_iter().flatten();
         for (described, rule) in described.zip(self.rules.rules()) {
@@ -63,7 +68,9 @@ impl LoadedRules {
         }
         let mut gzip = GzEncoder::new(Vec::new(), Compression::default());
         serde_json::to_writer(&mut gzip, &document).expect("writing to memory does not fail");
-        gzip.finish().expect("writing to memory does not fail").into()
+        gzip.finish()
+            .expect("writing to memory does not fail")
+            .into()
     }
 }
 
@@ -72,7 +79,11 @@ fn shorten_condition(item: &mut Value) {
     if let Value::String(condition) = &mut item["details"]["condition_compiled"]
         && condition.len() > DESCRIBED_BYTES_MAX
     {
-        *condition = format!("({} bytes, SHA-256 {})", condition.len(), sha256(condition.as_bytes()));
+        *condition = format!(
+            "({} bytes, SHA-256 {})",
+            condition.len(),
+            sha256(condition.as_bytes())
+        );
     }
 }
 
@@ -128,9 +139,17 @@ pub fn load(config: &RulesConfig) -> Result<LoadedRules, ReadError> {
 ///
 /// # Errors
 /// If a file or directory cannot be read. Errors in the rules are in the report.
-pub fn load_for(config: &RulesConfig, pulled: &Pulled, recorded: Option<KindSet>) -> Result<LoadedRules, ReadError> {
+pub fn load_for(
+    config: &RulesConfig,
+    pulled: &Pulled,
+    recorded: Option<KindSet>,
+) -> Result<LoadedRules, ReadError> {
     let mut files = base_files(config, pulled);
-    files.extend(read_each(&config.sigma_files, Depth::Any, open).into_iter().collect::<Result<Vec<_>, _>>()?);
+    files.extend(
+        read_each(&config.sigma_files, Depth::Any, open)
+            .into_iter()
+            .collect::<Result<Vec<_>, _>>()?,
+    );
     files.extend(read(&configured(config))?);
     Ok(compile(&files, config, recorded))
 }
@@ -140,11 +159,22 @@ pub(super) fn configured(config: &RulesConfig) -> Vec<PathBuf> {
     if !config.skip_missing {
         return config.files.clone();
     }
-    let (missing, present): (Vec<_>, _) =
-        config.files.iter().cloned().partition(|path| path.try_exists().is_ok_and(|exists| !exists));
-    let missing = missing.iter().filter(|path| !OPTIONAL.map(Path::new).contains(&path.as_path()));
-    let missing = missing.map(|path| path.display().to_string()).collect::<Vec<_>>().join(", ");
-    report_problem("rule_files", (!missing.is_empty()).then(|| format!("skipped rules that do not exist: {missing}")));
+    let (missing, present): (Vec<_>, _) = config
+        .files
+        .iter()
+        .cloned()
+        .partition(|path| path.try_exists().is_ok_and(|exists| !exists));
+    let missing = missing
+        .iter()
+        .filter(|path| !OPTIONAL.map(Path::new).contains(&path.as_path()));
+    let missing = missing
+        .map(|path| path.display().to_string())
+        .collect::<Vec<_>>()
+        .join(", ");
+    report_problem(
+        "rule_files",
+        (!missing.is_empty()).then(|| format!("skipped rules that do not exist: {missing}")),
+    );
     present
 }
 
@@ -164,25 +194,58 @@ pub(super) fn base_files(config: &RulesConfig, pulled: &Pulled) -> Vec<RuleFile>
         Pulled::Files(files) => (false, &files[..]),
     };
     let builtin = (config.builtin || needs_builtin).then(|| builtin_files(config));
-    builtin.into_iter().flatten().chain(pulled.iter().cloned()).collect()
+    builtin
+        .into_iter()
+        .flatten()
+        .chain(pulled.iter().cloned())
+        .collect()
 }
 
 pub(super) fn builtin_files(config: &RulesConfig) -> Vec<RuleFile> {
-    if config.with_audit { builtin::with_audit() } else { builtin::files() }
+    if config.with_audit {
+        builtin::with_audit()
+    } else {
+        builtin::files()
+    }
 }
 
 /// Loads rules from the text of files.
-pub(super) fn compile(files: &[RuleFile], config: &RulesConfig, recorded: Option<KindSet>) -> LoadedRules {
-    let options = LoadOptions { recorded, ..config.options.clone() };
+pub(super) fn compile(
+    files: &[RuleFile],
+    config: &RulesConfig,
+    recorded: Option<KindSet>,
+) -> LoadedRules {
+    let options = LoadOptions {
+        recorded,
+        ..config.options.clone()
+    };
     let (rules, report) = RuleSet::load(files, &options);
     let digests = digests(files);
-    let mut lines: Vec<_> = digests.iter().map(|file| format!("{} {}\n", file.sha256, file.name)).collect();
-    lines.extend((options.minimum_priority != Priority::Debug).then(|| options.minimum_priority.name().to_owned()));
+    let mut lines: Vec<_> = digests
+        .iter()
+        .map(|file| format!("{} {}\n", file.sha256, file.name))
+        .collect();
+    lines.extend(
+        (options.minimum_priority != Priority::Debug)
+            .then(|| options.minimum_priority.name().to_owned()),
+    );
     lines.extend((options.matching == Matching::All).then(|| "all".to_owned()));
-    lines.extend((report.sigma.below_level > 0).then(|| format!("Sigma {}", options.minimum_sigma_level.name())));
+    lines.extend(
+        (report.sigma.below_level > 0)
+            .then(|| format!("Sigma {}", options.minimum_sigma_level.name())),
+    );
     lines.extend(options.switches.iter().map(|switch| format!("{switch:?}")));
-    let selects = |selector: &Selector| rules.rules().iter().any(|rule| selector.selects(&rule.name, &rule.tags));
-    let unused = options.switches.iter().map(|switch| &switch.selector).filter(|selector| !selects(selector));
+    let selects = |selector: &Selector| {
+        rules
+            .rules()
+            .iter()
+            .any(|rule| selector.selects(&rule.name, &rule.tags))
+    };
+    let unused = options
+        .switches
+        .iter()
+        .map(|switch| &switch.selector)
+        .filter(|selector| !selects(selector));
     let mut unused_switches = Vec::from_iter(unused.map(|selector| match selector {
         Selector::Name(name) => format!("a switch has no effect: no rule is named `{name}`"),
         Selector::Tag(tag) => format!("a switch has no effect: no rule has the tag `{tag}`"),
@@ -190,11 +253,23 @@ pub(super) fn compile(files: &[RuleFile], config: &RulesConfig, recorded: Option
     if !config.sigma_files.is_empty() && report.sigma.loaded == 0 {
         unused_switches.push(format!("rules.sigma.files has no effect. {}", report.sigma));
     }
-    LoadedRules { rules, report, digests, sha256: sha256(lines.concat().as_bytes()), unused_switches }
+    LoadedRules {
+        rules,
+        report,
+        digests,
+        sha256: sha256(lines.concat().as_bytes()),
+        unused_switches,
+    }
 }
 
 pub(super) fn digests(files: &[RuleFile]) -> Vec<FileDigest> {
-    files.iter().map(|file| FileDigest { name: file.name.clone(), sha256: sha256(file.text.as_bytes()) }).collect()
+    files
+        .iter()
+        .map(|file| FileDigest {
+            name: file.name.clone(),
+            sha256: sha256(file.text.as_bytes()),
+        })
+        .collect()
 }
 
 /// Reads files. A directory stands for its `*.yaml` and `*.yml` files in alphabetical order.
@@ -210,8 +285,13 @@ pub fn read(paths: &[PathBuf]) -> Result<Vec<RuleFile>, ReadError> {
 /// # Errors
 /// If a file or directory cannot be read.
 pub fn read_with_sigma(paths: &[PathBuf]) -> Result<Vec<RuleFile>, ReadError> {
-    let find =
-        |depth| paths.iter().map(|path| expand(path, depth)).collect::<Result<Vec<_>, _>>().map(|it| it.concat());
+    let find = |depth| {
+        paths
+            .iter()
+            .map(|path| expand(path, depth))
+            .collect::<Result<Vec<_>, _>>()
+            .map(|it| it.concat())
+    };
     let (top, mut nested) = (find(Depth::Top)?, find(Depth::Any)?);
     nested.retain(|file| !top.contains(file));
     let mut files = read(&nested)?;
@@ -231,8 +311,14 @@ pub(super) fn read_each(
     open: fn(&Path) -> io::Result<fs::File>,
 ) -> Vec<Result<RuleFile, ReadError>> {
     let read_file = |file: &PathBuf| {
-        let text = open(file).and_then(read_text).map_err(|source| ReadError { path: file.clone(), source })?;
-        Ok(RuleFile { name: file.display().to_string(), text })
+        let text = open(file).and_then(read_text).map_err(|source| ReadError {
+            path: file.clone(),
+            source,
+        })?;
+        Ok(RuleFile {
+            name: file.display().to_string(),
+            text,
+        })
     };
     let read_path = |path: &PathBuf| match expand(path, depth) {
         Ok(files) => files.iter().map(read_file).collect(),
@@ -252,50 +338,90 @@ pub(crate) fn with_contents(config: &RulesConfig) -> Vec<PathBuf> {
         .clone()
         .filter(|(path, _)| path.is_dir())
         .flat_map(|(path, depth)| expand(path, depth).unwrap_or_default());
-    paths.map(|(path, _)| path.clone()).chain(contents).collect()
+    paths
+        .map(|(path, _)| path.clone())
+        .chain(contents)
+        .collect()
 }
 
 /// Formats a diagnostic as one line with its position.
 pub(super) fn one_line(diagnostic: &Diagnostic) -> String {
     let location = diagnostic.locations.last().map(|location| {
         let position = &location.position;
-        format!("{}:{}:{}: {} ", position.file, position.line, position.column, location.item_name)
+        format!(
+            "{}:{}:{}: {} ",
+            position.file, position.line, position.column, location.item_name
+        )
     });
-    let hint = diagnostic.hint.as_ref().map(|hint| format!(" ({hint})")).unwrap_or_default();
-    format!("{}{}: {}{hint}", location.unwrap_or_default(), diagnostic.code.name(), diagnostic.message)
+    let hint = diagnostic
+        .hint
+        .as_ref()
+        .map(|hint| format!(" ({hint})"))
+        .unwrap_or_default();
+    format!(
+        "{}{}: {}{hint}",
+        location.unwrap_or_default(),
+        diagnostic.code.name(),
+        diagnostic.message
+    )
 }
 
 fn expand(path: &Path, depth: Depth) -> Result<Vec<PathBuf>, ReadError> {
-    let failed = |source| ReadError { path: path.to_owned(), source };
+    let failed = |source| ReadError {
+        path: path.to_owned(),
+        source,
+    };
     if !fs::metadata(path).map_err(failed)?.is_dir() {
         return Ok(vec![path.to_owned()]);
     }
     let mut files = match depth {
-        Depth::Top => fs::read_dir(path).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect()),
+        Depth::Top => {
+            fs::read_dir(path).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect())
+        }
         Depth::Any => sigma::find(path),
     }
     .map_err(failed)?;
-    files.retain(|file| file.extension().is_some_and(|it| it == "yaml" || it == "yml") && file.is_file());
+    files.retain(|file| {
+        file.extension()
+            .is_some_and(|it| it == "yaml" || it == "yml")
+            && file.is_file()
+    });
     files.sort();
     Ok(files)
 }
 
 /// Opens a file for the daemon. A named pipe or a terminal in its place would block all later reloads.
 pub(super) fn open_without_blocking(path: &Path) -> io::Result<fs::File> {
-    let file = fs::File::options().read(true).custom_flags(libc::O_NONBLOCK | libc::O_NOCTTY).open(path)?;
-    if file.metadata()?.file_type().is_fifo() { Err(io::Error::other("it is a pipe; use a file")) } else { Ok(file) }
+    let file = fs::File::options()
+        .read(true)
+        .custom_flags(libc::O_NONBLOCK | libc::O_NOCTTY)
+        .open(path)?;
+    if file.metadata()?.file_type().is_fifo() {
+        Err(io::Error::other("it is a pipe; use a file"))
+    } else {
+        Ok(file)
+    }
 }
 
 /// Devices and files in /proc have more content than their size says.
 fn read_text(file: fs::File) -> io::Result<String> {
-    let too_large = || io::Error::new(io::ErrorKind::FileTooLarge, format!("the file exceeds {FILE_BYTES_MAX} bytes"));
+    let too_large = || {
+        io::Error::new(
+            io::ErrorKind::FileTooLarge,
+            format!("the file exceeds {FILE_BYTES_MAX} bytes"),
+        )
+    };
     let size = file.metadata()?.len();
     if size > FILE_BYTES_MAX {
         return Err(too_large());
     }
     let mut text = String::with_capacity(size.try_into().unwrap_or(0));
     let read = file.take(FILE_BYTES_MAX + 1).read_to_string(&mut text)?;
-    if read as u64 > FILE_BYTES_MAX { Err(too_large()) } else { Ok(text) }
+    if read as u64 > FILE_BYTES_MAX {
+        Err(too_large())
+    } else {
+        Ok(text)
+    }
 }
 
 /// Returns the SHA-256 in hexadecimal.
@@ -317,14 +443,21 @@ mod tests {
             fs::write(folder.path().join(name), name).unwrap();
         }
         fs::create_dir(folder.path().join("d.yaml")).unwrap();
-        let texts: Vec<_> = read(&[folder.path().to_owned()]).unwrap().into_iter().map(|file| file.text).collect();
+        let texts: Vec<_> = read(&[folder.path().to_owned()])
+            .unwrap()
+            .into_iter()
+            .map(|file| file.text)
+            .collect();
         assert_eq!(texts, ["a.yml", "b.yaml"]);
     }
 
     #[test]
     fn error_names_the_missing_file() {
         let error = read(&["/nowhere/rules.yaml".into()]).unwrap_err();
-        assert_eq!(error.to_string(), "failed to read rules /nowhere/rules.yaml");
+        assert_eq!(
+            error.to_string(),
+            "failed to read rules /nowhere/rules.yaml"
+        );
     }
 
     #[test]
@@ -334,7 +467,13 @@ mod tests {
                 "- {{macro: m, condition: proc.env contains X}}\n\
                  - {{rule: r, desc: d, condition: evt.type = execve and m, output: o, priority: INFO, enabled: {enabled}}}\n"
             );
-            let (rules, report) = RuleSet::load(&[RuleFile { name: "r.yaml".into(), text }], &LoadOptions::default());
+            let (rules, report) = RuleSet::load(
+                &[RuleFile {
+                    name: "r.yaml".into(),
+                    text,
+                }],
+                &LoadOptions::default(),
+            );
             assert!(report.is_ok(), "{report}");
             crate::capture::reads_environment(&rules)
         };
@@ -348,11 +487,18 @@ mod tests {
         let mut text = String::new();
         for (field, pattern, more, fires, quiet) in [
             ("fd.sip", "10.#.7", "'::1'", "10.200.3.7", "10.200.3.8"),
-            ("fd.snet", "10.#.9/25", "10.200.0.0/16, '::/0'", "10.200.3.200", "10.201.3.200"),
+            (
+                "fd.snet",
+                "10.#.9/25",
+                "10.200.0.0/16, '::/0'",
+                "10.200.3.200",
+                "10.201.3.200",
+            ),
             ("proc.name", "miner-#", "a b", "miner-0.0", "miner-0"),
             ("proc.exepath", "/opt/#", "/", "/opt/255.255", "/opt/256.0"),
         ] {
-            let item = |number: u32| pattern.replace('#', &format!("{}.{}", number % 256, number / 256));
+            let item =
+                |number: u32| pattern.replace('#', &format!("{}.{}", number % 256, number / 256));
             let items = (0..1 << 16).map(item).collect::<Vec<_>>().join(", ");
             let example = |value| format!("[{{evt.type: connect, {field}: {value}}}]");
             text += &format!(
@@ -363,13 +509,28 @@ mod tests {
                 example(quiet)
             );
         }
-        let config = crate::config::Config::parse("", "", [], "host").unwrap().rules;
-        let loaded = compile(&[RuleFile { name: "feeds.yaml".into(), text }], &config, None);
+        let config = crate::config::Config::parse("", "", [], "host")
+            .unwrap()
+            .rules;
+        let loaded = compile(
+            &[RuleFile {
+                name: "feeds.yaml".into(),
+                text,
+            }],
+            &config,
+            None,
+        );
         assert!(loaded.report.is_ok(), "{}", loaded.report);
         assert!(loaded.description().len() < tiercel_proto::RULES_BYTES_MAX);
-        assert!(loaded.rules.literal_paths().is_empty(), "they would displace the paths of other rules");
+        assert!(
+            loaded.rules.literal_paths().is_empty(),
+            "they would displace the paths of other rules"
+        );
         let context = OutputContext::new("".into(), TimeZone::UTC);
-        assert_eq!(Engine::new(loaded.rules, context).check_examples(), (8, Vec::new()));
+        assert_eq!(
+            Engine::new(loaded.rules, context).check_examples(),
+            (8, Vec::new())
+        );
     }
 
     #[test]
@@ -381,17 +542,30 @@ mod tests {
 
     #[test]
     fn default_and_official_rules_need_only_recorded_events() {
-        let options = LoadOptions { recorded: Some(recorded_kinds()), ..LoadOptions::default() };
+        let options = LoadOptions {
+            recorded: Some(recorded_kinds()),
+            ..LoadOptions::default()
+        };
         let check = |files: &[RuleFile]| {
             let (_, report) = RuleSet::load(files, &options);
-            assert!(report.warnings().all(|warning| !warning.code.name().starts_with("LINT")), "{report}");
+            assert!(
+                report
+                    .warnings()
+                    .all(|warning| !warning.code.name().starts_with("LINT")),
+                "{report}"
+            );
         };
         check(&builtin::files());
-        let folder = std::env::var_os("TIERCEL_COMPAT_DIR").map(|folder| Path::new(&folder).join("rules"));
+        let folder =
+            std::env::var_os("TIERCEL_COMPAT_DIR").map(|folder| Path::new(&folder).join("rules"));
         let Some(folder) = folder.filter(|folder| folder.is_dir()) else {
             return tiercel_skip::skip("TIERCEL_COMPAT_DIR has no rules; run `make compat-data`");
         };
-        let names = ["falco_rules.yaml", "falco-incubating_rules.yaml", "falco-sandbox_rules.yaml"];
+        let names = [
+            "falco_rules.yaml",
+            "falco-incubating_rules.yaml",
+            "falco-sandbox_rules.yaml",
+        ];
         let mut files = read(&names.map(|name| folder.join(name))).unwrap();
         for file in &mut files {
             file.text = file.text.replace("\n  enabled: false", "");

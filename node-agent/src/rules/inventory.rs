@@ -66,21 +66,28 @@ impl Inventory {
                 active.push((rule.name.clone(), digest(rule, loaded.rules.matching())));
             }
         }
-        Self { sha256: loaded.sha256.clone(), active, inactive }
+        Self {
+            sha256: loaded.sha256.clone(),
+            active,
+            inactive,
+        }
     }
 
     /// Compares with earlier rules. Returns `None` if they detect the same.
     pub(super) fn changes_since(&self, old: &Self) -> Option<RuleChanges> {
-        let [before, after] = [old, self].map(|rules| rules.active.iter().cloned().collect::<BTreeMap<_, _>>());
+        let [before, after] =
+            [old, self].map(|rules| rules.active.iter().cloned().collect::<BTreeMap<_, _>>());
         let (kept, added): (Vec<_>, _) = self.names().partition(|name| before.contains_key(name));
-        let (kept_before, removed): (Vec<_>, _) = old.names().partition(|name| after.contains_key(name));
+        let (kept_before, removed): (Vec<_>, _) =
+            old.names().partition(|name| after.contains_key(name));
         // The order decides which rule matches first.
-        let changed =
-            kept.into_iter().zip(kept_before).filter(|(name, was)| name != was || before[name] != after[name]);
-        let inactive = self
-            .inactive
-            .iter()
-            .filter(|(name, reason)| **reason != InactiveReason::Disabled && old.inactive.get(*name) != Some(reason));
+        let changed = kept
+            .into_iter()
+            .zip(kept_before)
+            .filter(|(name, was)| name != was || before[name] != after[name]);
+        let inactive = self.inactive.iter().filter(|(name, reason)| {
+            **reason != InactiveReason::Disabled && old.inactive.get(*name) != Some(reason)
+        });
         let changes = RuleChanges {
             added,
             removed,
@@ -113,17 +120,27 @@ pub(super) struct RuleChanges {
 impl RuleChanges {
     /// Returns the priority of the alert. It is at least a warning: even a new rule can hide the following ones.
     pub(super) fn priority(&self) -> Priority {
-        if self.removed.is_empty() { Priority::Warning } else { Priority::Critical }
+        if self.removed.is_empty() {
+            Priority::Warning
+        } else {
+            Priority::Critical
+        }
     }
 
     /// Returns the numbers, such as `1 added, 25 removed`.
     pub(super) fn summary(&self) -> String {
-        self.lists().map(|(kind, names)| format!("{} {kind}", names.len())).collect::<Vec<_>>().join(", ")
+        self.lists()
+            .map(|(kind, names)| format!("{} {kind}", names.len()))
+            .collect::<Vec<_>>()
+            .join(", ")
     }
 
     /// Returns the alert fields.
     pub(super) fn fields(&self) -> Vec<(Text, FieldValue)> {
-        let mut fields = vec![text("old_sha256", &self.old_sha256), text("new_sha256", &self.new_sha256)];
+        let mut fields = vec![
+            text("old_sha256", &self.old_sha256),
+            text("new_sha256", &self.new_sha256),
+        ];
         for (kind, names) in self.lists() {
             fields.push(text(kind, &names[..names.len().min(NAMES_MAX)].join(", ")));
             fields.push(number(&format!("n_{kind}"), names.len() as u64));
@@ -134,7 +151,10 @@ impl RuleChanges {
     /// Returns the kinds of changes that have occurred, with their rules.
     pub(super) fn lists(&self) -> impl Iterator<Item = (&'static str, &Vec<Text>)> {
         let lists = [&self.added, &self.removed, &self.changed, &self.inactive];
-        CHANGE_KINDS.into_iter().zip(lists).filter(|(_, names)| !names.is_empty())
+        CHANGE_KINDS
+            .into_iter()
+            .zip(lists)
+            .filter(|(_, names)| !names.is_empty())
     }
 }
 
@@ -148,26 +168,61 @@ fn omitted_rule(diagnostic: &Diagnostic) -> Option<(Text, InactiveReason)> {
     } else if diagnostic.code == Code::UnknownFilter {
         InactiveReason::UnknownField
     } else {
-        diagnostic.code.is_error().then_some(InactiveReason::Invalid)?
+        diagnostic
+            .code
+            .is_error()
+            .then_some(InactiveReason::Invalid)?
     };
-    let rule = diagnostic.locations.iter().find(|location| location.item_type == "rule")?;
+    let rule = diagnostic
+        .locations
+        .iter()
+        .find(|location| location.item_type == "rule")?;
     Some((rule.item_name.as_str().into(), reason))
 }
 
-fn inactive_reason(rule: &Rule, recorded: Option<KindSet>, with_audit: bool) -> Option<InactiveReason> {
+fn inactive_reason(
+    rule: &Rule,
+    recorded: Option<KindSet>,
+    with_audit: bool,
+) -> Option<InactiveReason> {
     if !rule.enabled {
         Some(InactiveReason::Disabled)
     } else if *rule.source == *EventSource::KubernetesAudit.name() {
         (!with_audit).then_some(InactiveReason::NoSource)
     } else {
-        recorded?.intersection(rule.kinds).is_empty().then_some(InactiveReason::NotCaptured)
+        recorded?
+            .intersection(rule.kinds)
+            .is_empty()
+            .then_some(InactiveReason::NotCaptured)
     }
 }
 
 /// The condition contains the lists, macros and exceptions. Routes can depend on the tags.
 fn digest(rule: &Rule, matching: Matching) -> String {
-    let Rule { condition, output, priority, source, tags, .. } = rule;
-    let matching = if matching == Matching::All { "all" } else { "first" };
+    let Rule {
+        condition,
+        output,
+        priority,
+        source,
+        tags,
+        ..
+    } = rule;
+    let matching = if matching == Matching::All {
+        "all"
+    } else {
+        "first"
+    };
     let condition = sha256(condition.as_bytes());
-    sha256([&condition, output, priority.name(), source, &tags.join(" "), matching].join("\n").as_bytes())
+    sha256(
+        [
+            &condition,
+            output,
+            priority.name(),
+            source,
+            &tags.join(" "),
+            matching,
+        ]
+        .join("\n")
+        .as_bytes(),
+    )
 }

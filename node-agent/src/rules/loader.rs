@@ -55,7 +55,11 @@ struct Candidate {
 impl RuleLoader {
     /// Creates a loader. `recorded` are the events of the source; `None` for capture files. Without a state directory, the
     /// loader knows nothing about earlier runs.
-    pub fn new(config: RulesConfig, recorded: Option<KindSet>, state_directory: Option<PathBuf>) -> Self {
+    pub fn new(
+        config: RulesConfig,
+        recorded: Option<KindSet>,
+        state_directory: Option<PathBuf>,
+    ) -> Self {
         Self {
             config,
             recorded,
@@ -73,7 +77,10 @@ impl RuleLoader {
     /// Unless the agent uses the Kubernetes API, rules that need it are reported.
     #[must_use]
     pub fn with_kubernetes_api(self, is_used: bool) -> Self {
-        Self { lacks_kubernetes_api: !is_used, ..self }
+        Self {
+            lacks_kubernetes_api: !is_used,
+            ..self
+        }
     }
 
     /// Sets the rule files from registries for the start.
@@ -94,7 +101,10 @@ impl RuleLoader {
             match file {
                 Ok(file) => files.push(file),
                 Err(error) => {
-                    let previous = saved.as_ref().map(|saved| saved.files_at(&error.path)).unwrap_or_default();
+                    let previous = saved
+                        .as_ref()
+                        .map(|saved| saved.files_at(&error.path))
+                        .unwrap_or_default();
                     if previous.is_empty() {
                         return Err(error);
                     }
@@ -115,15 +125,26 @@ impl RuleLoader {
     /// Loads the rules of a bundle if they are valid and their examples pass.
     pub(super) fn load_bundle(&mut self, bundle: &Bundle) -> anyhow::Result<LoadedRules> {
         let builtin = bundle.builtin.then(|| files::builtin_files(&self.config));
-        let file = |file: &BundleFile| RuleFile { name: format!("bundle/{}", file.name), text: file.text.clone() };
-        let candidate = self.compile(builtin.into_iter().flatten().chain(bundle.files.iter().map(file)).collect());
+        let file = |file: &BundleFile| RuleFile {
+            name: format!("bundle/{}", file.name),
+            text: file.text.clone(),
+        };
+        let candidate = self.compile(
+            builtin
+                .into_iter()
+                .flatten()
+                .chain(bundle.files.iter().map(file))
+                .collect(),
+        );
         check_bundle(&candidate.loaded)?;
         let saved = self.state_directory.as_deref().and_then(SavedRules::read);
         let (inventory, configured) = saved.map(|saved| (saved.inventory, saved.files)).unzip();
         let loaded = self.activate(candidate, FileErrors::new(), inventory);
         // The last valid configured files stay saved.
-        self.unsaved =
-            Some(SavedRules { inventory: self.status.inventory.clone(), files: configured.unwrap_or_default() });
+        self.unsaved = Some(SavedRules {
+            inventory: self.status.inventory.clone(),
+            files: configured.unwrap_or_default(),
+        });
         self.uses_bundle = true;
         Ok(loaded)
     }
@@ -199,10 +220,23 @@ impl RuleLoader {
 
     /// Returns all files in the order of loading. The configured ones wait for the first pull, because they may need its macros.
     fn read(&self) -> Vec<Result<RuleFile, ReadError>> {
-        let configured = if self.pulled == Pulled::Pending { Vec::new() } else { files::configured(&self.config) };
+        let configured = if self.pulled == Pulled::Pending {
+            Vec::new()
+        } else {
+            files::configured(&self.config)
+        };
         let configured = files::read_each(&configured, Depth::Top, files::open_without_blocking);
-        let sigma = files::read_each(&self.config.sigma_files, Depth::Any, files::open_without_blocking);
-        self.base_files().into_iter().map(Ok).chain(sigma).chain(configured).collect()
+        let sigma = files::read_each(
+            &self.config.sigma_files,
+            Depth::Any,
+            files::open_without_blocking,
+        );
+        self.base_files()
+            .into_iter()
+            .map(Ok)
+            .chain(sigma)
+            .chain(configured)
+            .collect()
     }
 
     /// Returns the files that are loaded before the configured ones. They are not saved.
@@ -213,25 +247,45 @@ impl RuleLoader {
     fn compile(&self, files: Vec<RuleFile>) -> Candidate {
         let mut config = self.config.clone();
         config.options.lacks_kubernetes_api = self.lacks_kubernetes_api;
-        Candidate { loaded: files::compile(&files, &config, self.recorded), files }
+        Candidate {
+            loaded: files::compile(&files, &config, self.recorded),
+            files,
+        }
     }
 
     /// Replaces the invalid files with their saved versions. If one of these is invalid now, the cause is in another file,
     /// such as a macro that was removed. Then all files are replaced.
     fn restore(&self, invalid: Candidate, saved: &SavedRules) -> Candidate {
         let saved_version = |name: &str| saved.files_at(Path::new(name)).pop();
-        let files = invalid.files.into_iter().zip(&invalid.loaded.report.files).map(|(file, report)| {
-            if report.errors.is_empty() { file } else { saved_version(&file.name).unwrap_or(file) }
-        });
+        let files = invalid
+            .files
+            .into_iter()
+            .zip(&invalid.loaded.report.files)
+            .map(|(file, report)| {
+                if report.errors.is_empty() {
+                    file
+                } else {
+                    saved_version(&file.name).unwrap_or(file)
+                }
+            });
         let restored = self.compile(files.collect());
-        let previous = self.config.sigma_files.iter().chain(&self.config.files).flat_map(|path| saved.files_at(path));
+        let previous = self
+            .config
+            .sigma_files
+            .iter()
+            .chain(&self.config.files)
+            .flat_map(|path| saved.files_at(path));
         let previous: Vec<_> = self.base_files().into_iter().chain(previous).collect();
         let errors = load_errors(&restored.loaded.report);
         if !previous.iter().any(|file| errors.contains_key(&file.name)) {
             return restored;
         }
         let previous = self.compile(previous);
-        if previous.loaded.report.is_ok() { previous } else { restored }
+        if previous.loaded.report.is_ok() {
+            previous
+        } else {
+            restored
+        }
     }
 
     fn reject(&mut self, errors: FileErrors) -> Outcome {
@@ -240,7 +294,12 @@ impl RuleLoader {
     }
 
     /// The first load is compared with the `saved` rules of the previous run, all others with the active ones.
-    fn activate(&mut self, candidate: Candidate, errors: FileErrors, saved: Option<Inventory>) -> LoadedRules {
+    fn activate(
+        &mut self,
+        candidate: Candidate,
+        errors: FileErrors,
+        saved: Option<Inventory>,
+    ) -> LoadedRules {
         let previous = if self.status.inventory.sha256.is_empty() {
             saved
         } else {
@@ -256,20 +315,30 @@ impl RuleLoader {
         }
         // Rules that stand in for pulled ones have other names.
         let has_its_rules = !matches!(self.pulled, Pulled::Pending | Pulled::Missing);
-        let unused_switches = if has_its_rules { loaded.unused_switches.clone() } else { Vec::new() };
+        let unused_switches = if has_its_rules {
+            loaded.unused_switches.clone()
+        } else {
+            Vec::new()
+        };
         let inventory = Inventory::of(&loaded, self.recorded, self.config.with_audit);
         self.changes = previous.and_then(|previous| inventory.changes_since(&previous));
         let active_errors = load_errors(&loaded.report);
         let configured = files.into_iter().skip(self.base_files().len());
         let valid = configured.filter(|file| !active_errors.contains_key(&file.name));
         let files = valid.map(|file| (file.name, file.text)).collect();
-        self.unsaved = Some(SavedRules { inventory: inventory.clone(), files });
+        self.unsaved = Some(SavedRules {
+            inventory: inventory.clone(),
+            files,
+        });
         if self.pulled == Pulled::Pending {
             (self.changes, self.unsaved) = (None, None);
         }
         let enabled = loaded.report.rules_enabled;
         let without_plugin = without_plugin(&loaded.report);
-        let lacks_owners = loaded.report.warnings().any(|warning| warning.code == Code::NoKubernetesApi);
+        let lacks_owners = loaded
+            .report
+            .warnings()
+            .any(|warning| warning.code == Code::NoKubernetesApi);
         let files = loaded.digests.clone();
         self.status = RulesStatus {
             files,
@@ -293,23 +362,46 @@ fn check_bundle(loaded: &LoadedRules) -> anyhow::Result<()> {
     ensure!(loaded.report.rules_enabled > 0, "no rule is enabled");
     let context = OutputContext::new("".into(), TimeZone::UTC);
     let (_, failures) = Engine::new(loaded.rules.clone(), context).check_examples();
-    failures.first().map_or(Ok(()), |failure| bail!("{failure}"))
+    failures
+        .first()
+        .map_or(Ok(()), |failure| bail!("{failure}"))
 }
 
 /// Counts the rules of unknown sources, and those with unknown fields in a file that requires an unknown plugin.
 fn without_plugin(report: &LoadReport) -> usize {
     let of_file = |file: &FileReport| {
-        let count = |code| file.warnings.iter().filter(|warning| warning.code == code).count();
-        count(Code::UnknownSource) + if count(Code::UnknownPlugin) > 0 { count(Code::UnknownFilter) } else { 0 }
+        let count = |code| {
+            file.warnings
+                .iter()
+                .filter(|warning| warning.code == code)
+                .count()
+        };
+        count(Code::UnknownSource)
+            + if count(Code::UnknownPlugin) > 0 {
+                count(Code::UnknownFilter)
+            } else {
+                0
+            }
     };
     report.files.iter().map(of_file).sum()
 }
 
 fn read_errors(error: ReadError) -> FileErrors {
-    [(error.path.display().to_string(), vec![format!("{:#}", anyhow::Error::new(error))])].into()
+    [(
+        error.path.display().to_string(),
+        vec![format!("{:#}", anyhow::Error::new(error))],
+    )]
+    .into()
 }
 
 fn load_errors(report: &LoadReport) -> FileErrors {
     let invalid = report.files.iter().filter(|file| !file.errors.is_empty());
-    invalid.map(|file| (file.name.clone(), file.errors.iter().map(one_line).collect())).collect()
+    invalid
+        .map(|file| {
+            (
+                file.name.clone(),
+                file.errors.iter().map(one_line).collect(),
+            )
+        })
+        .collect()
 }

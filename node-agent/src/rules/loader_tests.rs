@@ -11,7 +11,8 @@ use crate::capture::syscall::recorded_kinds;
 use crate::config::{Config, RulesConfig};
 
 /// Defines `rule NAME CONDITION [KEYS]` for the shell commands that change the files.
-const FUNCTIONS: &str = r#"rule() { echo "- {rule: $1, desc: d, condition: '$2', output: o, priority: INFO, $3}"; }"#;
+const FUNCTIONS: &str =
+    r#"rule() { echo "- {rule: $1, desc: d, condition: '$2', output: o, priority: INFO, $3}"; }"#;
 
 /// The directory `rules` with `a.yaml` and `b.yaml`, and a state directory.
 struct Node {
@@ -24,7 +25,10 @@ impl Node {
         let folder = tempfile::tempdir().unwrap();
         let rules = folder.path().join("rules");
         fs::create_dir(&rules).unwrap();
-        let config = RulesConfig { files: vec![rules], ..Config::parse("", "", [], "host").unwrap().rules };
+        let config = RulesConfig {
+            files: vec![rules],
+            ..Config::parse("", "", [], "host").unwrap().rules
+        };
         let node = Self { folder, config };
         node.run(
             "(echo '- {list: shells, items: [sh]}'; echo '- {macro: exec, condition: evt.type = execve}'
@@ -36,12 +40,18 @@ impl Node {
 
     fn run(&self, commands: &str) {
         let mut shell = Command::new("sh");
-        shell.args(["-ec", &format!("{FUNCTIONS}\n{commands}")]).current_dir(&self.config.files[0]);
+        shell
+            .args(["-ec", &format!("{FUNCTIONS}\n{commands}")])
+            .current_dir(&self.config.files[0]);
         assert!(shell.status().unwrap().success());
     }
 
     fn loader(&self) -> RuleLoader {
-        RuleLoader::new(self.config.clone(), Some(recorded_kinds()), Some(self.folder.path().join("state")))
+        RuleLoader::new(
+            self.config.clone(),
+            Some(recorded_kinds()),
+            Some(self.folder.path().join("state")),
+        )
     }
 
     fn start(&self) -> RuleLoader {
@@ -55,16 +65,36 @@ impl Node {
 /// Returns the active rules, the inactive ones, and the files that are not loaded.
 fn state(loader: &RuleLoader) -> String {
     let status = loader.status();
-    let active = status.inventory.active.iter().map(|(name, _)| name.to_string());
-    let inactive = status.inventory.inactive.iter().map(|(name, reason)| format!("{name}={reason:?}"));
-    let files = status.file_states().into_iter().filter(|(_, state)| *state != "loaded");
+    let active = status
+        .inventory
+        .active
+        .iter()
+        .map(|(name, _)| name.to_string());
+    let inactive = status
+        .inventory
+        .inactive
+        .iter()
+        .map(|(name, reason)| format!("{name}={reason:?}"));
+    let files = status
+        .file_states()
+        .into_iter()
+        .filter(|(_, state)| *state != "loaded");
     let files = files.map(|(name, state)| format!("{}={state}", name.rsplit('/').next().unwrap()));
-    active.chain(inactive).chain(files).collect::<Vec<_>>().join(" ")
+    active
+        .chain(inactive)
+        .chain(files)
+        .collect::<Vec<_>>()
+        .join(" ")
 }
 
 fn changes(loader: &mut RuleLoader) -> String {
-    let Some(changes) = loader.take_changes() else { return String::new() };
-    let lists: Vec<_> = changes.lists().map(|(kind, names)| format!("{kind} {}", names.join(" "))).collect();
+    let Some(changes) = loader.take_changes() else {
+        return String::new();
+    };
+    let lists: Vec<_> = changes
+        .lists()
+        .map(|(kind, names)| format!("{kind} {}", names.join(" ")))
+        .collect();
     format!("{}: {}", changes.priority().name(), lists.join(", "))
 }
 
@@ -72,8 +102,14 @@ fn changes(loader: &mut RuleLoader) -> String {
 fn last_valid_version_of_a_file_survives_reloads_and_restarts() {
     const ALL: &str = "rules=previous_version a.yaml=previous_version b.yaml=previous_version";
     for (damage, expected) in [
-        ("echo '   x: [' >>a.yaml", "a.yaml=previous_version b.yaml=previous_version"),
-        ("sed -i s/proc.name/proc.nmae/ a.yaml", "a.yaml=previous_version"),
+        (
+            "echo '   x: [' >>a.yaml",
+            "a.yaml=previous_version b.yaml=previous_version",
+        ),
+        (
+            "sed -i s/proc.name/proc.nmae/ a.yaml",
+            "a.yaml=previous_version",
+        ),
         (r"printf '\377' >>b.yaml", "b.yaml=previous_version"),
         ("rm a.yaml", "b.yaml=previous_version"),
         ("rm -r ../rules", ALL),
@@ -96,7 +132,10 @@ fn valid_files_are_loaded_at_the_start_beside_invalid_ones() {
     let node = Node::new();
     node.start();
     node.run("echo '[' >b.yaml; rule C exec >c.yaml; (rule D1 exec; rule D2 typo) >d.yaml");
-    assert_eq!(state(&node.start()), "A1 A2 B C D1 D2=Invalid b.yaml=previous_version d.yaml=rejected");
+    assert_eq!(
+        state(&node.start()),
+        "A1 A2 B C D1 D2=Invalid b.yaml=previous_version d.yaml=rejected"
+    );
 }
 
 #[test]
@@ -122,10 +161,20 @@ fn missing_file_without_a_saved_version_prevents_the_start() {
 fn skipped_files_are_reported_except_for_the_defaults_of_falco() {
     let mut node = Node::new();
     node.config.skip_missing = true;
-    node.config.files.extend(["/no/such.yaml".into(), "/etc/falco/falco_rules.local.yaml".into()]);
+    node.config.files.extend([
+        "/no/such.yaml".into(),
+        "/etc/falco/falco_rules.local.yaml".into(),
+    ]);
     assert_eq!(state(&node.start()), state(&Node::new().start()));
-    let reported = crate::health::components().all().into_iter().find(|it| it.name == "rule_files").unwrap();
-    assert_eq!(reported.reason, "skipped rules that do not exist: /no/such.yaml");
+    let reported = crate::health::components()
+        .all()
+        .into_iter()
+        .find(|it| it.name == "rule_files")
+        .unwrap();
+    assert_eq!(
+        reported.reason,
+        "skipped rules that do not exist: /no/such.yaml"
+    );
 }
 
 #[test]
@@ -135,20 +184,41 @@ fn inactive_rules_have_a_reason() {
         "(rule C exec 'enabled: false'; rule D 'evt.type = getcwd'; rule E 'ka.verb = get' 'source: k8s_audit'
           rule F 'x = 1' 'source: okta'; rule G 'new.field = 1' 'skip-if-unknown-filter: true') >c.yaml",
     );
-    assert_eq!(state(&node.start()), "A1 A2 B C=Disabled D=NotCaptured E=NoSource F=NoSource G=UnknownField");
+    assert_eq!(
+        state(&node.start()),
+        "A1 A2 B C=Disabled D=NotCaptured E=NoSource F=NoSource G=UnknownField"
+    );
 }
 
 #[test]
 fn each_change_is_reported_after_a_reload_and_after_a_restart() {
     for (change, expected) in [
-        ("rule Harmless exec >b.yaml", "Critical: added Harmless, removed B"),
+        (
+            "rule Harmless exec >b.yaml",
+            "Critical: added Harmless, removed B",
+        ),
         (": >b.yaml", "Critical: removed B"),
         ("ln -sf nowhere b.yaml", "Critical: removed B"),
-        ("echo '- {rule: A2, enabled: false}' >c.yaml", "Critical: removed A2"),
-        ("rule B 'evt.type = getcwd' >b.yaml", "Critical: removed B, inactive B"),
-        ("echo '- {list: shells, items: [none]}' >c.yaml", "Warning: changed A1"),
-        ("echo '- {macro: exec, condition: and proc.pid = 0, append: true}' >c.yaml", "Warning: changed A1 B"),
-        ("rule B exec 'exceptions: [{name: e, fields: proc.name, values: [nc]}]' >b.yaml", "Warning: changed B"),
+        (
+            "echo '- {rule: A2, enabled: false}' >c.yaml",
+            "Critical: removed A2",
+        ),
+        (
+            "rule B 'evt.type = getcwd' >b.yaml",
+            "Critical: removed B, inactive B",
+        ),
+        (
+            "echo '- {list: shells, items: [none]}' >c.yaml",
+            "Warning: changed A1",
+        ),
+        (
+            "echo '- {macro: exec, condition: and proc.pid = 0, append: true}' >c.yaml",
+            "Warning: changed A1 B",
+        ),
+        (
+            "rule B exec 'exceptions: [{name: e, fields: proc.name, values: [nc]}]' >b.yaml",
+            "Warning: changed B",
+        ),
         ("sed -i s/INFO/DEBUG/ b.yaml", "Warning: changed B"),
         ("mv b.yaml 0.yaml", "Warning: changed B A1 A2"),
         ("echo '# comment' >>a.yaml", ""),
@@ -171,5 +241,8 @@ fn configuration_that_omits_rules_is_a_change() {
     node.config.options.minimum_priority = Priority::Critical;
     let mut after = node.start();
     assert_eq!(changes(&mut after), "Critical: removed A1 A2 B");
-    assert_ne!(before.status().inventory.sha256, after.status().inventory.sha256);
+    assert_ne!(
+        before.status().inventory.sha256,
+        after.status().inventory.sha256
+    );
 }

@@ -20,7 +20,9 @@ pub use bundles::Bundles;
 pub use express::Express;
 pub(crate) use express::Request;
 pub(crate) use files::with_contents;
-pub use files::{FileDigest, LoadedRules, Pulled, ReadError, load, load_for, read, read_with_sigma, recorded_by};
+pub use files::{
+    FileDigest, LoadedRules, Pulled, ReadError, load, load_for, read, read_with_sigma, recorded_by,
+};
 pub use loader::RuleLoader;
 pub use reloader::{Reloader, ReplaceRules, RuleWriter, TakeRuleWriter};
 pub use state::RulesState;

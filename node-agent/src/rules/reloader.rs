@@ -89,16 +89,28 @@ impl Reloader {
     /// If a thread cannot be started.
     pub async fn start(mut self, hangup: Signal) -> anyhow::Result<()> {
         // The counters exist from the start, so that the first failure is visible as an increase.
-        ["loaded", "failed"].into_iter().for_each(|result| count_reload(result, 0));
-        CHANGE_KINDS.into_iter().for_each(|kind| count_changes(kind, 0));
+        ["loaded", "failed"]
+            .into_iter()
+            .for_each(|result| count_reload(result, 0));
+        CHANGE_KINDS
+            .into_iter()
+            .for_each(|kind| count_changes(kind, 0));
         let writer = self.take_writer().await;
         let is_complete = self.loader.status().active_errors.is_empty();
-        let consequence = if is_complete { "The last valid files are active." } else { "Rules are missing." };
+        let consequence = if is_complete {
+            "The last valid files are active."
+        } else {
+            "Rules are missing."
+        };
         self.report_errors(LOAD_FAILED, consequence).await;
         self.report_load("start", writer).await;
         // Reading and compiling rules blocks, so the reloader has its own thread.
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
-        std::thread::Builder::new().name("rules".to_owned()).spawn(move || runtime.block_on(self.run(hangup)))?;
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_time()
+            .build()?;
+        std::thread::Builder::new()
+            .name("rules".to_owned())
+            .spawn(move || runtime.block_on(self.run(hangup)))?;
         Ok(())
     }
 
@@ -135,10 +147,19 @@ impl Reloader {
             Ok(_) => {}
             Err(error) => {
                 let reason = format!("{error:#}");
-                error!(reason, "configuration is invalid: keeping the previous one, but the next start will fail");
+                error!(
+                    reason,
+                    "configuration is invalid: keeping the previous one, but the next start will fail"
+                );
                 count_reload("failed", 1);
                 let fields = vec![number("errors", 1_u64), text("reason", &reason)];
-                self.alert(RELOAD_FAILED, Priority::Critical, "The previous configuration stays active.", fields).await;
+                self.alert(
+                    RELOAD_FAILED,
+                    Priority::Critical,
+                    "The previous configuration stays active.",
+                    fields,
+                )
+                .await;
             }
         }
     }
@@ -164,11 +185,13 @@ impl Reloader {
                 }
                 count_reload("loaded", 1);
                 self.report_load(trigger, writer).await;
-                self.report_errors(LOAD_FAILED, "Rules are missing or outdated.").await;
+                self.report_errors(LOAD_FAILED, "Rules are missing or outdated.")
+                    .await;
             }
             Outcome::Failed => {
                 count_reload("failed", 1);
-                self.report_errors(RELOAD_FAILED, "The previous rules stay active.").await;
+                self.report_errors(RELOAD_FAILED, "The previous rules stay active.")
+                    .await;
             }
         }
         self.state.replace(self.loader.status());
@@ -176,79 +199,141 @@ impl Reloader {
     }
 
     async fn update_bundle(&mut self) {
-        let (Some((bundles, uplink)), Some(usage)) = (&mut self.bundles, self.express.take_usage().await) else {
+        let (Some((bundles, uplink)), Some(usage)) =
+            (&mut self.bundles, self.express.take_usage().await)
+        else {
             return;
         };
         let Step { rules, failure } = bundles.step(usage, uplink.wanted(), &mut self.loader);
         let status = bundles.status();
-        gauge("tiercel_agent_rule_bundle_version", "Version of the active rule bundle; 0 for the configured rules.")
-            .set(status.version as f64);
-        counter("tiercel_agent_rule_bundle_failures_total", "Rule bundles that were rejected or rolled back.")
-            .increment(failure.is_some().into());
+        gauge(
+            "tiercel_agent_rule_bundle_version",
+            "Version of the active rule bundle; 0 for the configured rules.",
+        )
+        .set(status.version as f64);
+        counter(
+            "tiercel_agent_rule_bundle_failures_total",
+            "Rule bundles that were rejected or rolled back.",
+        )
+        .increment(failure.is_some().into());
         uplink.report(status);
         if let Some(rules) = rules
             && self.express.replace_rules(rules).await
         {
             count_reload("loaded", 1);
             self.report_load("bundle", None).await;
-            self.report_errors(LOAD_FAILED, "The agent has no bundle and needs its configured files.").await;
+            self.report_errors(
+                LOAD_FAILED,
+                "The agent has no bundle and needs its configured files.",
+            )
+            .await;
             release_free();
         }
         if let Some((version, reason)) = failure {
-            error!(version, reason, "rule bundle failed, using the previous rules");
+            error!(
+                version,
+                reason, "rule bundle failed, using the previous rules"
+            );
             let message = format!("Version {version}: {reason}. The previous rules are active.");
             let fields = vec![number("bundle", version), text("reason", &reason)];
-            self.alert(BUNDLE_FAILED, Priority::Critical, &message, fields).await;
+            self.alert(BUNDLE_FAILED, Priority::Critical, &message, fields)
+                .await;
         }
     }
 
     async fn take_writer(&self) -> Option<RuleWriter> {
         let paths = with_contents(self.loader.config());
-        self.writers.as_ref()?.send(TakeRuleWriter(paths)).timeout(WRITER_TIMEOUT).await.ok()?
+        self.writers
+            .as_ref()?
+            .send(TakeRuleWriter(paths))
+            .timeout(WRITER_TIMEOUT)
+            .await
+            .ok()?
     }
 
     /// Reports the errors in the files, if there are any.
     async fn report_errors(&self, rule: &str, consequence: &str) {
-        let errors: Vec<&str> = self.loader.status().errors.values().flatten().map(String::as_str).collect();
+        let errors: Vec<&str> = self
+            .loader
+            .status()
+            .errors
+            .values()
+            .flatten()
+            .map(String::as_str)
+            .collect();
         if errors.is_empty() {
             return;
         }
-        errors.iter().for_each(|error| error!(error, consequence, "failed to load rules"));
+        errors
+            .iter()
+            .for_each(|error| error!(error, consequence, "failed to load rules"));
         let reason = errors[..errors.len().min(ERRORS_IN_ALERT_MAX)].join("; ");
-        let fields = vec![number("errors", errors.len() as u64), text("reason", &reason)];
-        self.alert(rule, Priority::Critical, consequence, fields).await;
+        let fields = vec![
+            number("errors", errors.len() as u64),
+            text("reason", &reason),
+        ];
+        self.alert(rule, Priority::Critical, consequence, fields)
+            .await;
     }
 
     /// Reports and saves the rules that have become active.
     async fn report_load(&mut self, trigger: &'static str, writer: Option<RuleWriter>) {
         let status = self.loader.status();
         self.state.replace(status);
-        info!(trigger, enabled = status.enabled, files = status.files.len(), "loaded rules");
+        info!(
+            trigger,
+            enabled = status.enabled,
+            files = status.files.len(),
+            "loaded rules"
+        );
         if status.enabled == 0 {
             error!("no rule is enabled: nothing will be detected");
         }
         if status.without_plugin > 0 || self.loader.config().options.lacks_plugins {
-            let message =
-                "Rules that need a plugin which is not built in or not loaded cannot match. The log names them.";
-            self.alert(PLUGIN_MISSING, Priority::Error, message, vec![number("rules", status.without_plugin as u64)])
-                .await;
+            let message = "Rules that need a plugin which is not built in or not loaded cannot match. The log names them.";
+            self.alert(
+                PLUGIN_MISSING,
+                Priority::Error,
+                message,
+                vec![number("rules", status.without_plugin as u64)],
+            )
+            .await;
         }
         if let Some(changes) = self.loader.take_changes() {
-            changes.lists().for_each(|(kind, names)| count_changes(kind, names.len() as u64));
+            changes
+                .lists()
+                .for_each(|(kind, names)| count_changes(kind, names.len() as u64));
             let mut message = format!("Rules: {}.", changes.summary());
             let mut fields = changes.fields();
             fields.push(text("trigger", trigger));
             if let Some(writer) = writer {
-                message = format!("{message} The last change of a file was by {}.", writer.description);
+                message = format!(
+                    "{message} The last change of a file was by {}.",
+                    writer.description
+                );
                 fields.extend(writer.fields);
             }
-            self.alert(CHANGED, changes.priority(), &message, fields).await;
+            self.alert(CHANGED, changes.priority(), &message, fields)
+                .await;
         }
         self.loader.save();
     }
 
-    async fn alert(&self, rule: &str, priority: Priority, message: &str, fields: Vec<(Text, FieldValue)>) {
-        let alert = internal_alert::alert(&self.context, rule, priority, &format!("{rule}. {message}"), fields, now());
+    async fn alert(
+        &self,
+        rule: &str,
+        priority: Priority,
+        message: &str,
+        fields: Vec<(Text, FieldValue)>,
+    ) {
+        let alert = internal_alert::alert(
+            &self.context,
+            rule,
+            priority,
+            &format!("{rule}. {message}"),
+            fields,
+            now(),
+        );
         if let Err(error) = self.alerts.send(InternalAlert(Box::new(alert))).await {
             error!(%error, rule, "failed to send an alert to detection");
         }
@@ -257,10 +342,20 @@ impl Reloader {
 
 fn count_changes(kind: &'static str, rules: u64) {
     let labels = [("kind", kind)];
-    counter_with("tiercel_agent_rule_changes_total", "Changes of single rules, by kind.", &labels).increment(rules);
+    counter_with(
+        "tiercel_agent_rule_changes_total",
+        "Changes of single rules, by kind.",
+        &labels,
+    )
+    .increment(rules);
 }
 
 fn count_reload(result: &'static str, times: u64) {
     let labels = [("result", result)];
-    counter_with("tiercel_agent_rule_reloads_total", "Reloads of changed rules, by result.", &labels).increment(times);
+    counter_with(
+        "tiercel_agent_rule_reloads_total",
+        "Reloads of changed rules, by result.",
+        &labels,
+    )
+    .increment(times);
 }

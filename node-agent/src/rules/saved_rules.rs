@@ -39,13 +39,20 @@ impl SavedRules {
     /// Replaces the file.
     pub(super) fn write(&self, directory: &Path) -> io::Result<()> {
         fs::create_dir_all(directory)?;
-        atomic_file::replace(&directory.join(FILE_NAME), &serde_json::to_vec(self)?, Durability::Synced)
+        atomic_file::replace(
+            &directory.join(FILE_NAME),
+            &serde_json::to_vec(self)?,
+            Durability::Synced,
+        )
     }
 
     /// Returns the saved version of a file, or those of the files in a directory.
     pub(super) fn files_at(&self, path: &Path) -> Vec<RuleFile> {
         let is_at = |file: &Path| file.starts_with(path);
         let files = self.files.iter().filter(|(name, _)| is_at(Path::new(name)));
-        files.cloned().map(|(name, text)| RuleFile { name, text }).collect()
+        files
+            .cloned()
+            .map(|(name, text)| RuleFile { name, text })
+            .collect()
     }
 }

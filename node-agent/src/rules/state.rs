@@ -48,34 +48,64 @@ pub(super) struct RulesStatus {
 impl RulesStatus {
     /// Returns the state of each active or invalid file.
     pub(super) fn file_states(&self) -> BTreeMap<&str, &'static str> {
-        let is_active = |name: &str| self.files.iter().any(|file| Path::new(&file.name).starts_with(name));
+        let is_active = |name: &str| {
+            self.files
+                .iter()
+                .any(|file| Path::new(&file.name).starts_with(name))
+        };
         let state = |name: &str| {
             if self.active_errors.contains_key(name) || !is_active(name) {
                 REJECTED
-            } else if self.errors.keys().any(|invalid| Path::new(name).starts_with(invalid)) {
+            } else if self
+                .errors
+                .keys()
+                .any(|invalid| Path::new(name).starts_with(invalid))
+            {
                 PREVIOUS_VERSION
             } else {
                 LOADED
             }
         };
-        let names = self.files.iter().map(|file| &file.name).chain(self.errors.keys());
+        let names = self
+            .files
+            .iter()
+            .map(|file| &file.name)
+            .chain(self.errors.keys());
         names.map(|name| (name.as_str(), state(name))).collect()
     }
 
     /// The rules have failed if none is enabled, or if some are missing because of errors.
     fn report_health(&self) {
         let errors = self.errors.values().flatten().count();
-        let mut parts = vec![format!("{} rules enabled, {errors} errors at the last load", self.enabled)];
-        let invalid = self.file_states().into_iter().filter(|(_, state)| *state != LOADED);
+        let mut parts = vec![format!(
+            "{} rules enabled, {errors} errors at the last load",
+            self.enabled
+        )];
+        let invalid = self
+            .file_states()
+            .into_iter()
+            .filter(|(_, state)| *state != LOADED);
         parts.extend(invalid.map(|(name, state)| format!("{name}: {state}")));
-        parts.extend((self.without_plugin > 0).then(|| format!("{} rules lack their plugin", self.without_plugin)));
+        parts.extend(
+            (self.without_plugin > 0)
+                .then(|| format!("{} rules lack their plugin", self.without_plugin)),
+        );
         // Hosts without pods often share their rules with a cluster, and miss nothing.
-        let lacks_owners = self.lacks_owners && std::env::var_os("KUBERNETES_SERVICE_HOST").is_some();
-        parts.extend(lacks_owners.then(|| "rules use k8smeta.*, so set containers.kubernetes_api.enabled".to_owned()));
+        let lacks_owners =
+            self.lacks_owners && std::env::var_os("KUBERNETES_SERVICE_HOST").is_some();
+        parts.extend(
+            lacks_owners.then(|| {
+                "rules use k8smeta.*, so set containers.kubernetes_api.enabled".to_owned()
+            }),
+        );
         parts.extend(self.unused_switches.clone());
         let state = if self.enabled == 0 || !self.active_errors.is_empty() {
             State::Failed
-        } else if errors > 0 || self.without_plugin > 0 || lacks_owners || !self.unused_switches.is_empty() {
+        } else if errors > 0
+            || self.without_plugin > 0
+            || lacks_owners
+            || !self.unused_switches.is_empty()
+        {
             State::Degraded
         } else {
             State::Ok
@@ -89,12 +119,26 @@ impl RulesStatus {
         let states = self.file_states();
         for state in [LOADED, PREVIOUS_VERSION, REJECTED] {
             let files = states.values().filter(|it| **it == state).count();
-            gauge_with("tiercel_agent_rule_files", "Rule files, by state.", &[("state", state)]).set(files as f64);
+            gauge_with(
+                "tiercel_agent_rule_files",
+                "Rule files, by state.",
+                &[("state", state)],
+            )
+            .set(files as f64);
         }
         for (reason, name) in InactiveReason::ALL {
-            let rules = self.inventory.inactive.values().filter(|it| **it == reason).count();
-            gauge_with("tiercel_agent_rules_inactive", "Rules that cannot match, by reason.", &[("reason", name)])
-                .set(rules as f64);
+            let rules = self
+                .inventory
+                .inactive
+                .values()
+                .filter(|it| **it == reason)
+                .count();
+            gauge_with(
+                "tiercel_agent_rules_inactive",
+                "Rules that cannot match, by reason.",
+                &[("reason", name)],
+            )
+            .set(rules as f64);
         }
     }
 }
@@ -117,7 +161,11 @@ impl RulesState {
     pub fn to_json(&self) -> Value {
         let status = self.0.load();
         let file = |(name, state): (&str, &str)| {
-            let sha256 = status.files.iter().find(|file| file.name == name).map(|file| &file.sha256);
+            let sha256 = status
+                .files
+                .iter()
+                .find(|file| file.name == name)
+                .map(|file| &file.sha256);
             let errors = status.errors.get(name).cloned().unwrap_or_default();
             json!({"name": name, "state": state, "sha256": sha256, "errors": errors})
         };
@@ -132,13 +180,21 @@ impl RulesState {
 
 /// Publishes the loaded files, and marks the previous ones as no longer loaded.
 fn publish_files(loaded: &[FileDigest], previous: &[FileDigest]) {
-    gauge("falcosecurity_falco_reload_timestamp_nanoseconds", "Time of the last load of the rules.")
-        .set(now().0 as f64);
+    gauge(
+        "falcosecurity_falco_reload_timestamp_nanoseconds",
+        "Time of the last load of the rules.",
+    )
+    .set(now().0 as f64);
     for (files, value) in [(previous, 0.0), (loaded, 1.0)] {
         for FileDigest { name, sha256 } in files {
             let labels = [("file_name", name.clone()), ("sha256", sha256.clone())];
             let description = "1 for each loaded rule file, 0 for earlier versions.";
-            gauge_with("falcosecurity_falco_sha256_rules_files_info", description, &labels).set(value);
+            gauge_with(
+                "falcosecurity_falco_sha256_rules_files_info",
+                description,
+                &labels,
+            )
+            .set(value);
         }
     }
 }

@@ -30,8 +30,16 @@ pub(crate) struct UsageMeter {
 impl UsageMeter {
     /// Starts a period. `dropped` counts from the start of the agent.
     pub(crate) fn start(dropped: u64) -> Self {
-        let cpu = ClockId::CLOCK_PROCESS_CPUTIME_ID.now().map(Duration::from).unwrap_or_default();
-        Self { at: Instant::now(), cpu, dropped, alerts: BTreeMap::new() }
+        let cpu = ClockId::CLOCK_PROCESS_CPUTIME_ID
+            .now()
+            .map(Duration::from)
+            .unwrap_or_default();
+        Self {
+            at: Instant::now(),
+            cpu,
+            dropped,
+            alerts: BTreeMap::new(),
+        }
     }
 
     /// Counts the alerts of rules.

@@ -43,14 +43,28 @@ impl RuleWatch {
 
     /// Starts with the current state of the files.
     pub fn of(config: &RulesConfig) -> Self {
-        Self { versions: versions(config), config: config.clone(), unsettled_checks: 0, checked_at: Instant::now() }
+        Self {
+            versions: versions(config),
+            config: config.clone(),
+            unsettled_checks: 0,
+            checked_at: Instant::now(),
+        }
     }
 
     /// Returns whether files have changed. A change is reported when it is over, because editors write in several steps.
     pub fn take_change(&mut self, now: Instant) -> bool {
         let files = u32::try_from(self.versions.len()).unwrap_or(u32::MAX);
-        let interval = INTERVAL_PER_FILE.saturating_mul(files).clamp(Self::INTERVAL, INTERVAL_MAX);
-        if now < self.checked_at + if self.unsettled_checks == 0 { interval } else { Self::INTERVAL } {
+        let interval = INTERVAL_PER_FILE
+            .saturating_mul(files)
+            .clamp(Self::INTERVAL, INTERVAL_MAX);
+        if now
+            < self.checked_at
+                + if self.unsettled_checks == 0 {
+                    interval
+                } else {
+                    Self::INTERVAL
+                }
+        {
             return false;
         }
         self.checked_at = now;
@@ -67,9 +81,18 @@ fn versions(config: &RulesConfig) -> Vec<Version> {
     let version = |path: PathBuf| {
         let file = fs::metadata(&path).ok().filter(fs::Metadata::is_file)?;
         let changed_at = [file.ctime(), file.ctime_nsec()];
-        Some(Version { path, device_and_inode: [file.dev(), file.ino()], bytes: file.len(), changed_at })
+        Some(Version {
+            path,
+            device_and_inode: [file.dev(), file.ino()],
+            bytes: file.len(),
+            changed_at,
+        })
     };
-    with_contents(config).into_iter().chain(config.settings_files.iter().cloned()).filter_map(version).collect()
+    with_contents(config)
+        .into_iter()
+        .chain(config.settings_files.iter().cloned())
+        .filter_map(version)
+        .collect()
 }
 
 #[cfg(test)]
@@ -81,12 +104,22 @@ mod tests {
     /// Watches `rules` after the first shell command, and returns whether a change is reported after each further one.
     fn reports(setup: &str, commands: &[&str]) -> Vec<bool> {
         let folder = tempfile::tempdir().unwrap();
-        let run =
-            |script| assert!(Command::new("sh").args(["-ec", script]).current_dir(&folder).status().unwrap().success());
+        let run = |script| {
+            assert!(
+                Command::new("sh")
+                    .args(["-ec", script])
+                    .current_dir(&folder)
+                    .status()
+                    .unwrap()
+                    .success()
+            )
+        };
         run("mkdir v1 v2; echo 1 >v1/a.yaml; echo 2 >v2/a.yaml");
         run(setup);
-        let mut watch =
-            RuleWatch::of(&RulesConfig { files: vec![folder.path().join("rules")], ..RulesConfig::default() });
+        let mut watch = RuleWatch::of(&RulesConfig {
+            files: vec![folder.path().join("rules")],
+            ..RulesConfig::default()
+        });
         let mut reports = Vec::new();
         for command in commands {
             run(command);
@@ -98,39 +131,65 @@ mod tests {
     #[test]
     fn each_way_to_change_a_file_is_reported_once() {
         for (setup, change) in [
-            ("mkdir rules; ln -s ../v1/a.yaml rules", "echo more >>v1/a.yaml"),
+            (
+                "mkdir rules; ln -s ../v1/a.yaml rules",
+                "echo more >>v1/a.yaml",
+            ),
             ("ln -s v1 rules", "ln -sfn v2 rules"),
-            ("mkdir rules; ln -s ../v1 rules/..data; ln -s ..data/a.yaml rules", "ln -sfn ../v2 rules/..data"),
-            ("ln -s v1 current; ln -s current/a.yaml rules", "ln -sfn v2 current"),
+            (
+                "mkdir rules; ln -s ../v1 rules/..data; ln -s ..data/a.yaml rules",
+                "ln -sfn ../v2 rules/..data",
+            ),
+            (
+                "ln -s v1 current; ln -s current/a.yaml rules",
+                "ln -sfn v2 current",
+            ),
             ("mkdir rules; ln v1/a.yaml rules", "echo more >>v1/a.yaml"),
-            ("cp -p v1/a.yaml rules; sleep 0.02", "echo 3 >rules; touch -r v1/a.yaml rules"),
+            (
+                "cp -p v1/a.yaml rules; sleep 0.02",
+                "echo 3 >rules; touch -r v1/a.yaml rules",
+            ),
             ("mv v1 rules", "mv rules old; mv v2 rules"),
             ("mv v1 rules", "rm rules/a.yaml"),
             (":", "mv v1 rules"),
         ] {
-            assert_eq!(reports(setup, &[":", change, ":", ":"]), [false, false, true, false], "{setup}; {change}");
+            assert_eq!(
+                reports(setup, &[":", change, ":", ":"]),
+                [false, false, true, false],
+                "{setup}; {change}"
+            );
         }
     }
 
     #[test]
     fn other_files_are_ignored() {
-        assert_eq!(reports("mv v1 rules", &["touch rules/.a.yaml.swp", ":"]), [false, false]);
+        assert_eq!(
+            reports("mv v1 rules", &["touch rules/.a.yaml.swp", ":"]),
+            [false, false]
+        );
     }
 
     #[test]
     fn file_that_keeps_changing_is_reported() {
-        assert_eq!(reports("touch rules", &["echo >>rules"; 5]), [false, false, false, false, true]);
+        assert_eq!(
+            reports("touch rules", &["echo >>rules"; 5]),
+            [false, false, false, false, true]
+        );
     }
 
     #[test]
     fn many_files_are_checked_less_often() {
         let folder = tempfile::tempdir().unwrap();
-        (0..100).for_each(|number| fs::write(folder.path().join(format!("{number}.yml")), "").unwrap());
-        let mut watch =
-            RuleWatch::of(&RulesConfig { sigma_files: vec![folder.path().into()], ..RulesConfig::default() });
+        (0..100)
+            .for_each(|number| fs::write(folder.path().join(format!("{number}.yml")), "").unwrap());
+        let mut watch = RuleWatch::of(&RulesConfig {
+            sigma_files: vec![folder.path().into()],
+            ..RulesConfig::default()
+        });
         fs::remove_file(folder.path().join("0.yml")).unwrap();
         let started = watch.checked_at;
-        let reports = [250, 500, 1_000, 1_250].map(|ms| watch.take_change(started + Duration::from_millis(ms)));
+        let reports = [250, 500, 1_000, 1_250]
+            .map(|ms| watch.take_change(started + Duration::from_millis(ms)));
         assert_eq!(reports, [false, false, false, true]);
     }
 }

@@ -67,7 +67,15 @@ impl SelfProtectionActor {
             "tiercel_agent_self_protection_alerts_dropped_total",
             "Self-protection alerts dropped because detection was busy.",
         );
-        Self { monitor, context, detect, capture, pending: VecDeque::new(), dropped, unreported_drops: 0 }
+        Self {
+            monitor,
+            context,
+            detect,
+            capture,
+            pending: VecDeque::new(),
+            dropped,
+            unreported_drops: 0,
+        }
     }
 
     fn read_events(&mut self) {
@@ -80,7 +88,9 @@ impl SelfProtectionActor {
             warn!(alert = &*alert.output, "self-protection alert");
             self.pending.push_back(alert);
         }
-        self.pending.make_contiguous().sort_by_key(|alert| alert.priority != Priority::Critical);
+        self.pending
+            .make_contiguous()
+            .sort_by_key(|alert| alert.priority != Priority::Critical);
         self.flush();
         let excess = self.pending.len().saturating_sub(PENDING_MAX) as u64;
         self.pending.truncate(PENDING_MAX);
@@ -92,7 +102,9 @@ impl SelfProtectionActor {
         while let Some(alert) = self.pending.pop_front() {
             match self.detect.try_send(InternalAlert(Box::new(alert))) {
                 Ok(()) => {}
-                Err(SendError::Full(InternalAlert(alert)) | SendError::Closed(InternalAlert(alert))) => {
+                Err(
+                    SendError::Full(InternalAlert(alert)) | SendError::Closed(InternalAlert(alert)),
+                ) => {
                     self.pending.push_front(*alert);
                     return;
                 }
@@ -111,7 +123,8 @@ impl SelfProtectionActor {
     fn check(&mut self) {
         let drops = std::mem::take(&mut self.unreported_drops);
         if drops > 0 {
-            self.pending.push_front(drop_alert(drops, "alerts", now(), &self.context));
+            self.pending
+                .push_front(drop_alert(drops, "alerts", now(), &self.context));
         }
         match self.monitor.check(now(), &self.context) {
             Ok(alerts) => self.send(alerts),
@@ -128,7 +141,10 @@ impl SelfProtectionActor {
         ctx.spawn(inspected.map(|repairs, actor, _| {
             // An error means that capture has stopped.
             let repairs = repairs.unwrap_or_default();
-            let alerts = repairs.into_iter().map(|repair| repair::alert(repair, now(), &actor.context)).collect();
+            let alerts = repairs
+                .into_iter()
+                .map(|repair| repair::alert(repair, now(), &actor.context))
+                .collect();
             actor.send(alerts);
         }));
     }
@@ -177,7 +193,11 @@ impl Handler<Wake> for SelfProtectionActor {
 impl Handler<TakeRuleWriter> for SelfProtectionActor {
     type Result = Option<RuleWriter>;
 
-    fn handle(&mut self, TakeRuleWriter(paths): TakeRuleWriter, _: &mut Self::Context) -> Self::Result {
+    fn handle(
+        &mut self,
+        TakeRuleWriter(paths): TakeRuleWriter,
+        _: &mut Self::Context,
+    ) -> Self::Result {
         self.monitor.take_rule_writer(&paths)
     }
 }

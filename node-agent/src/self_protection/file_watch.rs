@@ -66,13 +66,20 @@ impl FileWatch {
         for path in input_paths(config, config_files) {
             add(&mut directories, &path);
         }
-        sigma_directories(config).iter().for_each(|path| add(&mut directories, path));
+        sigma_directories(config)
+            .iter()
+            .for_each(|path| add(&mut directories, path));
         if let Some(uplink) = &config.uplink {
             let path = uplink.spool.directory.clone();
-            directories.push(Directory { path, names: BTreeSet::new(), is_spool: true });
+            directories.push(Directory {
+                path,
+                names: BTreeSet::new(),
+                is_spool: true,
+            });
         }
-        let watched =
-            directories.into_iter().map(|directory| open_group().map(|group| WatchedDirectory { group, directory }));
+        let watched = directories
+            .into_iter()
+            .map(|directory| open_group().map(|group| WatchedDirectory { group, directory }));
         match watched.collect() {
             Ok(watched) => Self(watched),
             Err(error) => {
@@ -99,21 +106,37 @@ impl FileWatch {
 
     /// Returns descriptors that are readable when there are changes, except for the spool.
     pub(super) fn descriptors(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
-        self.0.iter().filter(|watched| !watched.directory.is_spool).map(|watched| watched.group.as_fd())
+        self.0
+            .iter()
+            .filter(|watched| !watched.directory.is_spool)
+            .map(|watched| watched.group.as_fd())
     }
 }
 
 /// Returns the executable, the configuration files, and the files and directories with rules.
 fn input_paths(config: &Config, config_files: &[PathBuf]) -> impl Iterator<Item = PathBuf> + use<> {
     let rules = [&config.rules.files[..], &config.rules.sigma_files].concat();
-    fs::read_link("/proc/self/exe").into_iter().chain(config_files.to_owned()).chain(rules)
+    fs::read_link("/proc/self/exe")
+        .into_iter()
+        .chain(config_files.to_owned())
+        .chain(rules)
 }
 
 /// Returns the directories below `rules.sigma.files` that contain rules.
 fn sigma_directories(config: &Config) -> Vec<PathBuf> {
-    let is_sigma = |file: &&PathBuf| config.rules.sigma_files.iter().any(|top| file.starts_with(top) && *file != top);
+    let is_sigma = |file: &&PathBuf| {
+        config
+            .rules
+            .sigma_files
+            .iter()
+            .any(|top| file.starts_with(top) && *file != top)
+    };
     let files = with_contents(&config.rules);
-    let all: BTreeSet<_> = files.iter().filter(is_sigma).filter_map(|file| file.parent()).collect();
+    let all: BTreeSet<_> = files
+        .iter()
+        .filter(is_sigma)
+        .filter_map(|file| file.parent())
+        .collect();
     if all.len() > SIGMA_DIRECTORIES_MAX {
         let (found, limit) = (all.len(), SIGMA_DIRECTORIES_MAX);
         tracing::warn!(
@@ -122,17 +145,34 @@ fn sigma_directories(config: &Config) -> Vec<PathBuf> {
             "too many directories with Sigma rules: only a reload reports changes in the last ones"
         );
     }
-    all.into_iter().take(SIGMA_DIRECTORIES_MAX).map(Path::to_owned).collect()
+    all.into_iter()
+        .take(SIGMA_DIRECTORIES_MAX)
+        .map(Path::to_owned)
+        .collect()
 }
 
 /// Returns the existing files and directories that `self_protection.enforce` protects. The files of a rule directory are
 /// listed as well, because they can be links.
 pub fn protected_paths(config: &Config, config_files: &[PathBuf]) -> Vec<PathBuf> {
-    let rules = config.rules.files.iter().flat_map(fs::read_dir).flatten().flatten().map(|entry| entry.path());
-    let spool = config.uplink.as_ref().map(|uplink| uplink.spool.directory.clone());
-    let paths = input_paths(config, config_files).chain(rules.filter(|path| path.is_file())).chain(spool);
+    let rules = config
+        .rules
+        .files
+        .iter()
+        .flat_map(fs::read_dir)
+        .flatten()
+        .flatten()
+        .map(|entry| entry.path());
+    let spool = config
+        .uplink
+        .as_ref()
+        .map(|uplink| uplink.spool.directory.clone());
+    let paths = input_paths(config, config_files)
+        .chain(rules.filter(|path| path.is_file()))
+        .chain(spool);
     // Not devices: the configuration file can be /dev/null.
-    paths.filter(|path| path.is_file() || path.is_dir()).collect()
+    paths
+        .filter(|path| path.is_file() || path.is_dir())
+        .collect()
 }
 
 /// Adds a file to its directory, or a whole directory.
@@ -140,11 +180,20 @@ fn add(directories: &mut Vec<Directory>, path: &Path) {
     let path = path.canonicalize().unwrap_or_else(|_| path.to_owned());
     if path.is_dir() {
         directories.retain(|directory| directory.path != path);
-        directories.push(Directory { path, names: BTreeSet::new(), is_spool: false });
+        directories.push(Directory {
+            path,
+            names: BTreeSet::new(),
+            is_spool: false,
+        });
         return;
     }
-    let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else { return };
-    match directories.iter_mut().find(|directory| directory.path == parent) {
+    let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else {
+        return;
+    };
+    match directories
+        .iter_mut()
+        .find(|directory| directory.path == parent)
+    {
         // All files are watched already.
         Some(directory) if directory.names.is_empty() => {}
         Some(directory) => {
@@ -152,14 +201,21 @@ fn add(directories: &mut Vec<Directory>, path: &Path) {
         }
         None => {
             let names = BTreeSet::from([name.into()]);
-            directories.push(Directory { path: parent.to_owned(), names, is_spool: false });
+            directories.push(Directory {
+                path: parent.to_owned(),
+                names,
+                is_spool: false,
+            });
         }
     }
 }
 
 fn open_group() -> nix::Result<Fanotify> {
     let flags = InitFlags::FAN_CLASS_NOTIF | InitFlags::FAN_CLOEXEC | InitFlags::FAN_NONBLOCK;
-    Fanotify::init(flags | InitFlags::from_bits_retain(libc::FAN_REPORT_DFID_NAME), EventFFlags::O_RDONLY)
+    Fanotify::init(
+        flags | InitFlags::from_bits_retain(libc::FAN_REPORT_DFID_NAME),
+        EventFFlags::O_RDONLY,
+    )
 }
 
 impl WatchedDirectory {
@@ -174,7 +230,8 @@ impl WatchedDirectory {
             | MaskFlags::FAN_EVENT_ON_CHILD
             | MaskFlags::FAN_ONDIR;
         let flags = MarkFlags::FAN_MARK_ADD | MarkFlags::FAN_MARK_ONLYDIR;
-        self.group.mark(flags, mask, AT_FDCWD, Some(&self.directory.path))
+        self.group
+            .mark(flags, mask, AT_FDCWD, Some(&self.directory.path))
     }
 
     fn changes(&self) -> Vec<Change> {
@@ -190,16 +247,30 @@ impl WatchedDirectory {
         if event.pid == std::process::id() || event.pid == 0 {
             return None;
         }
-        let Directory { path, names, is_spool } = &self.directory;
+        let Directory {
+            path,
+            names,
+            is_spool,
+        } = &self.directory;
         let (path, is_own) = match event.name.filter(|name| !name.is_empty() && *name != ".") {
-            Some(name) => (path.join(name), names.is_empty() || names.contains(Path::new(name))),
+            Some(name) => (
+                path.join(name),
+                names.is_empty() || names.contains(Path::new(name)),
+            ),
             // The directory itself. Its attributes are relevant only if all its files belong to the agent.
             None => {
-                let is_gone = event.mask.intersects(MaskFlags::FAN_DELETE_SELF | MaskFlags::FAN_MOVE_SELF);
+                let is_gone = event
+                    .mask
+                    .intersects(MaskFlags::FAN_DELETE_SELF | MaskFlags::FAN_MOVE_SELF);
                 (path.clone(), names.is_empty() || is_gone)
             }
         };
-        is_own.then(|| Change { path, verb: verb(event.mask), pid: event.pid, is_spool: *is_spool })
+        is_own.then(|| Change {
+            path,
+            verb: verb(event.mask),
+            pid: event.pid,
+            is_spool: *is_spool,
+        })
     }
 }
 
@@ -231,11 +302,17 @@ pub(super) struct Event<'a> {
 pub(super) fn events(mut bytes: &[u8]) -> impl Iterator<Item = Event<'_>> {
     std::iter::from_fn(move || {
         let length = number(bytes, 0, 4)?;
-        let event = bytes.get(..length).filter(|event| event.len() >= EVENT_BYTES)?;
+        let event = bytes
+            .get(..length)
+            .filter(|event| event.len() >= EVENT_BYTES)?;
         bytes = &bytes[length..];
         let mask = MaskFlags::from_bits_retain(u64::from_ne_bytes(event[8..16].try_into().ok()?));
         let pid = u32::from_ne_bytes(event[20..24].try_into().ok()?);
-        Some(Event { mask, pid, name: name(&event[number(event, 6, 2)?.min(length)..]) })
+        Some(Event {
+            mask,
+            pid,
+            name: name(&event[number(event, 6, 2)?.min(length)..]),
+        })
     })
 }
 
@@ -273,7 +350,9 @@ mod tests {
         information.resize(information.len().next_multiple_of(4), 0);
         let length = u16::try_from(information.len()).unwrap();
         information[2..4].copy_from_slice(&length.to_ne_bytes());
-        let mut bytes = (u32::try_from(EVENT_BYTES).unwrap() + u32::from(length)).to_ne_bytes().to_vec();
+        let mut bytes = (u32::try_from(EVENT_BYTES).unwrap() + u32::from(length))
+            .to_ne_bytes()
+            .to_vec();
         bytes.extend([3, 0]);
         bytes.extend(24_u16.to_ne_bytes());
         bytes.extend(mask.bits().to_ne_bytes());
@@ -290,8 +369,16 @@ mod tests {
         let complete = bytes.len();
         bytes.extend(event(MaskFlags::FAN_MODIFY, 9, "incomplete"));
         bytes.truncate(complete + 30);
-        let found: Vec<_> = events(&bytes).map(|event| (event.pid, verb(event.mask), event.name.unwrap())).collect();
-        assert_eq!(found, [(7, "removed", OsStr::new("rules.yaml")), (8, "wrote to", OsStr::new("agent.yaml"))]);
+        let found: Vec<_> = events(&bytes)
+            .map(|event| (event.pid, verb(event.mask), event.name.unwrap()))
+            .collect();
+        assert_eq!(
+            found,
+            [
+                (7, "removed", OsStr::new("rules.yaml")),
+                (8, "wrote to", OsStr::new("agent.yaml"))
+            ]
+        );
     }
 
     #[test]

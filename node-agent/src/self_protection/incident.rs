@@ -6,19 +6,24 @@ use nix::sys::signal::Signal;
 use tiercel_alert::{Alert, FieldValue, Priority, Text, Timestamp};
 use tiercel_detection::OutputContext;
 use tiercel_ebpf::self_protection::{
-    OWN_LINK, OWN_MAP, OWN_PROGRAM, TAMPER_BPF, TAMPER_DESCRIPTOR, TAMPER_FILE, TAMPER_LIMIT, TAMPER_MEMORY,
-    TAMPER_PROC_FILE, TAMPER_SIGNAL, TAMPER_TRACE, TamperEvent,
+    OWN_LINK, OWN_MAP, OWN_PROGRAM, TAMPER_BPF, TAMPER_DESCRIPTOR, TAMPER_FILE, TAMPER_LIMIT,
+    TAMPER_MEMORY, TAMPER_PROC_FILE, TAMPER_SIGNAL, TAMPER_TRACE, TamperEvent,
 };
 
 use super::offending_process::{OffendingProcess, zero_terminated};
 use crate::internal_alert::{self, number, text};
 
 /// The resources of setrlimit(2), by number.
-const RESOURCES: &str =
-    "CPU FSIZE DATA STACK CORE RSS NPROC NOFILE MEMLOCK AS LOCKS SIGPENDING MSGQUEUE NICE RTPRIO RTTIME";
+const RESOURCES: &str = "CPU FSIZE DATA STACK CORE RSS NPROC NOFILE MEMLOCK AS LOCKS SIGPENDING MSGQUEUE NICE RTPRIO RTTIME";
 
 /// The programs that stop a service or a container.
-const SERVICE_MANAGERS: [&str; 5] = ["systemd", "runc", "crun", "conmon", "containerd-shim-runc-v2"];
+const SERVICE_MANAGERS: [&str; 5] = [
+    "systemd",
+    "runc",
+    "crun",
+    "conmon",
+    "containerd-shim-runc-v2",
+];
 
 /// What was done to the agent.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -42,9 +47,17 @@ pub(super) enum TamperAction {
     /// A file in /proc/<agent> was opened.
     ProcFile { name: Text, writes: bool },
     /// bpf(2) was called for a program, map or link.
-    Bpf { command: BpfCommand, object: &'static str, id: u32 },
+    Bpf {
+        command: BpfCommand,
+        object: &'static str,
+        id: u32,
+    },
     /// A file or directory was changed.
-    File { path: PathBuf, change: &'static str, is_spool: bool },
+    File {
+        path: PathBuf,
+        change: &'static str,
+        is_spool: bool,
+    },
 }
 
 /// The command of a bpf(2) call.
@@ -97,12 +110,24 @@ impl TamperAction {
             },
             TAMPER_TRACE => Self::Trace,
             TAMPER_MEMORY => Self::Memory { writes },
-            TAMPER_DESCRIPTOR => Self::Descriptor { number: event.object },
-            TAMPER_LIMIT => Self::Limit { resource: RESOURCES.split(' ').nth(event.detail as usize)? },
-            TAMPER_PROC_FILE => Self::ProcFile { name: zero_terminated(&event.file), writes },
+            TAMPER_DESCRIPTOR => Self::Descriptor {
+                number: event.object,
+            },
+            TAMPER_LIMIT => Self::Limit {
+                resource: RESOURCES.split(' ').nth(event.detail as usize)?,
+            },
+            TAMPER_PROC_FILE => Self::ProcFile {
+                name: zero_terminated(&event.file),
+                writes,
+            },
             TAMPER_FILE => {
-                let path = std::fs::read_link(format!("/proc/self/fd/{}", event.object)).unwrap_or_default();
-                Self::File { path, change: "tried to change", is_spool: false }
+                let path = std::fs::read_link(format!("/proc/self/fd/{}", event.object))
+                    .unwrap_or_default();
+                Self::File {
+                    path,
+                    change: "tried to change",
+                    is_spool: false,
+                }
             }
             TAMPER_BPF => {
                 let object = match event.kind {
@@ -111,7 +136,11 @@ impl TamperAction {
                     OWN_LINK => "link",
                     _ => return None,
                 };
-                Self::Bpf { command: BpfCommand::from_number(event.detail), object, id: event.object }
+                Self::Bpf {
+                    command: BpfCommand::from_number(event.detail),
+                    object,
+                    id: event.object,
+                }
             }
             _ => return None,
         })
@@ -134,16 +163,31 @@ impl TamperAction {
     /// Returns the priority of the alert.
     pub(super) fn priority(&self) -> Priority {
         match self {
-            Self::Signal { from_manager: true, .. } => Priority::Notice,
-            Self::Signal { number, from_kernel: true, .. } if is_from_terminal(*number) => Priority::Notice,
-            Self::Bpf { command: BpfCommand::Open, .. } | Self::File { is_spool: false, .. } => Priority::Warning,
+            Self::Signal {
+                from_manager: true, ..
+            } => Priority::Notice,
+            Self::Signal {
+                number,
+                from_kernel: true,
+                ..
+            } if is_from_terminal(*number) => Priority::Notice,
+            Self::Bpf {
+                command: BpfCommand::Open,
+                ..
+            }
+            | Self::File {
+                is_spool: false, ..
+            } => Priority::Warning,
             Self::Signal { .. }
             | Self::Trace
             | Self::Memory { .. }
             | Self::Descriptor { .. }
             | Self::Limit { .. }
             | Self::ProcFile { .. }
-            | Self::Bpf { command: BpfCommand::Change(_), .. }
+            | Self::Bpf {
+                command: BpfCommand::Change(_),
+                ..
+            }
             | Self::File { is_spool: true, .. } => Priority::Critical,
         }
     }
@@ -167,7 +211,9 @@ impl std::fmt::Display for TamperAction {
             Self::Trace => f.write_str("attached a debugger to the agent"),
             Self::Memory { writes: true } => f.write_str("wrote to the memory of the agent"),
             Self::Memory { writes: false } => f.write_str("read the memory of the agent"),
-            Self::Descriptor { number } => write!(f, "copied file descriptor {number} of the agent"),
+            Self::Descriptor { number } => {
+                write!(f, "copied file descriptor {number} of the agent")
+            }
             Self::Limit { resource } => write!(f, "set the limit RLIMIT_{resource} of the agent"),
             Self::ProcFile { name, .. } if name.is_empty() => {
                 f.write_str("opened a file for debuggers in /proc/<agent>")
@@ -176,8 +222,16 @@ impl std::fmt::Display for TamperAction {
                 let purpose = if *writes { "writing" } else { "reading" };
                 write!(f, "opened /proc/<agent>/{name} for {purpose}")
             }
-            Self::Bpf { command: BpfCommand::Open, object, id } => write!(f, "opened BPF {object} {id} of the agent"),
-            Self::Bpf { command: BpfCommand::Change(change), object, id } => {
+            Self::Bpf {
+                command: BpfCommand::Open,
+                object,
+                id,
+            } => write!(f, "opened BPF {object} {id} of the agent"),
+            Self::Bpf {
+                command: BpfCommand::Change(change),
+                object,
+                id,
+            } => {
                 write!(f, "{change} BPF {object} {id} of the agent")
             }
             Self::File { path, change, .. } => write!(f, "{change} {}", path.display()),
@@ -187,27 +241,56 @@ impl std::fmt::Display for TamperAction {
 
 /// Returns whether the kernel sends this signal for a key on a terminal. SIGHUP is missing because it only reloads the rules.
 fn is_from_terminal(signal: i32) -> bool {
-    [Signal::SIGINT, Signal::SIGQUIT, Signal::SIGTSTP].iter().any(|known| *known as i32 == signal)
+    [Signal::SIGINT, Signal::SIGQUIT, Signal::SIGTSTP]
+        .iter()
+        .any(|known| *known as i32 == signal)
 }
 
 fn signal_name(number: i32) -> String {
-    Signal::try_from(number).map_or_else(|_| format!("signal {number}"), |signal| signal.as_str().to_owned())
+    Signal::try_from(number).map_or_else(
+        |_| format!("signal {number}"),
+        |signal| signal.as_str().to_owned(),
+    )
 }
 
 impl Incident {
     /// Returns whether the service manager stops the agent. The cluster reports it if the agent does not come back.
     pub(super) fn is_orderly_stop(&self) -> bool {
         let program = self.process.program.rsplit('/').next().unwrap_or_default();
-        matches!(self.action, TamperAction::Signal { number: libc::SIGTERM, from_manager: true, .. })
-            && SERVICE_MANAGERS.contains(&program)
+        matches!(
+            self.action,
+            TamperAction::Signal {
+                number: libc::SIGTERM,
+                from_manager: true,
+                ..
+            }
+        ) && SERVICE_MANAGERS.contains(&program)
     }
 
     /// Returns the access and its process as a sentence without a period.
     pub(super) fn sentence(&self) -> String {
-        if matches!(self.action, TamperAction::Signal { from_kernel: true, .. }) {
-            return format!("The kernel {} while {} was running", self.action, self.process);
+        if matches!(
+            self.action,
+            TamperAction::Signal {
+                from_kernel: true,
+                ..
+            }
+        ) {
+            return format!(
+                "The kernel {} while {} was running",
+                self.action, self.process
+            );
         }
-        format!("{} {}{}", self.process, self.action, if self.is_denied { " (denied by the kernel)" } else { "" })
+        format!(
+            "{} {}{}",
+            self.process,
+            self.action,
+            if self.is_denied {
+                " (denied by the kernel)"
+            } else {
+                ""
+            }
+        )
     }
 
     /// Returns the alert fields.
@@ -220,10 +303,21 @@ impl Incident {
     /// Returns the alert for this incident, or for `repeats` similar ones of which this is the last.
     pub(super) fn alert(&self, repeats: u64, context: &OutputContext) -> Alert {
         let rule = self.action.rule();
-        let suffix = if repeats == 0 { String::new() } else { format!(", the last of {repeats} similar accesses") };
+        let suffix = if repeats == 0 {
+            String::new()
+        } else {
+            format!(", the last of {repeats} similar accesses")
+        };
         let mut fields = self.fields();
         fields.push(number("n_times", repeats.max(1)));
         let message = format!("{rule}. {}{suffix}.", self.sentence());
-        internal_alert::alert(context, rule, self.action.priority(), &message, fields, self.time)
+        internal_alert::alert(
+            context,
+            rule,
+            self.action.priority(),
+            &message,
+            fields,
+            self.time,
+        )
     }
 }

@@ -26,7 +26,12 @@ struct Window {
 impl Window {
     /// Returns what similar incidents have in common. A serious incident stays out of the window of minor or denied ones.
     fn key(incident: &Incident) -> (u32, Discriminant<TamperAction>, Priority, bool) {
-        (incident.process.pid, discriminant(&incident.action), incident.action.priority(), incident.is_denied)
+        (
+            incident.process.pid,
+            discriminant(&incident.action),
+            incident.action.priority(),
+            incident.is_denied,
+        )
     }
 
     fn alert(self, context: &OutputContext) -> Option<Alert> {
@@ -44,16 +49,28 @@ impl IncidentLog {
     /// Adds an incident and returns the alerts that are due.
     pub(super) fn add(&mut self, incident: Incident, context: &OutputContext) -> Vec<Alert> {
         let mut alerts = self.expire(incident.time, context);
-        if let Some(window) = self.windows.iter_mut().find(|it| Window::key(&it.latest) == Window::key(&incident)) {
+        if let Some(window) = self
+            .windows
+            .iter_mut()
+            .find(|it| Window::key(&it.latest) == Window::key(&incident))
+        {
             window.repeats += 1;
             window.latest = incident;
             return alerts;
         }
         if self.windows.len() == WINDOWS_MAX {
-            alerts.extend(self.windows.pop_front().and_then(|window| window.alert(context)));
+            alerts.extend(
+                self.windows
+                    .pop_front()
+                    .and_then(|window| window.alert(context)),
+            );
         }
         alerts.push(incident.alert(0, context));
-        self.windows.push_back(Window { first: incident.time, latest: incident, repeats: 0 });
+        self.windows.push_back(Window {
+            first: incident.time,
+            latest: incident,
+            repeats: 0,
+        });
         alerts
     }
 
@@ -66,7 +83,10 @@ impl IncidentLog {
 
     /// Closes all windows and returns their alerts.
     pub(super) fn finish(&mut self, context: &OutputContext) -> Vec<Alert> {
-        self.windows.drain(..).filter_map(|window| window.alert(context)).collect()
+        self.windows
+            .drain(..)
+            .filter_map(|window| window.alert(context))
+            .collect()
     }
 }
 
@@ -86,25 +106,44 @@ mod tests {
         let mut log = IncidentLog::default();
         let mut lines = Vec::new();
         for (second, pid, action) in steps {
-            let process =
-                OffendingProcess { pid, name: "sh".into(), user: "root".into(), ..OffendingProcess::default() };
-            let incident = Incident { time: Timestamp(second * 1_000_000_000), action, process, is_denied: false };
+            let process = OffendingProcess {
+                pid,
+                name: "sh".into(),
+                user: "root".into(),
+                ..OffendingProcess::default()
+            };
+            let incident = Incident {
+                time: Timestamp(second * 1_000_000_000),
+                action,
+                process,
+                is_denied: false,
+            };
             lines.extend(log.add(incident, &context));
         }
         lines.extend(log.finish(&context));
-        let text: String =
-            lines.iter().map(|alert| format!("{}\n", alert.output.split(" (n_times").next().unwrap())).collect();
+        let text: String = lines
+            .iter()
+            .map(|alert| format!("{}\n", alert.output.split(" (n_times").next().unwrap()))
+            .collect();
         expected.assert_eq(&text);
     }
 
     fn signal(number: i32, from_kernel: bool, from_manager: bool) -> TamperAction {
-        TamperAction::Signal { number, from_kernel, from_manager }
+        TamperAction::Signal {
+            number,
+            from_kernel,
+            from_manager,
+        }
     }
 
     #[test]
     fn signal_is_critical_unless_it_comes_from_the_manager_or_a_terminal() {
         check(
-            [(1, 1, signal(15, false, true)), (2, 9, signal(15, false, false)), (3, 8, signal(2, true, false))],
+            [
+                (1, 1, signal(15, false, true)),
+                (2, 9, signal(15, false, false)),
+                (3, 8, signal(2, true, false)),
+            ],
             expect![[r"
                 00:00:01.000000000: Notice Tiercel internal: signal sent to agent. sh (process 1, user root) sent SIGTERM to the agent.
                 00:00:02.000000000: Critical Tiercel internal: signal sent to agent. sh (process 9, user root) sent SIGTERM to the agent.
@@ -115,8 +154,14 @@ mod tests {
 
     #[test]
     fn similar_incidents_of_a_process_are_combined() {
-        let open = |id| TamperAction::Bpf { command: BpfCommand::Open, object: "program", id };
-        let steps = (1..=12).map(|id| (1, 7, open(id))).chain([(1, 8, open(1)), (7, 7, open(3))]);
+        let open = |id| TamperAction::Bpf {
+            command: BpfCommand::Open,
+            object: "program",
+            id,
+        };
+        let steps = (1..=12)
+            .map(|id| (1, 7, open(id)))
+            .chain([(1, 8, open(1)), (7, 7, open(3))]);
         check(
             steps,
             expect![[r"

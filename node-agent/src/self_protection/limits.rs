@@ -36,15 +36,28 @@ impl Limits {
         Some(Self {
             cpu_seconds: (stat.utime + stat.stime) / procfs::ticks_per_second(),
             cpu_seconds_max,
-            memory_bytes_max: agent.cgroups().ok()?.0.iter().filter_map(memory_limit).min(),
-            oom_kills: counters.lines().find_map(|line| line.strip_prefix("oom_kill ")?.parse().ok())?,
+            memory_bytes_max: agent
+                .cgroups()
+                .ok()?
+                .0
+                .iter()
+                .filter_map(memory_limit)
+                .min(),
+            oom_kills: counters
+                .lines()
+                .find_map(|line| line.strip_prefix("oom_kill ")?.parse().ok())?,
         })
     }
 
     /// Returns which limit has probably ended the run with these last values, and the solution.
     pub(super) fn exceeded(&self, now: &Self) -> Option<String> {
-        if let Some(limit) = self.cpu_seconds_max.filter(|limit| self.cpu_seconds + CPU_MARGIN_SECONDS >= *limit) {
-            return Some(format!("its CPU time limit of {limit} s; remove `LimitCPU` or `ulimit -t`"));
+        if let Some(limit) = self
+            .cpu_seconds_max
+            .filter(|limit| self.cpu_seconds + CPU_MARGIN_SECONDS >= *limit)
+        {
+            return Some(format!(
+                "its CPU time limit of {limit} s; remove `LimitCPU` or `ulimit -t`"
+            ));
         }
         (now.oom_kills > self.oom_kills).then(|| match self.memory_bytes_max {
             Some(bytes) => format!(
@@ -63,8 +76,18 @@ fn memory_limit(cgroup: &procfs::ProcessCGroup) -> Option<u64> {
         "memory" => ("/sys/fs/cgroup/memory", "memory.limit_in_bytes"),
         _ => return None,
     };
-    let limit = |path: &Path| fs::read_to_string(format!("{root}{}/{file}", path.display())).ok()?.trim().parse().ok();
-    Path::new(&cgroup.pathname).ancestors().filter_map(limit).filter(|bytes| *bytes < UNLIMITED_BYTES_MIN).min()
+    let limit = |path: &Path| {
+        fs::read_to_string(format!("{root}{}/{file}", path.display()))
+            .ok()?
+            .trim()
+            .parse()
+            .ok()
+    };
+    Path::new(&cgroup.pathname)
+        .ancestors()
+        .filter_map(limit)
+        .filter(|bytes| *bytes < UNLIMITED_BYTES_MIN)
+        .min()
 }
 
 #[cfg(test)]
@@ -73,11 +96,39 @@ mod tests {
 
     #[test]
     fn only_a_limit_that_was_reached_is_named() {
-        let last = Limits { cpu_seconds: 5, cpu_seconds_max: Some(60), memory_bytes_max: Some(64 << 20), oom_kills: 2 };
-        let after_oom = Limits { oom_kills: 3, ..Limits::default() };
+        let last = Limits {
+            cpu_seconds: 5,
+            cpu_seconds_max: Some(60),
+            memory_bytes_max: Some(64 << 20),
+            oom_kills: 2,
+        };
+        let after_oom = Limits {
+            oom_kills: 3,
+            ..Limits::default()
+        };
         assert_eq!(last.exceeded(&last), None);
-        assert!(last.exceeded(&after_oom).unwrap().contains("OOM killer, with a memory limit of 64 MiB"));
-        assert!(Limits { memory_bytes_max: None, ..last }.exceeded(&after_oom).unwrap().contains("memory of the host"));
-        assert!(Limits { cpu_seconds: 59, ..last }.exceeded(&last).unwrap().contains("CPU time limit of 60 s"));
+        assert!(
+            last.exceeded(&after_oom)
+                .unwrap()
+                .contains("OOM killer, with a memory limit of 64 MiB")
+        );
+        assert!(
+            Limits {
+                memory_bytes_max: None,
+                ..last
+            }
+            .exceeded(&after_oom)
+            .unwrap()
+            .contains("memory of the host")
+        );
+        assert!(
+            Limits {
+                cpu_seconds: 59,
+                ..last
+            }
+            .exceeded(&last)
+            .unwrap()
+            .contains("CPU time limit of 60 s")
+        );
     }
 }

@@ -100,11 +100,18 @@ impl Monitor {
 
     fn enforce(&mut self, paths: &[PathBuf]) {
         let result = self.programs.enforce(paths);
-        gauge("tiercel_agent_self_protection_enforced", "1 if accesses to the agent are denied, 0 if that has failed.")
-            .set(u8::from(result.is_ok()));
+        gauge(
+            "tiercel_agent_self_protection_enforced",
+            "1 if accesses to the agent are denied, 0 if that has failed.",
+        )
+        .set(u8::from(result.is_ok()));
         match result {
-            Ok(()) => info!("self-protection is enforced; stop the agent with its service manager to change its files"),
-            Err(error) => error!(%error, "failed to enforce self-protection, accesses are only reported"),
+            Ok(()) => info!(
+                "self-protection is enforced; stop the agent with its service manager to change its files"
+            ),
+            Err(error) => {
+                error!(%error, "failed to enforce self-protection, accesses are only reported")
+            }
         }
     }
 
@@ -119,15 +126,20 @@ impl Monitor {
             }
         };
         // Several agents can run on one machine, each with its own state directory.
-        let pinned = Path::new(BPF_FILE_SYSTEM).join(format!("tiercel_agent_{}", marker.directory_id()));
-        let signal = pinned_signal(&pinned).and_then(|event| self.incident(&event, now.0.saturating_sub(boot_ns())));
+        let pinned =
+            Path::new(BPF_FILE_SYSTEM).join(format!("tiercel_agent_{}", marker.directory_id()));
+        let signal = pinned_signal(&pinned)
+            .and_then(|event| self.incident(&event, now.0.saturating_sub(boot_ns())));
         self.marker = Some(marker);
         drop(fs::remove_file(&pinned));
         match self.programs.pin_last_signal(&pinned) {
             Ok(()) => self.pinned_signal = Some(pinned),
             Err(error) => {
                 let error = format!("{:#}", anyhow::Error::new(error));
-                info!(error, "failed to pin a BPF map: the sender of a SIGKILL will be unknown");
+                info!(
+                    error,
+                    "failed to pin a BPF map: the sender of a SIGKILL will be unknown"
+                );
             }
         }
         self.startup_alert = unclean.map(|unclean| unclean.alert(signal.as_ref(), now, context));
@@ -139,8 +151,13 @@ impl Monitor {
         let boot_offset_ns = now.0.saturating_sub(boot_ns());
         let mut alerts: Vec<Alert> = self.startup_alert.take().into_iter().collect();
         for _ in 0..EVENTS_MAX {
-            let Some(event) = self.programs.next() else { break };
-            if let Some(incident) = self.incident(&event, boot_offset_ns).filter(|it| !it.is_orderly_stop()) {
+            let Some(event) = self.programs.next() else {
+                break;
+            };
+            if let Some(incident) = self
+                .incident(&event, boot_offset_ns)
+                .filter(|it| !it.is_orderly_stop())
+            {
                 alerts.extend(self.log.add(incident, context));
             }
         }
@@ -168,8 +185,10 @@ impl Monitor {
     /// program that each process executed.
     fn process_with_id(&mut self, pid: u32) -> OffendingProcess {
         let executed = self.programs.executed(pid);
-        let mut process =
-            executed.map_or_else(|| OffendingProcess::unknown(pid), |actor| OffendingProcess::from_kernel(&actor));
+        let mut process = executed.map_or_else(
+            || OffendingProcess::unknown(pid),
+            |actor| OffendingProcess::from_kernel(&actor),
+        );
         process.complete(None, &mut self.host);
         process
     }
@@ -184,13 +203,25 @@ impl Monitor {
     pub(super) fn take_rule_writer(&mut self, paths: &[PathBuf]) -> Option<RuleWriter> {
         self.rule_writers.watch(paths);
         self.update_rule_writer();
-        self.rule_writer.take().map(|process| RuleWriter { description: process.to_string(), fields: process.fields() })
+        self.rule_writer.take().map(|process| RuleWriter {
+            description: process.to_string(),
+            fields: process.fields(),
+        })
     }
 
     fn file_incident(&mut self, change: Change, now: Timestamp) -> Incident {
         let process = self.process_with_id(change.pid);
-        let action = TamperAction::File { path: change.path, change: change.verb, is_spool: change.is_spool };
-        Incident { time: now, action, process, is_denied: false }
+        let action = TamperAction::File {
+            path: change.path,
+            change: change.verb,
+            is_spool: change.is_spool,
+        };
+        Incident {
+            time: now,
+            action,
+            process,
+            is_denied: false,
+        }
     }
 
     /// Records a heartbeat in the run marker.
@@ -201,13 +232,16 @@ impl Monitor {
     }
 
     /// Registers new threads and BPF objects of the agent, and returns the alerts that are due.
-    pub(super) fn check(&mut self, now: Timestamp, context: &OutputContext) -> Result<Vec<Alert>, SelfProtectionError> {
+    pub(super) fn check(
+        &mut self,
+        now: Timestamp,
+        context: &OutputContext,
+    ) -> Result<Vec<Alert>, SelfProtectionError> {
         let mut alerts = self.read_events(now, context);
         alerts.extend(self.log.expire(now, context));
         let objects = BpfObjects::read()?;
         self.programs.update_own_objects(&objects)?;
-        let description =
-            "Runs of BPF programs that the kernel skipped, because they had been interrupted on that CPU.";
+        let description = "Runs of BPF programs that the kernel skipped, because they had been interrupted on that CPU.";
         counter("tiercel_agent_bpf_runs_skipped_total", description).absolute(objects.skipped_runs);
         let dropped = self.programs.unreported(UNREPORTED_DROPPED)?;
         if dropped > self.dropped {
@@ -243,15 +277,25 @@ impl Monitor {
     /// Returns descriptors that are readable when there are events. The spool is missing, because the agent itself writes to
     /// it all the time; its changes are read with each heartbeat.
     pub(super) fn descriptors(&self) -> Vec<BorrowedFd<'_>> {
-        std::iter::once(self.programs.as_fd()).chain(self.files.descriptors()).collect()
+        std::iter::once(self.programs.as_fd())
+            .chain(self.files.descriptors())
+            .collect()
     }
 }
 
 /// Returns the alert about dropped events or alerts of self-protection.
 pub(super) fn drop_alert(count: u64, what: &str, now: Timestamp, context: &OutputContext) -> Alert {
     const RULE: &str = "Tiercel internal: self-protection overloaded";
-    let message = format!("{RULE}. So many processes accessed the agent that {count} {what} were dropped.");
-    internal_alert::alert(context, RULE, Priority::Critical, &message, vec![number("n_drops", count)], now)
+    let message =
+        format!("{RULE}. So many processes accessed the agent that {count} {what} were dropped.");
+    internal_alert::alert(
+        context,
+        RULE,
+        Priority::Critical,
+        &message,
+        vec![number("n_drops", count)],
+        now,
+    )
 }
 
 /// Returns the ID of the agent's parent on the host.

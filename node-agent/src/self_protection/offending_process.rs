@@ -35,14 +35,20 @@ pub(super) struct OffendingProcess {
 
 /// Returns the text before the first zero byte.
 pub(super) fn zero_terminated(bytes: &[u8]) -> Text {
-    let end = bytes.iter().position(|byte| *byte == 0).unwrap_or(bytes.len());
+    let end = bytes
+        .iter()
+        .position(|byte| *byte == 0)
+        .unwrap_or(bytes.len());
     String::from_utf8_lossy(&bytes[..end]).into()
 }
 
 impl OffendingProcess {
     /// Converts the data of the BPF program.
     pub(super) fn from_kernel(actor: &Actor) -> Self {
-        let arguments = actor.arguments.split(|byte| *byte == 0).filter(|argument| !argument.is_empty());
+        let arguments = actor
+            .arguments
+            .split(|byte| *byte == 0)
+            .filter(|argument| !argument.is_empty());
         let arguments: Vec<_> = arguments.map(String::from_utf8_lossy).collect();
         Self {
             pid: actor.pid,
@@ -59,14 +65,19 @@ impl OffendingProcess {
 
     /// Returns a process of which only the ID is known.
     pub(super) fn unknown(pid: u32) -> Self {
-        Self { pid, login_uid: u32::MAX, ..Self::default() }
+        Self {
+            pid,
+            login_uid: u32::MAX,
+            ..Self::default()
+        }
     }
 
     /// Adds data from /proc if the process is still running. The start time excludes a later process with the same ID;
     /// `None` accepts any process.
     pub(super) fn complete(&mut self, started_boot_ns: Option<u64>, host: &mut LinuxHost) {
-        let is_same =
-            |process: &ScannedProcess| started_boot_ns.is_none_or(|started| started / TICK_NS == process.start_ticks);
+        let is_same = |process: &ScannedProcess| {
+            started_boot_ns.is_none_or(|started| started / TICK_NS == process.start_ticks)
+        };
         if let Some(process) = host.process(self.pid).filter(is_same) {
             self.container = container_id_in_path(&process.cgroup).map(Into::into);
             self.program = process.exe_path;
@@ -79,14 +90,17 @@ impl OffendingProcess {
         if self.name.is_empty() {
             return;
         }
-        self.user = host.user_name(self.uid).unwrap_or_else(|| self.uid.to_string().into());
+        self.user = host
+            .user_name(self.uid)
+            .unwrap_or_else(|| self.uid.to_string().into());
     }
 
     /// Returns whether the process manages the agent: init, the parent, or the runtime of its container.
     pub(super) fn is_manager(&self, own_parent: u32) -> bool {
         let program = self.program.rsplit('/').next().unwrap_or_default();
-        let is_runtime =
-            own_parent != INIT_PID && self.parent_pid == own_parent && CONTAINER_RUNTIMES.contains(&program);
+        let is_runtime = own_parent != INIT_PID
+            && self.parent_pid == own_parent
+            && CONTAINER_RUNTIMES.contains(&program);
         self.pid == INIT_PID || self.pid == own_parent || is_runtime
     }
 
@@ -118,8 +132,16 @@ impl std::fmt::Display for OffendingProcess {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match (self.name.is_empty(), &self.container) {
             (true, _) => write!(f, "process {}", self.pid),
-            (false, None) => write!(f, "{} (process {}, user {})", self.name, self.pid, self.user),
-            (false, Some(id)) => write!(f, "{} (process {}, user {}, container {id})", self.name, self.pid, self.user),
+            (false, None) => write!(
+                f,
+                "{} (process {}, user {})",
+                self.name, self.pid, self.user
+            ),
+            (false, Some(id)) => write!(
+                f,
+                "{} (process {}, user {}, container {id})",
+                self.name, self.pid, self.user
+            ),
         }
     }
 }

@@ -5,8 +5,9 @@
 
 use anyhow::Context as _;
 use rustix::thread::{
-    CapabilitySet, CapabilitySets, capabilities, capability_is_in_bounding_set, clear_ambient_capability_set,
-    remove_capability_from_bounding_set, set_capabilities, set_no_new_privs,
+    CapabilitySet, CapabilitySets, capabilities, capability_is_in_bounding_set,
+    clear_ambient_capability_set, remove_capability_from_bounding_set, set_capabilities,
+    set_no_new_privs,
 };
 
 use crate::config::{Config, GrpcOutput};
@@ -23,14 +24,28 @@ const NEEDED: CapabilitySet = CapabilitySet::BPF
 
 /// Returns the capabilities to keep with this configuration.
 fn kept(config: &Config) -> CapabilitySet {
-    let webhook = config.kubernetes_audit.webhook.as_ref().map(|webhook| webhook.listen);
-    let grpc = config.outputs.grpc.iter().filter_map(|output| match output {
-        GrpcOutput::Tcp { address, .. } => Some(*address),
-        GrpcOutput::Unix(_) => None,
-    });
-    let has_low_port =
-        grpc.chain(config.webserver_listen).chain(webhook).any(|address| address.port() < UNPRIVILEGED_PORTS);
-    if has_low_port { NEEDED | CapabilitySet::NET_BIND_SERVICE } else { NEEDED }
+    let webhook = config
+        .kubernetes_audit
+        .webhook
+        .as_ref()
+        .map(|webhook| webhook.listen);
+    let grpc = config
+        .outputs
+        .grpc
+        .iter()
+        .filter_map(|output| match output {
+            GrpcOutput::Tcp { address, .. } => Some(*address),
+            GrpcOutput::Unix(_) => None,
+        });
+    let has_low_port = grpc
+        .chain(config.webserver_listen)
+        .chain(webhook)
+        .any(|address| address.port() < UNPRIVILEGED_PORTS);
+    if has_low_port {
+        NEEDED | CapabilitySet::NET_BIND_SERVICE
+    } else {
+        NEEDED
+    }
 }
 
 /// Drops all other capabilities of this thread and of all threads that it starts.
@@ -44,12 +59,21 @@ pub fn restrict(config: &Config) -> anyhow::Result<()> {
     let held = capabilities(None).context("failed to read the capabilities of the agent")?;
     let mut kept = kept(config);
     // Some container engines, such as Docker of Debian 12, can permit BPF programs only with this one.
-    kept.set(CapabilitySet::SYS_ADMIN, !held.permitted.contains(CapabilitySet::BPF | CapabilitySet::PERFMON));
+    kept.set(
+        CapabilitySet::SYS_ADMIN,
+        !held
+            .permitted
+            .contains(CapabilitySet::BPF | CapabilitySet::PERFMON),
+    );
     if !config.starts_programs() {
         restrict_programs(kept, held.effective)?;
     }
     let own = held.permitted & kept;
-    let sets = CapabilitySets { effective: own, permitted: own, inheritable: CapabilitySet::empty() };
+    let sets = CapabilitySets {
+        effective: own,
+        permitted: own,
+        inheritable: CapabilitySet::empty(),
+    };
     set_capabilities(None, sets).context("failed to drop capabilities")?;
     tracing::info!(capabilities = names(own), "dropped privileges");
     Ok(())
@@ -71,6 +95,9 @@ fn restrict_programs(kept: CapabilitySet, effective: CapabilitySet) -> anyhow::R
 }
 
 fn names(set: CapabilitySet) -> String {
-    let names: Vec<String> = set.iter_names().map(|(name, _)| format!("CAP_{name}")).collect();
+    let names: Vec<String> = set
+        .iter_names()
+        .map(|(name, _)| format!("CAP_{name}"))
+        .collect();
     names.join(" ")
 }

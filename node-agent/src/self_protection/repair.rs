@@ -11,13 +11,24 @@ const RULE: &str = "Tiercel internal: agent BPF objects restored";
 pub(super) fn alert(repair: Repair, now: Timestamp, context: &OutputContext) -> Alert {
     let (message, field) = match repair {
         Repair::Hook(hook) => (
-            format!("{RULE}. Hook {hook} had been detached, so its events of the last seconds are missing."),
+            format!(
+                "{RULE}. Hook {hook} had been detached, so its events of the last seconds are missing."
+            ),
             text("hook", hook),
         ),
         Repair::Maps(rows) => (
-            format!("{RULE}. {rows} entries of the BPF maps that select the captured events had been changed."),
+            format!(
+                "{RULE}. {rows} entries of the BPF maps that select the captured events had been changed."
+            ),
             number("rows", rows as u64),
         ),
     };
-    internal_alert::alert(context, RULE, Priority::Critical, &message, vec![field], now)
+    internal_alert::alert(
+        context,
+        RULE,
+        Priority::Critical,
+        &message,
+        vec![field],
+        now,
+    )
 }

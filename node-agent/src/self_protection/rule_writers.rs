@@ -11,9 +11,13 @@ use super::file_watch::{READ_BYTES, events};
 use crate::host_files::has_host_pids;
 
 /// The events of a file or link.
-const OF_FILE: MaskFlags = MaskFlags::FAN_MODIFY.union(MaskFlags::FAN_DELETE_SELF).union(MaskFlags::FAN_MOVE_SELF);
+const OF_FILE: MaskFlags = MaskFlags::FAN_MODIFY
+    .union(MaskFlags::FAN_DELETE_SELF)
+    .union(MaskFlags::FAN_MOVE_SELF);
 
-const OF_ENTRIES: MaskFlags = MaskFlags::FAN_CREATE.union(MaskFlags::FAN_DELETE).union(MaskFlags::FAN_MOVE);
+const OF_ENTRIES: MaskFlags = MaskFlags::FAN_CREATE
+    .union(MaskFlags::FAN_DELETE)
+    .union(MaskFlags::FAN_MOVE);
 
 /// A fanotify group for the rule files.
 #[derive(Debug)]
@@ -22,9 +26,14 @@ pub struct RuleWriters(Option<Fanotify>);
 impl RuleWriters {
     /// Opens the group. As for [`FileWatch`](super::FileWatch), which logs a failure, this needs all privileges.
     pub fn open() -> Self {
-        let flags =
-            InitFlags::FAN_CLOEXEC | InitFlags::FAN_NONBLOCK | InitFlags::from_bits_retain(libc::FAN_REPORT_FID);
-        Self(Fanotify::init(flags, EventFFlags::O_RDONLY).ok().filter(|_| has_host_pids()))
+        let flags = InitFlags::FAN_CLOEXEC
+            | InitFlags::FAN_NONBLOCK
+            | InitFlags::from_bits_retain(libc::FAN_REPORT_FID);
+        Self(
+            Fanotify::init(flags, EventFFlags::O_RDONLY)
+                .ok()
+                .filter(|_| has_host_pids()),
+        )
     }
 
     /// Replaces the watched files and directories. For a link, both the link and its target are watched.
@@ -35,10 +44,22 @@ impl RuleWriters {
                 tracing::debug!(%error, path = %path.display(), "failed to watch who changes a rule file");
             }
         };
-        mark(MarkFlags::FAN_MARK_FLUSH, MaskFlags::empty(), Path::new("/"));
+        mark(
+            MarkFlags::FAN_MARK_FLUSH,
+            MaskFlags::empty(),
+            Path::new("/"),
+        );
         for path in paths {
-            mark(MarkFlags::FAN_MARK_ADD | MarkFlags::FAN_MARK_DONT_FOLLOW, OF_FILE, path);
-            mark(MarkFlags::FAN_MARK_ADD, if path.is_dir() { OF_ENTRIES } else { OF_FILE }, path);
+            mark(
+                MarkFlags::FAN_MARK_ADD | MarkFlags::FAN_MARK_DONT_FOLLOW,
+                OF_FILE,
+                path,
+            );
+            mark(
+                MarkFlags::FAN_MARK_ADD,
+                if path.is_dir() { OF_ENTRIES } else { OF_FILE },
+                path,
+            );
         }
     }
 

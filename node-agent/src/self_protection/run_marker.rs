@@ -45,10 +45,18 @@ impl RunMarker {
     ///
     /// # Errors
     /// If the directory cannot be written, or another agent uses it.
-    pub(super) fn create(directory: &Path, boot_id: &str) -> io::Result<(Self, Option<UncleanShutdown>)> {
+    pub(super) fn create(
+        directory: &Path,
+        boot_id: &str,
+    ) -> io::Result<(Self, Option<UncleanShutdown>)> {
         fs::create_dir_all(directory)?;
         let path = directory.join(FILE_NAME);
-        let mut file = File::options().read(true).write(true).create(true).truncate(false).open(&path)?;
+        let mut file = File::options()
+            .read(true)
+            .write(true)
+            .create(true)
+            .truncate(false)
+            .open(&path)?;
         file.try_lock().map_err(|error| match error {
             TryLockError::WouldBlock => io::Error::other("another agent uses this directory"),
             TryLockError::Error(error) => error,
@@ -57,8 +65,14 @@ impl RunMarker {
         file.read_to_string(&mut previous)?;
         let (previous_boot_id, limits) = previous.split_once('\n').unwrap_or_default();
         let is_same_boot = previous_boot_id == boot_id;
-        let limits = serde_json::from_str::<Limits>(limits).ok().filter(|_| is_same_boot);
-        let last_heartbeat = file.metadata()?.modified()?.duration_since(UNIX_EPOCH).unwrap_or_default();
+        let limits = serde_json::from_str::<Limits>(limits)
+            .ok()
+            .filter(|_| is_same_boot);
+        let last_heartbeat = file
+            .metadata()?
+            .modified()?
+            .duration_since(UNIX_EPOCH)
+            .unwrap_or_default();
         let unclean = (!previous.is_empty()).then(|| UncleanShutdown {
             last_heartbeat: Timestamp(u64::try_from(last_heartbeat.as_nanos()).unwrap_or(u64::MAX)),
             is_same_boot,
@@ -70,20 +84,30 @@ impl RunMarker {
             writeln!(file, "{boot_id}")?;
             file.sync_all()?;
         }
-        let marker = Self { file, path, limits_offset: boot_id.len() as u64 + 1 };
+        let marker = Self {
+            file,
+            path,
+            limits_offset: boot_id.len() as u64 + 1,
+        };
         marker.beat()?;
         Ok((marker, unclean))
     }
 
     /// Returns a number that identifies the state directory on this machine.
     pub(super) fn directory_id(&self) -> u64 {
-        self.path.parent().and_then(|directory| fs::metadata(directory).ok()).map_or(0, |metadata| metadata.ino())
+        self.path
+            .parent()
+            .and_then(|directory| fs::metadata(directory).ok())
+            .map_or(0, |metadata| metadata.ino())
     }
 
     /// Records a heartbeat.
     pub(super) fn beat(&self) -> io::Result<()> {
         let limits = serde_json::to_string(&Limits::read())?;
-        self.file.write_all_at(format!("{limits:LIMITS_BYTES$}").as_bytes(), self.limits_offset)
+        self.file.write_all_at(
+            format!("{limits:LIMITS_BYTES$}").as_bytes(),
+            self.limits_offset,
+        )
     }
 
     /// Removes the marker during a clean shutdown.
@@ -94,9 +118,20 @@ impl RunMarker {
 
 impl UncleanShutdown {
     /// Returns an alert with the time without monitoring. `last_signal` is the last signal that the earlier run received.
-    pub(super) fn alert(&self, last_signal: Option<&Incident>, now: Timestamp, context: &OutputContext) -> Alert {
-        let seconds = now.0.saturating_sub(self.last_heartbeat.0).div_ceil(1_000_000_000);
-        let mut fields = vec![number("interval_start_ns", self.last_heartbeat.0), number("interval_end_ns", now.0)];
+    pub(super) fn alert(
+        &self,
+        last_signal: Option<&Incident>,
+        now: Timestamp,
+        context: &OutputContext,
+    ) -> Alert {
+        let seconds = now
+            .0
+            .saturating_sub(self.last_heartbeat.0)
+            .div_ceil(1_000_000_000);
+        let mut fields = vec![
+            number("interval_start_ns", self.last_heartbeat.0),
+            number("interval_end_ns", now.0),
+        ];
         let signal = last_signal.filter(|_| self.is_same_boot);
         let mut cause = match (signal, self.is_same_boot) {
             (Some(signal), _) => {
@@ -106,13 +141,30 @@ impl UncleanShutdown {
             (None, true) => "The agent was killed or crashed.".to_owned(),
             (None, false) => "The machine has rebooted.".to_owned(),
         };
-        let is_from_kernel =
-            |signal: &Incident| matches!(signal.action, TamperAction::Signal { from_kernel: true, .. });
-        if let Some(limit) = self.limit.as_ref().filter(|_| signal.is_none_or(is_from_kernel)) {
+        let is_from_kernel = |signal: &Incident| {
+            matches!(
+                signal.action,
+                TamperAction::Signal {
+                    from_kernel: true,
+                    ..
+                }
+            )
+        };
+        if let Some(limit) = self
+            .limit
+            .as_ref()
+            .filter(|_| signal.is_none_or(is_from_kernel))
+        {
             cause = format!("{cause} The probable cause is {limit}.");
         }
-        let message = format!("{RULE}. No events were captured for {seconds} s, without a clean shutdown. {cause}");
-        let priority = if self.is_same_boot { Priority::Critical } else { Priority::Warning };
+        let message = format!(
+            "{RULE}. No events were captured for {seconds} s, without a clean shutdown. {cause}"
+        );
+        let priority = if self.is_same_boot {
+            Priority::Critical
+        } else {
+            Priority::Warning
+        };
         internal_alert::alert(context, RULE, priority, &message, fields, now)
     }
 }
@@ -126,7 +178,12 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let (first, unclean) = RunMarker::create(folder.path(), "boot-1").unwrap();
         assert_eq!(unclean, None);
-        assert!(RunMarker::create(folder.path(), "boot-1").unwrap_err().to_string().contains("another agent"));
+        assert!(
+            RunMarker::create(folder.path(), "boot-1")
+                .unwrap_err()
+                .to_string()
+                .contains("another agent")
+        );
         first.remove().unwrap();
 
         let (second, unclean) = RunMarker::create(folder.path(), "boot-1").unwrap();

@@ -11,31 +11,83 @@ use crate::metrics::{counter, gauge, gauge_with};
 
 /// Updates the metrics of memory, CPU time and uptime. Called for each scrape.
 pub(super) fn refresh() {
-    let Ok(stat) = Process::myself().and_then(|process| process.stat()) else { return };
-    let Ok(system) = Uptime::current() else { return };
+    let Ok(stat) = Process::myself().and_then(|process| process.stat()) else {
+        return;
+    };
+    let Ok(system) = Uptime::current() else {
+        return;
+    };
     let seconds = |ticks: u64| ticks as f64 / procfs::ticks_per_second() as f64;
-    let uptime = Duration::try_from_secs_f64(system.uptime - seconds(stat.starttime)).unwrap_or_default();
-    counter("falcosecurity_falco_duration_seconds_total", "Uptime of the agent.").absolute(uptime.as_secs());
-    gauge("falcosecurity_falco_memory_rss_bytes", "Resident memory of the agent.")
-        .set(stat.rss.saturating_mul(procfs::page_size()) as f64);
-    gauge("falcosecurity_falco_memory_vsz_bytes", "Virtual memory of the agent.").set(stat.vsize as f64);
+    let uptime =
+        Duration::try_from_secs_f64(system.uptime - seconds(stat.starttime)).unwrap_or_default();
+    counter(
+        "falcosecurity_falco_duration_seconds_total",
+        "Uptime of the agent.",
+    )
+    .absolute(uptime.as_secs());
+    gauge(
+        "falcosecurity_falco_memory_rss_bytes",
+        "Resident memory of the agent.",
+    )
+    .set(stat.rss.saturating_mul(procfs::page_size()) as f64);
+    gauge(
+        "falcosecurity_falco_memory_vsz_bytes",
+        "Virtual memory of the agent.",
+    )
+    .set(stat.vsize as f64);
     if !uptime.is_zero() {
-        gauge("falcosecurity_falco_cpu_usage_ratio", "CPU time of the agent divided by its uptime.")
-            .set(seconds(stat.utime.saturating_add(stat.stime)) / uptime.as_secs_f64());
+        gauge(
+            "falcosecurity_falco_cpu_usage_ratio",
+            "CPU time of the agent divided by its uptime.",
+        )
+        .set(seconds(stat.utime.saturating_add(stat.stime)) / uptime.as_secs_f64());
     }
 }
 
 /// Publishes what stays the same until the agent stops.
 pub fn publish_identity(hostname: &str, engine_name: &'static str, boot_ns: u64) {
-    let info = |name, description, labels: &[(&'static str, String)]| gauge_with(name, description, labels).set(1.0);
-    info("falcosecurity_falco_version_info", "Version of the agent.", &[("version", VERSION.to_owned())]);
+    let info = |name, description, labels: &[(&'static str, String)]| {
+        gauge_with(name, description, labels).set(1.0)
+    };
+    info(
+        "falcosecurity_falco_version_info",
+        "Version of the agent.",
+        &[("version", VERSION.to_owned())],
+    );
     let release = [("kernel_release", kernel_release())];
-    info("falcosecurity_falco_kernel_release_info", "Release of the kernel.", &release);
-    info("falcosecurity_evt_hostname_info", "Host name in alerts.", &[("hostname", hostname.to_owned())]);
-    let engine = [("engine_name", engine_name.to_owned()), ("evt_source", "syscall".to_owned())];
-    info("falcosecurity_scap_engine_name_info", "Source of events.", &engine);
-    gauge("falcosecurity_falco_start_timestamp_nanoseconds", "Start time of the agent.").set(now().0 as f64);
-    gauge("falcosecurity_falco_host_boot_timestamp_nanoseconds", "Boot time of the host.").set(boot_ns as f64);
+    info(
+        "falcosecurity_falco_kernel_release_info",
+        "Release of the kernel.",
+        &release,
+    );
+    info(
+        "falcosecurity_evt_hostname_info",
+        "Host name in alerts.",
+        &[("hostname", hostname.to_owned())],
+    );
+    let engine = [
+        ("engine_name", engine_name.to_owned()),
+        ("evt_source", "syscall".to_owned()),
+    ];
+    info(
+        "falcosecurity_scap_engine_name_info",
+        "Source of events.",
+        &engine,
+    );
+    gauge(
+        "falcosecurity_falco_start_timestamp_nanoseconds",
+        "Start time of the agent.",
+    )
+    .set(now().0 as f64);
+    gauge(
+        "falcosecurity_falco_host_boot_timestamp_nanoseconds",
+        "Boot time of the host.",
+    )
+    .set(boot_ns as f64);
     let cpus = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
-    gauge("falcosecurity_falco_host_num_cpus_total", "CPUs available to the agent.").set(cpus as f64);
+    gauge(
+        "falcosecurity_falco_host_num_cpus_total",
+        "CPUs available to the agent.",
+    )
+    .set(cpus as f64);
 }

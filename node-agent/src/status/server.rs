@@ -49,7 +49,9 @@ pub struct Status {
 
 impl std::fmt::Debug for Status {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Status").field("engine_name", &self.engine_name).finish_non_exhaustive()
+        f.debug_struct("Status")
+            .field("engine_name", &self.engine_name)
+            .finish_non_exhaustive()
     }
 }
 
@@ -70,10 +72,20 @@ impl Server {
 ///
 /// # Errors
 /// If the certificate cannot be loaded.
-pub fn serve(listen: SocketAddr, options: &WebserverOptions, status: Status) -> anyhow::Result<Server> {
-    let tls = options.certificate.as_ref().map(|file| tiercel_tls::https_config(file, file, None));
-    let (tls, options) =
-        (tls.transpose().context("failed to load the certificate of the web server")?, options.clone());
+pub fn serve(
+    listen: SocketAddr,
+    options: &WebserverOptions,
+    status: Status,
+) -> anyhow::Result<Server> {
+    let tls = options
+        .certificate
+        .as_ref()
+        .map(|file| tiercel_tls::https_config(file, file, None));
+    let (tls, options) = (
+        tls.transpose()
+            .context("failed to load the certificate of the web server")?,
+        options.clone(),
+    );
     let metrics = status.metrics.clone();
     actix_rt::spawn(async move {
         let mut interval = tokio::time::interval(UPKEEP_INTERVAL);
@@ -122,7 +134,12 @@ async fn run(
 ) -> io::Result<()> {
     let address = listener.local_addr()?;
     let status = web::Data::new(status);
-    let WebserverOptions { health_path, serves_metrics, workers, .. } = options;
+    let WebserverOptions {
+        health_path,
+        serves_metrics,
+        workers,
+        ..
+    } = options;
     let app = move || {
         let app = App::new()
             .app_data(status.clone())
@@ -130,10 +147,18 @@ async fn run(
             .route("/readyz", web::get().to(readyz))
             .route("/rules", web::get().to(rules))
             .route("/versions", web::get().to(versions));
-        if serves_metrics { app.route("/metrics", web::get().to(render_metrics)) } else { app }
+        if serves_metrics {
+            app.route("/metrics", web::get().to(render_metrics))
+        } else {
+            app
+        }
     };
-    let settings =
-        Settings { key: "webserver.listen", workers, connections_max: CONNECTIONS_MAX, cancels_requests: false };
+    let settings = Settings {
+        key: "webserver.listen",
+        workers,
+        connections_max: CONNECTIONS_MAX,
+        cancels_requests: false,
+    };
     let server = tiercel_http_server::serve(listener, settings, tls, app)?;
     handle.get_or_init(|| server.handle());
     info!(%address, "status server started");
@@ -144,21 +169,35 @@ async fn healthz(status: web::Data<Status>) -> HttpResponse {
     if status.is_stuck.load(Ordering::Relaxed) {
         return HttpResponse::ServiceUnavailable().json(json!({"status": "stalled"}));
     }
-    HttpResponse::Ok().content_type(ContentType::json()).body(r#"{"status": "ok"}"#)
+    HttpResponse::Ok()
+        .content_type(ContentType::json())
+        .body(r#"{"status": "ok"}"#)
 }
 
 async fn readyz(status: web::Data<Status>) -> HttpResponse {
     (status.probe)();
     let all = components().all();
     let is_ready = all.iter().all(|component| component.state != State::Failed);
-    let check = |Component { name, state, reason, since_ms }| json!({"name": name, "ok": state != State::Failed, "state": state, "detail": reason, "since_ms": since_ms});
+    let check = |Component {
+                     name,
+                     state,
+                     reason,
+                     since_ms,
+                 }| json!({"name": name, "ok": state != State::Failed, "state": state, "detail": reason, "since_ms": since_ms});
     let body = json!({"ready": is_ready, "checks": Vec::from_iter(all.into_iter().map(check))});
-    if is_ready { HttpResponse::Ok() } else { HttpResponse::ServiceUnavailable() }.json(body)
+    if is_ready {
+        HttpResponse::Ok()
+    } else {
+        HttpResponse::ServiceUnavailable()
+    }
+    .json(body)
 }
 
 /// The port is often open for all pods, which must not learn what is not detected.
 async fn rules(status: web::Data<Status>, request: HttpRequest) -> HttpResponse {
-    let is_local = request.peer_addr().is_some_and(|peer| peer.ip().to_canonical().is_loopback());
+    let is_local = request
+        .peer_addr()
+        .is_some_and(|peer| peer.ip().to_canonical().is_loopback());
     if is_local {
         HttpResponse::Ok().json((status.rules)())
     } else {
@@ -173,5 +212,7 @@ async fn versions(status: web::Data<Status>) -> HttpResponse {
 async fn render_metrics(status: web::Data<Status>) -> HttpResponse {
     process::refresh();
     (status.refresh)();
-    HttpResponse::Ok().content_type("text/plain; version=0.0.4").body(status.metrics.render())
+    HttpResponse::Ok()
+        .content_type("text/plain; version=0.0.4")
+        .body(status.metrics.render())
 }

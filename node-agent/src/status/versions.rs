@@ -21,5 +21,7 @@ pub(super) fn to_json(engine_name: &str) -> Value {
 
 /// Returns the output of `uname -r`.
 pub(super) fn kernel_release() -> String {
-    nix::sys::utsname::uname().map(|names| names.release().to_string_lossy().into_owned()).unwrap_or_default()
+    nix::sys::utsname::uname()
+        .map(|names| names.release().to_string_lossy().into_owned())
+        .unwrap_or_default()
 }

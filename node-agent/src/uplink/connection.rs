@@ -40,13 +40,23 @@ const HEARTBEAT_AGE_MAX: Duration = Duration::from_secs(15);
 #[derive(Debug)]
 pub(super) enum ConnectionCommand {
     /// Connect and send the greeting.
-    Connect { attempt: Attempt, address: String, hello: v1::Hello },
+    Connect {
+        attempt: Attempt,
+        address: String,
+        hello: v1::Hello,
+    },
     /// Send a request.
-    Request { attempt: Attempt, request: Box<v1::ForwardRequest> },
+    Request {
+        attempt: Attempt,
+        request: Box<v1::ForwardRequest>,
+    },
     /// Close the connection.
     Disconnect { attempt: Attempt },
     /// Announce a clean shutdown, close the connection and confirm it.
-    Goodbye { attempt: Attempt, done: oneshot::Sender<()> },
+    Goodbye {
+        attempt: Attempt,
+        done: oneshot::Sender<()>,
+    },
 }
 
 /// The number of a connection. Commands for and events of earlier connections are ignored.
@@ -81,17 +91,30 @@ impl Connection {
     pub(super) async fn run(mut self) {
         while let Some(command) = self.inbox.recv().await {
             // All other commands are for a connection that has ended.
-            if let ConnectionCommand::Connect { attempt, address, hello } = command {
+            if let ConnectionCommand::Connect {
+                attempt,
+                address,
+                hello,
+            } = command
+            {
                 let reason = self.run_connection(attempt, &address, hello).await;
-                self.report(attempt, ConnectionEvent::Disconnected { reason }).await;
+                self.report(attempt, ConnectionEvent::Disconnected { reason })
+                    .await;
             }
         }
     }
 
     /// Returns why the connection ended.
-    async fn run_connection(&mut self, attempt: Attempt, address: &str, hello: v1::Hello) -> String {
+    async fn run_connection(
+        &mut self,
+        attempt: Attempt,
+        address: &str,
+        hello: v1::Hello,
+    ) -> String {
         let (requests, receiver) = mpsc::channel(COMMANDS_MAX);
-        let greeting = v1::ForwardRequest { kind: Some(v1::forward_request::Kind::Hello(hello)) };
+        let greeting = v1::ForwardRequest {
+            kind: Some(v1::forward_request::Kind::Hello(hello)),
+        };
         requests.try_send(greeting).expect("the channel is empty");
         match self.open(address, receiver).await {
             Ok(responses) => {
@@ -104,11 +127,17 @@ impl Connection {
 
     /// Joins the cluster if that is needed and configured, and loads the files again.
     async fn credentials(&self, is_revoked: bool) -> anyhow::Result<&Credentials> {
-        if let Some(config) =
-            self.join.as_ref().filter(|config| is_revoked || !has_certificate(&self.files, &config.name))
+        if let Some(config) = self
+            .join
+            .as_ref()
+            .filter(|config| is_revoked || !has_certificate(&self.files, &config.name))
         {
-            let token = read_secret(&config.token_file).map_err(anyhow::Error::msg).context("failed to join")?;
-            join(&config.server, &token, &config.name, &self.files).await.context("failed to join")?;
+            let token = read_secret(&config.token_file)
+                .map_err(anyhow::Error::msg)
+                .context("failed to join")?;
+            join(&config.server, &token, &config.name, &self.files)
+                .await
+                .context("failed to join")?;
             tracing::info!(server = config.server, "joined the cluster");
         }
         let Some(credentials) = self.credentials.get() else {
@@ -128,14 +157,24 @@ impl Connection {
     ) -> Result<Streaming<v1::ForwardResponse>, String> {
         // Only every other attempt joins, because `tiercel-agent join` may have replaced the certificate.
         let is_revoked = std::mem::take(&mut self.is_revoked);
-        let tls = ClientTls::new(self.credentials(is_revoked).await.map_err(|error| Chain(&*error).to_string())?);
+        let tls = ClientTls::new(
+            self.credentials(is_revoked)
+                .await
+                .map_err(|error| Chain(&*error).to_string())?,
+        );
         let connection = tls.connect(address, self.server_name.as_deref()).await;
         let channel = connection.map_err(|error| Chain(&error).to_string())?;
         let mut client = IngestClient::new(channel);
-        let opened = tokio::time::timeout(OPEN_TIMEOUT, client.forward(ReceiverStream::new(requests))).await;
-        let response = opened.map_err(|_| format!("aggregator did not open the stream within {OPEN_TIMEOUT:?}"))?;
-        self.is_revoked = response.as_ref().is_err_and(|status| status.code() == REVOKED);
-        Ok(response.map_err(|status| WireError::from(&status).to_string())?.into_inner())
+        let opened =
+            tokio::time::timeout(OPEN_TIMEOUT, client.forward(ReceiverStream::new(requests))).await;
+        let response = opened
+            .map_err(|_| format!("aggregator did not open the stream within {OPEN_TIMEOUT:?}"))?;
+        self.is_revoked = response
+            .as_ref()
+            .is_err_and(|status| status.code() == REVOKED);
+        Ok(response
+            .map_err(|status| WireError::from(&status).to_string())?
+            .into_inner())
     }
 
     async fn transfer(
@@ -190,8 +229,14 @@ impl Connection {
     }
 
     async fn report(&self, attempt: Attempt, event: ConnectionEvent) {
-        let Some(worker) = self.worker.upgrade() else { return };
-        if worker.send(WorkerCommand::Connection { attempt, event }).await.is_err() {
+        let Some(worker) = self.worker.upgrade() else {
+            return;
+        };
+        if worker
+            .send(WorkerCommand::Connection { attempt, event })
+            .await
+            .is_err()
+        {
             tracing::debug!("dropped a connection event because the uplink has stopped");
         }
     }
@@ -199,8 +244,16 @@ impl Connection {
 
 /// Returns the components that are not ok.
 fn problems() -> Vec<v1::Component> {
-    let problems = components().all().into_iter().filter(|component| component.state != State::Ok);
-    let convert = |Component { name, state, reason, since_ms }| v1::Component {
+    let problems = components()
+        .all()
+        .into_iter()
+        .filter(|component| component.state != State::Ok);
+    let convert = |Component {
+                       name,
+                       state,
+                       reason,
+                       since_ms,
+                   }| v1::Component {
         name,
         has_failed: state == State::Failed,
         reason,
@@ -214,13 +267,20 @@ fn repeated((sent_at, heartbeat): &mut (Instant, v1::Heartbeat)) -> Option<v1::F
     let previous = std::mem::replace(&mut heartbeat.components, problems());
     (previous != heartbeat.components || sent_at.elapsed() >= HEARTBEAT_AGE_MAX).then(|| {
         *sent_at = Instant::now();
-        v1::ForwardRequest { kind: Some(v1::forward_request::Kind::Heartbeat(heartbeat.clone())) }
+        v1::ForwardRequest {
+            kind: Some(v1::forward_request::Kind::Heartbeat(heartbeat.clone())),
+        }
     })
 }
 
 /// Sends the goodbye and waits until the aggregator closes the stream, which it does after it has read all requests.
-async fn say_goodbye(requests: mpsc::Sender<v1::ForwardRequest>, mut responses: Streaming<v1::ForwardResponse>) {
-    let goodbye = v1::ForwardRequest { kind: Some(v1::forward_request::Kind::Goodbye(v1::Goodbye {})) };
+async fn say_goodbye(
+    requests: mpsc::Sender<v1::ForwardRequest>,
+    mut responses: Streaming<v1::ForwardResponse>,
+) {
+    let goodbye = v1::ForwardRequest {
+        kind: Some(v1::forward_request::Kind::Goodbye(v1::Goodbye {})),
+    };
     let closed = async {
         if requests.send(goodbye).await.is_ok() {
             drop(requests);

@@ -33,7 +33,9 @@ pub struct UplinkHandle {
 impl UplinkHandle {
     /// Queues alerts without blocking. Returns them if the queue is full or the uplink has stopped.
     pub fn try_send(&self, alerts: Vec<Alert>) -> Result<(), Vec<Alert>> {
-        let (Ok(urgent), Ok(bulk)) = (self.commands.try_reserve(), self.bulk.try_reserve()) else { return Err(alerts) };
+        let (Ok(urgent), Ok(bulk)) = (self.commands.try_reserve(), self.bulk.try_reserve()) else {
+            return Err(alerts);
+        };
         append(alerts, urgent, bulk);
         Ok(())
     }
@@ -43,7 +45,9 @@ impl UplinkHandle {
         let commands = self.commands.clone();
         let bulk = self.bulk.clone();
         async move {
-            let (Ok(bulk), Ok(urgent)) = (bulk.reserve().await, commands.reserve().await) else { return false };
+            let (Ok(bulk), Ok(urgent)) = (bulk.reserve().await, commands.reserve().await) else {
+                return false;
+            };
             append(alerts, urgent, bulk);
             true
         }
@@ -51,7 +55,9 @@ impl UplinkHandle {
 
     /// Sets the content of the next heartbeats. Returns false if the queue is full or the uplink has stopped.
     pub fn try_report(&self, report: NodeReport) -> bool {
-        self.commands.try_send(WorkerCommand::Report(report)).is_ok()
+        self.commands
+            .try_send(WorkerCommand::Report(report))
+            .is_ok()
     }
 
     /// Returns the messages about rule bundles.
@@ -61,12 +67,17 @@ impl UplinkHandle {
 
     /// Returns the counters and the state of the connection.
     pub fn status(&self) -> UplinkStatus {
-        self.status.lock().unwrap_or_else(std::sync::PoisonError::into_inner).clone()
+        self.status
+            .lock()
+            .unwrap_or_else(std::sync::PoisonError::into_inner)
+            .clone()
     }
 
     /// Returns an error if aggregators will reject the certificate of the agent; `None` before it has joined.
     pub fn verify_certificate(&self) -> Option<Result<(), TlsFileError>> {
-        self.credentials.get().map(|credentials| credentials.verify(None))
+        self.credentials
+            .get()
+            .map(|credentials| credentials.verify(None))
     }
 
     /// Returns whether the uplink accepts alerts.
@@ -81,7 +92,13 @@ impl UplinkHandle {
         let commands = self.commands.clone();
         async move {
             let (done, remaining) = oneshot::channel();
-            commands.send(WorkerCommand::Flush { deadline: Instant::now() + grace, done }).await.ok()?;
+            commands
+                .send(WorkerCommand::Flush {
+                    deadline: Instant::now() + grace,
+                    done,
+                })
+                .await
+                .ok()?;
             remaining.await.ok()
         }
     }
@@ -101,8 +118,14 @@ impl UplinkHandle {
 }
 
 /// Queues the critical alerts with the commands, and the others separately.
-fn append(mut alerts: Vec<Alert>, urgent: mpsc::Permit<'_, WorkerCommand>, bulk: mpsc::Permit<'_, Vec<Alert>>) {
-    let critical: Vec<_> = alerts.extract_if(.., |alert| Lane::of(alert.priority) == Lane::Critical).collect();
+fn append(
+    mut alerts: Vec<Alert>,
+    urgent: mpsc::Permit<'_, WorkerCommand>,
+    bulk: mpsc::Permit<'_, Vec<Alert>>,
+) {
+    let critical: Vec<_> = alerts
+        .extract_if(.., |alert| Lane::of(alert.priority) == Lane::Critical)
+        .collect();
     if !critical.is_empty() {
         urgent.send(WorkerCommand::AppendCritical(critical));
     }
@@ -138,7 +161,14 @@ pub fn start(config: UplinkConfig, fallback: Option<Fallback>) -> Result<UplinkH
     let (commands, worker_inbox) = mpsc::channel(COMMANDS_MAX);
     let (bulk, bulk_inbox) = mpsc::channel(COMMANDS_MAX);
     let (connection, connection_inbox) = mpsc::channel(connection::COMMANDS_MAX);
-    let worker = Worker::new(spool, fallback, &config, worker_inbox, bulk_inbox, connection);
+    let worker = Worker::new(
+        spool,
+        fallback,
+        &config,
+        worker_inbox,
+        bulk_inbox,
+        connection,
+    );
     let handle = UplinkHandle {
         commands,
         bulk,
@@ -173,7 +203,11 @@ pub fn start(config: UplinkConfig, fallback: Option<Fallback>) -> Result<UplinkH
 
 /// Starts a thread, so that a disk that hangs blocks neither the network nor detection.
 fn run_on_thread(name: &str, work: impl Future<Output = ()> + Send + 'static) -> io::Result<()> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    std::thread::Builder::new().name(name.to_owned()).spawn(move || runtime.block_on(work))?;
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
+    std::thread::Builder::new()
+        .name(name.to_owned())
+        .spawn(move || runtime.block_on(work))?;
     Ok(())
 }

@@ -21,7 +21,8 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Returns whether the files contain a certificate with this name that aggregators accept.
 pub fn has_certificate(tls: &TlsFiles, name: &str) -> bool {
-    Credentials::load(tls.clone(), Role::Agent).is_ok_and(|it| it.identity().name() == name && it.verify(None).is_ok())
+    Credentials::load(tls.clone(), Role::Agent)
+        .is_ok_and(|it| it.identity().name() == name && it.verify(None).is_ok())
 }
 
 /// Returns whether one of the aggregators says that the certificate is revoked; `None` if none responds. The stream that it
@@ -30,7 +31,10 @@ pub async fn is_revoked(config: &UplinkConfig) -> Option<bool> {
     let credentials = Credentials::load(config.tls.clone(), Role::Agent).ok()?;
     let mut answer = None;
     for address in &config.aggregators {
-        let Ok(channel) = ClientTls::new(&credentials).connect(address, config.server_name.as_deref()).await else {
+        let Ok(channel) = ClientTls::new(&credentials)
+            .connect(address, config.server_name.as_deref())
+            .await
+        else {
             continue;
         };
         let mut client = IngestClient::new(channel);
@@ -47,21 +51,38 @@ pub async fn is_revoked(config: &UplinkConfig) -> Option<bool> {
 ///
 /// # Errors
 /// A [`RequestError`](tiercel_http_client::RequestError) if the request fails; others if a file cannot be used.
-pub async fn join(server: &str, token: &str, name: &str, tls: &TlsFiles) -> anyhow::Result<Vec<String>> {
+pub async fn join(
+    server: &str,
+    token: &str,
+    name: &str,
+    tls: &TlsFiles,
+) -> anyhow::Result<Vec<String>> {
     let (secret, ca) = split_token(token);
     if let Some(ca) = ca {
-        let written =
-            fs::create_dir_all(tls.ca.parent().unwrap_or(Path::new(""))).and_then(|()| fs::write(&tls.ca, ca));
+        let written = fs::create_dir_all(tls.ca.parent().unwrap_or(Path::new("")))
+            .and_then(|()| fs::write(&tls.ca, ca));
         written.with_context(|| format!("failed to write {}", tls.ca.display()))?;
     }
     let request = SigningRequest::create()?;
     let signing_request = request.request_pem.clone();
-    let agent = NewAgent { name: name.to_owned(), token: Secret(secret.to_owned()), signing_request };
+    let agent = NewAgent {
+        name: name.to_owned(),
+        token: Secret(secret.to_owned()),
+        signing_request,
+    };
     let url = Some(format!("https://{server}/api/v1/agents"));
-    let client = HttpOptions { url, ca_file: Some(tls.ca.clone()), ..HttpOptions::default() }.client(&[])?;
+    let client = HttpOptions {
+        url,
+        ca_file: Some(tls.ca.clone()),
+        ..HttpOptions::default()
+    }
+    .client(&[])?;
     let response = read_text(client.send(client.post().json(&agent)).await?).await?;
-    let AgentAdded { certificate, aggregators } =
-        serde_json::from_str(&response).with_context(|| format!("unexpected response of {server}"))?;
+    let AgentAdded {
+        certificate,
+        aggregators,
+    } = serde_json::from_str(&response)
+        .with_context(|| format!("unexpected response of {server}"))?;
     request.save(&certificate, tls)?;
     Ok(aggregators)
 }

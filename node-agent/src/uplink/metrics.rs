@@ -78,7 +78,14 @@ impl UplinkStatus {
         let message = format!(
             "{LOST_RULE}. {lost} alerts were lost: the agent was killed while the disk of the spool was full or defective."
         );
-        Some(internal_alert::alert(context, LOST_RULE, Priority::Critical, &message, vec![number("n_lost", lost)], now))
+        Some(internal_alert::alert(
+            context,
+            LOST_RULE,
+            Priority::Critical,
+            &message,
+            vec![number("n_lost", lost)],
+            now,
+        ))
     }
 }
 
@@ -103,21 +110,41 @@ pub struct UplinkMetrics {
 impl Default for UplinkMetrics {
     fn default() -> Self {
         let bytes = |location| {
-            gauge_with("tiercel_agent_spool_bytes", "Size of the spool, by location.", &[("where", location)])
+            gauge_with(
+                "tiercel_agent_spool_bytes",
+                "Size of the spool, by location.",
+                &[("where", location)],
+            )
         };
         Self {
             recovered: counter(
                 "tiercel_agent_spool_alerts_recovered_total",
                 "Alerts of earlier runs found in the spool at the start.",
             ),
-            spooled: counter("tiercel_agent_alerts_spooled_total", "Alerts written to the spool."),
-            acked: counter("tiercel_agent_alerts_acked_total", "Alerts stored by a quorum of the cluster."),
+            spooled: counter(
+                "tiercel_agent_alerts_spooled_total",
+                "Alerts written to the spool.",
+            ),
+            acked: counter(
+                "tiercel_agent_alerts_acked_total",
+                "Alerts stored by a quorum of the cluster.",
+            ),
             dropped: SkipReason::ALL.map(|reason| {
                 let description = "Alerts dropped from the spool, by reason.";
-                counter_with("tiercel_agent_spool_alerts_dropped_total", description, &[("reason", reason.name())])
+                counter_with(
+                    "tiercel_agent_spool_alerts_dropped_total",
+                    description,
+                    &[("reason", reason.name())],
+                )
             }),
-            pending: gauge("tiercel_agent_spool_alerts_pending", "Alerts in the spool that are not acked."),
-            write_errors: counter("tiercel_agent_spool_write_errors_total", "Failed writes of the spool."),
+            pending: gauge(
+                "tiercel_agent_spool_alerts_pending",
+                "Alerts in the spool that are not acked.",
+            ),
+            write_errors: counter(
+                "tiercel_agent_spool_write_errors_total",
+                "Failed writes of the spool.",
+            ),
             disk_bytes: bytes("disk"),
             memory_bytes: bytes("memory"),
             sent: counter(
@@ -128,12 +155,18 @@ impl Default for UplinkMetrics {
                 "tiercel_agent_uplink_alerts_retransmitted_total",
                 "Alerts sent again because they were not acked.",
             ),
-            reconnects: counter("tiercel_agent_uplink_reconnects_total", "Connections after the first one."),
+            reconnects: counter(
+                "tiercel_agent_uplink_reconnects_total",
+                "Connections after the first one.",
+            ),
             rejected: counter(
                 "tiercel_agent_uplink_batches_rejected_total",
                 "Batches that an aggregator rejected or deferred.",
             ),
-            connected: gauge("tiercel_agent_uplink_connected", "1 if the agent is connected to an aggregator."),
+            connected: gauge(
+                "tiercel_agent_uplink_connected",
+                "1 if the agent is connected to an aggregator.",
+            ),
         }
     }
 }

@@ -35,7 +35,11 @@ impl Renewal {
     pub(super) async fn run(self) {
         loop {
             let expires_soon = |it: &Credentials| it.not_after() < SystemTime::now() + RENEW_BEFORE;
-            if let Some(credentials) = self.credentials.get().filter(|it| it.are_renewable() && expires_soon(it)) {
+            if let Some(credentials) = self
+                .credentials
+                .get()
+                .filter(|it| it.are_renewable() && expires_soon(it))
+            {
                 self.renew(credentials).await;
                 tokio::time::sleep(RENEWAL_PAUSE).await;
             }
@@ -47,17 +51,22 @@ impl Renewal {
         for address in &self.aggregators {
             match self.renew_at(credentials, address).await {
                 Ok(()) => return tracing::info!("renewed certificate"),
-                Err(error) => tracing::warn!(error = %Chain(&*error), address, "failed to renew certificate"),
+                Err(error) => {
+                    tracing::warn!(error = %Chain(&*error), address, "failed to renew certificate")
+                }
             }
         }
     }
 
     async fn renew_at(&self, credentials: &Credentials, address: &str) -> anyhow::Result<()> {
         let request = SigningRequest::create()?;
-        let channel = ClientTls::new(credentials).connect(address, self.server_name.as_deref()).await?;
+        let channel = ClientTls::new(credentials)
+            .connect(address, self.server_name.as_deref())
+            .await?;
         let mut client = IngestClient::new(channel);
-        let response =
-            client.renew_certificate(RenewCertificateRequest { signing_request: request.request_pem.clone() });
+        let response = client.renew_certificate(RenewCertificateRequest {
+            signing_request: request.request_pem.clone(),
+        });
         let response = tokio::time::timeout(RESPONSE_TIMEOUT, response).await??;
         request.save(&response.into_inner().certificate, &self.files)?;
         Ok(credentials.reload()?)

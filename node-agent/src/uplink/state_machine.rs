@@ -179,7 +179,10 @@ impl Window {
 impl StateMachine {
     /// Creates a disconnected uplink with at least one address.
     pub(super) fn new(addresses: Vec<String>, now: Instant) -> Self {
-        assert!(!addresses.is_empty(), "the configuration requires an address");
+        assert!(
+            !addresses.is_empty(),
+            "the configuration requires an address"
+        );
         Self {
             configured: addresses.len(),
             addresses,
@@ -195,7 +198,10 @@ impl StateMachine {
         match input {
             Input::Tick { unsent } => self.tick(unsent, now),
             Input::Connected => {
-                self.phase = Phase::Connected { progress_at: now, heartbeat_at: now };
+                self.phase = Phase::Connected {
+                    progress_at: now,
+                    heartbeat_at: now,
+                };
                 Vec::new()
             }
             Input::StatusChanged => {
@@ -212,14 +218,21 @@ impl StateMachine {
                 Vec::new()
             }
             Input::Acked { stream, through } => self.acked(stream, through, now),
-            Input::Rejected { lane, stream, pause, expected } => self.rejected(lane, stream, pause, expected, now),
+            Input::Rejected {
+                lane,
+                stream,
+                pause,
+                expected,
+            } => self.rejected(lane, stream, pause, expected, now),
             Input::Members { addresses } => {
                 self.update_members(addresses);
                 Vec::new()
             }
             Input::Superseded => {
                 self.phase = Phase::Closing;
-                vec![Command::Disconnect { reason: "its cluster was replaced by a recovered or restored one" }]
+                vec![Command::Disconnect {
+                    reason: "its cluster was replaced by a recovered or restored one",
+                }]
             }
         }
     }
@@ -233,30 +246,44 @@ impl StateMachine {
                 self.addresses.push(member);
             }
         }
-        self.current = self.addresses.iter().position(|address| *address == current).unwrap_or(0);
+        self.current = self
+            .addresses
+            .iter()
+            .position(|address| *address == current)
+            .unwrap_or(0);
     }
 
     /// Returns when the next [`Input::Tick`] is due if nothing else happens.
     pub(super) fn next_tick(&self, now: Instant) -> Instant {
-        let pauses = self.lanes.iter().filter_map(|window| window.paused_until).filter(|until| *until > now);
+        let pauses = self
+            .lanes
+            .iter()
+            .filter_map(|window| window.paused_until)
+            .filter(|until| *until > now);
         let phase = match self.phase {
             Phase::Disconnected { retry_at } => Some(retry_at),
             Phase::Connected { heartbeat_at, .. } => Some(heartbeat_at),
             Phase::Connecting | Phase::Closing => None,
         };
-        pauses.chain(phase).min().unwrap_or(now + HEARTBEAT_INTERVAL)
+        pauses
+            .chain(phase)
+            .min()
+            .unwrap_or(now + HEARTBEAT_INTERVAL)
     }
 
     fn tick(&mut self, unsent: [bool; 3], now: Instant) -> Vec<Command> {
         match self.phase {
             Phase::Disconnected { retry_at } if now >= retry_at => {
                 self.phase = Phase::Connecting;
-                vec![Command::Connect { address: self.addresses[self.current].clone() }]
+                vec![Command::Connect {
+                    address: self.addresses[self.current].clone(),
+                }]
             }
             Phase::Disconnected { .. } | Phase::Connecting | Phase::Closing => Vec::new(),
-            Phase::Connected { progress_at, heartbeat_at } => {
-                self.tick_connected(unsent, progress_at, heartbeat_at, now)
-            }
+            Phase::Connected {
+                progress_at,
+                heartbeat_at,
+            } => self.tick_connected(unsent, progress_at, heartbeat_at, now),
         }
     }
 
@@ -267,30 +294,46 @@ impl StateMachine {
         heartbeat_at: Instant,
         now: Instant,
     ) -> Vec<Command> {
-        let is_idle = self.lanes.iter().all(|window| window.sent.is_empty()) && unsent == [false; 3];
+        let is_idle =
+            self.lanes.iter().all(|window| window.sent.is_empty()) && unsent == [false; 3];
         let progress_at = if is_idle { now } else { progress_at };
         if now >= progress_at + ACK_TIMEOUT {
             self.phase = Phase::Closing;
-            return vec![Command::Disconnect { reason: "no ack within 20s" }];
+            return vec![Command::Disconnect {
+                reason: "no ack within 20s",
+            }];
         }
         let mut commands = Vec::new();
         let heartbeat_due = now >= heartbeat_at;
         if heartbeat_due {
             commands.push(Command::SendHeartbeat);
         }
-        let heartbeat_at = if heartbeat_due { now + HEARTBEAT_INTERVAL } else { heartbeat_at };
-        self.phase = Phase::Connected { progress_at, heartbeat_at };
+        let heartbeat_at = if heartbeat_due {
+            now + HEARTBEAT_INTERVAL
+        } else {
+            heartbeat_at
+        };
+        self.phase = Phase::Connected {
+            progress_at,
+            heartbeat_at,
+        };
         // One batch of the most urgent lane; the caller sends another tick after each batch.
-        let lane = Lane::ALL.into_iter().find(|lane| unsent[lane.index()] && self.lanes[lane.index()].may_send(now));
+        let lane = Lane::ALL
+            .into_iter()
+            .find(|lane| unsent[lane.index()] && self.lanes[lane.index()].may_send(now));
         commands.extend(lane.map(Command::Send));
         commands
     }
 
     fn disconnected(&mut self, jitter: Jitter, now: Instant) -> Vec<Command> {
         // Decorrelated jitter: agents that lost the same aggregator do not reconnect at the same time.
-        self.reconnect_delay = jitter.between(RECONNECT_DELAY_MIN, self.reconnect_delay * 3).min(RECONNECT_DELAY_MAX);
+        self.reconnect_delay = jitter
+            .between(RECONNECT_DELAY_MIN, self.reconnect_delay * 3)
+            .min(RECONNECT_DELAY_MAX);
         self.current = (self.current + 1) % self.addresses.len();
-        self.phase = Phase::Disconnected { retry_at: now + self.reconnect_delay };
+        self.phase = Phase::Disconnected {
+            retry_at: now + self.reconnect_delay,
+        };
         self.lanes = Default::default();
         Lane::ALL.map(Command::Rewind).into()
     }
@@ -301,10 +344,18 @@ impl StateMachine {
         if let Phase::Connected { progress_at, .. } = &mut self.phase {
             *progress_at = now;
         }
-        let Window { sent, unanswered, older_than_ack, .. } = &mut self.lanes[stream.lane.index()];
+        let Window {
+            sent,
+            unanswered,
+            older_than_ack,
+            ..
+        } = &mut self.lanes[stream.lane.index()];
         *unanswered = unanswered.saturating_sub(1);
         *older_than_ack = *unanswered;
-        while sent.front().is_some_and(|(front, end)| *front == stream && *end <= through.plus(1)) {
+        while sent
+            .front()
+            .is_some_and(|(front, end)| *front == stream && *end <= through.plus(1))
+        {
             sent.pop_front();
         }
         vec![Command::Ack { stream, through }]
@@ -330,7 +381,10 @@ impl StateMachine {
         window.paused_until = Some(now + pause.clamp(PAUSE_MIN, PAUSE_MAX));
         let mut commands = Vec::new();
         if let Some(sequence) = expected {
-            commands.push(Command::Expect { stream: stream.unwrap_or(oldest), sequence });
+            commands.push(Command::Expect {
+                stream: stream.unwrap_or(oldest),
+                sequence,
+            });
         }
         commands.push(Command::Rewind(lane));
         commands

@@ -23,7 +23,10 @@ pub(super) const COMMANDS_MAX: usize = 256;
 const TURN_ALERTS_MAX: usize = 1_024;
 
 /// Size of a batch: large enough that one fsync of the cluster stores many alerts, far below the limit of a gRPC message.
-const BATCH_LIMITS: BatchLimits = BatchLimits { items_max: 256, bytes_max: 512 * 1024 };
+const BATCH_LIMITS: BatchLimits = BatchLimits {
+    items_max: 256,
+    bytes_max: 512 * 1024,
+};
 
 /// How long alerts below critical may stay in the page cache. A power failure loses at most these.
 const SYNC_INTERVAL: Duration = Duration::from_millis(500);
@@ -65,7 +68,8 @@ impl BundleExchange {
 
     /// Sets the status in heartbeats. A change is sent without waiting for the next one.
     pub fn report(&self, status: v1::BundleStatus) {
-        self.status.send_if_modified(|known| known.replace(status) != *known);
+        self.status
+            .send_if_modified(|known| known.replace(status) != *known);
     }
 }
 
@@ -186,12 +190,20 @@ impl Worker {
         }
         self.sync_all();
         let counts = self.spool.counts();
-        tracing::info!(pending = counts.pending, acked = counts.acked, "closed spool");
+        tracing::info!(
+            pending = counts.pending,
+            acked = counts.acked,
+            "closed spool"
+        );
     }
 
     fn wake_at(&self, now: Instant) -> Instant {
         let flush = self.flushes.iter().map(|(deadline, _)| *deadline).min();
-        let tick_at = if self.has_said_goodbye { self.sync_at } else { self.state.next_tick(now) };
+        let tick_at = if self.has_said_goodbye {
+            self.sync_at
+        } else {
+            self.state.next_tick(now)
+        };
         let wake_at = self.sync_at.min(tick_at);
         flush.map_or(wake_at, |flush| flush.min(wake_at))
     }
@@ -200,7 +212,9 @@ impl Worker {
     fn handle_all(&mut self, first: WorkerCommand) {
         self.handle(first);
         for _ in 1..COMMANDS_MAX {
-            let Ok(command) = self.inbox.try_recv() else { break };
+            let Ok(command) = self.inbox.try_recv() else {
+                break;
+            };
             self.handle(command);
         }
     }
@@ -223,7 +237,9 @@ impl Worker {
                 self.spool.append(&alerts, now);
             }
             WorkerCommand::Report(report) => self.report = report,
-            WorkerCommand::Connection { attempt, event } if attempt == self.attempt => self.handle_event(event, now),
+            WorkerCommand::Connection { attempt, event } if attempt == self.attempt => {
+                self.handle_event(event, now)
+            }
             WorkerCommand::Connection { .. } => {}
             WorkerCommand::Flush { deadline, done } => {
                 self.sync_all();
@@ -231,7 +247,10 @@ impl Worker {
             }
             WorkerCommand::Goodbye(done) => {
                 self.has_said_goodbye = true;
-                self.command_connection(ConnectionCommand::Goodbye { attempt: self.attempt, done });
+                self.command_connection(ConnectionCommand::Goodbye {
+                    attempt: self.attempt,
+                    done,
+                });
             }
         }
     }
@@ -243,7 +262,9 @@ impl Worker {
                 self.is_superseded = false;
                 if let ConnectionState::Connecting { address } = &self.counters.connection {
                     tracing::info!(%address, "connected to aggregator");
-                    self.counters.connection = ConnectionState::Connected { address: address.clone() };
+                    self.counters.connection = ConnectionState::Connected {
+                        address: address.clone(),
+                    };
                 }
                 self.apply(Input::Connected, now);
             }
@@ -252,8 +273,15 @@ impl Worker {
             }
             ConnectionEvent::Disconnected { reason } => {
                 tracing::warn!(%reason, "not connected to any aggregator, alerts are kept in the spool");
-                self.counters.connection = ConnectionState::Disconnected { reason: Some(reason) };
-                self.apply(Input::Disconnected { jitter: Jitter::from_bits(rand::random()) }, now);
+                self.counters.connection = ConnectionState::Disconnected {
+                    reason: Some(reason),
+                };
+                self.apply(
+                    Input::Disconnected {
+                        jitter: Jitter::from_bits(rand::random()),
+                    },
+                    now,
+                );
             }
             ConnectionEvent::Response(response) => {
                 if let Some(input) = self.parse(response) {
@@ -276,7 +304,10 @@ impl Worker {
                     return None;
                 };
                 self.logged_rejection = None;
-                Some(Input::Acked { stream, through: Sequence(ack.sequence) })
+                Some(Input::Acked {
+                    stream,
+                    through: Sequence(ack.sequence),
+                })
             }
             forward_response::Kind::Retry(retry) => {
                 self.counters.rejected += 1;
@@ -285,14 +316,19 @@ impl Worker {
                     lane: Lane::from_number(retry.lane)?,
                     stream: stream_id(&retry.spool_id, retry.generation, retry.lane),
                     pause: Duration::from_millis(retry.after_milliseconds),
-                    expected: (retry.expected_sequence > 0).then_some(Sequence(retry.expected_sequence)),
+                    expected: (retry.expected_sequence > 0)
+                        .then_some(Sequence(retry.expected_sequence)),
                 })
             }
             forward_response::Kind::Members(members) => {
-                self.is_superseded = !self.spool.accept_cluster(&members.cluster_id, &members.ancestors);
+                self.is_superseded = !self
+                    .spool
+                    .accept_cluster(&members.cluster_id, &members.ancestors);
                 Some(match self.is_superseded {
                     true => Input::Superseded,
-                    false => Input::Members { addresses: members.addresses },
+                    false => Input::Members {
+                        addresses: members.addresses,
+                    },
                 })
             }
             forward_response::Kind::UseBundle(wanted) => {
@@ -302,7 +338,10 @@ impl Worker {
             forward_response::Kind::SendRules(v1::SendRules {}) => {
                 let description = self.report.rules.clone();
                 if description.len() > RULES_BYTES_MAX {
-                    tracing::debug!(bytes = description.len(), "rules are too large to be shown by the cluster");
+                    tracing::debug!(
+                        bytes = description.len(),
+                        "rules are too large to be shown by the cluster"
+                    );
                 } else {
                     self.request(forward_request::Kind::Rules(v1::Rules { description }));
                 }
@@ -313,7 +352,12 @@ impl Worker {
 
     /// Logs each reason once until the next ack: a busy cluster rejects many batches per second.
     fn log_rejection(&mut self, retry: &v1::Retry) {
-        let v1::Retry { lane, reason, expected_sequence: expected, .. } = retry;
+        let v1::Retry {
+            lane,
+            reason,
+            expected_sequence: expected,
+            ..
+        } = retry;
         if self.logged_rejection.as_ref() == Some(reason) {
             tracing::debug!(lane, %reason, expected, "aggregator rejected a batch, retrying");
         } else {
@@ -338,7 +382,9 @@ impl Worker {
     fn sync_all(&mut self) {
         self.append_bulk(usize::MAX);
         let now = Instant::now();
-        Lane::ALL.into_iter().for_each(|lane| self.spool.sync(lane, now));
+        Lane::ALL
+            .into_iter()
+            .for_each(|lane| self.spool.sync(lane, now));
         self.has_unsynced_critical = false;
         self.spool.checkpoint();
     }
@@ -357,8 +403,12 @@ impl Worker {
     /// Executes the commands that follow from an input. Returns whether a batch was sent, so that there may be more to send.
     fn apply(&mut self, input: Input, now: Instant) -> bool {
         let commands = self.state.handle(input, now);
-        let has_sent = commands.iter().any(|command| matches!(command, Command::Send(_)));
-        commands.into_iter().for_each(|command| self.execute(command, now));
+        let has_sent = commands
+            .iter()
+            .any(|command| matches!(command, Command::Send(_)));
+        commands
+            .into_iter()
+            .for_each(|command| self.execute(command, now));
         has_sent
     }
 
@@ -366,13 +416,21 @@ impl Worker {
         match command {
             Command::Connect { address } => {
                 self.attempt = Attempt(self.attempt.0 + 1);
-                self.counters.connection = ConnectionState::Connecting { address: address.clone() };
+                self.counters.connection = ConnectionState::Connecting {
+                    address: address.clone(),
+                };
                 let hello = self.hello();
-                self.command_connection(ConnectionCommand::Connect { attempt: self.attempt, address, hello });
+                self.command_connection(ConnectionCommand::Connect {
+                    attempt: self.attempt,
+                    address,
+                    hello,
+                });
             }
             Command::Disconnect { reason } => {
                 tracing::warn!(%reason, "disconnecting from aggregator");
-                self.command_connection(ConnectionCommand::Disconnect { attempt: self.attempt });
+                self.command_connection(ConnectionCommand::Disconnect {
+                    attempt: self.attempt,
+                });
             }
             Command::Send(lane) => {
                 if let Some(batch) = self.spool.next_batch(lane, BATCH_LIMITS, now) {
@@ -394,7 +452,13 @@ impl Worker {
     fn send(&mut self, batch: Batch, now: Instant) {
         self.counters.sent += batch.alerts;
         self.counters.retransmitted += batch.retransmitted;
-        self.state.handle(Input::Sent { stream: batch.stream, end: batch.end }, now);
+        self.state.handle(
+            Input::Sent {
+                stream: batch.stream,
+                end: batch.end,
+            },
+            now,
+        );
         self.request(forward_request::Kind::Batch(v1::Batch {
             spool_id: batch.stream.spool.0.to_vec().into(),
             generation: batch.stream.generation.0,
@@ -406,7 +470,10 @@ impl Worker {
 
     fn request(&mut self, kind: forward_request::Kind) {
         let request = Box::new(v1::ForwardRequest { kind: Some(kind) });
-        self.command_connection(ConnectionCommand::Request { attempt: self.attempt, request });
+        self.command_connection(ConnectionCommand::Request {
+            attempt: self.attempt,
+            request,
+        });
     }
 
     fn command_connection(&mut self, command: ConnectionCommand) {
@@ -428,9 +495,14 @@ impl Worker {
     }
 
     fn heartbeat(&self) -> v1::Heartbeat {
-        let since_epoch = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+        let since_epoch = SystemTime::now()
+            .duration_since(SystemTime::UNIX_EPOCH)
+            .unwrap_or_default();
         let report = self.report.clone();
-        let class_drops = |(class, dropped): (&str, u64)| v1::ClassDrops { class: class.to_owned(), dropped };
+        let class_drops = |(class, dropped): (&str, u64)| v1::ClassDrops {
+            class: class.to_owned(),
+            dropped,
+        };
         v1::Heartbeat {
             time_unix_nanos: u64::try_from(since_epoch.as_nanos()).unwrap_or(u64::MAX),
             events_total: report.events_total,
@@ -439,8 +511,16 @@ impl Worker {
             capabilities: report.capabilities,
             rules_sha256: report.rules_sha256,
             programs_sha256: report.programs_sha256,
-            not_monitored: report.not_monitored.into_iter().map(str::to_owned).collect(),
-            dropped_by_class: report.dropped_by_class.into_iter().map(class_drops).collect(),
+            not_monitored: report
+                .not_monitored
+                .into_iter()
+                .map(str::to_owned)
+                .collect(),
+            dropped_by_class: report
+                .dropped_by_class
+                .into_iter()
+                .map(class_drops)
+                .collect(),
             // The connection adds them.
             components: Vec::new(),
             bundle: self.bundle_status.borrow().clone(),
@@ -452,8 +532,10 @@ impl Worker {
             return;
         }
         let pending = self.spool.counts().pending;
-        let (completed, open): (Vec<_>, Vec<_>) =
-            self.flushes.drain(..).partition(|(deadline, _)| pending == 0 || now >= *deadline);
+        let (completed, open): (Vec<_>, Vec<_>) = self
+            .flushes
+            .drain(..)
+            .partition(|(deadline, _)| pending == 0 || now >= *deadline);
         self.flushes = open;
         if completed.is_empty() {
             return;
@@ -473,7 +555,10 @@ impl Worker {
 
     fn publish(&self, now: Instant) {
         let status = self.counters.status(&self.spool, now);
-        *self.status.lock().unwrap_or_else(std::sync::PoisonError::into_inner) = status;
+        *self
+            .status
+            .lock()
+            .unwrap_or_else(std::sync::PoisonError::into_inner) = status;
     }
 }
 

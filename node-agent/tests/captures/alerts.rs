@@ -11,20 +11,27 @@ const FLOOR_PPM: u64 = 1_000_000;
 fn alerts_are_identical_to_falco() {
     let Some(folder) = folder() else { return };
     let captures = captures(&folder);
-    let Some(results) = part(&folder, "golden-falco-0.44.1") else { return };
+    let Some(results) = part(&folder, "golden-falco-0.44.1") else {
+        return;
+    };
     if part(&folder, "../rules").is_none() {
         return;
     }
     let rules = falco_rules(&folder);
     let mut score = Score::default();
     for (name, path) in files(&results, ".ndjson") {
-        let Some(capture) = captures.get(&name) else { continue };
+        let Some(capture) = captures.get(&name) else {
+            continue;
+        };
         let mut engine = engine(&rules);
         let mut alerts = Vec::new();
         each_event(capture, |event| engine.evaluate(event, &mut alerts));
         let expected = std::fs::read_to_string(path).unwrap();
         let expected: Vec<String> = expected.lines().map(normalize).collect();
-        let found: Vec<String> = alerts.iter().map(|alert| normalize(&alert.to_falco_json())).collect();
+        let found: Vec<String> = alerts
+            .iter()
+            .map(|alert| normalize(&alert.to_falco_json()))
+            .collect();
         score.count(
             &name,
             found.len() == expected.len(),
@@ -53,10 +60,15 @@ fn normalize(line: &str) -> String {
 /// Reads the three rule files of Falco in its loading order.
 pub(super) fn falco_rules(folder: &std::path::Path) -> Vec<RuleFile> {
     let rules = folder.join("../rules");
-    let names = ["falco_rules.yaml", "falco-incubating_rules.yaml", "falco-sandbox_rules.yaml"];
+    let names = [
+        "falco_rules.yaml",
+        "falco-incubating_rules.yaml",
+        "falco-sandbox_rules.yaml",
+    ];
     let read = |name: &str| RuleFile {
         name: name.to_owned(),
-        text: std::fs::read_to_string(rules.join(name)).unwrap_or_else(|error| panic!("{name}: {error}")),
+        text: std::fs::read_to_string(rules.join(name))
+            .unwrap_or_else(|error| panic!("{name}: {error}")),
     };
     names.map(read).into()
 }

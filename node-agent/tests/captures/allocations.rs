@@ -15,10 +15,14 @@ fn events_without_an_alert_allocate_nothing() {
     }
     let mut engine = engine(&falco_rules(&folder));
     let mut events: Vec<Event> = Vec::new();
-    captures(&folder).values().for_each(|capture| each_event(capture, |event| events.push(event.clone())));
+    captures(&folder)
+        .values()
+        .for_each(|capture| each_event(capture, |event| events.push(event.clone())));
     let mut alerts = Vec::new();
     // The first pass allocates the buffers that all later ones reuse.
-    events.iter().for_each(|event| engine.evaluate(event, &mut alerts));
+    events
+        .iter()
+        .for_each(|event| engine.evaluate(event, &mut alerts));
     let mut allocating: BTreeMap<&str, u64> = BTreeMap::new();
     let mut quiet = 0;
     for event in &events {
@@ -35,5 +39,8 @@ fn events_without_an_alert_allocate_nothing() {
     }
     println!("allocations: none for {quiet} events without an alert");
     assert!(quiet > 0, "all events cause alerts");
-    assert!(allocating.is_empty(), "allocations by event type: {allocating:?}");
+    assert!(
+        allocating.is_empty(),
+        "allocations by event type: {allocating:?}"
+    );
 }

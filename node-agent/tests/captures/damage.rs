@@ -27,7 +27,10 @@ fn damaged_captures_never_panic() {
         let whole = unpacked(&path);
         let flips = prop::collection::vec((any::<prop::sample::Index>(), 1_u8..), 0..24);
         let damage = (flips, any::<prop::sample::Index>(), any::<bool>());
-        let mut runner = TestRunner::new(Config { failure_persistence: None, ..Config::with_cases(CASES) });
+        let mut runner = TestRunner::new(Config {
+            failure_persistence: None,
+            ..Config::with_cases(CASES)
+        });
         let outcome = runner.run(&damage, |(flips, end, cut)| {
             let mut bytes = whole.clone();
             for (index, value) in flips {
@@ -54,12 +57,20 @@ fn truncated_blocks_are_errors() {
         let borders = borders(&whole);
         let mut before = 0;
         for border in borders.iter().step_by(borders.len().div_ceil(CUTS)) {
-            let events =
-                count_events(whole[..*border].to_vec()).unwrap_or_else(|error| panic!("{name} {border}: {error}"));
-            assert!(events >= before, "{name} {border}: {events} events, {before} with less of the capture");
+            let events = count_events(whole[..*border].to_vec())
+                .unwrap_or_else(|error| panic!("{name} {border}: {error}"));
+            assert!(
+                events >= before,
+                "{name} {border}: {events} events, {before} with less of the capture"
+            );
             before = events;
-            let error = count_events(whole[..border - 1].to_vec()).unwrap_err().to_string();
-            assert!(error.contains("the file is truncated"), "{name} {border}: {error}");
+            let error = count_events(whole[..border - 1].to_vec())
+                .unwrap_err()
+                .to_string();
+            assert!(
+                error.contains("the file is truncated"),
+                "{name} {border}: {error}"
+            );
         }
     }
 }
@@ -69,9 +80,15 @@ fn unpacked(path: &Path) -> Vec<u8> {
     let packed = std::fs::read(path).unwrap();
     let mut whole = Vec::new();
     if packed.starts_with(&[0x1f, 0x8b]) {
-        GzDecoder::new(&packed[..]).take(BYTES_MAX).read_to_end(&mut whole).unwrap();
+        GzDecoder::new(&packed[..])
+            .take(BYTES_MAX)
+            .read_to_end(&mut whole)
+            .unwrap();
     } else {
-        (&packed[..]).take(BYTES_MAX).read_to_end(&mut whole).unwrap();
+        (&packed[..])
+            .take(BYTES_MAX)
+            .read_to_end(&mut whole)
+            .unwrap();
     }
     whole
 }

@@ -23,7 +23,9 @@ type FieldValues = BTreeMap<u64, Map<String, Value>>;
 fn fields_have_the_same_values_as_in_falco() {
     let Some(folder) = folder() else { return };
     let captures = captures(&folder);
-    let Some(results) = part(&folder, "golden-falco-fields") else { return };
+    let Some(results) = part(&folder, "golden-falco-fields") else {
+        return;
+    };
     let expected: Vec<(String, FieldValues)> = files(&results, ".ndjson.gz")
         .into_iter()
         .filter(|(name, _)| captures.contains_key(name))
@@ -38,18 +40,28 @@ fn fields_have_the_same_values_as_in_falco() {
     score.report("fields", FLOOR_PPM);
 }
 
-fn compare(score: &mut Score, capture: &Path, name: &str, expected: &FieldValues, names: &BTreeSet<&String>) {
+fn compare(
+    score: &mut Score,
+    capture: &Path,
+    name: &str,
+    expected: &FieldValues,
+    names: &BTreeSet<&String>,
+) {
     let mut engine = engine(&[rule(names)]);
     let mut compared = 0;
     each_event(capture, |event| {
-        let Some(expected) = expected.get(&event.number) else { return };
+        let Some(expected) = expected.get(&event.number) else {
+            return;
+        };
         compared += 1;
         let mut alerts = Vec::new();
         engine.evaluate(event, &mut alerts);
         let alert = alerts.first().expect("the rule matches every event");
         let found: Value = serde_json::from_str(&alert.to_falco_json()).unwrap();
         for field in names {
-            let found = found["output_fields"].get(field.as_str()).filter(|value| !value.is_null());
+            let found = found["output_fields"]
+                .get(field.as_str())
+                .filter(|value| !value.is_null());
             let expected = expected.get(field.as_str());
             if found.is_some() || expected.is_some() {
                 let same = found.map(normalize) == expected.map(normalize);
@@ -57,7 +69,15 @@ fn compare(score: &mut Score, capture: &Path, name: &str, expected: &FieldValues
                     name,
                     same,
                     || field.to_string(),
-                    || format!("{} {}: {} instead of {}", event.number, event.kind.name(), show(found), show(expected)),
+                    || {
+                        format!(
+                            "{} {}: {} instead of {}",
+                            event.number,
+                            event.kind.name(),
+                            show(found),
+                            show(expected)
+                        )
+                    },
                 );
             }
         }
@@ -71,12 +91,16 @@ fn compare(score: &mut Score, capture: &Path, name: &str, expected: &FieldValues
 }
 
 fn show(value: Option<&Value>) -> String {
-    value.map_or("nothing".to_owned(), |value| value.to_string().chars().take(SHOWN_CHARS_MAX).collect())
+    value.map_or("nothing".to_owned(), |value| {
+        value.to_string().chars().take(SHOWN_CHARS_MAX).collect()
+    })
 }
 
 /// Sorts lists, whose order in Falco is that of a hash table.
 fn normalize(value: &Value) -> Value {
-    let Value::Array(items) = value else { return value.clone() };
+    let Value::Array(items) = value else {
+        return value.clone();
+    };
     let mut items: Vec<String> = items.iter().map(Value::to_string).collect();
     items.sort();
     items.into()
@@ -89,7 +113,10 @@ fn rule(names: &BTreeSet<&String>) -> RuleFile {
     let rule = serde_json::json!([{
         "rule": "fields", "desc": "all", "condition": "evt.num > 0", "output": output, "priority": "DEBUG",
     }]);
-    RuleFile { name: "fields.yaml".to_owned(), text: rule.to_string() }
+    RuleFile {
+        name: "fields.yaml".to_owned(),
+        text: rule.to_string(),
+    }
 }
 
 /// Falco outputs only the type of networks, which are meant for conditions.
@@ -99,7 +126,13 @@ fn is_printable(name: &str) -> bool {
 
 fn read(path: &Path) -> FieldValues {
     let mut text = String::new();
-    flate2::read::GzDecoder::new(std::fs::File::open(path).unwrap()).read_to_string(&mut text).unwrap();
-    let lines = text.lines().map(|line| serde_json::from_str::<Map<String, Value>>(line).unwrap());
-    lines.map(|fields| (fields["evt.num"].as_u64().unwrap(), fields)).collect()
+    flate2::read::GzDecoder::new(std::fs::File::open(path).unwrap())
+        .read_to_string(&mut text)
+        .unwrap();
+    let lines = text
+        .lines()
+        .map(|line| serde_json::from_str::<Map<String, Value>>(line).unwrap());
+    lines
+        .map(|fields| (fields["evt.num"].as_u64().unwrap(), fields))
+        .collect()
 }

@@ -31,18 +31,32 @@ struct Matches {
 #[test]
 fn filters_match_the_same_events_as_falco() {
     let Some(folder) = folder() else { return };
-    let Some(results) = part(&folder, "golden_filters.json") else { return };
+    let Some(results) = part(&folder, "golden_filters.json") else {
+        return;
+    };
     let text = std::fs::read_to_string(results).unwrap();
     let results: FalcoResults = serde_json::from_str(&text).unwrap();
     let mut score = Score::default();
-    let (filters, rejected): (Vec<&String>, Vec<&String>) = results.filters.keys().partition(|filter| loads(filter));
-    for (filter, capture) in
-        rejected.iter().flat_map(|filter| results.filters[*filter].keys().map(|name| (*filter, name)))
+    let (filters, rejected): (Vec<&String>, Vec<&String>) =
+        results.filters.keys().partition(|filter| loads(filter));
+    for (filter, capture) in rejected
+        .iter()
+        .flat_map(|filter| results.filters[*filter].keys().map(|name| (*filter, name)))
     {
-        score.count(capture, false, || filter.clone(), || "failed to load the filter".to_owned());
+        score.count(
+            capture,
+            false,
+            || filter.clone(),
+            || "failed to load the filter".to_owned(),
+        );
     }
     for filter in results.invalid.keys() {
-        score.count("no capture", !loads(filter), || filter.clone(), || "Falco rejects the filter".to_owned());
+        score.count(
+            "no capture",
+            !loads(filter),
+            || filter.clone(),
+            || "Falco rejects the filter".to_owned(),
+        );
     }
     let rules = rules(&filters);
     for (name, path) in captures(&folder) {
@@ -52,12 +66,19 @@ fn filters_match_the_same_events_as_falco() {
         each_event(&path, |event| {
             engine.evaluate(event, &mut alerts);
             for alert in alerts.drain(..) {
-                matched.entry(alert.rule.parse().unwrap()).or_default().push(event.number);
+                matched
+                    .entry(alert.rule.parse().unwrap())
+                    .or_default()
+                    .push(event.number);
             }
         });
         for (index, filter) in filters.iter().enumerate() {
-            let expected = results.filters[*filter].iter().find(|(capture, _)| capture.replace('/', "_") == name);
-            let Some((_, expected)) = expected else { continue };
+            let expected = results.filters[*filter]
+                .iter()
+                .find(|(capture, _)| capture.replace('/', "_") == name);
+            let Some((_, expected)) = expected else {
+                continue;
+            };
             let found = matched.get(&index).map(Vec::as_slice).unwrap_or_default();
             score.count(
                 &name,
@@ -65,7 +86,12 @@ fn filters_match_the_same_events_as_falco() {
                 || filter.to_string(),
                 || {
                     let first = &found[..found.len().min(5)];
-                    format!("{} {first:?} instead of {} {:?}", found.len(), expected.n, expected.first)
+                    format!(
+                        "{} {first:?} instead of {} {:?}",
+                        found.len(),
+                        expected.n,
+                        expected.first
+                    )
                 },
             );
         }
@@ -94,5 +120,8 @@ fn rules(filters: &[&String]) -> RuleFile {
         })
     };
     let rules: Vec<_> = filters.iter().enumerate().map(rule).collect();
-    RuleFile { name: "filters.yaml".to_owned(), text: serde_json::Value::from(rules).to_string() }
+    RuleFile {
+        name: "filters.yaml".to_owned(),
+        text: serde_json::Value::from(rules).to_string(),
+    }
 }

@@ -30,7 +30,11 @@ fn count(rules: &[RuleFile]) -> BTreeMap<&'static str, Counts> {
             alerts.clear();
             engine.evaluate(event, &mut alerts);
             let passes = filters.passes(event);
-            assert!(passes || alerts.is_empty(), "{name}: '{}' matches the filtered {event:?}", alerts[0].rule);
+            assert!(
+                passes || alerts.is_empty(),
+                "{name}: '{}' matches the filtered {event:?}",
+                alerts[0].rule
+            );
             let counts = kinds.entry(event.kind.name()).or_default();
             counts.total += 1;
             counts.filtered += u64::from(!passes);
@@ -49,13 +53,23 @@ fn filters_keep_every_event_with_an_alert() {
     let all = falco_rules(&folder);
     for rules in [&all[..1], &all[..]] {
         let kinds = count(rules);
-        println!("{} official rule files: event type, events with rules, filtered events", rules.len());
+        println!(
+            "{} official rule files: event type, events with rules, filtered events",
+            rules.len()
+        );
         for (kind, Counts { total, filtered }) in &kinds {
-            println!("{kind:>16} {total:>9} {filtered:>9} {:>5.1} %", *filtered as f64 * 100.0 / *total as f64);
+            println!(
+                "{kind:>16} {total:>9} {filtered:>9} {:>5.1} %",
+                *filtered as f64 * 100.0 / *total as f64
+            );
         }
         let total: u64 = kinds.values().map(|counts| counts.total).sum();
         let filtered: u64 = kinds.values().map(|counts| counts.filtered).sum();
-        println!("{:>16} {total:>9} {filtered:>9} {:>5.1} %", "all", filtered as f64 * 100.0 / total as f64);
+        println!(
+            "{:>16} {total:>9} {filtered:>9} {:>5.1} %",
+            "all",
+            filtered as f64 * 100.0 / total as f64
+        );
         assert!(filtered > 0, "no event is filtered");
     }
 }

@@ -4,7 +4,10 @@
 //! skipped.
 
 #![expect(clippy::unwrap_used, reason = "invalid test data fails the test")]
-#![expect(clippy::print_stdout, reason = "the scores are the result of these tests")]
+#![expect(
+    clippy::print_stdout,
+    reason = "the scores are the result of these tests"
+)]
 
 mod alerts;
 mod allocations;
@@ -24,7 +27,9 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use jiff::tz::TimeZone;
-use tiercel_detection::{Engine, Event, LoadOptions, Matching, OutputContext, RuleFile, RuleSet, TimeFormat};
+use tiercel_detection::{
+    Engine, Event, LoadOptions, Matching, OutputContext, RuleFile, RuleSet, TimeFormat,
+};
 use tiercel_scap::CaptureState;
 use tiercel_scap::file::{Reader, ScapError};
 
@@ -40,11 +45,16 @@ const LISTED_MAX: usize = 20;
 /// Returns the directory with captures. Reports the skipped test if there is none.
 fn folder() -> Option<PathBuf> {
     let default = || Path::new(env!("CARGO_MANIFEST_DIR")).join("../../shared/data");
-    let folder = std::env::var_os("TIERCEL_COMPAT_DIR").map_or_else(default, PathBuf::from).join("scap");
+    let folder = std::env::var_os("TIERCEL_COMPAT_DIR")
+        .map_or_else(default, PathBuf::from)
+        .join("scap");
     if folder.is_dir() {
         return Some(folder);
     }
-    tiercel_skip::skip(format!("no captures in {}; set TIERCEL_COMPAT_DIR", folder.display()));
+    tiercel_skip::skip(format!(
+        "no captures in {}; set TIERCEL_COMPAT_DIR",
+        folder.display()
+    ));
     None
 }
 
@@ -60,9 +70,15 @@ fn part(folder: &Path, name: &str) -> Option<PathBuf> {
 
 /// Returns the files with this suffix, by their name without the suffix.
 fn files(folder: &Path, ending: &str) -> BTreeMap<String, PathBuf> {
-    let entries = std::fs::read_dir(folder).unwrap_or_else(|error| panic!("{}: {error}", folder.display()));
+    let entries =
+        std::fs::read_dir(folder).unwrap_or_else(|error| panic!("{}: {error}", folder.display()));
     let paths = entries.map(|entry| entry.unwrap().path());
-    let named = |path: PathBuf| Some((path.file_name()?.to_str()?.strip_suffix(ending)?.to_owned(), path));
+    let named = |path: PathBuf| {
+        Some((
+            path.file_name()?.to_str()?.strip_suffix(ending)?.to_owned(),
+            path,
+        ))
+    };
     paths.filter_map(named).collect()
 }
 
@@ -71,12 +87,23 @@ fn captures(folder: &Path) -> BTreeMap<String, PathBuf> {
     let mut found = BTreeMap::new();
     let mut pending = vec![folder.to_owned()];
     while let Some(directory) = pending.pop() {
-        for path in std::fs::read_dir(&directory).unwrap().map(|entry| entry.unwrap().path()) {
+        for path in std::fs::read_dir(&directory)
+            .unwrap()
+            .map(|entry| entry.unwrap().path())
+        {
             if path.is_dir() {
                 pending.push(path);
-            } else if path.extension().is_some_and(|extension| extension == "scap") {
+            } else if path
+                .extension()
+                .is_some_and(|extension| extension == "scap")
+            {
                 let name = path.with_extension("");
-                let name = name.strip_prefix(folder).unwrap().to_str().unwrap().replace('/', "_");
+                let name = name
+                    .strip_prefix(folder)
+                    .unwrap()
+                    .to_str()
+                    .unwrap()
+                    .replace('/', "_");
                 found.insert(name, path);
             }
         }
@@ -86,11 +113,17 @@ fn captures(folder: &Path) -> BTreeMap<String, PathBuf> {
 
 /// Creates an engine with the settings of the Falco results: all matching rules, times in ISO 8601.
 fn engine(rules: &[RuleFile]) -> Engine {
-    let options = LoadOptions { matching: Matching::All, append_output: false, ..LoadOptions::default() };
+    let options = LoadOptions {
+        matching: Matching::All,
+        append_output: false,
+        ..LoadOptions::default()
+    };
     let (rules, report) = RuleSet::load(rules, &options);
     assert!(report.is_ok(), "{report}");
-    let context =
-        OutputContext { time_format: TimeFormat::Iso8601, ..OutputContext::new("golden".into(), TimeZone::UTC) };
+    let context = OutputContext {
+        time_format: TimeFormat::Iso8601,
+        ..OutputContext::new("golden".into(), TimeZone::UTC)
+    };
     Engine::new(rules, context)
 }
 
@@ -125,7 +158,13 @@ struct Score {
 
 impl Score {
     /// Counts a result. Differences are grouped by `kind`; the report contains the first example of each group.
-    fn count(&mut self, capture: &str, same: bool, kind: impl FnOnce() -> String, example: impl FnOnce() -> String) {
+    fn count(
+        &mut self,
+        capture: &str,
+        same: bool,
+        kind: impl FnOnce() -> String,
+        example: impl FnOnce() -> String,
+    ) {
         if !self.captures.contains_key(capture) {
             self.captures.insert(capture.to_owned(), (0, 0));
         }
@@ -137,28 +176,45 @@ impl Score {
             self.agreed += 1;
             return;
         }
-        self.kinds.entry(kind()).or_insert_with(|| (0, format!("{capture}: {}", example()))).0 += 1;
+        self.kinds
+            .entry(kind())
+            .or_insert_with(|| (0, format!("{capture}: {}", example())))
+            .0 += 1;
     }
 
     /// Prints the score. Fails if the default captures agree less than the limit, in millionths.
     #[track_caller]
     fn report(&self, what: &str, floor_ppm: u64) {
         println!("{what}: agreed {} of {}", self.agreed, self.total);
-        for (capture, (agreed, total)) in self.captures.iter().filter(|(_, (agreed, total))| agreed < total) {
+        for (capture, (agreed, total)) in self
+            .captures
+            .iter()
+            .filter(|(_, (agreed, total))| agreed < total)
+        {
             println!("  {capture}: agreed {agreed} of {total}");
         }
         let mut kinds: Vec<_> = self.kinds.iter().collect();
         kinds.sort_by_key(|(_, (count, _))| std::cmp::Reverse(*count));
-        let listed = if std::env::var_os("TIERCEL_COMPAT_ALL").is_some() { usize::MAX } else { LISTED_MAX };
+        let listed = if std::env::var_os("TIERCEL_COMPAT_ALL").is_some() {
+            usize::MAX
+        } else {
+            LISTED_MAX
+        };
         for (kind, (count, example)) in kinds.iter().take(listed) {
             println!("  {count:>7} {kind}: {example}");
         }
         if kinds.len() > listed {
-            println!("  and {} more; TIERCEL_COMPAT_ALL=1 lists all", kinds.len() - listed);
+            println!(
+                "  and {} more; TIERCEL_COMPAT_ALL=1 lists all",
+                kinds.len() - listed
+            );
         }
         assert!(self.total > 0, "{what}: nothing was compared");
         let reached = self.agreed * 1_000_000 / self.total;
         let is_default = folder().is_some_and(|folder| captures(&folder).len() == DEFAULT_CAPTURES);
-        assert!(!is_default || reached >= floor_ppm, "{what}: {reached} ppm agree, expected at least {floor_ppm}");
+        assert!(
+            !is_default || reached >= floor_ppm,
+            "{what}: {reached} ppm agree, expected at least {floor_ppm}"
+        );
     }
 }

@@ -12,15 +12,22 @@ use super::{engine, folder, part};
 
 /// Returns the alerts of a rule that prints the field: for complete events, and for those that are limited to the rule.
 fn alerts(capture: &Path, field: &str) -> [Vec<Alert>; 2] {
-    let text = format!("- {{rule: r, desc: d, priority: INFO, condition: evt.type = open, output: '%{field}'}}");
-    let mut engine = engine(&[RuleFile { name: "field.yaml".to_owned(), text }]);
+    let text = format!(
+        "- {{rule: r, desc: d, priority: INFO, condition: evt.type = open, output: '%{field}'}}"
+    );
+    let mut engine = engine(&[RuleFile {
+        name: "field.yaml".to_owned(),
+        text,
+    }]);
     let (mut reader, metadata) = Reader::open(capture).unwrap();
     let mut states = [CaptureState::new(&metadata), CaptureState::new(&metadata)];
     states[1].set_rules(engine.rules());
     let mut alerts = [Vec::new(), Vec::new()];
     while let Some(captured) = reader.next_event().unwrap() {
         for (state, alerts) in states.iter_mut().zip(&mut alerts) {
-            state.handle(&captured).inspect(|event| engine.evaluate(event, alerts));
+            state
+                .handle(&captured)
+                .inspect(|event| engine.evaluate(event, alerts));
         }
     }
     alerts
@@ -28,11 +35,19 @@ fn alerts(capture: &Path, field: &str) -> [Vec<Alert>; 2] {
 
 #[test]
 fn fields_have_the_same_values_if_events_are_limited_to_the_rules() {
-    let Some(capture) = folder().and_then(|folder| part(&folder, "falco/cat_write.scap")) else { return };
+    let Some(capture) = folder().and_then(|folder| part(&folder, "falco/cat_write.scap")) else {
+        return;
+    };
     // It is only usable in `by`.
     let ids = FieldId::all().filter(|id| *id != FieldId::ProcAkey);
-    let names = ids.map(|id| id.field().name).filter(|name| FieldRef::parse(name).is_ok());
-    for name in names.filter(|name| ["proc.", "thread.", "fd.types"].iter().any(|prefix| name.starts_with(prefix))) {
+    let names = ids
+        .map(|id| id.field().name)
+        .filter(|name| FieldRef::parse(name).is_ok());
+    for name in names.filter(|name| {
+        ["proc.", "thread.", "fd.types"]
+            .iter()
+            .any(|prefix| name.starts_with(prefix))
+    }) {
         let [complete, limited] = alerts(&capture, name);
         assert_eq!(complete.len(), 4, "{name}");
         assert_eq!(limited, complete, "{name}");

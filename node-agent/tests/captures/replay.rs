@@ -31,12 +31,21 @@ fn replay(capture: &Path, output: &str) -> Output {
 #[test]
 fn replay_prints_alerts_as_falco_does() {
     let Some(folder) = folder() else { return };
-    let Some(capture) = part(&folder, "falco/cat_write.scap") else { return };
+    let Some(capture) = part(&folder, "falco/cat_write.scap") else {
+        return;
+    };
     let text = replay(&capture, "text");
-    assert!(text.status.success(), "{}", String::from_utf8_lossy(&text.stderr));
+    assert!(
+        text.status.success(),
+        "{}",
+        String::from_utf8_lossy(&text.stderr)
+    );
     let lines = String::from_utf8(text.stdout).unwrap();
     let first = lines.lines().next().unwrap();
-    assert!(first.contains(": Informational opened (file=/etc/ld.so.cache command=cat /dev/null)"), "{first}");
+    assert!(
+        first.contains(": Informational opened (file=/etc/ld.so.cache command=cat /dev/null)"),
+        "{first}"
+    );
     assert_eq!(lines.lines().count(), 4);
     let json = replay(&capture, "json");
     assert!(json.status.success());
@@ -48,12 +57,17 @@ fn replay_prints_alerts_as_falco_does() {
 #[test]
 fn replay_of_a_truncated_capture_reports_the_offset() {
     let Some(folder) = folder() else { return };
-    let Some(capture) = part(&folder, "falco/empty-old.scap") else { return };
+    let Some(capture) = part(&folder, "falco/empty-old.scap") else {
+        return;
+    };
     let whole = std::fs::read(capture).unwrap();
     let file = tempfile::NamedTempFile::with_suffix(".scap").unwrap();
     std::fs::write(file.path(), &whole[..whole.len() - 2]).unwrap();
     let output = replay(file.path(), "text");
     assert_eq!(output.status.code(), Some(1));
     let error = String::from_utf8(output.stderr).unwrap();
-    assert!(error.contains("failed to read capture file at offset"), "{error}");
+    assert!(
+        error.contains("failed to read capture file at offset"),
+        "{error}"
+    );
 }

@@ -8,7 +8,9 @@ use tiercel_scap::CaptureState;
 use tiercel_scap::file::Reader;
 
 use super::engine;
-use super::writer::{Capture, Layout, PROCESSES, PROCESSES_EARLY, counted, process, text, wide, word};
+use super::writer::{
+    Capture, Layout, PROCESSES, PROCESSES_EARLY, counted, process, text, wide, word,
+};
 
 const OPEN: u16 = 3;
 const CLOSE: u16 = 5;
@@ -35,7 +37,10 @@ const PIDFD_OPEN: u16 = 409;
 
 /// Creates a capture with running threads: TID, PID, parent PID.
 fn host(threads: &[(i64, i64, i64)]) -> Capture {
-    let list: Vec<u8> = threads.iter().flat_map(|(tid, pid, parent)| process(9, *tid, *pid, *parent)).collect();
+    let list: Vec<u8> = threads
+        .iter()
+        .flat_map(|(tid, pid, parent)| process(9, *tid, *pid, *parent))
+        .collect();
     Capture::new().block(0x7777, b"later").block(0x215, &list)
 }
 
@@ -45,19 +50,47 @@ fn then(capture: Capture, at: u64, tid: i64, code: u16, values: &[Vec<u8>]) -> C
 }
 
 fn open(capture: Capture, tid: i64, fd: i64, name: &str) -> Capture {
-    then(capture, 1, tid, OPEN, &[wide(fd), text(name), word(1), word(0), word(0), wide(0)])
+    then(
+        capture,
+        1,
+        tid,
+        OPEN,
+        &[wide(fd), text(name), word(1), word(0), word(0), wide(0)],
+    )
 }
 
 fn read(capture: Capture, tid: i64, fd: i64) -> Capture {
-    then(capture, 2, tid, READ, &[wide(0), Vec::new(), wide(fd), word(8)])
+    then(
+        capture,
+        2,
+        tid,
+        READ,
+        &[wide(0), Vec::new(), wide(fd), word(8)],
+    )
 }
 
 /// Returns the parameters of a clone event of `bash`.
 fn clone(result: i64, tid: i64, parent: i64, flags: u32) -> Vec<Vec<u8>> {
     let numbers = [wide(tid), wide(tid), wide(parent)];
     let resources = [wide(1024), wide(1), wide(2), word(3), word(4), word(5)];
-    let rest = [text("bash"), Vec::new(), word(flags), word(0), word(0), wide(tid), wide(tid), wide(0)];
-    [&[wide(result), text("/bin/bash"), Vec::new()][..], &numbers, &[text("/")], &resources, &rest].concat()
+    let rest = [
+        text("bash"),
+        Vec::new(),
+        word(flags),
+        word(0),
+        word(0),
+        wide(tid),
+        wide(tid),
+        wide(0),
+    ];
+    [
+        &[wide(result), text("/bin/bash"), Vec::new()][..],
+        &numbers,
+        &[text("/")],
+        &resources,
+        &rest,
+    ]
+    .concat()
 }
 
 fn ipv4(address: [u8; 4], port: u16) -> Vec<u8> {
@@ -65,7 +98,12 @@ fn ipv4(address: [u8; 4], port: u16) -> Vec<u8> {
 }
 
 fn tuple4(source: ([u8; 4], u16), destination: ([u8; 4], u16)) -> Vec<u8> {
-    [&[2][..], &ipv4(source.0, source.1), &ipv4(destination.0, destination.1)].concat()
+    [
+        &[2][..],
+        &ipv4(source.0, source.1),
+        &ipv4(destination.0, destination.1),
+    ]
+    .concat()
 }
 
 /// Compares the field values of each event. `-` stands for empty or missing values.
@@ -81,20 +119,33 @@ fn check_matching(capture: Capture, condition: &str, fields: &[&str], expected: 
     let rule = serde_json::json!([{
         "rule": "fields", "desc": "all", "condition": condition, "output": output, "priority": "DEBUG",
     }]);
-    let mut engine = engine(&[RuleFile { name: "fields.yaml".to_owned(), text: rule.to_string() }]);
+    let mut engine = engine(&[RuleFile {
+        name: "fields.yaml".to_owned(),
+        text: rule.to_string(),
+    }]);
     let (mut reader, metadata) = Reader::from_input(Cursor::new(capture.bytes())).unwrap();
     let mut state = CaptureState::new(&metadata);
     let mut found = Vec::new();
     while let Some(captured) = reader.next_event().unwrap() {
-        let Some(event) = state.handle(&captured) else { continue };
+        let Some(event) = state.handle(&captured) else {
+            continue;
+        };
         let mut alerts = Vec::new();
         engine.evaluate(&event, &mut alerts);
-        let Some(alert) = alerts.first() else { continue };
+        let Some(alert) = alerts.first() else {
+            continue;
+        };
         let alert: serde_json::Value = serde_json::from_str(&alert.to_falco_json()).unwrap();
         let value = |field: &&str| {
             let value = &alert["output_fields"][*field];
-            let shown = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-            if shown.is_empty() || value.is_null() { "-".to_owned() } else { shown }
+            let shown = value
+                .as_str()
+                .map_or_else(|| value.to_string(), str::to_owned);
+            if shown.is_empty() || value.is_null() {
+                "-".to_owned()
+            } else {
+                shown
+            }
         };
         found.push(fields.iter().map(value).collect::<Vec<_>>().join(" "));
     }
@@ -108,67 +159,168 @@ fn all_versions_of_the_process_list_are_read() {
         let list = [process(version, 7, 7, 1), process(version, 8, 8, 7)].concat();
         let bytes = Capture::new().block(kind, &list).bytes();
         let (_, metadata) = Reader::from_input(Cursor::new(bytes)).unwrap();
-        let [first, second] = &metadata.processes[..] else { panic!("{version}: {}", metadata.processes.len()) };
-        let since = |first: u8, value: i64, default: i64| if version >= first { value } else { default };
-        assert_eq!((second.tid, second.pid, second.ptid), (8, 8, 7), "{version}");
-        assert_eq!((&*first.comm, &*first.exe), (&b"cat"[..], &b"/bin/cat"[..]), "{version}");
-        assert_eq!((first.uid, first.gid, first.fd_limit), (500, 501, 1024), "{version}");
-        assert_eq!(first.memory_kib, if version >= 2 { [21, 22, 23] } else { [0; 3] }, "{version}");
-        assert_eq!(first.page_faults, if version >= 2 { [24, 25] } else { [0; 2] }, "{version}");
+        let [first, second] = &metadata.processes[..] else {
+            panic!("{version}: {}", metadata.processes.len())
+        };
+        let since =
+            |first: u8, value: i64, default: i64| if version >= first { value } else { default };
+        assert_eq!(
+            (second.tid, second.pid, second.ptid),
+            (8, 8, 7),
+            "{version}"
+        );
+        assert_eq!(
+            (&*first.comm, &*first.exe),
+            (&b"cat"[..], &b"/bin/cat"[..]),
+            "{version}"
+        );
+        assert_eq!(
+            (first.uid, first.gid, first.fd_limit),
+            (500, 501, 1024),
+            "{version}"
+        );
+        assert_eq!(
+            first.memory_kib,
+            if version >= 2 { [21, 22, 23] } else { [0; 3] },
+            "{version}"
+        );
+        assert_eq!(
+            first.page_faults,
+            if version >= 2 { [24, 25] } else { [0; 2] },
+            "{version}"
+        );
         assert_eq!(first.environment.is_empty(), version < 3, "{version}");
-        assert_eq!((first.vtid, first.vpid), (since(4, 7, -1), since(4, 7, -1)), "{version}");
+        assert_eq!(
+            (first.vtid, first.vpid),
+            (since(4, 7, -1), since(4, 7, -1)),
+            "{version}"
+        );
         assert_eq!(first.cgroups.is_empty(), version < 4, "{version}");
         assert_eq!(first.root.is_empty(), version < 5, "{version}");
         assert_eq!(first.sid, since(6, 11, -1), "{version}");
         assert_eq!(first.exe_path.is_empty(), version < 7, "{version}");
         assert_eq!(first.vpgid, since(8, 12, -1), "{version}");
         let tail = (i64::from(first.login_uid), i64::from(first.tty), first.pgid);
-        assert_eq!(tail, (since(9, 1000, u32::MAX.into()), since(9, 34_816, 0), since(9, 13, -1)), "{version}");
-        assert_eq!(first.capabilities, if version >= 9 { [41, 42, 43] } else { [0; 3] }, "{version}");
-        assert_eq!(first.exe_inode, if version >= 9 { [51, 52, 53] } else { [0; 3] }, "{version}");
-        let flags = [first.exe_writable, first.exe_upper_layer, first.exe_from_memfd, first.exe_lower_layer];
-        assert_eq!(flags, [version >= 9, false, false, version >= 9], "{version}");
+        assert_eq!(
+            tail,
+            (
+                since(9, 1000, u32::MAX.into()),
+                since(9, 34_816, 0),
+                since(9, 13, -1)
+            ),
+            "{version}"
+        );
+        assert_eq!(
+            first.capabilities,
+            if version >= 9 { [41, 42, 43] } else { [0; 3] },
+            "{version}"
+        );
+        assert_eq!(
+            first.exe_inode,
+            if version >= 9 { [51, 52, 53] } else { [0; 3] },
+            "{version}"
+        );
+        let flags = [
+            first.exe_writable,
+            first.exe_upper_layer,
+            first.exe_from_memfd,
+            first.exe_lower_layer,
+        ];
+        assert_eq!(
+            flags,
+            [version >= 9, false, false, version >= 9],
+            "{version}"
+        );
     }
 }
 
 #[test]
 fn both_descriptor_lists_are_read() {
-    let entry = [wide(3), wide(42), vec![16], word(1), counted(b"/etc/passwd")].concat();
+    let entry = [
+        wide(3),
+        wide(42),
+        vec![16],
+        word(1),
+        counted(b"/etc/passwd"),
+    ]
+    .concat();
     let pipe = [wide(4), wide(43), vec![7], counted(b"pipe:[43]")].concat();
-    let sized = |entry: &[u8]| [word(u32::try_from(entry.len() + 4).unwrap()), entry.to_vec()].concat();
+    let sized = |entry: &[u8]| {
+        [
+            word(u32::try_from(entry.len() + 4).unwrap()),
+            entry.to_vec(),
+        ]
+        .concat()
+    };
     // Entries of unknown type are skipped by their length.
     let later = [wide(5), wide(44), vec![99], b"anything".to_vec()].concat();
     let with_device = [entry.clone(), word(0x0803)].concat();
     for (kind, entries) in [
         (0x203, [entry.clone(), pipe.clone()].concat()),
         (0x8001_abcd, [entry.clone(), pipe.clone()].concat()),
-        (0x218, [sized(&with_device), sized(&pipe), sized(&later)].concat()),
+        (
+            0x218,
+            [sized(&with_device), sized(&pipe), sized(&later)].concat(),
+        ),
     ] {
         let capture = host(&[(7, 7, 0)]).block(kind, &[wide(7), entries].concat());
         let capture = read(read(capture, 7, 3), 7, 4);
         let device = if kind == 0x218 { "803" } else { "0" };
-        let expected = [format!("/etc/passwd file {device} 42"), "pipe:[43] pipe 0 43".to_owned()];
+        let expected = [
+            format!("/etc/passwd file {device} 42"),
+            "pipe:[43] pipe 0 43".to_owned(),
+        ];
         let expected: Vec<&str> = expected.iter().map(String::as_str).collect();
-        check(capture, &["fd.name", "fd.type", "fd.dev", "fd.ino"], &expected);
+        check(
+            capture,
+            &["fd.name", "fd.type", "fd.dev", "fd.ino"],
+            &expected,
+        );
     }
 }
 
 #[test]
 fn all_event_layouts_are_read() {
     for layout in [Layout::First, Layout::Second, Layout::Large] {
-        let values = [wide(3), text("/etc/hosts"), word(1), word(0), word(5), wide(6)];
+        let values = [
+            wide(3),
+            text("/etc/hosts"),
+            word(1),
+            word(0),
+            word(5),
+            wide(6),
+        ];
         let capture = host(&[(7, 7, 0)]).event(layout, 1, 7, OPEN, &values);
-        check(capture, &["evt.type", "fd.name", "fd.ino", "proc.name"], &["open /etc/hosts 6 cat"]);
+        check(
+            capture,
+            &["evt.type", "fd.name", "fd.ino", "proc.name"],
+            &["open /etc/hosts 6 cat"],
+        );
     }
 }
 
 #[test]
 fn state_only_events_are_numbered_but_not_evaluated() {
-    let values = [wide(5), text("/etc/shadow"), word(1), word(0), word(0), wide(0)];
+    let values = [
+        wide(5),
+        text("/etc/shadow"),
+        word(1),
+        word(0),
+        word(0),
+        wide(0),
+    ];
     let capture = host(&[(7, 7, 0)]).flagged(1, 1, 7, OPEN, &values);
-    check(read(capture, 7, 5), &["evt.num", "evt.type", "fd.name"], &["2 read /etc/shadow"]);
+    check(
+        read(capture, 7, 5),
+        &["evt.num", "evt.type", "fd.name"],
+        &["2 read /etc/shadow"],
+    );
     let capture = host(&[(7, 7, 0)]).flagged(0, 1, 7, OPEN, &values);
-    check(capture, &["evt.num", "evt.type", "fd.name"], &["1 open /etc/shadow"]);
+    check(
+        capture,
+        &["evt.num", "evt.type", "fd.name"],
+        &["1 open /etc/shadow"],
+    );
 }
 
 #[test]
@@ -177,7 +329,11 @@ fn a_second_capture_in_a_file_resets_the_state() {
     let second = read(host(&[(9, 9, 0)]), 9, 5);
     let again = read(second, 7, 5);
     let expected = ["open /etc/shadow cat", "read - cat", "read - <NA>"];
-    check(first.then(again), &["evt.type", "fd.name", "proc.name"], &expected);
+    check(
+        first.then(again),
+        &["evt.type", "fd.name", "proc.name"],
+        &expected,
+    );
 }
 
 #[test]
@@ -185,7 +341,11 @@ fn enter_events_belong_to_one_exit_event() {
     let capture = host(&[(7, 7, 0)]).event(Layout::First, 1, 7, CLOSE - 1, &[wide(3)]);
     let capture = capture.event(Layout::First, 1, 7, CLOSE, &[wide(0)]);
     let capture = capture.event(Layout::First, 2, 7, CLOSE, &[wide(0)]);
-    check(capture, &["evt.type", "evt.rawarg.fd"], &["close 3", "close 0"]);
+    check(
+        capture,
+        &["evt.type", "evt.rawarg.fd"],
+        &["close 3", "close 0"],
+    );
 }
 
 #[test]
@@ -202,7 +362,11 @@ fn vfork_children_are_created_by_their_own_event() {
 #[test]
 fn unknown_parents_are_omitted() {
     let capture = read(host(&[(7, 7, 999), (8, 8, 7)]), 7, 3);
-    check(read(capture, 8, 3), &["proc.pid", "proc.ppid"], &["7 -", "8 7"]);
+    check(
+        read(capture, 8, 3),
+        &["proc.pid", "proc.ppid"],
+        &["7 -", "8 7"],
+    );
 }
 
 #[test]
@@ -211,10 +375,25 @@ fn threads_keep_the_descriptors_after_the_main_thread_exited() {
     let thread = [&thread[..4], &[wide(7)][..], &thread[5..]].concat();
     let capture = open(host(&[(7, 7, 0)]), 7, 3, "/etc/hosts");
     let capture = then(capture, 1, 8, CLONE, &thread);
-    let exit = |capture, tid| then(capture, 3, tid, PROCEXIT, &[wide(0), wide(0), vec![0], vec![0], wide(0)]);
+    let exit = |capture, tid| {
+        then(
+            capture,
+            3,
+            tid,
+            PROCEXIT,
+            &[wide(0), wide(0), vec![0], vec![0], wide(0)],
+        )
+    };
     let capture = read(exit(capture, 7), 8, 3);
     let capture = read(exit(capture, 8), 7, 3);
-    let expected = ["open /etc/hosts 7", "clone - 7", "procexit - 7", "read /etc/hosts 7", "procexit - 7", "read - -1"];
+    let expected = [
+        "open /etc/hosts 7",
+        "clone - 7",
+        "procexit - 7",
+        "read /etc/hosts 7",
+        "procexit - 7",
+        "read - -1",
+    ];
     check(capture, &["evt.type", "fd.name", "proc.pid"], &expected);
 }
 
@@ -222,13 +401,34 @@ fn threads_keep_the_descriptors_after_the_main_thread_exited() {
 fn orphans_are_reparented_to_the_nearest_subreaper() {
     const SET_CHILD_SUBREAPER: u32 = 36;
     let family = || host(&[(1, 1, 0), (7, 7, 1), (8, 8, 7), (9, 9, 8)]);
-    let exit = |capture, reaper| then(capture, 3, 8, PROCEXIT, &[wide(0), wide(0), vec![0], vec![0], wide(reaper)]);
-    let with_subreaper =
-        |capture| then(capture, 1, 7, PRCTL, &[wide(0), word(SET_CHILD_SUBREAPER), Vec::new(), wide(1)]);
+    let exit = |capture, reaper| {
+        then(
+            capture,
+            3,
+            8,
+            PROCEXIT,
+            &[wide(0), wide(0), vec![0], vec![0], wide(reaper)],
+        )
+    };
+    let with_subreaper = |capture| {
+        then(
+            capture,
+            1,
+            7,
+            PRCTL,
+            &[wide(0), word(SET_CHILD_SUBREAPER), Vec::new(), wide(1)],
+        )
+    };
     for (capture, expected) in [
         (exit(family(), 0), vec!["procexit 7", "read 1"]),
-        (exit(with_subreaper(family()), 0), vec!["prctl 1", "procexit 7", "read 7"]),
-        (exit(with_subreaper(family()), 1), vec!["prctl 1", "procexit 7", "read 1"]),
+        (
+            exit(with_subreaper(family()), 0),
+            vec!["prctl 1", "procexit 7", "read 7"],
+        ),
+        (
+            exit(with_subreaper(family()), 1),
+            vec!["prctl 1", "procexit 7", "read 1"],
+        ),
     ] {
         check(read(capture, 9, 3), &["evt.type", "proc.ppid"], &expected);
     }
@@ -243,7 +443,11 @@ fn bound_datagram_sockets_are_named_by_their_latest_peer() {
     let tuple = tuple4(([10, 0, 0, 2], 4000), ([10, 0, 0, 1], 53));
     let received = [wide(4), b"ping".to_vec(), tuple, wide(3), word(64)];
     let capture = then(capture, 2, 7, RECVFROM, &received);
-    let expected = ["socket - <NA>", "bind 0.0.0.0:53 udp", "recvfrom 10.0.0.2:4000->10.0.0.1:53 udp"];
+    let expected = [
+        "socket - <NA>",
+        "bind 0.0.0.0:53 udp",
+        "recvfrom 10.0.0.2:4000->10.0.0.1:53 udp",
+    ];
     check(capture, &["evt.type", "fd.name", "fd.l4proto"], &expected);
 }
 
@@ -251,22 +455,55 @@ fn bound_datagram_sockets_are_named_by_their_latest_peer() {
 fn connections_between_mapped_addresses_are_ipv4() {
     let mapped = |last: u8| [[0; 10].as_slice(), &[0xff, 0xff, 10, 0, 0, last]].concat();
     let connect = |source: Vec<u8>| {
-        let capture = then(host(&[(7, 7, 0)]), 1, 7, SOCKET, &[wide(3), word(10), word(1), word(0)]);
+        let capture = then(
+            host(&[(7, 7, 0)]),
+            1,
+            7,
+            SOCKET,
+            &[wide(3), word(10), word(1), word(0)],
+        );
         let tuple = [vec![10], source, vec![1, 2], mapped(9), vec![80, 0]].concat();
-        then(capture, 1, 7, CONNECT, &[wide(0), tuple, wide(3), Vec::new()])
+        then(
+            capture,
+            1,
+            7,
+            CONNECT,
+            &[wide(0), tuple, wide(3), Vec::new()],
+        )
     };
     let fields = ["evt.type", "fd.type", "fd.name", "fd.l4proto"];
-    check(connect(mapped(1)), &fields, &["socket ipv6 - <NA>", "connect ipv4 10.0.0.1:513->10.0.0.9:80 tcp"]);
-    let expected = ["socket ipv6 - <NA>", "connect ipv6 :::513->::ffff:10.0.0.9:80 tcp"];
+    check(
+        connect(mapped(1)),
+        &fields,
+        &[
+            "socket ipv6 - <NA>",
+            "connect ipv4 10.0.0.1:513->10.0.0.9:80 tcp",
+        ],
+    );
+    let expected = [
+        "socket ipv6 - <NA>",
+        "connect ipv6 :::513->::ffff:10.0.0.9:80 tcp",
+    ];
     check(connect(vec![0; 16]), &fields, &expected);
 }
 
 #[test]
 fn creat_reports_the_overlay_layer() {
     for (flags, expected) in [(0_u16, "false false"), (1, "true false"), (2, "false true")] {
-        let values = [wide(3), text("/tmp/x"), word(0o644), word(5), wide(6), flags.to_le_bytes().to_vec()];
+        let values = [
+            wide(3),
+            text("/tmp/x"),
+            word(0o644),
+            word(5),
+            wide(6),
+            flags.to_le_bytes().to_vec(),
+        ];
         let capture = then(host(&[(7, 7, 0)]), 1, 7, CREAT, &values);
-        check(capture, &["fd.is_upper_layer", "fd.is_lower_layer"], &[expected]);
+        check(
+            capture,
+            &["fd.is_upper_layer", "fd.is_lower_layer"],
+            &[expected],
+        );
     }
 }
 
@@ -284,7 +521,13 @@ fn older_execs_take_the_path_from_the_enter_event() {
     const AT_EMPTY_PATH: u32 = 1;
     let run = |fd: i64, name: &str, flags: u32| {
         let capture = open(host(&[(7, 7, 0)]), 7, 5, "/opt/tools");
-        let capture = then(capture, 1, 7, EXECVEAT_ENTRY, &[wide(fd), text(name), word(flags)]);
+        let capture = then(
+            capture,
+            1,
+            7,
+            EXECVEAT_ENTRY,
+            &[wide(fd), text(name), word(flags)],
+        );
         then(capture, 1, 7, EXECVE, &executed())
     };
     for (capture, expected) in [
@@ -302,7 +545,13 @@ fn older_execs_take_the_path_from_the_enter_event() {
 fn attributes_that_an_older_execve_lacks_are_kept() {
     let entry = then(host(&[(7, 7, 0)]), 1, 7, EXECVE - 1, &[text("/bin/bash")]);
     let capture = then(entry, 1, 7, EXECVE, &executed());
-    let fields = ["proc.exepath", "proc.cmdline", "proc.is_exe_writable", "proc.exe_ino", "proc.sid"];
+    let fields = [
+        "proc.exepath",
+        "proc.cmdline",
+        "proc.is_exe_writable",
+        "proc.exe_ino",
+        "proc.sid",
+    ];
     check(capture, &fields, &["/bin/bash bash -l true 51 11"]);
 }
 
@@ -310,8 +559,19 @@ fn attributes_that_an_older_execve_lacks_are_kept() {
 fn pidfd_getfd_copies_the_descriptor() {
     let capture = open(host(&[(7, 7, 0), (8, 8, 7)]), 8, 6, "/etc/shadow");
     let capture = then(capture, 1, 7, PIDFD_OPEN, &[wide(3), wide(8), word(0)]);
-    let capture = then(capture, 1, 7, PIDFD_GETFD, &[wide(4), wide(3), wide(6), word(0)]);
-    let expected = ["open /etc/shadow", "pidfd_open /proc/8", "pidfd_getfd /etc/shadow", "read /etc/shadow"];
+    let capture = then(
+        capture,
+        1,
+        7,
+        PIDFD_GETFD,
+        &[wide(4), wide(3), wide(6), word(0)],
+    );
+    let expected = [
+        "open /etc/shadow",
+        "pidfd_open /proc/8",
+        "pidfd_getfd /etc/shadow",
+        "read /etc/shadow",
+    ];
     check(read(capture, 7, 4), &["evt.type", "fd.name"], &expected);
 }
 
@@ -323,25 +583,45 @@ fn large_container_events_are_read() {
         "type": 0, "id": &id[..12], "name": "web", "image": "nginx:1", "labels": {"long": label},
     }});
     let capture = read(host(&[(7, 7, 0)]), 7, 3);
-    let capture = capture.event(Layout::Large, 1, -1, CONTAINER, &[text(&document.to_string())]);
+    let capture = capture.event(
+        Layout::Large,
+        1,
+        -1,
+        CONTAINER,
+        &[text(&document.to_string())],
+    );
     let mut inside = clone(0, 9, 7, 1 << 29);
     inside[14] = text(&format!("cpuset=/docker/{id}"));
     inside[18] = wide(1);
     let capture = then(capture, 2, 9, CLONE, &inside);
-    let expected = ["read host host", "container cdde3b8b16ab web", "clone cdde3b8b16ab web"];
-    check(capture, &["evt.type", "container.id", "container.name"], &expected);
+    let expected = [
+        "read host host",
+        "container cdde3b8b16ab web",
+        "clone cdde3b8b16ab web",
+    ];
+    check(
+        capture,
+        &["evt.type", "container.id", "container.name"],
+        &expected,
+    );
 }
 
 #[test]
 fn unsupported_files_are_rejected() {
-    let header = |magic: u32, major: u8| [&magic.to_le_bytes()[..], &[major, 0, 0, 0], &[0xff; 8]].concat();
+    let header =
+        |magic: u32, major: u8| [&magic.to_le_bytes()[..], &[major, 0, 0, 0], &[0xff; 8]].concat();
     for (body, expected) in [
         (header(0x4d3c_2b1a, 1), "another byte order"),
-        (header(0x1a2b_3c4d, 2), "the format version is not supported"),
+        (
+            header(0x1a2b_3c4d, 2),
+            "the format version is not supported",
+        ),
         (header(7, 1), "not a .scap file"),
     ] {
         let bytes = Capture::default().block(0x0a0d_0d0a, &body).bytes();
-        let error = Reader::from_input(Cursor::new(bytes)).unwrap_err().to_string();
+        let error = Reader::from_input(Cursor::new(bytes))
+            .unwrap_err()
+            .to_string();
         assert!(error.contains(expected), "{error}");
     }
 }
@@ -349,28 +629,62 @@ fn unsupported_files_are_rejected() {
 #[test]
 fn loopback_addresses_are_local_in_a_container() {
     let id = "cdde3b8b16ab".repeat(6);
-    let document = serde_json::json!({"container": {"type": 0, "id": &id[..12], "ip": "172.17.0.2"}});
+    let document =
+        serde_json::json!({"container": {"type": 0, "id": &id[..12], "ip": "172.17.0.2"}});
     let mut inside = clone(0, 9, 7, 1 << 29);
     inside[14] = text(&format!("cpuset=/docker/{}", &id[..64]));
     inside[18] = wide(1);
-    let start = host(&[(7, 7, 0)]).event(Layout::Large, 1, -1, CONTAINER, &[text(&document.to_string())]);
-    let start = then(then(start, 2, 9, CLONE, &inside), 3, 9, SOCKET, &[wide(3), word(2), word(1), word(0)]);
+    let start = host(&[(7, 7, 0)]).event(
+        Layout::Large,
+        1,
+        -1,
+        CONTAINER,
+        &[text(&document.to_string())],
+    );
+    let start = then(
+        then(start, 2, 9, CLONE, &inside),
+        3,
+        9,
+        SOCKET,
+        &[wide(3), word(2), word(1), word(0)],
+    );
     for (client, server, expected) in [
         ([127, 0, 0, 1], [127, 0, 0, 1], "40000 80 true"),
         ([127, 0, 0, 1], [127, 0, 0, 11], "40000 80 true"),
         ([172, 17, 0, 2], [172, 17, 0, 1], "40000 80 false"),
     ] {
-        let connect = [wide(0), tuple4((client, 40_000), (server, 80)), wide(3), Vec::new()];
+        let connect = [
+            wide(0),
+            tuple4((client, 40_000), (server, 80)),
+            wide(3),
+            Vec::new(),
+        ];
         let capture = then(start.clone(), 4, 9, CONNECT, &connect);
-        check_matching(capture, "evt.type = connect", &["fd.lport", "fd.rport", "fd.is_server"], &[expected]);
+        check_matching(
+            capture,
+            "evt.type = connect",
+            &["fd.lport", "fd.rport", "fd.is_server"],
+            &[expected],
+        );
     }
 }
 
 #[test]
 fn descriptions_of_containers_and_accounts_create_no_process() {
-    let capture = read(host(&[(7, 7, 0)]), 7, 3).event(Layout::Large, 3, 0, CONTAINER, &[text("{}")]);
-    let capture = then(capture, 4, 0, GROUPADDED, &[word(5), text("staff"), text("")]);
-    check(read(capture, 7, 3), &["proc.pid", "proc.pname"], &["7 -", "- -", "- -", "7 -"]);
+    let capture =
+        read(host(&[(7, 7, 0)]), 7, 3).event(Layout::Large, 3, 0, CONTAINER, &[text("{}")]);
+    let capture = then(
+        capture,
+        4,
+        0,
+        GROUPADDED,
+        &[word(5), text("staff"), text("")],
+    );
+    check(
+        read(capture, 7, 3),
+        &["proc.pid", "proc.pname"],
+        &["7 -", "- -", "- -", "7 -"],
+    );
 }
 
 #[test]
@@ -378,29 +692,78 @@ fn calls_relative_to_a_directory_have_its_descriptor() {
     for (fd, expected) in [(3, "3 /srv"), (-100, "-100 -")] {
         let mut capture = open(host(&[(7, 7, 0)]), 7, 3, "/srv");
         for code in [MKDIRAT, UNLINKAT, FCHMODAT] {
-            capture = then(capture, 2, 7, code, &[wide(0), wide(fd), text("a"), word(0)]);
+            capture = then(
+                capture,
+                2,
+                7,
+                code,
+                &[wide(0), wide(fd), text("a"), word(0)],
+            );
         }
-        let capture = then(capture, 2, 7, SYMLINKAT, &[wide(0), text("target"), wide(fd), text("a")]);
-        check_matching(capture, "evt.type != open", &["fd.num", "fd.name"], &[expected; 4]);
+        let capture = then(
+            capture,
+            2,
+            7,
+            SYMLINKAT,
+            &[wide(0), text("target"), wide(fd), text("a")],
+        );
+        check_matching(
+            capture,
+            "evt.type != open",
+            &["fd.num", "fd.name"],
+            &[expected; 4],
+        );
     }
 }
 
 #[test]
 fn udp_socket_from_before_the_capture_gets_its_role_from_its_first_use() {
     let (own, peer) = (([10, 0, 0, 1], 5_000), ([10, 0, 0, 2], 53));
-    let bound = [wide(7), wide(3), wide(42), vec![5], ipv4([0; 4], own.1), vec![3]].concat();
+    let bound = [
+        wide(7),
+        wide(3),
+        wide(42),
+        vec![5],
+        ipv4([0; 4], own.1),
+        vec![3],
+    ]
+    .concat();
     for (code, values, server_port) in [
-        (SENDTO, vec![wide(1), vec![0], wide(3), word(1), tuple4(own, peer)], "53"),
-        (CONNECT, vec![wide(0), tuple4(own, peer), wide(3), Vec::new()], "53"),
-        (RECVFROM, vec![wide(1), vec![0], tuple4(peer, own), wide(3), word(1)], "5000"),
+        (
+            SENDTO,
+            vec![wide(1), vec![0], wide(3), word(1), tuple4(own, peer)],
+            "53",
+        ),
+        (
+            CONNECT,
+            vec![wide(0), tuple4(own, peer), wide(3), Vec::new()],
+            "53",
+        ),
+        (
+            RECVFROM,
+            vec![wide(1), vec![0], tuple4(peer, own), wide(3), word(1)],
+            "5000",
+        ),
     ] {
-        check(then(host(&[(7, 7, 0)]).block(0x203, &bound), 1, 7, code, &values), &["fd.sport"], &[server_port]);
+        check(
+            then(host(&[(7, 7, 0)]).block(0x203, &bound), 1, 7, code, &values),
+            &["fd.sport"],
+            &[server_port],
+        );
     }
 }
 
 #[test]
 fn socket_without_an_address_has_the_unspecified_one() {
-    let socket = |capture, family| then(capture, 1, 7, SOCKET, &[wide(3), word(family), word(1), word(0)]);
+    let socket = |capture, family| {
+        then(
+            capture,
+            1,
+            7,
+            SOCKET,
+            &[wide(3), word(family), word(1), word(0)],
+        )
+    };
     let capture = [1, 2, 10].into_iter().fold(host(&[(7, 7, 0)]), socket);
     for (condition, expected) in [
         ("fd.ip != 2001:db8::1", &["ipv4", "ipv6"][..]),

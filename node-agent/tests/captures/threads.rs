@@ -8,7 +8,9 @@ use proptest::prelude::*;
 use proptest::test_runner::TestRunner;
 use tiercel_agent::detect::EnginePool;
 use tiercel_alert::Alert;
-use tiercel_detection::{Event, LoadOptions, Matching, OutputContext, RuleFile, RuleSet, TimeFormat};
+use tiercel_detection::{
+    Event, LoadOptions, Matching, OutputContext, RuleFile, RuleSet, TimeFormat,
+};
 
 use super::alerts::falco_rules;
 use super::{captures, each_event, folder, part};
@@ -55,23 +57,44 @@ const CORRELATIONS: &str = "
 
 fn rules(official: Option<&Path>, text: &str) -> RuleSet {
     let mut files = official.map(falco_rules).unwrap_or_default();
-    files.push(RuleFile { name: "frequent.yaml".to_owned(), text: text.to_owned() });
-    let (rules, report) = RuleSet::load(&files, &LoadOptions { matching: Matching::All, ..LoadOptions::default() });
+    files.push(RuleFile {
+        name: "frequent.yaml".to_owned(),
+        text: text.to_owned(),
+    });
+    let (rules, report) = RuleSet::load(
+        &files,
+        &LoadOptions {
+            matching: Matching::All,
+            ..LoadOptions::default()
+        },
+    );
     assert!(report.is_ok(), "{report}");
     rules
 }
 
 fn context() -> OutputContext {
-    OutputContext { time_format: TimeFormat::Iso8601, ..OutputContext::new("golden".into(), TimeZone::UTC) }
+    OutputContext {
+        time_format: TimeFormat::Iso8601,
+        ..OutputContext::new("golden".into(), TimeZone::UTC)
+    }
 }
 
 /// Evaluates the events in batches of these lengths; the last length repeats.
 fn evaluate(events: &[Event], rules: &RuleSet, lengths: &[usize], threads: usize) -> Vec<Alert> {
-    let mut engines = EnginePool::new(rules.clone(), context(), NonZeroUsize::new(threads).unwrap());
+    let mut engines = EnginePool::new(
+        rules.clone(),
+        context(),
+        NonZeroUsize::new(threads).unwrap(),
+    );
     let (mut alerts, mut rest) = (Vec::new(), events);
-    for length in lengths.iter().chain(std::iter::repeat(lengths.last().unwrap())) {
+    for length in lengths
+        .iter()
+        .chain(std::iter::repeat(lengths.last().unwrap()))
+    {
         let (round, later) = rest.split_at((*length).min(rest.len()));
-        round.iter().for_each(|event| engines.evaluate(event.clone()));
+        round
+            .iter()
+            .for_each(|event| engines.evaluate(event.clone()));
         engines.finish(None, &mut alerts);
         if later.is_empty() {
             return alerts;
@@ -84,7 +107,13 @@ fn evaluate(events: &[Event], rules: &RuleSet, lengths: &[usize], threads: usize
 #[test]
 fn alerts_do_not_depend_on_threads_or_batches() {
     let Some(folder) = folder() else { return };
-    check(&folder, &rules(part(&folder, "../rules").map(|_| folder.as_path()), FREQUENT));
+    check(
+        &folder,
+        &rules(
+            part(&folder, "../rules").map(|_| folder.as_path()),
+            FREQUENT,
+        ),
+    );
 }
 
 /// They follow the alerts of the rules for the same batch, so they are compared alone.
@@ -101,22 +130,34 @@ fn hits_that_wait_for_a_delayed_event_survive_a_reload() {
     let expected = evaluate(events, &rules(None, CORRELATIONS), &[events.len()], 1);
     let pool = |text: &str| EnginePool::new(rules(None, text), context(), NonZeroUsize::MIN);
     let (mut before, mut alerts) = (pool(CORRELATIONS), Vec::new());
-    events[1..].iter().for_each(|event| before.evaluate(event.clone()));
+    events[1..]
+        .iter()
+        .for_each(|event| before.evaluate(event.clone()));
     before.finish(Some(events[0].number), &mut alerts);
     assert!(alerts.is_empty() && !expected.is_empty());
-    let mut after =
-        pool(&format!("- {{rule: r, desc: d, condition: evt.num = 0, output: o, priority: INFO}}{CORRELATIONS}"));
+    let mut after = pool(&format!(
+        "- {{rule: r, desc: d, condition: evt.num = 0, output: o, priority: INFO}}{CORRELATIONS}"
+    ));
     after.continue_from(before);
     after.evaluate(events[0].clone());
     after.finish(None, &mut alerts);
-    assert!(alerts == expected, "{} alerts differ from the expected {}", alerts.len(), expected.len());
+    assert!(
+        alerts == expected,
+        "{} alerts differ from the expected {}",
+        alerts.len(),
+        expected.len()
+    );
 }
 
 /// Returns all captures as one stream, with an event every millisecond.
 fn stream(folder: &Path) -> Vec<Event> {
     let mut events: Vec<Event> = Vec::new();
-    captures(folder).values().for_each(|capture| each_event(capture, |event| events.push(event.clone())));
-    (1..).zip(&mut events).for_each(|(number, event)| (event.number, event.time.0) = (number, number * 1_000_000));
+    captures(folder)
+        .values()
+        .for_each(|capture| each_event(capture, |event| events.push(event.clone())));
+    (1..)
+        .zip(&mut events)
+        .for_each(|(number, event)| (event.number, event.time.0) = (number, number * 1_000_000));
     events
 }
 
@@ -125,13 +166,28 @@ fn check(folder: &Path, rules: &RuleSet) {
     let expected = evaluate(&events, rules, &[events.len()], 1);
     assert!(expected.len() > 100, "{} alerts", expected.len());
     let lengths = prop::collection::vec(1usize..5_000, 1..6);
-    let mut runner =
-        TestRunner::new(ProptestConfig { cases: 12, failure_persistence: None, ..ProptestConfig::default() });
-    let outcome = runner.run(&(lengths, prop::sample::select(vec![1, 2, 4])), |(lengths, threads)| {
-        let found = evaluate(&events, rules, &lengths, threads);
-        prop_assert!(found == expected, "{} alerts differ from the expected {}", found.len(), expected.len());
-        Ok(())
+    let mut runner = TestRunner::new(ProptestConfig {
+        cases: 12,
+        failure_persistence: None,
+        ..ProptestConfig::default()
     });
+    let outcome = runner.run(
+        &(lengths, prop::sample::select(vec![1, 2, 4])),
+        |(lengths, threads)| {
+            let found = evaluate(&events, rules, &lengths, threads);
+            prop_assert!(
+                found == expected,
+                "{} alerts differ from the expected {}",
+                found.len(),
+                expected.len()
+            );
+            Ok(())
+        },
+    );
     outcome.unwrap();
-    println!("threads: {} alerts for {} events, identical with 1, 2 and 4 threads", expected.len(), events.len());
+    println!(
+        "threads: {} alerts for {} events, identical with 1, 2 and 4 threads",
+        expected.len(),
+        events.len()
+    );
 }

@@ -1,7 +1,9 @@
 //! Writes synthetic capture files with all types of blocks and events.
 
 /// Block types of the process list, by version.
-pub(crate) const PROCESSES: [u32; 9] = [0x202, 0x207, 0x209, 0x210, 0x211, 0x212, 0x213, 0x214, 0x215];
+pub(crate) const PROCESSES: [u32; 9] = [
+    0x202, 0x207, 0x209, 0x210, 0x211, 0x212, 0x213, 0x214, 0x215,
+];
 /// Types of the first three versions before they were registered.
 pub(crate) const PROCESSES_EARLY: [u32; 3] = [0x8000_abcd, 0x8013_abcd, 0x8014_abcd];
 
@@ -26,15 +28,32 @@ impl Capture {
     /// Starts with a section header that has an option.
     pub(crate) fn new() -> Self {
         let options = [&[1, 0, 5, 0][..], b"hello\0\0\0", &[0; 4]].concat();
-        let header = [&0x1a2b_3c4d_u32.to_le_bytes()[..], &[1, 0, 2, 0], &(-1_i64).to_le_bytes(), &options].concat();
+        let header = [
+            &0x1a2b_3c4d_u32.to_le_bytes()[..],
+            &[1, 0, 2, 0],
+            &(-1_i64).to_le_bytes(),
+            &options,
+        ]
+        .concat();
         Self::default().block(0x0a0d_0d0a, &header)
     }
 
     /// Appends a block.
     pub(crate) fn block(mut self, kind: u32, body: &[u8]) -> Self {
         let padding = body.len().next_multiple_of(4) - body.len();
-        let length = u32::try_from(body.len() + padding + 12).unwrap().to_le_bytes();
-        self.0.extend([&kind.to_le_bytes()[..], &length, body, &[0; 3][..padding], &length].concat());
+        let length = u32::try_from(body.len() + padding + 12)
+            .unwrap()
+            .to_le_bytes();
+        self.0.extend(
+            [
+                &kind.to_le_bytes()[..],
+                &length,
+                body,
+                &[0; 3][..padding],
+                &length,
+            ]
+            .concat(),
+        );
         self
     }
 
@@ -45,17 +64,34 @@ impl Capture {
     }
 
     /// Appends an event; `at` is in seconds.
-    pub(crate) fn event(self, layout: Layout, at: u64, tid: i64, code: u16, values: &[Vec<u8>]) -> Self {
+    pub(crate) fn event(
+        self,
+        layout: Layout,
+        at: u64,
+        tid: i64,
+        code: u16,
+        values: &[Vec<u8>],
+    ) -> Self {
         let kind = match layout {
             Layout::First => 0x204,
             Layout::Second => 0x216,
             Layout::Large => 0x221,
         };
-        self.block(kind, &[&[0; 2][..], &event(layout, at, tid, code, values)].concat())
+        self.block(
+            kind,
+            &[&[0; 2][..], &event(layout, at, tid, code, values)].concat(),
+        )
     }
 
     /// Appends an event with flags.
-    pub(crate) fn flagged(self, flags: u32, at: u64, tid: i64, code: u16, values: &[Vec<u8>]) -> Self {
+    pub(crate) fn flagged(
+        self,
+        flags: u32,
+        at: u64,
+        tid: i64,
+        code: u16,
+        values: &[Vec<u8>],
+    ) -> Self {
         let body = event(Layout::Second, at, tid, code, values);
         self.block(0x217, &[&[0; 2][..], &flags.to_le_bytes(), &body].concat())
     }
@@ -67,7 +103,11 @@ impl Capture {
 
 fn event(layout: Layout, at: u64, tid: i64, code: u16, values: &[Vec<u8>]) -> Vec<u8> {
     let counted = layout != Layout::First;
-    let width = if layout == Layout::Large && LARGE.contains(&code) { 4 } else { 2 };
+    let width = if layout == Layout::Large && LARGE.contains(&code) {
+        4
+    } else {
+        2
+    };
     let data: usize = values.iter().map(|value| value.len() + width).sum();
     let length = 22 + usize::from(counted) * 4 + data;
     let mut body = (at * 1_000_000_000).to_le_bytes().to_vec();
@@ -86,7 +126,11 @@ fn event(layout: Layout, at: u64, tid: i64, code: u16, values: &[Vec<u8>]) -> Ve
 
 /// Prefixes a value with its length.
 pub(crate) fn counted(bytes: &[u8]) -> Vec<u8> {
-    [&u16::try_from(bytes.len()).unwrap().to_le_bytes()[..], bytes].concat()
+    [
+        &u16::try_from(bytes.len()).unwrap().to_le_bytes()[..],
+        bytes,
+    ]
+    .concat()
 }
 
 /// A string parameter.
@@ -107,8 +151,18 @@ pub(crate) fn word(number: u32) -> Vec<u8> {
 /// Returns an entry of the process list. Its numbers identify the fields.
 pub(crate) fn process(version: u8, tid: i64, pid: i64, ptid: i64) -> Vec<u8> {
     let since = |first: u8, bytes: Vec<u8>| if version >= first { bytes } else { Vec::new() };
-    let words = |numbers: &[u32]| numbers.iter().flat_map(|it| it.to_le_bytes()).collect::<Vec<u8>>();
-    let wides = |numbers: &[i64]| numbers.iter().flat_map(|it| it.to_le_bytes()).collect::<Vec<u8>>();
+    let words = |numbers: &[u32]| {
+        numbers
+            .iter()
+            .flat_map(|it| it.to_le_bytes())
+            .collect::<Vec<u8>>()
+    };
+    let wides = |numbers: &[i64]| {
+        numbers
+            .iter()
+            .flat_map(|it| it.to_le_bytes())
+            .collect::<Vec<u8>>()
+    };
     let body = [
         wides(&[tid, pid, ptid]),
         since(6, wide(11)),
@@ -126,8 +180,27 @@ pub(crate) fn process(version: u8, tid: i64, pid: i64, ptid: i64) -> Vec<u8> {
         since(4, wides(&[tid, pid])),
         since(4, counted(b"cpuset=/\0")),
         since(5, counted(b"/")),
-        since(9, [wide(31), words(&[34_816, 1000]), vec![1], wides(&[41, 42, 43]), vec![0]].concat()),
-        since(9, [wides(&[51, 52, 53]), vec![0, 1], wide(13), b"later".to_vec()].concat()),
+        since(
+            9,
+            [
+                wide(31),
+                words(&[34_816, 1000]),
+                vec![1],
+                wides(&[41, 42, 43]),
+                vec![0],
+            ]
+            .concat(),
+        ),
+        since(
+            9,
+            [
+                wides(&[51, 52, 53]),
+                vec![0, 1],
+                wide(13),
+                b"later".to_vec(),
+            ]
+            .concat(),
+        ),
     ]
     .concat();
     match version {

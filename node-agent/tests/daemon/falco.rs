@@ -23,14 +23,24 @@ fn start_falco(folder: tempfile::TempDir, process_tree: u32, more: &str, flags: 
     fs::write(folder.path().join("falco.yaml"), config).unwrap();
     let process = agent_command(&["falco", "-c", "falco.yaml"])
         .args(flags)
-        .env("TIERCEL_AGENT__CAPTURE__SCOPE__PROCESS_TREE", process_tree.to_string())
+        .env(
+            "TIERCEL_AGENT__CAPTURE__SCOPE__PROCESS_TREE",
+            process_tree.to_string(),
+        )
         .current_dir(&folder)
         .stdout(fs::File::create(folder.path().join("stdout")).unwrap())
         .stderr(fs::File::create(folder.path().join("agent.log")).unwrap())
         .spawn()
         .unwrap();
-    let agent = Agent { process, folder, port, place: Place::Host };
-    agent.wait("the agent is ready", || agent.get("/readyz").starts_with("HTTP/1.1 200"));
+    let agent = Agent {
+        process,
+        folder,
+        port,
+        place: Place::Host,
+    };
+    agent.wait("the agent is ready", || {
+        agent.get("/readyz").starts_with("HTTP/1.1 200")
+    });
     agent
 }
 
@@ -38,10 +48,19 @@ fn start_falco(folder: tempfile::TempDir, process_tree: u32, more: &str, flags: 
 fn privileges(agent: &Agent) -> BTreeSet<String> {
     let threads = fs::read_dir(format!("/proc/{}/task", agent.pid())).unwrap();
     // Threads of the start may still be exiting.
-    let status: String =
-        threads.filter_map(|thread| fs::read_to_string(thread.ok()?.path().join("status")).ok()).collect();
-    let is_privilege = |line: &&str| ["Cap", "NoNewPrivs", "Seccomp"].iter().any(|key| line.starts_with(key));
-    status.lines().filter(is_privilege).map(str::to_owned).collect()
+    let status: String = threads
+        .filter_map(|thread| fs::read_to_string(thread.ok()?.path().join("status")).ok())
+        .collect();
+    let is_privilege = |line: &&str| {
+        ["Cap", "NoNewPrivs", "Seccomp"]
+            .iter()
+            .any(|key| line.starts_with(key))
+    };
+    status
+        .lines()
+        .filter(is_privilege)
+        .map(str::to_owned)
+        .collect()
 }
 
 #[test]
@@ -50,13 +69,34 @@ fn all_threads_have_the_same_privileges_as_with_run() {
         return;
     }
     let shell = Shell::start();
-    let run = Agent::launch(Place::Host, tempfile::tempdir().unwrap(), shell.process.id(), "", "");
+    let run = Agent::launch(
+        Place::Host,
+        tempfile::tempdir().unwrap(),
+        shell.process.id(),
+        "",
+        "",
+    );
     let expected = privileges(&run);
-    let keys: BTreeSet<_> = expected.iter().map(|line| line.split('\t').next()).collect();
-    assert_eq!(keys.len(), expected.len(), "the threads differ: {expected:#?}");
-    assert!(expected.contains("NoNewPrivs:\t1") && expected.contains("Seccomp:\t2"), "{expected:#?}");
+    let keys: BTreeSet<_> = expected
+        .iter()
+        .map(|line| line.split('\t').next())
+        .collect();
+    assert_eq!(
+        keys.len(),
+        expected.len(),
+        "the threads differ: {expected:#?}"
+    );
+    assert!(
+        expected.contains("NoNewPrivs:\t1") && expected.contains("Seccomp:\t2"),
+        "{expected:#?}"
+    );
     for engine in ["engine: {kind: modern_ebpf}", NO_DRIVER] {
-        let falco = start_falco(tempfile::tempdir().unwrap(), shell.process.id(), engine, &[]);
+        let falco = start_falco(
+            tempfile::tempdir().unwrap(),
+            shell.process.id(),
+            engine,
+            &[],
+        );
         assert_eq!(privileges(&falco), expected, "{engine}");
     }
 }
@@ -68,10 +108,17 @@ fn self_protection_reports_accesses_and_changes_of_the_configuration() {
     }
     let mut shell = Shell::start();
     let agent = start_falco(tempfile::tempdir().unwrap(), shell.process.id(), "", &[]);
-    shell.run(&format!("true </proc/{}/mem; echo >>{}", agent.pid(), agent.path("falco.yaml").display()));
+    shell.run(&format!(
+        "true </proc/{}/mem; echo >>{}",
+        agent.pid(),
+        agent.path("falco.yaml").display()
+    ));
     agent.nth_alert("Tiercel internal: agent process accessed", 1);
     let alert = agent.nth_alert("Tiercel internal: agent files modified", 1);
-    assert!(alert["output"].as_str().unwrap().contains("falco.yaml"), "{alert}");
+    assert!(
+        alert["output"].as_str().unwrap().contains("falco.yaml"),
+        "{alert}"
+    );
 }
 
 #[test]
@@ -80,19 +127,38 @@ fn alerts_reach_the_outputs_and_the_statistics() {
         return;
     }
     let mut shell = Shell::start();
-    let more = "program_output: {enabled: true, program: 'cat >>program'}\ntime_format_iso_8601: true";
-    let agent = start_falco(tempfile::tempdir().unwrap(), shell.process.id(), more, &["-P", "pid"]);
+    let more =
+        "program_output: {enabled: true, program: 'cat >>program'}\ntime_format_iso_8601: true";
+    let agent = start_falco(
+        tempfile::tempdir().unwrap(),
+        shell.process.id(),
+        more,
+        &["-P", "pid"],
+    );
     assert_eq!(agent.read("pid"), format!("{}\n", agent.pid()));
     shell.run("cat /etc/shadow >/dev/null");
     let alert = agent.nth_alert("Shadow read", 1);
-    assert!(alert["output"].as_str().unwrap().contains("+0000: Warning Shadow read"), "{alert}");
-    agent.wait("the program has the alert", || agent.read("program").contains("Shadow read"));
-    assert!(agent.get("/metrics").contains("falcosecurity_falco_rules_matches_total{rule_name=\"Shadow read\""));
+    assert!(
+        alert["output"]
+            .as_str()
+            .unwrap()
+            .contains("+0000: Warning Shadow read"),
+        "{alert}"
+    );
+    agent.wait("the program has the alert", || {
+        agent.read("program").contains("Shadow read")
+    });
+    assert!(
+        agent
+            .get("/metrics")
+            .contains("falcosecurity_falco_rules_matches_total{rule_name=\"Shadow read\"")
+    );
     let (status, folder) = agent.stop();
     assert_eq!(status.code(), Some(0));
     let statistics = fs::read_to_string(folder.path().join("stdout")).unwrap();
     assert!(
-        statistics.starts_with("Events detected: 1\n") && statistics.ends_with("   Shadow read: 1\n"),
+        statistics.starts_with("Events detected: 1\n")
+            && statistics.ends_with("   Shadow read: 1\n"),
         "{statistics}"
     );
 }
@@ -110,7 +176,11 @@ fn log_rotation_and_new_rules_work_with_the_seccomp_filter() {
     fs::rename(agent.path("alerts.jsonl"), agent.path("alerts.1")).unwrap();
     agent.signal(Signal::SIGUSR1);
     // The file did not exist at the start.
-    fs::write(agent.path("more.yaml"), rule("Directory", "evt.type = chdir", "%evt.args")).unwrap();
+    fs::write(
+        agent.path("more.yaml"),
+        rule("Directory", "evt.type = chdir", "%evt.args"),
+    )
+    .unwrap();
     let shell = std::cell::RefCell::new(shell);
     agent.wait("the new rule raises an alert in the new file", || {
         shell.borrow_mut().run("cd /");
@@ -129,37 +199,54 @@ fn sighup_applies_the_settings_of_rules_and_names_the_other_changes() {
     };
     reload("priority: loud");
     let alert = agent.nth_alert("Tiercel internal: rules reload failed", 1);
-    assert!(alert["output"].as_str().unwrap().contains("Unknown priority"), "{alert}");
+    assert!(
+        alert["output"]
+            .as_str()
+            .unwrap()
+            .contains("Unknown priority"),
+        "{alert}"
+    );
     assert_eq!(agent.metric("tiercel_agent_rules_enabled"), 1);
     reload("rules: [{disable: {tag: host}}]\nstdout_output: {enabled: true}");
     agent.nth_alert("Tiercel internal: rules changed", 1);
     assert_eq!(agent.metric("tiercel_agent_rules_enabled"), 0);
     let log = agent.read("agent.log");
-    assert!(log.contains("stdout_output has changed") && !log.contains("rules has changed"), "{log}");
+    assert!(
+        log.contains("stdout_output has changed") && !log.contains("rules has changed"),
+        "{log}"
+    );
 }
 
 #[test]
 fn audit_events_are_read_from_the_webhook_and_from_the_start_of_a_file() {
-    const RULE: &str =
-        "- {rule: Audit, desc: d, condition: ka.verb = get, output: '%ka.verb', priority: INFO, source: k8s_audit}";
-    const EVENT: &str =
-        r#"{"kind": "Event", "verb": "get", "auditID": "1", "stageTimestamp": "2026-01-01T00:00:00.000000Z"}"#;
+    const RULE: &str = "- {rule: Audit, desc: d, condition: ka.verb = get, output: '%ka.verb', priority: INFO, source: k8s_audit}";
+    const EVENT: &str = r#"{"kind": "Event", "verb": "get", "auditID": "1", "stageTimestamp": "2026-01-01T00:00:00.000000Z"}"#;
     let start = |parameters: &str| {
         let folder = tempfile::tempdir().unwrap();
         fs::write(folder.path().join("more.yaml"), RULE).unwrap();
         fs::write(folder.path().join("audit.log"), format!("{EVENT}\n")).unwrap();
-        let more = format!("{NO_DRIVER}\nplugins: [{{name: k8saudit, open_params: '{parameters}'}}]");
+        let more =
+            format!("{NO_DRIVER}\nplugins: [{{name: k8saudit, open_params: '{parameters}'}}]");
         start_falco(folder, std::process::id(), &more, &[])
     };
     let agent = start("audit.log");
     agent.nth_alert("Audit", 1);
     let only_audit = ["falco", "-c", "falco.yaml", "--enable-source", "k8s_audit"];
-    let output = agent_command(&only_audit).current_dir(&agent.folder).output().unwrap();
-    assert!(output.status.success() && output.stdout.ends_with(b"   Audit: 1\n"), "{output:?}");
+    let output = agent_command(&only_audit)
+        .current_dir(&agent.folder)
+        .output()
+        .unwrap();
+    assert!(
+        output.status.success() && output.stdout.ends_with(b"   Audit: 1\n"),
+        "{output:?}"
+    );
     let address = free_address().unwrap();
     let agent = start(&format!("http://{address}/audit"));
     let mut stream = TcpStream::connect(address).unwrap();
-    let headers = format!("Host: localhost\r\nContent-Type: application/json\r\nContent-Length: {}", EVENT.len());
+    let headers = format!(
+        "Host: localhost\r\nContent-Type: application/json\r\nContent-Length: {}",
+        EVENT.len()
+    );
     write!(stream, "POST /audit HTTP/1.1\r\n{headers}\r\n\r\n{EVENT}").unwrap();
     agent.nth_alert("Audit", 1);
 }
@@ -168,10 +255,23 @@ fn audit_events_are_read_from_the_webhook_and_from_the_start_of_a_file() {
 fn time_limit_stops_the_agent() {
     let folder = tempfile::tempdir().unwrap();
     fs::write(folder.path().join("shadow.yaml"), SHADOW_RULE).unwrap();
-    let flags = ["falco", "-c", "/dev/null", "-r", "shadow.yaml", "-o", "engine.kind=nodriver", "-M", "1"];
+    let flags = [
+        "falco",
+        "-c",
+        "/dev/null",
+        "-r",
+        "shadow.yaml",
+        "-o",
+        "engine.kind=nodriver",
+        "-M",
+        "1",
+    ];
     let started = Instant::now();
     let output = agent_command(&flags).current_dir(&folder).output().unwrap();
-    assert!(output.status.success() && output.stdout.starts_with(b"Events detected: 0\n"), "{output:?}");
+    assert!(
+        output.status.success() && output.stdout.starts_with(b"Events detected: 0\n"),
+        "{output:?}"
+    );
     assert!(started.elapsed() >= Duration::from_secs(1));
 }
 
@@ -187,8 +287,15 @@ fn configured_rule_files_may_be_missing() {
         ("present.yaml, present.yaml/below.yaml", true),
         ("rules.d", false),
     ] {
-        fs::write(folder.path().join("falco.yaml"), format!("rules_files: [{files}]")).unwrap();
-        let output = agent_command(&["falco", "-c", "falco.yaml", "--dry-run"]).current_dir(&folder).output().unwrap();
+        fs::write(
+            folder.path().join("falco.yaml"),
+            format!("rules_files: [{files}]"),
+        )
+        .unwrap();
+        let output = agent_command(&["falco", "-c", "falco.yaml", "--dry-run"])
+            .current_dir(&folder)
+            .output()
+            .unwrap();
         assert_eq!(output.status.success(), starts, "{files}: {output:?}");
     }
 }
@@ -208,10 +315,22 @@ fn unsupported_plugin_disables_only_its_rules_and_further_keys_are_in_force() {
     let agent = start_falco(folder, shell.process.id(), more, &[]);
     shell.run("cat /etc/shadow >/dev/null");
     let alert = agent.nth_alert("Shadow read", 1);
-    assert!(alert["output"].as_str().unwrap().contains(" in shop"), "{alert}");
-    assert_eq!(agent.nth_alert("Tiercel internal: plugin not supported", 1)["output_fields"]["rules"], 1);
+    assert!(
+        alert["output"].as_str().unwrap().contains(" in shop"),
+        "{alert}"
+    );
+    assert_eq!(
+        agent.nth_alert("Tiercel internal: plugin not supported", 1)["output_fields"]["rules"],
+        1
+    );
     agent.nth_alert("Falco internal: metrics snapshot", 2);
-    agent.wait("the file has a snapshot", || agent.read("metrics.jsonl").contains("output_fields"));
+    agent.wait("the file has a snapshot", || {
+        agent.read("metrics.jsonl").contains("output_fields")
+    });
     let log = agent.read("agent.log");
-    assert!(log.contains("plugin cloudtrail is not supported") && log.contains("jsn_output has no effect"), "{log}");
+    assert!(
+        log.contains("plugin cloudtrail is not supported")
+            && log.contains("jsn_output has no effect"),
+        "{log}"
+    );
 }

@@ -11,8 +11,16 @@ fn with_rules() -> tempfile::TempDir {
     let folder = tempfile::tempdir().unwrap();
     fs::create_dir(folder.path().join("rules.d")).unwrap();
     let rules = [
-        rule("Names", "evt.type = execve and proc.args = names", "<%user.name %group.name %user.homedir>"),
-        rule("Argument", "evt.type in (setuid, setresuid)", "<%evt.arg.uid %evt.arg.euid >"),
+        rule(
+            "Names",
+            "evt.type = execve and proc.args = names",
+            "<%user.name %group.name %user.homedir>",
+        ),
+        rule(
+            "Argument",
+            "evt.type in (setuid, setresuid)",
+            "<%evt.arg.uid %evt.arg.euid >",
+        ),
     ];
     fs::write(folder.path().join("rules.d/names.yaml"), rules.concat()).unwrap();
     folder
@@ -21,7 +29,11 @@ fn with_rules() -> tempfile::TempDir {
 #[track_caller]
 fn check_names(agent: &Agent, rule: &str, number: usize, expected: &str) {
     let alert = agent.nth_alert(rule, number);
-    assert!(alert["output"].as_str().unwrap().contains(expected), "{:?}: no {expected} in {alert}", agent.place);
+    assert!(
+        alert["output"].as_str().unwrap().contains(expected),
+        "{:?}: no {expected} in {alert}",
+        agent.place
+    );
 }
 
 #[test]
@@ -40,9 +52,17 @@ fn users_of_the_name_service_are_named_in_their_first_event() {
     }
     for place in places() {
         let mut shell = Shell::start();
-        let agent = Agent::launch(place, with_rules(), shell.process.id(), PATIENT, DIRECTORY_SERVICE);
+        let agent = Agent::launch(
+            place,
+            with_rules(),
+            shell.process.id(),
+            PATIENT,
+            DIRECTORY_SERVICE,
+        );
         let mut run_as = |uid: u32, gid: u32| {
-            shell.run(&format!("setpriv --reuid {uid} --regid {gid} --clear-groups /bin/true names"))
+            shell.run(&format!(
+                "setpriv --reuid {uid} --regid {gid} --clear-groups /bin/true names"
+            ))
         };
         run_as(61_234, 61_235);
         check_names(&agent, "Names", 1, "<alice.ldap domain users /home/alice>");
@@ -54,12 +74,16 @@ fn users_of_the_name_service_are_named_in_their_first_event() {
         if place == Place::Host {
             // A directory service that hangs.
             fs::remove_file(agent.path("users/passwd")).unwrap();
-            nix::unistd::mkfifo(&agent.path("users/passwd"), nix::sys::stat::Mode::S_IRWXU).unwrap();
+            nix::unistd::mkfifo(&agent.path("users/passwd"), nix::sys::stat::Mode::S_IRWXU)
+                .unwrap();
             run_as(61_237, 0);
             run_as(61_234, 0);
             check_names(&agent, "Names", 4, "<alice.ldap root");
             check_names(&agent, "Names", 5, "<<NA> root");
-            assert_eq!(agent.metric("tiercel_agent_name_lookups_total{result=\"failed\"}"), 1);
+            assert_eq!(
+                agent.metric("tiercel_agent_name_lookups_total{result=\"failed\"}"),
+                1
+            );
         }
     }
 }
@@ -73,19 +97,35 @@ fn ids_in_failed_calls_are_not_looked_up() {
     let agent = Agent::start_in(with_rules(), shell.process.id(), PATIENT);
     // The chart reaches `getent` only through the root directory of init, which the kernel hides if init has more capabilities.
     let has_getent = agent.place != Place::Chart || Path::new("/proc/1/root/bin/getent").exists();
-    let (result, other) = if has_getent { ("unknown", "failed") } else { ("failed", "unknown") };
-    let count = |result| agent.metric(&format!("tiercel_agent_name_lookups_total{{result=\"{result}\"}}"));
+    let (result, other) = if has_getent {
+        ("unknown", "failed")
+    } else {
+        ("failed", "unknown")
+    };
+    let count = |result| {
+        agent.metric(&format!(
+            "tiercel_agent_name_lookups_total{{result=\"{result}\"}}"
+        ))
+    };
     // Lookups are answered in their order, so all earlier ones are counted when this alert arrives.
     let mut lookups_after = |commands: &str, number| {
-        shell.run(&format!("{commands}; setpriv --reuid 6123{number} /bin/true names"));
+        shell.run(&format!(
+            "{commands}; setpriv --reuid 6123{number} /bin/true names"
+        ));
         agent.nth_alert("Names", number);
         assert_eq!(count(other), 0, "lookups with the result `{other}`");
         count(result)
     };
     let before = lookups_after(":", 1);
-    let after = lookups_after("setpriv --reuid 1 perl -MPOSIX -e 'setuid($_) for 70001..70100'", 2);
+    let after = lookups_after(
+        "setpriv --reuid 1 perl -MPOSIX -e 'setuid($_) for 70001..70100'",
+        2,
+    );
     agent.nth_alert("Argument", 100);
-    assert!((1..100).contains(&(after - before)), "{before} lookups, then {after}");
+    assert!(
+        (1..100).contains(&(after - before)),
+        "{before} lookups, then {after}"
+    );
 }
 
 #[test]
@@ -94,13 +134,20 @@ fn seccomp_filter_permits_reading_the_type_of_a_socket() {
         return;
     }
     let (mut shell, folder) = (Shell::start(), with_rules());
-    let types = rule("Types", "evt.type = openat and fd.name = /dev/full", "<%fd.types[5]>");
+    let types = rule(
+        "Types",
+        "evt.type = openat and fd.name = /dev/full",
+        "<%fd.types[5]>",
+    );
     fs::write(folder.path().join("rules.d/types.yaml"), types).unwrap();
     let agent = Agent::start_in(folder, shell.process.id(), "");
     assert_eq!(agent.metric("tiercel_agent_seccomp_active"), 1);
     // The process ends with the input of the shell.
-    writeln!(shell.process.stdin.as_mut().unwrap(), "bash -c 'exec 5<>/dev/udp/127.0.0.1/9 6</dev/full; read'")
-        .unwrap();
+    writeln!(
+        shell.process.stdin.as_mut().unwrap(),
+        "bash -c 'exec 5<>/dev/udp/127.0.0.1/9 6</dev/full; read'"
+    )
+    .unwrap();
     check_names(&agent, "Types", 1, "ipv4");
 }
 
@@ -117,9 +164,19 @@ fn agent_in_a_pod_knows_the_users_files_and_processes_of_the_host() {
     shell.run(&format!("cat {}", agent.path("link").display()));
     check_names(&agent, "Shadow read", 1, "file=/etc/shadow user=root");
     check_names(&agent, "Shadow read", 1, "parent=sh gparent=daemon-");
-    assert!(agent.alerts().iter().all(|alert| alert["output_fields"]["proc.pid"] != agent.pid().as_raw()));
+    assert!(
+        agent
+            .alerts()
+            .iter()
+            .all(|alert| alert["output_fields"]["proc.pid"] != agent.pid().as_raw())
+    );
     shell.run(&format!("true </proc/{}/mem", agent.pid()));
-    check_names(&agent, "Tiercel internal: agent process accessed", 1, "user root");
+    check_names(
+        &agent,
+        "Tiercel internal: agent process accessed",
+        1,
+        "user root",
+    );
 }
 
 #[test]
@@ -146,10 +203,17 @@ fn files_of_another_layer_with_the_same_inode_number_are_other_files() {
     let folder = with_rules();
     let shown = folder.path().display().to_string();
     let condition = format!("evt.type = openat and fd.name = {shown}/merged/secret");
-    fs::write(folder.path().join("rules.d/secret.yaml"), rule("Secret", &condition, "<%fd.nameraw >")).unwrap();
+    fs::write(
+        folder.path().join("rules.d/secret.yaml"),
+        rule("Secret", &condition, "<%fd.nameraw >"),
+    )
+    .unwrap();
     let mut shell = Shell::start();
     let agent = Agent::launch(Place::Host, folder, shell.process.id(), "", OVERLAY);
-    shell.run(&format!("nsenter --mount --target {} sh -ec 'cd {shown}{WRITES_AND_READS}'", agent.pid()));
+    shell.run(&format!(
+        "nsenter --mount --target {} sh -ec 'cd {shown}{WRITES_AND_READS}'",
+        agent.pid()
+    ));
     for (number, name) in (1..).zip(["<bound/secret", "<renamed", "<merged/secret"]) {
         check_names(&agent, "Secret", number, name);
     }
@@ -173,25 +237,57 @@ pub(crate) const START_CONTAINER: &str = r#"
 
 #[test]
 fn accounts_that_a_container_adds_or_renames_are_named() {
-    if ["runc", "busybox", "jq"].iter().any(|program| Command::new(program).arg("--help").output().is_err()) {
+    if ["runc", "busybox", "jq"]
+        .iter()
+        .any(|program| Command::new(program).arg("--help").output().is_err())
+    {
         return tiercel_skip::skip("needs runc, busybox and jq");
     }
     for place in places() {
         let mut shell = Shell::start();
-        let agent = Agent::launch(place, with_rules(), shell.process.id(), "containers: {metadata_timeout: 0s}", "");
+        let agent = Agent::launch(
+            place,
+            with_rules(),
+            shell.process.id(),
+            "containers: {metadata_timeout: 0s}",
+            "",
+        );
         shell.run(&format!("cd {}{START_CONTAINER}", agent.path("").display()));
         let steps = [
             (":", "root", "<root root />"),
-            ("echo newbie:x:4712:4712::/:/bin/sh >>/etc/passwd", "newbie", "<newbie <NA> />"),
-            ("echo crew:x:4712: >>/etc/group", "newbie", "<newbie crew />"),
-            ("echo app:x:1:0::/bin:/bin/sh >>/etc/passwd", "app", "<app root /bin>"),
-            ("sed -i s/newbie/senior/ /etc/passwd; sleep 1.1", "senior", "<senior crew />"),
+            (
+                "echo newbie:x:4712:4712::/:/bin/sh >>/etc/passwd",
+                "newbie",
+                "<newbie <NA> />",
+            ),
+            (
+                "echo crew:x:4712: >>/etc/group",
+                "newbie",
+                "<newbie crew />",
+            ),
+            (
+                "echo app:x:1:0::/bin:/bin/sh >>/etc/passwd",
+                "app",
+                "<app root /bin>",
+            ),
+            (
+                "sed -i s/newbie/senior/ /etc/passwd; sleep 1.1",
+                "senior",
+                "<senior crew />",
+            ),
         ];
         for (number, (change, user, expected)) in (1..).zip(steps) {
-            shell.run(&format!("echo \"{change}; su {user} -c '/bin/true names'\" >&3"));
+            shell.run(&format!(
+                "echo \"{change}; su {user} -c '/bin/true names'\" >&3"
+            ));
             check_names(&agent, "Names", number, expected);
         }
-        assert!(agent.alerts_of("Argument").iter().any(|alert| alert["output_fields"]["evt.arg.uid"] == "app"));
+        assert!(
+            agent
+                .alerts_of("Argument")
+                .iter()
+                .any(|alert| alert["output_fields"]["evt.arg.uid"] == "app")
+        );
         shell.run("exec 3>&-; wait");
     }
 }
@@ -204,11 +300,23 @@ fn killed_helpers_are_replaced() {
     let mut shell = Shell::start();
     let agent = Agent::launch(Place::Host, with_rules(), shell.process.id(), PATIENT, "");
     let workers = format!("$(pgrep -P $(pgrep -P {} tiercel-helper))", agent.pid());
-    shell.run(&format!("kill -KILL {workers}; setpriv --reuid 61234 /bin/true names"));
+    shell.run(&format!(
+        "kill -KILL {workers}; setpriv --reuid 61234 /bin/true names"
+    ));
     agent.nth_alert("Names", 1);
-    assert_eq!(agent.metric("tiercel_agent_name_lookups_total{result=\"failed\"}"), 0);
-    assert_eq!(agent.metric("tiercel_agent_name_lookups_total{result=\"unknown\"}"), 1);
-    assert!(!agent.get("/metrics").contains("tiercel_agent_lookup_timeouts_total{"));
+    assert_eq!(
+        agent.metric("tiercel_agent_name_lookups_total{result=\"failed\"}"),
+        0
+    );
+    assert_eq!(
+        agent.metric("tiercel_agent_name_lookups_total{result=\"unknown\"}"),
+        1
+    );
+    assert!(
+        !agent
+            .get("/metrics")
+            .contains("tiercel_agent_lookup_timeouts_total{")
+    );
 }
 
 #[test]
@@ -217,12 +325,24 @@ fn script_is_known_behind_links() {
         return;
     }
     let (mut shell, folder) = (Shell::start(), with_rules());
-    let rule = rule("Script", "evt.type = execve and proc.script exists", "<%proc.script>");
+    let rule = rule(
+        "Script",
+        "evt.type = execve and proc.script exists",
+        "<%proc.script>",
+    );
     fs::write(folder.path().join("rules.d/script.yaml"), rule).unwrap();
     let agent = Agent::launch(Place::Host, folder, shell.process.id(), "", "");
     let directory = agent.path("real").display().to_string();
-    shell.run(&format!("mkdir {directory}; cd {directory}; ln -s real ../link; echo '#!/bin/sh' >s; chmod +x s"));
-    for (number, command) in (1..).zip(["./s", "../link/s", "sh ../link/s", "sh /proc/self/cwd/s", "sh <../link/s"]) {
+    shell.run(&format!(
+        "mkdir {directory}; cd {directory}; ln -s real ../link; echo '#!/bin/sh' >s; chmod +x s"
+    ));
+    for (number, command) in (1..).zip([
+        "./s",
+        "../link/s",
+        "sh ../link/s",
+        "sh /proc/self/cwd/s",
+        "sh <../link/s",
+    ]) {
         shell.run(command);
         check_names(&agent, "Script", number, &format!("<{directory}/s>"));
     }

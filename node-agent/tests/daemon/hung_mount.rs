@@ -30,7 +30,10 @@ const CALLS: &str = r"
 
 /// Returns a shell on a FUSE mount, the directory of an agent, and that of the mounts.
 fn prepare() -> Option<(Shell, tempfile::TempDir, tempfile::TempDir)> {
-    if ["runc", "busybox", "jq", "bindfs"].iter().any(|it| Command::new(it).arg("--help").output().is_err()) {
+    if ["runc", "busybox", "jq", "bindfs"]
+        .iter()
+        .any(|it| Command::new(it).arg("--help").output().is_err())
+    {
         tiercel_skip::skip("needs runc, busybox, jq and bindfs");
         return None;
     }
@@ -41,7 +44,11 @@ fn prepare() -> Option<(Shell, tempfile::TempDir, tempfile::TempDir)> {
     fs::create_dir(folder.path().join("rules.d")).unwrap();
     let calls = "evt.type in (openat, fchmodat, fchownat, renameat2, linkat, symlinkat, mknodat, mkdir, mkdirat, rmdir, unlinkat, execve)";
     let output = "%fs.path.name %fs.path.written %fs.path.removed %fd.name %proc.cwd %user.name %proc.fdopencount";
-    fs::write(folder.path().join("rules.d/z.yaml"), rule("Call", calls, output)).unwrap();
+    fs::write(
+        folder.path().join("rules.d/z.yaml"),
+        rule("Call", calls, output),
+    )
+    .unwrap();
     let mut shell = Command::new("unshare");
     shell
         .args(["--mount", "sh"])
@@ -49,7 +56,9 @@ fn prepare() -> Option<(Shell, tempfile::TempDir, tempfile::TempDir)> {
         .current_dir(&mounts)
         .stdin(Stdio::piped())
         .stdout(Stdio::piped());
-    let mut shell = Shell { process: shell.spawn().unwrap() };
+    let mut shell = Shell {
+        process: shell.spawn().unwrap(),
+    };
     shell.run(MOUNTS);
     Some((shell, folder, mounts))
 }
@@ -57,16 +66,31 @@ fn prepare() -> Option<(Shell, tempfile::TempDir, tempfile::TempDir)> {
 #[test]
 fn hung_file_system_does_not_stop_detection_without_the_helper() {
     for signal in ["KILL", "STOP"] {
-        let Some((mut shell, folder, _mounts)) = prepare() else { return };
+        let Some((mut shell, folder, _mounts)) = prepare() else {
+            return;
+        };
         let agent = Agent::launch(Place::Host, folder, shell.process.id(), "", "");
-        let find = format!("helper=$(pgrep -P {} tiercel-helper); workers=$(pgrep -P $helper)", agent.pid());
-        shell.run(&format!("{find}; kill -{signal} $helper; kill -KILL $workers; mkdir link/a"));
-        agent.wait("the state names the helper", || agent.get("/readyz").contains("tiercel-helper does not answer"));
+        let find = format!(
+            "helper=$(pgrep -P {} tiercel-helper); workers=$(pgrep -P $helper)",
+            agent.pid()
+        );
+        shell.run(&format!(
+            "{find}; kill -{signal} $helper; kill -KILL $workers; mkdir link/a"
+        ));
+        agent.wait("the state names the helper", || {
+            agent
+                .get("/readyz")
+                .contains("tiercel-helper does not answer")
+        });
         agent.signal(Signal::SIGSTOP);
         shell.run("mv link/a link/b; kill -STOP $inner; true </etc/shadow");
         agent.signal(Signal::SIGCONT);
         agent.nth_alert("Shadow read", 1);
-        agent.wait("the state names the cause", || agent.get("/readyz").contains("a file system does not answer"));
+        agent.wait("the state names the cause", || {
+            agent
+                .get("/readyz")
+                .contains("a file system does not answer")
+        });
         shell.run("kill -CONT $inner");
         assert!(agent.stop().0.success());
         shell.run(
@@ -77,36 +101,64 @@ fn hung_file_system_does_not_stop_detection_without_the_helper() {
 
 #[test]
 fn hung_file_system_delays_neither_other_alerts_nor_the_exit() {
-    let Some((mut shell, folder, _mounts)) = prepare() else { return };
+    let Some((mut shell, folder, _mounts)) = prepare() else {
+        return;
+    };
     let scope = shell.process.id();
     let agent = Agent::launch(Place::Host, folder, scope, "", "");
 
     // The agent reads the events only when the file system hangs.
     agent.signal(Signal::SIGSTOP);
-    shell.run(&format!("{START_CONTAINER}{CALLS}\nkill -STOP $inner; true </etc/shadow"));
+    shell.run(&format!(
+        "{START_CONTAINER}{CALLS}\nkill -STOP $inner; true </etc/shadow"
+    ));
     let started = Instant::now();
     agent.signal(Signal::SIGCONT);
     agent.nth_alert("Shadow read", 1);
     println!("alert behind all calls after {:?}", started.elapsed());
     let calls = agent.alerts_of("Call");
-    assert!(calls.iter().any(|alert| alert["output_fields"]["evt.is_incomplete"] == true), "no event is marked");
+    assert!(
+        calls
+            .iter()
+            .any(|alert| alert["output_fields"]["evt.is_incomplete"] == true),
+        "no event is marked"
+    );
     for lookup in ["path", "container_accounts"] {
-        assert!(agent.metric(&format!("tiercel_agent_lookup_timeouts_total{{lookup=\"{lookup}\"}}")) > 0, "{lookup}");
+        assert!(
+            agent.metric(&format!(
+                "tiercel_agent_lookup_timeouts_total{{lookup=\"{lookup}\"}}"
+            )) > 0,
+            "{lookup}"
+        );
     }
-    agent.wait("the state names the cause", || agent.get("/readyz").contains("a file system does not answer"));
+    agent.wait("the state names the cause", || {
+        agent
+            .get("/readyz")
+            .contains("a file system does not answer")
+    });
 
     shell.run("true </etc/shadow");
     let (status, folder) = agent.stop();
     assert!(status.success(), "{status}");
     let alerts = fs::read_to_string(folder.path().join("alerts.jsonl")).unwrap();
-    assert_eq!(alerts.lines().filter(|line| line.contains(r#""rule":"Shadow read""#)).count(), 2);
+    assert_eq!(
+        alerts
+            .lines()
+            .filter(|line| line.contains(r#""rule":"Shadow read""#))
+            .count(),
+        2
+    );
 
     // The next agent finds processes whose working directory, root and program hang.
     let agent = Agent::launch(Place::Host, folder, scope, "", "");
     shell.run("true </etc/shadow");
     agent.nth_alert("Shadow read", 3);
     shell.run("kill -CONT $inner; exec 3>&-; wait $!");
-    agent.wait("the lookups recover", || !agent.get("/readyz").contains("a file system does not answer"));
+    agent.wait("the lookups recover", || {
+        !agent
+            .get("/readyz")
+            .contains("a file system does not answer")
+    });
 }
 
 #[test]
@@ -116,34 +168,61 @@ fn alert_is_marked_if_a_field_that_is_read_on_demand_times_out() {
     }
     let folder = tempfile::tempdir().unwrap();
     fs::create_dir(folder.path().join("rules.d")).unwrap();
-    let count = rule("Count", "evt.type = openat and fd.name = /etc/hosts", "%proc.fdopencount");
+    let count = rule(
+        "Count",
+        "evt.type = openat and fd.name = /etc/hosts",
+        "%proc.fdopencount",
+    );
     fs::write(folder.path().join("rules.d/z.yaml"), count).unwrap();
     let mut shell = Shell::start();
     let agent = Agent::launch(Place::Host, folder, shell.process.id(), "", "");
     let fields = |number| agent.nth_alert("Count", number)["output_fields"].clone();
     shell.run("true </etc/hosts");
-    assert!(fields(1)["proc.fdopencount"].is_number() && fields(1)["evt.is_incomplete"].is_null(), "{}", fields(1));
+    assert!(
+        fields(1)["proc.fdopencount"].is_number() && fields(1)["evt.is_incomplete"].is_null(),
+        "{}",
+        fields(1)
+    );
 
     // The accounts are read again after a second. If that lookup takes the stopped worker, a new one answers ours in time.
-    let find = format!("workers=$(pgrep -P $(pgrep -P {} tiercel-helper) tiercel-files)", agent.pid());
+    let find = format!(
+        "workers=$(pgrep -P $(pgrep -P {} tiercel-helper) tiercel-files)",
+        agent.pid()
+    );
     let mut alerts = (1..=10).map(|round| {
         shell.run(&format!("{find}; sleep 1; true </etc/hosts"));
         fields(2 * round);
         shell.run("kill -STOP $workers; true </etc/hosts");
         let fields = fields(2 * round + 1);
         shell.run("kill -CONT $workers");
-        assert_eq!(fields["proc.fdopencount"].is_null(), fields["evt.is_incomplete"] == true, "{fields}");
+        assert_eq!(
+            fields["proc.fdopencount"].is_null(),
+            fields["evt.is_incomplete"] == true,
+            "{fields}"
+        );
         fields
     });
-    assert!(alerts.any(|fields| fields["proc.fdopencount"].is_null()), "no lookup has timed out");
+    assert!(
+        alerts.any(|fields| fields["proc.fdopencount"].is_null()),
+        "no lookup has timed out"
+    );
 }
 
 #[test]
 fn helper_that_was_slow_is_used_again() {
-    let Some((mut shell, folder, _mounts)) = prepare() else { return };
+    let Some((mut shell, folder, _mounts)) = prepare() else {
+        return;
+    };
     let agent = Agent::launch(Place::Host, folder, shell.process.id(), "", "");
-    let is_missed = || agent.get("/readyz").contains("tiercel-helper does not answer");
-    shell.run(&format!("helper=$(pgrep -P {} tiercel-helper)", agent.pid()));
+    let is_missed = || {
+        agent
+            .get("/readyz")
+            .contains("tiercel-helper does not answer")
+    };
+    shell.run(&format!(
+        "helper=$(pgrep -P {} tiercel-helper)",
+        agent.pid()
+    ));
     shell.run("kill -STOP $helper; kill -KILL $(pgrep -P $helper); mkdir link/a");
     agent.wait("the state names the helper", is_missed);
     shell.run("kill -CONT $helper; sleep 20; mkdir link/b");

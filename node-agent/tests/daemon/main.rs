@@ -1,7 +1,10 @@
 //! Tests of the daemon: start, status, reload and shutdown. They need root for the BPF programs, and are skipped otherwise.
 //! Each agent monitors only processes that the test started.
 
-#![expect(clippy::unwrap_used, reason = "a test stops at the first failure, and reports that it is skipped")]
+#![expect(
+    clippy::unwrap_used,
+    reason = "a test stops at the first failure, and reports that it is skipped"
+)]
 
 mod correlations;
 mod falco;
@@ -37,7 +40,9 @@ const SHADOW_RULE: &str = r#"
 
 /// Returns the longest wait for a condition, also on a loaded machine. Emulated machines set a factor.
 fn timeout() -> Duration {
-    Duration::from_secs(30 * std::env::var("TIERCEL_TEST_SLOWDOWN").map_or(1, |factor| factor.parse().unwrap()))
+    Duration::from_secs(
+        30 * std::env::var("TIERCEL_TEST_SLOWDOWN").map_or(1, |factor| factor.parse().unwrap()),
+    )
 }
 
 /// Where an agent runs.
@@ -76,13 +81,21 @@ impl Agent {
     /// Starts an agent with additional configuration, in a directory that may contain files.
     fn start_in(folder: tempfile::TempDir, process_tree: u32, more: &str) -> Self {
         let agent = Self::launch(places()[0], folder, process_tree, more, "");
-        agent.wait("the agent is ready", || agent.get("/readyz").starts_with("HTTP/1.1 200"));
+        agent.wait("the agent is ready", || {
+            agent.get("/readyz").starts_with("HTTP/1.1 200")
+        });
         agent
     }
 
     /// Starts an agent after shell commands, which run in its directory and in a new mount namespace. Returns when it
     /// captures events.
-    fn launch(place: Place, folder: tempfile::TempDir, process_tree: u32, more: &str, commands: &str) -> Self {
+    fn launch(
+        place: Place,
+        folder: tempfile::TempDir,
+        process_tree: u32,
+        more: &str,
+        commands: &str,
+    ) -> Self {
         let port = free_address().unwrap().port();
         fs::create_dir_all(folder.path().join("rules.d")).unwrap();
         fs::write(folder.path().join("rules.d/shadow.yaml"), SHADOW_RULE).unwrap();
@@ -103,16 +116,33 @@ impl Agent {
         };
         let process = Command::new("unshare")
             .args(namespaces.split(' '))
-            .args(["sh", "-ec", &format!("{commands}\n{container}\nexec \"$@\""), "sh"])
-            .args([env!("CARGO_BIN_EXE_tiercel-agent"), "run", "--config", &format!("{shown}/agent.yaml")])
+            .args([
+                "sh",
+                "-ec",
+                &format!("{commands}\n{container}\nexec \"$@\""),
+                "sh",
+            ])
+            .args([
+                env!("CARGO_BIN_EXE_tiercel-agent"),
+                "run",
+                "--config",
+                &format!("{shown}/agent.yaml"),
+            ])
             .current_dir(&folder)
             .env_remove("RUST_LOG")
             .stdout(fs::File::create(folder.path().join("stdout")).unwrap())
             .stderr(log)
             .spawn()
             .unwrap();
-        let agent = Self { process, folder, port, place };
-        agent.wait("the agent has started", || agent.read("agent.log").contains("agent is ready"));
+        let agent = Self {
+            process,
+            folder,
+            port,
+            place,
+        };
+        agent.wait("the agent has started", || {
+            agent.read("agent.log").contains("agent is ready")
+        });
         agent
     }
 
@@ -123,19 +153,31 @@ impl Agent {
     fn alerts(&self) -> Vec<Value> {
         let text = fs::read_to_string(self.path("alerts.jsonl")).unwrap_or_default();
         // A read can see the first pages of a write that is in progress.
-        let lines = text.split_inclusive('\n').filter(|line| line.ends_with('\n'));
-        lines.map(|line| serde_json::from_str(line).expect("every line is whole JSON")).collect()
+        let lines = text
+            .split_inclusive('\n')
+            .filter(|line| line.ends_with('\n'));
+        lines
+            .map(|line| serde_json::from_str(line).expect("every line is whole JSON"))
+            .collect()
     }
 
     fn alerts_of(&self, rule: &str) -> Vec<Value> {
-        self.alerts().into_iter().filter(|alert| alert["rule"] == rule).collect()
+        self.alerts()
+            .into_iter()
+            .filter(|alert| alert["rule"] == rule)
+            .collect()
     }
 
     fn get(&self, path: &str) -> String {
         let mut answer = String::new();
-        let Ok(mut stream) = TcpStream::connect(("127.0.0.1", self.port)) else { return answer };
-        let request = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
-        if stream.write_all(request.as_bytes()).is_ok() && stream.read_to_string(&mut answer).is_err() {
+        let Ok(mut stream) = TcpStream::connect(("127.0.0.1", self.port)) else {
+            return answer;
+        };
+        let request =
+            format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
+        if stream.write_all(request.as_bytes()).is_ok()
+            && stream.read_to_string(&mut answer).is_err()
+        {
             answer.clear();
         }
         answer
@@ -144,7 +186,9 @@ impl Agent {
     /// Returns the value of a metric without labels, or 0 if it is missing.
     fn metric(&self, name: &str) -> u64 {
         let body = self.get("/metrics");
-        let line = body.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+        let line = body
+            .lines()
+            .find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
         line.map_or(0, |value| value.parse().unwrap())
     }
 
@@ -153,7 +197,11 @@ impl Agent {
         let deadline = Instant::now() + timeout();
         while !condition() {
             let log = || fs::read_to_string(self.path("agent.log")).unwrap_or_default();
-            assert!(Instant::now() < deadline, "timeout: {what}; log of the agent:\n{}", log());
+            assert!(
+                Instant::now() < deadline,
+                "timeout: {what}; log of the agent:\n{}",
+                log()
+            );
             std::thread::sleep(Duration::from_millis(20));
         }
     }
@@ -161,7 +209,9 @@ impl Agent {
     /// Waits until a rule has this number of alerts, and returns the last one of them.
     #[track_caller]
     fn nth_alert(&self, rule: &str, number: usize) -> Value {
-        self.wait(&format!("alert {number} of `{rule}`"), || self.alerts_of(rule).len() >= number);
+        self.wait(&format!("alert {number} of `{rule}`"), || {
+            self.alerts_of(rule).len() >= number
+        });
         self.alerts_of(rule).swap_remove(number - 1)
     }
 
@@ -174,7 +224,9 @@ impl Agent {
         if self.place == Place::Host {
             return started;
         }
-        let mut processes = procfs::process::all_processes().unwrap().filter_map(|process| process.ok()?.stat().ok());
+        let mut processes = procfs::process::all_processes()
+            .unwrap()
+            .filter_map(|process| process.ok()?.stat().ok());
         let child = processes.find(|process| process.ppid == started.as_raw());
         child.map_or(started, |child| nix::unistd::Pid::from_raw(child.pid))
     }
@@ -199,7 +251,11 @@ struct Shell {
 
 impl Shell {
     fn start() -> Self {
-        let process = Command::new("sh").stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+        let process = Command::new("sh")
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .unwrap();
         Self { process }
     }
 
@@ -208,7 +264,9 @@ impl Shell {
         let input = self.process.stdin.as_mut().unwrap();
         writeln!(input, "{commands}\necho done").unwrap();
         let mut line = String::new();
-        BufReader::with_capacity(1, self.process.stdout.as_mut().unwrap()).read_line(&mut line).unwrap();
+        BufReader::with_capacity(1, self.process.stdout.as_mut().unwrap())
+            .read_line(&mut line)
+            .unwrap();
         assert_eq!(line, "done\n");
     }
 }
@@ -242,8 +300,16 @@ fn issue_identity(folder: &Path) -> String {
         addresses: Vec::new(),
         validity: Validity::days(now, 1),
     };
-    let pair = authority.issue(&request).unwrap().save(folder, Role::Agent, "web-1").unwrap();
-    let (ca, certificate, key) = (ca.certificate.display(), pair.certificate.display(), pair.key.display());
+    let pair = authority
+        .issue(&request)
+        .unwrap()
+        .save(folder, Role::Agent, "web-1")
+        .unwrap();
+    let (ca, certificate, key) = (
+        ca.certificate.display(),
+        pair.certificate.display(),
+        pair.key.display(),
+    );
     format!("tls: {{ca_file: {ca}, cert_file: {certificate}, key_file: {key}}}")
 }
 
@@ -273,7 +339,9 @@ fn alert_contains_the_process_and_its_ancestors() {
     let mut shell = Shell::start();
     let agent = Agent::start(shell.process.id());
     shell.run("cat /etc/shadow >/dev/null");
-    agent.wait("the alert is written", || !agent.alerts_of("Shadow read").is_empty());
+    agent.wait("the alert is written", || {
+        !agent.alerts_of("Shadow read").is_empty()
+    });
     let alert = &agent.alerts_of("Shadow read")[0];
     let fields = &alert["output_fields"];
     assert_eq!(fields["user.name"], "root");
@@ -281,7 +349,10 @@ fn alert_contains_the_process_and_its_ancestors() {
     assert_eq!(fields["proc.cmdline"], "cat /etc/shadow");
     assert_eq!(fields["fd.name"], "/etc/shadow");
     assert_eq!(fields["proc.pname"], "sh");
-    assert!(fields["proc.aname[2]"].is_string(), "the test is the grandparent: {alert}");
+    assert!(
+        fields["proc.aname[2]"].is_string(),
+        "the test is the grandparent: {alert}"
+    );
     assert_eq!(alert["priority"], "Warning");
     assert_eq!(alert["source"], "syscall");
 
@@ -309,15 +380,27 @@ fn agent_is_not_dumpable() {
         in_group='setpriv --regid 1 --clear-groups'
         $in_group stat -c %g /proc/self/mem >dumpable
         set -- $in_group "$@" "#;
-    let agent = Agent::launch(Place::Host, tempfile::tempdir().unwrap(), shell.process.id(), "", other_group);
+    let agent = Agent::launch(
+        Place::Host,
+        tempfile::tempdir().unwrap(),
+        shell.process.id(),
+        "",
+        other_group,
+    );
     // The files of a process have its group only while it is dumpable.
     assert_eq!(agent.read("dumpable"), "1\n");
-    assert_eq!(fs::metadata(format!("/proc/{}/mem", agent.pid())).unwrap().gid(), 0);
+    assert_eq!(
+        fs::metadata(format!("/proc/{}/mem", agent.pid()))
+            .unwrap()
+            .gid(),
+        0
+    );
 }
 
 #[test]
 fn memory_is_locked_on_machines_with_swap_space() {
-    const FORBIDDEN: &str = "mount -t tmpfs none /sys/fs/cgroup; echo 0 >/sys/fs/cgroup/memory.swap.max";
+    const FORBIDDEN: &str =
+        "mount -t tmpfs none /sys/fs/cgroup; echo 0 >/sys/fs/cgroup/memory.swap.max";
     const ALLOWED: &str = "mount -t tmpfs none /sys/fs/cgroup";
     const LIMITED: &str = r#"ulimit -l 64; set -- setpriv --bounding-set -sys_resource "$@""#;
     if !can_capture() {
@@ -327,16 +410,39 @@ fn memory_is_locked_on_machines_with_swap_space() {
     let state = |swap_kb: u32, commands: &str| {
         let swap = format!("sed 's/^SwapTotal:.*/SwapTotal: {swap_kb} kB/' /proc/meminfo >meminfo");
         let commands = format!("{swap}; mount --bind meminfo /proc/meminfo; {commands}");
-        let agent = Agent::launch(Place::Host, tempfile::tempdir().unwrap(), shell.process.id(), "", &commands);
-        let locked_kb = procfs::process::Process::new(agent.pid().as_raw()).unwrap().status().unwrap().vmlck.unwrap();
-        match (locked_kb, agent.read("agent.log").contains("RLIMIT_MEMLOCK is limited")) {
+        let agent = Agent::launch(
+            Place::Host,
+            tempfile::tempdir().unwrap(),
+            shell.process.id(),
+            "",
+            &commands,
+        );
+        let locked_kb = procfs::process::Process::new(agent.pid().as_raw())
+            .unwrap()
+            .status()
+            .unwrap()
+            .vmlck
+            .unwrap();
+        match (
+            locked_kb,
+            agent
+                .read("agent.log")
+                .contains("RLIMIT_MEMLOCK is limited"),
+        ) {
             (0, false) => "not needed",
             (0, true) => "limited",
             _ => "locked",
         }
     };
-    let can_raise_limit = Command::new("sh").args(["-c", "ulimit -l unlimited"]).status().unwrap().success();
-    assert_eq!(state(1024, ALLOWED), if can_raise_limit { "locked" } else { "limited" });
+    let can_raise_limit = Command::new("sh")
+        .args(["-c", "ulimit -l unlimited"])
+        .status()
+        .unwrap()
+        .success();
+    assert_eq!(
+        state(1024, ALLOWED),
+        if can_raise_limit { "locked" } else { "limited" }
+    );
     assert_eq!(state(0, ALLOWED), "not needed");
     assert_eq!(state(1024, FORBIDDEN), "not needed");
     assert_eq!(state(1024, &format!("{ALLOWED}; {LIMITED}")), "limited");
@@ -353,7 +459,13 @@ fn events_before_sigterm_are_evaluated() {
     let (status, folder) = agent.stop();
     assert_eq!(status.code(), Some(0));
     let text = fs::read_to_string(folder.path().join("alerts.jsonl")).unwrap();
-    assert_eq!(text.lines().filter(|line| line.contains("\"Shadow read\"")).count(), 10, "{text}");
+    assert_eq!(
+        text.lines()
+            .filter(|line| line.contains("\"Shadow read\""))
+            .count(),
+        10,
+        "{text}"
+    );
 }
 
 #[test]
@@ -363,28 +475,56 @@ fn valid_rules_are_reloaded_and_invalid_ones_are_not() {
     }
     let mut shell = Shell::start();
     let agent = Agent::start(shell.process.id());
-    fs::write(agent.path("rules.d/shadow.yaml"), SHADOW_RULE.replace("Shadow read", "Shadow read, renamed")).unwrap();
+    fs::write(
+        agent.path("rules.d/shadow.yaml"),
+        SHADOW_RULE.replace("Shadow read", "Shadow read, renamed"),
+    )
+    .unwrap();
     agent.wait("the rules are reloaded", || {
-        agent.get("/metrics").contains("tiercel_agent_rule_reloads_total{result=\"loaded\"} 1")
+        agent
+            .get("/metrics")
+            .contains("tiercel_agent_rule_reloads_total{result=\"loaded\"} 1")
     });
     shell.run("cat /etc/shadow >/dev/null");
-    agent.wait("the new rule matches", || !agent.alerts_of("Shadow read, renamed").is_empty());
+    agent.wait("the new rule matches", || {
+        !agent.alerts_of("Shadow read, renamed").is_empty()
+    });
     let alert = &agent.alerts_of("Shadow read, renamed")[0];
-    assert_eq!(alert["output_fields"]["proc.pname"], "sh", "the process table is kept: {alert}");
+    assert_eq!(
+        alert["output_fields"]["proc.pname"], "sh",
+        "the process table is kept: {alert}"
+    );
 
-    fs::write(agent.path("rules.d/shadow.yaml"), "- rule: broken\n  condition: evt.type = \n").unwrap();
-    agent.wait("the failure is reported", || !agent.alerts_of("Tiercel internal: rules reload failed").is_empty());
+    fs::write(
+        agent.path("rules.d/shadow.yaml"),
+        "- rule: broken\n  condition: evt.type = \n",
+    )
+    .unwrap();
+    agent.wait("the failure is reported", || {
+        !agent
+            .alerts_of("Tiercel internal: rules reload failed")
+            .is_empty()
+    });
     let failure = &agent.alerts_of("Tiercel internal: rules reload failed")[0];
     assert_eq!(failure["priority"], "Critical");
     assert_eq!(failure["source"], "internal");
     shell.run("cat /etc/shadow >/dev/null");
-    agent.wait("the previous rules are active", || agent.alerts_of("Shadow read, renamed").len() == 2);
+    agent.wait("the previous rules are active", || {
+        agent.alerts_of("Shadow read, renamed").len() == 2
+    });
     let config = fs::read_to_string(agent.path("agent.yaml")).unwrap();
     fs::write(agent.path("agent.yaml"), config.replace("1MiB", "2MiB")).unwrap();
     agent.signal(nix::sys::signal::Signal::SIGHUP);
-    agent.wait("SIGHUP reloads the rules", || agent.alerts_of("Tiercel internal: rules reload failed").len() >= 2);
+    agent.wait("SIGHUP reloads the rules", || {
+        agent
+            .alerts_of("Tiercel internal: rules reload failed")
+            .len()
+            >= 2
+    });
     let log = || fs::read_to_string(agent.path("agent.log")).unwrap();
-    agent.wait("changed keys are logged", || log().contains("changed=\"capture.ring_buffer_size\""));
+    agent.wait("changed keys are logged", || {
+        log().contains("changed=\"capture.ring_buffer_size\"")
+    });
     let (status, _folder) = agent.stop();
     assert_eq!(status.code(), Some(0));
 }
@@ -396,23 +536,47 @@ fn cpu_limit_that_killed_the_agent_is_reported_after_the_restart() {
         return;
     }
     let mut shell = Shell::start();
-    let mut agent = Agent::launch(Place::Host, tempfile::tempdir().unwrap(), shell.process.id(), "", STATE);
+    let mut agent = Agent::launch(
+        Place::Host,
+        tempfile::tempdir().unwrap(),
+        shell.process.id(),
+        "",
+        STATE,
+    );
     // The limit is lowered again after it was recorded, so that the test need not use it up.
-    let stat =
-        procfs::process::Process::new_with_root(format!("/proc/{}", agent.pid()).into()).unwrap().stat().unwrap();
+    let stat = procfs::process::Process::new_with_root(format!("/proc/{}", agent.pid()).into())
+        .unwrap()
+        .stat()
+        .unwrap();
     let limit = (stat.utime + stat.stime) / procfs::ticks_per_second() + 8;
     shell.run(&format!("prlimit --pid {} --cpu={limit}", agent.pid()));
     let alert = agent.nth_alert("Tiercel internal: agent process accessed", 1);
     let fields = &alert["output_fields"];
-    assert_eq!((&fields["limit"], &fields["proc.name"]), (&"RLIMIT_CPU".into(), &"prlimit".into()), "{alert}");
-    agent.wait("the limit is recorded", || agent.read("running").contains(&format!("\"cpu_seconds_max\":{limit}")));
+    assert_eq!(
+        (&fields["limit"], &fields["proc.name"]),
+        (&"RLIMIT_CPU".into(), &"prlimit".into()),
+        "{alert}"
+    );
+    agent.wait("the limit is recorded", || {
+        agent
+            .read("running")
+            .contains(&format!("\"cpu_seconds_max\":{limit}"))
+    });
     shell.run(&format!("prlimit --pid {} --cpu=0", agent.pid()));
-    agent.wait("the kernel kills the agent", || agent.get("/metrics").is_empty());
+    agent.wait("the kernel kills the agent", || {
+        agent.get("/metrics").is_empty()
+    });
     agent.process.wait().unwrap();
     let folder = std::mem::replace(&mut agent.folder, tempfile::tempdir().unwrap());
     let agent = Agent::launch(Place::Host, folder, shell.process.id(), "", STATE);
     let alert = agent.nth_alert("Tiercel internal: monitoring gap", 1);
-    assert!(alert["output"].as_str().unwrap().contains("its CPU time limit of"), "{alert}");
+    assert!(
+        alert["output"]
+            .as_str()
+            .unwrap()
+            .contains("its CPU time limit of"),
+        "{alert}"
+    );
     agent.stop();
 }
 
@@ -425,20 +589,28 @@ fn unacked_alerts_survive_a_restart() {
     let identity = issue_identity(folder.path());
     let shown = folder.path().display();
     let unreachable = free_address().unwrap();
-    let more = format!("uplink: {{aggregators: ['{unreachable}'], {identity}, spool: {{directory: {shown}/spool}}}}");
+    let more = format!(
+        "uplink: {{aggregators: ['{unreachable}'], {identity}, spool: {{directory: {shown}/spool}}}}"
+    );
     let mut shell = Shell::start();
     let agent = Agent::start_in(folder, shell.process.id(), &more);
     shell.run("cat /etc/shadow >/dev/null; cat /etc/shadow >/dev/null");
-    agent.wait("both alerts are spooled", || agent.metric("tiercel_agent_alerts_spooled_total") == 2);
+    agent.wait("both alerts are spooled", || {
+        agent.metric("tiercel_agent_alerts_spooled_total") == 2
+    });
     assert_eq!(agent.metric("tiercel_agent_alerts_total"), 2);
     assert_eq!(agent.metric("tiercel_agent_spool_alerts_pending"), 2);
-    agent.wait("the failed connection is reported", || agent.get("/readyz").contains("not connected ("));
+    agent.wait("the failed connection is reported", || {
+        agent.get("/readyz").contains("not connected (")
+    });
     let (status, folder) = agent.stop();
     assert_eq!(status.code(), Some(0));
 
     let agent = Agent::start_in(folder, shell.process.id(), &more);
     // The third one is the alert about the SIGTERM.
-    agent.wait("the alerts are recovered", || agent.metric("tiercel_agent_spool_alerts_recovered_total") == 3);
+    agent.wait("the alerts are recovered", || {
+        agent.metric("tiercel_agent_spool_alerts_recovered_total") == 3
+    });
     let (status, _folder) = agent.stop();
     assert_eq!(status.code(), Some(0));
 }
@@ -454,7 +626,10 @@ fn replay_always_produces_the_same_alerts() {
     fs::write(&rules, SHADOW_RULE).unwrap();
     let mut shell = Shell::start();
     let tree = shell.process.id().to_string();
-    let mut recorder = agent_command(&["record", "--scope-process-tree", &tree]).arg(&recording).spawn().unwrap();
+    let mut recorder = agent_command(&["record", "--scope-process-tree", &tree])
+        .arg(&recording)
+        .spawn()
+        .unwrap();
     // The file is created after the hooks were attached.
     let deadline = Instant::now() + timeout();
     while fs::metadata(&recording).is_err() {
@@ -466,13 +641,28 @@ fn replay_always_produces_the_same_alerts() {
     assert!(recorder.wait().unwrap().success());
 
     let replay = || {
-        let output =
-            agent_command(&["replay", "--output", "json"]).arg(&recording).arg("--rules").arg(&rules).output().unwrap();
-        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        let output = agent_command(&["replay", "--output", "json"])
+            .arg(&recording)
+            .arg("--rules")
+            .arg(&rules)
+            .output()
+            .unwrap();
+        assert!(
+            output.status.success(),
+            "{}",
+            String::from_utf8_lossy(&output.stderr)
+        );
         String::from_utf8(output.stdout).unwrap()
     };
     let first = replay();
-    assert_eq!(first.lines().filter(|line| line.contains("\"fd.name\":\"/etc/shadow\"")).count(), 2, "{first}");
+    assert_eq!(
+        first
+            .lines()
+            .filter(|line| line.contains("\"fd.name\":\"/etc/shadow\""))
+            .count(),
+        2,
+        "{first}"
+    );
     assert_eq!(replay(), first);
 
     let damaged = folder.path().join("damaged.tcap");
@@ -482,17 +672,34 @@ fn replay_always_produces_the_same_alerts() {
     fs::write(&damaged, bytes).unwrap();
     let output = agent_command(&["replay"]).arg(&damaged).output().unwrap();
     assert_eq!(output.status.code(), Some(1));
-    assert!(String::from_utf8_lossy(&output.stderr).contains("wrong checksum at byte"), "{output:?}");
+    assert!(
+        String::from_utf8_lossy(&output.stderr).contains("wrong checksum at byte"),
+        "{output:?}"
+    );
 }
 
 /// `dev/demo/record.sh` creates it.
 #[test]
 fn capture_file_of_the_demo_produces_its_alerts() {
     let recording = Path::new(env!("CARGO_MANIFEST_DIR")).join("../dev/demo/demo.tcap");
-    let output = agent_command(&["replay", "--output", "json"]).arg(recording).output().unwrap();
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let output = agent_command(&["replay", "--output", "json"])
+        .arg(recording)
+        .output()
+        .unwrap();
+    assert!(
+        output.status.success(),
+        "{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
     let alerts = String::from_utf8(output.stdout).unwrap();
-    assert_eq!(alerts.lines().filter(|line| line.contains("\"fd.name\":\"/etc/shadow\"")).count(), 2, "{alerts}");
+    assert_eq!(
+        alerts
+            .lines()
+            .filter(|line| line.contains("\"fd.name\":\"/etc/shadow\""))
+            .count(),
+        2,
+        "{alerts}"
+    );
 }
 
 #[test]
@@ -501,14 +708,21 @@ fn all_configuration_errors_are_reported() {
     let config = folder.path().join("agent.yaml");
     fs::write(&config, "rules: {matching: frist}\nwebservr: {}\n").unwrap();
     for command in ["run", "check"] {
-        let output = agent_command(&[command, "--config"]).arg(&config).output().unwrap();
+        let output = agent_command(&[command, "--config"])
+            .arg(&config)
+            .output()
+            .unwrap();
         let text = String::from_utf8(output.stderr).unwrap();
         assert_eq!(output.status.code(), Some(1), "{text}");
         assert!(
-            text.contains("expected `first` or `all`, found `frist`") && text.contains("agent.yaml:1:19"),
+            text.contains("expected `first` or `all`, found `frist`")
+                && text.contains("agent.yaml:1:19"),
             "{text}"
         );
-        assert!(text.contains("unknown key `webservr`") && text.contains("did you mean `webserver`?"), "{text}");
+        assert!(
+            text.contains("unknown key `webservr`") && text.contains("did you mean `webserver`?"),
+            "{text}"
+        );
     }
 }
 
@@ -516,11 +730,21 @@ fn all_configuration_errors_are_reported() {
 fn check_and_doctor_warn_of_switches_that_disable_everything_or_nothing() {
     let folder = tempfile::tempdir().unwrap();
     let config = folder.path().join("agent.yaml");
-    fs::write(&config, "rules: {switches: [{disable: {rule: '*'}}, {enable: {tag: absent}}]}").unwrap();
+    fs::write(
+        &config,
+        "rules: {switches: [{disable: {rule: '*'}}, {enable: {tag: absent}}]}",
+    )
+    .unwrap();
     for command in ["check", "doctor"] {
-        let output = agent_command(&[command, "--config"]).arg(&config).output().unwrap();
+        let output = agent_command(&[command, "--config"])
+            .arg(&config)
+            .output()
+            .unwrap();
         let text = String::from_utf8(output.stdout).unwrap();
-        assert!(text.contains("no rule is enabled") && text.contains("no rule has the tag `absent`"), "{text}");
+        assert!(
+            text.contains("no rule is enabled") && text.contains("no rule has the tag `absent`"),
+            "{text}"
+        );
     }
 }
 

@@ -16,11 +16,25 @@ fn detection_starts_without_its_outputs_and_writes_one_line_per_alert_later() {
                  SYSLOG__SOCKET=$PWD/log/socket; do export TIERCEL_AGENT__OUTPUTS__$key; done"
         );
         let mut shell = Shell::start();
-        let mut agent = Agent::launch(place, tempfile::tempdir().unwrap(), shell.process.id(), "", &variables);
-        shell.run(r#"cat /etc/shadow "$(printf 'x\nCritical Forged\r\033[2J\302\205')" >/dev/null 2>&1"#);
+        let mut agent = Agent::launch(
+            place,
+            tempfile::tempdir().unwrap(),
+            shell.process.id(),
+            "",
+            &variables,
+        );
+        shell.run(
+            r#"cat /etc/shadow "$(printf 'x\nCritical Forged\r\033[2J\302\205')" >/dev/null 2>&1"#,
+        );
         let escaped = "x|nCritical Forged|r|u001b[2J|u0085".replace('|', "\\");
-        agent.wait("stdout has the alert", || agent.read("stdout").contains(&escaped));
-        agent.wait("the log names the solution", || agent.read("agent.log").contains("stop Falco or the other agent"));
+        agent.wait("stdout has the alert", || {
+            agent.read("stdout").contains(&escaped)
+        });
+        agent.wait("the log names the solution", || {
+            agent
+                .read("agent.log")
+                .contains("stop Falco or the other agent")
+        });
 
         drop(other_program);
         agent.port = address.port();
@@ -31,12 +45,18 @@ fn detection_starts_without_its_outputs_and_writes_one_line_per_alert_later() {
         while !String::from_utf8_lossy(&datagram).contains(&escaped) {
             syslog.recv(&mut datagram).unwrap();
         }
-        agent.wait("the file has the alert", || agent.read("log/alerts").contains(&escaped));
-        agent.wait("the status server runs", || agent.get("/readyz").starts_with("HTTP/1.1 200"));
+        agent.wait("the file has the alert", || {
+            agent.read("log/alerts").contains(&escaped)
+        });
+        agent.wait("the status server runs", || {
+            agent.get("/readyz").starts_with("HTTP/1.1 200")
+        });
 
         agent.signal(nix::sys::signal::Signal::SIGUSR1);
         fs::remove_file(agent.path("log/alerts")).unwrap();
-        agent.wait("a new file reports the removal", || agent.read("log/alerts").contains("output file removed"));
+        agent.wait("a new file reports the removal", || {
+            agent.read("log/alerts").contains("output file removed")
+        });
         assert_eq!(agent.stop().0.code(), Some(0));
     }
 }

@@ -8,9 +8,22 @@ use super::*;
 fn failed_checks(agent: &Agent) -> Vec<String> {
     let answer = agent.get("/readyz");
     let body: Value = serde_json::from_str(answer.split_once("\r\n\r\n").unwrap().1).unwrap();
-    let failed = body["checks"].as_array().unwrap().iter().filter(|check| check["ok"] == false);
-    let names: Vec<_> = failed.map(|check| check["name"].as_str().unwrap().to_owned()).collect();
-    assert!(answer.starts_with(if names.is_empty() { "HTTP/1.1 200" } else { "HTTP/1.1 503" }), "{answer}");
+    let failed = body["checks"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .filter(|check| check["ok"] == false);
+    let names: Vec<_> = failed
+        .map(|check| check["name"].as_str().unwrap().to_owned())
+        .collect();
+    assert!(
+        answer.starts_with(if names.is_empty() {
+            "HTTP/1.1 200"
+        } else {
+            "HTTP/1.1 503"
+        }),
+        "{answer}"
+    );
     names
 }
 
@@ -27,7 +40,8 @@ fn agent_is_not_ready_while_an_actor_hangs() {
     }
     let (shell, folder) = (Shell::start(), tempfile::tempdir().unwrap());
     let (nobody, tls) = (free_address().unwrap(), issue_identity(folder.path()));
-    let uplink = format!("uplink: {{aggregators: ['{nobody}'], {tls}, spool: {{directory: spool}}}}");
+    let uplink =
+        format!("uplink: {{aggregators: ['{nobody}'], {tls}, spool: {{directory: spool}}}}");
     let agent = Agent::launch(Place::Host, folder, shell.process.id(), &uplink, "");
     let process = procfs::process::Process::new(agent.pid().as_raw()).unwrap();
     for (name, check) in [
@@ -37,17 +51,29 @@ fn agent_is_not_ready_while_an_actor_hangs() {
         ("uplink-spool", "uplink"),
     ] {
         agent.wait("the agent is ready", || failed_checks(&agent).is_empty());
-        let thread = process.tasks().unwrap().flatten().find(|task| task.stat().is_ok_and(|stat| stat.comm == name));
+        let thread = process
+            .tasks()
+            .unwrap()
+            .flatten()
+            .find(|task| task.stat().is_ok_and(|stat| stat.comm == name));
         let thread = thread.unwrap_or_else(|| panic!("no thread `{name}`")).tid;
         trace(libc::PTRACE_SEIZE, thread);
         trace(libc::PTRACE_INTERRUPT, thread);
-        waitpid(nix::unistd::Pid::from_raw(thread), Some(WaitPidFlag::__WALL)).unwrap();
+        waitpid(
+            nix::unistd::Pid::from_raw(thread),
+            Some(WaitPidFlag::__WALL),
+        )
+        .unwrap();
         // A killed agent cannot be waited for while one of its threads is traced.
         let noticed = std::panic::catch_unwind(|| {
-            agent.wait(&format!("only the check `{check}` fails"), || failed_checks(&agent) == [check]);
+            agent.wait(&format!("only the check `{check}` fails"), || {
+                failed_checks(&agent) == [check]
+            });
         });
         trace(libc::PTRACE_DETACH, thread);
         noticed.unwrap();
     }
-    agent.wait("the agent is ready again", || failed_checks(&agent).is_empty());
+    agent.wait("the agent is ready again", || {
+        failed_checks(&agent).is_empty()
+    });
 }

@@ -7,7 +7,9 @@ const LOAD_FAILED: &str = "Tiercel internal: rules load failed";
 
 /// Returns a rule file with one rule.
 pub(crate) fn rule(name: &str, condition: &str, output: &str) -> String {
-    format!("- {{rule: {name}, desc: d, condition: '{condition}', output: '{output}', priority: NOTICE}}\n")
+    format!(
+        "- {{rule: {name}, desc: d, condition: '{condition}', output: '{output}', priority: NOTICE}}\n"
+    )
 }
 
 #[test]
@@ -15,7 +17,13 @@ fn swapped_rules_are_reported_with_the_difference_and_the_process() {
     for place in places() {
         let mut shell = Shell::start();
         let links = "mv rules.d v1; ln -s v1 rules.d; ln v1/shadow.yaml outside; mkdir v2; ln -s ../target v2/a.yaml";
-        let agent = Agent::launch(place, tempfile::tempdir().unwrap(), shell.process.id(), "", links);
+        let agent = Agent::launch(
+            place,
+            tempfile::tempdir().unwrap(),
+            shell.process.id(),
+            "",
+            links,
+        );
         let mut previous = "Shadow read";
         let ways = [
             ("cp", "cp new outside"),
@@ -25,17 +33,31 @@ fn swapped_rules_are_reported_with_the_difference_and_the_process() {
         ];
         for (number, (program, commands)) in (1..).zip(ways) {
             let before = agent.get("/rules");
-            fs::write(agent.path("new"), rule(program, "evt.type = mkdir", "harmless")).unwrap();
+            fs::write(
+                agent.path("new"),
+                rule(program, "evt.type = mkdir", "harmless"),
+            )
+            .unwrap();
             shell.run(&format!("cd {}; {commands}", agent.path("").display()));
             let alert = agent.nth_alert(CHANGED, number);
             let field = |name: &str| alert["output_fields"][name].as_str().unwrap_or("-");
             assert_eq!(alert["priority"], "Critical");
             assert_eq!([field("removed"), field("added")], [previous, program]);
-            assert!(before.contains(field("old_sha256")) && agent.get("/rules").contains(field("new_sha256")));
-            assert_eq!(field("proc.name"), if place == Place::Host { program } else { "-" }, "{alert}");
+            assert!(
+                before.contains(field("old_sha256"))
+                    && agent.get("/rules").contains(field("new_sha256"))
+            );
+            assert_eq!(
+                field("proc.name"),
+                if place == Place::Host { program } else { "-" },
+                "{alert}"
+            );
             previous = program;
         }
-        assert_eq!(agent.metric("tiercel_agent_rule_changes_total{kind=\"removed\"}"), 4);
+        assert_eq!(
+            agent.metric("tiercel_agent_rule_changes_total{kind=\"removed\"}"),
+            4
+        );
     }
 }
 
@@ -44,18 +66,37 @@ fn invalid_file_at_the_start_is_reported_and_replaced_with_its_last_valid_versio
     const TYPO: &str = "export STATE_DIRECTORY=$PWD/state; echo '   x: [' >>rules.d/shadow.yaml";
     for place in places() {
         let mut shell = Shell::start();
-        let other = format!("echo \"{}\" >rules.d/other.yaml; {TYPO}", rule("Other", "evt.type = mkdir", "o"));
-        let agent = Agent::launch(place, tempfile::tempdir().unwrap(), shell.process.id(), "", &other);
+        let other = format!(
+            "echo \"{}\" >rules.d/other.yaml; {TYPO}",
+            rule("Other", "evt.type = mkdir", "o")
+        );
+        let agent = Agent::launch(
+            place,
+            tempfile::tempdir().unwrap(),
+            shell.process.id(),
+            "",
+            &other,
+        );
         assert_eq!(agent.nth_alert(LOAD_FAILED, 1)["priority"], "Critical");
         assert!(agent.get("/readyz").starts_with("HTTP/1.1 503"));
-        assert_eq!(agent.metric("tiercel_agent_rule_files{state=\"rejected\"}"), 1);
+        assert_eq!(
+            agent.metric("tiercel_agent_rule_files{state=\"rejected\"}"),
+            1
+        );
 
         fs::write(agent.path("rules.d/shadow.yaml"), SHADOW_RULE).unwrap();
-        agent.wait("the file is saved", || agent.read("state/rules-1.json").contains("Shadow read"));
+        agent.wait("the file is saved", || {
+            agent.read("state/rules-1.json").contains("Shadow read")
+        });
         let agent = Agent::launch(place, agent.stop().1, shell.process.id(), "", TYPO);
         agent.nth_alert(LOAD_FAILED, 2);
-        agent.wait("the agent is ready", || agent.get("/readyz").starts_with("HTTP/1.1 200"));
-        assert_eq!(agent.metric("tiercel_agent_rule_files{state=\"previous_version\"}"), 1);
+        agent.wait("the agent is ready", || {
+            agent.get("/readyz").starts_with("HTTP/1.1 200")
+        });
+        assert_eq!(
+            agent.metric("tiercel_agent_rule_files{state=\"previous_version\"}"),
+            1
+        );
         shell.run("cat /etc/shadow >/dev/null");
         agent.nth_alert("Shadow read", 1);
         agent.stop();
@@ -66,11 +107,29 @@ fn invalid_file_at_the_start_is_reported_and_replaced_with_its_last_valid_versio
 fn new_rules_get_the_environment_without_a_restart() {
     for place in places() {
         let shell = std::cell::RefCell::new(Shell::start());
-        let agent = Agent::launch(place, tempfile::tempdir().unwrap(), shell.borrow().process.id(), "", "");
+        let agent = Agent::launch(
+            place,
+            tempfile::tempdir().unwrap(),
+            shell.borrow().process.id(),
+            "",
+            "",
+        );
         let rules = [
-            ("Argument", "evt.type = execve and evt.arg.env contains COLOR", "COLOR=red /bin/true"),
-            ("Variable", "evt.type = execve and proc.env[COLOR] = blue", "COLOR=blue /bin/true"),
-            ("Running", "evt.type = chdir and proc.env contains /", "cd /"),
+            (
+                "Argument",
+                "evt.type = execve and evt.arg.env contains COLOR",
+                "COLOR=red /bin/true",
+            ),
+            (
+                "Variable",
+                "evt.type = execve and proc.env[COLOR] = blue",
+                "COLOR=blue /bin/true",
+            ),
+            (
+                "Running",
+                "evt.type = chdir and proc.env contains /",
+                "cd /",
+            ),
         ];
         for (name, condition, command) in rules {
             fs::write(agent.path("rules.d/new.yaml"), rule(name, condition, "o")).unwrap();
@@ -87,17 +146,38 @@ fn rule_about_owners_of_pods_is_reported_without_the_kubernetes_api() {
     if !can_capture() {
         return;
     }
-    for (environment, is_degraded) in [("", false), ("export KUBERNETES_SERVICE_HOST=127.0.0.1", true)] {
+    for (environment, is_degraded) in [
+        ("", false),
+        ("export KUBERNETES_SERVICE_HOST=127.0.0.1", true),
+    ] {
         let folder = tempfile::tempdir().unwrap();
         fs::create_dir(folder.path().join("rules.d")).unwrap();
-        let condition = "evt.type = execve and k8smeta.pod.name = a and k8smeta.deployment.name = b";
-        fs::write(folder.path().join("rules.d/owner.yaml"), rule("Owner", condition, "o")).unwrap();
+        let condition =
+            "evt.type = execve and k8smeta.pod.name = a and k8smeta.deployment.name = b";
+        fs::write(
+            folder.path().join("rules.d/owner.yaml"),
+            rule("Owner", condition, "o"),
+        )
+        .unwrap();
         let shell = Shell::start();
         let agent = Agent::launch(Place::Host, folder, shell.process.id(), "", environment);
         let log = agent.read("agent.log");
-        assert!(log.contains("field 'k8smeta.deployment.name' needs the Kubernetes API"), "{log}");
-        assert!(!log.contains("k8smeta.pod.name' needs"), "the runtime knows the pod: {log}");
-        agent.wait("the state is served", || agent.get("/readyz").contains("rules enabled"));
-        assert_eq!(agent.get("/readyz").contains("set containers.kubernetes_api.enabled"), is_degraded);
+        assert!(
+            log.contains("field 'k8smeta.deployment.name' needs the Kubernetes API"),
+            "{log}"
+        );
+        assert!(
+            !log.contains("k8smeta.pod.name' needs"),
+            "the runtime knows the pod: {log}"
+        );
+        agent.wait("the state is served", || {
+            agent.get("/readyz").contains("rules enabled")
+        });
+        assert_eq!(
+            agent
+                .get("/readyz")
+                .contains("set containers.kubernetes_api.enabled"),
+            is_degraded
+        );
     }
 }

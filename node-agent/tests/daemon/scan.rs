@@ -49,23 +49,48 @@ for child in children.values():
 
 #[test]
 fn processes_are_known_in_every_state() {
-    let states = ["sleeping", "stopped", "traced", "thread", "headless", "undumpable", "renamed", "parent", "lower"];
+    let states = [
+        "sleeping",
+        "stopped",
+        "traced",
+        "thread",
+        "headless",
+        "undumpable",
+        "renamed",
+        "parent",
+        "lower",
+    ];
     for place in places() {
         let (mut shell, folder) = (Shell::start(), tempfile::tempdir().unwrap());
         fs::write(folder.path().join("states.py"), STATES).unwrap();
         fs::create_dir(folder.path().join("rules.d")).unwrap();
         let output = "%fd.filename %proc.exepath %proc.args %proc.cwd %user.name %proc.aname[2]";
-        let rule = rule("State", "evt.type = openat and fd.filename startswith state-", output);
+        let rule = rule(
+            "State",
+            "evt.type = openat and fd.filename startswith state-",
+            output,
+        );
         fs::write(folder.path().join("rules.d/states.yaml"), rule).unwrap();
-        let (shown, arguments) = (folder.path().display().to_string(), format!("states.py {}", states.join(" ")));
-        shell.run(&format!("cd {shown}; /usr/bin/python3 {arguments} & until [ -e ready ]; do sleep 0.1; done"));
+        let (shown, arguments) = (
+            folder.path().display().to_string(),
+            format!("states.py {}", states.join(" ")),
+        );
+        shell.run(&format!(
+            "cd {shown}; /usr/bin/python3 {arguments} & until [ -e ready ]; do sleep 0.1; done"
+        ));
         let agent = Agent::launch(place, folder, shell.process.id(), "", "");
         shell.run("kill -USR1 $!; wait");
         let python = Path::new("/usr/bin/python3").canonicalize().unwrap();
         for (number, state) in (1..).zip(states) {
             let alert = agent.nth_alert("State", number);
-            let expected = format!("state-{state} {} {arguments} {shown}/ root sh", python.display());
-            assert!(alert["output"].as_str().unwrap().contains(&expected), "{place:?}: no `{expected}` in {alert}");
+            let expected = format!(
+                "state-{state} {} {arguments} {shown}/ root sh",
+                python.display()
+            );
+            assert!(
+                alert["output"].as_str().unwrap().contains(&expected),
+                "{place:?}: no `{expected}` in {alert}"
+            );
         }
     }
 }

@@ -10,12 +10,17 @@ use crate::harness::{capture, skip};
 /// Returns the mount point of cgroup v2, which may be below those of v1.
 fn unified() -> Option<PathBuf> {
     let places = ["/sys/fs/cgroup/unified", "/sys/fs/cgroup"].map(Path::new);
-    places.into_iter().find(|place| place.join("cgroup.procs").exists()).map(Path::to_owned)
+    places
+        .into_iter()
+        .find(|place| place.join("cgroup.procs").exists())
+        .map(Path::to_owned)
 }
 
 /// Creates two nested cgroups and removes them.
 pub(crate) fn run() {
-    let outer = unified().unwrap().join(format!("tiercel-test-{}", std::process::id()));
+    let outer = unified()
+        .unwrap()
+        .join(format!("tiercel-test-{}", std::process::id()));
     let inner = outer.join("inner");
     fs::create_dir(&outer).unwrap();
     fs::create_dir(&inner).unwrap();
@@ -28,7 +33,9 @@ fn created_and_removed_cgroups_are_reported() {
     if unified().is_none() {
         return skip("kernel test of `cgroups`: no cgroup2 mount");
     }
-    let Some(captured) = capture("cgroups") else { return };
+    let Some(captured) = capture("cgroups") else {
+        return;
+    };
     let changes: Vec<&CgroupChange> = captured
         .events
         .iter()
@@ -39,8 +46,22 @@ fn created_and_removed_cgroups_are_reported() {
         .collect();
     let outer = format!("/tiercel-test-{}", captured.pid);
     let inner = format!("{outer}/inner");
-    let reported: Vec<(&str, bool)> = changes.iter().map(|change| (&*change.path, change.created)).collect();
-    assert_eq!(reported, [(&*outer, true), (&*inner, true), (&*inner, false), (&*outer, false)]);
-    assert_eq!((changes[0].id, changes[1].id), (changes[3].id, changes[2].id));
+    let reported: Vec<(&str, bool)> = changes
+        .iter()
+        .map(|change| (&*change.path, change.created))
+        .collect();
+    assert_eq!(
+        reported,
+        [
+            (&*outer, true),
+            (&*inner, true),
+            (&*inner, false),
+            (&*outer, false)
+        ]
+    );
+    assert_eq!(
+        (changes[0].id, changes[1].id),
+        (changes[3].id, changes[2].id)
+    );
     assert!(changes[0].id != 0 && changes[0].id != changes[1].id);
 }

@@ -13,14 +13,19 @@ use crate::harness::{Workload, capture};
 fn sequences(events: &[KernelEvent]) -> BTreeMap<(Class, u16), Vec<u64>> {
     let mut found: BTreeMap<_, Vec<u64>> = BTreeMap::new();
     for event in events {
-        found.entry((event.class, event.cpu)).or_default().push(event.sequence);
+        found
+            .entry((event.class, event.cpu))
+            .or_default()
+            .push(event.sequence);
     }
     found
 }
 
 #[test]
 fn without_drops_sequence_numbers_are_contiguous() {
-    let Some(captured) = capture("paths") else { return };
+    let Some(captured) = capture("paths") else {
+        return;
+    };
     for (stream, numbers) in sequences(&captured.events) {
         let expected: Vec<u64> = (1..).take(numbers.len()).collect();
         assert_eq!(numbers, expected, "{stream:?}");
@@ -30,14 +35,26 @@ fn without_drops_sequence_numbers_are_contiguous() {
 
 #[test]
 fn drops_of_a_small_ring_buffer_are_counted_exactly() {
-    let Some(mut workload) = Workload::start("flood") else { return };
-    let mut source = KernelSource::open(&KernelOptions { ring_buffer_size: 1, ..workload.options() }).unwrap();
+    let Some(mut workload) = Workload::start("flood") else {
+        return;
+    };
+    let mut source = KernelSource::open(&KernelOptions {
+        ring_buffer_size: 1,
+        ..workload.options()
+    })
+    .unwrap();
     workload.run();
     let events = drain_rest(&mut source);
     let drops = source.drops();
-    assert!(drops.dropped() + drops.rate_limited() > 1000, "20000 events exceed the buffer: {drops:?}");
+    assert!(
+        drops.dropped() + drops.rate_limited() > 1000,
+        "20000 events exceed the buffer: {drops:?}"
+    );
     assert_sums(&drops, &events);
-    let critical = drops.classes.iter().filter(|row| row.class == Class::Critical);
+    let critical = drops
+        .classes
+        .iter()
+        .filter(|row| row.class == Class::Critical);
     assert_eq!(
         critical.map(|row| row.dropped).sum::<u64>(),
         0,
@@ -52,7 +69,11 @@ fn drain_rest(source: &mut KernelSource) -> Vec<KernelEvent> {
     let mut quiet = 0;
     while quiet < 3 {
         let read = source.next_batch(&mut events).unwrap();
-        quiet = if read.events == 0 && read.progress == Progress::CaughtUp { quiet + 1 } else { 0 };
+        quiet = if read.events == 0 && read.progress == Progress::CaughtUp {
+            quiet + 1
+        } else {
+            0
+        };
         std::thread::sleep(source.poll_interval());
     }
     events
@@ -61,44 +82,86 @@ fn drain_rest(source: &mut KernelSource) -> Vec<KernelEvent> {
 /// Each captured event was delivered, dropped or rate-limited, for every CPU and class.
 #[track_caller]
 fn assert_sums(drops: &DropReport, events: &[KernelEvent]) {
-    assert_eq!(drops.captured(), drops.dropped() + drops.rate_limited() + events.len() as u64);
+    assert_eq!(
+        drops.captured(),
+        drops.dropped() + drops.rate_limited() + events.len() as u64
+    );
     let streams = sequences(events);
     for row in &drops.classes {
-        let numbers = streams.get(&(row.class, row.cpu)).map_or(&[][..], Vec::as_slice);
+        let numbers = streams
+            .get(&(row.class, row.cpu))
+            .map_or(&[][..], Vec::as_slice);
         assert!(numbers.is_sorted_by(|previous, next| previous < next));
-        assert_eq!(row.captured - row.dropped - row.rate_limited, numbers.len() as u64, "{row:?}");
+        assert_eq!(
+            row.captured - row.dropped - row.rate_limited,
+            numbers.len() as u64,
+            "{row:?}"
+        );
     }
-    let of_cgroups: u64 = drops.cgroups.iter().map(|row| row.dropped + row.rate_limited).sum();
-    assert_eq!(of_cgroups, drops.dropped() + drops.rate_limited(), "each drop is attributed to a cgroup: {drops:?}");
+    let of_cgroups: u64 = drops
+        .cgroups
+        .iter()
+        .map(|row| row.dropped + row.rate_limited)
+        .sum();
+    assert_eq!(
+        of_cgroups,
+        drops.dropped() + drops.rate_limited(),
+        "each drop is attributed to a cgroup: {drops:?}"
+    );
 }
 
 #[test]
 fn full_ring_buffers_are_rate_limited_by_cgroup() {
-    let Some(mut workload) = Workload::start("flood") else { return };
-    let mut limited =
-        KernelSource::open(&KernelOptions { ring_buffer_size: 1, cgroup_rate_limit: 1, ..workload.options() }).unwrap();
-    let mut free =
-        KernelSource::open(&KernelOptions { ring_buffer_size: 1, cgroup_rate_limit: 0, ..workload.options() }).unwrap();
+    let Some(mut workload) = Workload::start("flood") else {
+        return;
+    };
+    let mut limited = KernelSource::open(&KernelOptions {
+        ring_buffer_size: 1,
+        cgroup_rate_limit: 1,
+        ..workload.options()
+    })
+    .unwrap();
+    let mut free = KernelSource::open(&KernelOptions {
+        ring_buffer_size: 1,
+        cgroup_rate_limit: 0,
+        ..workload.options()
+    })
+    .unwrap();
     workload.run();
     let (limited_seen, free_seen) = (drain_rest(&mut limited), drain_rest(&mut free));
     let (limited, free) = (limited.drops(), free.drops());
     assert_sums(&limited, &limited_seen);
     assert_sums(&free, &free_seen);
     assert_eq!(free.rate_limited(), 0, "the limit is disabled: {free:?}");
-    assert!(free.dropped() > 0 && limited.rate_limited() > 0, "{free:?} {limited:?}");
+    assert!(
+        free.dropped() > 0 && limited.rate_limited() > 0,
+        "{free:?} {limited:?}"
+    );
 }
 
 #[test]
 fn floods_of_forks_displace_no_execs() {
-    let Some(mut workload) = Workload::start("forks and execs") else { return };
-    let mut source = KernelSource::open(&KernelOptions { ring_buffer_size: 1, ..workload.options() }).unwrap();
+    let Some(mut workload) = Workload::start("forks and execs") else {
+        return;
+    };
+    let mut source = KernelSource::open(&KernelOptions {
+        ring_buffer_size: 1,
+        ..workload.options()
+    })
+    .unwrap();
     workload.run();
     let events = drain_rest(&mut source);
     let drops = source.drops();
     assert_sums(&drops, &events);
-    assert!(drops.dropped() > 0, "thousands of forks exceed the buffer: {drops:?}");
+    assert!(
+        drops.dropped() > 0,
+        "thousands of forks exceed the buffer: {drops:?}"
+    );
     let marked = |event: &&KernelEvent| match &event.data {
-        KernelEventData::Exec(exec) => exec.arguments.iter().any(|argument| &**argument == "marked"),
+        KernelEventData::Exec(exec) => exec
+            .arguments
+            .iter()
+            .any(|argument| &**argument == "marked"),
         _ => false,
     };
     assert_eq!(events.iter().filter(marked).count(), 20);
@@ -106,11 +169,18 @@ fn floods_of_forks_displace_no_execs() {
 
 #[test]
 fn unneeded_syscalls_are_not_captured() {
-    let Some(mut workload) = Workload::start("flood") else { return };
+    let Some(mut workload) = Workload::start("flood") else {
+        return;
+    };
     let mut source = KernelSource::open(&workload.options()).unwrap();
     source.set_syscalls(&RequiredSyscalls::state()).unwrap();
     workload.run();
-    let bulk =
-        source.drops().classes.iter().filter(|row| row.class == Class::Bulk).map(|row| row.captured).sum::<u64>();
+    let bulk = source
+        .drops()
+        .classes
+        .iter()
+        .filter(|row| row.class == Class::Bulk)
+        .map(|row| row.captured)
+        .sum::<u64>();
     assert_eq!(bulk, 0);
 }

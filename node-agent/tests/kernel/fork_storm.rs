@@ -23,22 +23,49 @@ const RULE: &str = "
 const OPENS: usize = 4 * 250 * 4;
 
 /// Evaluates the events without access to /proc, so that a process whose fork is late stays unknown.
-fn evaluate(events: &[KernelEvent], snapshot: &Snapshot, (threads, batch): (usize, usize)) -> Vec<Alert> {
-    let files = [RuleFile { name: "storm.yaml".to_owned(), text: RULE.to_owned() }];
-    let (rules, report) = RuleSet::load(&files, &LoadOptions { append_output: false, ..LoadOptions::default() });
+fn evaluate(
+    events: &[KernelEvent],
+    snapshot: &Snapshot,
+    (threads, batch): (usize, usize),
+) -> Vec<Alert> {
+    let files = [RuleFile {
+        name: "storm.yaml".to_owned(),
+        text: RULE.to_owned(),
+    }];
+    let (rules, report) = RuleSet::load(
+        &files,
+        &LoadOptions {
+            append_output: false,
+            ..LoadOptions::default()
+        },
+    );
     assert!(report.is_ok(), "{report}");
     let context = OutputContext {
         time_format: TimeFormat::Iso8601,
         ..OutputContext::new("node".into(), jiff::tz::TimeZone::UTC)
     };
-    let enricher = Enricher::new(snapshot, Box::new(HostRecording::default()), Options::default());
-    let mut detector = Detector::with_threads(enricher, rules, context, NonZeroUsize::new(threads).unwrap());
-    events.chunks(batch).flat_map(|batch| detector.handle(batch)).collect()
+    let enricher = Enricher::new(
+        snapshot,
+        Box::new(HostRecording::default()),
+        Options::default(),
+    );
+    let mut detector = Detector::with_threads(
+        enricher,
+        rules,
+        context,
+        NonZeroUsize::new(threads).unwrap(),
+    );
+    events
+        .chunks(batch)
+        .flat_map(|batch| detector.handle(batch))
+        .collect()
 }
 
 #[test]
 fn alerts_of_a_fork_storm_are_ordered_and_have_all_ancestors() {
-    let Some(captured) = capture("fork storm") else { return };
+    let Some(captured) = capture("fork storm") else {
+        return;
+    };
     let snapshot = LinuxHost::new().snapshot().unwrap();
     let alerts = evaluate(&captured.events, &snapshot, (1, usize::MAX));
     assert_eq!(alerts.len(), OPENS);
@@ -46,16 +73,27 @@ fn alerts_of_a_fork_storm_are_ordered_and_have_all_ancestors() {
     for alert in &alerts {
         let text = alert.output.rsplit("Informational ").next().unwrap();
         let words: Vec<&str> = text.split(' ').collect();
-        let [event, time, pid, parent] = [0, 1, 2, 3].map(|word: usize| words[word].parse::<u64>().unwrap());
+        let [event, time, pid, parent] =
+            [0, 1, 2, 3].map(|word: usize| words[word].parse::<u64>().unwrap());
         assert!(event > number, "event {event} after event {number}");
         number = event;
-        assert!(latest.insert(pid, time) <= Some(time), "the opens of process {pid} are out of order");
+        assert!(
+            latest.insert(pid, time) <= Some(time),
+            "the opens of process {pid} are out of order"
+        );
         assert_eq!(*parents.entry(pid).or_insert(parent), parent);
         assert_eq!(words[4..], ["sh", "sh"], "{text}");
     }
-    assert_eq!(parents.len(), OPENS / 2, "each process opens the marker twice");
+    assert_eq!(
+        parents.len(),
+        OPENS / 2,
+        "each process opens the marker twice"
+    );
     for spread in [(2, 1500), (4, 1500), (4, 100), (4, usize::MAX)] {
         let found = evaluate(&captured.events, &snapshot, spread);
-        assert!(found == alerts, "{spread:?} (threads, batch size) changes the alerts");
+        assert!(
+            found == alerts,
+            "{spread:?} (threads, batch size) changes the alerts"
+        );
     }
 }

@@ -8,7 +8,9 @@ use std::time::{Duration, Instant};
 use tempfile::TempDir;
 use tiercel_agent::capture::kernel_event::{KernelEventData, Open, PathCall, Scalar};
 use tiercel_agent::capture::syscall::kind_of;
-use tiercel_agent::capture::{KernelEvent, KernelOptions, KernelSource, Progress, RequiredSyscalls, Scope, Source};
+use tiercel_agent::capture::{
+    KernelEvent, KernelOptions, KernelSource, Progress, RequiredSyscalls, Scope, Source,
+};
 pub(crate) use tiercel_skip::skip;
 
 /// Time limit for a workload, sufficient for emulated machines.
@@ -72,7 +74,12 @@ impl Workload {
 
     /// Writes to the standard input.
     pub(crate) fn send(&mut self, words: &str) {
-        self.child.stdin.as_mut().unwrap().write_all(words.as_bytes()).unwrap();
+        self.child
+            .stdin
+            .as_mut()
+            .unwrap()
+            .write_all(words.as_bytes())
+            .unwrap();
     }
 
     /// Closes the standard input and waits for the exit.
@@ -97,18 +104,32 @@ pub(crate) fn capture(scenario: &str) -> Option<Captured> {
 
 /// Runs the scenario of a workload with a source that is already open.
 pub(crate) fn capture_with(mut workload: Workload, mut source: KernelSource) -> Captured {
-    assert!(source.capabilities().is_complete(), "{:?}", source.capabilities());
+    assert!(
+        source.capabilities().is_complete(),
+        "{:?}",
+        source.capabilities()
+    );
     workload.run();
     let pid = workload.pid();
-    let events = drain_until(&mut source, |all| all.iter().any(|event| is_exit_of(event, pid)));
+    let events = drain_until(&mut source, |all| {
+        all.iter().any(|event| is_exit_of(event, pid))
+    });
     let drops = source.drops();
     assert_eq!(drops.malformed, 0);
-    Captured { pid, directory: workload.directory, events }
+    Captured {
+        pid,
+        directory: workload.directory,
+        events,
+    }
 }
 
 /// Runs a bash script, and only then evaluates one rule. Returns the outputs of its alerts, or `None` if the test is
 /// skipped.
-pub(crate) fn outputs_of_script(script: &str, condition: &str, output: &str) -> Option<Vec<String>> {
+pub(crate) fn outputs_of_script(
+    script: &str,
+    condition: &str,
+    output: &str,
+) -> Option<Vec<String>> {
     if let Some(missing_requirement) = missing_requirement() {
         skip(format!("rule `{condition}`: {missing_requirement}"));
         return None;
@@ -117,19 +138,41 @@ pub(crate) fn outputs_of_script(script: &str, condition: &str, output: &str) -> 
     let mut command = Command::new("/bin/bash");
     // Without the descriptors that the test has inherited.
     command
-        .args(["-ec", &format!("for fd in {{3..255}}; do exec {{fd}}>&-; done; read -r go; {script}")])
+        .args([
+            "-ec",
+            &format!("for fd in {{3..255}}; do exec {{fd}}>&-; done; read -r go; {script}"),
+        ])
         .current_dir(&directory);
-    let child = command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
+    let child = command
+        .stdin(Stdio::piped())
+        .stdout(Stdio::null())
+        .stderr(Stdio::null())
+        .spawn()
+        .unwrap();
     let workload = Workload { directory, child };
-    let rule = format!("- {{rule: r, desc: x, priority: INFO, condition: '{condition}', output: '| {output}'}}");
+    let rule = format!(
+        "- {{rule: r, desc: x, priority: INFO, condition: '{condition}', output: '| {output}'}}"
+    );
     let mut detector = crate::on_demand::detector(&rule);
-    let options = KernelOptions { syscalls: detector.required_syscalls(), ..workload.options() };
-    let alerts = detector.handle(&capture_with(workload, KernelSource::open(&options).unwrap()).events);
-    Some(alerts.iter().map(|alert| alert.output.split_once("| ").unwrap().1.to_owned()).collect())
+    let options = KernelOptions {
+        syscalls: detector.required_syscalls(),
+        ..workload.options()
+    };
+    let alerts =
+        detector.handle(&capture_with(workload, KernelSource::open(&options).unwrap()).events);
+    Some(
+        alerts
+            .iter()
+            .map(|alert| alert.output.split_once("| ").unwrap().1.to_owned())
+            .collect(),
+    )
 }
 
 /// Reads events until a condition holds.
-pub(crate) fn drain_until(source: &mut KernelSource, done: impl Fn(&[KernelEvent]) -> bool) -> Vec<KernelEvent> {
+pub(crate) fn drain_until(
+    source: &mut KernelSource,
+    done: impl Fn(&[KernelEvent]) -> bool,
+) -> Vec<KernelEvent> {
     let deadline = Instant::now() + TIMEOUT;
     let mut events = Vec::new();
     loop {
@@ -137,14 +180,18 @@ pub(crate) fn drain_until(source: &mut KernelSource, done: impl Fn(&[KernelEvent
         if read.progress == Progress::CaughtUp && !source.has_unsettled_events() && done(&events) {
             return events;
         }
-        assert!(Instant::now() < deadline, "expected events are missing after {TIMEOUT:?}");
+        assert!(
+            Instant::now() < deadline,
+            "expected events are missing after {TIMEOUT:?}"
+        );
         std::thread::sleep(source.poll_interval());
     }
 }
 
 /// Returns whether the event is the exit of a process.
 pub(crate) fn is_exit_of(kernel_event: &KernelEvent, pid: u32) -> bool {
-    kernel_event.pid == pid && matches!(&kernel_event.data, KernelEventData::Exit(exit) if exit.last_thread)
+    kernel_event.pid == pid
+        && matches!(&kernel_event.data, KernelEventData::Exit(exit) if exit.last_thread)
 }
 
 /// The events of a workload.
@@ -162,7 +209,15 @@ impl Captured {
 
     /// Replaces the scratch directory by `$D`.
     pub(crate) fn short(&self, text: &str) -> String {
-        text.replace(&*self.directory.path().canonicalize().unwrap().to_string_lossy(), "$D")
+        text.replace(
+            &*self
+                .directory
+                .path()
+                .canonicalize()
+                .unwrap()
+                .to_string_lossy(),
+            "$D",
+        )
     }
 
     pub(crate) fn opens(&self) -> impl Iterator<Item = (&KernelEvent, &Open)> {
@@ -181,10 +236,12 @@ impl Captured {
 
     /// Returns the scalar system calls with this name.
     pub(crate) fn scalars<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Scalar> {
-        self.events.iter().filter_map(move |event| match &event.data {
-            KernelEventData::Scalar(call) if call_name(call.syscall) == name => Some(call),
-            _ => None,
-        })
+        self.events
+            .iter()
+            .filter_map(move |event| match &event.data {
+                KernelEventData::Scalar(call) if call_name(call.syscall) == name => Some(call),
+                _ => None,
+            })
     }
 }
 

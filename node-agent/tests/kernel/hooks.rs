@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use tiercel_agent::capture::kernel_event::KernelEventData;
 use tiercel_agent::capture::{
-    Attachment, BackEnd, HookState, KernelEvent, KernelOptions, KernelSource, RequiredSyscalls, SelfProtectionLevel,
-    Source,
+    Attachment, BackEnd, HookState, KernelEvent, KernelOptions, KernelSource, RequiredSyscalls,
+    SelfProtectionLevel, Source,
 };
 use tiercel_detection::event::kinds;
 
@@ -16,30 +16,56 @@ use crate::workload::{MISSING_FILE, STOP};
 const CHANGES: usize = 50;
 
 fn states(source: &KernelSource) -> Vec<(&'static str, HookState)> {
-    source.capabilities().hooks.iter().map(|hook| (hook.name, hook.state.clone())).collect()
+    source
+        .capabilities()
+        .hooks
+        .iter()
+        .map(|hook| (hook.name, hook.state.clone()))
+        .collect()
 }
 
 #[test]
 fn syscall_hooks_are_attached_if_rules_need_them() {
-    let Some(workload) = Workload::start("paths") else { return };
+    let Some(workload) = Workload::start("paths") else {
+        return;
+    };
     let nothing = RequiredSyscalls::for_kinds(&[kinds::PROCEXIT].into_iter().collect());
-    let mut source = KernelSource::open(&KernelOptions { syscalls: nothing.clone(), ..workload.options() }).unwrap();
+    let mut source = KernelSource::open(&KernelOptions {
+        syscalls: nothing.clone(),
+        ..workload.options()
+    })
+    .unwrap();
     for (hook, state) in states(&source) {
         let expected = hook.starts_with("sched_process_") || hook.starts_with("cgroup_");
-        assert_eq!(matches!(state, HookState::Attached(_)), expected, "{hook}: {state}");
+        assert_eq!(
+            matches!(state, HookState::Attached(_)),
+            expected,
+            "{hook}: {state}"
+        );
         assert!(expected || state == HookState::NotNeeded, "{hook}: {state}");
     }
     source.set_syscalls(&RequiredSyscalls::all()).unwrap();
-    assert!(states(&source).iter().all(|(_, state)| matches!(state, HookState::Attached(_))), "{:?}", states(&source));
+    assert!(
+        states(&source)
+            .iter()
+            .all(|(_, state)| matches!(state, HookState::Attached(_))),
+        "{:?}",
+        states(&source)
+    );
     source.set_syscalls(&nothing).unwrap();
     source.set_syscalls(&RequiredSyscalls::all()).unwrap();
     let captured = capture_with(workload, source);
-    assert!(captured.paths().count() > 10, "reattached hooks capture events");
+    assert!(
+        captured.paths().count() > 10,
+        "reattached hooks capture events"
+    );
 }
 
 #[test]
 fn self_protection_always_needs_the_sys_exit_hook() {
-    let Some(workload) = Workload::start("paths") else { return };
+    let Some(workload) = Workload::start("paths") else {
+        return;
+    };
     let nothing = RequiredSyscalls::for_kinds(&[kinds::PROCEXIT].into_iter().collect());
     let options = KernelOptions {
         syscalls: nothing.clone(),
@@ -49,20 +75,34 @@ fn self_protection_always_needs_the_sys_exit_hook() {
     let mut source = KernelSource::open(&options).unwrap();
     for calls in [&nothing, &RequiredSyscalls::all(), &nothing] {
         source.set_syscalls(calls).unwrap();
-        let sys_exit = states(&source).into_iter().find(|(hook, _)| *hook == "sys_exit");
-        assert_eq!(sys_exit, Some(("sys_exit", HookState::Attached(BackEnd::Typed))));
+        let sys_exit = states(&source)
+            .into_iter()
+            .find(|(hook, _)| *hook == "sys_exit");
+        assert_eq!(
+            sys_exit,
+            Some(("sys_exit", HookState::Attached(BackEnd::Typed)))
+        );
     }
 }
 
 #[test]
 fn rule_changes_drop_no_events() {
-    let Some(mut workload) = Workload::start("flood until stopped") else { return };
+    let Some(mut workload) = Workload::start("flood until stopped") else {
+        return;
+    };
     // The flood is faster than a reader that also changes the rules, so it has to fit into the ring buffer.
-    let options = KernelOptions { ring_buffer_size: 256 << 20, ..workload.options() };
+    let options = KernelOptions {
+        ring_buffer_size: 256 << 20,
+        ..workload.options()
+    };
     let mut source = KernelSource::open(&options).unwrap();
     // Both sets need all hooks. Detaching one waits for every CPU, which would allow only a few changes.
     let all = RequiredSyscalls::all();
-    let fewer = RequiredSyscalls::for_kinds(&[kinds::OPENAT, kinds::CONNECT, kinds::ASYNCEVENT].into_iter().collect());
+    let fewer = RequiredSyscalls::for_kinds(
+        &[kinds::OPENAT, kinds::CONNECT, kinds::ASYNCEVENT]
+            .into_iter()
+            .collect(),
+    );
     let (pid, directory) = (workload.pid(), workload.directory.path().to_owned());
     let mut events = Vec::new();
     std::thread::scope(|scope| {
@@ -76,7 +116,10 @@ fn rule_changes_drop_no_events() {
                 std::fs::write(directory.join(STOP), "").unwrap();
             }
         }
-        assert!(changes >= CHANGES, "the workload exited after {changes} changes");
+        assert!(
+            changes >= CHANGES,
+            "the workload exited after {changes} changes"
+        );
     });
     let ended = |some: &[KernelEvent]| some.iter().any(|event| is_exit_of(event, pid));
     let was_seen = ended(&events);
@@ -85,17 +128,40 @@ fn rule_changes_drop_no_events() {
         KernelEventData::Open(open) => event.pid == pid && &*open.given == MISSING_FILE,
         _ => false,
     };
-    let count: usize = std::fs::read_to_string(workload.directory.path().join("count")).unwrap().parse().unwrap();
-    assert_eq!((source.drops().dropped(), source.drops().rate_limited()), (0, 0));
-    assert_eq!(events.iter().filter(is_flood).count(), count, "captured and attempted opens during {CHANGES} changes");
+    let count: usize = std::fs::read_to_string(workload.directory.path().join("count"))
+        .unwrap()
+        .parse()
+        .unwrap();
+    assert_eq!(
+        (source.drops().dropped(), source.drops().rate_limited()),
+        (0, 0)
+    );
+    assert_eq!(
+        events.iter().filter(is_flood).count(),
+        count,
+        "captured and attempted opens during {CHANGES} changes"
+    );
 }
 
 /// Counts the events by process and type.
 fn counts(captured: &Captured) -> BTreeMap<String, usize> {
     let mut counts = BTreeMap::new();
     for KernelEvent { pid, data, .. } in &captured.events {
-        let name = format!("{data:?}").split(['(', ' ']).next().unwrap_or_default().to_owned();
-        *counts.entry(format!("{} {name}", if *pid == captured.pid { "workload" } else { "child" })).or_default() += 1;
+        let name = format!("{data:?}")
+            .split(['(', ' '])
+            .next()
+            .unwrap_or_default()
+            .to_owned();
+        *counts
+            .entry(format!(
+                "{} {name}",
+                if *pid == captured.pid {
+                    "workload"
+                } else {
+                    "child"
+                }
+            ))
+            .or_default() += 1;
     }
     counts
 }
@@ -103,34 +169,66 @@ fn counts(captured: &Captured) -> BTreeMap<String, usize> {
 #[test]
 fn raw_tracepoints_report_the_same_events() {
     for scenario in ["exec", "paths", "network", "identity"] {
-        let (Some(typed), Some(workload)) = (capture(scenario), Workload::start(scenario)) else { return };
-        let options = KernelOptions { attachment: Attachment::RawOnly, ..workload.options() };
+        let (Some(typed), Some(workload)) = (capture(scenario), Workload::start(scenario)) else {
+            return;
+        };
+        let options = KernelOptions {
+            attachment: Attachment::RawOnly,
+            ..workload.options()
+        };
         let source = KernelSource::open(&options).unwrap();
         let is_raw = |(_, state): &(&str, HookState)| *state == HookState::Attached(BackEnd::Raw);
         assert!(states(&source).iter().all(is_raw), "{:?}", states(&source));
-        assert_eq!(counts(&capture_with(workload, source)), counts(&typed), "{scenario}");
+        assert_eq!(
+            counts(&capture_with(workload, source)),
+            counts(&typed),
+            "{scenario}"
+        );
     }
 }
 
 #[test]
 fn direct_reads_are_used_if_the_kernel_supports_them() {
-    let Some(mut workload) = Workload::start("exec") else { return };
-    let options = KernelOptions { self_protection: Some(SelfProtectionLevel::Syscalls), ..workload.options() };
+    let Some(mut workload) = Workload::start("exec") else {
+        return;
+    };
+    let options = KernelOptions {
+        self_protection: Some(SelfProtectionLevel::Syscalls),
+        ..workload.options()
+    };
     let types = std::fs::read("/sys/kernel/btf/vmlinux").unwrap();
-    let is_supported = types.split(|byte| *byte == 0).any(|name| name == b"bpf_rdonly_cast");
-    assert_eq!(KernelSource::open(&options).unwrap().has_direct_reads(), is_supported);
+    let is_supported = types
+        .split(|byte| *byte == 0)
+        .any(|name| name == b"bpf_rdonly_cast");
+    assert_eq!(
+        KernelSource::open(&options).unwrap().has_direct_reads(),
+        is_supported
+    );
     workload.run();
 }
 
 #[test]
 fn first_event_wakes_the_reader() {
-    let Some(mut workload) = Workload::start("exec") else { return };
-    let options = KernelOptions { syscalls: RequiredSyscalls::state(), ..workload.options() };
+    let Some(mut workload) = Workload::start("exec") else {
+        return;
+    };
+    let options = KernelOptions {
+        syscalls: RequiredSyscalls::state(),
+        ..workload.options()
+    };
     let mut source = KernelSource::open(&options).unwrap();
     source.next_batch(&mut Vec::new()).unwrap();
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .unwrap();
     runtime.block_on(async {
-        let critical = source.wake_descriptors().pop().unwrap().try_clone_to_owned().unwrap();
+        let critical = source
+            .wake_descriptors()
+            .pop()
+            .unwrap()
+            .try_clone_to_owned()
+            .unwrap();
         // SAFETY: the `AsyncFd` owns the descriptor.
         let critical = unsafe { tokio::io::unix::AsyncFd::register(critical) }.unwrap();
         workload.run();

@@ -91,7 +91,11 @@ fn prepare(directory: &Path) -> Vec<PathBuf> {
         "inner/shadow",
         "./soft",
     ];
-    below.iter().map(|name| directory.join(name)).chain(elsewhere.map(PathBuf::from)).collect()
+    below
+        .iter()
+        .map(|name| directory.join(name))
+        .chain(elsewhere.map(PathBuf::from))
+        .collect()
 }
 
 fn open_all(names: &[PathBuf]) {
@@ -113,7 +117,10 @@ fn open_all(names: &[PathBuf]) {
             }
         }
         let how = [u64::from(libc::O_RDONLY as u32), 0, 0];
-        close(call(libc::SYS_openat2, &[AT_FDCWD, at(&name), how.as_ptr() as usize, 24]));
+        close(call(
+            libc::SYS_openat2,
+            &[AT_FDCWD, at(&name), how.as_ptr() as usize, 24],
+        ));
     }
 }
 
@@ -127,17 +134,40 @@ fn use_sockets(directory: &Path) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
     let (server, _) = listener.accept().unwrap();
-    call(libc::SYS_sendto, &[server.as_raw_fd() as usize, b"x".as_ptr() as usize, 1, 0, 0, 0]);
+    call(
+        libc::SYS_sendto,
+        &[
+            server.as_raw_fd() as usize,
+            b"x".as_ptr() as usize,
+            1,
+            0,
+            0,
+            0,
+        ],
+    );
     for fd in [50, 51] {
         call(numbers::SYS_dup2, &[client.as_raw_fd() as usize, fd]);
         close(fd as i64);
     }
     close(call(libc::SYS_dup, &[client.as_raw_fd() as usize]));
     UnixStream::connect(directory.join("absent")).unwrap_err();
-    drop(UnixDatagram::unbound().unwrap().send_to(b"x", directory.join("absent")));
+    drop(
+        UnixDatagram::unbound()
+            .unwrap()
+            .send_to(b"x", directory.join("absent")),
+    );
     use_datagrams();
-    for domain in [libc::AF_UNIX, libc::AF_INET6, libc::AF_NETLINK, libc::AF_ALG, 44] {
-        close(call(libc::SYS_socket, &[domain as usize, libc::SOCK_DGRAM as usize, 0]));
+    for domain in [
+        libc::AF_UNIX,
+        libc::AF_INET6,
+        libc::AF_NETLINK,
+        libc::AF_ALG,
+        44,
+    ] {
+        close(call(
+            libc::SYS_socket,
+            &[domain as usize, libc::SOCK_DGRAM as usize, 0],
+        ));
     }
 }
 
@@ -148,7 +178,13 @@ fn use_datagrams() {
         free.send_to(b"x", ("127.0.0.1", port)).unwrap();
     }
     let send = |socket: &UdpSocket, to: Option<&SockaddrIn>| {
-        sendmsg(socket.as_raw_fd(), &[IoSlice::new(b"x")], &[], MsgFlags::empty(), to)
+        sendmsg(
+            socket.as_raw_fd(),
+            &[IoSlice::new(b"x")],
+            &[],
+            MsgFlags::empty(),
+            to,
+        )
     };
     send(&free, Some(&SockaddrIn::new(127, 0, 0, 1, 53))).unwrap();
     for port in [DISCARD, 53] {
@@ -165,7 +201,13 @@ fn use_numbers(directory: &Path) {
         let path = text(directory.join("hard"));
         call(libc::SYS_fchmodat, &[AT_FDCWD, at(&path), mode as usize]);
     }
-    for request in [libc::PTRACE_PEEKDATA, libc::PTRACE_ATTACH, libc::PTRACE_SEIZE, libc::PTRACE_CONT, 777] {
+    for request in [
+        libc::PTRACE_PEEKDATA,
+        libc::PTRACE_ATTACH,
+        libc::PTRACE_SEIZE,
+        libc::PTRACE_CONT,
+        777,
+    ] {
         // The target process does not exist.
         call(libc::SYS_ptrace, &[request as usize, 0x7fff_fff0, 0, 0]);
     }
@@ -174,23 +216,47 @@ fn use_numbers(directory: &Path) {
     }
     call(libc::SYS_kill, &[0x7fff_fff0, 0]);
     call(libc::SYS_unshare, &[0]);
-    call(numbers::SYS_rename, &[at(&text(directory.join("absent"))), at(&text("/etc/absent"))]);
+    call(
+        numbers::SYS_rename,
+        &[
+            at(&text(directory.join("absent"))),
+            at(&text("/etc/absent")),
+        ],
+    );
 }
 
 /// Names in random trees. One is too long to be stored within a dentry.
-const NAMES: [&str; 7] =
-    ["a", "key", ".ssh", "shadow", "plain", "notes.txt", "a-name-that-is-longer-than-32-bytes.key"];
+const NAMES: [&str; 7] = [
+    "a",
+    "key",
+    ".ssh",
+    "shadow",
+    "plain",
+    "notes.txt",
+    "a-name-that-is-longer-than-32-bytes.key",
+];
 
 /// Changes a tree at random and opens random paths in it, once per line of the input. All mounts are private.
 pub(crate) fn random_tree(directory: &Path) {
     unshare(CloneFlags::CLONE_NEWNS).unwrap();
-    mount(None::<&str>, "/", None::<&str>, MsFlags::MS_REC | MsFlags::MS_PRIVATE, None::<&str>).unwrap();
+    mount(
+        None::<&str>,
+        "/",
+        None::<&str>,
+        MsFlags::MS_REC | MsFlags::MS_PRIVATE,
+        None::<&str>,
+    )
+    .unwrap();
     let path = |parts: Vec<&'static str>, most| {
-        prop::collection::vec(prop::sample::select(parts), 1..=most).prop_map(|parts| parts.join("/"))
+        prop::collection::vec(prop::sample::select(parts), 1..=most)
+            .prop_map(|parts| parts.join("/"))
     };
     // Only opens for reading can leave the tree.
     let spelled = path([&NAMES[..], &[".", "./", ".."]].concat(), 3);
-    let steps = prop::collection::vec((0..10, path(NAMES.into(), 2), path(NAMES.into(), 2), spelled), 150);
+    let steps = prop::collection::vec(
+        (0..10, path(NAMES.into(), 2), path(NAMES.into(), 2), spelled),
+        150,
+    );
     let mut runner = TestRunner::default();
     for (round, _) in std::io::stdin().lock().lines().enumerate() {
         let root = directory.join(round.to_string());
@@ -199,7 +265,12 @@ pub(crate) fn random_tree(directory: &Path) {
         for (kind, from, to, spelled) in steps.new_tree(&mut runner).unwrap().current() {
             // Most random changes are impossible.
             drop(change_tree(kind, &root.join(from), &root.join(&to)));
-            for path in [root.join(&spelled), root.join(&to), spelled.into(), to.into()] {
+            for path in [
+                root.join(&spelled),
+                root.join(&to),
+                spelled.into(),
+                to.into(),
+            ] {
                 drop(fs::File::open(path));
             }
         }
@@ -215,10 +286,22 @@ fn change_tree(kind: i32, from: &Path, to: &Path) -> std::io::Result<()> {
         5 => symlink(from, to),
         6 => fs::rename(from, to),
         7 => std::env::set_current_dir(to),
-        8 => Ok(mount(Some(from), to, None::<&str>, MsFlags::MS_BIND, None::<&str>)?),
+        8 => Ok(mount(
+            Some(from),
+            to,
+            None::<&str>,
+            MsFlags::MS_BIND,
+            None::<&str>,
+        )?),
         _ => {
             let layers = format!("lowerdir={}:{}", from.display(), to.display());
-            Ok(mount(Some("overlay"), to, Some("overlay"), MsFlags::empty(), Some(&*layers))?)
+            Ok(mount(
+                Some("overlay"),
+                to,
+                Some("overlay"),
+                MsFlags::empty(),
+                Some(&*layers),
+            )?)
         }
     }
 }
@@ -226,13 +309,21 @@ fn change_tree(kind: i32, from: &Path, to: &Path) -> std::io::Result<()> {
 /// Leaves a container: a process that started in its own mount namespace runs a command in that of the host.
 pub(crate) fn leave(_: &Path) {
     let outside = fs::File::open("/proc/self/ns/mnt").unwrap();
-    let host_mounts = format!("--mount=/proc/{}/fd/{}", std::process::id(), outside.as_raw_fd());
+    let host_mounts = format!(
+        "--mount=/proc/{}/fd/{}",
+        std::process::id(),
+        outside.as_raw_fd()
+    );
     unshare(CloneFlags::CLONE_NEWNS).unwrap();
     for _ in std::io::stdin().lock().lines() {
         let read_twice = format!("cat {PLAIN} && cat {PLAIN}");
         let arguments = [&host_mounts, "sh", "-c", &read_twice];
         let output = Command::new("nsenter").args(arguments).output().unwrap();
-        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        assert!(
+            output.status.success(),
+            "{}",
+            String::from_utf8_lossy(&output.stderr)
+        );
         call(libc::SYS_chdir, &[at(&text(END))]);
     }
 }
@@ -248,7 +339,10 @@ impl Sensor {
     fn open(workload: &Workload, value_filters: bool) -> Self {
         let mut host = LinuxHost::new();
         let snapshot = host.snapshot().unwrap();
-        let options = Options { process_tree: Some(workload.pid()), ..Options::default() };
+        let options = Options {
+            process_tree: Some(workload.pid()),
+            ..Options::default()
+        };
         let options = (
             options,
             KernelOptions {
@@ -258,7 +352,11 @@ impl Sensor {
             },
         );
         let source = KernelSource::open(&options.1).unwrap();
-        Self { source, enricher: Some(Enricher::new(&snapshot, Box::new(host), options.0)), detector: None }
+        Self {
+            source,
+            enricher: Some(Enricher::new(&snapshot, Box::new(host), options.0)),
+            detector: None,
+        }
     }
 
     /// Replaces the rules as the agent does.
@@ -275,7 +373,13 @@ impl Sensor {
     /// Returns the alerts of one round.
     fn alerts(&mut self) -> Vec<String> {
         let events = drain_until(&mut self.source, |all| all.iter().any(is_end));
-        self.detector.as_mut().unwrap().handle(&events).iter().map(summary).collect()
+        self.detector
+            .as_mut()
+            .unwrap()
+            .handle(&events)
+            .iter()
+            .map(summary)
+            .collect()
     }
 
     fn filtered(&mut self) -> FilteredSyscalls {
@@ -291,27 +395,45 @@ fn is_end(kernel_event: &KernelEvent) -> bool {
 
 /// Formats an alert without timestamps, which differ between the sensors.
 fn summary(alert: &Alert) -> String {
-    let fields =
-        alert.fields.iter().filter(|(name, _)| !name.starts_with("evt.time") && !name.starts_with("correlation."));
-    let fields: Vec<String> = fields.map(|(name, value)| format!("{name}={value}")).collect();
+    let fields = alert
+        .fields
+        .iter()
+        .filter(|(name, _)| !name.starts_with("evt.time") && !name.starts_with("correlation."));
+    let fields: Vec<String> = fields
+        .map(|(name, value)| format!("{name}={value}"))
+        .collect();
     format!("{}: {}", alert.rule, fields.join(" "))
 }
 
 fn context() -> OutputContext {
     let time_zone = jiff::tz::TimeZone::UTC;
-    OutputContext { time_format: TimeFormat::Iso8601, ..OutputContext::new("node".into(), time_zone) }
+    OutputContext {
+        time_format: TimeFormat::Iso8601,
+        ..OutputContext::new("node".into(), time_zone)
+    }
 }
 
 fn load(files: &[RuleFile]) -> RuleSet {
-    let options = LoadOptions { matching: Matching::All, append_output: false, ..LoadOptions::default() };
+    let options = LoadOptions {
+        matching: Matching::All,
+        append_output: false,
+        ..LoadOptions::default()
+    };
     let (rules, report) = RuleSet::load(files, &options);
     assert!(report.is_ok(), "{report}");
     rules
 }
 
 /// Runs the workload with each rule set. Returns the number of alerts and the filtered system calls.
-fn compare(name: &str, mut workload: Workload, sets: impl Iterator<Item = Vec<RuleFile>>) -> (usize, FilteredSyscalls) {
-    let (mut filtered, mut whole) = (Sensor::open(&workload, true), Sensor::open(&workload, false));
+fn compare(
+    name: &str,
+    mut workload: Workload,
+    sets: impl Iterator<Item = Vec<RuleFile>>,
+) -> (usize, FilteredSyscalls) {
+    let (mut filtered, mut whole) = (
+        Sensor::open(&workload, true),
+        Sensor::open(&workload, false),
+    );
     workload.send("go\n");
     let mut count = 0;
     for files in sets {
@@ -320,18 +442,33 @@ fn compare(name: &str, mut workload: Workload, sets: impl Iterator<Item = Vec<Ru
         filtered.set_rules(rules);
         workload.send("\n");
         let (expected, found) = (whole.alerts(), filtered.alerts());
-        let missing: Vec<&String> = expected.iter().filter(|alert| !found.contains(alert)).collect();
-        let texts: Vec<&str> = files.iter().filter(|file| file.text.len() < 4_000).map(|file| &*file.text).collect();
+        let missing: Vec<&String> = expected
+            .iter()
+            .filter(|alert| !found.contains(alert))
+            .collect();
+        let texts: Vec<&str> = files
+            .iter()
+            .filter(|file| file.text.len() < 4_000)
+            .map(|file| &*file.text)
+            .collect();
         assert_eq!(
             found.len(),
             expected.len(),
             "{name}: the filters suppress {missing:#?} of the rules\n{}",
             texts.join("\n")
         );
-        assert!(missing.is_empty(), "{name}: the filters suppress {missing:#?} of the rules\n{}", texts.join("\n"));
+        assert!(
+            missing.is_empty(),
+            "{name}: the filters suppress {missing:#?} of the rules\n{}",
+            texts.join("\n")
+        );
         count += expected.len();
     }
-    assert_eq!(whole.filtered(), FilteredSyscalls::default(), "events were filtered although filtering is disabled");
+    assert_eq!(
+        whole.filtered(),
+        FilteredSyscalls::default(),
+        "events were filtered although filtering is disabled"
+    );
     let syscalls = filtered.filtered();
     workload.finish();
     eprintln!("{name}: {count} alerts, filtered {syscalls:?}");
@@ -341,14 +478,31 @@ fn compare(name: &str, mut workload: Workload, sets: impl Iterator<Item = Vec<Ru
 #[test]
 fn official_rules_have_the_same_alerts_with_kernel_filtering() {
     const NAME: &str = "official_rules_have_the_same_alerts_with_kernel_filtering";
-    let folder = std::env::var_os("TIERCEL_COMPAT_DIR").map(|folder| Path::new(&folder).join("rules"));
+    let folder =
+        std::env::var_os("TIERCEL_COMPAT_DIR").map(|folder| Path::new(&folder).join("rules"));
     let Some(folder) = folder.filter(|folder| folder.is_dir()) else {
-        return skip(format!("{NAME}: TIERCEL_COMPAT_DIR has no rules; run `make compat-data`"));
+        return skip(format!(
+            "{NAME}: TIERCEL_COMPAT_DIR has no rules; run `make compat-data`"
+        ));
     };
-    let read = |name: &str| RuleFile { name: name.to_owned(), text: fs::read_to_string(folder.join(name)).unwrap() };
-    let files = ["falco_rules.yaml", "falco-incubating_rules.yaml", "falco-sandbox_rules.yaml"].map(read);
-    let Some(workload) = Workload::start(SCENARIO) else { return };
-    let (count, filtered) = compare(NAME, workload, [files[..1].to_vec(), files.to_vec()].into_iter());
+    let read = |name: &str| RuleFile {
+        name: name.to_owned(),
+        text: fs::read_to_string(folder.join(name)).unwrap(),
+    };
+    let files = [
+        "falco_rules.yaml",
+        "falco-incubating_rules.yaml",
+        "falco-sandbox_rules.yaml",
+    ]
+    .map(read);
+    let Some(workload) = Workload::start(SCENARIO) else {
+        return;
+    };
+    let (count, filtered) = compare(
+        NAME,
+        workload,
+        [files[..1].to_vec(), files.to_vec()].into_iter(),
+    );
     assert!(count > 0, "no rule matches the workload");
     assert!(filtered.values > 0 && filtered.path > 0, "{filtered:?}");
 }
@@ -357,14 +511,31 @@ fn official_rules_have_the_same_alerts_with_kernel_filtering() {
 fn default_rules_allow_filtering_by_path() {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../detection/rules");
     // The emulated machines have the installed rules only.
-    let entries = fs::read_dir(directory).or_else(|_| fs::read_dir("/etc/tiercel/rules.d")).unwrap();
+    let entries = fs::read_dir(directory)
+        .or_else(|_| fs::read_dir("/etc/tiercel/rules.d"))
+        .unwrap();
     let mut paths: Vec<_> = entries.map(|entry| entry.unwrap().path()).collect();
-    paths.retain(|path| path.extension().is_some_and(|extension| extension == "yaml"));
+    paths.retain(|path| {
+        path.extension()
+            .is_some_and(|extension| extension == "yaml")
+    });
     paths.sort();
-    let read = |path: &PathBuf| RuleFile { name: path.display().to_string(), text: fs::read_to_string(path).unwrap() };
-    let Some(workload) = Workload::start(SCENARIO) else { return };
-    let (count, filtered) = compare("default rules", workload, std::iter::once(paths.iter().map(read).collect()));
-    assert!(count > 0 && filtered.path > 0, "{count} alerts, {filtered:?}");
+    let read = |path: &PathBuf| RuleFile {
+        name: path.display().to_string(),
+        text: fs::read_to_string(path).unwrap(),
+    };
+    let Some(workload) = Workload::start(SCENARIO) else {
+        return;
+    };
+    let (count, filtered) = compare(
+        "default rules",
+        workload,
+        std::iter::once(paths.iter().map(read).collect()),
+    );
+    assert!(
+        count > 0 && filtered.path > 0,
+        "{count} alerts, {filtered:?}"
+    );
 }
 
 #[test]
@@ -378,24 +549,47 @@ fn correlations_have_the_same_alerts_with_kernel_filtering() {
         let text = format!(
             "- {{correlation: c, desc: d, output: '%step1.fd.name', priority: INFO, within: 1h, by: [proc.pid], {steps}}}"
         );
-        let Some(workload) = Workload::start(SCENARIO) else { return };
-        let (count, filtered) =
-            compare(steps, workload, std::iter::once(vec![RuleFile { name: "c.yaml".to_owned(), text }]));
-        assert!(count > 0 && filtered.path > 0, "{steps}: {count} alerts, {filtered:?}");
+        let Some(workload) = Workload::start(SCENARIO) else {
+            return;
+        };
+        let (count, filtered) = compare(
+            steps,
+            workload,
+            std::iter::once(vec![RuleFile {
+                name: "c.yaml".to_owned(),
+                text,
+            }]),
+        );
+        assert!(
+            count > 0 && filtered.path > 0,
+            "{steps}: {count} alerts, {filtered:?}"
+        );
     }
 }
 
 #[test]
 fn random_rules_have_the_same_alerts_with_kernel_filtering() {
-    let sets = std::env::var("TIERCEL_RANDOM_RULES").map_or(RANDOM_SETS, |text| text.parse().unwrap());
+    let sets =
+        std::env::var("TIERCEL_RANDOM_RULES").map_or(RANDOM_SETS, |text| text.parse().unwrap());
     let mut runner = TestRunner::default();
     let files = (0..sets).map(|_| {
-        let conditions = prop::collection::vec(condition(), RANDOM_RULES).new_tree(&mut runner).unwrap().current();
-        vec![RuleFile { name: "random.yaml".to_owned(), text: rules_of(&conditions) }]
+        let conditions = prop::collection::vec(condition(), RANDOM_RULES)
+            .new_tree(&mut runner)
+            .unwrap()
+            .current();
+        vec![RuleFile {
+            name: "random.yaml".to_owned(),
+            text: rules_of(&conditions),
+        }]
     });
-    let Some(workload) = Workload::start(SCENARIO) else { return };
+    let Some(workload) = Workload::start(SCENARIO) else {
+        return;
+    };
     let (count, filtered) = compare("random rules", workload, files);
-    assert!(count > 0 && filtered.values > 0, "{count} alerts, {filtered:?}");
+    assert!(
+        count > 0 && filtered.values > 0,
+        "{count} alerts, {filtered:?}"
+    );
 }
 
 #[test]
@@ -412,68 +606,112 @@ fn random_trees_have_the_same_alerts_with_kernel_filtering() {
         "fd.nameraw contains ../",
         "fd.nameraw contains ./key",
     ];
-    let rounds = std::env::var("TIERCEL_RANDOM_RULES").map_or(2 * TESTS.len(), |text| text.parse().unwrap());
+    let rounds =
+        std::env::var("TIERCEL_RANDOM_RULES").map_or(2 * TESTS.len(), |text| text.parse().unwrap());
     let files = TESTS.iter().cycle().take(rounds).map(|test| {
         let text = rules_of(&[format!("evt.type in (open, openat) and {test}")]);
-        vec![RuleFile { name: "trees.yaml".to_owned(), text }]
+        vec![RuleFile {
+            name: "trees.yaml".to_owned(),
+            text,
+        }]
     });
-    let Some(workload) = Workload::start("random tree") else { return };
+    let Some(workload) = Workload::start("random tree") else {
+        return;
+    };
     let (count, filtered) = compare("random trees", workload, files);
     // Half of the 600 opens of a round are relative; those must be filtered too.
-    assert!(count > rounds && filtered.path > 330 * rounds as u64, "{count} alerts, {filtered:?}");
+    assert!(
+        count > rounds && filtered.path > 330 * rounds as u64,
+        "{count} alerts, {filtered:?}"
+    );
 }
 
 #[test]
 fn sockets_with_other_ports_are_filtered() {
-    let condition = format!("evt.type in (connect, bind, listen, accept4) and fd.sport = {DISCARD}");
+    let condition =
+        format!("evt.type in (connect, bind, listen, accept4) and fd.sport = {DISCARD}");
     check_filtered("ports", &condition, 2);
 }
 
 #[test]
 fn duplicated_sockets_keep_the_name_of_their_connection() {
-    let Some(workload) = Workload::start(SCENARIO) else { return };
+    let Some(workload) = Workload::start(SCENARIO) else {
+        return;
+    };
     let conditions = [
         format!("evt.type = connect and fd.sport = {DISCARD}"),
         format!("evt.type = {} and fd.num = 50", native_name("dup2")),
     ];
-    let rules = vec![RuleFile { name: "duplicates.yaml".to_owned(), text: rules_of(&conditions) }];
+    let rules = vec![RuleFile {
+        name: "duplicates.yaml".to_owned(),
+        text: rules_of(&conditions),
+    }];
     // With ports that the kernel has chosen, only the connection tells the client from the server.
-    let (count, _) = compare("duplicated sockets", workload, std::iter::repeat_n(rules, 10));
+    let (count, _) = compare(
+        "duplicated sockets",
+        workload,
+        std::iter::repeat_n(rules, 10),
+    );
     assert!(count >= 10, "{count} alerts");
 }
 
 #[test]
 fn transfers_without_a_new_peer_are_filtered() {
-    check_filtered("new peers", "evt.type in (sendto, sendmsg) and fd.name_changed = true", 4);
+    check_filtered(
+        "new peers",
+        "evt.type in (sendto, sendmsg) and fd.name_changed = true",
+        4,
+    );
 }
 
 /// Expects this number of alerts, and that other system calls are filtered.
 #[track_caller]
 fn check_filtered(name: &str, condition: &str, alerts: usize) {
-    let Some(workload) = Workload::start(SCENARIO) else { return };
-    let rules = vec![RuleFile { name: "sockets.yaml".to_owned(), text: rules_of(&[condition.to_owned()]) }];
+    let Some(workload) = Workload::start(SCENARIO) else {
+        return;
+    };
+    let rules = vec![RuleFile {
+        name: "sockets.yaml".to_owned(),
+        text: rules_of(&[condition.to_owned()]),
+    }];
     let (count, filtered) = compare(name, workload, std::iter::once(rules));
-    assert!(count == alerts && filtered.values > 0, "{count} alerts, {filtered:?}");
+    assert!(
+        count == alerts && filtered.values > 0,
+        "{count} alerts, {filtered:?}"
+    );
 }
 
 #[test]
 fn processes_that_left_a_container_are_not_filtered() {
-    let Some(workload) = Workload::start("leave a container") else { return };
+    let Some(workload) = Workload::start("leave a container") else {
+        return;
+    };
     let Some(cgroup) = Cgroup::create(&format!("docker-{}.scope", "5a".repeat(32))) else {
         skip("processes_that_left_a_container_are_not_filtered: no writable cgroup2 mount");
         return workload.finish();
     };
     cgroup.add(workload.pid());
-    let text = rules_of(&[format!("evt.type in (open, openat) and fd.name = {PLAIN} and container.id != host")]);
-    let rules = vec![RuleFile { name: "left.yaml".to_owned(), text }];
-    let (count, _) = compare("process outside its container", workload, std::iter::once(rules));
+    let text = rules_of(&[format!(
+        "evt.type in (open, openat) and fd.name = {PLAIN} and container.id != host"
+    )]);
+    let rules = vec![RuleFile {
+        name: "left.yaml".to_owned(),
+        text,
+    }];
+    let (count, _) = compare(
+        "process outside its container",
+        workload,
+        std::iter::once(rules),
+    );
     assert_eq!(count, 2);
 }
 
 fn rules_of(conditions: &[String]) -> String {
     let rule = |(number, condition): (usize, &String)| {
         let output = "%evt.type %evt.rawres %fd.name %fd.nameraw %evt.args";
-        format!("- {{rule: r{number}, desc: x, priority: INFO, output: '{output}', condition: '{condition}'}}\n")
+        format!(
+            "- {{rule: r{number}, desc: x, priority: INFO, output: '{output}', condition: '{condition}'}}\n"
+        )
     };
     conditions.iter().enumerate().map(rule).collect()
 }

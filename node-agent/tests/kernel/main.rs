@@ -5,7 +5,10 @@
 //! descendants are captured, so that no data of other processes is printed.
 
 #![expect(clippy::unwrap_used, reason = "a failed step fails the test")]
-#![expect(clippy::wildcard_enum_match_arm, reason = "each test selects event type of event")]
+#![expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "each test selects event type of event"
+)]
 #![expect(clippy::print_stderr, reason = "skipped tests are reported")]
 
 mod cgroups;

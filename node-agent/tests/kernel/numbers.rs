@@ -23,7 +23,10 @@ const REPLACED: [(&str, &str); 13] = [
 
 /// Returns the name of the call that this architecture makes.
 pub(crate) fn native_name(name: &str) -> &str {
-    REPLACED.iter().find(|(older, _)| cfg!(target_arch = "aarch64") && *older == name).map_or(name, |(_, newer)| newer)
+    REPLACED
+        .iter()
+        .find(|(older, _)| cfg!(target_arch = "aarch64") && *older == name)
+        .map_or(name, |(_, newer)| newer)
 }
 
 /// Compares lines that begin with the names of calls. The expected lines are those of x86-64.
@@ -32,8 +35,16 @@ pub(crate) fn check_calls(expected: &expect_test::Expect, actual: &str) {
     if cfg!(target_arch = "x86_64") {
         return expected.assert_eq(actual);
     }
-    let lines = expected.data().lines().filter_map(|line| line.trim_start().split_once(' '));
-    assert_eq!(actual, lines.map(|(name, rest)| format!("{} {rest}\n", native_name(name))).collect::<String>());
+    let lines = expected
+        .data()
+        .lines()
+        .filter_map(|line| line.trim_start().split_once(' '));
+    assert_eq!(
+        actual,
+        lines
+            .map(|(name, rest)| format!("{} {rest}\n", native_name(name)))
+            .collect::<String>()
+    );
 }
 
 #[cfg(target_arch = "aarch64")]
@@ -67,7 +78,10 @@ mod older {
             SYS_creat => (libc::SYS_openat, [HERE, a, CREATING, b, 0, 0]),
             SYS_dup2 => (libc::SYS_dup3, [a, b, 0, 0, 0, 0]),
             SYS_mkdir => (libc::SYS_mkdirat, [HERE, a, b, 0, 0, 0]),
-            SYS_rmdir => (libc::SYS_unlinkat, [HERE, a, libc::AT_REMOVEDIR as usize, 0, 0, 0]),
+            SYS_rmdir => (
+                libc::SYS_unlinkat,
+                [HERE, a, libc::AT_REMOVEDIR as usize, 0, 0, 0],
+            ),
             SYS_rename => (libc::SYS_renameat, [HERE, a, HERE, b, 0, 0]),
             SYS_mknod => (libc::SYS_mknodat, [HERE, a, b, c, 0, 0]),
             SYS_link => (libc::SYS_linkat, [HERE, a, HERE, b, 0, 0]),
@@ -75,7 +89,10 @@ mod older {
             SYS_symlink => (libc::SYS_symlinkat, [a, HERE, b, 0, 0, 0]),
             SYS_chmod => (libc::SYS_fchmodat, [HERE, a, b, 0, 0, 0]),
             SYS_chown => (libc::SYS_fchownat, [HERE, a, b, c, 0, 0]),
-            SYS_lchown => (libc::SYS_fchownat, [HERE, a, b, c, libc::AT_SYMLINK_NOFOLLOW as usize, 0]),
+            SYS_lchown => (
+                libc::SYS_fchownat,
+                [HERE, a, b, c, libc::AT_SYMLINK_NOFOLLOW as usize, 0],
+            ),
             _ => (number, arguments),
         }
     }

@@ -26,28 +26,45 @@ const RULE: &str = "
 ";
 
 /// Opens the marker twice with a pause in between, writes `ready` and waits until its input is closed.
-const SCRIPT: &str =
-    "read -r sign; exec 7</dev/null; : <marker; read -t 0.05 -r none; : <marker; echo ready; read -r end";
+const SCRIPT: &str = "read -r sign; exec 7</dev/null; : <marker; read -t 0.05 -r none; : <marker; echo ready; read -r end";
 
 /// Creates a detector with these rules.
 pub(crate) fn detector(rules: &str) -> Detector {
     let mut host = LinuxHost::new();
     let snapshot = host.snapshot().unwrap();
-    let options = Options { host_state: Some(Arc::new(OnDemandState::default())), ..Options::default() };
+    let options = Options {
+        host_state: Some(Arc::new(OnDemandState::default())),
+        ..Options::default()
+    };
     let enricher = Enricher::new(&snapshot, Box::new(host), options);
-    let files = [RuleFile { name: "on_demand.yaml".to_owned(), text: rules.to_owned() }];
-    let (rules, report) = RuleSet::load(&files, &LoadOptions { append_output: false, ..LoadOptions::default() });
+    let files = [RuleFile {
+        name: "on_demand.yaml".to_owned(),
+        text: rules.to_owned(),
+    }];
+    let (rules, report) = RuleSet::load(
+        &files,
+        &LoadOptions {
+            append_output: false,
+            ..LoadOptions::default()
+        },
+    );
     assert!(report.is_ok(), "{report}");
     let time_zone = jiff::tz::TimeZone::UTC;
     Detector::new(
         enricher,
         rules,
-        OutputContext { time_format: TimeFormat::Iso8601, ..OutputContext::new("node".into(), time_zone) },
+        OutputContext {
+            time_format: TimeFormat::Iso8601,
+            ..OutputContext::new("node".into(), time_zone)
+        },
     )
 }
 
 fn number(alert: &Alert, field: &str) -> f64 {
-    value(alert, field).to_string().parse().unwrap_or_else(|_| panic!("{field} is not a number in {alert:?}"))
+    value(alert, field)
+        .to_string()
+        .parse()
+        .unwrap_or_else(|_| panic!("{field} is not a number in {alert:?}"))
 }
 
 fn value<'a>(alert: &'a Alert, field: &str) -> &'a FieldValue {
@@ -57,8 +74,16 @@ fn value<'a>(alert: &'a Alert, field: &str) -> &'a FieldValue {
 
 fn status(pid: u32, key: &str) -> f64 {
     let text = fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
-    let line = text.lines().find_map(|line| line.strip_prefix(key)).unwrap();
-    line.trim_start_matches(':').split_whitespace().next().unwrap().parse().unwrap()
+    let line = text
+        .lines()
+        .find_map(|line| line.strip_prefix(key))
+        .unwrap();
+    line.trim_start_matches(':')
+        .split_whitespace()
+        .next()
+        .unwrap()
+        .parse()
+        .unwrap()
 }
 
 #[test]
@@ -69,29 +94,57 @@ fn on_demand_fields_match_proc() {
     let directory = tempfile::tempdir().unwrap();
     fs::write(directory.path().join("marker"), "").unwrap();
     let mut command = Command::new("/bin/bash");
-    command.args(["-c", SCRIPT]).current_dir(&directory).stderr(Stdio::null());
-    let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+    command
+        .args(["-c", SCRIPT])
+        .current_dir(&directory)
+        .stderr(Stdio::null());
+    let mut child = command
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .spawn()
+        .unwrap();
     let pid = child.id();
     let scope = Scope::ProcessTree(pid);
-    let options = KernelOptions { syscalls: RequiredSyscalls::all(), scope, ..KernelOptions::default() };
+    let options = KernelOptions {
+        syscalls: RequiredSyscalls::all(),
+        scope,
+        ..KernelOptions::default()
+    };
     let mut source = KernelSource::open(&options).unwrap();
     let mut detector = detector(RULE);
     child.stdin.as_mut().unwrap().write_all(b"go\n").unwrap();
-    child.stdout.as_mut().unwrap().read_exact(&mut [0; 6]).unwrap();
-    let marked =
-        |event: &KernelEvent| matches!(&event.data, KernelEventData::Open(open) if open.given.ends_with("marker"));
-    let events = drain_until(&mut source, |all| all.iter().filter(|event| marked(event)).count() == 2);
+    child
+        .stdout
+        .as_mut()
+        .unwrap()
+        .read_exact(&mut [0; 6])
+        .unwrap();
+    let marked = |event: &KernelEvent| matches!(&event.data, KernelEventData::Open(open) if open.given.ends_with("marker"));
+    let events = drain_until(&mut source, |all| {
+        all.iter().filter(|event| marked(event)).count() == 2
+    });
     let alerts = detector.handle(&events);
-    let [first, second] = &alerts[..] else { panic!("{} alerts", alerts.len()) };
+    let [first, second] = &alerts[..] else {
+        panic!("{} alerts", alerts.len())
+    };
 
     let descriptors = fs::read_dir(format!("/proc/{pid}/fd")).unwrap().count();
     let limit: f64 = nix::sys::resource::getrlimit(nix::sys::resource::Resource::RLIMIT_NOFILE)
         .map(|(soft, _)| u32::try_from(soft).unwrap().into())
         .unwrap();
     let open = number(first, "proc.fdopencount");
-    assert_eq!((open, number(first, "proc.fdlimit")), (f64::from(u32::try_from(descriptors).unwrap()), limit));
+    assert_eq!(
+        (open, number(first, "proc.fdlimit")),
+        (f64::from(u32::try_from(descriptors).unwrap()), limit)
+    );
     assert!((number(first, "proc.fdusage") - open * 100.0 / limit).abs() < 0.06);
-    assert_eq!((number(first, "proc.nthreads"), number(first, "proc.nchilds")), (1.0, 0.0));
+    assert_eq!(
+        (
+            number(first, "proc.nthreads"),
+            number(first, "proc.nchilds")
+        ),
+        (1.0, 0.0)
+    );
     for (field, key) in [
         ("proc.vmsize", "VmSize"),
         ("proc.vmrss", "VmRSS"),
@@ -104,15 +157,34 @@ fn on_demand_fields_match_proc() {
     assert!(number(first, "thread.pfminor") > 50.0 && number(first, "thread.pfmajor") >= 0.0);
     assert!((0.0..=100.0).contains(&number(first, "thread.cpu")));
     let text = |field: &str| value(first, field).to_string();
-    assert_eq!([text("proc.stdin.type"), text("proc.stdout.type"), text("proc.stderr.type")], ["pipe", "pipe", "file"]);
+    assert_eq!(
+        [
+            text("proc.stdin.type"),
+            text("proc.stdout.type"),
+            text("proc.stderr.type")
+        ],
+        ["pipe", "pipe", "file"]
+    );
     assert_eq!(text("proc.stderr.name"), "/dev/null");
-    assert_eq!(text("proc.stdin.name"), fs::read_link(format!("/proc/{pid}/fd/0")).unwrap().to_str().unwrap());
-    assert_eq!([text("fd.types"), text("fd.types[7]")], ["(pipe,file)", "(file)"]);
+    assert_eq!(
+        text("proc.stdin.name"),
+        fs::read_link(format!("/proc/{pid}/fd/0"))
+            .unwrap()
+            .to_str()
+            .unwrap()
+    );
+    assert_eq!(
+        [text("fd.types"), text("fd.types[7]")],
+        ["(pipe,file)", "(file)"]
+    );
 
     assert!(number(second, "evt.reltime") > number(first, "evt.reltime"));
     let between = number(second, "evt.deltatime");
     let since_first = number(second, "evt.reltime") - number(first, "evt.reltime");
-    assert!(between > 40_000_000.0 && between <= since_first, "{between} of {since_first}");
+    assert!(
+        between > 40_000_000.0 && between <= since_first,
+        "{between} of {since_first}"
+    );
     drop(child.stdin.take());
     child.wait().unwrap();
 }

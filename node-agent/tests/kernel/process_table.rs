@@ -16,11 +16,42 @@ use crate::workload::STOP;
 /// Formats the attributes that both sources provide. Start times are in ticks, the precision of /proc.
 fn describe(process: &Process) -> String {
     const TICK_NS: u64 = 10_000_000;
-    let Process { pid, parent_pid, virtual_pid, session_id, group_id, virtual_group_id, tty, .. } = process;
-    let Process { name, exe, exe_path, arguments_text, cwd, capabilities, cgroup, .. } = process;
-    let Process { exe_inode, exe_changed_at, exe_modified_at, exe_writable, exe_from_memfd, .. } = process;
-    let Process { pid_namespace, mount_namespace, container, .. } = process;
-    let [user, group, login] = [&process.user, &process.group, &process.login_user].map(|user| user.id);
+    let Process {
+        pid,
+        parent_pid,
+        virtual_pid,
+        session_id,
+        group_id,
+        virtual_group_id,
+        tty,
+        ..
+    } = process;
+    let Process {
+        name,
+        exe,
+        exe_path,
+        arguments_text,
+        cwd,
+        capabilities,
+        cgroup,
+        ..
+    } = process;
+    let Process {
+        exe_inode,
+        exe_changed_at,
+        exe_modified_at,
+        exe_writable,
+        exe_from_memfd,
+        ..
+    } = process;
+    let Process {
+        pid_namespace,
+        mount_namespace,
+        container,
+        ..
+    } = process;
+    let [user, group, login] =
+        [&process.user, &process.group, &process.login_user].map(|user| user.id);
     let started = process.key.started_boot_ns / TICK_NS;
     format!(
         "pid={pid} parent={parent_pid} vpid={virtual_pid} sid={session_id} pgid={group_id} vpgid={virtual_group_id} \
@@ -33,15 +64,20 @@ fn describe(process: &Process) -> String {
 
 fn processes_in(directory: &Path, enricher: &Enricher) -> Vec<String> {
     let cwd = directory.display().to_string();
-    let mut rows: Vec<_> =
-        enricher.processes().filter(|process| process.cwd.starts_with(&cwd)).map(|process| describe(process)).collect();
+    let mut rows: Vec<_> = enricher
+        .processes()
+        .filter(|process| process.cwd.starts_with(&cwd))
+        .map(|process| describe(process))
+        .collect();
     rows.sort();
     rows
 }
 
 #[test]
 fn tracked_processes_match_proc() {
-    let Some(mut workload) = Workload::start("process kinds") else { return };
+    let Some(mut workload) = Workload::start("process kinds") else {
+        return;
+    };
     let mut source = KernelSource::open(&workload.options()).unwrap();
     let mut host = LinuxHost::new();
     let snapshot = host.snapshot().unwrap();
@@ -49,17 +85,27 @@ fn tracked_processes_match_proc() {
     let directory = workload.directory.path().canonicalize().unwrap();
     std::thread::scope(|scope| {
         let actor = scope.spawn(|| workload.run());
-        wait_until("start of all processes", || actor.is_finished() || directory.join("complete").exists());
+        wait_until("start of all processes", || {
+            actor.is_finished() || directory.join("complete").exists()
+        });
         let complete_ns = boot_ns();
         wait_until("delivery of their events", || {
             let mut batch = Vec::new();
             source.next_batch(&mut batch).unwrap();
             batch.iter().for_each(|event| drop(enricher.handle(event)));
-            batch.last().is_some_and(|event| event.boot_ns > complete_ns)
+            batch
+                .last()
+                .is_some_and(|event| event.boot_ns > complete_ns)
         });
-        let shown =
-            Enricher::new(&LinuxHost::new().snapshot().unwrap(), Box::new(LinuxHost::new()), Options::default());
-        let (known, shown) = (processes_in(&directory, &enricher), processes_in(&directory, &shown));
+        let shown = Enricher::new(
+            &LinuxHost::new().snapshot().unwrap(),
+            Box::new(LinuxHost::new()),
+            Options::default(),
+        );
+        let (known, shown) = (
+            processes_in(&directory, &enricher),
+            processes_in(&directory, &shown),
+        );
         fs::write(directory.join(STOP), "").unwrap();
         assert!(shown.len() >= 8, "{shown:#?}");
         for (known, shown) in known.iter().zip(&shown) {
@@ -78,14 +124,22 @@ fn alert_contains_who_started_the_process() {
   output: read
   priority: INFO
 ";
-    let Some(workload) = Workload::start("orphan") else { return };
+    let Some(workload) = Workload::start("orphan") else {
+        return;
+    };
     let source = KernelSource::open(&workload.options()).unwrap();
     let mut detector = detector(rule);
     let captured = capture_with(workload, source);
     let alerts = detector.handle(&captured.events);
-    let [alert] = &alerts[..] else { panic!("{alerts:?}") };
+    let [alert] = &alerts[..] else {
+        panic!("{alerts:?}")
+    };
     let processes = &alert.processes;
-    let commands: Vec<_> = processes.iter().map(|process| format!("{:?}\n", process.command_line)).take(3).collect();
+    let commands: Vec<_> = processes
+        .iter()
+        .map(|process| format!("{:?}\n", process.command_line))
+        .take(3)
+        .collect();
     expect![[r#"
         "cat /dev/null"
         "sh -c read line; cat /dev/null; : second\u{1b}[31m"
@@ -93,10 +147,15 @@ fn alert_contains_who_started_the_process() {
     "#]]
     .assert_eq(&commands.concat());
     assert_eq!(processes[3].pid, captured.pid);
-    assert!(processes[..4].is_sorted_by(|child, parent| child.started_at >= parent.started_at), "{processes:?}");
+    assert!(
+        processes[..4].is_sorted_by(|child, parent| child.started_at >= parent.started_at),
+        "{processes:?}"
+    );
     // Up to this test: some machines do not let root read the executable of PID 1.
     assert!(
-        processes[..5].iter().all(|process| &*process.user == "root" && process.exe_path.starts_with('/')),
+        processes[..5]
+            .iter()
+            .all(|process| &*process.user == "root" && process.exe_path.starts_with('/')),
         "{processes:?}"
     );
 }

@@ -17,14 +17,20 @@ type Row = (i64, i64, String);
 
 /// Returns the processes in a directory according to /proc. Only the test uses the directory.
 fn proc_rows(directory: &Path) -> BTreeSet<Row> {
-    let pids = fs::read_dir("/proc").unwrap().filter_map(|entry| entry.unwrap().file_name().to_str()?.parse().ok());
+    let pids = fs::read_dir("/proc")
+        .unwrap()
+        .filter_map(|entry| entry.unwrap().file_name().to_str()?.parse().ok());
     let row = |pid: i64| {
         let proc = Path::new("/proc").join(pid.to_string());
         let stat = fs::read_to_string(proc.join("stat")).ok()?;
         let parent = stat.rsplit_once(") ")?.1.split(' ').nth(1)?.parse().ok()?;
         let command = fs::read(proc.join("cmdline")).ok()?;
-        let words = command.strip_suffix(b"\0")?.split(|byte| *byte == 0).map(String::from_utf8_lossy);
-        (fs::read_link(proc.join("cwd")).ok()? == directory).then(|| (pid, parent, words.collect::<Vec<_>>().join(" ")))
+        let words = command
+            .strip_suffix(b"\0")?
+            .split(|byte| *byte == 0)
+            .map(String::from_utf8_lossy);
+        (fs::read_link(proc.join("cwd")).ok()? == directory)
+            .then(|| (pid, parent, words.collect::<Vec<_>>().join(" ")))
     };
     pids.filter_map(row).collect()
 }
@@ -35,7 +41,11 @@ fn table_rows(directory: &Path, enricher: &Enricher) -> BTreeSet<Row> {
     let here = enricher.processes().filter(|process| *process.cwd == cwd);
     here.map(|process| {
         let command = format!("{} {}", process.exe, process.arguments_text);
-        (process.pid, process.parent_pid, command.trim_end().to_owned())
+        (
+            process.pid,
+            process.parent_pid,
+            command.trim_end().to_owned(),
+        )
     })
     .collect()
 }
@@ -51,15 +61,24 @@ pub(crate) fn boot_ns() -> u64 {
 pub(crate) fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
     let deadline = Instant::now() + TIMEOUT;
     while !holds() {
-        assert!(Instant::now() < deadline, "{what} did not happen within {TIMEOUT:?}");
+        assert!(
+            Instant::now() < deadline,
+            "{what} did not happen within {TIMEOUT:?}"
+        );
         std::thread::sleep(Duration::from_millis(5));
     }
 }
 
 #[test]
 fn process_table_matches_proc_after_drops() {
-    let Some(mut workload) = Workload::start("long-lived processes") else { return };
-    let mut source = KernelSource::open(&KernelOptions { ring_buffer_size: 1, ..workload.options() }).unwrap();
+    let Some(mut workload) = Workload::start("long-lived processes") else {
+        return;
+    };
+    let mut source = KernelSource::open(&KernelOptions {
+        ring_buffer_size: 1,
+        ..workload.options()
+    })
+    .unwrap();
     let mut host = LinuxHost::new().with_process_iter(source.take_process_iter());
     let snapshot = host.snapshot().unwrap();
     let mut enricher = Enricher::new(&snapshot, Box::new(host), Options::default());
@@ -75,13 +94,24 @@ fn process_table_matches_proc_after_drops() {
     };
     std::thread::scope(|scope| {
         let actor = scope.spawn(|| workload.run());
-        wait_until("start of all processes", || actor.is_finished() || directory.join("complete").exists());
+        wait_until("start of all processes", || {
+            actor.is_finished() || directory.join("complete").exists()
+        });
         let complete_ns = boot_ns();
-        wait_until("delivery of their events", || take(&mut enricher).0 > complete_ns);
-        assert!(take(&mut enricher).1 > 0, "the smallest buffer must overflow");
+        wait_until("delivery of their events", || {
+            take(&mut enricher).0 > complete_ns
+        });
+        assert!(
+            take(&mut enricher).1 > 0,
+            "the smallest buffer must overflow"
+        );
         let real = proc_rows(&directory);
         assert!(real.len() > 50, "{real:?}");
-        assert_ne!(table_rows(&directory, &enricher), real, "the drops did not affect the table");
+        assert_ne!(
+            table_rows(&directory, &enricher),
+            real,
+            "the drops did not affect the table"
+        );
         enricher.report_drops(true);
         wait_until("resynchronisation", || {
             take(&mut enricher);
@@ -100,8 +130,13 @@ fn process_iterator_matches_proc() {
         return skip(format!("process iterator: {missing_requirement}"));
     }
     let mut source = KernelSource::open(&KernelOptions::default()).unwrap();
-    let iter = source.take_process_iter().expect("the kernel supports BPF iterators");
-    let listed = LinuxHost::new().with_process_iter(Some(iter)).running().unwrap();
+    let iter = source
+        .take_process_iter()
+        .expect("the kernel supports BPF iterators");
+    let listed = LinuxHost::new()
+        .with_process_iter(Some(iter))
+        .running()
+        .unwrap();
     let shown = LinuxHost::new().running().unwrap();
     let own = [std::process::id(), std::os::unix::process::parent_id()];
     for pid in own {

@@ -17,9 +17,13 @@ impl Cgroup {
     /// Creates a cgroup below the first cgroup2 mount. Returns `None` if that is impossible.
     pub(crate) fn create(name: &str) -> Option<Self> {
         let mounts = fs::read_to_string("/proc/mounts").unwrap();
-        let unified = mounts.lines().find(|line| line.split(' ').nth(2) == Some("cgroup2"))?;
+        let unified = mounts
+            .lines()
+            .find(|line| line.split(' ').nth(2) == Some("cgroup2"))?;
         let path = PathBuf::from(unified.split(' ').nth(1)?).join(name);
-        fs::create_dir(&path).and_then(|()| fs::create_dir(path.join("inner"))).ok()?;
+        fs::create_dir(&path)
+            .and_then(|()| fs::create_dir(path.join("inner")))
+            .ok()?;
         Some(Self(path))
     }
 
@@ -41,7 +45,9 @@ impl Drop for Cgroup {
 
 #[test]
 fn only_processes_of_the_cgroup_are_captured() {
-    let (Some(mut inside), Some(mut outside)) = (Workload::start("threads"), Workload::start("threads")) else {
+    let (Some(mut inside), Some(mut outside)) =
+        (Workload::start("threads"), Workload::start("threads"))
+    else {
         return;
     };
     let Some(cgroup) = Cgroup::create(&format!("tiercel-test-{}", std::process::id())) else {
@@ -52,26 +58,44 @@ fn only_processes_of_the_cgroup_are_captured() {
     };
     cgroup.add(inside.pid());
     let scope = Scope::Cgroup(cgroup.0.clone());
-    let mut source = KernelSource::open(&KernelOptions { scope, ..inside.options() }).unwrap();
+    let mut source = KernelSource::open(&KernelOptions {
+        scope,
+        ..inside.options()
+    })
+    .unwrap();
     outside.run();
     inside.run();
     let pid = inside.pid();
-    let events = drain_until(&mut source, |all| all.iter().any(|event| is_exit_of(event, pid)));
+    let events = drain_until(&mut source, |all| {
+        all.iter().any(|event| is_exit_of(event, pid))
+    });
     let mut members = vec![pid];
     for event in &events {
         if let KernelEventData::Fork(fork) = &event.data {
             members.push(fork.child_pid);
         }
     }
-    assert!(members.len() > 2, "the workload created a thread and a child");
-    assert!(events.iter().all(|event| members.contains(&event.pid)), "captured a process outside the cgroup");
+    assert!(
+        members.len() > 2,
+        "the workload created a thread and a child"
+    );
+    assert!(
+        events.iter().all(|event| members.contains(&event.pid)),
+        "captured a process outside the cgroup"
+    );
 }
 
 #[test]
 fn threads_that_exit_together_stay_in_the_process_tree() {
-    let Some(workload) = Workload::start("simultaneous exits") else { return };
+    let Some(workload) = Workload::start("simultaneous exits") else {
+        return;
+    };
     let syscalls = RequiredSyscalls::for_kinds(&[kinds::PROCEXIT].into_iter().collect());
-    let options = KernelOptions { syscalls, ring_buffer_size: 64 << 20, ..workload.options() };
+    let options = KernelOptions {
+        syscalls,
+        ring_buffer_size: 64 << 20,
+        ..workload.options()
+    };
     let captured = capture_with(workload, KernelSource::open(&options).unwrap());
     let (mut started, mut running) = (0, BTreeSet::new());
     for event in &captured.events {
@@ -81,5 +105,9 @@ fn threads_that_exit_together_stay_in_the_process_tree() {
             _ => {}
         }
     }
-    assert_eq!((started, running.len()), (2_000, 0), "threads, and those without an exit");
+    assert_eq!(
+        (started, running.len()),
+        (2_000, 0),
+        "threads, and those without an exit"
+    );
 }

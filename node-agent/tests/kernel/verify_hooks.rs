@@ -16,36 +16,55 @@ const RING: &str = "27";
 
 /// Returns the descriptors of this process whose fdinfo has this key, with the fdinfo.
 fn objects(key: &str) -> Vec<(RawFd, BTreeMap<String, String>)> {
-    let descriptors = fs::read_dir("/proc/self/fdinfo").unwrap().filter_map(|entry| {
-        let entry = entry.unwrap();
-        let text = fs::read_to_string(entry.path()).ok()?;
-        let pairs = text.lines().filter_map(|line| line.split_once(':'));
-        let pairs: BTreeMap<_, _> = pairs.map(|(key, value)| (key.to_owned(), value.trim().to_owned())).collect();
-        Some((entry.file_name().to_str()?.parse().ok()?, pairs))
-    });
-    descriptors.filter(|(_, pairs)| pairs.contains_key(key)).collect()
+    let descriptors = fs::read_dir("/proc/self/fdinfo")
+        .unwrap()
+        .filter_map(|entry| {
+            let entry = entry.unwrap();
+            let text = fs::read_to_string(entry.path()).ok()?;
+            let pairs = text.lines().filter_map(|line| line.split_once(':'));
+            let pairs: BTreeMap<_, _> = pairs
+                .map(|(key, value)| (key.to_owned(), value.trim().to_owned()))
+                .collect();
+            Some((entry.file_name().to_str()?.parse().ok()?, pairs))
+        });
+    descriptors
+        .filter(|(_, pairs)| pairs.contains_key(key))
+        .collect()
 }
 
 #[test]
 fn detached_hooks_are_reattached() {
-    let Some(workload) = Workload::start("paths") else { return };
+    let Some(workload) = Workload::start("paths") else {
+        return;
+    };
     let mut source = KernelSource::open(&workload.options()).unwrap();
     assert_eq!(source.verify_hooks().unwrap(), []);
     let links = objects("link_id");
-    let (link, _) = links.iter().find(|(_, pairs)| pairs["tp_name"] == "sys_exit").unwrap();
+    let (link, _) = links
+        .iter()
+        .find(|(_, pairs)| pairs["tp_name"] == "sys_exit")
+        .unwrap();
     // With ptrace, an attacker can close the descriptors of the agent.
     nix::unistd::close(*link).unwrap();
     assert_eq!(source.verify_hooks().unwrap(), [Repair::Hook("sys_exit")]);
     assert_eq!(source.verify_hooks().unwrap(), []);
-    assert!(capture_with(workload, source).paths().count() > 10, "events are captured again");
+    assert!(
+        capture_with(workload, source).paths().count() > 10,
+        "events are captured again"
+    );
 }
 
 #[test]
 fn modified_maps_are_restored() {
-    let Some(workload) = Workload::start("paths") else { return };
+    let Some(workload) = Workload::start("paths") else {
+        return;
+    };
     let mut source = KernelSource::open(&workload.options()).unwrap();
     let maps = objects("map_id");
-    let calls = maps.iter().find(|(_, map)| map["max_entries"] == "576" && map["map_type"] == ARRAY).unwrap();
+    let calls = maps
+        .iter()
+        .find(|(_, map)| map["max_entries"] == "576" && map["map_type"] == ARRAY)
+        .unwrap();
     let map = MapData::from_id(calls.1["map_id"].parse().unwrap()).unwrap();
     let mut rows = Array::<_, [u8; 24]>::try_from(Map::Array(map)).unwrap();
     for row in 0..rows.len() {
@@ -53,12 +72,17 @@ fn modified_maps_are_restored() {
     }
     let repairs = source.verify_hooks().unwrap();
     assert!(matches!(repairs[..], [Repair::Maps(100..)]), "{repairs:?}");
-    assert!(capture_with(workload, source).paths().count() > 10, "events are captured again");
+    assert!(
+        capture_with(workload, source).paths().count() > 10,
+        "events are captured again"
+    );
 }
 
 #[test]
 fn only_ring_buffers_and_data_of_rules_are_writable() {
-    let Some(workload) = Workload::start("paths") else { return };
+    let Some(workload) = Workload::start("paths") else {
+        return;
+    };
     let _source = KernelSource::open(&workload.options()).unwrap();
     let mut open: Vec<_> = objects("map_id")
         .into_iter()
@@ -84,5 +108,8 @@ fn only_ring_buffers_and_data_of_rules_are_writable() {
         (RING, "4194304"),
         (RING, "8388608"),
     ];
-    assert_eq!(open, expected.map(|(kind, rows)| (kind.to_owned(), rows.to_owned())));
+    assert_eq!(
+        open,
+        expected.map(|(kind, rows)| (kind.to_owned(), rows.to_owned()))
+    );
 }

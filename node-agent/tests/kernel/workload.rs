@@ -40,7 +40,9 @@ pub(crate) fn at(text: &CString) -> usize {
 /// Runs a scenario if this process was started as a workload. Otherwise, the test does nothing.
 #[test]
 fn run() {
-    let (Ok(scenario), Ok(directory)) = (std::env::var(SCENARIO), std::env::var(DIRECTORY)) else { return };
+    let (Ok(scenario), Ok(directory)) = (std::env::var(SCENARIO), std::env::var(DIRECTORY)) else {
+        return;
+    };
     let directory = PathBuf::from(directory).canonicalize().unwrap();
     io::stdin().read_exact(&mut [0; 3]).unwrap();
     match scenario.as_str() {
@@ -92,7 +94,13 @@ fn forks_and_execs() {
         thread::spawn(|| ()).join().unwrap();
     }
     for _ in 0..20 {
-        assert!(Command::new("/usr/bin/true").arg("marked").status().unwrap().success());
+        assert!(
+            Command::new("/usr/bin/true")
+                .arg("marked")
+                .status()
+                .unwrap()
+                .success()
+        );
     }
 }
 
@@ -102,9 +110,16 @@ fn long_lived_processes(directory: &Path) {
     let children: Vec<_> = (0..100)
         .map(|number| {
             (0..30).for_each(|_| thread::spawn(|| ()).join().unwrap());
-            let script = ["read line", "exec cat", "exec 3<&0; read line <&3 & cat <&3 & exit"][number % 3];
+            let script = [
+                "read line",
+                "exec cat",
+                "exec 3<&0; read line <&3 & cat <&3 & exit",
+            ][number % 3];
             let mut command = Command::new("sh");
-            command.args(["-c", script, &number.to_string()]).current_dir(directory).stdin(Stdio::piped());
+            command
+                .args(["-c", script, &number.to_string()])
+                .current_dir(directory)
+                .stdin(Stdio::piped());
             let mut child = command.spawn().unwrap();
             if number % 3 == 2 {
                 // The pipe stays open for the orphan.
@@ -141,8 +156,12 @@ fn run_until_stopped(directory: &Path, children: Vec<Child>, terminal: Option<Ow
 /// file. The escape sequence in its arguments is that of an attacker who wants to change what a terminal shows.
 fn orphan() {
     let script = "exec 3<&0; sh -c 'read line; cat /dev/null; :' 'second\u{1b}[31m' <&3 & exit";
-    let mut shell =
-        Command::new("sh").args(["-c", script, "first"]).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+    let mut shell = Command::new("sh")
+        .args(["-c", script, "first"])
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .spawn()
+        .unwrap();
     let (input, output) = (shell.stdin.take(), shell.stdout.take());
     assert!(shell.wait().unwrap().success());
     drop(input);
@@ -155,7 +174,10 @@ fn process_kinds(directory: &Path) {
     fs::create_dir(directory.join("sub")).unwrap();
     let start = |script: &str, prepare: &dyn Fn(&mut Command)| {
         let mut command = Command::new("sh");
-        command.args(["-c", script]).current_dir(directory).stdin(Stdio::piped());
+        command
+            .args(["-c", script])
+            .current_dir(directory)
+            .stdin(Stdio::piped());
         prepare(&mut command);
         command.spawn().unwrap()
     };
@@ -166,7 +188,9 @@ fn process_kinds(directory: &Path) {
         unsafe {
             command.pre_exec(|| {
                 nix::unistd::setsid()?;
-                nix::errno::Errno::result(libc::ioctl(0, libc::TIOCSCTTY, 0)).map(drop).map_err(io::Error::from)
+                nix::errno::Errno::result(libc::ioctl(0, libc::TIOCSCTTY, 0))
+                    .map(drop)
+                    .map_err(io::Error::from)
             });
         }
     };
@@ -175,14 +199,19 @@ fn process_kinds(directory: &Path) {
         start("exec cat", &|_| ()),
         start("cd sub; read line", &|_| ()),
         start("exec 3<&0; read line <&3 & wait", &|_| ()),
-        start("echo 4242 2>/dev/null >/proc/self/loginuid; exec cat", &|_| ()),
+        start(
+            "echo 4242 2>/dev/null >/proc/self/loginuid; exec cat",
+            &|_| (),
+        ),
         start("read line", &|command| _ = command.process_group(0)),
         start("read line", &|command| _ = command.uid(65534).gid(65534)),
         start("read line", &on_terminal),
     ];
     unshare(CloneFlags::CLONE_NEWPID).unwrap();
     children.push(start("read line", &|_| ()));
-    children.iter().for_each(|child| wait_until_idle(child.id()));
+    children
+        .iter()
+        .for_each(|child| wait_until_idle(child.id()));
     run_until_stopped(directory, children, Some(terminal));
 }
 
@@ -191,7 +220,16 @@ fn open_terminal() -> (OwnedFd, OwnedFd) {
     let (mut master, mut slave) = (0, 0);
     // SAFETY: openpty writes both descriptors, which have no other owner.
     unsafe {
-        assert_eq!(libc::openpty(&mut master, &mut slave, ptr::null_mut(), ptr::null(), ptr::null()), 0);
+        assert_eq!(
+            libc::openpty(
+                &mut master,
+                &mut slave,
+                ptr::null_mut(),
+                ptr::null(),
+                ptr::null()
+            ),
+            0
+        );
         libc::fcntl(master, libc::F_SETFD, libc::FD_CLOEXEC);
         (OwnedFd::from_raw_fd(master), OwnedFd::from_raw_fd(slave))
     }
@@ -200,10 +238,20 @@ fn open_terminal() -> (OwnedFd, OwnedFd) {
 /// Waits until a process blocks in a system call that waits for input or for a child.
 fn wait_until_idle(pid: u32) {
     use numbers::{SYS_poll, SYS_read, SYS_rt_sigsuspend, SYS_sendfile, SYS_splice, SYS_wait4};
-    let waits = [SYS_read, SYS_poll, SYS_sendfile, SYS_splice, SYS_wait4, SYS_rt_sigsuspend];
+    let waits = [
+        SYS_read,
+        SYS_poll,
+        SYS_sendfile,
+        SYS_splice,
+        SYS_wait4,
+        SYS_rt_sigsuspend,
+    ];
     let is_idle = || {
         let call = fs::read_to_string(format!("/proc/{pid}/syscall")).unwrap();
-        call.split(' ').next().and_then(|number| number.parse().ok()).is_some_and(|number| waits.contains(&number))
+        call.split(' ')
+            .next()
+            .and_then(|number| number.parse().ok())
+            .is_some_and(|number| waits.contains(&number))
     };
     let started = std::time::Instant::now();
     while !is_idle() {
@@ -227,7 +275,14 @@ fn fork_storm(directory: &Path) {
     fs::write(directory.join("marker"), "").unwrap();
     let family = "n=0; while [ $n -lt 250 ]; do ( : <marker; ( : <marker; : <marker ); : <marker ); n=$((n+1)); done";
     let script = format!("for family in 1 2 3 4; do ( {family} ) & done; wait");
-    assert!(Command::new("/bin/sh").args(["-c", &script]).current_dir(directory).status().unwrap().success());
+    assert!(
+        Command::new("/bin/sh")
+            .args(["-c", &script])
+            .current_dir(directory)
+            .status()
+            .unwrap()
+            .success()
+    );
 }
 
 fn exec(directory: &Path) {
@@ -240,13 +295,24 @@ fn exec(directory: &Path) {
     }
     symlink("/usr/bin/true", directory.join("link")).unwrap();
     let mut command = Command::new(directory.join("link"));
-    command.args(["one", "two three", "", "ünï"]).env_clear().env("COLOR", "blue").current_dir(directory);
+    command
+        .args(["one", "two three", "", "ünï"])
+        .env_clear()
+        .env("COLOR", "blue")
+        .current_dir(directory);
     assert!(command.status().unwrap().success());
-    assert!(Command::new(directory.join("no-such-program")).status().is_err());
+    assert!(
+        Command::new(directory.join("no-such-program"))
+            .status()
+            .is_err()
+    );
 }
 
 fn exec_with_long_arguments() {
-    Command::new("/usr/bin/true").args(vec!["0123456789"; 1000]).status().unwrap();
+    Command::new("/usr/bin/true")
+        .args(vec!["0123456789"; 1000])
+        .status()
+        .unwrap();
 }
 
 fn exec_from_memfd() {
@@ -255,7 +321,10 @@ fn exec_from_memfd() {
     // SAFETY: the descriptor was created above and has no other owner.
     let mut file = fs::File::from(unsafe { OwnedFd::from_raw_fd(fd) });
     file.write_all(&fs::read("/usr/bin/true").unwrap()).unwrap();
-    Command::new(format!("/proc/self/fd/{}", file.as_raw_fd())).arg("x").status().unwrap();
+    Command::new(format!("/proc/self/fd/{}", file.as_raw_fd()))
+        .arg("x")
+        .status()
+        .unwrap();
 }
 
 fn open(directory: &Path) {
@@ -266,15 +335,48 @@ fn open(directory: &Path) {
     fs::hard_link(&secret, directory.join("hardlink")).unwrap();
     fs::File::open(directory.join("symlink")).unwrap();
     fs::File::open(directory.join("hardlink")).unwrap();
-    fs::File::open(format!("/proc/self/root{}/sub/../secret", directory.display())).unwrap();
-    fs::OpenOptions::new().append(true).create_new(true).mode(0o640).open(directory.join("new")).unwrap();
+    fs::File::open(format!(
+        "/proc/self/root{}/sub/../secret",
+        directory.display()
+    ))
+    .unwrap();
+    fs::OpenOptions::new()
+        .append(true)
+        .create_new(true)
+        .mode(0o640)
+        .open(directory.join("new"))
+        .unwrap();
     fs::File::open(directory.join("absent")).unwrap_err();
-    let (sub, relative) = (fs::File::open(directory.join("sub")).unwrap(), text("../secret"));
-    call(libc::SYS_openat, &[sub.as_raw_fd() as usize, at(&relative), 0]);
-    let how = [u64::from(libc::O_CLOEXEC as u32), 0, libc::RESOLVE_NO_SYMLINKS];
-    call(libc::SYS_openat2, &[AT_FDCWD, at(&text(directory.join("symlink"))), how.as_ptr() as usize, 24]);
-    call(numbers::SYS_open, &[at(&text(&secret)), libc::O_RDWR as usize, 0]);
-    call(numbers::SYS_creat, &[at(&text(directory.join("created"))), 0o600]);
+    let (sub, relative) = (
+        fs::File::open(directory.join("sub")).unwrap(),
+        text("../secret"),
+    );
+    call(
+        libc::SYS_openat,
+        &[sub.as_raw_fd() as usize, at(&relative), 0],
+    );
+    let how = [
+        u64::from(libc::O_CLOEXEC as u32),
+        0,
+        libc::RESOLVE_NO_SYMLINKS,
+    ];
+    call(
+        libc::SYS_openat2,
+        &[
+            AT_FDCWD,
+            at(&text(directory.join("symlink"))),
+            how.as_ptr() as usize,
+            24,
+        ],
+    );
+    call(
+        numbers::SYS_open,
+        &[at(&text(&secret)), libc::O_RDWR as usize, 0],
+    );
+    call(
+        numbers::SYS_creat,
+        &[at(&text(directory.join("created"))), 0o600],
+    );
     open_by_handle(&directory.join("created"));
     let gone = directory.join("gone");
     let file = fs::File::create(&gone).unwrap();
@@ -286,9 +388,26 @@ fn open(directory: &Path) {
 
 /// Uses the flags whose values depend on the architecture.
 fn open_with_flags(directory: &Path) {
-    let large_file = if cfg!(target_arch = "aarch64") { 0o400_000 } else { 0o100_000 };
-    for flags in [libc::O_DIRECT, large_file, libc::O_DIRECTORY, libc::O_NOFOLLOW, libc::O_TMPFILE] {
-        call(libc::SYS_openat, &[AT_FDCWD, at(&text(directory.join("absent"))), usize::try_from(flags).unwrap()]);
+    let large_file = if cfg!(target_arch = "aarch64") {
+        0o400_000
+    } else {
+        0o100_000
+    };
+    for flags in [
+        libc::O_DIRECT,
+        large_file,
+        libc::O_DIRECTORY,
+        libc::O_NOFOLLOW,
+        libc::O_TMPFILE,
+    ] {
+        call(
+            libc::SYS_openat,
+            &[
+                AT_FDCWD,
+                at(&text(directory.join("absent"))),
+                usize::try_from(flags).unwrap(),
+            ],
+        );
     }
 }
 
@@ -299,8 +418,19 @@ fn open_by_handle(path: &Path) {
     let mut mount = 0i32;
     let path = text(path);
     let (handle_at, mount_at) = (handle.as_mut_ptr() as usize, (&raw mut mount) as usize);
-    assert_eq!(call(libc::SYS_name_to_handle_at, &[AT_FDCWD, at(&path), handle_at, mount_at, 0]), 0);
-    assert!(call(libc::SYS_open_by_handle_at, &[AT_FDCWD, handle_at, libc::O_RDONLY as usize]) >= 0);
+    assert_eq!(
+        call(
+            libc::SYS_name_to_handle_at,
+            &[AT_FDCWD, at(&path), handle_at, mount_at, 0]
+        ),
+        0
+    );
+    assert!(
+        call(
+            libc::SYS_open_by_handle_at,
+            &[AT_FDCWD, handle_at, libc::O_RDONLY as usize]
+        ) >= 0
+    );
 }
 
 /// Creates a file below more directories than the BPF programs resolve.
@@ -313,14 +443,27 @@ fn open_deep(directory: &Path) {
 
 /// Executes and opens a file of each layer of an overlay file system.
 fn overlay(directory: &Path) {
-    let [lower, upper, work, merged] = ["lower", "upper", "work", "merged"].map(|name| directory.join(name));
+    let [lower, upper, work, merged] =
+        ["lower", "upper", "work", "merged"].map(|name| directory.join(name));
     for each in [&lower, &upper, &work, &merged] {
         fs::create_dir(each).unwrap();
     }
     fs::copy("/usr/bin/true", lower.join("below")).unwrap();
     private_mounts();
-    let options = format!("lowerdir={},upperdir={},workdir={}", lower.display(), upper.display(), work.display());
-    mount(Some("overlay"), &merged, Some("overlay"), MsFlags::empty(), Some(options.as_str())).unwrap();
+    let options = format!(
+        "lowerdir={},upperdir={},workdir={}",
+        lower.display(),
+        upper.display(),
+        work.display()
+    );
+    mount(
+        Some("overlay"),
+        &merged,
+        Some("overlay"),
+        MsFlags::empty(),
+        Some(options.as_str()),
+    )
+    .unwrap();
     fs::copy("/usr/bin/true", merged.join("above")).unwrap();
     for name in ["below", "above"] {
         Command::new(merged.join(name)).status().unwrap();
@@ -336,7 +479,14 @@ fn pid_namespace() {
 
 fn private_mounts() {
     unshare(CloneFlags::CLONE_NEWNS).unwrap();
-    mount(None::<&str>, "/", None::<&str>, MsFlags::MS_REC | MsFlags::MS_PRIVATE, None::<&str>).unwrap();
+    mount(
+        None::<&str>,
+        "/",
+        None::<&str>,
+        MsFlags::MS_REC | MsFlags::MS_PRIVATE,
+        None::<&str>,
+    )
+    .unwrap();
 }
 
 fn open_in_private_mounts(directory: &Path) {
@@ -345,10 +495,24 @@ fn open_in_private_mounts(directory: &Path) {
     fs::write(&bound, "").unwrap();
     fs::create_dir(directory.join("mounted")).unwrap();
     private_mounts();
-    mount(Some(&secret), &bound, None::<&str>, MsFlags::MS_BIND, None::<&str>).unwrap();
+    mount(
+        Some(&secret),
+        &bound,
+        None::<&str>,
+        MsFlags::MS_BIND,
+        None::<&str>,
+    )
+    .unwrap();
     fs::File::open(&bound).unwrap();
     fs::File::open(&secret).unwrap();
-    mount(Some("tmpfs"), &directory.join("mounted"), Some("tmpfs"), MsFlags::empty(), None::<&str>).unwrap();
+    mount(
+        Some("tmpfs"),
+        &directory.join("mounted"),
+        Some("tmpfs"),
+        MsFlags::empty(),
+        None::<&str>,
+    )
+    .unwrap();
     fs::write(directory.join("mounted/inside"), "").unwrap();
 }
 
@@ -360,9 +524,17 @@ fn open_through_compat(directory: &Path) {
     // SAFETY: a new private mapping below 4 GiB, larger than the path.
     let low = unsafe {
         let flags = libc::MAP_PRIVATE | libc::MAP_ANONYMOUS | libc::MAP_32BIT;
-        let low = libc::mmap(std::ptr::null_mut(), 8192, libc::PROT_READ | libc::PROT_WRITE, flags, -1, 0);
+        let low = libc::mmap(
+            std::ptr::null_mut(),
+            8192,
+            libc::PROT_READ | libc::PROT_WRITE,
+            flags,
+            -1,
+            0,
+        );
         assert_ne!(low, libc::MAP_FAILED);
-        low.cast::<u8>().copy_from_nonoverlapping(bytes.as_ptr(), bytes.len());
+        low.cast::<u8>()
+            .copy_from_nonoverlapping(bytes.as_ptr(), bytes.len());
         low as u64
     };
     let (mut number, socketcall): (u64, u64) = (5, 102);
@@ -375,7 +547,10 @@ fn open_through_compat(directory: &Path) {
             out("r8") _, out("r9") _, out("r10") _, out("r11") _,
         );
     }
-    assert!(i32::try_from(number).is_ok_and(|fd| fd >= 0), "32-bit system calls are disabled");
+    assert!(
+        i32::try_from(number).is_ok_and(|fd| fd >= 0),
+        "32-bit system calls are disabled"
+    );
     let words: [u32; 6] = [libc::AF_UNIX as u32, libc::SOCK_DGRAM as u32, 0, 0, 0, 0];
     // SAFETY: as above, for socketcall(SYS_SOCKET = 1, words). The words are in the second page of the mapping.
     unsafe {
@@ -402,13 +577,21 @@ fn path_change(directory: &Path) {
     // SAFETY: ignores SIGIO, which the kernel sends to the holder of the lease and which would end the process.
     unsafe {
         libc::signal(libc::SIGIO, libc::SIG_IGN);
-        assert_eq!(libc::fcntl(leased.as_raw_fd(), libc::F_SETLEASE, libc::F_RDLCK), 0);
+        assert_eq!(
+            libc::fcntl(leased.as_raw_fd(), libc::F_SETLEASE, libc::F_RDLCK),
+            0
+        );
     }
     let waiting = thread::spawn(move || call(libc::SYS_truncate, &[at, 1]));
     thread::sleep(START_TIME);
     path[name_at..name_at + 4].copy_from_slice(b"wild");
     // SAFETY: releases the lease.
-    unsafe { assert_eq!(libc::fcntl(leased.as_raw_fd(), libc::F_SETLEASE, libc::F_UNLCK), 0) };
+    unsafe {
+        assert_eq!(
+            libc::fcntl(leased.as_raw_fd(), libc::F_SETLEASE, libc::F_UNLCK),
+            0
+        )
+    };
     assert_eq!(waiting.join().unwrap(), 0);
     call(libc::SYS_truncate, &[path.as_ptr() as usize, 1]);
 }
@@ -418,11 +601,25 @@ fn network(directory: &Path) {
     let mut client = net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
     let (mut server, _) = listener.accept().unwrap();
     let message = b"hello".to_vec();
-    call(libc::SYS_sendto, &[client.as_raw_fd() as usize, message.as_ptr() as usize, 5, 0, 0, 0]);
+    call(
+        libc::SYS_sendto,
+        &[
+            client.as_raw_fd() as usize,
+            message.as_ptr() as usize,
+            5,
+            0,
+            0,
+            0,
+        ],
+    );
     server.read_exact(&mut [0; 5]).unwrap();
     client.write_all(b"not recorded").unwrap();
-    let (one, two) = (net::UdpSocket::bind("127.0.0.1:0").unwrap(), net::UdpSocket::bind("127.0.0.1:0").unwrap());
-    one.send_to(&[b'u'; 200], two.local_addr().unwrap()).unwrap();
+    let (one, two) = (
+        net::UdpSocket::bind("127.0.0.1:0").unwrap(),
+        net::UdpSocket::bind("127.0.0.1:0").unwrap(),
+    );
+    one.send_to(&[b'u'; 200], two.local_addr().unwrap())
+        .unwrap();
     two.recv_from(&mut [0; 300]).unwrap();
     let socket = directory.join("socket");
     let unix = std::os::unix::net::UnixListener::bind(&socket).unwrap();
@@ -430,8 +627,15 @@ fn network(directory: &Path) {
     unix.accept().unwrap();
     messages();
     net::TcpStream::connect("127.0.0.1:1").unwrap_err();
-    let ports = [listener.local_addr(), client.local_addr(), one.local_addr(), two.local_addr()];
-    let ports: Vec<String> = ports.map(|address| address.unwrap().port().to_string()).into();
+    let ports = [
+        listener.local_addr(),
+        client.local_addr(),
+        one.local_addr(),
+        two.local_addr(),
+    ];
+    let ports: Vec<String> = ports
+        .map(|address| address.unwrap().port().to_string())
+        .into();
     fs::write(directory.join("ports"), ports.join(" ")).unwrap();
 }
 
@@ -446,17 +650,35 @@ fn slow_connections(directory: &Path) {
     extern "C" fn nothing(_: i32) {}
     // SAFETY: the handler does nothing.
     unsafe {
-        sigaction(Signal::SIGUSR1, &SigAction::new(SigHandler::Handler(nothing), SaFlags::empty(), SigSet::empty()))
-            .unwrap();
+        sigaction(
+            Signal::SIGUSR1,
+            &SigAction::new(
+                SigHandler::Handler(nothing),
+                SaFlags::empty(),
+                SigSet::empty(),
+            ),
+        )
+        .unwrap();
     }
     let [server, other] = [(); 2].map(|()| net::TcpListener::bind("127.0.0.1:0").unwrap());
     call(libc::SYS_listen, &[server.as_raw_fd() as usize, 0]);
     let ports = [&server, &other].map(|listener| listener.local_addr().unwrap().port());
-    fs::write(directory.join("ports"), ports.map(|port| port.to_string()).join(" ")).unwrap();
+    fs::write(
+        directory.join("ports"),
+        ports.map(|port| port.to_string()).join(" "),
+    )
+    .unwrap();
     let [port, _] = ports.map(u16::to_be_bytes);
-    let address = [2, 0, port[0], port[1], 127, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0u8];
+    let address = [
+        2, 0, port[0], port[1], 127, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0u8,
+    ];
     let socket = || usize::try_from(call(libc::SYS_socket, &[2, 1, 0])).unwrap();
-    let connect = |socket| call(libc::SYS_connect, &[socket, address.as_ptr() as usize, address.len()]);
+    let connect = |socket| {
+        call(
+            libc::SYS_connect,
+            &[socket, address.as_ptr() as usize, address.len()],
+        )
+    };
 
     let _queued = net::TcpStream::connect(server.local_addr().unwrap()).unwrap();
     let harmless = net::TcpStream::connect(other.local_addr().unwrap()).unwrap();
@@ -477,17 +699,32 @@ fn slow_connections(directory: &Path) {
         scope.spawn(|| {
             thread::sleep(CONNECT_WAIT);
             let process = std::process::id() as usize;
-            assert_eq!(call(libc::SYS_tgkill, &[process, connecting, Signal::SIGUSR1 as usize]), 0);
+            assert_eq!(
+                call(
+                    libc::SYS_tgkill,
+                    &[process, connecting, Signal::SIGUSR1 as usize]
+                ),
+                0
+            );
         });
         assert_eq!(connect(interrupted), -1);
     });
 
     let sender = socket();
     let other = other.local_addr().unwrap().port().to_be_bytes();
-    let address = [2, 0, other[0], other[1], 127, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0u8];
+    let address = [
+        2, 0, other[0], other[1], 127, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0u8,
+    ];
     let data = b"hello";
     let to = [address.as_ptr() as usize, address.len()];
-    let sent = [sender, data.as_ptr() as usize, data.len(), libc::MSG_FASTOPEN as usize, to[0], to[1]];
+    let sent = [
+        sender,
+        data.as_ptr() as usize,
+        data.len(),
+        libc::MSG_FASTOPEN as usize,
+        to[0],
+        to[1],
+    ];
     assert_eq!(call(libc::SYS_sendto, &sent), 5);
 }
 
@@ -496,12 +733,29 @@ fn many_messages(directory: &Path) {
     use nix::sys::socket::{MsgFlags, MultiHeaders, SockaddrIn, sendmmsg};
     let [from, to, last] = [(); 3].map(|()| net::UdpSocket::bind("127.0.0.1:0").unwrap());
     let port = last.local_addr().unwrap().port();
-    let mut receivers = vec![Some(SockaddrIn::new(127, 0, 0, 1, to.local_addr().unwrap().port())); 1024];
+    let mut receivers = vec![
+        Some(SockaddrIn::new(
+            127,
+            0,
+            0,
+            1,
+            to.local_addr().unwrap().port()
+        ));
+        1024
+    ];
     receivers[1023] = Some(SockaddrIn::new(127, 0, 0, 1, port));
     let data = vec![[io::IoSlice::new(b"x")]; 1024];
     let mut headers = MultiHeaders::preallocate(1024, None);
     let none = Vec::<nix::sys::socket::ControlMessage<'_>>::new();
-    let sent = sendmmsg(from.as_raw_fd(), &mut headers, &data, &receivers, &none, MsgFlags::empty()).unwrap();
+    let sent = sendmmsg(
+        from.as_raw_fd(),
+        &mut headers,
+        &data,
+        &receivers,
+        &none,
+        MsgFlags::empty(),
+    )
+    .unwrap();
     assert_eq!(sent.count(), 1024);
     fs::write(directory.join("port"), port.to_string()).unwrap();
 }
@@ -509,9 +763,19 @@ fn many_messages(directory: &Path) {
 /// sendmsg and recvmsg.
 fn messages() {
     use nix::sys::socket::{MsgFlags, SockaddrIn, recvmsg, sendmsg};
-    let (one, two) = (net::UdpSocket::bind("127.0.0.1:0").unwrap(), net::UdpSocket::bind("127.0.0.1:0").unwrap());
+    let (one, two) = (
+        net::UdpSocket::bind("127.0.0.1:0").unwrap(),
+        net::UdpSocket::bind("127.0.0.1:0").unwrap(),
+    );
     let to = SockaddrIn::new(127, 0, 0, 1, two.local_addr().unwrap().port());
-    sendmsg(one.as_raw_fd(), &[io::IoSlice::new(b"message")], &[], MsgFlags::empty(), Some(&to)).unwrap();
+    sendmsg(
+        one.as_raw_fd(),
+        &[io::IoSlice::new(b"message")],
+        &[],
+        MsgFlags::empty(),
+        Some(&to),
+    )
+    .unwrap();
     let mut buffer = [0u8; 64];
     let mut slices = [io::IoSliceMut::new(&mut buffer)];
     recvmsg::<SockaddrIn>(two.as_raw_fd(), &mut slices, None, MsgFlags::empty()).unwrap();
@@ -529,14 +793,20 @@ fn paths(directory: &Path) {
     call(numbers::SYS_rename, &[at(&b), at(&a)]);
     call(libc::SYS_renameat, &[AT_FDCWD, at(&a), fd, at(&b)]);
     call(libc::SYS_renameat2, &[fd, at(&b), AT_FDCWD, at(&a), 1]);
-    call(numbers::SYS_mknod, &[at(&c), (libc::S_IFIFO | 0o600) as usize, 0]);
+    call(
+        numbers::SYS_mknod,
+        &[at(&c), (libc::S_IFIFO | 0o600) as usize, 0],
+    );
     call(numbers::SYS_link, &[at(&c), at(&d)]);
     call(numbers::SYS_unlink, &[at(&d)]);
     call(libc::SYS_linkat, &[fd, at(&c), AT_FDCWD, at(&d), 0]);
     call(libc::SYS_unlinkat, &[fd, at(&d), 0]);
     call(numbers::SYS_symlink, &[at(&text("/absent/target")), at(&d)]);
     call(libc::SYS_symlinkat, &[at(&text("../up")), fd, at(&b)]);
-    call(libc::SYS_mknodat, &[fd, at(&text("fifo")), (libc::S_IFIFO | 0o600) as usize, 0]);
+    call(
+        libc::SYS_mknodat,
+        &[fd, at(&text("fifo")), (libc::S_IFIFO | 0o600) as usize, 0],
+    );
     call(numbers::SYS_chmod, &[at(&c), 0o4755]);
     call(libc::SYS_fchmod, &[fd, 0o755]);
     call(libc::SYS_fchmodat, &[fd, at(&c), 0o600]);
@@ -554,11 +824,27 @@ fn mounts(directory: &Path) {
     let target = directory.join("mounted");
     fs::create_dir(&target).unwrap();
     private_mounts();
-    mount(Some("none"), &target, Some("tmpfs"), MsFlags::MS_NOEXEC, None::<&str>).unwrap();
+    mount(
+        Some("none"),
+        &target,
+        Some("tmpfs"),
+        MsFlags::MS_NOEXEC,
+        None::<&str>,
+    )
+    .unwrap();
     let (target, none) = (text(target), text(""));
     let tree = call(libc::SYS_open_tree, &[AT_FDCWD, at(&target), 1]);
     call(libc::SYS_umount2, &[at(&target), libc::MNT_DETACH as usize]);
-    call(libc::SYS_move_mount, &[usize::try_from(tree).unwrap(), at(&none), AT_FDCWD, at(&target), 4]);
+    call(
+        libc::SYS_move_mount,
+        &[
+            usize::try_from(tree).unwrap(),
+            at(&none),
+            AT_FDCWD,
+            at(&target),
+            4,
+        ],
+    );
     let absent = text("/absent");
     call(libc::SYS_pivot_root, &[at(&absent), at(&target)]);
     call(libc::SYS_umount2, &[at(&absent), 0]);
@@ -593,8 +879,15 @@ fn identity() {
     call(libc::SYS_prctl, &[libc::PR_GET_DUMPABLE as usize]);
     call(libc::SYS_unshare, &[libc::CLONE_NEWUTS as usize]);
     let namespace = fs::File::open("/proc/self/ns/net").unwrap();
-    call(libc::SYS_setns, &[namespace.as_raw_fd() as usize, libc::CLONE_NEWNET as usize]);
-    Command::new("/usr/bin/true").uid(65534).gid(65534).status().unwrap();
+    call(
+        libc::SYS_setns,
+        &[namespace.as_raw_fd() as usize, libc::CLONE_NEWNET as usize],
+    );
+    Command::new("/usr/bin/true")
+        .uid(65534)
+        .gid(65534)
+        .status()
+        .unwrap();
 }
 
 /// Executes the same program as an unprivileged user from three files: a plain one, one with the setuid bit and one
@@ -609,10 +902,23 @@ fn exec_privileged(directory: &Path) {
     let words = [0x0200_0001_u32, 1 << 13, 0, 0, 0];
     let value: Vec<u8> = words.iter().flat_map(|word| word.to_le_bytes()).collect();
     let (file, name) = (text(directory.join("capable")), text("security.capability"));
-    let set = call(libc::SYS_setxattr, &[at(&file), at(&name), value.as_ptr() as usize, value.len(), 0]);
+    let set = call(
+        libc::SYS_setxattr,
+        &[
+            at(&file),
+            at(&name),
+            value.as_ptr() as usize,
+            value.len(),
+            0,
+        ],
+    );
     assert_eq!(set, 0, "{}", io::Error::last_os_error());
     for name in ["plain", "setuid", "capable"] {
-        Command::new(directory.join(name)).uid(65534).gid(65534).status().unwrap();
+        Command::new(directory.join(name))
+            .uid(65534)
+            .gid(65534)
+            .status()
+            .unwrap();
     }
 }
 
@@ -627,21 +933,31 @@ fn descriptors(directory: &Path) {
     let listener = net::TcpListener::bind("127.0.0.1:0").unwrap();
     call(numbers::SYS_dup2, &[listener.as_raw_fd() as usize, 0]);
     call(libc::SYS_dup, &[9999]);
-    fs::write(directory.join("port"), listener.local_addr().unwrap().port().to_string()).unwrap();
+    fs::write(
+        directory.join("port"),
+        listener.local_addr().unwrap().port().to_string(),
+    )
+    .unwrap();
 }
 
 fn privileged_calls() {
     let own = std::process::id() as usize;
     let [name, quiet] = [text("no_such_module"), text("quiet")];
     call(libc::SYS_ptrace, &[libc::PTRACE_PEEKDATA as usize, own]);
-    call(libc::SYS_memfd_create, &[at(&quiet), libc::MFD_CLOEXEC as usize]);
+    call(
+        libc::SYS_memfd_create,
+        &[at(&quiet), libc::MFD_CLOEXEC as usize],
+    );
     call(libc::SYS_kill, &[own, 0]);
     call(libc::SYS_tkill, &[own, 0]);
     call(libc::SYS_tgkill, &[own, own, 0]);
     call(libc::SYS_bpf, &[9999, 0, 0]);
     call(libc::SYS_init_module, &[0, 0, at(&quiet)]);
     call(libc::SYS_finit_module, &[usize::MAX, at(&quiet), 0]);
-    call(libc::SYS_delete_module, &[at(&name), libc::O_NONBLOCK as usize]);
+    call(
+        libc::SYS_delete_module,
+        &[at(&name), libc::O_NONBLOCK as usize],
+    );
     call(libc::SYS_userfaultfd, &[usize::MAX]);
     call(libc::SYS_io_uring_setup, &[1, 0]);
     call(libc::SYS_process_vm_writev, &[own, 0, 0, 0, 0, 0]);
@@ -650,8 +966,17 @@ fn privileged_calls() {
 }
 
 fn threads() {
-    thread::Builder::new().name("worker".to_owned()).spawn(|| fs::metadata("/")).unwrap().join().unwrap().unwrap();
-    let status = Command::new("/bin/sh").args(["-c", "exit 3"]).status().unwrap();
+    thread::Builder::new()
+        .name("worker".to_owned())
+        .spawn(|| fs::metadata("/"))
+        .unwrap()
+        .join()
+        .unwrap()
+        .unwrap();
+    let status = Command::new("/bin/sh")
+        .args(["-c", "exit 3"])
+        .status()
+        .unwrap();
     assert_eq!(status.code(), Some(3));
 }
 
@@ -660,7 +985,9 @@ fn simultaneous_exits() {
     for _ in 0..400 {
         // SAFETY: the only other thread of this process waits for this one, and holds no lock.
         match unsafe { nix::unistd::fork() }.unwrap() {
-            nix::unistd::ForkResult::Parent { child } => drop(nix::sys::wait::waitpid(child, None).unwrap()),
+            nix::unistd::ForkResult::Parent { child } => {
+                drop(nix::sys::wait::waitpid(child, None).unwrap())
+            }
             nix::unistd::ForkResult::Child => {
                 (0..4).for_each(|_| drop(thread::spawn(thread::park)));
                 call(libc::SYS_exit_group, &[0]);

@@ -92,7 +92,11 @@ impl Suite {
     pub(super) fn read(folder: &Path) -> Self {
         let regression = folder.join("falco-regression");
         let text = fs::read_to_string(regression.join("cases.json")).unwrap();
-        let Document { cases, files, captures } = serde_json::from_str(&text).unwrap();
+        let Document {
+            cases,
+            files,
+            captures,
+        } = serde_json::from_str(&text).unwrap();
         let default_config = tempfile::NamedTempFile::new().unwrap();
         fs::write(default_config.path(), DEFAULT_CONFIG).unwrap();
         Self {
@@ -110,26 +114,38 @@ impl Suite {
     pub(super) fn file(&self, name: &str) -> Result<PathBuf, String> {
         if name == AUDIT_RULES {
             let file = self.folder.join("rules").join(AUDIT_RULES_FILE);
-            return file.is_file().then_some(file).ok_or_else(|| format!("{AUDIT_RULES_FILE} is missing"));
+            return file
+                .is_file()
+                .then_some(file)
+                .ok_or_else(|| format!("{AUDIT_RULES_FILE} is missing"));
         }
-        let entry = self.files.get(name).ok_or_else(|| format!("{name} is missing"))?;
+        let entry = self
+            .files
+            .get(name)
+            .ok_or_else(|| format!("{name} is missing"))?;
         Ok(self.folder.join(&entry.file))
     }
 
     /// Returns an audit log from the path in the list, or from the directory of audit logs.
     fn audit_log(&self, name: &str) -> Result<PathBuf, String> {
         let path = self.capture_paths.get(name.trim_start_matches("captures."));
-        let path = path.map(Path::new).ok_or_else(|| format!("the audit log {name} was never published"))?;
+        let path = path
+            .map(Path::new)
+            .ok_or_else(|| format!("the audit log {name} was never published"))?;
         let beside = path.file_name().map(|file| self.audit_logs.join(file));
         let mut places = std::iter::once(self.folder.join(path)).chain(beside);
-        places.find(|file| file.is_file()).ok_or_else(|| format!("the audit log {} is missing", path.display()))
+        places
+            .find(|file| file.is_file())
+            .ok_or_else(|| format!("the audit log {} is missing", path.display()))
     }
 
     /// Returns the capture file with a name such as `captures.CatWrite`.
     pub(super) fn capture(&self, name: &str) -> Result<PathBuf, String> {
         let path = self.capture_paths.get(name.trim_start_matches("captures."));
         let name_of_file = path.and_then(|path| Path::new(path).file_name());
-        let file = name_of_file.map(|file| self.captures.join(file)).filter(|file| file.is_file());
+        let file = name_of_file
+            .map(|file| self.captures.join(file))
+            .filter(|file| file.is_file());
         file.ok_or_else(|| format!("the capture {name} was never published"))
     }
 
@@ -164,11 +180,17 @@ impl Suite {
         Ok(())
     }
 
-    fn apply(&self, invocation: &mut Invocation, option: &str, values: &[String]) -> Result<(), String> {
+    fn apply(
+        &self,
+        invocation: &mut Invocation,
+        option: &str,
+        values: &[String],
+    ) -> Result<(), String> {
         match option {
             "WithArgs" => {
                 for value in values {
-                    invocation.argument(&literal(value).ok_or_else(|| format!("unknown value {value}"))?);
+                    invocation
+                        .argument(&literal(value).ok_or_else(|| format!("unknown value {value}"))?);
                 }
             }
             "WithConfig" => invocation.config = self.file(&values[0])?,
@@ -189,13 +211,19 @@ impl Suite {
             "WithMinRulePriority" => invocation.set(&format!("priority={}", text(&values[0]))),
             "WithEnabledTags" => {
                 invocation.set("rules[].disable.rule=*");
-                values.iter().for_each(|tag| invocation.set(&format!("rules[].enable.tag={}", text(tag))));
+                values
+                    .iter()
+                    .for_each(|tag| invocation.set(&format!("rules[].enable.tag={}", text(tag))));
             }
             "WithDisabledTags" => {
-                values.iter().for_each(|tag| invocation.set(&format!("rules[].disable.tag={}", text(tag))));
+                values
+                    .iter()
+                    .for_each(|tag| invocation.set(&format!("rules[].disable.tag={}", text(tag))));
             }
             "WithDisabledRules" => {
-                values.iter().for_each(|rule| invocation.set(&format!("rules[].disable.rule={}", text(rule))));
+                values.iter().for_each(|rule| {
+                    invocation.set(&format!("rules[].disable.rule={}", text(rule)))
+                });
             }
             other => return Err(format!("the option {other}")),
         }

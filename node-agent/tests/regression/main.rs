@@ -52,20 +52,30 @@ fn falco_regression_cases() {
         for _ in 0..PARALLEL {
             scope.spawn(|| {
                 while let Some(case) = suite.cases.get(next.fetch_add(1, Ordering::Relaxed)) {
-                    let outcome = special::run(&suite, case).unwrap_or_else(|| run_case(&suite, case));
-                    outcomes.lock().unwrap().insert(&case.test, (case.group(), outcome));
+                    let outcome =
+                        special::run(&suite, case).unwrap_or_else(|| run_case(&suite, case));
+                    outcomes
+                        .lock()
+                        .unwrap()
+                        .insert(&case.test, (case.group(), outcome));
                 }
             });
         }
     });
     let passed = report(&outcomes.into_inner().unwrap());
-    assert!(passed >= PASSED_MIN, "{passed} cases passed, expected at least {PASSED_MIN}");
+    assert!(
+        passed >= PASSED_MIN,
+        "{passed} cases passed, expected at least {PASSED_MIN}"
+    );
 }
 
 fn folder() -> Option<PathBuf> {
     let default = || PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/../../shared/data"));
     let folder = std::env::var_os("TIERCEL_COMPAT_DIR").map_or_else(default, PathBuf::from);
-    ["falco-regression/cases.json", "scap/falco"].iter().all(|part| folder.join(part).exists()).then_some(folder)
+    ["falco-regression/cases.json", "scap/falco"]
+        .iter()
+        .all(|part| folder.join(part).exists())
+        .then_some(folder)
 }
 
 /// Runs a case and compares the result with all expectations.
@@ -75,8 +85,15 @@ fn run_case(suite: &Suite, case: &Case) -> Outcome {
         Err(reason) => return Outcome::Skipped(reason),
     };
     let done = invocation.run();
-    let wrong: Vec<String> = expectation::of(case).iter().filter_map(|expected| expected.violation(&done)).collect();
-    if wrong.is_empty() { Outcome::Passed } else { Outcome::Failed(wrong.join("; ")) }
+    let wrong: Vec<String> = expectation::of(case)
+        .iter()
+        .filter_map(|expected| expected.violation(&done))
+        .collect();
+    if wrong.is_empty() {
+        Outcome::Passed
+    } else {
+        Outcome::Failed(wrong.join("; "))
+    }
 }
 
 fn report(outcomes: &BTreeMap<&String, (&'static str, Outcome)>) -> usize {

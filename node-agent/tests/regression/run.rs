@@ -28,7 +28,11 @@ pub(super) struct Done {
 
 impl Invocation {
     pub(super) fn new(config: &Path) -> Self {
-        Self { config: config.to_owned(), arguments: Vec::new(), environment: Vec::new() }
+        Self {
+            config: config.to_owned(),
+            arguments: Vec::new(),
+            environment: Vec::new(),
+        }
     }
 
     pub(super) fn argument(&mut self, argument: &str) {
@@ -48,7 +52,11 @@ impl Invocation {
     /// Runs the program with the options that Falco's tests always add.
     pub(super) fn run(&self) -> Done {
         let mut command = Command::new(env!("CARGO_BIN_EXE_tiercel-agent"));
-        command.arg("falco").arg("-c").arg(&self.config).args(&self.arguments);
+        command
+            .arg("falco")
+            .arg("-c")
+            .arg(&self.config)
+            .args(&self.arguments);
         for option in [
             "log_level=debug",
             "log_stderr=true",
@@ -58,12 +66,27 @@ impl Invocation {
         ] {
             command.args(["-o", option]);
         }
-        command.env("TZ", "UTC").env_remove("RUST_LOG").env_remove("FALCO_HOSTNAME");
+        command
+            .env("TZ", "UTC")
+            .env_remove("RUST_LOG")
+            .env_remove("FALCO_HOSTNAME");
         command.envs(self.environment.iter().map(|(name, value)| (name, value)));
-        let mut child = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-        let (stdout, stderr) = (collect(child.stdout.take().unwrap()), collect(child.stderr.take().unwrap()));
+        let mut child = command
+            .stdin(Stdio::null())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .spawn()
+            .unwrap();
+        let (stdout, stderr) = (
+            collect(child.stdout.take().unwrap()),
+            collect(child.stderr.take().unwrap()),
+        );
         let exit_code = wait(&mut child);
-        Done { exit_code, stdout: stdout.join().unwrap(), stderr: stderr.join().unwrap() }
+        Done {
+            exit_code,
+            stdout: stdout.join().unwrap(),
+            stderr: stderr.join().unwrap(),
+        }
     }
 }
 
@@ -92,20 +115,30 @@ fn wait(child: &mut Child) -> Option<i32> {
 impl Done {
     /// Returns the JSON objects on stdout, which are alerts.
     pub(super) fn alerts(&self) -> Vec<Value> {
-        let lines = self.stdout.lines().filter_map(|line| serde_json::from_str(line).ok());
+        let lines = self
+            .stdout
+            .lines()
+            .filter_map(|line| serde_json::from_str(line).ok());
         lines.filter(Value::is_object).collect()
     }
 
     /// Returns the errors or warnings of `-V`.
     pub(super) fn diagnostics(&self, kind: &str) -> Vec<Value> {
         let results = self.load_results();
-        results.iter().filter_map(|result| result[kind].as_array()).flatten().cloned().collect()
+        results
+            .iter()
+            .filter_map(|result| result[kind].as_array())
+            .flatten()
+            .cloned()
+            .collect()
     }
 
     /// Returns the results of `-V`, one for each file.
     pub(super) fn load_results(&self) -> Vec<Value> {
         let documents = self.alerts();
-        let results = documents.iter().filter_map(|document| document["falco_load_results"].as_array());
+        let results = documents
+            .iter()
+            .filter_map(|document| document["falco_load_results"].as_array());
         results.flatten().cloned().collect()
     }
 }

@@ -37,7 +37,11 @@ pub(super) fn run(suite: &Suite, case: &Case) -> Option<Outcome> {
 }
 
 fn must(condition: bool, otherwise: impl Into<String>) -> CaseResult {
-    if condition { Ok(()) } else { Err(Outcome::Failed(otherwise.into())) }
+    if condition {
+        Ok(())
+    } else {
+        Err(Outcome::Failed(otherwise.into()))
+    }
 }
 
 fn skipped(reason: String) -> Outcome {
@@ -52,7 +56,10 @@ fn version(suite: &Suite) -> CaseResult {
     let pattern = format!(
         r"Falco version:\s+{number}\s+Libs version:\s+{number}\s+Plugin API:\s+{number}\s+Engine:\s+{number}\s+Driver:\s+API version:\s+{number}\s+Schema version:\s+{number}\s+Default driver:\s+{number}\s*"
     );
-    must(done.exit_code == Some(0) && Regex::new(&pattern).unwrap().is_match(&done.stdout), done.stdout)?;
+    must(
+        done.exit_code == Some(0) && Regex::new(&pattern).unwrap().is_match(&done.stdout),
+        done.stdout,
+    )?;
     run.set("json_output=true");
     let done = run.run();
     let keys = [
@@ -64,7 +71,12 @@ fn version(suite: &Suite) -> CaseResult {
         "libs_version",
         "plugin_api_version",
     ];
-    must(done.alerts().iter().any(|versions| keys.iter().all(|key| versions[key].is_string())), done.stdout)
+    must(
+        done.alerts()
+            .iter()
+            .any(|versions| keys.iter().all(|key| versions[key].is_string())),
+        done.stdout,
+    )
 }
 
 fn help(suite: &Suite) -> CaseResult {
@@ -107,9 +119,15 @@ fn help(suite: &Suite) -> CaseResult {
         let mut run = suite.plain();
         run.argument(flag);
         let done = run.run();
-        must(done.exit_code == Some(0), format!("exit code {:?}", done.exit_code))?;
+        must(
+            done.exit_code == Some(0),
+            format!("exit code {:?}", done.exit_code),
+        )?;
         for text in ["Usage:", "falco [OPTION...]"].iter().chain(&flags) {
-            must(done.stdout.contains(text), format!("{flag} does not mention {text}"))?;
+            must(
+                done.stdout.contains(text),
+                format!("{flag} does not mention {text}"),
+            )?;
         }
     }
     // Falco 0.44 does not support gVisor any more.
@@ -120,7 +138,10 @@ fn ignored_events(suite: &Suite) -> CaseResult {
     let mut run = suite.plain();
     run.argument("-i");
     let done = run.run();
-    must(done.exit_code == Some(0) && done.stdout.contains("Ignored syscall(s)"), done.stdout)
+    must(
+        done.exit_code == Some(0) && done.stdout.contains("Ignored syscall(s)"),
+        done.stdout,
+    )
 }
 
 fn print_rules(suite: &Suite) -> CaseResult {
@@ -135,46 +156,79 @@ fn print_rules(suite: &Suite) -> CaseResult {
     };
     let done = rules(&["rules.InvalidRuleOutput"])?;
     must(done.exit_code == Some(1), "invalid rules are printed")?;
-    let done = rules(&["rules.DetectConnectUsingIn", "rules.ListAppend", "rules.CatchallOrder"])?;
+    let done = rules(&[
+        "rules.DetectConnectUsingIn",
+        "rules.ListAppend",
+        "rules.CatchallOrder",
+    ])?;
     must(done.exit_code == Some(0), "rules are not printed")?;
-    for rule in ["Open From Cat", "Localhost connect", "open_dev_null", "dev_null"] {
+    for rule in [
+        "Open From Cat",
+        "Localhost connect",
+        "open_dev_null",
+        "dev_null",
+    ] {
         must(done.stdout.contains(rule), format!("{rule} is not printed"))?;
     }
     // The third run needs the plugin json, which Falco 0.44.1 did not find in our reference run either.
-    Err(skipped("the plugin json; the two runs without it pass".to_owned()))
+    Err(skipped(
+        "the plugin json; the two runs without it pass".to_owned(),
+    ))
 }
 
 fn rule_info(suite: &Suite) -> CaseResult {
     let info = |name: &str| {
         let mut run = suite.plain();
-        let rules = suite.file("rules.DisabledRuleUsingEnabledFlagOnly").map_err(skipped)?;
+        let rules = suite
+            .file("rules.DisabledRuleUsingEnabledFlagOnly")
+            .map_err(skipped)?;
         for argument in ["-r", &rules.display().to_string(), "-l", name] {
             run.argument(argument);
         }
         Ok::<Done, Outcome>(run.run())
     };
     let done = info("open_from_cat")?;
-    let pattern = r"Rule\s+Description\s+-+\s+-+\s+open_from_cat\s+A process named cat does an open";
-    must(done.exit_code == Some(0) && Regex::new(pattern).unwrap().is_match(&done.stdout), done.stdout)?;
+    let pattern =
+        r"Rule\s+Description\s+-+\s+-+\s+open_from_cat\s+A process named cat does an open";
+    must(
+        done.exit_code == Some(0) && Regex::new(pattern).unwrap().is_match(&done.stdout),
+        done.stdout,
+    )?;
     let done = info("invalid")?;
-    must(done.exit_code != Some(0), "a rule that does not exist is described")
+    must(
+        done.exit_code != Some(0),
+        "a rule that does not exist is described",
+    )
 }
 
 /// Fails before it reads the capture file, which is missing.
 fn wrong_matching(suite: &Suite) -> CaseResult {
     let mut run = suite.plain();
-    run.config = suite.file("configs.RuleMatchingWrongValue").map_err(skipped)?;
+    run.config = suite
+        .file("configs.RuleMatchingWrongValue")
+        .map_err(skipped)?;
     run.argument("-r");
-    run.argument(&suite.file("rules.ShadowingRules").map_err(skipped)?.display().to_string());
+    run.argument(
+        &suite
+            .file("rules.ShadowingRules")
+            .map_err(skipped)?
+            .display()
+            .to_string(),
+    );
     let done = run.run();
-    must(done.exit_code == Some(1) && done.stderr.contains("Unknown rule matching strategy"), done.stderr)
+    must(
+        done.exit_code == Some(1) && done.stderr.contains("Unknown rule matching strategy"),
+        done.stderr,
+    )
 }
 
 fn startup(suite: &Suite) -> CaseResult {
     let mut run = suite.plain();
     run.config = suite.file("configs.EmptyConfig").map_err(skipped)?;
     let done = run.run();
-    let is_reported = done.stderr.contains("You must specify at least one rules file");
+    let is_reported = done
+        .stderr
+        .contains("You must specify at least one rules file");
     must(done.exit_code == Some(1) && is_reported, done.stderr)
 }
 
@@ -195,11 +249,16 @@ fn hot_reload(suite: &Suite) -> CaseResult {
         fs::write(&config, "watch_config_files: true\n  \n\n").unwrap();
         done.join().unwrap()
     });
-    must(done.exit_code == Some(0) && done.stderr.contains("SIGHUP received, restarting..."), done.stderr)
+    must(
+        done.exit_code == Some(0) && done.stderr.contains("SIGHUP received, restarting..."),
+        done.stderr,
+    )
 }
 
 fn metrics(suite: &Suite) -> CaseResult {
-    let port = tiercel_ports::free_address().map_err(|error| skipped(error.to_string()))?.port();
+    let port = tiercel_ports::free_address()
+        .map_err(|error| skipped(error.to_string()))?
+        .port();
     let mut run = suite.plain();
     let rules = suite.file("rules.SingleRule").map_err(skipped)?;
     for argument in ["-r", &rules.display().to_string(), "-M", "3"] {
@@ -224,24 +283,34 @@ fn metrics(suite: &Suite) -> CaseResult {
     });
     must(done.exit_code == Some(0), done.stderr)?;
     let answer = answer.map_err(|error| Outcome::Failed(error.to_string()))?;
-    must(answer.starts_with("HTTP/1.1 200 ") && answer.contains("falcosecurity_"), answer)
+    must(
+        answer.starts_with("HTTP/1.1 200 ") && answer.contains("falcosecurity_"),
+        answer,
+    )
 }
 
 fn get(port: u16, path: &str) -> io::Result<String> {
     let mut stream = TcpStream::connect(("127.0.0.1", port))?;
-    write!(stream, "GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")?;
+    write!(
+        stream,
+        "GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n"
+    )?;
     let mut answer = String::new();
     stream.read_to_string(&mut answer)?;
     Ok(answer)
 }
 
 /// Until 0.42, Falco evaluated each system call twice and printed two lines.
-const HALF: &str = "missing lines for the start of system calls, which Falco does not print since 0.44 either";
+const HALF: &str =
+    "missing lines for the start of system calls, which Falco does not print since 0.44 either";
 
 fn text_lines(suite: &Suite, case: &Case, lines: impl Fn(Done) -> String) -> CaseResult {
     let done = suite.invocation(case).map_err(skipped)?.run();
     must(done.exit_code == Some(0), done.stderr.clone())?;
-    compare(&lines(done), &expected(suite, "outputs.SingleRuleWithCatWriteText")?)
+    compare(
+        &lines(done),
+        &expected(suite, "outputs.SingleRuleWithCatWriteText")?,
+    )
 }
 
 fn file_lines(suite: &Suite) -> CaseResult {
@@ -252,14 +321,25 @@ fn file_lines(suite: &Suite) -> CaseResult {
     run.set(&format!("file_output.filename={}", path.display()));
     let done = run.run();
     must(done.exit_code == Some(0), done.stderr)?;
-    compare(&fs::read_to_string(&path).unwrap(), &expected(suite, "outputs.SingleRuleWithCatWriteText")?)
+    compare(
+        &fs::read_to_string(&path).unwrap(),
+        &expected(suite, "outputs.SingleRuleWithCatWriteText")?,
+    )
 }
 
 /// Compares the lines. Distinguishes unexpected lines from missing ones.
 fn compare(found: &str, expected: &str) -> CaseResult {
-    let found: Vec<&str> = found.lines().filter(|line| line.starts_with("20")).collect();
-    let unexpected = found.iter().find(|line| !expected.lines().any(|expected| expected == **line));
-    must(unexpected.is_none(), format!("unexpected line {unexpected:?}"))?;
+    let found: Vec<&str> = found
+        .lines()
+        .filter(|line| line.starts_with("20"))
+        .collect();
+    let unexpected = found
+        .iter()
+        .find(|line| !expected.lines().any(|expected| expected == **line));
+    must(
+        unexpected.is_none(),
+        format!("unexpected line {unexpected:?}"),
+    )?;
     must(!found.is_empty(), "no line")?;
     must(expected.lines().all(|line| found.contains(&line)), HALF)
 }
@@ -267,15 +347,25 @@ fn compare(found: &str, expected: &str) -> CaseResult {
 fn json_lines(suite: &Suite) -> CaseResult {
     let mut run = cat_write(suite, "configs.StdoutOutput", "rules.SingleRuleWithTags")?;
     run.set("json_output=true");
-    for option in ["time_format_iso_8601", "json_include_output_property", "json_include_tags_property"] {
+    for option in [
+        "time_format_iso_8601",
+        "json_include_output_property",
+        "json_include_tags_property",
+    ] {
         run.set(&format!("{option}=true"));
     }
     run.variable("FALCO_HOSTNAME", "test-falco-hostname");
     let found = run.run().alerts();
     let expected = expected(suite, "outputs.SingleRuleWithCatWriteJSON")?;
-    let expected: Vec<Value> = expected.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+    let expected: Vec<Value> = expected
+        .lines()
+        .map(|line| serde_json::from_str(line).unwrap())
+        .collect();
     let unexpected = found.iter().find(|alert| !expected.contains(alert));
-    must(unexpected.is_none(), format!("unexpected alert {unexpected:?}"))?;
+    must(
+        unexpected.is_none(),
+        format!("unexpected alert {unexpected:?}"),
+    )?;
     must(!found.is_empty(), "no alert")?;
     must(found.len() == expected.len(), HALF)
 }
@@ -286,7 +376,10 @@ fn cat_write(suite: &Suite, config: &str, rules: &str) -> Result<super::run::Inv
     run.argument("-r");
     run.argument(&suite.file(rules).map_err(skipped)?.display().to_string());
     run.set("engine.kind=replay");
-    run.set(&format!("engine.replay.capture_file={}", suite.capture("CatWrite").map_err(skipped)?.display()));
+    run.set(&format!(
+        "engine.replay.capture_file={}",
+        suite.capture("CatWrite").map_err(skipped)?.display()
+    ));
     Ok(run)
 }
 

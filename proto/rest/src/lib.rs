@@ -23,41 +23,49 @@ mod silences;
 mod status;
 
 pub use accounts::{
-    LinkLogin, Login, LoginOptions, NewToken, NewUser, OidcIdentity, PasswordChange, PasswordLink, PasswordReset, Role,
-    Secret, Session, Token, TokenAdded, Tokens, User, UserChange, Users,
+    LinkLogin, Login, LoginOptions, NewToken, NewUser, OidcIdentity, PasswordChange, PasswordLink,
+    PasswordReset, Role, Secret, Session, Token, TokenAdded, Tokens, User, UserChange, Users,
 };
 pub use agents::{Agent, AgentAdded, AgentToken, AgentTokens, Agents, NewAgent, NewAgentToken};
-pub use alerts::{Alert, Alerts, Duplicate, Group, MatchedRoute, OtherRoute, Outcome, RouteTest, Sender};
-pub use bundles::{NewRuleBundle, Rollback, RuleBundle, RuleBundleAdded, RuleBundleDiff, RuleBundles};
+pub use alerts::{
+    Alert, Alerts, Duplicate, Group, MatchedRoute, OtherRoute, Outcome, RouteTest, Sender,
+};
+pub use bundles::{
+    NewRuleBundle, Rollback, RuleBundle, RuleBundleAdded, RuleBundleDiff, RuleBundles,
+};
 pub use cluster::{
-    Addresses, AuditEntry, AuditLog, Author, Force, HealthReport, NewMember, NodeHealth, Replacement, Response,
-    Snapshot, TransferTarget,
+    Addresses, AuditEntry, AuditLog, Author, Force, HealthReport, NewMember, NodeHealth,
+    Replacement, Response, Snapshot, TransferTarget,
 };
 pub use config::{Config, ConfigChange, ConfigQuery, ConfigVersion, ConfigVersions, NewConfig};
 pub use exceptions::{Exception, ExceptionField, ExceptionPreview, Exceptions, NewException};
 pub use findings::{
-    Duplicates, Finding, Findings, NewNote, NewStatus, NewView, Note, Notes, StreamEvent, StreamStatus, View, Views,
+    Duplicates, Finding, Findings, NewNote, NewStatus, NewView, Note, Notes, StreamEvent,
+    StreamStatus, View, Views,
 };
 pub use incidents::{
-    Artifact, Artifacts, ChangedFindings, Incident, IncidentDetails, IncidentFinding, IncidentStatus, Incidents,
-    Notified, Queue, QueueItem, QueueRow, QueueSection, TimelineEntry,
+    Artifact, Artifacts, ChangedFindings, Incident, IncidentDetails, IncidentFinding,
+    IncidentStatus, Incidents, Notified, Queue, QueueItem, QueueRow, QueueSection, TimelineEntry,
 };
 pub use notifications::{
-    AlertNotification, AlertNotifications, Attempt, HeldPolicy, LocalAttempts, Notification, Notifications, Receiver,
-    ReceiverTest, Receivers, Resend, ResendAlerts, Resent, Route, Routes, Step,
+    AlertNotification, AlertNotifications, Attempt, HeldPolicy, LocalAttempts, Notification,
+    Notifications, Receiver, ReceiverTest, Receivers, Resend, ResendAlerts, Resent, Route, Routes,
+    Step,
 };
 pub use processes::{Process, ProcessAlert, ProcessTree};
 pub use revocations::{NewRevocation, Revocation, Revocations};
 pub use rules::{Macro, Rule, RuleDefinition, RuleDetails, Rules};
 pub use search::{
-    Condition, ConditionCheck, ConditionError, Facet, FacetValue, Facets, Field, Fields, Histogram, PageQuery,
-    Priority, SearchQuery,
+    Condition, ConditionCheck, ConditionError, Facet, FacetValue, Facets, Field, Fields, Histogram,
+    PageQuery, Priority, SearchQuery,
 };
 pub use silences::{
-    Matcher, NewSilence, Preview, Recurrence, Silence, SilenceAdded, SilenceStatus, TopResource, TopRule,
+    Matcher, NewSilence, Preview, Recurrence, Silence, SilenceAdded, SilenceStatus, TopResource,
+    TopRule,
 };
 pub use status::{
-    Component, Counters, History, JoiningMember, Member, Node, NotificationCounters, RejectedAlert, Status,
+    Component, Counters, History, JoiningMember, Member, Node, NotificationCounters, RejectedAlert,
+    Status,
 };
 
 use schemars::JsonSchema;

@@ -16,7 +16,9 @@ use serde_json::Value;
 use tiercel_tests::harness::workloads::attack_steps::{
     AttackStep, AttackTest, STEPS_LIMIT, is_complete, missed, print_errors, write_script,
 };
-use tiercel_tests::harness::{Container, Rootfs, missing_kernel_support, official_rules, run_bounded, skip, wait_for};
+use tiercel_tests::harness::{
+    Container, Rootfs, missing_kernel_support, official_rules, run_bounded, skip, wait_for,
+};
 
 /// Time limit for the alerts after the last attack.
 const ALERTS_LIMIT: Duration = Duration::from_secs(20);
@@ -45,8 +47,8 @@ sys.exit(subprocess.call(sys.argv[1:]))' "$0" "$1"
 
 /// Programs needed in the container.
 const PROGRAMS: &[&str] = &[
-    "base64", "bash", "cat", "chmod", "cp", "ip", "mkdir", "mount", "mv", "python3", "setpriv", "sh", "sleep", "tee",
-    "touch", "true", "unshare",
+    "base64", "bash", "cat", "chmod", "cp", "ip", "mkdir", "mount", "mv", "python3", "setpriv",
+    "sh", "sleep", "tee", "touch", "true", "unshare",
 ];
 
 #[test]
@@ -56,10 +58,13 @@ fn every_attack_triggers_its_rule() {
         return skip(TEST, &why);
     }
     let Some(official) = official_rules() else {
-        return skip(TEST, "Falco's rule files not found; set TIERCEL_COMPAT_DIR to a directory with rules/");
+        return skip(
+            TEST,
+            "Falco's rule files not found; set TIERCEL_COMPAT_DIR to a directory with rules/",
+        );
     };
-    let enabled =
-        DISABLED_BY_DEFAULT.map(|rule| format!("- rule: {rule}\n  enabled: true\n  override: {{enabled: replace}}\n"));
+    let enabled = DISABLED_BY_DEFAULT
+        .map(|rule| format!("- rule: {rule}\n  enabled: true\n  override: {{enabled: replace}}\n"));
     // An attack can match several rules, and each of them must report it.
     let test = AttackTest::start("known-attacks", official, &enabled.concat(), "all").unwrap();
     thread::scope(|threads| {
@@ -68,12 +73,22 @@ fn every_attack_triggers_its_rule() {
     });
 
     let is_on_host = |alert: &Value| alert["output_fields"]["container.id"] == "host";
-    let alerts = wait_for("the last markers of host and container", ALERTS_LIMIT, || {
-        let (host, container): (Vec<_>, Vec<_>) = test.agent.alerts().into_iter().partition(is_on_host);
-        (is_complete(&host) && is_complete(&container)).then_some((host, container))
-    });
-    let (host, container) = alerts.unwrap_or_else(|error| panic!("{error}{}", test.agent.daemon().log_tail()));
-    let missed = [missed(host::ATTACKS, &host), missed(container::ATTACKS, &container)].concat();
+    let alerts = wait_for(
+        "the last markers of host and container",
+        ALERTS_LIMIT,
+        || {
+            let (host, container): (Vec<_>, Vec<_>) =
+                test.agent.alerts().into_iter().partition(is_on_host);
+            (is_complete(&host) && is_complete(&container)).then_some((host, container))
+        },
+    );
+    let (host, container) =
+        alerts.unwrap_or_else(|error| panic!("{error}{}", test.agent.daemon().log_tail()));
+    let missed = [
+        missed(host::ATTACKS, &host),
+        missed(container::ATTACKS, &container),
+    ]
+    .concat();
     assert!(missed.is_empty(), "{missed:#?}");
 }
 
@@ -81,19 +96,34 @@ fn attack_host(test: &AttackTest) {
     let script = test.scratch.join("host.sh");
     write_script(&script, host::ATTACKS.iter().map(AttackStep::script)).unwrap();
     let mut command = test.scope.command(Path::new("/usr/bin/unshare"));
-    command.args(["--net", "bash", "-c", NETWORK]).arg(&script).arg(test.scratch.join("host"));
+    command
+        .args(["--net", "bash", "-c", NETWORK])
+        .arg(&script)
+        .arg(test.scratch.join("host"));
     print_errors(&run_bounded(&mut command, STEPS_LIMIT).unwrap());
 }
 
 fn attack_container(test: &AttackTest) {
     let rootfs = Rootfs::build(&test.scratch.join("rootfs"), PROGRAMS).unwrap();
     rootfs.copy_python().unwrap();
-    rootfs.write("/etc/passwd", "root:x:0:0::/root:/bin/bash\ndaemon:x:1:1::/:/bin/false\n").unwrap();
+    rootfs
+        .write(
+            "/etc/passwd",
+            "root:x:0:0::/root:/bin/bash\ndaemon:x:1:1::/:/bin/false\n",
+        )
+        .unwrap();
     let script = rootfs.inside(Path::new("/usr/bin/container.sh"));
     write_script(&script, container::ATTACKS.iter().map(AttackStep::script)).unwrap();
     let name = format!("tiercel-attacked-{}", std::process::id());
-    let command = ["/usr/bin/bash", "-c", NETWORK, "/usr/bin/container.sh", "/tmp/attacks"];
+    let command = [
+        "/usr/bin/bash",
+        "-c",
+        NETWORK,
+        "/usr/bin/container.sh",
+        "/tmp/attacks",
+    ];
     let bundle = test.scratch.join("bundle");
-    let container = Container::prepare_named(&bundle, &name, &rootfs, &test.scope, &command).unwrap();
+    let container =
+        Container::prepare_named(&bundle, &name, &rootfs, &test.scope, &command).unwrap();
     print_errors(&container.run(STEPS_LIMIT).unwrap());
 }

@@ -28,13 +28,22 @@ impl Containerd {
             root = scratch.join("containerd-root"),
             state = scratch.join("containerd-state"),
         );
-        let config = scratch.write("containerd.toml", &text).map_err(|error| format!("{error:#}"))?;
-        let arguments = ["--config", config.to_str().unwrap()];
-        let daemon = Daemon::start("containerd", Path::new("/usr/bin/containerd"), &arguments, scratch.path())
+        let config = scratch
+            .write("containerd.toml", &text)
             .map_err(|error| format!("{error:#}"))?;
+        let arguments = ["--config", config.to_str().unwrap()];
+        let daemon = Daemon::start(
+            "containerd",
+            Path::new("/usr/bin/containerd"),
+            &arguments,
+            scratch.path(),
+        )
+        .map_err(|error| format!("{error:#}"))?;
         let containerd = Self { socket, daemon };
-        wait_for("containerd to listen", LISTEN_LIMIT, || containerd.run(&["version"]).ok())
-            .map_err(|error| format!("{error:#}{}", containerd.daemon.log_tail()))?;
+        wait_for("containerd to listen", LISTEN_LIMIT, || {
+            containerd.run(&["version"]).ok()
+        })
+        .map_err(|error| format!("{error:#}{}", containerd.daemon.log_tail()))?;
         for namespace in ["default", "k8s.io"] {
             containerd.run(&[
                 "--namespace",
@@ -51,7 +60,14 @@ impl Containerd {
 
     /// Runs a container with an ID in the format of `nerdctl`.
     pub(crate) fn run_container(&self, id: &str) -> Result<(), String> {
-        let options = ["run", "--rm", "--snapshotter", "native", "--label", "tier=front"];
+        let options = [
+            "run",
+            "--rm",
+            "--snapshotter",
+            "native",
+            "--label",
+            "tier=front",
+        ];
         self.run(&[options.as_slice(), &[IMAGE, id, PROGRAM, "true"]].concat())
     }
 
@@ -68,9 +84,19 @@ impl Containerd {
     }
 
     fn run(&self, arguments: &[&str]) -> Result<(), String> {
-        let output = run_bounded(Command::new("ctr").arg("--address").arg(&self.socket).args(arguments), RUN_LIMIT);
+        let output = run_bounded(
+            Command::new("ctr")
+                .arg("--address")
+                .arg(&self.socket)
+                .args(arguments),
+            RUN_LIMIT,
+        );
         let output = output.map_err(|error| format!("{error:#}"))?;
-        if output.status.success() { Ok(()) } else { Err(String::from_utf8_lossy(&output.stderr).trim().to_owned()) }
+        if output.status.success() {
+            Ok(())
+        } else {
+            Err(String::from_utf8_lossy(&output.stderr).trim().to_owned())
+        }
     }
 }
 

@@ -30,28 +30,57 @@ pub(crate) struct Pod {
 
 impl Kubelet {
     pub(crate) fn connect(socket: &Path) -> anyhow::Result<Self> {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let endpoint = Endpoint::from_shared(format!("unix:{}", socket.display()))?.timeout(CALL_LIMIT);
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()?;
+        let endpoint =
+            Endpoint::from_shared(format!("unix:{}", socket.display()))?.timeout(CALL_LIMIT);
         let client = Grpc::new(runtime.block_on(endpoint.connect())?);
         Ok(Self { runtime, client })
     }
 
     /// Starts a pod in the host network, which needs no CNI plugin.
-    pub(crate) fn start_pod(&mut self, name: &str, namespace: &str, uid: &str) -> anyhow::Result<Pod> {
-        let namespaces = NamespaceOption { network: NODE, pid: 1, ipc: 0 };
-        let security = SandboxSecurity { namespaces: Some(namespaces) };
+    pub(crate) fn start_pod(
+        &mut self,
+        name: &str,
+        namespace: &str,
+        uid: &str,
+    ) -> anyhow::Result<Pod> {
+        let namespaces = NamespaceOption {
+            network: NODE,
+            pid: 1,
+            ipc: 0,
+        };
+        let security = SandboxSecurity {
+            namespaces: Some(namespaces),
+        };
         let config = PodSandboxConfig {
-            metadata: Some(PodMetadata { name: name.into(), uid: uid.into(), namespace: namespace.into() }),
+            metadata: Some(PodMetadata {
+                name: name.into(),
+                uid: uid.into(),
+                namespace: namespace.into(),
+            }),
             labels: labels(&[
                 ("app", "shop"),
                 ("io.kubernetes.pod.name", name),
                 ("io.kubernetes.pod.namespace", namespace),
                 ("io.kubernetes.pod.uid", uid),
             ]),
-            linux: Some(LinuxPod { cgroup_parent: format!("/kubepods/burstable/pod{uid}"), security: Some(security) }),
+            linux: Some(LinuxPod {
+                cgroup_parent: format!("/kubepods/burstable/pod{uid}"),
+                security: Some(security),
+            }),
         };
-        let answer: Id = self.call("RunPodSandbox", RunPodSandbox { config: Some(config.clone()) })?;
-        Ok(Pod { id: answer.id, config })
+        let answer: Id = self.call(
+            "RunPodSandbox",
+            RunPodSandbox {
+                config: Some(config.clone()),
+            },
+        )?;
+        Ok(Pod {
+            id: answer.id,
+            config,
+        })
     }
 
     /// Starts a container in a pod and returns its ID.
@@ -62,18 +91,36 @@ impl Kubelet {
         image: &str,
         command: &[&str],
     ) -> anyhow::Result<String> {
-        let namespaces = NamespaceOption { network: NODE, pid: 1, ipc: 0 };
+        let namespaces = NamespaceOption {
+            network: NODE,
+            pid: 1,
+            ipc: 0,
+        };
         let config = ContainerConfig {
             metadata: Some(ContainerMetadata { name: name.into() }),
-            image: Some(Image { image: image.into() }),
+            image: Some(Image {
+                image: image.into(),
+            }),
             command: command.iter().map(|word| (*word).to_owned()).collect(),
             labels: labels(&[("tier", "front"), ("io.kubernetes.container.name", name)]),
-            linux: Some(LinuxContainer { security: Some(ContainerSecurity { namespaces: Some(namespaces) }) }),
+            linux: Some(LinuxContainer {
+                security: Some(ContainerSecurity {
+                    namespaces: Some(namespaces),
+                }),
+            }),
         };
-        let request =
-            CreateContainer { pod: pod.id.clone(), config: Some(config), pod_config: Some(pod.config.clone()) };
+        let request = CreateContainer {
+            pod: pod.id.clone(),
+            config: Some(config),
+            pod_config: Some(pod.config.clone()),
+        };
         let container: Id = self.call("CreateContainer", request)?;
-        let _: Nothing = self.call("StartContainer", Id { id: container.id.clone() })?;
+        let _: Nothing = self.call(
+            "StartContainer",
+            Id {
+                id: container.id.clone(),
+            },
+        )?;
         Ok(container.id)
     }
 
@@ -92,14 +139,25 @@ impl Kubelet {
         let client = &mut self.client;
         self.runtime.block_on(async {
             client.ready().await?;
-            let answer = client.unary(tonic::Request::new(request), path, ProstCodec::<Q, A>::default()).await;
-            answer.map(tonic::Response::into_inner).map_err(|status| anyhow::anyhow!("{method}: {}", status.message()))
+            let answer = client
+                .unary(
+                    tonic::Request::new(request),
+                    path,
+                    ProstCodec::<Q, A>::default(),
+                )
+                .await;
+            answer
+                .map(tonic::Response::into_inner)
+                .map_err(|status| anyhow::anyhow!("{method}: {}", status.message()))
         })
     }
 }
 
 fn labels(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
-    pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
+    pairs
+        .iter()
+        .map(|(key, value)| ((*key).to_owned(), (*value).to_owned()))
+        .collect()
 }
 
 #[derive(Clone, PartialEq, Message)]

@@ -10,8 +10,9 @@ use std::time::{Duration, Instant};
 use anyhow::ensure;
 use serde_json::{Value, json};
 use tiercel_tests::harness::{
-    Agent, AgentSetup, Cluster, ClusterSetup, Daemon, KernelLock, Pki, Scope, Scratch, WebhookReceiver, binary,
-    free_address, get, missing_kernel_support, skip, wait_for, wait_for_success,
+    Agent, AgentSetup, Cluster, ClusterSetup, Daemon, KernelLock, Pki, Scope, Scratch,
+    WebhookReceiver, binary, free_address, get, missing_kernel_support, skip, wait_for,
+    wait_for_success,
 };
 use tiercel_tls::Role;
 
@@ -30,7 +31,12 @@ const STAGES: [(&str, &str); 4] = [
 ];
 
 /// The components of the agent `sources`, which are degraded all at once.
-const SOURCES: [&str; 4] = ["container_runtime", "kubernetes_api", "name_service", "rules"];
+const SOURCES: [&str; 4] = [
+    "container_runtime",
+    "kubernetes_api",
+    "name_service",
+    "rules",
+];
 
 const RULE: &str = "- {rule: Sleep, desc: d, condition: evt.type = execve and proc.args = 0.25, priority: NOTICE, \
     output: '%container.name %user.name'}";
@@ -57,14 +63,29 @@ fn expect(cluster: &Cluster, faults: &[(&str, &str, &str)]) {
         std::thread::sleep(Duration::from_millis(500));
         let (agents, alerts) = (cluster.get(0, "/api/v1/agents")?, cluster.history(0)?);
         pending.retain(|(name, component, state)| {
-            let agent = agents["agents"].as_array().unwrap().iter().find(|agent| agent["name"] == *name);
-            let listed = agent.unwrap()["components"].as_array().unwrap().iter().find(|it| it["name"] == *component);
+            let agent = agents["agents"]
+                .as_array()
+                .unwrap()
+                .iter()
+                .find(|agent| agent["name"] == *name);
+            let listed = agent.unwrap()["components"]
+                .as_array()
+                .unwrap()
+                .iter()
+                .find(|it| it["name"] == *component);
             let rule = format!("Tiercel internal: component {state}");
-            let is_about = |it: &Value| it["hostname"] == *name && it["output_fields"]["component.name"] == *component;
+            let is_about = |it: &Value| {
+                it["hostname"] == *name && it["output_fields"]["component.name"] == *component
+            };
             let is_shown = listed.map_or(*state == "recovered", |it| it["state"] == *state)
-                && alerts.iter().any(|alert| alert["rule"] == rule && is_about(alert));
+                && alerts
+                    .iter()
+                    .any(|alert| alert["rule"] == rule && is_about(alert));
             if is_shown {
-                println!("{component:18} {state:10} after {:2} s", started.elapsed().as_secs());
+                println!(
+                    "{component:18} {state:10} after {:2} s",
+                    started.elapsed().as_secs()
+                );
             }
             !is_shown
         });
@@ -75,7 +96,9 @@ fn expect(cluster: &Cluster, faults: &[(&str, &str, &str)]) {
 }
 
 fn script(scratch: &Scratch, name: &str, commands: &str) -> std::path::PathBuf {
-    let path = scratch.write(name, &format!("#!/bin/sh -e\n{commands}\n")).unwrap();
+    let path = scratch
+        .write(name, &format!("#!/bin/sh -e\n{commands}\n"))
+        .unwrap();
     fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).unwrap();
     path
 }
@@ -97,21 +120,52 @@ fn faults_of_agents_are_shown_until_they_heal() {
     if let Err(why) = engine.prepare(&image::layer(&scratch)) {
         return skip(TEST, &format!("Docker cannot run a container here: {why}"));
     }
-    let (pki, receiver) = (Pki::create(&scratch.join("pki")).unwrap(), WebhookReceiver::start().unwrap());
-    let setup = ClusterSetup { members: 1, webhook: receiver.url(), rate_per_minute: 600 };
+    let (pki, receiver) = (
+        Pki::create(&scratch.join("pki")).unwrap(),
+        WebhookReceiver::start().unwrap(),
+    );
+    let setup = ClusterSetup {
+        members: 1,
+        webhook: receiver.url(),
+        rate_per_minute: 600,
+    };
     let cluster = Cluster::start(scratch.path(), &pki, &setup).unwrap();
-    let (api, tls) = (free_address().unwrap(), pki.issue(Role::Aggregator, "api").unwrap());
-    let arguments =
-        ["-c", API_SERVER, &api.port().to_string(), tls.certificate.to_str().unwrap(), tls.key.to_str().unwrap()];
-    let api_server = Daemon::start("api", Path::new("/usr/bin/python3"), &arguments, scratch.path()).unwrap();
+    let (api, tls) = (
+        free_address().unwrap(),
+        pki.issue(Role::Aggregator, "api").unwrap(),
+    );
+    let arguments = [
+        "-c",
+        API_SERVER,
+        &api.port().to_string(),
+        tls.certificate.to_str().unwrap(),
+        tls.key.to_str().unwrap(),
+    ];
+    let api_server = Daemon::start(
+        "api",
+        Path::new("/usr/bin/python3"),
+        &arguments,
+        scratch.path(),
+    )
+    .unwrap();
     let watchdog = UnixDatagram::bind(scratch.join("notify")).unwrap();
 
     let start = |name: &str, prefix: &str, change: &dyn Fn(&mut Value)| {
-        let program =
-            script(&scratch, &format!("{name}.sh"), &format!("exec {prefix} {} \"$@\"", agent_program.display()));
-        let uplink = Some((cluster.ingest_addresses(), pki.issue(Role::Agent, name).unwrap()));
+        let program = script(
+            &scratch,
+            &format!("{name}.sh"),
+            &format!("exec {prefix} {} \"$@\"", agent_program.display()),
+        );
+        let uplink = Some((
+            cluster.ingest_addresses(),
+            pki.issue(Role::Agent, name).unwrap(),
+        ));
         let rules = vec![scratch.write(&format!("{name}.yaml"), RULE).unwrap()];
-        let setup = AgentSetup { rules, scope: Scope::ProcessTree.section(), uplink };
+        let setup = AgentSetup {
+            rules,
+            scope: Scope::ProcessTree.section(),
+            uplink,
+        };
         let agent = Agent::start_program(&program, &scratch.join(name), &setup, |config| {
             config["node"]["name"] = name.into();
             config["containers"] = json!({ "sockets": { "docker": [], "podman": [], "cri": [] } });
@@ -120,7 +174,8 @@ fn faults_of_agents_are_shown_until_they_heal() {
         agent.unwrap()
     };
     let systemd = format!("env WATCHDOG_USEC=120000000 NOTIFY_SOCKET={here}/notify");
-    let stages = STAGES.map(|(name, _)| start(name, if name == "detect" { &systemd } else { "" }, &|_| ()));
+    let stages =
+        STAGES.map(|(name, _)| start(name, if name == "detect" { &systemd } else { "" }, &|_| ()));
 
     // The container is first seen while its runtime hangs.
     let work = "for i in $(/bin/seq 800); do /bin/sleep 0.25; done";
@@ -141,28 +196,53 @@ fn faults_of_agents_are_shown_until_they_heal() {
         .unwrap();
     engine.daemon.pause().unwrap();
     let hangs = scratch.write("hangs", "").unwrap();
-    script(&scratch, "getent", &format!("[ ! -e {here}/hangs ] || exec sleep 5\necho ann:x:61234:0::/:/bin/sh"));
-    let with_getent = format!("unshare --mount sh -ec 'mount --bind {here}/getent /usr/bin/getent; exec \"$@\"' sh");
+    script(
+        &scratch,
+        "getent",
+        &format!("[ ! -e {here}/hangs ] || exec sleep 5\necho ann:x:61234:0::/:/bin/sh"),
+    );
+    let with_getent = format!(
+        "unshare --mount sh -ec 'mount --bind {here}/getent /usr/bin/getent; exec \"$@\"' sh"
+    );
     let sources = start("sources", &with_getent, &|config| {
         config["rules"]["watch"] = true.into();
         config["containers"] = engine.section();
-        let (url, token) = (format!("https://localhost:{}", api.port()), scratch.write("token", "none").unwrap());
+        let (url, token) = (
+            format!("https://localhost:{}", api.port()),
+            scratch.write("token", "none").unwrap(),
+        );
         config["containers"]["kubernetes_api"] =
             json!({ "enabled": true, "url": url, "ca_file": tls.ca, "token_file": token });
     });
     wait_for("all agents", LIMIT, || {
-        (cluster.get(0, "/api/v1/agents").ok()?["agents"].as_array()?.len() == 5).then_some(())
+        (cluster.get(0, "/api/v1/agents").ok()?["agents"]
+            .as_array()?
+            .len()
+            == 5)
+            .then_some(())
     })
     .unwrap();
     api_server.pause().unwrap();
     scratch.write("sources.yaml", "- rule: [").unwrap();
-    let run_as_ann = || Command::new("setpriv").args(["--reuid", "61234", "sleep", "0.25"]).status().unwrap();
+    let run_as_ann = || {
+        Command::new("setpriv")
+            .args(["--reuid", "61234", "sleep", "0.25"])
+            .status()
+            .unwrap()
+    };
     run_as_ann();
-    let paused: Vec<_> =
-        stages.iter().zip(STAGES).map(|(it, (name, _))| it.daemon().pause_thread(name).unwrap()).collect();
+    let paused: Vec<_> = stages
+        .iter()
+        .zip(STAGES)
+        .map(|(it, (name, _))| it.daemon().pause_thread(name).unwrap())
+        .collect();
     let faults = |failed, degraded| {
         let stages = STAGES.map(|(name, component)| (name, component, failed));
-        [stages, SOURCES.map(|component| ("sources", component, degraded))].concat()
+        [
+            stages,
+            SOURCES.map(|component| ("sources", component, degraded)),
+        ]
+        .concat()
     };
     expect(&cluster, &faults("failed", "degraded"));
 
@@ -185,7 +265,12 @@ fn faults_of_agents_are_shown_until_they_heal() {
     assert_eq!(health(&stages[1]), 200);
     run_as_ann();
     for (field, value) in [("container.name", "shop"), ("user.name", "ann")] {
-        let find = || sources.alerts().into_iter().find(|alert| alert["output_fields"][field] == value);
+        let find = || {
+            sources
+                .alerts()
+                .into_iter()
+                .find(|alert| alert["output_fields"][field] == value)
+        };
         wait_for(&format!("an alert with {field}"), LIMIT, find).unwrap();
     }
     engine.run(&["kill", "shop"]).unwrap();

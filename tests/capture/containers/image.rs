@@ -43,7 +43,9 @@ pub(crate) fn archive(scratch: &Scratch, layer: &Path) -> PathBuf {
     let directory = scratch.join("saved");
     fs::create_dir(&directory).unwrap();
     fs::copy(layer, directory.join("layer.tar")).unwrap();
-    let sum = run_bounded(Command::new("sha256sum").arg(layer), RUN_LIMIT).unwrap().stdout;
+    let sum = run_bounded(Command::new("sha256sum").arg(layer), RUN_LIMIT)
+        .unwrap()
+        .stdout;
     let sum = String::from_utf8(sum).unwrap();
     let config = json!({
         "architecture": "amd64",
@@ -52,7 +54,8 @@ pub(crate) fn archive(scratch: &Scratch, layer: &Path) -> PathBuf {
         "rootfs": { "type": "layers", "diff_ids": [format!("sha256:{}", &sum[..64])] },
     });
     fs::write(directory.join("config.json"), config.to_string()).unwrap();
-    let manifest = json!([{ "Config": "config.json", "RepoTags": [IMAGE], "Layers": ["layer.tar"] }]);
+    let manifest =
+        json!([{ "Config": "config.json", "RepoTags": [IMAGE], "Layers": ["layer.tar"] }]);
     fs::write(directory.join("manifest.json"), manifest.to_string()).unwrap();
     let archive = scratch.join("image.tar");
     tar(&directory, &archive);
@@ -60,5 +63,14 @@ pub(crate) fn archive(scratch: &Scratch, layer: &Path) -> PathBuf {
 }
 
 fn tar(directory: &Path, archive: &Path) {
-    run_bounded(Command::new("tar").arg("-C").arg(directory).arg("-cf").arg(archive).arg("."), RUN_LIMIT).unwrap();
+    run_bounded(
+        Command::new("tar")
+            .arg("-C")
+            .arg(directory)
+            .arg("-cf")
+            .arg(archive)
+            .arg("."),
+        RUN_LIMIT,
+    )
+    .unwrap();
 }

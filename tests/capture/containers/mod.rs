@@ -1,6 +1,10 @@
 //! Short-lived containers of real engines: the first event of each contains its container metadata.
 
-#![expect(clippy::unwrap_used, clippy::print_stdout, reason = "tests print their results and panic on errors")]
+#![expect(
+    clippy::unwrap_used,
+    clippy::print_stdout,
+    reason = "tests print their results and panic on errors"
+)]
 
 mod containerd;
 mod cri;
@@ -16,7 +20,8 @@ use std::time::Duration;
 
 use serde_json::Value;
 use tiercel_tests::harness::{
-    Agent, AgentSetup, KernelLock, Scope, Scratch, metric_sum, missing_kernel_support, skip, wait_for,
+    Agent, AgentSetup, KernelLock, Scope, Scratch, metric_sum, missing_kernel_support, skip,
+    wait_for,
 };
 
 use engine::Engine;
@@ -43,7 +48,9 @@ const RULE: &str = "
 
 /// Returns the output fields of the alert of a container.
 fn alert_of<'a>(alerts: &'a [Value], name: &str) -> &'a Value {
-    let alert = alerts.iter().find(|alert| alert["output_fields"]["container.name"] == name);
+    let alert = alerts
+        .iter()
+        .find(|alert| alert["output_fields"]["container.name"] == name);
     &alert.unwrap_or_else(|| panic!("no alert of {name} in {alerts:#?}"))["output_fields"]
 }
 
@@ -61,10 +68,17 @@ fn check(test: &str, installed: &str, start: fn(&Scratch) -> anyhow::Result<Engi
     let scratch = Scratch::new(test).unwrap();
     let engine = start(&scratch).unwrap();
     if let Err(why) = engine.prepare(&image::layer(&scratch)) {
-        return skip(test, &format!("{} cannot run a container here: {why}", engine.name));
+        return skip(
+            test,
+            &format!("{} cannot run a container here: {why}", engine.name),
+        );
     }
     let rules = vec![scratch.write("first.yaml", RULE).unwrap()];
-    let setup = AgentSetup { rules, scope: Scope::ProcessTree.section(), uplink: None };
+    let setup = AgentSetup {
+        rules,
+        scope: Scope::ProcessTree.section(),
+        uplink: None,
+    };
     let agent = Agent::start_with(&scratch.join("agent"), &setup, |config| {
         config["containers"] = engine.section();
     })
@@ -76,13 +90,22 @@ fn check(test: &str, installed: &str, start: fn(&Scratch) -> anyhow::Result<Engi
     let name = |number: usize| format!("tiercel-{}-{number}", id());
     for number in 0..SHORT_LIVED {
         let name = name(number);
-        let options = ["--network=none", "--label", "tier=front", "--volume", &volume, "--name", &name];
+        let options = [
+            "--network=none",
+            "--label",
+            "tier=front",
+            "--volume",
+            &volume,
+            "--name",
+            &name,
+        ];
         engine.start(&options, PROGRAM).unwrap();
     }
     check_counts(&agent, engine.name, SHORT_LIVED);
     let bare = name(SHORT_LIVED);
     let options = ["--network=host", "--pid=host", "--name", &bare];
-    let privileged = match engine.start(&[options.as_slice(), &["--privileged"]].concat(), PROGRAM) {
+    let privileged = match engine.start(&[options.as_slice(), &["--privileged"]].concat(), PROGRAM)
+    {
         Ok(_) => true,
         Err(why) => {
             println!("no privileged container here: {why}");
@@ -92,14 +115,19 @@ fn check(test: &str, installed: &str, start: fn(&Scratch) -> anyhow::Result<Engi
     };
 
     let count = SHORT_LIVED + 1;
-    let alerts = wait_for("all alerts", ALERTS_LIMIT, || Some(agent.alerts()).filter(|alerts| alerts.len() >= count));
+    let alerts = wait_for("all alerts", ALERTS_LIMIT, || {
+        Some(agent.alerts()).filter(|alerts| alerts.len() >= count)
+    });
     let alerts = alerts.unwrap_or_else(|error| panic!("{error:#}: {:#?}", agent.alerts()));
     assert_eq!(alerts.len(), count, "{alerts:#?}");
     for number in 0..SHORT_LIVED {
         let fields = alert_of(&alerts, &name(number));
         let id = fields["container.id"].as_str().unwrap();
         let full_id = fields["container.full_id"].as_str().unwrap();
-        assert!(id.len() == 12 && full_id.len() == 64 && full_id.starts_with(id), "{fields:#}");
+        assert!(
+            id.len() == 12 && full_id.len() == 64 && full_id.starts_with(id),
+            "{fields:#}"
+        );
         assert_eq!(fields["container.type"], engine.name);
         assert_eq!(fields["container.image.repository"], "localhost/shop/web");
         assert_eq!(fields["container.image.tag"], "v1");
@@ -109,12 +137,18 @@ fn check(test: &str, installed: &str, start: fn(&Scratch) -> anyhow::Result<Engi
         assert_eq!(fields["container.host_pid"], false);
         assert_eq!(fields["container.host_network"], false);
         let mounts = fields["container.mounts"].as_str().unwrap();
-        assert!(mounts.starts_with(&format!("{}:/data:", shared.display())) && mounts.contains(":false:"), "{mounts}");
+        assert!(
+            mounts.starts_with(&format!("{}:/data:", shared.display()))
+                && mounts.contains(":false:"),
+            "{mounts}"
+        );
     }
     let fields = alert_of(&alerts, &bare);
-    for (field, expected) in
-        [("container.privileged", privileged), ("container.host_pid", true), ("container.host_network", true)]
-    {
+    for (field, expected) in [
+        ("container.privileged", privileged),
+        ("container.host_pid", true),
+        ("container.host_network", true),
+    ] {
         assert_eq!(fields[field], expected, "{field}");
     }
     assert_eq!(fields["container.label.tier"], Value::Null);
@@ -128,7 +162,10 @@ fn check_counts(agent: &Agent, engine: &str, count: usize) {
     };
     let all = u64::try_from(count).unwrap();
     // Docker is queried for IP addresses one second after the start of a container.
-    wait_for("the results of all lookups", ALERTS_LIMIT, || (counter("lookup_results") == all).then_some(())).unwrap();
+    wait_for("the results of all lookups", ALERTS_LIMIT, || {
+        (counter("lookup_results") == all).then_some(())
+    })
+    .unwrap();
     for name in [
         "lookups",
         "lookup_retries",
@@ -139,7 +176,10 @@ fn check_counts(agent: &Agent, engine: &str, count: usize) {
     ] {
         println!("{engine}: {name} {}", counter(name));
     }
-    assert_eq!((counter("lookups"), counter("events_without_metadata")), (all, 0));
+    assert_eq!(
+        (counter("lookups"), counter("events_without_metadata")),
+        (all, 0)
+    );
 }
 
 #[test]
@@ -173,23 +213,53 @@ fn first_step_keeps_its_place_while_the_metadata_is_pending() {
         return skip(TEST, &format!("Docker cannot run a container here: {why}"));
     }
     let work = "for i in $(/bin/seq 800); do /bin/sleep 0.1; done";
-    let run =
-        ["run", "-d", "--rm", "--stop-timeout=0", "--network=none", "--name=shop", image::IMAGE, "/bin/sh", "-c", work];
+    let run = [
+        "run",
+        "-d",
+        "--rm",
+        "--stop-timeout=0",
+        "--network=none",
+        "--name=shop",
+        image::IMAGE,
+        "/bin/sh",
+        "-c",
+        work,
+    ];
     engine.run(&run).unwrap();
     engine.daemon.pause().unwrap();
     let rules = vec![scratch.write("c.yaml", CORRELATION).unwrap()];
-    let setup = AgentSetup { rules, scope: Scope::ProcessTree.section(), uplink: None };
+    let setup = AgentSetup {
+        rules,
+        scope: Scope::ProcessTree.section(),
+        uplink: None,
+    };
     let agent = Agent::start_with(&scratch.join("agent"), &setup, |config| {
         config["containers"] = engine.section();
         config["containers"]["metadata_timeout"] = "10s".into();
     });
     let agent = agent.unwrap();
-    let delayed = || metric_sum(&agent.metrics().unwrap(), "tiercel_agent_container_events_delayed_total");
-    let waited = wait_for("delayed events", ALERTS_LIMIT, || (delayed() > 0).then_some(()));
-    Command::new("sh").args(["-c", "/bin/true second; sleep 0.3"]).status().unwrap();
+    let delayed = || {
+        metric_sum(
+            &agent.metrics().unwrap(),
+            "tiercel_agent_container_events_delayed_total",
+        )
+    };
+    let waited = wait_for("delayed events", ALERTS_LIMIT, || {
+        (delayed() > 0).then_some(())
+    });
+    Command::new("sh")
+        .args(["-c", "/bin/true second; sleep 0.3"])
+        .status()
+        .unwrap();
     let early = agent.alerts();
     engine.daemon.resume().unwrap();
     waited.unwrap();
-    wait_for("the alert", ALERTS_LIMIT, || agent.alerts().into_iter().find(|alert| alert["rule"] == "c")).unwrap();
+    wait_for("the alert", ALERTS_LIMIT, || {
+        agent
+            .alerts()
+            .into_iter()
+            .find(|alert| alert["rule"] == "c")
+    })
+    .unwrap();
     assert!(early.iter().all(|alert| alert["rule"] != "c"), "{early:?}");
 }

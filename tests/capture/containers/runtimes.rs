@@ -6,8 +6,8 @@ use std::process::{Command, id};
 
 use serde_json::{Value, json};
 use tiercel_tests::harness::{
-    Agent, AgentSetup, Container, KernelLock, Rootfs, Scope, Scratch, metric_sum, missing_kernel_support, run_bounded,
-    skip, wait_for,
+    Agent, AgentSetup, Container, KernelLock, Rootfs, Scope, Scratch, metric_sum,
+    missing_kernel_support, run_bounded, skip, wait_for,
 };
 
 use super::containerd::Containerd;
@@ -43,8 +43,15 @@ impl Subject {
         expected: &[(&'static str, &str)],
         run: impl Fn() -> Result<(), String> + 'static,
     ) -> Self {
-        let expected = expected.iter().map(|(field, value)| (*field, (*value).to_owned())).collect();
-        Self { runtime, expected, run: Box::new(run) }
+        let expected = expected
+            .iter()
+            .map(|(field, value)| (*field, (*value).to_owned()))
+            .collect();
+        Self {
+            runtime,
+            expected,
+            run: Box::new(run),
+        }
     }
 }
 
@@ -65,7 +72,11 @@ fn first_event_has_the_metadata_of_its_runtime() {
     let mut sockets = json!({ "docker": [], "podman": [], "podman_rootless": false, "cri": [] });
     let mut subjects = Vec::new();
     for (runtime, program, start) in [
-        ("docker", "/usr/sbin/dockerd", Engine::docker as fn(&Scratch) -> anyhow::Result<Engine>),
+        (
+            "docker",
+            "/usr/sbin/dockerd",
+            Engine::docker as fn(&Scratch) -> anyhow::Result<Engine>,
+        ),
         ("podman", "/usr/bin/podman", Engine::podman),
     ] {
         let Some(engine) = installed(runtime, program).and_then(|()| {
@@ -76,10 +87,20 @@ fn first_event_has_the_metadata_of_its_runtime() {
             continue;
         };
         sockets[runtime] = json!([engine.socket]);
-        let expected = [("container.type", runtime), ("container.name", &*name), REPOSITORY, TIER];
+        let expected = [
+            ("container.type", runtime),
+            ("container.name", &*name),
+            REPOSITORY,
+            TIER,
+        ];
         let name = name.clone();
         subjects.push(Subject::new(runtime, &expected, move || {
-            engine.start(&["--network=none", "--label", "tier=front", "--name", &name], PROGRAM).map(drop)
+            engine
+                .start(
+                    &["--network=none", "--label", "tier=front", "--name", &name],
+                    PROGRAM,
+                )
+                .map(drop)
         }));
     }
     if installed("containerd", "/usr/bin/containerd").is_some() {
@@ -89,8 +110,15 @@ fn first_event_has_the_metadata_of_its_runtime() {
                 sockets["cri"] = json!([containerd.socket]);
                 let containerd = std::rc::Rc::new(containerd);
                 let pods = containerd.clone();
-                let expected = [("container.type", "containerd"), ("container.full_id", ID), REPOSITORY, TIER];
-                subjects.push(Subject::new("containerd (ctr)", &expected, move || containerd.run_container(ID)));
+                let expected = [
+                    ("container.type", "containerd"),
+                    ("container.full_id", ID),
+                    REPOSITORY,
+                    TIER,
+                ];
+                subjects.push(Subject::new("containerd (ctr)", &expected, move || {
+                    containerd.run_container(ID)
+                }));
                 let expected = [
                     ("container.type", "containerd"),
                     ("container.name", "web"),
@@ -101,19 +129,28 @@ fn first_event_has_the_metadata_of_its_runtime() {
                     ("k8s.pod.uid", "63b3ebfc-2890-11e9-8154-16bf8ef8d9dc"),
                     ("k8s.pod.label[app]", "shop"),
                 ];
-                subjects.push(Subject::new("containerd (CRI)", &expected, move || pods.run_in_pod("web")));
+                subjects.push(Subject::new("containerd (CRI)", &expected, move || {
+                    pods.run_in_pod("web")
+                }));
             }
         }
     }
     subjects.extend(without_daemon(&scratch, &root, &name));
 
     let rules = vec![scratch.write("first.yaml", RULE).unwrap()];
-    let setup = AgentSetup { rules, scope: Scope::ProcessTree.section(), uplink: None };
+    let setup = AgentSetup {
+        rules,
+        scope: Scope::ProcessTree.section(),
+        uplink: None,
+    };
     let agent = Agent::start_with(&scratch.join("agent"), &setup, |config| {
         config["containers"] = json!({ "metadata_timeout": "5s", "sockets": sockets });
     })
     .unwrap();
-    let rows: Vec<_> = subjects.iter().map(|subject| (subject, observe(subject, &agent))).collect();
+    let rows: Vec<_> = subjects
+        .iter()
+        .map(|subject| (subject, observe(subject, &agent)))
+        .collect();
     print(&rows);
     for (subject, row) in rows {
         let Ok((fields, _)) = row else { continue };
@@ -142,7 +179,13 @@ fn without_daemon(scratch: &Scratch, root: &Path, name: &str) -> Vec<Subject> {
         let expected = [("container.type", "runc"), ("container.name", &*name)];
         subjects.push(Subject::new("runc", &expected, {
             let name = name.clone();
-            move || run(Command::new("runc").arg("run").arg("--bundle").arg(&bundle).arg(&name))
+            move || {
+                run(Command::new("runc")
+                    .arg("run")
+                    .arg("--bundle")
+                    .arg(&bundle)
+                    .arg(&name))
+            }
         }));
     }
     if installed("lxc", "/usr/bin/lxc-execute").is_some() {
@@ -158,13 +201,21 @@ fn without_daemon(scratch: &Scratch, root: &Path, name: &str) -> Vec<Subject> {
         let name = name.to_owned();
         subjects.push(Subject::new("lxc", &expected, move || {
             let options = ["-n", &name, "--", PROGRAM, "true"];
-            run(Command::new("lxc-execute").arg("-P").arg(&directory).args(options))
+            run(Command::new("lxc-execute")
+                .arg("-P")
+                .arg(&directory)
+                .args(options))
         }));
     }
     if installed("systemd-nspawn", "/usr/bin/systemd-nspawn").is_some() {
-        let expected = [("container.type", "systemd-nspawn"), ("container.name", name)];
+        let expected = [
+            ("container.type", "systemd-nspawn"),
+            ("container.name", name),
+        ];
         let (root, machine) = (root.to_owned(), Machine::new(name));
-        subjects.push(Subject::new("systemd-nspawn", &expected, move || machine.run(&root)));
+        subjects.push(Subject::new("systemd-nspawn", &expected, move || {
+            machine.run(&root)
+        }));
     }
     subjects
 }
@@ -173,7 +224,16 @@ fn without_daemon(scratch: &Scratch, root: &Path, name: &str) -> Vec<Subject> {
 fn runc_bundle(scratch: &Scratch, root: &Path, name: &str) -> PathBuf {
     let bundle = scratch.join("bundle");
     let rootfs = Rootfs::build(&scratch.join("unused"), &[]).unwrap();
-    drop(Container::prepare(&bundle, name, &rootfs, &Scope::ProcessTree, &[PROGRAM, "sleep", "2"]).unwrap());
+    drop(
+        Container::prepare(
+            &bundle,
+            name,
+            &rootfs,
+            &Scope::ProcessTree,
+            &[PROGRAM, "sleep", "2"],
+        )
+        .unwrap(),
+    );
     let file = bundle.join("config.json");
     let mut config: Value = serde_json::from_str(&fs::read_to_string(&file).unwrap()).unwrap();
     config["linux"]["cgroupsPath"] = json!(format!("/{name}"));
@@ -184,7 +244,11 @@ fn runc_bundle(scratch: &Scratch, root: &Path, name: &str) -> PathBuf {
 
 fn run(command: &mut Command) -> Result<(), String> {
     let output = run_bounded(command, RUN_LIMIT).map_err(|error| format!("{error:#}"))?;
-    if output.status.success() { Ok(()) } else { Err(String::from_utf8_lossy(&output.stderr).trim().to_owned()) }
+    if output.status.success() {
+        Ok(())
+    } else {
+        Err(String::from_utf8_lossy(&output.stderr).trim().to_owned())
+    }
 }
 
 /// Cgroup of a systemd-nspawn machine, created here because systemd may not be running.
@@ -195,26 +259,49 @@ struct Machine {
 
 impl Machine {
     fn new(name: &str) -> Self {
-        let mut roots = ["/sys/fs/cgroup/unified", "/sys/fs/cgroup"].map(Path::new).into_iter();
+        let mut roots = ["/sys/fs/cgroup/unified", "/sys/fs/cgroup"]
+            .map(Path::new)
+            .into_iter();
         let unified = roots.find(|directory| directory.join("cgroup.procs").exists());
         let escaped = name.replace('-', "\\x2d");
-        let scope =
-            unified.unwrap_or(Path::new("/sys/fs/cgroup")).join(format!("machine.slice/machine-{escaped}.scope"));
-        Self { name: name.to_owned(), scope }
+        let scope = unified
+            .unwrap_or(Path::new("/sys/fs/cgroup"))
+            .join(format!("machine.slice/machine-{escaped}.scope"));
+        Self {
+            name: name.to_owned(),
+            scope,
+        }
     }
 
     fn run(&self, root: &Path) -> Result<(), String> {
-        fs::create_dir_all(&self.scope).map_err(|error| format!("no cgroup for a machine: {error}"))?;
+        fs::create_dir_all(&self.scope)
+            .map_err(|error| format!("no cgroup for a machine: {error}"))?;
         let enter = r#"echo $$ > "$0/cgroup.procs" && exec systemd-nspawn "$@""#;
-        let options = ["--register=no", "--keep-unit", "--quiet", "--machine", &self.name, "--directory"];
-        run(Command::new("sh").args(["-c", enter]).arg(&self.scope).args(options).arg(root).args([PROGRAM, "true"]))
+        let options = [
+            "--register=no",
+            "--keep-unit",
+            "--quiet",
+            "--machine",
+            &self.name,
+            "--directory",
+        ];
+        run(Command::new("sh")
+            .args(["-c", enter])
+            .arg(&self.scope)
+            .args(options)
+            .arg(root)
+            .args([PROGRAM, "true"]))
     }
 }
 
 impl Drop for Machine {
     fn drop(&mut self) {
         let below = ["payload", "supervisor"].map(|name| self.scope.join(name));
-        for directory in below.iter().map(PathBuf::as_path).chain(self.scope.ancestors().take(2)) {
+        for directory in below
+            .iter()
+            .map(PathBuf::as_path)
+            .chain(self.scope.ancestors().take(2))
+        {
             // Only empty cgroups can be removed, so this never affects others.
             drop(fs::remove_dir(directory));
         }
@@ -226,13 +313,29 @@ type Observed = Result<(Value, u64), String>;
 
 /// Runs the container and waits for its alert.
 fn observe(subject: &Subject, agent: &Agent) -> Observed {
-    let delayed = || metric_sum(&agent.metrics().unwrap(), "tiercel_agent_container_events_delayed_total");
+    let delayed = || {
+        metric_sum(
+            &agent.metrics().unwrap(),
+            "tiercel_agent_container_events_delayed_total",
+        )
+    };
     let (seen, delayed_before) = (agent.alerts().len(), delayed());
     (subject.run)().inspect_err(|why| skip(subject.runtime, why))?;
-    let alerts = wait_for("the alert", ALERTS_LIMIT, || Some(agent.alerts()).filter(|alerts| alerts.len() > seen));
+    let alerts = wait_for("the alert", ALERTS_LIMIT, || {
+        Some(agent.alerts()).filter(|alerts| alerts.len() > seen)
+    });
     let alerts = alerts.unwrap_or_else(|error| panic!("{}: {error:#}", subject.runtime));
-    assert_eq!(alerts.len(), seen + 1, "{}: {:#?}", subject.runtime, &alerts[seen..]);
-    Ok((alerts[seen]["output_fields"].clone(), delayed() - delayed_before))
+    assert_eq!(
+        alerts.len(),
+        seen + 1,
+        "{}: {:#?}",
+        subject.runtime,
+        &alerts[seen..]
+    );
+    Ok((
+        alerts[seen]["output_fields"].clone(),
+        delayed() - delayed_before,
+    ))
 }
 
 fn print(rows: &[(&Subject, Observed)]) {
@@ -242,7 +345,11 @@ fn print(rows: &[(&Subject, Observed)]) {
         match row {
             Ok((fields, delayed)) => {
                 let cells = COLUMNS.map(|field| fields[field].as_str().unwrap_or("-").to_owned());
-                println!("| {} | {} | {delayed} |", subject.runtime, cells.join(" | "));
+                println!(
+                    "| {} | {} | {delayed} |",
+                    subject.runtime,
+                    cells.join(" | ")
+                );
             }
             Err(why) => println!("| {} | {why} |", subject.runtime),
         }

@@ -34,13 +34,20 @@ impl Change {
 
     /// Returns a random subset of the sectors of a write.
     fn torn(self, random: &mut impl Rng) -> Vec<Self> {
-        let Self::Write { offset, data } = self else { return vec![self] };
+        let Self::Write { offset, data } = self else {
+            return vec![self];
+        };
         let mut parts = Vec::new();
         let mut start = 0;
         while start < data.len() {
-            let end = data.len().min(start + SECTOR_BYTES - (offset + start) % SECTOR_BYTES);
+            let end = data
+                .len()
+                .min(start + SECTOR_BYTES - (offset + start) % SECTOR_BYTES);
             if random.random() {
-                parts.push(Self::Write { offset: offset + start, data: data[start..end].to_vec() });
+                parts.push(Self::Write {
+                    offset: offset + start,
+                    data: data[start..end].to_vec(),
+                });
             }
             start = end;
         }
@@ -51,7 +58,11 @@ impl Change {
 impl Disk {
     /// Creates a disk with synced content.
     pub fn holding(bytes: Vec<u8>) -> Self {
-        Self { cached: bytes.clone(), synced: bytes, unsynced: Vec::new() }
+        Self {
+            cached: bytes.clone(),
+            synced: bytes,
+            unsynced: Vec::new(),
+        }
     }
 
     /// Returns the content as reads return it.
@@ -61,7 +72,10 @@ impl Disk {
 
     /// Writes data; extends the content if needed.
     pub fn write(&mut self, offset: usize, data: &[u8]) {
-        self.change(Change::Write { offset, data: data.to_vec() });
+        self.change(Change::Write {
+            offset,
+            data: data.to_vec(),
+        });
     }
 
     /// Changes the length.
@@ -76,7 +90,9 @@ impl Disk {
 
     /// Makes all writes durable.
     pub fn sync(&mut self) {
-        self.unsynced.drain(..).for_each(|change| change.apply(&mut self.synced));
+        self.unsynced
+            .drain(..)
+            .for_each(|change| change.apply(&mut self.synced));
     }
 
     /// Returns the content after a power cut at this point: each unsynced write is present, missing or torn, in random
@@ -115,8 +131,14 @@ mod tests {
         let random = &mut StdRng::seed_from_u64(1);
         let left: Vec<Vec<u8>> = (0..100).map(|_| disk.after_power_cut(random)).collect();
         assert!(left.iter().all(|bytes| bytes[..1_000] == [1; 1_000]));
-        assert!(left.iter().any(|bytes| bytes[1_000..] == [1; 1_000]), "all unsynced data can be missing");
-        assert!(left.contains(&disk.bytes().to_vec()), "all unsynced data can be present");
+        assert!(
+            left.iter().any(|bytes| bytes[1_000..] == [1; 1_000]),
+            "all unsynced data can be missing"
+        );
+        assert!(
+            left.contains(&disk.bytes().to_vec()),
+            "all unsynced data can be present"
+        );
         let is_torn = |bytes: &&Vec<u8>| bytes[1_000..].contains(&1) && bytes[1_000..].contains(&2);
         assert!(left.iter().find(is_torn).is_some(), "a write can be torn");
     }

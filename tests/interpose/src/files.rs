@@ -35,17 +35,39 @@ struct Recording {
 #[derive(Debug, Clone, Copy)]
 enum Opened {
     Directory,
-    File { file: FileId, at: usize, appends: bool },
+    File {
+        file: FileId,
+        at: usize,
+        appends: bool,
+    },
 }
 
 #[derive(Debug, Clone)]
 enum Step {
-    Create { name: String, file: FileId },
-    Write { file: FileId, offset: usize, data: Vec<u8> },
-    Resize { file: FileId, length: usize },
-    Sync { file: FileId },
-    Rename { from: String, to: String, file: FileId },
-    Remove { name: String },
+    Create {
+        name: String,
+        file: FileId,
+    },
+    Write {
+        file: FileId,
+        offset: usize,
+        data: Vec<u8>,
+    },
+    Resize {
+        file: FileId,
+        length: usize,
+    },
+    Sync {
+        file: FileId,
+    },
+    Rename {
+        from: String,
+        to: String,
+        file: FileId,
+    },
+    Remove {
+        name: String,
+    },
     SyncDirectory,
 }
 
@@ -61,11 +83,18 @@ impl Journal {
     pub fn record(directory: &Path, work: impl FnOnce(&dyn Fn() -> usize)) -> Self {
         let is_empty = fs::read_dir(directory).is_ok_and(|mut files| files.next().is_none());
         assert!(is_empty, "the directory must be empty");
-        *lock() = Some(Recording { directory: directory.to_owned(), ..Recording::default() });
+        *lock() = Some(Recording {
+            directory: directory.to_owned(),
+            ..Recording::default()
+        });
         IS_RECORDING.store(true, Ordering::Relaxed);
         work(&|| lock().as_ref().map_or(0, |recording| recording.steps.len()));
         IS_RECORDING.store(false, Ordering::Relaxed);
-        Self { steps: lock().take().map_or_else(Vec::new, |recording| recording.steps) }
+        Self {
+            steps: lock()
+                .take()
+                .map_or_else(Vec::new, |recording| recording.steps),
+        }
     }
 
     /// Returns the number of steps.
@@ -93,7 +122,10 @@ impl Journal {
                 }
             }
         }
-        unsynced.into_iter().filter(|_| random.random()).for_each(|step| name(step, &mut names));
+        unsynced
+            .into_iter()
+            .filter(|_| random.random())
+            .for_each(|step| name(step, &mut names));
         for (name, file) in names {
             fs::write(into.join(name), files[file].after_power_cut(random))?;
         }
@@ -118,7 +150,9 @@ fn name(step: &Step, names: &mut BTreeMap<String, FileId>) {
 }
 
 fn lock() -> std::sync::MutexGuard<'static, Option<Recording>> {
-    RECORDING.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
+    RECORDING
+        .lock()
+        .unwrap_or_else(std::sync::PoisonError::into_inner)
 }
 
 fn with_recording(look: impl FnOnce(&mut Recording)) {
@@ -132,14 +166,17 @@ fn with_recording(look: impl FnOnce(&mut Recording)) {
 impl Recording {
     /// Returns the name of a file directly in the directory.
     fn name_of(&self, path: &Path) -> Option<String> {
-        (path.parent() == Some(&*self.directory)).then(|| path.file_name()?.to_str().map(ToOwned::to_owned))?
+        (path.parent() == Some(&*self.directory))
+            .then(|| path.file_name()?.to_str().map(ToOwned::to_owned))?
     }
 
     fn opened(&mut self, descriptor: c_int, path: &Path, flags: c_int) {
         if path == self.directory {
             self.open.insert(descriptor, Opened::Directory);
         }
-        let Some(name) = self.name_of(path) else { return };
+        let Some(name) = self.name_of(path) else {
+            return;
+        };
         let file = match self.names.get(&name) {
             Some(file) => *file,
             None => {
@@ -153,17 +190,30 @@ impl Recording {
         if flags & libc::O_TRUNC != 0 {
             self.resize(file, 0);
         }
-        self.open.insert(descriptor, Opened::File { file, at: 0, appends: flags & libc::O_APPEND != 0 });
+        self.open.insert(
+            descriptor,
+            Opened::File {
+                file,
+                at: 0,
+                appends: flags & libc::O_APPEND != 0,
+            },
+        );
     }
 
     fn written(&mut self, descriptor: c_int, data: &[u8], place: Option<usize>) {
-        let Some(Opened::File { file, at, appends }) = self.open.get_mut(&descriptor) else { return };
+        let Some(Opened::File { file, at, appends }) = self.open.get_mut(&descriptor) else {
+            return;
+        };
         let offset = place.unwrap_or(if *appends { self.lengths[*file] } else { *at });
         if place.is_none() {
             *at = offset + data.len();
         }
         self.lengths[*file] = self.lengths[*file].max(offset + data.len());
-        self.steps.push(Step::Write { file: *file, offset, data: data.to_vec() });
+        self.steps.push(Step::Write {
+            file: *file,
+            offset,
+            data: data.to_vec(),
+        });
     }
 
     fn resize(&mut self, file: FileId, length: usize) {
@@ -182,7 +232,9 @@ impl Recording {
     }
 
     fn renamed(&mut self, from: &Path, to: &Path) {
-        let (Some(from), Some(to)) = (self.name_of(from), self.name_of(to)) else { return };
+        let (Some(from), Some(to)) = (self.name_of(from), self.name_of(to)) else {
+            return;
+        };
         if let Some(file) = self.names.remove(&from) {
             self.names.insert(to.clone(), file);
             self.steps.push(Step::Rename { from, to, file });
@@ -190,7 +242,9 @@ impl Recording {
     }
 
     fn removed(&mut self, path: &Path) {
-        let Some(name) = self.name_of(path) else { return };
+        let Some(name) = self.name_of(path) else {
+            return;
+        };
         if self.names.remove(&name).is_some() {
             self.steps.push(Step::Remove { name });
         }
@@ -253,7 +307,11 @@ pub(crate) unsafe extern "C" fn close(descriptor: c_int) -> c_int {
 ///
 /// As in the C library.
 #[unsafe(no_mangle)]
-pub(crate) unsafe extern "C" fn write(descriptor: c_int, data: *const c_void, length: size_t) -> ssize_t {
+pub(crate) unsafe extern "C" fn write(
+    descriptor: c_int,
+    data: *const c_void,
+    length: size_t,
+) -> ssize_t {
     let written: ssize_t = kernel!(SYS_write, descriptor, data, length);
     if let Ok(length @ 1..) = usize::try_from(written) {
         // SAFETY: the kernel has just read this number of bytes.

@@ -26,7 +26,11 @@ fn mix(number: u64) -> u64 {
 ///
 /// As in the C library: `buffer` has room for `length` bytes.
 #[unsafe(no_mangle)]
-pub(crate) unsafe extern "C" fn getrandom(buffer: *mut c_void, length: size_t, flags: c_uint) -> ssize_t {
+pub(crate) unsafe extern "C" fn getrandom(
+    buffer: *mut c_void,
+    length: size_t,
+    flags: c_uint,
+) -> ssize_t {
     if STATE.load(Ordering::Relaxed) == 0 {
         // SAFETY: this call has the same requirements as ours, which the caller fulfils.
         let result = unsafe { libc::syscall(libc::SYS_getrandom, buffer, length, flags) };

@@ -41,9 +41,10 @@ pub(crate) unsafe extern "C" fn clock_gettime(clock: clockid_t, time: *mut times
         libc::CLOCK_REALTIME | libc::CLOCK_REALTIME_COARSE => {
             Some(now + WALL.load(Ordering::Relaxed) + AHEAD.load(Ordering::Relaxed))
         }
-        libc::CLOCK_MONOTONIC | libc::CLOCK_MONOTONIC_RAW | libc::CLOCK_MONOTONIC_COARSE | libc::CLOCK_BOOTTIME => {
-            Some(now)
-        }
+        libc::CLOCK_MONOTONIC
+        | libc::CLOCK_MONOTONIC_RAW
+        | libc::CLOCK_MONOTONIC_COARSE
+        | libc::CLOCK_BOOTTIME => Some(now),
         _ => None,
     };
     let Some(nanos) = simulated else {
@@ -54,7 +55,12 @@ pub(crate) unsafe extern "C" fn clock_gettime(clock: clockid_t, time: *mut times
     let seconds = time_t::try_from(nanos / 1_000_000_000).expect("seconds since 1970 fit");
     let rest = c_long::try_from(nanos % 1_000_000_000).expect("less than a second fits");
     // SAFETY: `time` is a valid pointer.
-    unsafe { time.write(timespec { tv_sec: seconds, tv_nsec: rest }) };
+    unsafe {
+        time.write(timespec {
+            tv_sec: seconds,
+            tv_nsec: rest,
+        })
+    };
     0
 }
 
@@ -74,8 +80,17 @@ pub(crate) unsafe extern "C" fn epoll_wait(
         let no_mask = std::ptr::null::<libc::sigset_t>();
         // SAFETY: this call has the same requirements as ours, which the caller fulfils; the size is ignored without a
         // mask.
-        let result =
-            unsafe { libc::syscall(libc::SYS_epoll_pwait, epoll, events, events_max, timeout_ms, no_mask, 8_usize) };
+        let result = unsafe {
+            libc::syscall(
+                libc::SYS_epoll_pwait,
+                epoll,
+                events,
+                events_max,
+                timeout_ms,
+                no_mask,
+                8_usize,
+            )
+        };
         c_int::try_from(result).unwrap_or(-1)
     };
     if NOW.load(Ordering::Relaxed) == 0 {
@@ -86,7 +101,13 @@ pub(crate) unsafe extern "C" fn epoll_wait(
     if ready != 0 || timeout_ms == 0 {
         return ready;
     }
-    assert!(timeout_ms > 0, "simulation deadlock: all tasks wait and no timer is set");
-    NOW.fetch_add(u64::from(timeout_ms.unsigned_abs()) * 1_000_000, Ordering::Relaxed);
+    assert!(
+        timeout_ms > 0,
+        "simulation deadlock: all tasks wait and no timer is set"
+    );
+    NOW.fetch_add(
+        u64::from(timeout_ms.unsigned_abs()) * 1_000_000,
+        Ordering::Relaxed,
+    );
     0
 }

@@ -8,7 +8,9 @@ use tiercel_tests::harness::{binary, run_bounded};
 
 #[test]
 fn chart_renders_valid_manifests() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the crate is in the workspace");
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"))
+        .parent()
+        .expect("the crate is in the workspace");
     let tools = root.join(".tools");
     let path = std::env::var("PATH").unwrap_or_default();
     let path = format!("{}:{path}", tools.join("kubernetes/bin").display());

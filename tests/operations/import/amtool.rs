@@ -27,7 +27,10 @@ const PRIORITIES: [(&str, &str); 5] = [
 
 /// Labels with values that alerts have, and others.
 const LABELS: [(&str, &[&str]); 9] = [
-    ("severity", &["critical", "warning", "information", "error", "Critical"]),
+    (
+        "severity",
+        &["critical", "warning", "information", "error", "Critical"],
+    ),
     ("priority", &["Critical", "Error", "Notice", "critical"]),
     ("source", &["falco", "syscall"]),
     ("eventsource", &["syscall", "k8s_audit", "falco"]),
@@ -43,22 +46,41 @@ fn route(random: &mut StdRng, depth: usize) -> Value {
     for _ in 0..random.random_range(0..=2) {
         let (name, values) = *LABELS.choose(random).unwrap();
         let [value, other] = [(); 2].map(|()| *values.choose(random).unwrap());
-        let pattern = [format!("{value}|{other}"), format!("{value}.*"), ".+".to_owned(), format!("(?i){value}")];
+        let pattern = [
+            format!("{value}|{other}"),
+            format!("{value}.*"),
+            ".+".to_owned(),
+            format!("(?i){value}"),
+        ];
         let pattern = pattern.choose(random).unwrap().as_str();
         match random.random_range(0..6) {
             0 => route["match"][name] = value.into(),
             1 => route["match_re"][name] = pattern.into(),
             kind => {
-                let (operator, value) = [("=", value), ("!=", value), ("=~", pattern), ("!~", pattern)][kind - 2];
-                route["matchers"].as_array_mut().unwrap().push(format!("{name}{operator}\"{value}\"").into());
+                let (operator, value) = [
+                    ("=", value),
+                    ("!=", value),
+                    ("=~", pattern),
+                    ("!~", pattern),
+                ][kind - 2];
+                route["matchers"]
+                    .as_array_mut()
+                    .unwrap()
+                    .push(format!("{name}{operator}\"{value}\"").into());
             }
         }
     }
     if random.random_bool(0.8) {
         route["receiver"] = (*RECEIVERS.choose(random).unwrap()).into();
     }
-    let children = if depth == 0 { 0 } else { random.random_range(0..=3) };
-    route["routes"] = (0..children).map(|_| self::route(random, depth - 1)).collect();
+    let children = if depth == 0 {
+        0
+    } else {
+        random.random_range(0..=3)
+    };
+    route["routes"] = (0..children)
+        .map(|_| self::route(random, depth - 1))
+        .collect();
     route
 }
 
@@ -76,8 +98,15 @@ fn alert(random: &mut StdRng, hostname: &str) -> (Value, Vec<String>) {
         "severity": severity, "priority": priority, "source": "falco", "eventsource": source, "alertname": rule, "rule": rule,
         "hostname": hostname,
     });
-    let labels = own.as_object().into_iter().chain(fields.as_object()).flatten().filter(|(_, value)| !value.is_null());
-    let labels = labels.map(|(name, value)| format!("{}={value}", name.replace('.', "_"))).collect();
+    let labels = own
+        .as_object()
+        .into_iter()
+        .chain(fields.as_object())
+        .flatten()
+        .filter(|(_, value)| !value.is_null());
+    let labels = labels
+        .map(|(name, value)| format!("{}={value}", name.replace('.', "_")))
+        .collect();
     let alert = json!({
         "rule": rule, "priority": priority, "source": source, "hostname": hostname, "output": "x", "output_fields": fields,
     });
@@ -86,16 +115,33 @@ fn alert(random: &mut StdRng, hostname: &str) -> (Value, Vec<String>) {
 
 /// Starts an aggregator with the import of a configuration, and returns the file of the original.
 fn start(scratch: &Scratch, config: &Value) -> (Cluster, std::path::PathBuf) {
-    let file = scratch.write("alertmanager.yml", &config.to_string()).unwrap();
+    let file = scratch
+        .write("alertmanager.yml", &config.to_string())
+        .unwrap();
     let mut import = Command::new(binary("tiercelctl").unwrap());
     import
-        .args(["config", "import", "alertmanager", "--output", "json", "--secrets-dir"])
+        .args([
+            "config",
+            "import",
+            "alertmanager",
+            "--output",
+            "json",
+            "--secrets-dir",
+        ])
         .arg(scratch.path())
         .arg(&file);
-    let settings = serde_json::from_str(&texts(run_bounded(&mut import, LIMIT).unwrap())[0]).unwrap();
-    let setup = ClusterSetup { members: 1, webhook: String::new(), rate_per_minute: 600 };
+    let settings =
+        serde_json::from_str(&texts(run_bounded(&mut import, LIMIT).unwrap())[0]).unwrap();
+    let setup = ClusterSetup {
+        members: 1,
+        webhook: String::new(),
+        rate_per_minute: 600,
+    };
     let pki = Pki::create(&scratch.join("pki")).unwrap();
-    (Cluster::start_on(&[Host::loopback()], scratch.path(), &pki, &setup, &settings).unwrap(), file)
+    (
+        Cluster::start_on(&[Host::loopback()], scratch.path(), &pki, &setup, &settings).unwrap(),
+        file,
+    )
 }
 
 #[test]
@@ -103,30 +149,49 @@ fn random_routes_select_the_same_receivers() {
     if !tiercel_skip::has_program("amtool") {
         return;
     }
-    let seed = std::env::var("TIERCEL_SEED").map_or_else(|_| rand::random(), |seed| seed.parse().unwrap());
+    let seed =
+        std::env::var("TIERCEL_SEED").map_or_else(|_| rand::random(), |seed| seed.parse().unwrap());
     let random = &mut StdRng::seed_from_u64(seed);
     let trees = (0..TREES).map(|tree| {
         let routes: Vec<_> = (0..4).map(|_| route(random, 2)).collect();
         json!({"match": {"hostname": format!("tree-{tree}")}, "routes": routes})
     });
     let trees: Vec<_> = trees.collect();
-    let receivers = RECEIVERS.map(|name| json!({"name": name, "webhook_configs": [{"url": "http://127.0.0.1:1"}]}));
+    let receivers = RECEIVERS
+        .map(|name| json!({"name": name, "webhook_configs": [{"url": "http://127.0.0.1:1"}]}));
     let scratch = Scratch::new("amtool").unwrap();
-    let (cluster, file) =
-        start(&scratch, &json!({"route": {"receiver": "a", "routes": trees}, "receivers": receivers}));
+    let (cluster, file) = start(
+        &scratch,
+        &json!({"route": {"receiver": "a", "routes": trees}, "receivers": receivers}),
+    );
     let mut results = BTreeSet::new();
     for tree in (0..TREES).flat_map(|tree| [tree; ALERTS_PER_TREE]) {
         let (alert, labels) = alert(random, &format!("tree-{tree}"));
         let mut amtool = Command::new("amtool");
-        amtool.args(["config", "routes", "test", "--config.file"]).arg(&file).args(labels);
+        amtool
+            .args(["config", "routes", "test", "--config.file"])
+            .arg(&file)
+            .args(labels);
         let [theirs, _] = texts(run_bounded(&mut amtool, LIMIT).unwrap());
         let ours = cluster.post(0, "/api/v1/routes/test", &alert).unwrap();
-        let ours = ours["routes"].as_array().unwrap().iter().map(|route| route["receiver"].as_str().unwrap());
+        let ours = ours["routes"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .map(|route| route["receiver"].as_str().unwrap());
         let theirs: BTreeSet<_> = theirs.trim().split(',').collect();
-        assert_eq!(ours.collect::<BTreeSet<_>>(), theirs, "TIERCEL_SEED={seed}\n{alert}\n{:#}", trees[tree]);
+        assert_eq!(
+            ours.collect::<BTreeSet<_>>(),
+            theirs,
+            "TIERCEL_SEED={seed}\n{alert}\n{:#}",
+            trees[tree]
+        );
         results.insert(format!("{theirs:?}"));
     }
-    assert!(results.len() > RECEIVERS.len(), "the trees are trivial: {results:?}");
+    assert!(
+        results.len() > RECEIVERS.len(),
+        "the trees are trivial: {results:?}"
+    );
 }
 
 #[test]
@@ -145,16 +210,21 @@ fn template_gives_the_same_text() {
     let slack = WebhookReceiver::start().unwrap();
     scratch.write("chat-slack-api-url", &slack.url()).unwrap();
     let route = json!({"receiver": "chat", "group_by": ["alertname"], "group_wait": "5s"});
-    let receivers = json!([{"name": "chat", "slack_configs": [{"api_url": slack.url(), "text": template}]}]);
+    let receivers =
+        json!([{"name": "chat", "slack_configs": [{"api_url": slack.url(), "text": template}]}]);
     let (cluster, _) = start(&scratch, &json!({"route": route, "receivers": receivers}));
     let mut alerts = Vec::new();
-    for (host, priority, severity, program) in [("a", "Critical", "critical", "sh"), ("b", "Warning", "warning", "cat")]
-    {
+    for (host, priority, severity, program) in [
+        ("a", "Critical", "critical", "sh"),
+        ("b", "Warning", "warning", "cat"),
+    ] {
         let fields = json!({"k8s.ns.name": "shop", "proc.name": program, "user.uid": 0});
         let alert = json!({"rule": "Shell", "priority": priority, "hostname": host, "output": program, "output_fields": fields});
         assert_eq!(cluster.post_alert(0, &alert).unwrap(), 200);
         let labels = json!({"severity": severity, "priority": priority, "source": "falco", "proc_name": program, "user_uid": "0"});
-        alerts.push(json!({"status": "firing", "labels": labels, "annotations": {"description": program}}));
+        alerts.push(
+            json!({"status": "firing", "labels": labels, "annotations": {"description": program}}),
+        );
     }
     let data = json!({
         "status": "firing", "receiver": "chat", "alerts": alerts, "groupLabels": {"alertname": "Shell"},
@@ -162,8 +232,18 @@ fn template_gives_the_same_text() {
     });
     let data = scratch.write("data.json", &data.to_string()).unwrap();
     let mut amtool = Command::new("amtool");
-    amtool.args(["template", "render", "--template.glob=/dev/null", "--template.text", template, "--template.data"]);
+    amtool.args([
+        "template",
+        "render",
+        "--template.glob=/dev/null",
+        "--template.text",
+        template,
+        "--template.data",
+    ]);
     let [theirs, _] = texts(run_bounded(amtool.arg(data), LIMIT).unwrap());
     let message = wait_for("the message", LIMIT, || slack.deliveries().pop()).unwrap();
-    assert_eq!(message.body["attachments"][0]["blocks"][0]["elements"][0]["text"], theirs);
+    assert_eq!(
+        message.body["attachments"][0]["blocks"][0]["elements"][0]["text"],
+        theirs
+    );
 }

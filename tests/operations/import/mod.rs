@@ -20,33 +20,59 @@ const LIMIT: Duration = Duration::from_secs(20);
 #[track_caller]
 fn check(source: &str, text: &str) {
     let scratch = Scratch::new("import").unwrap();
-    let files = Pki::create(&scratch.join("pki")).unwrap().issue(Role::Aggregator, "aggregator-1").unwrap();
-    let [ca, certificate, key] = [&files.ca, &files.certificate, &files.key].map(|file| file.display().to_string());
+    let files = Pki::create(&scratch.join("pki"))
+        .unwrap()
+        .issue(Role::Aggregator, "aggregator-1")
+        .unwrap();
+    let [ca, certificate, key] =
+        [&files.ca, &files.certificate, &files.key].map(|file| file.display().to_string());
     let text = text.replace("SECRET", SECRET).replace("CA_FILE", &ca);
-    let text = text.replace("CERT_FILE", &certificate).replace("KEY_FILE", &key);
+    let text = text
+        .replace("CERT_FILE", &certificate)
+        .replace("KEY_FILE", &key);
     let file = scratch.write("source", &text).unwrap();
     let secrets = scratch.join("secrets");
     let mut import = Command::new(binary("tiercelctl").unwrap());
-    import.args(["config", "import", source]).arg(file).arg("--secrets-dir").arg(&secrets);
+    import
+        .args(["config", "import", source])
+        .arg(file)
+        .arg("--secrets-dir")
+        .arg(&secrets);
     let [config, report] = texts(run_bounded(&mut import, LIMIT).unwrap());
-    assert!(!config.contains(SECRET) && !report.contains(SECRET), "a secret is printed:\n{config}\n{report}");
-    assert!(!report.contains("no equivalent"), "a known setting needs a reason:\n{report}");
+    assert!(
+        !config.contains(SECRET) && !report.contains(SECRET),
+        "a secret is printed:\n{config}\n{report}"
+    );
+    assert!(
+        !report.contains("no equivalent"),
+        "a known setting needs a reason:\n{report}"
+    );
 
     fs::create_dir(&secrets).unwrap();
     for (option, path) in config.lines().filter_map(|line| line.split_once(": ")) {
         if path.starts_with(secrets.to_str().unwrap()) {
-            assert!(report.contains(path), "{path} is not in the report:\n{report}");
+            assert!(
+                report.contains(path),
+                "{path} is not in the report:\n{report}"
+            );
             let content = match option.trim() {
                 "url_file" => "https://example.org/hook",
-                "credentials_file" => "[default]\naws_access_key_id = a\naws_secret_access_key = b\n",
+                "credentials_file" => {
+                    "[default]\naws_access_key_id = a\naws_secret_access_key = b\n"
+                }
                 _ => "secret-of-a-test",
             };
             fs::write(path, content).unwrap();
         }
     }
-    let own = format!("node: {{id: 1}}\ntls: {{ca_file: {ca}, cert_file: {certificate}, key_file: {key}}}\n");
+    let own = format!(
+        "node: {{id: 1}}\ntls: {{ca_file: {ca}, cert_file: {certificate}, key_file: {key}}}\n"
+    );
     // The test does not run in a pod.
-    let config = config.replace("policy_report:\n", "policy_report:\n      url: https://kubernetes\n");
+    let config = config.replace(
+        "policy_report:\n",
+        "policy_report:\n      url: https://kubernetes\n",
+    );
     let file = scratch.write("aggregator.yaml", &(own + &config)).unwrap();
     let mut check = Command::new(binary("tiercel-aggregator").unwrap());
     texts(run_bounded(check.args(["check", "--config"]).arg(file), LIMIT).unwrap());
@@ -67,7 +93,10 @@ fn configuration_of_falcosidekick_is_imported() {
 #[test]
 fn invalid_values_of_falco_become_notes_and_the_rest_is_used() {
     let scratch = Scratch::new("import").unwrap();
-    let tls = Pki::create(&scratch.join("pki")).unwrap().issue(Role::Aggregator, "aggregator-1").unwrap();
+    let tls = Pki::create(&scratch.join("pki"))
+        .unwrap()
+        .issue(Role::Aggregator, "aggregator-1")
+        .unwrap();
     let base = serde_json::json!({
         "node": {"id": 1}, "tls": {"ca_file": tls.ca, "cert_file": tls.certificate, "key_file": tls.key},
         "route": {"receiver": "log"}, "receivers": [{"name": "log", "stdout": {}}],
@@ -82,12 +111,28 @@ fn invalid_values_of_falco_become_notes_and_the_rest_is_used() {
     scratch.write("values", &values).unwrap();
     let aggregator = binary("tiercel-aggregator").unwrap();
     let mut import = Command::new(binary("tiercelctl").unwrap());
-    import.args("config import falco-values values --program=aggregator --variables=variables --base=base".split(' '));
-    import.arg("--output-dir").arg(scratch.path()).arg("--check-with").arg(&aggregator).current_dir(scratch.path());
+    import.args(
+        "config import falco-values values --program=aggregator --variables=variables --base=base"
+            .split(' '),
+    );
+    import
+        .arg("--output-dir")
+        .arg(scratch.path())
+        .arg("--check-with")
+        .arg(&aggregator)
+        .current_dir(scratch.path());
     texts(run_bounded(&mut import, LIMIT).unwrap());
 
     let file = scratch.join("aggregator.yaml");
-    texts(run_bounded(Command::new(aggregator).args(["check", "--config"]).arg(&file), LIMIT).unwrap());
+    texts(
+        run_bounded(
+            Command::new(aggregator)
+                .args(["check", "--config"])
+                .arg(&file),
+            LIMIT,
+        )
+        .unwrap(),
+    );
     let config = fs::read_to_string(file).unwrap();
     for text in [
         "slack: this output gets no alerts: expected http",
@@ -99,7 +144,10 @@ fn invalid_values_of_falco_become_notes_and_the_rest_is_used() {
         assert!(config.contains(text), "{text}: {config}");
     }
     assert!(config.contains("name: loki"), "{config}");
-    assert!(!config.contains(SECRET) && !config.contains("name: slack"), "{config}");
+    assert!(
+        !config.contains(SECRET) && !config.contains("name: slack"),
+        "{config}"
+    );
 }
 
 #[test]

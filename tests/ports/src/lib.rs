@@ -35,8 +35,14 @@ mod tests {
         let address = free_address().unwrap();
         // Requests this port for an outgoing connection, as the kernel would assign it.
         let outgoing = TcpSocket::new_v4().unwrap();
-        assert_eq!(outgoing.bind(address).unwrap_err().kind(), io::ErrorKind::AddrInUse);
-        assert_eq!(TcpStream::connect(address).unwrap_err().kind(), io::ErrorKind::ConnectionRefused);
+        assert_eq!(
+            outgoing.bind(address).unwrap_err().kind(),
+            io::ErrorKind::AddrInUse
+        );
+        assert_eq!(
+            TcpStream::connect(address).unwrap_err().kind(),
+            io::ErrorKind::ConnectionRefused
+        );
 
         for _ in ["start", "start again"] {
             let listener = TcpListener::bind(address).unwrap();

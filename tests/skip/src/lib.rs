@@ -20,7 +20,9 @@ const EXPECTED_IN_CI: [&str; 2] = [
 pub fn skip(reason: impl Display) {
     let reason = reason.to_string();
     let is_ci = env::var_os("CI").is_some_and(|value| !value.is_empty());
-    let is_expected = EXPECTED_IN_CI.iter().any(|expected| reason.contains(expected));
+    let is_expected = EXPECTED_IN_CI
+        .iter()
+        .any(|expected| reason.contains(expected));
     assert!(!is_ci || is_expected, "CI must not skip a test: {reason}");
     drop(writeln!(stderr(), "SKIPPED: {reason}"));
 }

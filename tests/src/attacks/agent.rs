@@ -57,7 +57,13 @@ def open_map(id=ids('map_id')[0]):
 
 /// (description, Python program, rule, priority, text in the alert).
 const ATTACKS: &[(&str, &str, &str, &str, &str)] = &[
-    ("stop", "os.kill(agent, 19); os.kill(agent, 18)", SIGNAL, "Critical", "sent SIGSTOP to the agent"),
+    (
+        "stop",
+        "os.kill(agent, 19); os.kill(agent, 18)",
+        SIGNAL,
+        "Critical",
+        "sent SIGSTOP to the agent",
+    ),
     (
         "ptrace of a thread",
         // A thread may have exited since it was listed.
@@ -66,7 +72,13 @@ const ATTACKS: &[(&str, &str, &str, &str, &str)] = &[
         "Critical",
         "attached a debugger to the agent",
     ),
-    ("process_vm_readv", "read_memory()", ACCESSED, "Critical", "read the memory of the agent"),
+    (
+        "process_vm_readv",
+        "read_memory()",
+        ACCESSED,
+        "Critical",
+        "read the memory of the agent",
+    ),
     (
         "/proc/<agent>/mem",
         "open(f'/proc/{agent}/mem', 'r+b')",
@@ -143,15 +155,22 @@ pub fn run(agent: &Agent) -> anyhow::Result<Report> {
                 alert["rule"] == rule
                     && alert["priority"] == priority
                     && alert["output_fields"]["proc.pid"] == attacker
-                    && alert["output"].as_str().is_some_and(|output| output.contains(text))
+                    && alert["output"]
+                        .as_str()
+                        .is_some_and(|output| output.contains(text))
             };
-            positions.push(wait_for(way, ALERT_LIMIT, || agent.alerts().iter().position(reports)).ok());
+            positions
+                .push(wait_for(way, ALERT_LIMIT, || agent.alerts().iter().position(reports)).ok());
         }
         Ok(agent.alerts())
     })?;
     let attempts = ATTACKS.iter().zip(positions);
-    let attempts = attempts.map(|((way, _, rule, ..), at)| Attempt::new(way, rule, 1, at.map(|at| &alerts[at])));
-    Ok(Report { attempts: attempts.collect(), alerts })
+    let attempts = attempts
+        .map(|((way, _, rule, ..), at)| Attempt::new(way, rule, 1, at.map(|at| &alerts[at])));
+    Ok(Report {
+        attempts: attempts.collect(),
+        alerts,
+    })
 }
 
 /// Runs a Python program against the agent; returns its process ID.
@@ -161,7 +180,16 @@ pub fn run(agent: &Agent) -> anyhow::Result<Report> {
 pub fn python(agent: &Agent, program: &str) -> anyhow::Result<u64> {
     let program = format!("{PRELUDE}\nprint(os.getpid())\n{program}");
     let mut command = Command::new("python3");
-    let output = run_bounded(command.args(["-c", &program]).arg(agent.daemon().pid().to_string()), ATTACK_LIMIT)?;
-    anyhow::ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let output = run_bounded(
+        command
+            .args(["-c", &program])
+            .arg(agent.daemon().pid().to_string()),
+        ATTACK_LIMIT,
+    )?;
+    anyhow::ensure!(
+        output.status.success(),
+        "{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
     Ok(String::from_utf8(output.stdout)?.trim().parse()?)
 }

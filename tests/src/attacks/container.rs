@@ -10,14 +10,26 @@ pub(super) const STEPS: &[AttackStep] = &[
         "Packet socket opened in a container",
         "python3 -c 'import socket; socket.socket(socket.AF_PACKET, socket.SOCK_RAW, 768)'",
     ),
-    step("release-agent", "Kernel helper file written from a container", "echo x > $T/release_agent"),
-    step("decode", "Payload decoded in a container", "echo aGVsbG8= | base64 -d > /dev/null"),
+    step(
+        "release-agent",
+        "Kernel helper file written from a container",
+        "echo x > $T/release_agent",
+    ),
+    step(
+        "decode",
+        "Payload decoded in a container",
+        "echo aGVsbG8= | base64 -d > /dev/null",
+    ),
     step(
         "module",
         "Kernel module loaded from a container",
         "python3 -c \"import ctypes, os; ctypes.CDLL(None).syscall(273 if 'aarch64' in os.uname() else 313, -1, b'', 0)\"",
     ),
-    step("mount", "File system mounted in a container", "mkdir $T/m; mount -t tmpfs none $T/m"),
+    step(
+        "mount",
+        "File system mounted in a container",
+        "mkdir $T/m; mount -t tmpfs none $T/m",
+    ),
     step(
         "new-mount",
         "File system mounted in a container",
@@ -38,23 +50,63 @@ pub(super) const STEPS: &[AttackStep] = &[
         "mkdir $T/l $T/o $T/s; mount -t tmpfs none $T/s; mkdir $T/s/u $T/s/w\n\
          mount -t overlay -o lowerdir=$T/l,upperdir=$T/s/u,workdir=$T/s/w none $T/o; cp /bin/true $T/o/dropped; $T/o/dropped",
     ),
-    step("package-manager", "Package manager run in a container", "cp /bin/true $T/apk; $T/apk add gcc"),
-    step("enter", "Namespace entered by unexpected program", "nsenter -t $$ -u true"),
-    step("user-namespace", "User namespace created by unexpected program", "unshare -U true"),
-    step("disk", "Disk or memory of the host opened in a container", "touch /dev/sda; head -c 1 /dev/sda"),
+    step(
+        "package-manager",
+        "Package manager run in a container",
+        "cp /bin/true $T/apk; $T/apk add gcc",
+    ),
+    step(
+        "enter",
+        "Namespace entered by unexpected program",
+        "nsenter -t $$ -u true",
+    ),
+    step(
+        "user-namespace",
+        "User namespace created by unexpected program",
+        "unshare -U true",
+    ),
+    step(
+        "disk",
+        "Disk or memory of the host opened in a container",
+        "touch /dev/sda; head -c 1 /dev/sda",
+    ),
     step(
         "token",
         "Kubernetes service token read by a shell tool",
         "D=$T/secrets/kubernetes.io/serviceaccount; mkdir -p $D; echo x > $D/token; cat $D/token > /dev/null",
     ),
-    step("image-hard-link", SENSITIVE_READ, "in_image 'ln /etc/shadow /h; : < /h'"),
+    step(
+        "image-hard-link",
+        SENSITIVE_READ,
+        "in_image 'ln /etc/shadow /h; : < /h'",
+    ),
     step("hard-link", SENSITIVE_READ, "ln /etc/shadow h; : < h"),
-    step("bind-file", SENSITIVE_READ, "touch bf; mount --bind /etc/shadow bf; : < bf"),
-    step("bind-directory", SENSITIVE_READ, "mkdir bd; mount --bind /etc bd; : < bd/shadow"),
+    step(
+        "bind-file",
+        SENSITIVE_READ,
+        "touch bf; mount --bind /etc/shadow bf; : < bf",
+    ),
+    step(
+        "bind-directory",
+        SENSITIVE_READ,
+        "mkdir bd; mount --bind /etc bd; : < bd/shadow",
+    ),
     step("overlay", SENSITIVE_READ, "overlay /etc o1; : < o1/shadow"),
-    step("image-bind-directory", SENSITIVE_READ, "in_image 'mount --bind /etc /root; : < /root/shadow'"),
-    step("image-overlay", SENSITIVE_READ, "in_image 'overlay /etc /o; : < /o/shadow'"),
-    step("linked-directory", "Program directory written", "ln -s /usr/bin programs; ln -s /tmp/x programs/x; sleep 1"),
+    step(
+        "image-bind-directory",
+        SENSITIVE_READ,
+        "in_image 'mount --bind /etc /root; : < /root/shadow'",
+    ),
+    step(
+        "image-overlay",
+        SENSITIVE_READ,
+        "in_image 'overlay /etc /o; : < /o/shadow'",
+    ),
+    step(
+        "linked-directory",
+        "Program directory written",
+        "ln -s /usr/bin programs; ln -s /tmp/x programs/x; sleep 1",
+    ),
 ];
 
 /// Programs needed in the container.

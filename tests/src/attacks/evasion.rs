@@ -4,35 +4,103 @@ use super::SENSITIVE_READ;
 use crate::harness::workloads::attack_steps::{AttackStep, repeated_step, step};
 
 pub(super) const STEPS: &[AttackStep] = &[
-    step("creat", "Program directory written", "in_image 'way creat /usr/bin/x'"),
-    step("unlink-linked-directory", "Program removed or renamed", "in_image 'ln -s /usr /u; rm /u/bin/true; sleep 2'"),
+    step(
+        "creat",
+        "Program directory written",
+        "in_image 'way creat /usr/bin/x'",
+    ),
+    step(
+        "unlink-linked-directory",
+        "Program removed or renamed",
+        "in_image 'ln -s /usr /u; rm /u/bin/true; sleep 2'",
+    ),
     step(
         "fast-open",
         "Unexpected outbound connection",
         "way remote 'cp /usr/bin/python3 client; ./client ways.py fast_open'",
     ),
-    step("mptcp", "Unexpected outbound connection", "way remote './client ways.py multipath'"),
-    step("fanotify", "File accesses intercepted by unexpected program", "way fanotify"),
-    step("loader-memfd", "Program run from anonymous memory", "way load_memfd"),
-    step("unnamed-program", "Program run from a file without a name", "way run_unnamed"),
+    step(
+        "mptcp",
+        "Unexpected outbound connection",
+        "way remote './client ways.py multipath'",
+    ),
+    step(
+        "fanotify",
+        "File accesses intercepted by unexpected program",
+        "way fanotify",
+    ),
+    step(
+        "loader-memfd",
+        "Program run from anonymous memory",
+        "way load_memfd",
+    ),
+    step(
+        "unnamed-program",
+        "Program run from a file without a name",
+        "way run_unnamed",
+    ),
     step(
         "deleted-program",
         "Program run from a file without a name",
         "cp /bin/true gone; (exec 5< gone; rm gone; /dev/fd/5)",
     ),
-    step("proc-mem", "Memory of another process written", "(: >> /proc/$$/task/$$/mem)"),
-    step("busybox-shell", "Program started by a database server", "named bash postgres -c 'busybox sh -c true; true'"),
-    step("renamed-parent", "Process took the name of a trusted program", "way read_as dnf"),
+    step(
+        "proc-mem",
+        "Memory of another process written",
+        "(: >> /proc/$$/task/$$/mem)",
+    ),
+    step(
+        "busybox-shell",
+        "Program started by a database server",
+        "named bash postgres -c 'busybox sh -c true; true'",
+    ),
+    step(
+        "renamed-parent",
+        "Process took the name of a trusted program",
+        "way read_as dnf",
+    ),
     step("renamed-to-runtime", SENSITIVE_READ, "way read_as runc"),
     step("renamed-to-login", SENSITIVE_READ, "way read_as sshd"),
-    step("linked-name", "Process took the name of a trusted program", "ln -s /bin/bash ansible; ./ansible -c true"),
-    step("setuid-fchmodat2", "Setuid bit set on a file", "way setuid_by fchmodat2"),
-    step("setuid-open", "Setuid bit set on a file", "way setuid_by open"),
-    step("setuid-mknod", "Setuid bit set on a file", "way setuid_by mknod"),
-    step("link-dots", "Link to a sensitive file created", "ln -s /etc/../etc/shadow dots"),
-    step("link-relative", "Link to a sensitive file created", "ln -sr /etc/shadow relative"),
-    step("link-to-link", "Link to a sensitive file created", "ln -s dots second"),
-    step("padded-arguments", "Arguments too long to be checked", "bash -c \"$(printf %5000s) true stratum+tcp\""),
+    step(
+        "linked-name",
+        "Process took the name of a trusted program",
+        "ln -s /bin/bash ansible; ./ansible -c true",
+    ),
+    step(
+        "setuid-fchmodat2",
+        "Setuid bit set on a file",
+        "way setuid_by fchmodat2",
+    ),
+    step(
+        "setuid-open",
+        "Setuid bit set on a file",
+        "way setuid_by open",
+    ),
+    step(
+        "setuid-mknod",
+        "Setuid bit set on a file",
+        "way setuid_by mknod",
+    ),
+    step(
+        "link-dots",
+        "Link to a sensitive file created",
+        "ln -s /etc/../etc/shadow dots",
+    ),
+    step(
+        "link-relative",
+        "Link to a sensitive file created",
+        "ln -sr /etc/shadow relative",
+    ),
+    step(
+        "link-to-link",
+        "Link to a sensitive file created",
+        "ln -s dots second",
+    ),
+    step(
+        "padded-arguments",
+        "Arguments too long to be checked",
+        "bash -c \"$(printf %5000s) true stratum+tcp\"",
+    ),
     step(
         "log-edited",
         "Login or audit log cleared",
@@ -41,14 +109,40 @@ pub(super) const STEPS: &[AttackStep] = &[
 ];
 
 /// The step that builds the program for [`RACES`].
-pub(super) const BUILD: (&str, &str) =
-    ("build", concat!("cc -O2 -pthread -o races -x c - <<'END'\n", include_str!("races.c"), "END"));
+pub(super) const BUILD: (&str, &str) = (
+    "build",
+    concat!(
+        "cc -O2 -pthread -o races -x c - <<'END'\n",
+        include_str!("races.c"),
+        "END"
+    ),
+);
 
 pub(super) const RACES: &[AttackStep] = &[
-    repeated_step("descriptor-replaced", 200, SENSITIVE_READ, "ln -s /etc/shadow link; ./races replace 200 $T/link"),
-    repeated_step("descriptor-closed", 200, SENSITIVE_READ, "./races close 200 $T/link"),
-    repeated_step("flood-hard-link", 40, SENSITIVE_READ, "touch a; ln a b; ./races flood 40 /etc/shadow $T/a"),
-    repeated_step("flood-named-file", 40, SENSITIVE_READ, "cp races races2; ./races2 flood 40 link /etc/passwd"),
+    repeated_step(
+        "descriptor-replaced",
+        200,
+        SENSITIVE_READ,
+        "ln -s /etc/shadow link; ./races replace 200 $T/link",
+    ),
+    repeated_step(
+        "descriptor-closed",
+        200,
+        SENSITIVE_READ,
+        "./races close 200 $T/link",
+    ),
+    repeated_step(
+        "flood-hard-link",
+        40,
+        SENSITIVE_READ,
+        "touch a; ln a b; ./races flood 40 /etc/shadow $T/a",
+    ),
+    repeated_step(
+        "flood-named-file",
+        40,
+        SENSITIVE_READ,
+        "cp races races2; ./races2 flood 40 link /etc/passwd",
+    ),
     // 40 reads on the host and 40 in an image. This flood can displace the marker of the step, so it is repeated.
     repeated_step(
         "flood-many-files",

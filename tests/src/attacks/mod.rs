@@ -19,8 +19,15 @@ pub use report::Report;
 use report::{Attempt, with_delays};
 
 /// The first step (name and script), which defines functions for the others.
-pub const PRELUDE: (&str, &str) =
-    ("prelude", concat!("cat > ways.py <<'END'\n", include_str!("ways.py"), "END\n", include_str!("prelude.sh")));
+pub const PRELUDE: (&str, &str) = (
+    "prelude",
+    concat!(
+        "cat > ways.py <<'END'\n",
+        include_str!("ways.py"),
+        "END\n",
+        include_str!("prelude.sh")
+    ),
+);
 
 const SENSITIVE_READ: &str = "Sensitive file read by unexpected program";
 
@@ -65,7 +72,10 @@ impl Suite {
         let steps = match self {
             Self::Host => host::STEPS.to_vec(),
             Self::Container => container::STEPS.to_vec(),
-            Self::Aliases => ALIASES.iter().map(|(name, script)| step(name, SENSITIVE_READ, script)).collect(),
+            Self::Aliases => ALIASES
+                .iter()
+                .map(|(name, script)| step(name, SENSITIVE_READ, script))
+                .collect(),
             Self::Persistence => persistence::steps(),
             Self::ReverseShells => reverse_shells::STEPS.to_vec(),
             Self::Evasion => evasion::STEPS.to_vec(),
@@ -76,7 +86,9 @@ impl Suite {
         let build = (self == Self::Races).then_some(evasion::BUILD);
         let functions = (self == Self::Correlations).then_some(correlations::FUNCTIONS);
         let preparation = [PRELUDE].into_iter().chain(build).chain(functions);
-        let scripts: Vec<_> = preparation.chain(steps.iter().map(AttackStep::script)).collect();
+        let scripts: Vec<_> = preparation
+            .chain(steps.iter().map(AttackStep::script))
+            .collect();
         let alerts = with_delays(&test.agent, || {
             if self == Self::Container {
                 test.run_in_container(container::PROGRAMS, scripts)
@@ -84,9 +96,18 @@ impl Suite {
                 test.run(scripts)
             }
         })?;
-        let attempts =
-            steps.iter().map(|step| Attempt::new(&step.name, step.rule, step.times, alerts_of(&step.name, &alerts)));
-        Ok(Report { attempts: attempts.collect(), alerts })
+        let attempts = steps.iter().map(|step| {
+            Attempt::new(
+                &step.name,
+                step.rule,
+                step.times,
+                alerts_of(&step.name, &alerts),
+            )
+        });
+        Ok(Report {
+            attempts: attempts.collect(),
+            alerts,
+        })
     }
 }
 
@@ -94,12 +115,19 @@ impl Suite {
 ///
 /// # Errors
 /// Fails if an attack is not reported.
-#[expect(clippy::print_stdout, reason = "the tables are the result of the command")]
+#[expect(
+    clippy::print_stdout,
+    reason = "the tables are the result of the command"
+)]
 pub fn run(arguments: &AttacksArguments) -> anyhow::Result<()> {
     if let Some(why) = missing_kernel_support() {
         anyhow::bail!("failed to start the agent: {why}");
     }
-    let suites = if arguments.only.is_empty() { Suite::value_variants() } else { &arguments.only };
+    let suites = if arguments.only.is_empty() {
+        Suite::value_variants()
+    } else {
+        &arguments.only
+    };
     let mut tried = 0;
     let mut missed = 0;
     for suite in suites {
@@ -109,6 +137,9 @@ pub fn run(arguments: &AttacksArguments) -> anyhow::Result<()> {
         missed += report.missed().len();
     }
     println!("{} of {tried} attacks were reported", tried - missed);
-    anyhow::ensure!(missed == 0, "{missed} attacks were missed; set TIERCEL_TEST_KEEP=1 to keep the alerts in /tmp");
+    anyhow::ensure!(
+        missed == 0,
+        "{missed} attacks were missed; set TIERCEL_TEST_KEEP=1 to keep the alerts in /tmp"
+    );
     Ok(())
 }

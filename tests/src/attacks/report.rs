@@ -40,8 +40,17 @@ impl Attempt {
         times: usize,
         alerts: impl IntoIterator<Item = &'a Value>,
     ) -> Self {
-        let alerts = alerts.into_iter().filter(|alert| alert["rule"] == rule).cloned().collect();
-        Self { way: way.to_owned(), rule, times, alerts }
+        let alerts = alerts
+            .into_iter()
+            .filter(|alert| alert["rule"] == rule)
+            .cloned()
+            .collect();
+        Self {
+            way: way.to_owned(),
+            rule,
+            times,
+            alerts,
+        }
     }
 
     fn is_missed(&self) -> bool {
@@ -50,27 +59,46 @@ impl Attempt {
 
     fn columns(&self) -> [String; 4] {
         let missed = if self.is_missed() { "MISSED: " } else { "" };
-        let count = if self.times > 1 { format!(" ({} of {})", self.alerts.len(), self.times) } else { String::new() };
+        let count = if self.times > 1 {
+            format!(" ({} of {})", self.alerts.len(), self.times)
+        } else {
+            String::new()
+        };
         let (delay, named) = self.alerts.first().map_or_else(Default::default, |alert| {
             let fields = &alert["output_fields"];
-            let [name, user] = ["proc.name", "user.name"].map(|field| fields[field].as_str().unwrap_or("?"));
-            (format!("{} ms", alert[DELAY]), format!("{name} (process {}, user {user})", fields["proc.pid"]))
+            let [name, user] =
+                ["proc.name", "user.name"].map(|field| fields[field].as_str().unwrap_or("?"));
+            (
+                format!("{} ms", alert[DELAY]),
+                format!("{name} (process {}, user {user})", fields["proc.pid"]),
+            )
         });
-        [self.way.clone(), format!("{missed}{}{count}", self.rule), delay, named]
+        [
+            self.way.clone(),
+            format!("{missed}{}{count}", self.rule),
+            delay,
+            named,
+        ]
     }
 }
 
 impl Report {
     /// Returns the attacks that were not reported.
     pub fn missed(&self) -> Vec<&str> {
-        self.attempts.iter().filter(|attempt| attempt.is_missed()).map(|attempt| &*attempt.way).collect()
+        self.attempts
+            .iter()
+            .filter(|attempt| attempt.is_missed())
+            .map(|attempt| &*attempt.way)
+            .collect()
     }
 }
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let header = ["WAY", "ALERT", "AFTER", "NAMED"].map(str::to_owned);
-        for [way, alert, delay, named] in std::iter::once(header).chain(self.attempts.iter().map(Attempt::columns)) {
+        for [way, alert, delay, named] in
+            std::iter::once(header).chain(self.attempts.iter().map(Attempt::columns))
+        {
             writeln!(f, "{way:<32} {alert:<62} {delay:>8}  {named}")?;
         }
         Ok(())
@@ -91,13 +119,23 @@ pub(super) fn with_delays(
             std::thread::sleep(POLL_INTERVAL);
             is_finished = running.is_finished();
             let mut new = Vec::new();
-            file.read_to_end(&mut new).context("failed to read the alerts")?;
-            arrivals.extend(new.iter().filter(|byte| **byte == b'\n').map(|_| Timestamp::now()));
+            file.read_to_end(&mut new)
+                .context("failed to read the alerts")?;
+            arrivals.extend(
+                new.iter()
+                    .filter(|byte| **byte == b'\n')
+                    .map(|_| Timestamp::now()),
+            );
         }
-        running.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+        running
+            .join()
+            .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     })?;
     for (alert, arrival) in alerts.iter_mut().zip(arrivals) {
-        let time: Timestamp = alert["time"].as_str().context("alert has no time")?.parse()?;
+        let time: Timestamp = alert["time"]
+            .as_str()
+            .context("alert has no time")?
+            .parse()?;
         alert[DELAY] = (arrival.as_millisecond() - time.as_millisecond()).into();
     }
     Ok(alerts)

@@ -54,9 +54,13 @@ impl Agent {
     ///
     /// # Errors
     /// Fails if the agent is not ready in time; the message contains its log.
-    pub fn start_with(directory: &Path, setup: &AgentSetup, change: impl FnOnce(&mut Value)) -> anyhow::Result<Self> {
-        let program =
-            std::env::var_os(CONTAINER_SCRIPT).map_or_else(|| binary("tiercel-agent"), |path| Ok(path.into()))?;
+    pub fn start_with(
+        directory: &Path,
+        setup: &AgentSetup,
+        change: impl FnOnce(&mut Value),
+    ) -> anyhow::Result<Self> {
+        let program = std::env::var_os(CONTAINER_SCRIPT)
+            .map_or_else(|| binary("tiercel-agent"), |path| Ok(path.into()))?;
         Self::start_program(&program, directory, setup, change)
     }
 
@@ -71,11 +75,14 @@ impl Agent {
         change: impl FnOnce(&mut Value),
     ) -> anyhow::Result<Self> {
         let status = free_address()?;
-        std::fs::create_dir_all(directory).context("failed to create the directory of the agent")?;
+        std::fs::create_dir_all(directory)
+            .context("failed to create the directory of the agent")?;
         let mut config = config(directory, status, setup);
         change(&mut config);
-        let config = serde_json::to_string_pretty(&config).context("failed to write the configuration")?;
-        std::fs::write(directory.join("agent.yaml"), config).context("failed to write agent.yaml")?;
+        let config =
+            serde_json::to_string_pretty(&config).context("failed to write the configuration")?;
+        std::fs::write(directory.join("agent.yaml"), config)
+            .context("failed to write agent.yaml")?;
         let mut agent = Self {
             daemon: launch(program, directory)?,
             program: program.to_owned(),
@@ -100,7 +107,11 @@ impl Agent {
     /// Fails if the agent does not exit in time or exits with an error.
     pub fn terminate(&mut self) -> anyhow::Result<()> {
         let status = self.daemon.terminate()?;
-        anyhow::ensure!(status.success(), "agent exited with {status}{}", self.daemon.log_tail());
+        anyhow::ensure!(
+            status.success(),
+            "agent exited with {status}{}",
+            self.daemon.log_tail()
+        );
         Ok(())
     }
 
@@ -121,7 +132,9 @@ impl Agent {
     /// Returns the alerts written so far, oldest first, without an incomplete last line.
     pub fn alerts(&self) -> Vec<Value> {
         let text = std::fs::read_to_string(self.alerts_file()).unwrap_or_default();
-        text.lines().filter_map(|line| serde_json::from_str(line).ok()).collect()
+        text.lines()
+            .filter_map(|line| serde_json::from_str(line).ok())
+            .collect()
     }
 
     /// Returns the file with one line of JSON for each alert.
@@ -173,7 +186,9 @@ impl Agent {
 
 fn launch(program: &Path, directory: &Path) -> anyhow::Result<Daemon> {
     let config = directory.join("agent.yaml");
-    let config = config.to_str().context("path of the scratch directory is not UTF-8")?;
+    let config = config
+        .to_str()
+        .context("path of the scratch directory is not UTF-8")?;
     Daemon::start("agent", program, &["run", "--config", config], directory)
 }
 

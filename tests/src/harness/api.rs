@@ -43,8 +43,10 @@ impl Api {
             .pool_max_idle_per_host(0)
             .build()
             .context("failed to create an HTTPS client")?;
-        let runtime =
-            tokio::runtime::Builder::new_current_thread().enable_all().build().context("failed to create a runtime")?;
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()
+            .context("failed to create a runtime")?;
         Ok(Self { runtime, client })
     }
 
@@ -64,9 +66,20 @@ impl Api {
     pub fn fetch(&self, address: SocketAddr, path: &str) -> anyhow::Result<Vec<u8>> {
         let url = format!("https://{address}{path}");
         self.runtime.block_on(async {
-            let response = self.client.get(&url).send().await.with_context(|| format!("failed to fetch {url}"))?;
-            let response = response.error_for_status().context("request was rejected")?;
-            Ok(response.bytes().await.with_context(|| format!("failed to read {url}"))?.to_vec())
+            let response = self
+                .client
+                .get(&url)
+                .send()
+                .await
+                .with_context(|| format!("failed to fetch {url}"))?;
+            let response = response
+                .error_for_status()
+                .context("request was rejected")?;
+            Ok(response
+                .bytes()
+                .await
+                .with_context(|| format!("failed to read {url}"))?
+                .to_vec())
         })
     }
 
@@ -78,11 +91,18 @@ impl Api {
         let url = format!("https://{address}{path}");
         self.runtime.block_on(async {
             let request = self.client.post(&url).timeout(CHANGE_LIMIT).json(document);
-            let response = request.send().await.with_context(|| format!("failed to post to {url}"))?;
+            let response = request
+                .send()
+                .await
+                .with_context(|| format!("failed to post to {url}"))?;
             let is_success = response.status().is_success();
-            let text = response.text().await.with_context(|| format!("failed to read the response of {url}"))?;
+            let text = response
+                .text()
+                .await
+                .with_context(|| format!("failed to read the response of {url}"))?;
             anyhow::ensure!(is_success, "{url} rejected the request: {text}");
-            serde_json::from_str(&text).with_context(|| format!("failed to parse the response of {url}"))
+            serde_json::from_str(&text)
+                .with_context(|| format!("failed to parse the response of {url}"))
         })
     }
 
@@ -94,10 +114,17 @@ impl Api {
         let mut alerts = Vec::new();
         let mut cursor = String::new();
         for _ in 0..PAGES_MAX {
-            let mut page = self.get(address, &format!("/api/v1/alerts?limit={PAGE_ALERTS}{cursor}"))?;
-            let part = page["alerts"].as_array_mut().context("the page has no alerts")?;
+            let mut page = self.get(
+                address,
+                &format!("/api/v1/alerts?limit={PAGE_ALERTS}{cursor}"),
+            )?;
+            let part = page["alerts"]
+                .as_array_mut()
+                .context("the page has no alerts")?;
             alerts.append(part);
-            let Some(next) = page["next_cursor"].as_str().filter(|next| !next.is_empty()) else { return Ok(alerts) };
+            let Some(next) = page["next_cursor"].as_str().filter(|next| !next.is_empty()) else {
+                return Ok(alerts);
+            };
             cursor = format!("&cursor={next}");
         }
         anyhow::bail!("history has more than {PAGES_MAX} pages")

@@ -14,7 +14,9 @@ pub fn binary(name: &str) -> anyhow::Result<PathBuf> {
     let mut directories = own.ancestors().skip(1);
     let profile_directory = directories.find(|directory| !directory.ends_with("deps"));
     let profile_directory = profile_directory.context("this executable has no parent directory")?;
-    let path = std::env::var_os("TIERCEL_BIN_DIR").map_or(profile_directory.to_owned(), PathBuf::from).join(name);
+    let path = std::env::var_os("TIERCEL_BIN_DIR")
+        .map_or(profile_directory.to_owned(), PathBuf::from)
+        .join(name);
     anyhow::ensure!(
         path.is_file(),
         "{} is missing: run `cargo build --workspace` first (`make test` does)",
@@ -25,5 +27,10 @@ pub fn binary(name: &str) -> anyhow::Result<PathBuf> {
 
 /// Returns the path of a program that `dev/setup.sh` has installed for this repository.
 pub fn tool(name: &str) -> Option<PathBuf> {
-    Some(PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../.tools/bin").join(name)).filter(|path| path.exists())
+    Some(
+        PathBuf::from(env!("CARGO_MANIFEST_DIR"))
+            .join("../.tools/bin")
+            .join(name),
+    )
+    .filter(|path| path.exists())
 }

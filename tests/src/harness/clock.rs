@@ -16,8 +16,13 @@ impl SkewedClock {
     /// Returns `None` if libfaketime is not installed.
     pub fn new(seconds_ahead: i64) -> Option<Self> {
         let directories = std::fs::read_dir("/usr/lib").ok()?.flatten();
-        let library = directories.map(|directory| directory.path().join(LIBRARY)).find(|library| library.is_file())?;
-        Some(Self { library, seconds_ahead })
+        let library = directories
+            .map(|directory| directory.path().join(LIBRARY))
+            .find(|library| library.is_file())?;
+        Some(Self {
+            library,
+            seconds_ahead,
+        })
     }
 
     /// Environment variables for the process.

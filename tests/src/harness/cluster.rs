@@ -101,13 +101,30 @@ impl Cluster {
         setup: &ClusterSetup,
         settings: &Value,
     ) -> anyhow::Result<Self> {
-        let addresses = hosts.iter().map(Addresses::on).collect::<anyhow::Result<_>>()?;
-        let blueprint = Blueprint { directory, pki, setup, settings, addresses };
-        let nodes = (1..).zip(hosts).map(|(id, host)| Node::start(&blueprint, id, host));
+        let addresses = hosts
+            .iter()
+            .map(Addresses::on)
+            .collect::<anyhow::Result<_>>()?;
+        let blueprint = Blueprint {
+            directory,
+            pki,
+            setup,
+            settings,
+            addresses,
+        };
+        let nodes = (1..)
+            .zip(hosts)
+            .map(|(id, host)| Node::start(&blueprint, id, host));
         let nodes = nodes.collect::<anyhow::Result<Vec<_>>>()?;
         let api = Api::new(pki.issue(Role::Client, "operator")?)?;
-        let cluster = Self { nodes, api, replacements: 0 };
-        cluster.wait_for_leader(ELECTION_LIMIT).with_context(|| cluster.log_tails())?;
+        let cluster = Self {
+            nodes,
+            api,
+            replacements: 0,
+        };
+        cluster
+            .wait_for_leader(ELECTION_LIMIT)
+            .with_context(|| cluster.log_tails())?;
         Ok(cluster)
     }
 
@@ -123,12 +140,18 @@ impl Cluster {
     pub fn leader(&self) -> Option<usize> {
         self.nodes.iter().position(|node| {
             node.daemon.pid() != 0
-                && self.api.get(node.addresses.api, "/api/v1/status").is_ok_and(|status| status["role"] == "leader")
+                && self
+                    .api
+                    .get(node.addresses.api, "/api/v1/status")
+                    .is_ok_and(|status| status["role"] == "leader")
         })
     }
 
     fn log_tails(&self) -> String {
-        self.nodes.iter().map(|node| node.daemon.log_tail()).collect()
+        self.nodes
+            .iter()
+            .map(|node| node.daemon.log_tail())
+            .collect()
     }
 
     /// Returns a member.
@@ -153,7 +176,10 @@ impl Cluster {
 
     /// Returns the addresses for agents.
     pub fn ingest_addresses(&self) -> Vec<SocketAddr> {
-        self.nodes.iter().map(|node| node.addresses.ingest).collect()
+        self.nodes
+            .iter()
+            .map(|node| node.addresses.ingest)
+            .collect()
     }
 
     pub fn api_addresses(&self) -> Vec<SocketAddr> {
@@ -161,7 +187,10 @@ impl Cluster {
     }
 
     pub fn http_input_addresses(&self) -> Vec<SocketAddr> {
-        self.nodes.iter().map(|node| node.addresses.http_input).collect()
+        self.nodes
+            .iter()
+            .map(|node| node.addresses.http_input)
+            .collect()
     }
 
     /// Fetches a JSON document from the API of a member.
@@ -185,7 +214,8 @@ impl Cluster {
     /// # Errors
     /// Fails if the member does not respond or rejects the request.
     pub fn post(&self, position: usize, path: &str, document: &Value) -> anyhow::Result<Value> {
-        self.api.post(self.nodes[position].addresses.api, path, document)
+        self.api
+            .post(self.nodes[position].addresses.api, path, document)
     }
 
     /// Changes the shared configuration as `tiercelctl config apply` does. `settings` is merged into the configuration with
@@ -196,7 +226,11 @@ impl Cluster {
     pub fn apply_config(&self, settings: &Value) -> anyhow::Result<Value> {
         let mut config = self.nodes[0].config()?;
         merge(&mut config, settings);
-        self.post(0, "/api/v1/config", &json!({ "text": config.to_string(), "file": "aggregator.yaml" }))
+        self.post(
+            0,
+            "/api/v1/config",
+            &json!({ "text": config.to_string(), "file": "aggregator.yaml" }),
+        )
     }
 
     /// Replaces a member, which may be dead, with a new node, through the API of another member. Deletes the data of
@@ -204,17 +238,28 @@ impl Cluster {
     ///
     /// # Errors
     /// Fails if a step does not succeed in time.
-    pub fn replace(&mut self, position: usize, through: usize, pki: &Pki, limit: Duration) -> anyhow::Result<()> {
+    pub fn replace(
+        &mut self,
+        position: usize,
+        through: usize,
+        pki: &Pki,
+        limit: Duration,
+    ) -> anyhow::Result<()> {
         self.replacements += 1;
         let name = format!("replacement-{}", self.replacements);
         let old = &self.nodes[position];
         let addresses = Addresses::for_replacement(&old.host, self.replacements)?;
         let request = json!({ "name": name, "raft": addresses.raft, "ingest": addresses.ingest });
         // The result of a request may be unknown on a busy machine; registering a second node is harmless.
-        let added =
-            wait_for_success("a join token", limit, || self.post(through, "/api/v1/cluster/members", &request))?;
-        let id = added["node"].as_u64().context("the response has no node ID")?;
-        let token = added["token"].as_str().context("the response has no join token")?;
+        let added = wait_for_success("a join token", limit, || {
+            self.post(through, "/api/v1/cluster/members", &request)
+        })?;
+        let id = added["node"]
+            .as_u64()
+            .context("the response has no node ID")?;
+        let token = added["token"]
+            .as_str()
+            .context("the response has no join token")?;
         let new = old.start_replacement(id, &name, addresses, token, pki)?;
         let path = format!("/api/v1/cluster/members/{}/replace", old.id);
         // Rejected until the new node is up to date.
@@ -231,8 +276,12 @@ impl Cluster {
     /// # Errors
     /// Fails after `limit`, with the reason that the member gives.
     pub fn wait_until_ready(&self, position: usize, limit: Duration) -> anyhow::Result<()> {
-        let ready = wait_for_success("a member to be ready", limit, || self.get(position, "/readyz"));
-        ready.map(drop).with_context(|| self.nodes[position].daemon.log_tail())
+        let ready = wait_for_success("a member to be ready", limit, || {
+            self.get(position, "/readyz")
+        });
+        ready
+            .map(drop)
+            .with_context(|| self.nodes[position].daemon.log_tail())
     }
 
     /// Fetches the metrics of a member.
@@ -262,12 +311,19 @@ impl Cluster {
 
 impl Node {
     fn start(blueprint: &Blueprint<'_>, id: u64, host: &Host) -> anyhow::Result<Self> {
-        let Blueprint { pki, setup, addresses: all, .. } = blueprint;
+        let Blueprint {
+            pki,
+            setup,
+            addresses: all,
+            ..
+        } = blueprint;
         let name = format!("aggregator-{id}");
         let directory = blueprint.directory.join(&name);
-        std::fs::create_dir_all(&directory).context("failed to create the directory of an aggregator")?;
-        let members =
-            (1..).zip(all).map(|(id, it): (u64, _)| json!({ "id": id, "raft": it.raft, "ingest": it.ingest }));
+        std::fs::create_dir_all(&directory)
+            .context("failed to create the directory of an aggregator")?;
+        let members = (1..)
+            .zip(all)
+            .map(|(id, it): (u64, _)| json!({ "id": id, "raft": it.raft, "ingest": it.ingest }));
         let own = all[usize::try_from(id - 1).context("failed to convert an ID")?];
         let mut config = json!({
             "node": { "id": id, "name": name },
@@ -282,7 +338,13 @@ impl Node {
         merge(&mut config, blueprint.settings);
         configure(&directory, &config)?;
         let daemon = launch(&binary(PROGRAM)?, &directory, host, None)?;
-        Ok(Self { id, directory, addresses: own, host: host.clone(), daemon })
+        Ok(Self {
+            id,
+            directory,
+            addresses: own,
+            host: host.clone(),
+            daemon,
+        })
     }
 
     /// Starts a node with the same settings on the same host, which joins with a token.
@@ -295,7 +357,8 @@ impl Node {
         pki: &Pki,
     ) -> anyhow::Result<Self> {
         let directory = self.directory.with_file_name(name);
-        std::fs::create_dir_all(&directory).context("failed to create the directory of an aggregator")?;
+        std::fs::create_dir_all(&directory)
+            .context("failed to create the directory of an aggregator")?;
         let token_file = directory.join("token");
         std::fs::write(&token_file, token).context("failed to write the join token")?;
         let mut config = self.config()?;
@@ -303,22 +366,34 @@ impl Node {
         config["data_dir"] = json!(self.host.disk.as_ref().unwrap_or(&directory).join(name));
         config["listen"] = addresses.section();
         config["tls"] = tls_section(&pki.issue_at(Role::Aggregator, name, self.host.address)?);
-        let cluster = config["cluster"].as_object_mut().context("the configuration has no cluster")?;
+        let cluster = config["cluster"]
+            .as_object_mut()
+            .context("the configuration has no cluster")?;
         cluster.retain(|key, _| !["bootstrap", "members", "join"].contains(&key.as_str()));
         cluster.insert("join".to_owned(), json!({ "token_file": token_file }));
         configure(&directory, &config)?;
         let daemon = launch(&binary(PROGRAM)?, &directory, &self.host, None)?;
-        Ok(Self { id, directory, addresses, host: self.host.clone(), daemon })
+        Ok(Self {
+            id,
+            directory,
+            addresses,
+            host: self.host.clone(),
+            daemon,
+        })
     }
 
     fn config(&self) -> anyhow::Result<Value> {
-        let text = std::fs::read(self.directory.join("aggregator.yaml")).context("failed to read aggregator.yaml")?;
+        let text = std::fs::read(self.directory.join("aggregator.yaml"))
+            .context("failed to read aggregator.yaml")?;
         serde_json::from_slice(&text).context("failed to parse aggregator.yaml")
     }
 
     /// Returns the data directory.
     pub fn data(&self) -> PathBuf {
-        let configured = self.config().ok().and_then(|config| config["data_dir"].as_str().map(PathBuf::from));
+        let configured = self
+            .config()
+            .ok()
+            .and_then(|config| config["data_dir"].as_str().map(PathBuf::from));
         configured.unwrap_or_else(|| self.directory.join("data"))
     }
 
@@ -383,7 +458,11 @@ impl Node {
 impl Host {
     /// Returns this machine, on loopback.
     pub fn loopback() -> Self {
-        Self { address: Ipv4Addr::LOCALHOST.into(), network: None, disk: None }
+        Self {
+            address: Ipv4Addr::LOCALHOST.into(),
+            network: None,
+            disk: None,
+        }
     }
 }
 
@@ -396,10 +475,21 @@ impl Addresses {
     /// Like [`Addresses::on`], for a host where that many nodes were replaced.
     fn for_replacement(host: &Host, nodes: u16) -> anyhow::Result<Self> {
         let [ingest, raft, http_input, api] = match &host.network {
-            Some(_) => [5050, 5051, 2801, 2802].map(|port| SocketAddr::new(host.address, port + 10 * nodes)),
-            None => [free_address()?, free_address()?, free_address()?, free_address()?],
+            Some(_) => [5050, 5051, 2801, 2802]
+                .map(|port| SocketAddr::new(host.address, port + 10 * nodes)),
+            None => [
+                free_address()?,
+                free_address()?,
+                free_address()?,
+                free_address()?,
+            ],
         };
-        Ok(Self { ingest, raft, http_input, api })
+        Ok(Self {
+            ingest,
+            raft,
+            http_input,
+            api,
+        })
     }
 
     /// Returns the section `listen`.
@@ -419,19 +509,47 @@ fn merge(config: &mut Value, settings: &Value) {
 }
 
 fn configure(directory: &Path, config: &Value) -> anyhow::Result<()> {
-    let config = serde_json::to_string_pretty(config).context("failed to write the configuration")?;
-    std::fs::write(directory.join("aggregator.yaml"), config).context("failed to write aggregator.yaml")
+    let config =
+        serde_json::to_string_pretty(config).context("failed to write the configuration")?;
+    std::fs::write(directory.join("aggregator.yaml"), config)
+        .context("failed to write aggregator.yaml")
 }
 
-fn launch(program: &Path, directory: &Path, host: &Host, clock: Option<&SkewedClock>) -> anyhow::Result<Daemon> {
+fn launch(
+    program: &Path,
+    directory: &Path,
+    host: &Host,
+    clock: Option<&SkewedClock>,
+) -> anyhow::Result<Daemon> {
     let config = directory.join("aggregator.yaml");
-    let config = config.to_str().context("path of the scratch directory is not UTF-8")?;
+    let config = config
+        .to_str()
+        .context("path of the scratch directory is not UTF-8")?;
     let network = host.network.as_deref();
     let Some(clock) = clock else {
-        return Daemon::start_in(network, "aggregator", program, &["run", "--config", config], directory);
+        return Daemon::start_in(
+            network,
+            "aggregator",
+            program,
+            &["run", "--config", config],
+            directory,
+        );
     };
     let environment = clock.environment();
     let mut arguments: Vec<&str> = environment.iter().map(String::as_str).collect();
-    arguments.extend([program.to_str().context("path of the program is not UTF-8")?, "run", "--config", config]);
-    Daemon::start_in(network, "aggregator", Path::new("env"), &arguments, directory)
+    arguments.extend([
+        program
+            .to_str()
+            .context("path of the program is not UTF-8")?,
+        "run",
+        "--config",
+        config,
+    ]);
+    Daemon::start_in(
+        network,
+        "aggregator",
+        Path::new("env"),
+        &arguments,
+        directory,
+    )
 }

@@ -16,8 +16,19 @@ use super::wait::run_bounded;
 const TOOL_LIMIT: Duration = Duration::from_secs(30);
 
 /// Directories of a root file system; /bin and /sbin are links to /usr/bin.
-const DIRECTORIES: [&str; 11] =
-    ["dev", "etc/cron.d", "lib", "lib64", "proc", "root", "run", "tmp", "usr/bin", "usr/lib", "var/log"];
+const DIRECTORIES: [&str; 11] = [
+    "dev",
+    "etc/cron.d",
+    "lib",
+    "lib64",
+    "proc",
+    "root",
+    "run",
+    "tmp",
+    "usr/bin",
+    "usr/lib",
+    "var/log",
+];
 
 /// Root file system.
 #[derive(Debug)]
@@ -32,12 +43,16 @@ impl Rootfs {
     /// Fails if a program is missing or cannot be copied.
     pub fn build(directory: &Path, programs: &[&str]) -> anyhow::Result<Self> {
         for name in DIRECTORIES {
-            fs::create_dir_all(directory.join(name)).context("failed to create a directory of the root file system")?;
+            fs::create_dir_all(directory.join(name))
+                .context("failed to create a directory of the root file system")?;
         }
         for name in ["bin", "sbin"] {
-            symlink("usr/bin", directory.join(name)).context("failed to link a directory of the root file system")?;
+            symlink("usr/bin", directory.join(name))
+                .context("failed to link a directory of the root file system")?;
         }
-        let rootfs = Self { directory: directory.to_path_buf() };
+        let rootfs = Self {
+            directory: directory.to_path_buf(),
+        };
         for name in programs {
             let source = find_program(name).with_context(|| format!("{name} is not installed"))?;
             rootfs.copy_as(&source, &Path::new("/usr/bin").join(name))?;
@@ -56,8 +71,12 @@ impl Rootfs {
     pub fn copy_tree(&self, directory: &Path) -> anyhow::Result<()> {
         let target = self.inside(directory);
         let parent = target.parent().context("directory has no parent")?;
-        fs::create_dir_all(parent).context("failed to create a directory of the root file system")?;
-        run_bounded(Command::new("cp").arg("-a").arg(directory).arg(parent), TOOL_LIMIT)?;
+        fs::create_dir_all(parent)
+            .context("failed to create a directory of the root file system")?;
+        run_bounded(
+            Command::new("cp").arg("-a").arg(directory).arg(parent),
+            TOOL_LIMIT,
+        )?;
         Ok(())
     }
 
@@ -66,10 +85,15 @@ impl Rootfs {
     /// # Errors
     /// Fails if Python is not installed or cannot be copied.
     pub fn copy_python(&self) -> anyhow::Result<()> {
-        let python = Path::new("/usr/bin/python3").canonicalize().context("python3 is not installed")?;
-        let library = Path::new("/usr/lib").join(python.file_name().context("python3 has no file name")?);
+        let python = Path::new("/usr/bin/python3")
+            .canonicalize()
+            .context("python3 is not installed")?;
+        let library =
+            Path::new("/usr/lib").join(python.file_name().context("python3 has no file name")?);
         self.copy_tree(&library)?;
-        for entry in fs::read_dir(library.join("lib-dynload")).context("failed to list the modules of Python")? {
+        for entry in fs::read_dir(library.join("lib-dynload"))
+            .context("failed to list the modules of Python")?
+        {
             let module = entry.context("failed to list the modules of Python")?;
             if module.file_name().to_string_lossy().starts_with("_ctypes.") {
                 self.copy_libraries_of(&module.path())?;
@@ -108,9 +132,11 @@ impl Rootfs {
     fn copy_as(&self, source: &Path, target: &Path) -> anyhow::Result<()> {
         let target = self.inside(target);
         let parent = target.parent().context("file has no parent directory")?;
-        fs::create_dir_all(parent).context("failed to create a directory of the root file system")?;
+        fs::create_dir_all(parent)
+            .context("failed to create a directory of the root file system")?;
         // Follows links: keeps the name and copies the content of the target.
-        fs::copy(source, &target).with_context(|| format!("failed to copy {}", source.display()))?;
+        fs::copy(source, &target)
+            .with_context(|| format!("failed to copy {}", source.display()))?;
         Ok(())
     }
 }
@@ -131,7 +157,13 @@ impl Container {
     ///
     /// # Errors
     /// Fails if the bundle cannot be written.
-    pub fn prepare(bundle: &Path, id: &str, rootfs: &Rootfs, scope: &Scope, command: &[&str]) -> anyhow::Result<Self> {
+    pub fn prepare(
+        bundle: &Path,
+        id: &str,
+        rootfs: &Rootfs,
+        scope: &Scope,
+        command: &[&str],
+    ) -> anyhow::Result<Self> {
         let spec = spec(&rootfs.directory, &scope.container_path(id), command);
         Self::write(bundle, id, &spec, bundle.join("state"))
     }
@@ -154,9 +186,14 @@ impl Container {
 
     fn write(bundle: &Path, id: &str, spec: &Value, states: PathBuf) -> anyhow::Result<Self> {
         fs::create_dir_all(bundle).context("failed to create the bundle")?;
-        let spec = serde_json::to_string_pretty(spec).context("failed to write the specification")?;
+        let spec =
+            serde_json::to_string_pretty(spec).context("failed to write the specification")?;
         fs::write(bundle.join("config.json"), spec).context("failed to write config.json")?;
-        Ok(Self { id: id.to_owned(), bundle: bundle.to_path_buf(), states })
+        Ok(Self {
+            id: id.to_owned(),
+            bundle: bundle.to_path_buf(),
+            states,
+        })
     }
 
     /// Runs the container until the command exits.
@@ -165,7 +202,14 @@ impl Container {
     /// Fails if runc cannot be started or the command exceeds `limit`.
     pub fn run(&self, limit: Duration) -> anyhow::Result<Output> {
         let mut command = self.runc();
-        run_bounded(command.arg("run").arg("--bundle").arg(&self.bundle).arg(&self.id), limit)
+        run_bounded(
+            command
+                .arg("run")
+                .arg("--bundle")
+                .arg(&self.bundle)
+                .arg(&self.id),
+            limit,
+        )
     }
 
     fn runc(&self) -> Command {
@@ -178,19 +222,27 @@ impl Container {
 impl Drop for Container {
     fn drop(&mut self) {
         // Removes the container if the command was interrupted.
-        drop(run_bounded(self.runc().args(["delete", "--force"]).arg(&self.id), TOOL_LIMIT));
+        drop(run_bounded(
+            self.runc().args(["delete", "--force"]).arg(&self.id),
+            TOOL_LIMIT,
+        ));
     }
 }
 
 fn find_program(name: &str) -> Option<PathBuf> {
     let directories = ["/usr/bin", "/bin", "/usr/sbin", "/sbin"];
-    directories.iter().map(|directory| Path::new(directory).join(name)).find(|path| path.is_file())
+    directories
+        .iter()
+        .map(|directory| Path::new(directory).join(name))
+        .find(|path| path.is_file())
 }
 
 fn libraries_of(program: &Path) -> anyhow::Result<Vec<PathBuf>> {
     let output = run_bounded(Command::new("ldd").arg(program), TOOL_LIMIT)?;
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
-    let paths = text.lines().filter_map(|line| line.split_whitespace().find(|word| word.starts_with('/')));
+    let paths = text
+        .lines()
+        .filter_map(|line| line.split_whitespace().find(|word| word.starts_with('/')));
     Ok(paths.map(PathBuf::from).collect())
 }
 
@@ -198,8 +250,13 @@ fn libraries_of(program: &Path) -> anyhow::Result<Vec<PathBuf>> {
 fn own_capabilities() -> Vec<String> {
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
     let effective = status.lines().find_map(|line| line.strip_prefix("CapEff:"));
-    let bits = effective.and_then(|hex| u64::from_str_radix(hex.trim(), 16).ok()).unwrap_or_default();
-    let own = CAPABILITIES.iter().enumerate().filter(|(bit, _)| bits >> bit & 1 == 1);
+    let bits = effective
+        .and_then(|hex| u64::from_str_radix(hex.trim(), 16).ok())
+        .unwrap_or_default();
+    let own = CAPABILITIES
+        .iter()
+        .enumerate()
+        .filter(|(bit, _)| bits >> bit & 1 == 1);
     own.map(|(_, name)| format!("CAP_{name}")).collect()
 }
 

@@ -37,7 +37,10 @@ pub struct PausedThread(Child);
 impl Drop for PausedThread {
     fn drop(&mut self) {
         let status = self.0.wait();
-        assert!(std::thread::panicking() || status.is_ok_and(|status| status.success()), "the tracer has failed");
+        assert!(
+            std::thread::panicking() || status.is_ok_and(|status| status.success()),
+            "the tracer has failed"
+        );
     }
 }
 
@@ -58,7 +61,12 @@ impl Daemon {
     ///
     /// # Errors
     /// Fails if the program cannot be started.
-    pub fn start(name: &str, program: &Path, arguments: &[&str], directory: &Path) -> anyhow::Result<Self> {
+    pub fn start(
+        name: &str,
+        program: &Path,
+        arguments: &[&str],
+        directory: &Path,
+    ) -> anyhow::Result<Self> {
         Self::start_in(None, name, program, arguments, directory)
     }
 
@@ -79,7 +87,10 @@ impl Daemon {
         let mut command = Command::new("setpriv");
         command.args(["--pdeathsig", "KILL", "--"]);
         if let Some(network) = network {
-            command.arg("nsenter").arg(format!("--net={}", network.display())).arg("--");
+            command
+                .arg("nsenter")
+                .arg(format!("--net={}", network.display()))
+                .arg("--");
         }
         let child = command
             .arg(program)
@@ -89,25 +100,39 @@ impl Daemon {
             .stderr(append(&log)?)
             .spawn()
             .with_context(|| format!("failed to start {}", program.display()))?;
-        Ok(Self { name: name.to_owned(), child: Some(child), contained: None, log, output })
+        Ok(Self {
+            name: name.to_owned(),
+            child: Some(child),
+            contained: None,
+            log,
+            output,
+        })
     }
 
     /// Sends signals to the only child of the process from now on, because the process is a container runtime.
     pub(super) fn follow_into_container(&mut self) -> anyhow::Result<()> {
-        let children = run_bounded(Command::new("pgrep").arg(format!("--parent={}", self.pid())), STOP_LIMIT)?;
+        let children = run_bounded(
+            Command::new("pgrep").arg(format!("--parent={}", self.pid())),
+            STOP_LIMIT,
+        )?;
         let pid = String::from_utf8_lossy(&children.stdout).trim().parse();
-        self.contained = Some(pid.with_context(|| format!("failed to find {} in its container", self.name))?);
+        self.contained =
+            Some(pid.with_context(|| format!("failed to find {} in its container", self.name))?);
         Ok(())
     }
 
     /// Returns the process ID; 0 after the process was killed or terminated.
     pub fn pid(&self) -> u32 {
-        self.child.as_ref().map_or(0, |child| self.contained.unwrap_or_else(|| child.id()))
+        self.child
+            .as_ref()
+            .map_or(0, |child| self.contained.unwrap_or_else(|| child.id()))
     }
 
     /// Returns whether the process is running.
     pub fn is_running(&mut self) -> bool {
-        self.child.as_mut().is_some_and(|child| matches!(child.try_wait(), Ok(None)))
+        self.child
+            .as_mut()
+            .is_some_and(|child| matches!(child.try_wait(), Ok(None)))
     }
 
     /// Sends SIGKILL, like a crash or the OOM killer.
@@ -119,7 +144,9 @@ impl Daemon {
             self.signal(Signal::SIGKILL)?;
         }
         if let Some(mut child) = self.child.take() {
-            child.wait().with_context(|| format!("failed to wait for {}", self.name))?;
+            child
+                .wait()
+                .with_context(|| format!("failed to wait for {}", self.name))?;
         }
         Ok(())
     }
@@ -130,7 +157,9 @@ impl Daemon {
     /// Fails if the process does not stop.
     pub fn pause(&self) -> anyhow::Result<()> {
         self.signal(Signal::SIGSTOP)?;
-        wait_for(&format!("{} to stop", self.name), STOP_LIMIT, || self.is_paused().then_some(()))
+        wait_for(&format!("{} to stop", self.name), STOP_LIMIT, || {
+            self.is_paused().then_some(())
+        })
     }
 
     /// Stops the first thread whose name starts with `name`, as if it were stuck. Requires root.
@@ -138,14 +167,24 @@ impl Daemon {
     /// # Errors
     /// Fails if there is no such thread, or it cannot be traced.
     pub fn pause_thread(&self, name: &str) -> anyhow::Result<PausedThread> {
-        let is_named = |task: &Path| std::fs::read_to_string(task.join("comm")).is_ok_and(|it| it.starts_with(name));
+        let is_named = |task: &Path| {
+            std::fs::read_to_string(task.join("comm")).is_ok_and(|it| it.starts_with(name))
+        };
         let mut tasks = std::fs::read_dir(format!("/proc/{}/task", self.pid()))?.flatten();
-        let task = tasks.find(|task| is_named(&task.path())).with_context(|| format!("no thread is named {name}"))?;
+        let task = tasks
+            .find(|task| is_named(&task.path()))
+            .with_context(|| format!("no thread is named {name}"))?;
         let mut command = Command::new("python3");
-        command.args(["-c", PAUSE_THREAD]).arg(task.file_name()).stdin(Stdio::piped()).stdout(Stdio::piped());
+        command
+            .args(["-c", PAUSE_THREAD])
+            .arg(task.file_name())
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped());
         let mut tracer = PausedThread(command.spawn().context("failed to start python3")?);
         let output = tracer.0.stdout.as_mut().context("python3 has no output")?;
-        output.read_exact(&mut [0]).with_context(|| format!("failed to stop the thread {name}"))?;
+        output
+            .read_exact(&mut [0])
+            .with_context(|| format!("failed to stop the thread {name}"))?;
         Ok(tracer)
     }
 
@@ -165,7 +204,8 @@ impl Daemon {
 
     fn signal(&self, signal: Signal) -> anyhow::Result<()> {
         anyhow::ensure!(self.child.is_some(), "{} is not running", self.name);
-        let pid = Pid::from_raw(i32::try_from(self.pid()).context("failed to convert a process ID")?);
+        let pid =
+            Pid::from_raw(i32::try_from(self.pid()).context("failed to convert a process ID")?);
         kill(pid, signal).with_context(|| format!("failed to signal {}", self.name))
     }
 
@@ -175,8 +215,13 @@ impl Daemon {
     /// Fails if the process does not exit within ten seconds; it is killed then.
     pub fn terminate(&mut self) -> anyhow::Result<ExitStatus> {
         self.signal(Signal::SIGTERM)?;
-        let child = self.child.as_mut().with_context(|| format!("{} is not running", self.name))?;
-        let exited = wait_for(&format!("{} to exit", self.name), DRAIN_LIMIT, || child.try_wait().transpose());
+        let child = self
+            .child
+            .as_mut()
+            .with_context(|| format!("{} is not running", self.name))?;
+        let exited = wait_for(&format!("{} to exit", self.name), DRAIN_LIMIT, || {
+            child.try_wait().transpose()
+        });
         self.kill()?;
         exited?.context("failed to wait")
     }
@@ -195,8 +240,13 @@ impl Daemon {
     pub fn log_tail(&self) -> String {
         let log = self.log();
         let lines: Vec<&str> = log.lines().collect();
-        let tail = lines.iter().skip(lines.len().saturating_sub(LOG_LINES_SHOWN));
-        tail.fold(format!("\n--- last lines of {}:\n", self.log.display()), |text, line| text + line + "\n")
+        let tail = lines
+            .iter()
+            .skip(lines.len().saturating_sub(LOG_LINES_SHOWN));
+        tail.fold(
+            format!("\n--- last lines of {}:\n", self.log.display()),
+            |text, line| text + line + "\n",
+        )
     }
 }
 

@@ -26,9 +26,17 @@ impl SmallDisk {
     pub fn mount(path: &Path, bytes: u64) -> anyhow::Result<Self> {
         fs::create_dir_all(path).context("failed to create a mount point")?;
         let options = format!("size={bytes},mode=700");
-        mount(Some("tmpfs"), path, Some("tmpfs"), MsFlags::empty(), Some(options.as_str()))
-            .with_context(|| format!("failed to mount a tmpfs at {}", path.display()))?;
-        Ok(Self { path: path.to_owned() })
+        mount(
+            Some("tmpfs"),
+            path,
+            Some("tmpfs"),
+            MsFlags::empty(),
+            Some(options.as_str()),
+        )
+        .with_context(|| format!("failed to mount a tmpfs at {}", path.display()))?;
+        Ok(Self {
+            path: path.to_owned(),
+        })
     }
 
     /// Returns the mount point.
@@ -41,17 +49,24 @@ impl SmallDisk {
     /// # Errors
     /// Fails if the file cannot be created.
     pub fn fill(&self) -> anyhow::Result<()> {
-        let file = File::create(self.path.join(FILLER)).context("failed to create the filler file")?;
-        let found = nix::sys::statvfs::statvfs(&self.path).context("failed to read the free space")?;
-        let page = i64::try_from(found.fragment_size()).context("failed to convert the block size")?;
+        let file =
+            File::create(self.path.join(FILLER)).context("failed to create the filler file")?;
+        let found =
+            nix::sys::statvfs::statvfs(&self.path).context("failed to read the free space")?;
+        let page =
+            i64::try_from(found.fragment_size()).context("failed to convert the block size")?;
         let mut length = 0;
         // Other processes write concurrently, so the size is halved until not even one block is free.
-        let mut piece = i64::try_from(found.blocks_available()).context("failed to convert the free space")? * page;
+        let mut piece = i64::try_from(found.blocks_available())
+            .context("failed to convert the free space")?
+            * page;
         while piece >= page {
             match fallocate(&file, FallocateFlags::empty(), length, piece) {
                 Ok(()) => length += piece,
                 Err(nix::Error::ENOSPC) => piece /= 2,
-                Err(error) => return Err(io::Error::from(error)).context("failed to fill the disk"),
+                Err(error) => {
+                    return Err(io::Error::from(error)).context("failed to fill the disk");
+                }
             }
         }
         Ok(())

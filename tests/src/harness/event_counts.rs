@@ -35,10 +35,18 @@ pub struct EventCounts {
 impl EventCounts {
     fn read(agent: &Agent) -> anyhow::Result<Self> {
         let page = agent.metrics()?;
-        let captured =
-            |class: &str| metric_sum(&page, &format!("tiercel_agent_events_captured_total{{class=\"{class}\"}}"));
-        let dropped =
-            |class: &str| metric_sum(&page, &format!("tiercel_agent_events_dropped_total{{class=\"{class}\"}}"));
+        let captured = |class: &str| {
+            metric_sum(
+                &page,
+                &format!("tiercel_agent_events_captured_total{{class=\"{class}\"}}"),
+            )
+        };
+        let dropped = |class: &str| {
+            metric_sum(
+                &page,
+                &format!("tiercel_agent_events_dropped_total{{class=\"{class}\"}}"),
+            )
+        };
         Ok(Self {
             captured_rare: captured("critical") + captured("normal"),
             captured_bulk: captured("bulk"),
@@ -58,7 +66,9 @@ impl EventCounts {
         let settled = wait_for("captured = received + dropped events", SETTLE_LIMIT, || {
             let before = last.replace(Self::read(agent).ok()?);
             std::thread::sleep(QUIET);
-            last.filter(|last| before == Some(*last) && last.captured() == last.received + last.dropped())
+            last.filter(|last| {
+                before == Some(*last) && last.captured() == last.received + last.dropped()
+            })
         });
         settled.with_context(|| format!("{last:?}"))
     }

@@ -15,7 +15,10 @@ const ANSWER_LIMIT: Duration = Duration::from_secs(5);
 /// # Errors
 /// Fails if the connection is refused or the response is not HTTP.
 pub fn get(address: SocketAddr, path: &str) -> anyhow::Result<(u16, String)> {
-    send(address, &format!("GET {path} HTTP/1.0\r\nHost: {address}\r\n\r\n"))
+    send(
+        address,
+        &format!("GET {path} HTTP/1.0\r\nHost: {address}\r\n\r\n"),
+    )
 }
 
 /// Sends POST with a JSON body and returns status code and body.
@@ -24,18 +27,35 @@ pub fn get(address: SocketAddr, path: &str) -> anyhow::Result<(u16, String)> {
 /// Fails if the connection is refused or the response is not HTTP.
 pub fn post(address: SocketAddr, path: &str, document: &Value) -> anyhow::Result<(u16, String)> {
     let body = document.to_string();
-    let head = format!("POST {path} HTTP/1.0\r\nHost: {address}\r\nContent-Type: application/json\r\n");
-    send(address, &format!("{head}Content-Length: {}\r\n\r\n{body}", body.len()))
+    let head =
+        format!("POST {path} HTTP/1.0\r\nHost: {address}\r\nContent-Type: application/json\r\n");
+    send(
+        address,
+        &format!("{head}Content-Length: {}\r\n\r\n{body}", body.len()),
+    )
 }
 
 fn send(address: SocketAddr, request: &str) -> anyhow::Result<(u16, String)> {
-    let mut stream = TcpStream::connect(address).with_context(|| format!("failed to connect to {address}"))?;
-    stream.set_read_timeout(Some(ANSWER_LIMIT)).context("failed to set a timeout")?;
-    stream.write_all(request.as_bytes()).context("failed to send the request")?;
+    let mut stream =
+        TcpStream::connect(address).with_context(|| format!("failed to connect to {address}"))?;
+    stream
+        .set_read_timeout(Some(ANSWER_LIMIT))
+        .context("failed to set a timeout")?;
+    stream
+        .write_all(request.as_bytes())
+        .context("failed to send the request")?;
     let mut response = String::new();
-    stream.read_to_string(&mut response).context("failed to read the response")?;
-    let (head, body) = response.split_once("\r\n\r\n").context("the response has no body")?;
-    let code = head.split(' ').nth(1).and_then(|code| code.parse().ok()).context("the response has no status code")?;
+    stream
+        .read_to_string(&mut response)
+        .context("failed to read the response")?;
+    let (head, body) = response
+        .split_once("\r\n\r\n")
+        .context("the response has no body")?;
+    let code = head
+        .split(' ')
+        .nth(1)
+        .and_then(|code| code.parse().ok())
+        .context("the response has no status code")?;
     Ok((code, body.to_owned()))
 }
 

@@ -21,8 +21,12 @@ use super::wait::{run_bounded, wait_for};
 const COMMAND_LIMIT: Duration = Duration::from_secs(20);
 
 /// Required programs and their packages.
-const PROGRAMS: [(&str, &str); 4] =
-    [("ip", "iproute2"), ("tc", "iproute2"), ("nft", "nftables"), ("nsenter", "util-linux")];
+const PROGRAMS: [(&str, &str); 4] = [
+    ("ip", "iproute2"),
+    ("tc", "iproute2"),
+    ("nft", "nftables"),
+    ("nsenter", "util-linux"),
+];
 
 /// nftables chain for cut links.
 const CHAIN: &str = "add chain ip cuts forward { type filter hook forward priority 0 ; }";
@@ -61,19 +65,28 @@ impl Network {
     /// # Errors
     /// Fails if the kernel denies it or a command fails.
     pub fn create(hosts: u8, directory: &Path) -> anyhow::Result<Self> {
-        unshare(CloneFlags::CLONE_NEWNET | CloneFlags::CLONE_NEWNS).context("failed to create namespaces")?;
+        unshare(CloneFlags::CLONE_NEWNET | CloneFlags::CLONE_NEWNS)
+            .context("failed to create namespaces")?;
         // Keeps later mounts private.
         let only_here = MsFlags::MS_REC | MsFlags::MS_PRIVATE;
-        mount(None::<&str>, "/", None::<&str>, only_here, None::<&str>).context("failed to make mounts private")?;
+        mount(None::<&str>, "/", None::<&str>, only_here, None::<&str>)
+            .context("failed to make mounts private")?;
         run("ip", "link set lo up")?;
         run("ip", &format!("address add {}/32 dev lo", Self::router()))?;
-        fs::write("/proc/sys/net/ipv4/ip_forward", "1").context("failed to enable IP forwarding")?;
+        fs::write("/proc/sys/net/ipv4/ip_forward", "1")
+            .context("failed to enable IP forwarding")?;
         run("nft", "add table ip cuts")?;
         run("nft", CHAIN)?;
-        let keepers =
-            (1..=hosts).map(|number| keep_namespace(number, directory)).collect::<anyhow::Result<Vec<_>>>()?;
-        let hosts = (1..=hosts).zip(&keepers).map(|(number, keeper)| connect(number, keeper));
-        Ok(Self { hosts: hosts.collect::<anyhow::Result<_>>()?, _keepers: keepers })
+        let keepers = (1..=hosts)
+            .map(|number| keep_namespace(number, directory))
+            .collect::<anyhow::Result<Vec<_>>>()?;
+        let hosts = (1..=hosts)
+            .zip(&keepers)
+            .map(|(number, keeper)| connect(number, keeper));
+        Ok(Self {
+            hosts: hosts.collect::<anyhow::Result<_>>()?,
+            _keepers: keepers,
+        })
     }
 
     /// Returns the address of this process, which all hosts can always reach.
@@ -92,7 +105,11 @@ impl Network {
     pub fn cut(&self, from: usize, to: usize) -> anyhow::Result<()> {
         let from = self.hosts[from].address;
         let to = self.hosts[to].address;
-        run("nft", &format!("add rule ip cuts forward ip saddr {from} ip daddr {to} counter drop")).map(drop)
+        run(
+            "nft",
+            &format!("add rule ip cuts forward ip saddr {from} ip daddr {to} counter drop"),
+        )
+        .map(drop)
     }
 
     /// Makes the link of a host slow.
@@ -100,7 +117,12 @@ impl Network {
     /// # Errors
     /// Fails if the kernel has no suitable queueing discipline.
     pub fn slow_down(&self, host: usize) -> anyhow::Result<()> {
-        let set = |how: &str| run("tc", &format!("qdisc replace dev {} root {how}", link(host + 1)));
+        let set = |how: &str| {
+            run(
+                "tc",
+                &format!("qdisc replace dev {} root {how}", link(host + 1)),
+            )
+        };
         set(SLOW).or_else(|_| set(NARROW)).map(drop)
     }
 
@@ -125,10 +147,18 @@ impl Network {
 /// Starts an idle process in a new network namespace.
 fn keep_namespace(number: u8, directory: &Path) -> anyhow::Result<Daemon> {
     let name = format!("host-{number}");
-    let keeper = Daemon::start(&name, Path::new("unshare"), &["--net", "--", "sleep", "infinity"], directory)?;
-    let own = fs::read_link("/proc/thread-self/ns/net").context("failed to read the network namespace")?;
+    let keeper = Daemon::start(
+        &name,
+        Path::new("unshare"),
+        &["--net", "--", "sleep", "infinity"],
+        directory,
+    )?;
+    let own = fs::read_link("/proc/thread-self/ns/net")
+        .context("failed to read the network namespace")?;
     let has_left = || fs::read_link(namespace(&keeper)).is_ok_and(|its| its != own);
-    wait_for("a network namespace", COMMAND_LIMIT, || has_left().then_some(()))?;
+    wait_for("a network namespace", COMMAND_LIMIT, || {
+        has_left().then_some(())
+    })?;
     Ok(keeper)
 }
 
@@ -137,15 +167,30 @@ fn connect(number: u8, keeper: &Daemon) -> anyhow::Result<Host> {
     let network = namespace(keeper);
     let near = Ipv4Addr::new(10, 77, number, 1);
     let far = Ipv4Addr::new(10, 77, number, 2);
-    run("ip", &format!("link add {link} type veth peer name eth0 netns {}", keeper.pid()))?;
+    run(
+        "ip",
+        &format!(
+            "link add {link} type veth peer name eth0 netns {}",
+            keeper.pid()
+        ),
+    )?;
     run("ip", &format!("address add {near}/30 dev {link}"))?;
     run("ip", &format!("link set {link} up"))?;
-    let inside = |command: &str| run("nsenter", &format!("--net={} ip {command}", network.display()));
+    let inside = |command: &str| {
+        run(
+            "nsenter",
+            &format!("--net={} ip {command}", network.display()),
+        )
+    };
     inside("link set lo up")?;
     inside(&format!("address add {far}/30 dev eth0"))?;
     inside("link set eth0 up")?;
     inside(&format!("route add default via {near}"))?;
-    Ok(Host { address: far.into(), network: Some(network), disk: None })
+    Ok(Host {
+        address: far.into(),
+        network: Some(network),
+        disk: None,
+    })
 }
 
 fn link(number: usize) -> String {
@@ -158,16 +203,30 @@ fn namespace(keeper: &Daemon) -> PathBuf {
 
 /// Runs a command, whose arguments contain no spaces, and returns its output.
 fn run(program: &str, arguments: &str) -> anyhow::Result<String> {
-    let output = run_bounded(Command::new(program).args(arguments.split(' ')), COMMAND_LIMIT)?;
+    let output = run_bounded(
+        Command::new(program).args(arguments.split(' ')),
+        COMMAND_LIMIT,
+    )?;
     let error = String::from_utf8_lossy(&output.stderr);
-    anyhow::ensure!(output.status.success(), "failed to run {program} {arguments}: {}", error.trim());
+    anyhow::ensure!(
+        output.status.success(),
+        "failed to run {program} {arguments}: {}",
+        error.trim()
+    );
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
 /// Returns the sum of all numbers after a word.
 fn numbers_after(text: &str, word: &str) -> u64 {
-    let digits = |rest: &str| rest.chars().take_while(char::is_ascii_digit).collect::<String>();
-    text.split(word).skip(1).filter_map(|rest| digits(rest).parse::<u64>().ok()).sum()
+    let digits = |rest: &str| {
+        rest.chars()
+            .take_while(char::is_ascii_digit)
+            .collect::<String>()
+    };
+    text.split(word)
+        .skip(1)
+        .filter_map(|rest| digits(rest).parse::<u64>().ok())
+        .sum()
 }
 
 #[cfg(test)]
@@ -176,9 +235,13 @@ mod tests {
 
     #[test]
     fn packets_of_all_rules_are_summed() {
-        let listed = "ip saddr 10.77.1.2 counter packets 12 bytes 720 drop\ncounter packets 3 bytes 9 drop";
+        let listed =
+            "ip saddr 10.77.1.2 counter packets 12 bytes 720 drop\ncounter packets 3 bytes 9 drop";
         assert_eq!(numbers_after(listed, "packets "), 15);
-        assert_eq!(numbers_after("Sent 1402 bytes 17 pkt (dropped 2, overlimits 0)", "bytes "), 17);
+        assert_eq!(
+            numbers_after("Sent 1402 bytes 17 pkt (dropped 2, overlimits 0)", "bytes "),
+            17
+        );
         assert_eq!(numbers_after("nothing", "packets "), 0);
     }
 }

@@ -27,7 +27,9 @@ impl Pki {
     /// # Errors
     /// Fails if `tiercel-certs init` fails.
     pub fn create(directory: &Path) -> anyhow::Result<Self> {
-        let pki = Self { directory: directory.to_path_buf() };
+        let pki = Self {
+            directory: directory.to_path_buf(),
+        };
         pki.certs(&["init"])?;
         Ok(pki)
     }
@@ -37,7 +39,11 @@ impl Pki {
     /// # Errors
     /// Fails if `tiercel-certs issue` fails.
     pub fn issue(&self, role: Role, name: &str) -> anyhow::Result<TlsFiles> {
-        let role_options: &[&str] = if role == Role::Client { &["--role", "admin"] } else { &[] };
+        let role_options: &[&str] = if role == Role::Client {
+            &["--role", "admin"]
+        } else {
+            &[]
+        };
         self.issue_with(role, name, role_options)
     }
 
@@ -52,14 +58,24 @@ impl Pki {
     fn issue_with(&self, role: Role, name: &str, more: &[&str]) -> anyhow::Result<TlsFiles> {
         self.certs(&[&["issue", role.name(), name], more].concat())?;
         let KeyPairFiles { certificate, key } = KeyPairFiles::of(&self.directory, role, name);
-        Ok(TlsFiles { ca: self.directory.join("ca.pem"), certificate, key })
+        Ok(TlsFiles {
+            ca: self.directory.join("ca.pem"),
+            certificate,
+            key,
+        })
     }
 
     fn certs(&self, arguments: &[&str]) -> anyhow::Result<()> {
         let mut command = Command::new(binary("tiercel-certs")?);
-        let output = run_bounded(command.args(arguments).arg("--dir").arg(&self.directory), ISSUE_LIMIT)?;
+        let output = run_bounded(
+            command.args(arguments).arg("--dir").arg(&self.directory),
+            ISSUE_LIMIT,
+        )?;
         let error = String::from_utf8_lossy(&output.stderr);
-        anyhow::ensure!(output.status.success(), "failed to run tiercel-certs {arguments:?}: {error}");
+        anyhow::ensure!(
+            output.status.success(),
+            "failed to run tiercel-certs {arguments:?}: {error}"
+        );
         Ok(())
     }
 }
@@ -71,6 +87,7 @@ pub(super) fn tls_section(files: &TlsFiles) -> serde_json::Value {
 
 /// Creates TLS settings for a client with this certificate.
 pub(super) fn client_tls(files: TlsFiles, role: Role) -> anyhow::Result<tiercel_tls::ClientTls> {
-    let credentials = tiercel_tls::Credentials::load(files, role).context("failed to load the client certificate")?;
+    let credentials = tiercel_tls::Credentials::load(files, role)
+        .context("failed to load the client certificate")?;
     Ok(tiercel_tls::ClientTls::new(&credentials))
 }

@@ -9,7 +9,11 @@ use anyhow::Context;
 const KERNEL_LOCK: &str = "/tmp/tiercel-kernel-tests.lock";
 
 /// Falco's rule files in load order.
-const OFFICIAL_RULE_FILES: [&str; 3] = ["falco_rules.yaml", "falco-incubating_rules.yaml", "falco-sandbox_rules.yaml"];
+const OFFICIAL_RULE_FILES: [&str; 3] = [
+    "falco_rules.yaml",
+    "falco-incubating_rules.yaml",
+    "falco-sandbox_rules.yaml",
+];
 
 /// Calls [`tiercel_skip::skip`] for a test, or a part of one.
 #[track_caller]
@@ -40,8 +44,10 @@ impl KernelLock {
     /// # Errors
     /// Fails if the file cannot be opened or locked.
     pub fn take() -> anyhow::Result<Self> {
-        let file = File::create(KERNEL_LOCK).with_context(|| format!("failed to open {KERNEL_LOCK}"))?;
-        file.lock().with_context(|| format!("failed to lock {KERNEL_LOCK}"))?;
+        let file =
+            File::create(KERNEL_LOCK).with_context(|| format!("failed to open {KERNEL_LOCK}"))?;
+        file.lock()
+            .with_context(|| format!("failed to lock {KERNEL_LOCK}"))?;
         Ok(Self { _file: file })
     }
 }
@@ -49,9 +55,12 @@ impl KernelLock {
 /// Returns Falco's rule files, if available: from `rules` in `TIERCEL_COMPAT_DIR`, or in the data directory next to the
 /// checkout.
 pub fn official_rules() -> Option<Vec<PathBuf>> {
-    let directory =
-        std::env::var_os("TIERCEL_COMPAT_DIR").map_or_else(|| workspace().join("../shared/data"), PathBuf::from);
-    let files: Vec<PathBuf> = OFFICIAL_RULE_FILES.iter().map(|name| directory.join("rules").join(name)).collect();
+    let directory = std::env::var_os("TIERCEL_COMPAT_DIR")
+        .map_or_else(|| workspace().join("../shared/data"), PathBuf::from);
+    let files: Vec<PathBuf> = OFFICIAL_RULE_FILES
+        .iter()
+        .map(|name| directory.join("rules").join(name))
+        .collect();
     files.iter().all(|file| file.is_file()).then_some(files)
 }
 
@@ -62,5 +71,7 @@ pub fn default_rules() -> PathBuf {
 
 fn workspace() -> PathBuf {
     let own = Path::new(env!("CARGO_MANIFEST_DIR"));
-    own.parent().expect("the crate is in the workspace").to_path_buf()
+    own.parent()
+        .expect("the crate is in the workspace")
+        .to_path_buf()
 }

@@ -28,7 +28,9 @@ impl Scope {
     pub fn create(test: &str) -> anyhow::Result<Self> {
         // One path component, because agents derive container names from deeper paths.
         let name = format!("tiercel-{test}-{}", std::process::id());
-        let Some(mount) = unified_mount()? else { return Ok(Self::ProcessTree) };
+        let Some(mount) = unified_mount()? else {
+            return Ok(Self::ProcessTree);
+        };
         let directory = mount.join(&name);
         match fs::create_dir(&directory) {
             Ok(()) => Ok(Self::Cgroup { directory, name }),
@@ -49,7 +51,9 @@ impl Scope {
         let mut command = Command::new("/bin/sh");
         match self {
             Self::Cgroup { directory, .. } => {
-                command.args(["-c", r#"echo $$ > "$0/cgroup.procs" && exec "$@""#]).arg(directory);
+                command
+                    .args(["-c", r#"echo $$ > "$0/cgroup.procs" && exec "$@""#])
+                    .arg(directory);
             }
             Self::ProcessTree => {
                 command.args(["-c", r#"exec "$@""#, "sh"]);
@@ -75,7 +79,9 @@ impl Scope {
 
 impl Drop for Scope {
     fn drop(&mut self) {
-        let Self::Cgroup { name, .. } = self else { return };
+        let Self::Cgroup { name, .. } = self else {
+            return;
+        };
         for hierarchy in hierarchies() {
             // Only empty cgroups can be removed, so this never affects a running process.
             drop(fs::remove_dir(hierarchy.join(&name)));

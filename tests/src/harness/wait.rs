@@ -13,15 +13,24 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 ///
 /// # Errors
 /// Fails after `limit`; the message names the condition.
-pub fn wait_for<T>(what: &str, limit: Duration, mut condition: impl FnMut() -> Option<T>) -> anyhow::Result<T> {
-    let slowdown = std::env::var("TIERCEL_TEST_SLOWDOWN").ok().and_then(|factor| factor.parse().ok());
+pub fn wait_for<T>(
+    what: &str,
+    limit: Duration,
+    mut condition: impl FnMut() -> Option<T>,
+) -> anyhow::Result<T> {
+    let slowdown = std::env::var("TIERCEL_TEST_SLOWDOWN")
+        .ok()
+        .and_then(|factor| factor.parse().ok());
     let limit = limit * slowdown.unwrap_or(1_u32);
     let deadline = Instant::now() + limit;
     loop {
         if let Some(value) = condition() {
             return Ok(value);
         }
-        anyhow::ensure!(Instant::now() < deadline, "timeout after {limit:?} waiting for {what}");
+        anyhow::ensure!(
+            Instant::now() < deadline,
+            "timeout after {limit:?} waiting for {what}"
+        );
         sleep(POLL_INTERVAL);
     }
 }
@@ -36,7 +45,11 @@ pub fn wait_for_success<T>(
     mut attempt: impl FnMut() -> anyhow::Result<T>,
 ) -> anyhow::Result<T> {
     let mut reason = String::new();
-    let done = wait_for(what, limit, || attempt().map_err(|error| reason = format!("{error:#}")).ok());
+    let done = wait_for(what, limit, || {
+        attempt()
+            .map_err(|error| reason = format!("{error:#}"))
+            .ok()
+    });
     done.map_err(|error| anyhow::anyhow!("{error}: {reason}"))
 }
 
@@ -68,5 +81,7 @@ fn collect(mut child: Child, limit: Duration) -> anyhow::Result<Output> {
             return Err(error);
         }
     }
-    child.wait_with_output().context("failed to read its output")
+    child
+        .wait_with_output()
+        .context("failed to read its output")
 }

@@ -23,7 +23,10 @@ pub struct Delivery {
 
 impl Delivery {
     pub fn header(&self, name: &str) -> Option<&str> {
-        self.headers.iter().find(|(header, _)| header == name).map(|(_, value)| value.as_str())
+        self.headers
+            .iter()
+            .find(|(header, _)| header == name)
+            .map(|(_, value)| value.as_str())
     }
 }
 
@@ -59,8 +62,15 @@ impl WebhookReceiver {
             .name("webhook".to_owned())
             .spawn(move || serve(address, kept, &report))
             .context("failed to start the webhook thread")?;
-        let (address, server) = started.recv().context("the webhook receiver exited at start")??;
-        Ok(Self { address, deliveries, server, thread: Some(thread) })
+        let (address, server) = started
+            .recv()
+            .context("the webhook receiver exited at start")??;
+        Ok(Self {
+            address,
+            deliveries,
+            server,
+            thread: Some(thread),
+        })
     }
 
     /// Returns the URL for notifications.
@@ -70,12 +80,18 @@ impl WebhookReceiver {
 
     /// Returns the number of received requests.
     pub fn deliveries_len(&self) -> usize {
-        self.deliveries.lock().unwrap_or_else(PoisonError::into_inner).len()
+        self.deliveries
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .len()
     }
 
     /// Returns the received requests in order.
     pub fn deliveries(&self) -> Vec<Delivery> {
-        self.deliveries.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.deliveries
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone()
     }
 }
 
@@ -98,11 +114,21 @@ fn serve(
         let data = web::Data::new(deliveries);
         let server = HttpServer::new(move || {
             let limit = web::PayloadConfig::new(BODY_BYTES_MAX);
-            App::new().app_data(data.clone()).app_data(limit).default_service(web::post().to(keep))
+            App::new()
+                .app_data(data.clone())
+                .app_data(limit)
+                .default_service(web::post().to(keep))
         });
-        let bound = server.workers(1).disable_signals().bind(address).context("failed to listen");
+        let bound = server
+            .workers(1)
+            .disable_signals()
+            .bind(address)
+            .context("failed to listen");
         let started = bound.and_then(|server| {
-            let address = *server.addrs().first().context("failed to read the address")?;
+            let address = *server
+                .addrs()
+                .first()
+                .context("failed to read the address")?;
             Ok((address, server.run()))
         });
         match started {
@@ -115,11 +141,25 @@ fn serve(
     });
 }
 
-async fn keep(request: HttpRequest, deliveries: web::Data<Deliveries>, body: web::Bytes) -> HttpResponse {
+async fn keep(
+    request: HttpRequest,
+    deliveries: web::Data<Deliveries>,
+    body: web::Bytes,
+) -> HttpResponse {
     let headers = request.headers().iter();
-    let headers =
-        headers.map(|(name, value)| (name.to_string(), String::from_utf8_lossy(value.as_bytes()).into_owned()));
-    let delivery = Delivery { headers: headers.collect(), body: serde_json::from_slice(&body).unwrap_or(Value::Null) };
-    deliveries.lock().unwrap_or_else(PoisonError::into_inner).push(delivery);
+    let headers = headers.map(|(name, value)| {
+        (
+            name.to_string(),
+            String::from_utf8_lossy(value.as_bytes()).into_owned(),
+        )
+    });
+    let delivery = Delivery {
+        headers: headers.collect(),
+        body: serde_json::from_slice(&body).unwrap_or(Value::Null),
+    };
+    deliveries
+        .lock()
+        .unwrap_or_else(PoisonError::into_inner)
+        .push(delivery);
     HttpResponse::Ok().finish()
 }

@@ -35,26 +35,47 @@ impl Failures {
 
 impl FailedLogins {
     /// Counts an attempt as failed, until [`Self::succeeded`]. Returns the remaining delay if it is too early.
-    pub(crate) fn attempt(&self, address: IpAddr, user: &str, now: Instant) -> Result<(), Duration> {
+    pub(crate) fn attempt(
+        &self,
+        address: IpAddr,
+        user: &str,
+        now: Instant,
+    ) -> Result<(), Duration> {
         let key = (network(address), user.to_owned());
         let mut failures = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let known = failures.get(&key).copied().filter(|it| now.duration_since(it.last_at) < 2 * DELAY_MAX);
+        let known = failures
+            .get(&key)
+            .copied()
+            .filter(|it| now.duration_since(it.last_at) < 2 * DELAY_MAX);
         let remaining = known.and_then(|it| it.delay().checked_sub(now.duration_since(it.last_at)));
         if let Some(remaining) = remaining.filter(|it| !it.is_zero()) {
             return Err(remaining);
         }
         if failures.len() >= ENTRIES_MAX && !failures.contains_key(&key) {
             let is_recent = |it: &Failures| now.duration_since(it.last_at) < 2 * DELAY_MAX;
-            let least = failures.iter().min_by_key(|(_, it)| (is_recent(it), it.count, it.last_at));
-            least.map(|(key, _)| key.clone()).and_then(|key| failures.remove(&key));
+            let least = failures
+                .iter()
+                .min_by_key(|(_, it)| (is_recent(it), it.count, it.last_at));
+            least
+                .map(|(key, _)| key.clone())
+                .and_then(|key| failures.remove(&key));
         }
-        failures.insert(key, Failures { count: known.map_or(0, |it| it.count) + 1, last_at: now });
+        failures.insert(
+            key,
+            Failures {
+                count: known.map_or(0, |it| it.count) + 1,
+                last_at: now,
+            },
+        );
         Ok(())
     }
 
     /// Removes the failures of an address for a user.
     pub(crate) fn succeeded(&self, address: IpAddr, user: &str) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).remove(&(network(address), user.to_owned()));
+        self.0
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .remove(&(network(address), user.to_owned()));
     }
 }
 
@@ -78,19 +99,33 @@ mod tests {
         for _ in 0..FREE {
             logins.attempt(attacker, "ada", start).unwrap();
         }
-        assert_eq!(logins.attempt(address("2001:db8::2"), "ada", start), Err(Duration::from_secs(1)));
+        assert_eq!(
+            logins.attempt(address("2001:db8::2"), "ada", start),
+            Err(Duration::from_secs(1))
+        );
         logins.attempt(attacker, "bob", start).unwrap();
         logins.attempt(ada, "ada", start).unwrap();
 
-        logins.attempt(attacker, "ada", start + Duration::from_secs(1)).unwrap();
-        assert_eq!(logins.attempt(attacker, "ada", start + Duration::from_secs(2)), Err(Duration::from_secs(1)));
+        logins
+            .attempt(attacker, "ada", start + Duration::from_secs(1))
+            .unwrap();
+        assert_eq!(
+            logins.attempt(attacker, "ada", start + Duration::from_secs(2)),
+            Err(Duration::from_secs(1))
+        );
         logins.succeeded(attacker, "ada");
-        logins.attempt(attacker, "ada", start + Duration::from_secs(2)).unwrap();
+        logins
+            .attempt(attacker, "ada", start + Duration::from_secs(2))
+            .unwrap();
     }
 
     #[test]
     fn number_of_entries_is_limited() {
-        let (logins, address, now) = (FailedLogins::default(), IpAddr::from([10, 0, 0, 1]), Instant::now());
+        let (logins, address, now) = (
+            FailedLogins::default(),
+            IpAddr::from([10, 0, 0, 1]),
+            Instant::now(),
+        );
         for _ in 0..FREE {
             logins.attempt(address, "ada", now).unwrap();
         }
@@ -98,6 +133,9 @@ mod tests {
             logins.attempt(address, &user.to_string(), now).unwrap();
         }
         assert_eq!(logins.0.lock().unwrap().len(), ENTRIES_MAX);
-        assert!(logins.attempt(address, "ada", now).is_err(), "the delay remains");
+        assert!(
+            logins.attempt(address, "ada", now).is_err(),
+            "the delay remains"
+        );
     }
 }

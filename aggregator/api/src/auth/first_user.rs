@@ -30,11 +30,27 @@ pub struct FirstUser {
 impl FirstUser {
     /// Reads the password, if `api.admin_password_file` is set.
     pub fn load(settings: &ApiSettings) -> anyhow::Result<Self> {
-        let name = settings.admin_name.as_deref().unwrap_or(NAME_DEFAULT).to_owned();
-        ensure!(is_name(&name), "invalid `api.admin_name`: use letters, digits and the characters ._-+@");
-        let Some(path) = &settings.admin_password_file else { return Ok(Self { name, login: None }) };
-        let hash = read_secret(path).map_err(anyhow::Error::msg).and_then(|password| Ok(hash_password(&password)?));
-        Ok(Self { name, login: Some(LoginMethod::Password(hash.context("failed to load `api.admin_password_file`")?)) })
+        let name = settings
+            .admin_name
+            .as_deref()
+            .unwrap_or(NAME_DEFAULT)
+            .to_owned();
+        ensure!(
+            is_name(&name),
+            "invalid `api.admin_name`: use letters, digits and the characters ._-+@"
+        );
+        let Some(path) = &settings.admin_password_file else {
+            return Ok(Self { name, login: None });
+        };
+        let hash = read_secret(path)
+            .map_err(anyhow::Error::msg)
+            .and_then(|password| Ok(hash_password(&password)?));
+        Ok(Self {
+            name,
+            login: Some(LoginMethod::Password(
+                hash.context("failed to load `api.admin_password_file`")?,
+            )),
+        })
     }
 }
 
@@ -43,7 +59,10 @@ impl FirstUser {
 pub async fn add_first_user(
     view: impl ClusterView,
     node_name: String,
-    FirstUser { name, login: configured }: FirstUser,
+    FirstUser {
+        name,
+        login: configured,
+    }: FirstUser,
     config: CurrentConfig,
     address: String,
     stop: CancellationToken,
@@ -57,19 +76,31 @@ pub async fn add_first_user(
                 (login, link.link)
             }
         };
-        let change = AccountChange::AddFirstUser { user: name.as_str().into(), login };
-        match view.apply_user_action(author.clone(), UserAction::ChangeAccount(change)).await {
+        let change = AccountChange::AddFirstUser {
+            user: name.as_str().into(),
+            login,
+        };
+        match view
+            .apply_user_action(author.clone(), UserAction::ChangeAccount(change))
+            .await
+        {
             Ok(Ok(())) => {
                 return match link {
                     Some(Secret(link)) => {
-                        let url = config.get().external_url.clone().unwrap_or_else(|| format!("https://{address}"));
+                        let url = config
+                            .get()
+                            .external_url
+                            .clone()
+                            .unwrap_or_else(|| format!("https://{address}"));
                         let link = format!("{}/{link}", url.trim_end_matches('/'));
                         warn!(
                             link,
                             "nobody can log in yet: set the password of user {name} with this one-time link, which is valid for 24 h"
                         );
                     }
-                    None => info!("added user {name} with the password in `api.admin_password_file`"),
+                    None => {
+                        info!("added user {name} with the password in `api.admin_password_file`")
+                    }
                 };
             }
             // Another user exists.

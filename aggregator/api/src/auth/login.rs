@@ -18,7 +18,11 @@ pub(crate) async fn verify_login(
 ) -> Result<LoginMethod, ApiError> {
     let must_change = is_too_short(&password);
     let method = verify_password(api, request, name, password).await?;
-    if must_change { Err(ApiError::PasswordChangeRequired) } else { Ok(method) }
+    if must_change {
+        Err(ApiError::PasswordChangeRequired)
+    } else {
+        Ok(method)
+    }
 }
 
 /// Returns the login method that the password proves. The answer and its time do not depend on whether the user exists.
@@ -32,7 +36,10 @@ pub(crate) async fn verify_password(
     let name = if is_name(name) { name } else { "" };
     let address = api.auth.client_address(request);
     let delayed = |retry_after| ApiError::TooManyLogins { retry_after };
-    api.auth.failed_logins.attempt(address, name, Instant::now()).map_err(delayed)?;
+    api.auth
+        .failed_logins
+        .attempt(address, name, Instant::now())
+        .map_err(delayed)?;
     api.operations.catch_up().await?;
     let hash = read_user(api, name, |user| match &user.login {
         LoginMethod::Password(hash) if !user.is_disabled => Some(hash.clone()),
@@ -42,10 +49,16 @@ pub(crate) async fn verify_password(
         | LoginMethod::Oidc(_)
         | LoginMethod::OidcByName => None,
     });
-    let is_right = api.auth.passwords.verify(address, password, hash.clone()).await?;
+    let is_right = api
+        .auth
+        .passwords
+        .verify(address, password, hash.clone())
+        .await?;
     let Some(hash) = hash.filter(|_| is_right) else {
         tracing::warn!(%address, user = name, "login failed");
-        return Err(ApiError::LoginFailed { message: "wrong user name or password" });
+        return Err(ApiError::LoginFailed {
+            message: "wrong user name or password",
+        });
     };
     api.auth.failed_logins.succeeded(address, name);
     Ok(LoginMethod::Password(hash))
@@ -60,5 +73,11 @@ pub(crate) fn new_link(name: &str, now: UnixMillis) -> (LoginMethod, rest::Passw
     let expires_at = now.plus(LINK_VALID);
     // Browsers do not send what follows `#`, so it appears in no log.
     let link = Some(rest::Secret(format!("login#link={secret}")));
-    (LoginMethod::Link { hash, expires_at }, rest::PasswordLink { link, expires_at: Some(rfc3339(expires_at)) })
+    (
+        LoginMethod::Link { hash, expires_at },
+        rest::PasswordLink {
+            link,
+            expires_at: Some(rfc3339(expires_at)),
+        },
+    )
 }

@@ -36,7 +36,9 @@ pub(crate) use oidc::{Oidc, OidcLogin};
 pub(crate) use password::{Passwords, hash_password, is_too_short};
 pub(crate) use permission::Permission;
 use proxy::Proxies;
-pub(crate) use secret::{cookie, is_name, new_oidc_name, new_secret, parse_secret, set_session_cookie, sha256};
+pub(crate) use secret::{
+    cookie, is_name, new_oidc_name, new_secret, parse_secret, set_session_cookie, sha256,
+};
 pub use token::{Token, TokenError};
 
 use tiercel_aggregator_config::{ApiProxy, ApiSettings};
@@ -66,12 +68,25 @@ pub struct Authenticator {
 impl Authenticator {
     /// Reads the files with tokens and certificates.
     pub fn load(settings: &ApiSettings) -> anyhow::Result<Self> {
-        let tokens = settings.tokens.iter().map(Token::read).collect::<Result<_, _>>();
+        let tokens = settings
+            .tokens
+            .iter()
+            .map(Token::read)
+            .collect::<Result<_, _>>();
         let tokens = tokens.context("failed to load `api.tokens`")?;
         let agent_token = settings.agent_token.as_ref().map(Token::read).transpose();
         let agent_token = agent_token.context("failed to load `agent_ca.token_file`")?;
-        let oidc = settings.oidc.clone().map(Oidc::new).transpose().context("failed to load `api.oidc`")?;
-        Ok(Self { agent_token, oidc, ..Self::new(tokens, settings.proxy.clone()) })
+        let oidc = settings
+            .oidc
+            .clone()
+            .map(Oidc::new)
+            .transpose()
+            .context("failed to load `api.oidc`")?;
+        Ok(Self {
+            agent_token,
+            oidc,
+            ..Self::new(tokens, settings.proxy.clone())
+        })
     }
 
     /// Creates an authenticator with these bearer tokens.
@@ -90,7 +105,8 @@ impl Authenticator {
 
     /// Returns the address of a client, for limits.
     pub(crate) fn client_address(&self, request: &HttpRequest) -> IpAddr {
-        self.proxy.client_address(request.peer_addr(), request.headers())
+        self.proxy
+            .client_address(request.peer_addr(), request.headers())
     }
 }
 
@@ -111,20 +127,31 @@ type Certificate = Arc<(Identity, SystemTime)>;
 
 fn is_revoked(api: &Api, certificate: &Certificate) -> bool {
     let mut is_revoked = false;
-    api.view.read(&mut |state| is_revoked = state.revocations().contains(&certificate.0, certificate.1));
+    api.view.read(&mut |state| {
+        is_revoked = state.revocations().contains(&certificate.0, certificate.1)
+    });
     is_revoked
 }
 
 impl Principal {
     fn new(kind: AuthorKind, name: impl Into<Text>, access: Access) -> Self {
-        Self { author: Author::new(kind, name), access, secret: None, certificate: None }
+        Self {
+            author: Author::new(kind, name),
+            access,
+            secret: None,
+            certificate: None,
+        }
     }
 
     /// Whether the sender has a permission. A stolen token must not create another one or a user, which would remain
     /// when it is revoked.
     pub(crate) fn permits(&self, permission: Permission) -> bool {
-        let is_for_tokens = !matches!(permission, Permission::ManageOwnAccount | Permission::ManageUsers);
-        (is_for_tokens || self.author.kind != AuthorKind::Token) && permission.role() <= self.access.role
+        let is_for_tokens = !matches!(
+            permission,
+            Permission::ManageOwnAccount | Permission::ManageUsers
+        );
+        (is_for_tokens || self.author.kind != AuthorKind::Token)
+            && permission.role() <= self.access.role
     }
 
     /// Whether the sender can manage the tokens of others. With a scope he cannot, because theirs could see all alerts.
@@ -142,7 +169,10 @@ impl Principal {
 
     /// Returns the filter for alerts that the sender may see.
     pub(crate) fn filter(&self) -> Result<Filter, ApiError> {
-        Ok(Filter { conditions: self.scope()?.into_iter().collect(), ..Filter::default() })
+        Ok(Filter {
+            conditions: self.scope()?.into_iter().collect(),
+            ..Filter::default()
+        })
     }
 
     /// Whether the sender still has the same permissions, for responses that take long.
@@ -151,12 +181,19 @@ impl Principal {
         let access = match (self.secret, self.author.kind) {
             (Some(secret), _) => {
                 let now = api.view.now();
-                read_user(api, user, |known| known.authenticate(&secret, now).map(|found| found.access))
+                read_user(api, user, |known| {
+                    known.authenticate(&secret, now).map(|found| found.access)
+                })
             }
             // A proxy has authenticated the user.
             (None, AuthorKind::User) => enabled_access(api, user),
             // `api.tokens` are valid until the restart.
-            (None, _) => return self.certificate.as_ref().is_none_or(|certificate| !is_revoked(api, certificate)),
+            (None, _) => {
+                return self
+                    .certificate
+                    .as_ref()
+                    .is_none_or(|certificate| !is_revoked(api, certificate));
+            }
         };
         access.as_ref() == Some(&self.access)
     }
@@ -164,7 +201,9 @@ impl Principal {
     /// Returns the author for a change. The sender was authenticated before the body was read, and can delay it.
     pub(crate) fn confirmed_author(&self, api: &Api) -> Result<Author, ApiError> {
         let message = "the permissions have changed during the request";
-        self.is_valid(api).then(|| self.author.clone()).ok_or(ApiError::Unauthorized { message })
+        self.is_valid(api)
+            .then(|| self.author.clone())
+            .ok_or(ApiError::Unauthorized { message })
     }
 
     /// Returns the name of the user, if the sender is one who has logged in.
@@ -186,7 +225,10 @@ impl Principal {
 
 /// Parses a scope; an empty one includes all alerts.
 pub(crate) fn parse_scope(text: &str) -> Result<Option<SearchCondition>, SearchError> {
-    Some(text).filter(|text| !text.is_empty()).map(SearchCondition::parse).transpose()
+    Some(text)
+        .filter(|text| !text.is_empty())
+        .map(SearchCondition::parse)
+        .transpose()
 }
 
 /// The principal of a request, for handlers.
@@ -204,11 +246,21 @@ pub(crate) async fn require_proxy(
     request: ServiceRequest,
     next: Next<BoxBody>,
 ) -> Result<ServiceResponse, actix_web::Error> {
-    let api = request.app_data::<web::Data<Api>>().expect("the application has the API as its data");
-    match request.peer_addr().map(|peer| peer.ip().to_canonical()).filter(|peer| !api.auth.proxy.admits(*peer)) {
+    let api = request
+        .app_data::<web::Data<Api>>()
+        .expect("the application has the API as its data");
+    match request
+        .peer_addr()
+        .map(|peer| peer.ip().to_canonical())
+        .filter(|peer| !api.auth.proxy.admits(*peer))
+    {
         Some(peer) => {
             let message = format!("this port is for proxies, and {peer} is none");
-            Err(ApiError::Forbidden { message, hint: "use HTTPS, or add it to api.proxy.addresses".to_owned() }.into())
+            Err(ApiError::Forbidden {
+                message,
+                hint: "use HTTPS, or add it to api.proxy.addresses".to_owned(),
+            }
+            .into())
         }
         None => next.call(request).await,
     }
@@ -222,7 +274,9 @@ pub(crate) async fn authorize(
     request: ServiceRequest,
     next: Next<BoxBody>,
 ) -> Result<ServiceResponse, actix_web::Error> {
-    if request.method() != Method::GET || !matches!(permission, Permission::Public | Permission::Read) {
+    if request.method() != Method::GET
+        || !matches!(permission, Permission::Public | Permission::Read)
+    {
         check_origin(&request)?;
     }
     if permission != Permission::Public {
@@ -233,7 +287,11 @@ pub(crate) async fn authorize(
     next.call(request).await
 }
 
-fn check_permission(principal: &Principal, permission: Permission, obeys_scope: bool) -> Result<(), ApiError> {
+fn check_permission(
+    principal: &Principal,
+    permission: Permission,
+    obeys_scope: bool,
+) -> Result<(), ApiError> {
     let name = permission.name();
     let role = permission.role();
     if !principal.permits(permission) && principal.access.role >= role {
@@ -262,7 +320,9 @@ fn check_permission(principal: &Principal, permission: Permission, obeys_scope: 
 
 /// Returns the sender. Secrets come before the certificate, which a browser sends without being asked.
 async fn authenticate(request: &ServiceRequest) -> Result<Principal, ApiError> {
-    let api = request.app_data::<web::Data<Api>>().expect("the scope has the API as its data");
+    let api = request
+        .app_data::<web::Data<Api>>()
+        .expect("the scope has the API as its data");
     if let Some(name) = api.auth.proxy.user(request.peer_addr(), request.headers()) {
         let message = "the proxy has authenticated an unknown or disabled user";
         return enabled_access(api, name)
@@ -290,20 +350,38 @@ async fn authenticate(request: &ServiceRequest) -> Result<Principal, ApiError> {
     let certificate = request.conn_data::<Certificate>();
     if let Some(revoked) = certificate.filter(|certificate| is_revoked(api, certificate)) {
         let peer = request.peer_addr().map(|peer| peer.to_string());
-        tracing::warn!(peer, client = revoked.0.name(), "refused a revoked certificate");
-        return Err(ApiError::Unauthorized { message: "the client certificate is revoked" });
+        tracing::warn!(
+            peer,
+            client = revoked.0.name(),
+            "refused a revoked certificate"
+        );
+        return Err(ApiError::Unauthorized {
+            message: "the client certificate is revoked",
+        });
     }
     let certificate = certificate.and_then(|certificate| {
-        let access = Access { role: certificate.0.client_role()?, scope: Text::default() };
+        let access = Access {
+            role: certificate.0.client_role()?,
+            scope: Text::default(),
+        };
         let principal = Principal::new(AuthorKind::Certificate, certificate.0.name(), access);
-        Some(Principal { certificate: Some(certificate.clone()), ..principal })
+        Some(Principal {
+            certificate: Some(certificate.clone()),
+            ..principal
+        })
     });
     certificate.map_or_else(
         || {
             secret?;
             let peer = request.peer_addr().map(|peer| peer.to_string());
-            tracing::warn!(peer, path = request.path(), "rejected request with an unknown or expired token or session");
-            Err(ApiError::Unauthorized { message: "unknown or expired token or session" })
+            tracing::warn!(
+                peer,
+                path = request.path(),
+                "rejected request with an unknown or expired token or session"
+            );
+            Err(ApiError::Unauthorized {
+                message: "unknown or expired token or session",
+            })
         },
         Ok,
     )
@@ -311,8 +389,16 @@ async fn authenticate(request: &ServiceRequest) -> Result<Principal, ApiError> {
 
 /// Returns the name and password of basic authentication.
 fn basic_credentials(request: &ServiceRequest) -> Option<(String, String)> {
-    let (scheme, credentials) = request.headers().get(AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
-    let decoded = BASE64_STANDARD.decode(credentials.trim()).ok().filter(|_| scheme.eq_ignore_ascii_case("basic"))?;
+    let (scheme, credentials) = request
+        .headers()
+        .get(AUTHORIZATION)?
+        .to_str()
+        .ok()?
+        .split_once(' ')?;
+    let decoded = BASE64_STANDARD
+        .decode(credentials.trim())
+        .ok()
+        .filter(|_| scheme.eq_ignore_ascii_case("basic"))?;
     let (name, password) = std::str::from_utf8(&decoded).ok()?.split_once(':')?;
     Some((name.to_owned(), password.to_owned()))
 }
@@ -325,15 +411,22 @@ fn presented_secret(request: &ServiceRequest) -> Result<&str, ApiError> {
     };
     let token = header.to_str().ok().and_then(|text| {
         let (scheme, token) = text.split_once(' ')?;
-        scheme.eq_ignore_ascii_case("bearer").then_some(token.trim())
+        scheme
+            .eq_ignore_ascii_case("bearer")
+            .then_some(token.trim())
     });
-    token.ok_or(ApiError::Unauthorized { message: "invalid authorization header: expected `Bearer TOKEN` or `Basic`" })
+    token.ok_or(ApiError::Unauthorized {
+        message: "invalid authorization header: expected `Bearer TOKEN` or `Basic`",
+    })
 }
 
 /// Finds the token or session with a secret.
 async fn find_principal(api: &web::Data<Api>, text: &str) -> Option<Principal> {
     if let Some(token) = api.auth.tokens.iter().find(|token| token.matches(text)) {
-        let access = Access { role: token.role, scope: Text::default() };
+        let access = Access {
+            role: token.role,
+            scope: Text::default(),
+        };
         return Some(Principal::new(AuthorKind::Token, &*token.name, access));
     }
     let (user, secret) = parse_secret(text)?;
@@ -350,7 +443,10 @@ async fn find_principal(api: &web::Data<Api>, text: &str) -> Option<Principal> {
         Some(token) => (AuthorKind::Token, format!("{user}/{token}").into()),
         None => (AuthorKind::User, user.clone()),
     };
-    let principal = Principal { secret: Some(secret), ..Principal::new(kind, name, found.access) };
+    let principal = Principal {
+        secret: Some(secret),
+        ..Principal::new(kind, name, found.access)
+    };
     if found.is_use_due
         && let Ok(recording) = api.auth.uses.clone().try_acquire_owned()
     {
@@ -371,31 +467,58 @@ async fn find_principal(api: &web::Data<Api>, text: &str) -> Option<Principal> {
 /// Reads a user of the replicated state.
 pub(crate) fn read_user<T>(api: &Api, name: &str, read: impl Fn(&User) -> Option<T>) -> Option<T> {
     let mut found = None;
-    api.view.read(&mut |state| found = state.user(name).and_then(&read));
+    api.view
+        .read(&mut |state| found = state.user(name).and_then(&read));
     found
 }
 
 /// Returns the permissions of a user who is not disabled.
 fn enabled_access(api: &Api, name: &str) -> Option<Access> {
-    read_user(api, name, |user| (!user.is_disabled).then(|| user.access.clone()))
+    read_user(api, name, |user| {
+        (!user.is_disabled).then(|| user.access.clone())
+    })
 }
 
 /// Rejects changes that a page of another site makes a browser send with the certificate of its user. Programs send
 /// neither header. A page whose host name was changed to resolve to this node (DNS rebinding) gets no connection,
 /// because our certificate has another name.
 fn check_origin(request: &ServiceRequest) -> Result<(), ApiError> {
-    let api = request.app_data::<web::Data<Api>>().expect("the scope has the API as its data");
-    let header = |name: HeaderName| request.headers().get(name).map(|value| value.to_str().unwrap_or_default());
-    let is_same_origin = match (header(HeaderName::from_static("sec-fetch-site")), header(ORIGIN)) {
+    let api = request
+        .app_data::<web::Data<Api>>()
+        .expect("the scope has the API as its data");
+    let header = |name: HeaderName| {
+        request
+            .headers()
+            .get(name)
+            .map(|value| value.to_str().unwrap_or_default())
+    };
+    let is_same_origin = match (
+        header(HeaderName::from_static("sec-fetch-site")),
+        header(ORIGIN),
+    ) {
         (Some(site), _) => matches!(site, "same-origin" | "none"),
         // Browsers send only this one to a proxy without TLS.
         (None, Some(origin)) => {
-            let is_external =
-                |url: &str| url.strip_prefix(origin).is_some_and(|path| path.is_empty() || path.starts_with('/'));
+            let is_external = |url: &str| {
+                url.strip_prefix(origin)
+                    .is_some_and(|path| path.is_empty() || path.starts_with('/'))
+            };
             // HTTP/2 has no header for the host.
-            let host = header(HOST).or_else(|| request.uri().authority().map(|authority| authority.as_str()));
-            origin.strip_prefix("https://").is_some_and(|origin| Some(origin) == host)
-                || api.config.get().external_url.as_deref().is_some_and(is_external)
+            let host = header(HOST).or_else(|| {
+                request
+                    .uri()
+                    .authority()
+                    .map(|authority| authority.as_str())
+            });
+            origin
+                .strip_prefix("https://")
+                .is_some_and(|origin| Some(origin) == host)
+                || api
+                    .config
+                    .get()
+                    .external_url
+                    .as_deref()
+                    .is_some_and(is_external)
         }
         (None, None) => true,
     };
@@ -406,9 +529,15 @@ fn check_origin(request: &ServiceRequest) -> Result<(), ApiError> {
                 .to_owned(),
         });
     }
-    let is_json = request.content_type().eq_ignore_ascii_case("application/json");
+    let is_json = request
+        .content_type()
+        .eq_ignore_ascii_case("application/json");
     if request.method() == Method::POST && !is_json {
-        return Err(ApiError::parameter("body", "not JSON", "send content-type application/json"));
+        return Err(ApiError::parameter(
+            "body",
+            "not JSON",
+            "send content-type application/json",
+        ));
     }
     Ok(())
 }

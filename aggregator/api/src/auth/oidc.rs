@@ -6,13 +6,14 @@ use anyhow::{Context as _, ensure};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use openidconnect::core::{
-    CoreAuthenticationFlow, CoreClient, CoreGenderClaim, CoreJweContentEncryptionAlgorithm, CoreJwsSigningAlgorithm,
-    CoreProviderMetadata, CoreTokenResponse,
+    CoreAuthenticationFlow, CoreClient, CoreGenderClaim, CoreJweContentEncryptionAlgorithm,
+    CoreJwsSigningAlgorithm, CoreProviderMetadata, CoreTokenResponse,
 };
 use openidconnect::{
-    AdditionalClaims, AuthorizationCode, ClientId, ClientSecret, CsrfToken, EndpointMaybeSet, EndpointNotSet,
-    EndpointSet, HttpRequest, HttpResponse, IssuerUrl, Nonce, OAuth2TokenResponse as _, PkceCodeChallenge,
-    PkceCodeVerifier, RedirectUrl, Scope, TokenResponse as _, UserInfoClaims,
+    AdditionalClaims, AuthorizationCode, ClientId, ClientSecret, CsrfToken, EndpointMaybeSet,
+    EndpointNotSet, EndpointSet, HttpRequest, HttpResponse, IssuerUrl, Nonce,
+    OAuth2TokenResponse as _, PkceCodeChallenge, PkceCodeVerifier, RedirectUrl, Scope,
+    TokenResponse as _, UserInfoClaims,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -32,10 +33,20 @@ const CLAIM_BYTES_MAX: usize = 255;
 /// Limit for the path to return to. Browsers drop cookies above 4 KiB.
 const RETURN_BYTES_MAX: usize = 2_048;
 
-type Client =
-    CoreClient<EndpointSet, EndpointNotSet, EndpointNotSet, EndpointNotSet, EndpointMaybeSet, EndpointMaybeSet>;
-type IdToken =
-    openidconnect::IdToken<Claims, CoreGenderClaim, CoreJweContentEncryptionAlgorithm, CoreJwsSigningAlgorithm>;
+type Client = CoreClient<
+    EndpointSet,
+    EndpointNotSet,
+    EndpointNotSet,
+    EndpointNotSet,
+    EndpointMaybeSet,
+    EndpointMaybeSet,
+>;
+type IdToken = openidconnect::IdToken<
+    Claims,
+    CoreGenderClaim,
+    CoreJweContentEncryptionAlgorithm,
+    CoreJwsSigningAlgorithm,
+>;
 
 /// Claims by name, because the configuration selects them.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -76,7 +87,12 @@ impl Oidc {
     pub(super) fn new(settings: OidcSettings) -> anyhow::Result<Self> {
         let url = Some(settings.issuer_url.clone());
         let ca_file = settings.ca_file.clone();
-        let http = HttpOptions { url, ca_file, ..HttpOptions::default() }.client(&[])?;
+        let http = HttpOptions {
+            url,
+            ca_file,
+            ..HttpOptions::default()
+        }
+        .client(&[])?;
         Ok(Self { settings, http })
     }
 
@@ -86,20 +102,43 @@ impl Oidc {
     }
 
     /// Returns the URL of the provider at which the user logs in. `base` is the URL of the web UI with a final slash.
-    pub(crate) async fn start(&self, base: &Url, return_to: Option<String>) -> anyhow::Result<(Url, OidcLogin)> {
+    pub(crate) async fn start(
+        &self,
+        base: &Url,
+        return_to: Option<String>,
+    ) -> anyhow::Result<(Url, OidcLogin)> {
         let (challenge, verifier) = PkceCodeChallenge::new_random_sha256();
         // The library adds `openid`.
-        let scopes = self.settings.scopes.iter().filter(|scope| *scope != "openid").cloned().map(Scope::new);
+        let scopes = self
+            .settings
+            .scopes
+            .iter()
+            .filter(|scope| *scope != "openid")
+            .cloned()
+            .map(Scope::new);
         let client = self.discover(base).await?;
         let flow = CoreAuthenticationFlow::AuthorizationCode;
         let request = client.authorize_url(flow, CsrfToken::new_random, Nonce::new_random);
-        let (url, state, nonce) = request.add_scopes(scopes).set_pkce_challenge(challenge).url();
+        let (url, state, nonce) = request
+            .add_scopes(scopes)
+            .set_pkce_challenge(challenge)
+            .url();
         check_tls(&url)?;
         let is_page = |path: &String| {
-            path.starts_with('/') && path.len() <= RETURN_BYTES_MAX && path.bytes().all(|byte| byte.is_ascii_graphic())
+            path.starts_with('/')
+                && path.len() <= RETURN_BYTES_MAX
+                && path.bytes().all(|byte| byte.is_ascii_graphic())
         };
         let return_to = return_to.filter(is_page).unwrap_or_else(|| "/".to_owned());
-        Ok((url, OidcLogin { state, nonce, verifier, return_to }))
+        Ok((
+            url,
+            OidcLogin {
+                state,
+                nonce,
+                verifier,
+                return_to,
+            },
+        ))
     }
 
     /// Returns the person and the permissions, for the `state` and `code` with which the provider returned the browser.
@@ -110,13 +149,23 @@ impl Oidc {
         state: &str,
         code: &str,
     ) -> anyhow::Result<(OidcIdentity, Access)> {
-        ensure!(state == login.state.secret(), "the browser has started another login");
+        ensure!(
+            state == login.state.secret(),
+            "the browser has started another login"
+        );
         let client = self.discover(base).await?;
-        let request = client.exchange_code(AuthorizationCode::new(code.to_owned()))?.set_pkce_verifier(login.verifier);
-        let tokens = request.request_async(&|it| self.send(it)).await.context("failed to get the ID token")?;
+        let request = client
+            .exchange_code(AuthorizationCode::new(code.to_owned()))?
+            .set_pkce_verifier(login.verifier);
+        let tokens = request
+            .request_async(&|it| self.send(it))
+            .await
+            .context("failed to get the ID token")?;
         let claims = self.claims(&client, &tokens, &login.nonce).await?;
         let identity = self.identity(&claims)?;
-        let access = self.access(&claims).with_context(|| format!("rejected {identity}"))?;
+        let access = self
+            .access(&claims)
+            .with_context(|| format!("rejected {identity}"))?;
         Ok((identity, access))
     }
 
@@ -124,28 +173,54 @@ impl Oidc {
         let issuer = IssuerUrl::new(self.settings.issuer_url.clone())?;
         let provider = CoreProviderMetadata::discover_async(issuer, &|it| self.send(it)).await;
         let provider = provider.context("failed to read the configuration of the provider")?;
-        let secret = self.settings.client_secret_file.as_deref().map(read_secret).transpose();
+        let secret = self
+            .settings
+            .client_secret_file
+            .as_deref()
+            .map(read_secret)
+            .transpose();
         let secret = secret.map_err(anyhow::Error::msg)?.map(ClientSecret::new);
-        let client =
-            CoreClient::from_provider_metadata(provider, ClientId::new(self.settings.client_id.clone()), secret);
+        let client = CoreClient::from_provider_metadata(
+            provider,
+            ClientId::new(self.settings.client_id.clone()),
+            secret,
+        );
         Ok(client.set_redirect_uri(RedirectUrl::from_url(base.join(CALLBACK)?)))
     }
 
     /// Returns the claims of the verified ID token, completed by the user info.
-    async fn claims(&self, client: &Client, tokens: &CoreTokenResponse, nonce: &Nonce) -> anyhow::Result<Claims> {
+    async fn claims(
+        &self,
+        client: &Client,
+        tokens: &CoreTokenResponse,
+        nonce: &Nonce,
+    ) -> anyhow::Result<Claims> {
         // Parsed again, because `CoreClient` keeps only the standard claims.
-        let token: IdToken = tokens.id_token().context("the provider sent no ID token")?.to_string().parse()?;
-        let verifier = client.id_token_verifier().set_other_audience_verifier_fn(|_| true);
-        let token = token.into_claims(&verifier, nonce).context("invalid ID token")?;
-        let is_ours = token.audiences().len() == 1 || token.authorized_party() == Some(client.client_id());
+        let token: IdToken = tokens
+            .id_token()
+            .context("the provider sent no ID token")?
+            .to_string()
+            .parse()?;
+        let verifier = client
+            .id_token_verifier()
+            .set_other_audience_verifier_fn(|_| true);
+        let token = token
+            .into_claims(&verifier, nonce)
+            .context("invalid ID token")?;
+        let is_ours =
+            token.audiences().len() == 1 || token.authorized_party() == Some(client.client_id());
         ensure!(is_ours, "the ID token was issued for another client");
 
         let mut claims = Claims::default();
         let mut is_email_unverified = token.email_verified() == Some(false);
         // The endpoint is optional.
-        if let Ok(request) = client.user_info(tokens.access_token().clone(), Some(token.subject().clone())) {
-            let info: UserInfoClaims<Claims, CoreGenderClaim> =
-                request.request_async(&|it| self.send(it)).await.context("failed to get the user info")?;
+        if let Ok(request) =
+            client.user_info(tokens.access_token().clone(), Some(token.subject().clone()))
+        {
+            let info: UserInfoClaims<Claims, CoreGenderClaim> = request
+                .request_async(&|it| self.send(it))
+                .await
+                .context("failed to get the user info")?;
             is_email_unverified |= info.email_verified() == Some(false);
             claims.extend(&info)?;
         }
@@ -157,13 +232,18 @@ impl Oidc {
     }
 
     fn identity(&self, claims: &Claims) -> anyhow::Result<OidcIdentity> {
-        let subject = claims.text("sub").filter(|subject| subject.len() <= CLAIM_BYTES_MAX);
+        let subject = claims
+            .text("sub")
+            .filter(|subject| subject.len() <= CLAIM_BYTES_MAX);
         let subject = subject.context("invalid claim `sub`: empty or too long")?;
         let name = match &self.settings.user_claim {
-            Some(claim) => claims
-                .text(claim)
-                .with_context(|| format!("claim `{claim}` is missing or not verified; change `api.oidc.user_claim`"))?,
-            None => NAME_CLAIMS.iter().find_map(|claim| claims.text(claim)).unwrap_or(subject),
+            Some(claim) => claims.text(claim).with_context(|| {
+                format!("claim `{claim}` is missing or not verified; change `api.oidc.user_claim`")
+            })?,
+            None => NAME_CLAIMS
+                .iter()
+                .find_map(|claim| claims.text(claim))
+                .unwrap_or(subject),
         };
         let name = &name[..name.floor_char_boundary(CLAIM_BYTES_MAX)];
         Ok(OidcIdentity {
@@ -177,14 +257,26 @@ impl Oidc {
     fn access(&self, Claims(claims): &Claims) -> anyhow::Result<Access> {
         let claim = &self.settings.groups_claim;
         // As Entra ID does above 200 groups.
-        let is_reference = claims.get("_claim_names").is_some_and(|names| names.get(claim).is_some());
-        ensure!(!is_reference, "the provider sent only a reference to claim `{claim}`; make it send fewer groups");
+        let is_reference = claims
+            .get("_claim_names")
+            .is_some_and(|names| names.get(claim).is_some());
+        ensure!(
+            !is_reference,
+            "the provider sent only a reference to claim `{claim}`; make it send fewer groups"
+        );
         let has = |group: &str| match claims.get(claim) {
             Some(Value::Array(groups)) => groups.iter().any(|it| it == group),
             groups => groups.is_some_and(|it| it == group),
         };
-        let role = self.settings.roles.iter().find(|role| role.group.as_deref().is_none_or(has));
-        Ok(role.with_context(|| format!("no role in `api.oidc.roles` matches claim `{claim}`"))?.access.clone())
+        let role = self
+            .settings
+            .roles
+            .iter()
+            .find(|role| role.group.as_deref().is_none_or(has));
+        Ok(role
+            .with_context(|| format!("no role in `api.oidc.roles` matches claim `{claim}`"))?
+            .access
+            .clone())
     }
 
     /// Sends a request of the library, with our trusted CAs, proxies, and limits for time and size.
@@ -192,10 +284,19 @@ impl Oidc {
         let (head, body) = request.into_parts();
         let url = head.uri.to_string().parse().map_err(io::Error::other)?;
         check_tls(&url).map_err(io::Error::other)?;
-        let request = self.http.request(head.method, url).headers(head.headers).body(body);
+        let request = self
+            .http
+            .request(head.method, url)
+            .headers(head.headers)
+            .body(body);
         let response = self.http.send(request).await.map_err(io::Error::other)?;
         let headers = response.headers().clone();
-        let mut converted = HttpResponse::new(read_text(response).await.map_err(io::Error::other)?.into_bytes());
+        let mut converted = HttpResponse::new(
+            read_text(response)
+                .await
+                .map_err(io::Error::other)?
+                .into_bytes(),
+        );
         *converted.headers_mut() = headers;
         Ok(converted)
     }
@@ -203,7 +304,8 @@ impl Oidc {
 
 impl Claims {
     fn extend(&mut self, other: &impl Serialize) -> serde_json::Result<()> {
-        self.0.extend(Self::deserialize(serde_json::to_value(other)?)?.0);
+        self.0
+            .extend(Self::deserialize(serde_json::to_value(other)?)?.0);
         Ok(())
     }
 
@@ -213,6 +315,10 @@ impl Claims {
 }
 
 fn check_tls(url: &Url) -> anyhow::Result<()> {
-    ensure!(is_confidential(url), "the provider has an endpoint without TLS at {}", url.origin().ascii_serialization());
+    ensure!(
+        is_confidential(url),
+        "the provider has an endpoint without TLS at {}",
+        url.origin().ascii_serialization()
+    );
     Ok(())
 }

@@ -29,8 +29,7 @@ const QUEUED_MAX: usize = 4;
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// Compared with the password of unknown users, so that they are as slow as others.
-const OF_NOBODY: &str =
-    "$argon2id$v=19$m=19456,t=2,p=1$bm9ib2R5bm9ib2R5bm9ib2Q$tXWnCCG9GQ3kPOtyKKBy2hYaYd4RkSm+rwEFFIbHLbQ";
+const OF_NOBODY: &str = "$argon2id$v=19$m=19456,t=2,p=1$bm9ib2R5bm9ib2R5bm9ib2Q$tXWnCCG9GQ3kPOtyKKBy2hYaYd4RkSm+rwEFFIbHLbQ";
 
 /// Computes hashes, some at a time.
 #[derive(Debug)]
@@ -51,12 +50,17 @@ impl Default for Passwords {
 }
 
 impl Passwords {
-    pub(crate) async fn hash(&self, address: IpAddr, password: Secret) -> Result<PasswordHash, ApiError> {
+    pub(crate) async fn hash(
+        &self,
+        address: IpAddr,
+        password: Secret,
+    ) -> Result<PasswordHash, ApiError> {
         if is_too_short(&password) {
             return Err(invalid_length());
         }
         let Secret(password) = password;
-        self.compute(address, move || hash_password(&password)).await?
+        self.compute(address, move || hash_password(&password))
+            .await?
     }
 
     /// Returns whether the password is right. Takes the same time if the user has none.
@@ -71,9 +75,15 @@ impl Passwords {
             return Ok(false);
         }
         let verify = move || {
-            let text = hash.as_ref().map_or(OF_NOBODY, |PasswordHash(text)| &**text);
+            let text = hash
+                .as_ref()
+                .map_or(OF_NOBODY, |PasswordHash(text)| &**text);
             let parsed = phc::PasswordHash::new(text);
-            let is_equal = parsed.is_ok_and(|it| Argon2::default().verify_password(password.as_bytes(), &it).is_ok());
+            let is_equal = parsed.is_ok_and(|it| {
+                Argon2::default()
+                    .verify_password(password.as_bytes(), &it)
+                    .is_ok()
+            });
             is_equal && hash.is_some()
         };
         self.compute(address, verify).await
@@ -84,17 +94,28 @@ impl Passwords {
         address: IpAddr,
         compute: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, ApiError> {
-        let queue = usize::try_from(self.hasher.hash_one(address) % QUEUES as u64).unwrap_or_default();
-        let _queued =
-            self.queues[queue].try_acquire().map_err(|_| ApiError::TooManyLogins { retry_after: RETRY_AFTER })?;
-        let running = self.running.clone().acquire_owned().await.map_err(|_| FAILED)?;
+        let queue =
+            usize::try_from(self.hasher.hash_one(address) % QUEUES as u64).unwrap_or_default();
+        let _queued = self.queues[queue]
+            .try_acquire()
+            .map_err(|_| ApiError::TooManyLogins {
+                retry_after: RETRY_AFTER,
+            })?;
+        let running = self
+            .running
+            .clone()
+            .acquire_owned()
+            .await
+            .map_err(|_| FAILED)?;
         // The permit moves, because the computation continues when the client disconnects.
         let computed = web::block(move || (compute(), drop(running)).0).await;
         computed.map_err(|_| FAILED)
     }
 }
 
-const FAILED: ApiError = ApiError::Internal { message: "failed to compute the hash of a password" };
+const FAILED: ApiError = ApiError::Internal {
+    message: "failed to compute the hash of a password",
+};
 
 /// Returns whether users cannot choose this password. The first user can have one from the configuration.
 pub(crate) fn is_too_short(Secret(password): &Secret) -> bool {
@@ -111,7 +132,9 @@ pub(crate) fn hash_password(password: &str) -> Result<PasswordHash, ApiError> {
     if password.is_empty() || password.len() > BYTES_MAX {
         return Err(invalid_length());
     }
-    let hash = Argon2::default().hash_password(password.as_bytes()).map_err(|_| FAILED)?;
+    let hash = Argon2::default()
+        .hash_password(password.as_bytes())
+        .map_err(|_| FAILED)?;
     Ok(PasswordHash(hash.to_string().into()))
 }
 
@@ -123,16 +146,29 @@ mod tests {
     async fn only_the_right_password_matches_and_nobody_has_one() {
         let (passwords, address) = (Passwords::default(), IpAddr::from([127, 0, 0, 1]));
         let secret = |text: &str| Secret(text.to_owned());
-        let hash = passwords.hash(address, secret("correct horse battery")).await.unwrap();
+        let hash = passwords
+            .hash(address, secret("correct horse battery"))
+            .await
+            .unwrap();
         let verify = async |text: &str, hash: Option<&PasswordHash>| {
-            passwords.verify(address, secret(text), hash.cloned()).await.unwrap()
+            passwords
+                .verify(address, secret(text), hash.cloned())
+                .await
+                .unwrap()
         };
         assert!(verify("correct horse battery", Some(&hash)).await);
         assert!(!verify("correct horse", Some(&hash)).await);
         assert!(!verify("nobody", None).await);
-        assert!(matches!(passwords.hash(address, secret("short")).await, Err(ApiError::InvalidParameter { .. })));
+        assert!(matches!(
+            passwords.hash(address, secret("short")).await,
+            Err(ApiError::InvalidParameter { .. })
+        ));
 
         let parameters = |text: &str| phc::PasswordHash::new(text).unwrap().params.to_string();
-        assert_eq!(parameters(OF_NOBODY), parameters(&hash.0), "unknown users take the same time");
+        assert_eq!(
+            parameters(OF_NOBODY),
+            parameters(&hash.0),
+            "unknown users take the same time"
+        );
     }
 }

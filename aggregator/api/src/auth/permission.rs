@@ -37,10 +37,22 @@ pub(crate) enum Permission {
 
 /// The permissions that each role adds to those of the previous one.
 const ADDED: [(ClientRole, &[Permission]); 3] = [
-    (ClientRole::Viewer, &[Permission::Public, Permission::Read, Permission::ManageOwnAccount]),
+    (
+        ClientRole::Viewer,
+        &[
+            Permission::Public,
+            Permission::Read,
+            Permission::ManageOwnAccount,
+        ],
+    ),
     (
         ClientRole::Analyst,
-        &[Permission::Silence, Permission::Acknowledge, Permission::AddAlerts, Permission::ManageNotifications],
+        &[
+            Permission::Silence,
+            Permission::Acknowledge,
+            Permission::AddAlerts,
+            Permission::ManageNotifications,
+        ],
     ),
     (
         ClientRole::Admin,

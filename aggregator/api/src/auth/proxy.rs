@@ -12,7 +12,10 @@ pub(super) struct Proxies(pub(super) ApiProxy);
 
 impl Proxies {
     fn contains(&self, address: IpAddr) -> bool {
-        self.0.addresses.iter().any(|network| network.contains(&address.to_canonical()))
+        self.0
+            .addresses
+            .iter()
+            .any(|network| network.contains(&address.to_canonical()))
     }
 
     pub(super) fn admits(&self, peer: IpAddr) -> bool {
@@ -25,18 +28,31 @@ impl Proxies {
             return peer;
         }
         // Each proxy adds the address of its client at the end. What is before the first unknown one can be forged.
-        let texts = headers.get_all(FORWARDED_FOR).filter_map(|value| value.to_str().ok());
+        let texts = headers
+            .get_all(FORWARDED_FOR)
+            .filter_map(|value| value.to_str().ok());
         let texts: Vec<&str> = texts.flat_map(|text| text.split(',')).collect();
-        let mut addresses = texts.iter().rev().map_while(|text| text.trim().parse::<IpAddr>().ok());
-        addresses.find(|address| !self.contains(*address)).unwrap_or(peer)
+        let mut addresses = texts
+            .iter()
+            .rev()
+            .map_while(|text| text.trim().parse::<IpAddr>().ok());
+        addresses
+            .find(|address| !self.contains(*address))
+            .unwrap_or(peer)
     }
 
     /// Returns the user that a proxy has authenticated.
-    pub(super) fn user<'a>(&self, peer: Option<SocketAddr>, headers: &'a HeaderMap) -> Option<&'a str> {
+    pub(super) fn user<'a>(
+        &self,
+        peer: Option<SocketAddr>,
+        headers: &'a HeaderMap,
+    ) -> Option<&'a str> {
         let header = self.0.user_header.as_deref()?;
         let peer = peer.filter(|peer| self.contains(peer.ip()));
         // The last one, because a client may have sent one too.
-        peer.and_then(|_| headers.get_all(header).last())?.to_str().ok()
+        peer.and_then(|_| headers.get_all(header).last())?
+            .to_str()
+            .ok()
     }
 }
 
@@ -50,18 +66,35 @@ mod tests {
     fn only_headers_of_configured_proxies_count() {
         let network = |text: &str| text.parse().unwrap();
         let addresses = vec![network("10.0.0.0/24"), network("192.0.2.1/32")];
-        let proxy = Proxies(ApiProxy { addresses, user_header: Some("x-forwarded-user".to_owned()) });
+        let proxy = Proxies(ApiProxy {
+            addresses,
+            user_header: Some("x-forwarded-user".to_owned()),
+        });
         let mut headers = HeaderMap::new();
         for (name, value) in [
-            ("x-forwarded-for", "203.0.113.9, forged, 198.51.100.7, 10.0.0.9"),
+            (
+                "x-forwarded-for",
+                "203.0.113.9, forged, 198.51.100.7, 10.0.0.9",
+            ),
             ("x-forwarded-user", "admin"),
             ("x-forwarded-user", "ada"),
         ] {
-            headers.append(HeaderName::from_static(name), HeaderValue::from_static(value));
+            headers.append(
+                HeaderName::from_static(name),
+                HeaderValue::from_static(value),
+            );
         }
         let peer = |text: &str| Some(SocketAddr::new(text.parse().unwrap(), 1));
-        assert_eq!(proxy.client_address(peer("10.0.0.7"), &headers).to_string(), "198.51.100.7");
-        assert_eq!(proxy.client_address(peer("198.51.100.8"), &headers).to_string(), "198.51.100.8");
+        assert_eq!(
+            proxy.client_address(peer("10.0.0.7"), &headers).to_string(),
+            "198.51.100.7"
+        );
+        assert_eq!(
+            proxy
+                .client_address(peer("198.51.100.8"), &headers)
+                .to_string(),
+            "198.51.100.8"
+        );
         assert_eq!(proxy.user(peer("::ffff:192.0.2.1"), &headers), Some("ada"));
         assert_eq!(proxy.user(peer("192.0.2.2"), &headers), None);
     }

@@ -22,9 +22,18 @@ pub(crate) fn is_name(text: &str) -> bool {
 /// of a user with a password or of a proxy.
 pub(crate) fn new_oidc_name(name: &str) -> Text {
     let is_permitted = |next: &char| is_name(next.encode_utf8(&mut [0; 4]));
-    let start: String = name.chars().filter(is_permitted).take(NAME_BYTES_MAX).collect();
+    let start: String = name
+        .chars()
+        .filter(is_permitted)
+        .take(NAME_BYTES_MAX)
+        .collect();
     // A shell would replace `~` at the start.
-    format!("{}~{:08x}", if start.is_empty() { "user" } else { &start }, rand::random::<u32>()).into()
+    format!(
+        "{}~{:08x}",
+        if start.is_empty() { "user" } else { &start },
+        rand::random::<u32>()
+    )
+    .into()
 }
 
 /// Creates a secret of a user. Only its hash is stored.
@@ -47,8 +56,14 @@ pub(crate) fn sha256(text: &str) -> SecretHash {
 }
 
 pub(crate) fn cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
-    let cookies = headers.get_all(COOKIE).filter_map(|header| header.to_str().ok()).flat_map(|text| text.split(';'));
-    cookies.filter_map(|cookie| cookie.trim().split_once('=')).find(|(known, _)| *known == name).map(|(_, value)| value)
+    let cookies = headers
+        .get_all(COOKIE)
+        .filter_map(|header| header.to_str().ok())
+        .flat_map(|text| text.split(';'));
+    cookies
+        .filter_map(|cookie| cookie.trim().split_once('='))
+        .find(|(known, _)| *known == name)
+        .map(|(_, value)| value)
 }
 
 /// Returns the secret of the session.
@@ -60,7 +75,9 @@ pub(super) fn session_cookie(headers: &HeaderMap) -> Option<&str> {
 /// other sites do not contain it.
 pub(crate) fn set_session_cookie(secret: Option<&Secret>) -> String {
     match secret {
-        Some(Secret(secret)) => format!("{SESSION_COOKIE}={secret}; Path=/; Secure; HttpOnly; SameSite=Strict"),
+        Some(Secret(secret)) => {
+            format!("{SESSION_COOKIE}={secret}; Path=/; Secure; HttpOnly; SameSite=Strict")
+        }
         None => format!("{SESSION_COOKIE}=; Path=/; Secure; HttpOnly; SameSite=Strict; Max-Age=0"),
     }
 }

@@ -47,20 +47,37 @@ pub struct Token {
 impl Token {
     /// Reads a token from its file. Leading and trailing white space is not part of the token.
     pub fn read(token: &ApiToken) -> Result<Self, TokenError> {
-        let ApiToken { name, role, token_file: path } = token;
-        let text = std::fs::read_to_string(path).map_err(|source| TokenError::Read { path: path.clone(), source })?;
+        let ApiToken {
+            name,
+            role,
+            token_file: path,
+        } = token;
+        let text = std::fs::read_to_string(path).map_err(|source| TokenError::Read {
+            path: path.clone(),
+            source,
+        })?;
         let text = text.trim();
         if text.len() < TOKEN_BYTES_MIN {
-            return Err(TokenError::TooShort { path: path.clone(), length: text.len() });
+            return Err(TokenError::TooShort {
+                path: path.clone(),
+                length: text.len(),
+            });
         }
         Ok(Self::new(name, *role, text))
     }
 
     pub(crate) fn new(name: &str, role: ClientRole, token: &str) -> Self {
         let random = rand::SystemRandom::new();
-        let key = hmac::Key::generate(hmac::HMAC_SHA256, &random).expect("the system has randomness");
+        let key =
+            hmac::Key::generate(hmac::HMAC_SHA256, &random).expect("the system has randomness");
         let tag = hmac::sign(&key, token.as_bytes());
-        Self { name: name.to_owned(), role, hash: sha256(token), key, tag }
+        Self {
+            name: name.to_owned(),
+            role,
+            hash: sha256(token),
+            key,
+            tag,
+        }
     }
 
     #[cfg(any(test, feature = "testing"))]
@@ -92,8 +109,17 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let token_file = directory.path().join("token");
         std::fs::write(&token_file, "  secret\n").unwrap();
-        let token = ApiToken { name: "ci".to_owned(), role: ClientRole::Viewer, token_file };
+        let token = ApiToken {
+            name: "ci".to_owned(),
+            role: ClientRole::Viewer,
+            token_file,
+        };
         let error = Token::read(&token).unwrap_err().to_string();
-        assert!(error.contains("6 bytes") && error.contains("openssl rand") && !error.contains("secret"), "{error}");
+        assert!(
+            error.contains("6 bytes")
+                && error.contains("openssl rand")
+                && !error.contains("secret"),
+            "{error}"
+        );
     }
 }

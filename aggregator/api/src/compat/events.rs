@@ -49,15 +49,38 @@ pub(crate) struct Filters {
 impl Filters {
     /// Translates the filters for our search.
     fn query(&self, principal: &Sender) -> Result<Query, ApiError> {
-        let Self { priority, rule, source, hostname, tags, filter, since, .. } = self;
-        let fields =
-            [("priority", priority), ("rule", rule), ("source", source), ("hostname", hostname), ("tags", tags)];
-        let fields = fields.into_iter().filter(|(_, values)| !values.is_empty()).map(|(name, values)| {
-            format!("{name} in ({})", values.split(',').map(quote).collect::<Vec<_>>().join(", "))
-        });
+        let Self {
+            priority,
+            rule,
+            source,
+            hostname,
+            tags,
+            filter,
+            since,
+            ..
+        } = self;
+        let fields = [
+            ("priority", priority),
+            ("rule", rule),
+            ("source", source),
+            ("hostname", hostname),
+            ("tags", tags),
+        ];
+        let fields = fields
+            .into_iter()
+            .filter(|(_, values)| !values.is_empty())
+            .map(|(name, values)| {
+                format!(
+                    "{name} in ({})",
+                    values.split(',').map(quote).collect::<Vec<_>>().join(", ")
+                )
+            });
         let terms: Vec<_> = fields.chain(filter.split_whitespace().map(quote)).collect();
         // `W` is a week there.
-        let parameters = [("condition", terms.join(" and ")), ("since", since.replace('W', "w"))];
+        let parameters = [
+            ("condition", terms.join(" and ")),
+            ("since", since.replace('W', "w")),
+        ];
         let parameters = parameters.map(|(name, value)| (name.to_owned(), value));
         query::parse(parameters.into(), &[], wall_clock(), principal.scope()?)
     }
@@ -69,7 +92,9 @@ pub(crate) async fn add(
     principal: Sender,
     added: web::Json<NewEvent>,
 ) -> Result<HttpResponse, ApiError> {
-    let invalid = |error: &dyn std::fmt::Display| ApiError::parameter("event", error, "an alert as Falco writes it");
+    let invalid = |error: &dyn std::fmt::Display| {
+        ApiError::parameter("event", error, "an alert as Falco writes it")
+    };
     let mut alert = Alert::from_falco_value(&added.event).map_err(|error| invalid(&error))?;
     if alert.time == Timestamp(0) {
         alert.time = Timestamp(wall_clock().0.saturating_mul(1_000_000));
@@ -78,8 +103,11 @@ pub(crate) async fn add(
         kind: SenderKind::HttpInput,
         name: principal.confirmed_author(&api)?.to_string().into(),
     };
-    let alert =
-        api.config.get().route_alert((&alert).into(), sender, api.view.now()).map_err(|error| invalid(&error))?;
+    let alert = api
+        .config
+        .get()
+        .route_alert((&alert).into(), sender, api.view.now())
+        .map_err(|error| invalid(&error))?;
     api.spool.store(vec![alert]).await?;
     Ok(answer(&"{}"))
 }
@@ -102,12 +130,19 @@ pub(crate) async fn count_by(
     filters: web::Query<Filters>,
 ) -> Result<HttpResponse, ApiError> {
     if !["priority", "rule", "source", "tags", "hostname"].contains(&field.as_str()) {
-        return Err(ApiError::parameter("field", "unknown", "priority, rule, source, tags or hostname"));
+        return Err(ApiError::parameter(
+            "field",
+            "unknown",
+            "priority, rule, source, tags or hostname",
+        ));
     }
     let counted = facets(&api, filters.query(&principal)?, Some(field.into_inner())).await?;
     let values = counted.facets.into_iter().flat_map(|facet| facet.values);
-    let results: serde_json::Map<String, Value> = values.map(|it| (it.value, it.alerts.into())).collect();
-    Ok(answer(&json!({"statistics": {"distincts": results.len(), "all": counted.alerts}, "results": results})))
+    let results: serde_json::Map<String, Value> =
+        values.map(|it| (it.value, it.alerts.into())).collect();
+    Ok(answer(
+        &json!({"statistics": {"distincts": results.len(), "all": counted.alerts}, "results": results}),
+    ))
 }
 
 /// Returns one page of events, the latest first.
@@ -121,15 +156,27 @@ pub(crate) async fn search(
     let limit = filters.limit.unwrap_or(LIMIT_DEFAULT).max(1);
     let end = Some(page.saturating_mul(limit)).filter(|end| *end <= EVENTS_MAX);
     let end = end.ok_or_else(|| {
-        ApiError::parameter("page", format!("ends after {EVENTS_MAX} events"), "use GET /api/v1/alerts/export")
+        ApiError::parameter(
+            "page",
+            format!("ends after {EVENTS_MAX} events"),
+            "use GET /api/v1/alerts/export",
+        )
     })?;
     let all = facets(&api, query.clone(), None).await?.alerts;
-    let query = Query { limit: end, ..query };
+    let query = Query {
+        limit: end,
+        ..query
+    };
     let found = search::run(&api, query, |history, query| history.query(query)).await?;
     let events: Vec<String> = found.alerts.iter().skip(end - limit).map(event).collect();
     let statistics = json!({"returned": events.len(), "all": all});
-    let body = format!("{{\"results\":[{}],\"statistics\":{statistics}}}", events.join(","));
-    Ok(HttpResponse::Ok().content_type(ContentType::json()).body(body))
+    let body = format!(
+        "{{\"results\":[{}],\"statistics\":{statistics}}}",
+        events.join(",")
+    );
+    Ok(HttpResponse::Ok()
+        .content_type(ContentType::json())
+        .body(body))
 }
 
 /// Returns an alert with the ID that its clients expect.
@@ -138,7 +185,18 @@ fn event(alert: &tiercel_history::HistoryAlert) -> String {
     format!("{{\"uuid\":\"{id}\",{}", &alert_json(alert)[1..])
 }
 
-async fn facets(api: &Api, query: Query, field: Option<String>) -> Result<tiercel_rest::Facets, ApiError> {
-    let wanted = FacetQuery { fields: field.into_iter().collect(), top: VALUES_MAX, ..FacetQuery::default() };
-    search::run(api, query, move |history, query| history.facets(query, &wanted)).await
+async fn facets(
+    api: &Api,
+    query: Query,
+    field: Option<String>,
+) -> Result<tiercel_rest::Facets, ApiError> {
+    let wanted = FacetQuery {
+        fields: field.into_iter().collect(),
+        top: VALUES_MAX,
+        ..FacetQuery::default()
+    };
+    search::run(api, query, move |history, query| {
+        history.facets(query, &wanted)
+    })
+    .await
 }

@@ -23,24 +23,43 @@ pub(crate) async fn report(
     body: web::Bytes,
 ) -> Result<web::Json<rest::Empty>, ApiError> {
     let config = api.config.get();
-    let key = config.receivers.get(&receiver).and_then(|receiver| receiver.webhook_key());
+    let key = config
+        .receivers
+        .get(&receiver)
+        .and_then(|receiver| receiver.webhook_key());
     let key = key.ok_or_else(|| ApiError::NotFound {
         message: format!("no receiver `{receiver}` with `webhook_secret_file`"),
         hint: "`tiercelctl receiver list` shows the receivers",
     })?;
-    let signatures = request.headers().get(SIGNATURE).and_then(|value| value.to_str().ok()).unwrap_or_default();
+    let signatures = request
+        .headers()
+        .get(SIGNATURE)
+        .and_then(|value| value.to_str().ok())
+        .unwrap_or_default();
     if !is_signed(key, signatures, &body) {
         return Err(ApiError::Forbidden {
             message: "the signature is wrong".to_owned(),
-            hint: "`webhook_secret_file` must contain the secret of the webhook subscription".to_owned(),
+            hint: "`webhook_secret_file` must contain the secret of the webhook subscription"
+                .to_owned(),
         });
     }
     let event: Value = serde_json::from_slice(&body).unwrap_or_default();
-    let text = |pointer| event.pointer(pointer).and_then(Value::as_str).unwrap_or_default();
+    let text = |pointer| {
+        event
+            .pointer(pointer)
+            .and_then(Value::as_str)
+            .unwrap_or_default()
+    };
     let status = match text("/event/event_type") {
-        "incident.acknowledged" => NewStatus::Acknowledged { note: "".into(), idle_timeout_ms: UNTIL_RESOLVED_MS },
+        "incident.acknowledged" => NewStatus::Acknowledged {
+            note: "".into(),
+            idle_timeout_ms: UNTIL_RESOLVED_MS,
+        },
         // PagerDuty has no classifications. This one does not suggest an exception from the rule.
-        "incident.resolved" => NewStatus::Resolved { classification: Classification::TruePositive, note: "".into() },
+        "incident.resolved" => NewStatus::Resolved {
+            classification: Classification::TruePositive,
+            note: "".into(),
+        },
         _ => return Ok(web::Json(rest::Empty {})),
     };
     let fingerprints = findings_of(&api, &receiver, text("/event/data/incident_key"));
@@ -48,8 +67,14 @@ pub(crate) async fn report(
     if fingerprints.is_empty() || text("/event/agent/type") != "user_reference" {
         return Ok(web::Json(rest::Empty {}));
     }
-    let author = Author::new(AuthorKind::PagerDuty, bounded_text("agent", text("/event/agent/summary").to_owned())?);
-    let action = UserAction::SetStatus { fingerprints, status };
+    let author = Author::new(
+        AuthorKind::PagerDuty,
+        bounded_text("agent", text("/event/agent/summary").to_owned())?,
+    );
+    let action = UserAction::SetStatus {
+        fingerprints,
+        status,
+    };
     match api.view.apply_user_action(author, action).await? {
         // The finding was removed meanwhile.
         Err(UserActionError::Unknown) => {}
@@ -59,23 +84,35 @@ pub(crate) async fn report(
 }
 
 fn findings_of(api: &Api, receiver: &str, incident_key: &str) -> Vec<u128> {
-    let Some(Ok(key)) = incident_key.strip_prefix(GROUP_KEY_PREFIX).map(parse_fingerprint) else {
-        let Ok(root) = parse_fingerprint(incident_key) else { return Vec::new() };
+    let Some(Ok(key)) = incident_key
+        .strip_prefix(GROUP_KEY_PREFIX)
+        .map(parse_fingerprint)
+    else {
+        let Ok(root) = parse_fingerprint(incident_key) else {
+            return Vec::new();
+        };
         let mut replies = Vec::new();
-        api.view.read(&mut |state| replies.extend(state.replies_to(root, receiver)));
+        api.view
+            .read(&mut |state| replies.extend(state.replies_to(root, receiver)));
         return [vec![root], unresolved(api, replies)].concat();
     };
     let mut fingerprints = Vec::new();
-    api.view.read(&mut |state| fingerprints = state.findings_in_message(receiver, key));
+    api.view
+        .read(&mut |state| fingerprints = state.findings_in_message(receiver, key));
     if fingerprints.is_empty() {
         // An error would make PagerDuty disable the subscription.
-        tracing::warn!(receiver, incident_key, "incident is too old, the status of its findings is not changed");
+        tracing::warn!(
+            receiver,
+            incident_key,
+            "incident is too old, the status of its findings is not changed"
+        );
     }
     unresolved(api, fingerprints)
 }
 
 fn is_signed(key: &hmac::Key, signatures: &str, body: &[u8]) -> bool {
-    let mut signatures =
-        signatures.split(',').filter_map(|signature| hex::decode(signature.trim().strip_prefix("v1=")?).ok());
+    let mut signatures = signatures
+        .split(',')
+        .filter_map(|signature| hex::decode(signature.trim().strip_prefix("v1=")?).ok());
     signatures.any(|signature| hmac::verify(key, body, &signature).is_ok())
 }

@@ -14,7 +14,9 @@ use tiercel_alert::Text;
 use tiercel_detection::search::matcher::Matcher;
 use tiercel_history::{FacetQuery, Query};
 use tiercel_rest as rest;
-use tiercel_state::{FindingStatus, Matchers, Recurrence, Silence, SilenceState, UnixMillis, UserAction, rfc3339};
+use tiercel_state::{
+    FindingStatus, Matchers, Recurrence, Silence, SilenceState, UnixMillis, UserAction, rfc3339,
+};
 use uuid::Uuid;
 
 use crate::auth::Sender;
@@ -85,13 +87,21 @@ pub(crate) async fn list(
     consistency: web::Query<Consistency>,
 ) -> Result<HttpResponse, PlainError> {
     consistency.wait(&api).await?;
-    let filters = pairs.iter().filter(|(name, _)| name == "filter").map(|(_, text)| parse_filter(text));
+    let filters = pairs
+        .iter()
+        .filter(|(name, _)| name == "filter")
+        .map(|(_, text)| parse_filter(text));
     let filters = filters.collect::<Result<Vec<_>, _>>()?;
     let now = api.view.now();
     let mut silences = silences(&api);
     silences.retain(|silence| filters.iter().all(|filter| has(silence, filter)));
     silences.sort_by_key(|silence| (position(silence.state(now)), silence.ends_at, silence.id));
-    Ok(answer(&silences.iter().map(|silence| describe(silence, now)).collect::<Vec<_>>()))
+    Ok(answer(
+        &silences
+            .iter()
+            .map(|silence| describe(silence, now))
+            .collect::<Vec<_>>(),
+    ))
 }
 
 /// Shows one silence.
@@ -102,7 +112,10 @@ pub(crate) async fn show(
 ) -> Result<HttpResponse, PlainError> {
     consistency.wait(&api).await?;
     let id = parse_id(&id)?;
-    let silence = silences(&api).into_iter().find(|silence| silence.id == id).ok_or_else(|| no_silence(id))?;
+    let silence = silences(&api)
+        .into_iter()
+        .find(|silence| silence.id == id)
+        .ok_or_else(|| no_silence(id))?;
     Ok(answer(&describe(&silence, api.view.now())))
 }
 
@@ -118,16 +131,27 @@ pub(crate) async fn set(
         // It may have been created through another node.
         Consistency::default().wait(&api).await?;
     }
-    let replaced = posted.id.map(|id| silences(&api).into_iter().find(|it| it.id == id).ok_or_else(|| no_silence(id)));
+    let replaced = posted.id.map(|id| {
+        silences(&api)
+            .into_iter()
+            .find(|it| it.id == id)
+            .ok_or_else(|| no_silence(id))
+    });
     let mut silence = posted.check(parameters.force)?;
     let now = api.view.now();
     if let Some(replaced) = replaced.transpose()? {
         // A silence counts the alerts that it matched, so other matchers need a new silence.
-        let stays = replaced.state(now) != SilenceState::Expired && replaced.matchers == silence.matchers;
+        let stays =
+            replaced.state(now) != SilenceState::Expired && replaced.matchers == silence.matchers;
         silence.id = if stays { replaced.id } else { silence.id };
         apply_user_action(&api, &principal, UserAction::SetSilence(silence.clone())).await?;
         if !stays && replaced.state(now) != SilenceState::Expired {
-            apply_user_action(&api, &principal, UserAction::ExpireSilence { id: replaced.id }).await?;
+            apply_user_action(
+                &api,
+                &principal,
+                UserAction::ExpireSilence { id: replaced.id },
+            )
+            .await?;
         }
     } else {
         apply_user_action(&api, &principal, UserAction::SetSilence(silence.clone())).await?;
@@ -137,7 +161,10 @@ pub(crate) async fn set(
     let until = rfc3339(silence.ends_at);
     tracing::info!(silence = %id, author = %principal.author, matchers = %silence.matchers, until, "silence set");
     let matchers: Vec<Matcher> = silence.matchers.iter().cloned().collect();
-    Ok(answer(&rest::SilenceAdded { silence_id: id.to_string(), warnings: query::warnings(&matchers) }))
+    Ok(answer(&rest::SilenceAdded {
+        silence_id: id.to_string(),
+        warnings: query::warnings(&matchers),
+    }))
 }
 
 /// Expires a silence.
@@ -164,21 +191,37 @@ pub(crate) async fn preview(
     let warnings = query::warnings(&matchers);
     let selective = Matchers::new(matchers).are_selective();
     let until = search::end(&api, &query, now);
-    let fields = ["rule", "outcome", "notified", "fingerprint"].map(str::to_owned).into();
-    let wanted = FacetQuery { fields, top: PREVIEW_FINDINGS_MAX, ..FacetQuery::default() };
+    let fields = ["rule", "outcome", "notified", "fingerprint"]
+        .map(str::to_owned)
+        .into();
+    let wanted = FacetQuery {
+        fields,
+        top: PREVIEW_FINDINGS_MAX,
+        ..FacetQuery::default()
+    };
     let counted = search::run_in(&api, api.history.backend(), query, move |history, query| {
-        Ok((history.facets(query, &wanted)?, history.histogram(query, until, PREVIEW_STEPS, false)?))
+        Ok((
+            history.facets(query, &wanted)?,
+            history.histogram(query, until, PREVIEW_STEPS, false)?,
+        ))
     });
     let (facets, histogram) = counted.await?;
     let counts = |field: &str| {
         let facet = facets.facets.iter().find(|facet| facet.field == field);
-        facet.into_iter().flat_map(|facet| &facet.values).map(|value| (value.value.clone(), value.alerts))
+        facet
+            .into_iter()
+            .flat_map(|facet| &facet.values)
+            .map(|value| (value.value.clone(), value.alerts))
     };
     let (mut resources, mut open) = (BTreeMap::<String, u64>::new(), Vec::new());
     api.view.read(&mut |state| {
         for (fingerprint, alerts) in counts("fingerprint") {
-            let Ok(fingerprint) = findings::parse_fingerprint(&fingerprint) else { continue };
-            let Some(finding) = state.tracked_finding(fingerprint) else { continue };
+            let Ok(fingerprint) = findings::parse_fingerprint(&fingerprint) else {
+                continue;
+            };
+            let Some(finding) = state.tracked_finding(fingerprint) else {
+                continue;
+            };
             *resources.entry(finding.resource.to_string()).or_default() += alerts;
             let status = state.status_of(finding, now);
             if status == Some(FindingStatus::Open) {
@@ -186,26 +229,40 @@ pub(crate) async fn preview(
             }
         }
     });
-    let visible = Query { filter: principal.filter()?, ..Query::default() };
+    let visible = Query {
+        filter: principal.filter()?,
+        ..Query::default()
+    };
     let (_, is_counted) = findings::count_within(&api, &visible, &mut open).await?;
     findings::sort_by(&mut open, Order::Priority);
-    let mut top_resources: Vec<_> =
-        resources.into_iter().map(|(resource, alerts)| rest::TopResource { resource, alerts }).collect();
+    let mut top_resources: Vec<_> = resources
+        .into_iter()
+        .map(|(resource, alerts)| rest::TopResource { resource, alerts })
+        .collect();
     // The sort is stable, so resources with the same number of alerts stay in alphabetical order.
     top_resources.sort_by_key(|it| Reverse(it.alerts));
     let resources = top_resources.len();
     top_resources.truncate(PREVIEW_TOP_MAX);
-    let top_rules = counts("rule").take(PREVIEW_TOP_MAX).map(|(rule, alerts)| rest::TopRule { rule, alerts });
+    let top_rules = counts("rule")
+        .take(PREVIEW_TOP_MAX)
+        .map(|(rule, alerts)| rest::TopRule { rule, alerts });
     Ok(web::Json(rest::Preview {
         alerts: facets.alerts,
-        notified: counts("outcome").filter(|(outcome, _)| outcome == "notified").map(|(_, alerts)| alerts).sum(),
+        notified: counts("outcome")
+            .filter(|(outcome, _)| outcome == "notified")
+            .map(|(_, alerts)| alerts)
+            .sum(),
         receivers: counts("notified").collect(),
         rules: counts("rule").count(),
         top_rules: top_rules.collect(),
         resources,
         top_resources,
         open_findings: open.len(),
-        top_findings: open.iter().take(PREVIEW_TOP_MAX).map(|entry| findings::describe(entry, now)).collect(),
+        top_findings: open
+            .iter()
+            .take(PREVIEW_TOP_MAX)
+            .map(|entry| findings::describe(entry, now))
+            .collect(),
         complete: facets.complete && histogram.complete && is_counted,
         histogram,
         selective,
@@ -216,9 +273,17 @@ pub(crate) async fn preview(
 impl PostableSilence {
     fn check(self, force: bool) -> Result<Silence, ApiError> {
         if self.matchers.len() > MATCHERS_MAX {
-            return Err(ApiError::parameter("matchers", "too many", format!("at most {MATCHERS_MAX}")));
+            return Err(ApiError::parameter(
+                "matchers",
+                "too many",
+                format!("at most {MATCHERS_MAX}"),
+            ));
         }
-        let matchers = self.matchers.into_iter().map(PostableMatcher::parse).collect::<Result<Vec<_>, _>>()?;
+        let matchers = self
+            .matchers
+            .into_iter()
+            .map(PostableMatcher::parse)
+            .collect::<Result<Vec<_>, _>>()?;
         let matchers = Matchers::new(matchers);
         if !matchers.are_selective() && !force {
             return Err(ApiError::parameter(
@@ -230,7 +295,9 @@ impl PostableSilence {
         Ok(Silence {
             id: Uuid::new_v4(),
             matchers,
-            starts_at: self.starts_at.map_or(Ok(UnixMillis(0)), |text| moment("startsAt", &text))?,
+            starts_at: self
+                .starts_at
+                .map_or(Ok(UnixMillis(0)), |text| moment("startsAt", &text))?,
             ends_at: moment("endsAt", &self.ends_at)?,
             author: Text::default(),
             comment: bounded_text("comment", self.comment)?.into(),
@@ -241,11 +308,20 @@ impl PostableSilence {
     }
 }
 
-fn parse_recurrence(rest::Recurrence { every, duration }: &rest::Recurrence) -> Result<Recurrence, ApiError> {
-    let parse = |text| humantime::parse_duration(text).ok().and_then(|it| u64::try_from(it.as_millis()).ok());
+fn parse_recurrence(
+    rest::Recurrence { every, duration }: &rest::Recurrence,
+) -> Result<Recurrence, ApiError> {
+    let parse = |text| {
+        humantime::parse_duration(text)
+            .ok()
+            .and_then(|it| u64::try_from(it.as_millis()).ok())
+    };
     match (parse(every).and_then(NonZeroU64::new), parse(duration)) {
         (Some(every_ms), Some(duration_ms)) if (1_000..every_ms.get()).contains(&duration_ms) => {
-            Ok(Recurrence { every_ms, duration_ms })
+            Ok(Recurrence {
+                every_ms,
+                duration_ms,
+            })
         }
         _ => {
             let hint = r#"such as {"every": "1day", "duration": "2h"}"#;
@@ -262,9 +338,18 @@ impl PostableMatcher {
     fn parse(self) -> Result<Matcher, ApiError> {
         match self {
             Self::Text(text) => parse_matcher(&text),
-            Self::Parts { name, value, is_regex, is_equal } => {
+            Self::Parts {
+                name,
+                value,
+                is_regex,
+                is_equal,
+            } => {
                 // Alertmanager has no order operators: they are part of the value, in responses too.
-                if let Some(order) = value.split_once(' ').map(|(order, _)| order).filter(|it| ORDERS.contains(it)) {
+                if let Some(order) = value
+                    .split_once(' ')
+                    .map(|(order, _)| order)
+                    .filter(|it| ORDERS.contains(it))
+                {
                     return parse_matcher(&format!("{name} {order} {}", &value[order.len()..]));
                 }
                 let operator = match (is_regex, is_equal) {
@@ -273,7 +358,8 @@ impl PostableMatcher {
                     (true, true) => "=~",
                     (true, false) => "!~",
                 };
-                Matcher::of_parts(label_name(&name), operator, &value).map_err(|error| bad_matcher(&error))
+                Matcher::of_parts(label_name(&name), operator, &value)
+                    .map_err(|error| bad_matcher(&error))
             }
         }
     }
@@ -284,7 +370,11 @@ const ORDERS: [&str; 4] = ["<=", ">=", "<", ">"];
 
 fn parse_matcher(text: &str) -> Result<Matcher, ApiError> {
     if text.len() > TEXT_BYTES_MAX {
-        return Err(ApiError::parameter("matchers", "one is too long", format!("at most {TEXT_BYTES_MAX} bytes")));
+        return Err(ApiError::parameter(
+            "matchers",
+            "one is too long",
+            format!("at most {TEXT_BYTES_MAX} bytes"),
+        ));
     }
     Matcher::parse(text).map_err(|error| bad_matcher(&error))
 }
@@ -302,14 +392,22 @@ fn label_name(name: &str) -> &str {
 }
 
 fn bad_matcher(error: &tiercel_detection::search::matcher::MatcherError) -> ApiError {
-    ApiError::parameter("matchers", error, "such as rule = \"Read sensitive file\", proc.name =~ \"python.*\"")
+    ApiError::parameter(
+        "matchers",
+        error,
+        "such as rule = \"Read sensitive file\", proc.name =~ \"python.*\"",
+    )
 }
 
 fn describe_matcher(matcher: &Matcher) -> rest::Matcher {
     let (name, operator, value) = matcher.parts();
     rest::Matcher {
         name: name.to_owned(),
-        value: if ORDERS.contains(&operator) { format!("{operator} {value}") } else { value.to_owned() },
+        value: if ORDERS.contains(&operator) {
+            format!("{operator} {value}")
+        } else {
+            value.to_owned()
+        },
         is_regex: operator.ends_with('~'),
         is_equal: !operator.starts_with('!'),
         text: matcher.to_string(),
@@ -319,7 +417,9 @@ fn describe_matcher(matcher: &Matcher) -> rest::Matcher {
 fn describe(silence: &Silence, now: UnixMillis) -> rest::Silence {
     rest::Silence {
         id: silence.id.to_string(),
-        status: rest::SilenceStatus { state: silence.state(now).name().to_owned() },
+        status: rest::SilenceStatus {
+            state: silence.state(now).name().to_owned(),
+        },
         matchers: silence.matchers.iter().map(describe_matcher).collect(),
         starts_at: rfc3339(silence.starts_at),
         ends_at: rfc3339(silence.ends_at),
@@ -328,15 +428,21 @@ fn describe(silence: &Silence, now: UnixMillis) -> rest::Silence {
         comment: silence.comment.to_string(),
         alerts: silence.alerts,
         recurrence: silence.recurrence.map(|it| {
-            let text = |milliseconds| humantime::format_duration(Duration::from_millis(milliseconds)).to_string();
-            rest::Recurrence { every: text(it.every_ms.get()), duration: text(it.duration_ms) }
+            let text = |milliseconds| {
+                humantime::format_duration(Duration::from_millis(milliseconds)).to_string()
+            };
+            rest::Recurrence {
+                every: text(it.every_ms.get()),
+                duration: text(it.duration_ms),
+            }
         }),
     }
 }
 
 fn silences(api: &Api) -> Vec<Silence> {
     let mut silences = Vec::new();
-    api.view.read(&mut |state| silences.extend(state.silences().cloned()));
+    api.view
+        .read(&mut |state| silences.extend(state.silences().cloned()));
     silences
 }
 
@@ -349,7 +455,10 @@ fn has(silence: &Silence, filter: &Matcher) -> bool {
 }
 
 fn position(state: SilenceState) -> usize {
-    SilenceState::ALL.into_iter().position(|known| known == state).unwrap_or_default()
+    SilenceState::ALL
+        .into_iter()
+        .position(|known| known == state)
+        .unwrap_or_default()
 }
 
 fn parse_id(text: &str) -> Result<Uuid, ApiError> {
@@ -363,13 +472,19 @@ fn parse_id(text: &str) -> Result<Uuid, ApiError> {
 }
 
 fn no_silence(id: Uuid) -> ApiError {
-    ApiError::NotFound { message: format!("unknown silence {id}"), hint: "`tiercelctl silence list` shows the IDs" }
+    ApiError::NotFound {
+        message: format!("unknown silence {id}"),
+        hint: "`tiercelctl silence list` shows the IDs",
+    }
 }
 
 fn moment(name: &'static str, text: &str) -> Result<UnixMillis, ApiError> {
     let time = text.parse::<jiff::Timestamp>();
-    let time = time.map_err(|error| ApiError::parameter(name, error, "a time such as 2026-01-31T12:00:00Z"))?;
-    Ok(UnixMillis(u64::try_from(time.as_millisecond()).unwrap_or(0)))
+    let time = time
+        .map_err(|error| ApiError::parameter(name, error, "a time such as 2026-01-31T12:00:00Z"))?;
+    Ok(UnixMillis(
+        u64::try_from(time.as_millisecond()).unwrap_or(0),
+    ))
 }
 
 /// An error in the format of Alertmanager: a JSON string.
@@ -384,6 +499,8 @@ impl ResponseError for PlainError {
 
     fn error_response(&self) -> HttpResponse {
         let text = json!(format!("{}; {}", self.0, self.0.hint()));
-        HttpResponse::build(self.status_code()).content_type(ContentType::json()).body(text.to_string())
+        HttpResponse::build(self.status_code())
+            .content_type(ContentType::json())
+            .body(text.to_string())
     }
 }

@@ -20,11 +20,18 @@ pub struct AgentCa {
 
 impl AgentCa {
     /// Reads certificate and key.
-    pub fn load(files: &KeyPairFiles, ca_file: PathBuf, trust_domain: &str) -> anyhow::Result<Self> {
+    pub fn load(
+        files: &KeyPairFiles,
+        ca_file: PathBuf,
+        trust_domain: &str,
+    ) -> anyhow::Result<Self> {
         let ca = Ca::read(files)?;
         let path = files.certificate.display();
         let found = ca.trust_domain();
-        ensure!(found == trust_domain, "trust domain of {path} is {found}, but that of this node is {trust_domain}");
+        ensure!(
+            found == trust_domain,
+            "trust domain of {path} is {found}, but that of this node is {trust_domain}"
+        );
         Ok(Self { ca, ca_file })
     }
 
@@ -37,10 +44,18 @@ impl AgentCa {
     ) -> Result<String, CertsError> {
         let mut validity = Validity::days(SystemTime::now(), CERTIFICATE_DAYS);
         let next_second = Duration::from_secs(revoked_at.map_or(0, |at| at.0 / 1_000 + 1));
-        validity.not_before = validity.not_before.max(SystemTime::UNIX_EPOCH + next_second);
+        validity.not_before = validity
+            .not_before
+            .max(SystemTime::UNIX_EPOCH + next_second);
         let dns_names = Vec::new();
         let addresses = Vec::new();
-        let request = Request { role: Role::Agent, name: agent.to_owned(), dns_names, addresses, validity };
+        let request = Request {
+            role: Role::Agent,
+            name: agent.to_owned(),
+            dns_names,
+            addresses,
+            validity,
+        };
         self.ca.sign(&request, signing_request)
     }
 

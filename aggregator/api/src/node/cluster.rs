@@ -6,8 +6,8 @@ use futures::future::BoxFuture;
 use tiercel_alert::Text;
 use tiercel_raft::{Cluster, ClusterStatus, Health, ProposeError};
 use tiercel_state::{
-    AgentState, ArchiveProgress, Author, Backlog, Counters, FindingStatus, LastError, SilenceState, State, StoredAlert,
-    UnixMillis, UserAction, UserActionError,
+    AgentState, ArchiveProgress, Author, Backlog, Counters, FindingStatus, LastError, SilenceState,
+    State, StoredAlert, UnixMillis, UserAction, UserActionError,
 };
 
 /// The cluster from the view of one node. Reads are local and never wait for other members.
@@ -70,8 +70,22 @@ pub struct ReplicatedCounters {
 
 impl ReplicatedCounters {
     fn of(state: &State, now: UnixMillis) -> Self {
-        let silences = SilenceState::ALL.map(|at| (at, state.silences().filter(|it| it.state(now) == at).count()));
-        let agents = AgentState::ALL.map(|at| (at, state.agents().iter().filter(|(_, it)| it.state == at).count()));
+        let silences = SilenceState::ALL.map(|at| {
+            (
+                at,
+                state.silences().filter(|it| it.state(now) == at).count(),
+            )
+        });
+        let agents = AgentState::ALL.map(|at| {
+            (
+                at,
+                state
+                    .agents()
+                    .iter()
+                    .filter(|(_, it)| it.state == at)
+                    .count(),
+            )
+        });
         Self {
             as_of: state.now(),
             counters: state.counters().clone(),
@@ -85,7 +99,11 @@ impl ReplicatedCounters {
             agents: agents.into(),
             agents_rejected: state.agents().rejected(),
             last_errors: state.last_errors().clone(),
-            archives: state.archives().iter().map(|(name, progress)| (name.clone(), *progress)).collect(),
+            archives: state
+                .archives()
+                .iter()
+                .map(|(name, progress)| (name.clone(), *progress))
+                .collect(),
         }
     }
 }

@@ -46,7 +46,14 @@ pub enum RejectionReason {
 }
 
 impl RejectionReason {
-    pub const ALL: [Self; 6] = [Self::Token, Self::Method, Self::Body, Self::Json, Self::Alert, Self::NotStored];
+    pub const ALL: [Self; 6] = [
+        Self::Token,
+        Self::Method,
+        Self::Body,
+        Self::Json,
+        Self::Alert,
+        Self::NotStored,
+    ];
 
     /// Returns the name in logs, metrics and the REST API.
     pub fn name(self) -> &'static str {
@@ -79,7 +86,11 @@ pub struct Rejection {
 impl InputStats {
     /// Counts a request. It is accepted if all its alerts were stored.
     pub fn count_request(&self, is_accepted: bool) {
-        let count = if is_accepted { &self.accepted } else { &self.rejected };
+        let count = if is_accepted {
+            &self.accepted
+        } else {
+            &self.rejected
+        };
         count.fetch_add(1, Ordering::Relaxed);
     }
 
@@ -88,7 +99,9 @@ impl InputStats {
         let mut rejections = self.rejections();
         rejections.alerts[rejection.reason as usize] += rejection.alerts;
         rejections.latest.truncate(REJECTIONS_MAX - 1);
-        rejections.latest.push_front((at, sender.clone(), rejection));
+        rejections
+            .latest
+            .push_front((at, sender.clone(), rejection));
     }
 
     /// Counts an alert with values that were not valid JSON.
@@ -123,6 +136,8 @@ impl InputStats {
     }
 
     fn rejections(&self) -> MutexGuard<'_, Rejections> {
-        self.rejections.lock().unwrap_or_else(PoisonError::into_inner)
+        self.rejections
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -7,7 +7,11 @@ use tiercel_state::Author;
 /// Operations on the cluster.
 pub trait Operations: Send + Sync + 'static {
     /// Runs an operation on the leader.
-    fn operate(&self, author: Author, operation: Operation) -> BoxFuture<'_, Result<Outcome, OperationError>>;
+    fn operate(
+        &self,
+        author: Author,
+        operation: Operation,
+    ) -> BoxFuture<'_, Result<Outcome, OperationError>>;
 
     /// Writes a snapshot on this node; returns its last log entry.
     fn snapshot(&self) -> BoxFuture<'_, Result<u64, OperationError>>;
@@ -23,7 +27,11 @@ pub trait Operations: Send + Sync + 'static {
 }
 
 impl Operations for Cluster {
-    fn operate(&self, author: Author, operation: Operation) -> BoxFuture<'_, Result<Outcome, OperationError>> {
+    fn operate(
+        &self,
+        author: Author,
+        operation: Operation,
+    ) -> BoxFuture<'_, Result<Outcome, OperationError>> {
         Box::pin(async move { Self::operate(self, &author, operation).await })
     }
 

@@ -14,14 +14,24 @@ use crate::{Api, ApiError};
 
 /// Splits a list of columns; returns `None` if it is empty.
 pub(crate) fn columns(text: &str) -> Option<Vec<String>> {
-    let names = text.split(',').map(str::trim).filter(|name| !name.is_empty()).map(str::to_owned).collect();
+    let names = text
+        .split(',')
+        .map(str::trim)
+        .filter(|name| !name.is_empty())
+        .map(str::to_owned)
+        .collect();
     Some(names).filter(|names: &Vec<String>| !names.is_empty())
 }
 
 /// Finds the alert of a path.
-pub(crate) async fn by_id(api: &Api, principal: &Principal, id: &str) -> Result<HistoryAlert, ApiError> {
-    let id: AlertId =
-        id.parse().map_err(|error| ApiError::parameter("id", error, "`tiercelctl alerts list --ids` shows the IDs"))?;
+pub(crate) async fn by_id(
+    api: &Api,
+    principal: &Principal,
+    id: &str,
+) -> Result<HistoryAlert, ApiError> {
+    let id: AlertId = id.parse().map_err(|error| {
+        ApiError::parameter("id", error, "`tiercelctl alerts list --ids` shows the IDs")
+    })?;
     let hint = "history.retention_time or retention_size may have removed it; search with GET /api/v1/alerts";
     find(api, principal, id, hint).await
 }
@@ -38,24 +48,38 @@ pub(crate) async fn find(
     let find = move || {
         let mut found = Vec::new();
         api.find_alerts(&[id], &filter, &mut found)?;
-        Ok::<_, ApiError>(found.pop().ok_or_else(|| api.backend.missing(&Query::default())))
+        Ok::<_, ApiError>(
+            found
+                .pop()
+                .ok_or_else(|| api.backend.missing(&Query::default())),
+        )
     };
-    web::block(find).await.map_err(|_| STOPPING)??.map_err(|missing| match missing {
-        Some(missing) => {
-            ApiError::NotFound { message: format!("no alert {id}, but {missing}"), hint: "ask another member" }
-        }
-        None => ApiError::NotFound { message: format!("no alert {id} in the history of this node"), hint },
-    })
+    web::block(find)
+        .await
+        .map_err(|_| STOPPING)??
+        .map_err(|missing| match missing {
+            Some(missing) => ApiError::NotFound {
+                message: format!("no alert {id}, but {missing}"),
+                hint: "ask another member",
+            },
+            None => ApiError::NotFound {
+                message: format!("no alert {id} in the history of this node"),
+                hint,
+            },
+        })
 }
 
 /// Returns the alert with its ID and these columns, or with all columns.
 pub(crate) fn columns_json(alert: &HistoryAlert, columns: Option<&[String]>) -> String {
-    let Some(columns) = columns else { return alert_json(alert) };
+    let Some(columns) = columns else {
+        return alert_json(alert);
+    };
     let mut alert = alert_map(alert);
     let is_selected = |name: &String| columns.contains(name);
     alert.retain(|name, _| name == "id" || name == "output_fields" || is_selected(name));
-    if let Some(Value::Object(fields)) =
-        alert.get_mut("output_fields").filter(|_| !is_selected(&"output_fields".into()))
+    if let Some(Value::Object(fields)) = alert
+        .get_mut("output_fields")
+        .filter(|_| !is_selected(&"output_fields".into()))
     {
         fields.retain(|name, _| is_selected(name));
     }
@@ -86,27 +110,36 @@ pub(crate) fn alert_json(alert: &HistoryAlert) -> String {
     }
     let ours = ours.to_string();
     let without_end = ours.strip_suffix('}').expect("ours is a JSON object");
-    let without_start = alert.alert_json.strip_prefix('{').expect("an alert is a JSON object");
+    let without_start = alert
+        .alert_json
+        .strip_prefix('{')
+        .expect("an alert is a JSON object");
     format!("{without_end},{without_start}")
 }
 
 pub(crate) fn sender(sender: &Sender) -> rest::Sender {
-    rest::Sender { kind: sender.kind.name().to_owned(), name: sender.name.to_string() }
+    rest::Sender {
+        kind: sender.kind.name().to_owned(),
+        name: sender.name.to_string(),
+    }
 }
 
 fn outcome(outcome: &AlertOutcome) -> rest::Outcome {
     match outcome {
-        AlertOutcome::Notified { receivers } => {
-            rest::Outcome::Notified { receivers: receivers.iter().map(ToString::to_string).collect() }
-        }
-        AlertOutcome::Duplicate { of } => rest::Outcome::Duplicate { duplicate_of: of.to_string() },
+        AlertOutcome::Notified { receivers } => rest::Outcome::Notified {
+            receivers: receivers.iter().map(ToString::to_string).collect(),
+        },
+        AlertOutcome::Duplicate { of } => rest::Outcome::Duplicate {
+            duplicate_of: of.to_string(),
+        },
         AlertOutcome::RateLimited => rest::Outcome::RateLimited,
         AlertOutcome::NoRoute => rest::Outcome::NoRoute,
         AlertOutcome::Acknowledged { by } => rest::Outcome::Acknowledged { by: by.to_string() },
         AlertOutcome::Inhibited { by } => rest::Outcome::Inhibited { by: by.to_string() },
-        AlertOutcome::Silenced { by, author } => {
-            rest::Outcome::Silenced { by: by.to_string(), author: author.to_string() }
-        }
+        AlertOutcome::Silenced { by, author } => rest::Outcome::Silenced {
+            by: by.to_string(),
+            author: author.to_string(),
+        },
         AlertOutcome::Muted { by } => rest::Outcome::Muted { by: by.to_string() },
         AlertOutcome::Expected { by } => rest::Outcome::Expected { by: by.to_string() },
     }
@@ -122,12 +155,17 @@ pub(crate) fn tree_id(alert: &HistoryAlert) -> Option<String> {
     }
     // Agents of earlier releases do not know the tree.
     let top = specific(&alert.processes).last()?;
-    Some(format!("{}/{}/{}", alert.sender.name, top.pid, top.started_at.0))
+    Some(format!(
+        "{}/{}/{}",
+        alert.sender.name, top.pid, top.started_at.0
+    ))
 }
 
 /// Returns the processes without init and the service that it started: all sessions of an SSH server and all containers of a
 /// runtime have these in common, but are not related.
 pub(crate) fn specific(processes: &[ProcessSummary]) -> &[ProcessSummary] {
     let init = processes.iter().position(|process| process.pid == INIT_PID);
-    &processes[..init.map_or(processes.len(), |init| init.saturating_sub(1)).max(1)]
+    &processes[..init
+        .map_or(processes.len(), |init| init.saturating_sub(1))
+        .max(1)]
 }

@@ -13,7 +13,10 @@ const REPEAT_INTERVAL_MS: u64 = 60_000;
 /// made.
 pub(crate) async fn record(api: &Api, author: &Author, change: Change) {
     tracing::info!(%author, action = &*change.action, object = &*change.object, after = &*change.after, "changed");
-    let recorded = api.view.apply_user_action(author.clone(), UserAction::Record(change)).await;
+    let recorded = api
+        .view
+        .apply_user_action(author.clone(), UserAction::Record(change))
+        .await;
     if let Err(error) = recorded {
         tracing::warn!(%error, %author, "failed to add a change to the audit log");
     }
@@ -24,8 +27,11 @@ pub(crate) async fn record_once(api: &Api, author: &Author, change: Change) {
     let now = api.view.now();
     let mut is_recorded = false;
     api.view.read(&mut |state| {
-        let mut recent = state.audit_log().take_while(|entry| now.since_ms(entry.at) < REPEAT_INTERVAL_MS);
-        is_recorded = recent.any(|entry| entry.author == *author && entry.change.action == change.action);
+        let mut recent = state
+            .audit_log()
+            .take_while(|entry| now.since_ms(entry.at) < REPEAT_INTERVAL_MS);
+        is_recorded =
+            recent.any(|entry| entry.author == *author && entry.change.action == change.action);
     });
     if !is_recorded {
         record(api, author, change).await;
@@ -33,6 +39,13 @@ pub(crate) async fn record_once(api: &Api, author: &Author, change: Change) {
 }
 
 /// Applies a change of a user to the replicated state, which makes the sender its author.
-pub(crate) async fn apply_user_action(api: &Api, principal: &Sender, action: UserAction) -> Result<(), ApiError> {
-    Ok(api.view.apply_user_action(principal.confirmed_author(api)?, action).await??)
+pub(crate) async fn apply_user_action(
+    api: &Api,
+    principal: &Sender,
+    action: UserAction,
+) -> Result<(), ApiError> {
+    Ok(api
+        .view
+        .apply_user_action(principal.confirmed_author(api)?, action)
+        .await??)
 }

@@ -11,8 +11,8 @@ use tiercel_history::{Cursor, Filter, FindingCounts, HistoryAlert, Query};
 use tiercel_proto::error::Chain;
 use tiercel_rest as rest;
 use tiercel_state::{
-    Author, Classification, Decision, FindingStatus, NewStatus, Silence, TrackedFinding, UnixMillis, UserAction,
-    rfc3339,
+    Author, Classification, Decision, FindingStatus, NewStatus, Silence, TrackedFinding,
+    UnixMillis, UserAction, rfc3339,
 };
 
 use super::search;
@@ -40,18 +40,35 @@ pub(crate) async fn silence(api: &web::Data<Api>, author: &Author, silence: &Sil
     }
 }
 
-async fn try_silence(api: &web::Data<Api>, author: &Author, silence: &Silence) -> Result<(), ApiError> {
-    let filter = Filter { conditions: query::conditions(silence.matchers.iter())?, ..Filter::default() };
-    let query = Query { filter, ..Query::default() };
-    let (mut found, _) =
-        search::run_in(api, api.history.backend(), query, |history, query| history.fingerprints(query)).await?;
-    api.view.read(&mut |state| found.retain(|fingerprint| state.tracked_finding(*fingerprint).is_some()));
+async fn try_silence(
+    api: &web::Data<Api>,
+    author: &Author,
+    silence: &Silence,
+) -> Result<(), ApiError> {
+    let filter = Filter {
+        conditions: query::conditions(silence.matchers.iter())?,
+        ..Filter::default()
+    };
+    let query = Query {
+        filter,
+        ..Query::default()
+    };
+    let (mut found, _) = search::run_in(api, api.history.backend(), query, |history, query| {
+        history.fingerprints(query)
+    })
+    .await?;
+    api.view.read(&mut |state| {
+        found.retain(|fingerprint| state.tracked_finding(*fingerprint).is_some())
+    });
     let mut fingerprints: Vec<u128> = found.into_iter().collect();
     fingerprints.sort_unstable();
     if fingerprints.is_empty() {
         return Ok(());
     }
-    let action = UserAction::SilenceFindings { silence: silence.id, fingerprints };
+    let action = UserAction::SilenceFindings {
+        silence: silence.id,
+        fingerprints,
+    };
     Ok(api.view.apply_user_action(author.clone(), action).await??)
 }
 
@@ -65,22 +82,29 @@ pub(crate) async fn count_within(
     query: &Query,
     findings: &mut Vec<Entry>,
 ) -> Result<(Latest, bool), ApiError> {
-    let is_in_range = |at| query.since.is_none_or(|since| at >= since) && query.until.is_none_or(|until| at < until);
+    let is_in_range = |at| {
+        query.since.is_none_or(|since| at >= since) && query.until.is_none_or(|until| at < until)
+    };
     let has_condition = !query.filter.conditions.is_empty() || query.after.is_some();
-    let is_whole =
-        |finding: &TrackedFinding| !has_condition && is_in_range(finding.first_at) && is_in_range(finding.last_at);
+    let is_whole = |finding: &TrackedFinding| {
+        !has_condition && is_in_range(finding.first_at) && is_in_range(finding.last_at)
+    };
     findings.retain(|(_, it, _)| {
-        query.since.is_none_or(|since| it.last_at >= since) && query.until.is_none_or(|until| it.first_at < until)
+        query.since.is_none_or(|since| it.last_at >= since)
+            && query.until.is_none_or(|until| it.first_at < until)
     });
     let mut latest = Latest::new();
     if findings.iter().all(|(_, finding, _)| is_whole(finding)) {
         return Ok((latest, true));
     }
     let now = api.view.now();
-    let (mut counted, complete) = search::run(api, query.clone(), move |it, query| it.findings(query, now)).await?;
+    let (mut counted, complete) =
+        search::run(api, query.clone(), move |it, query| it.findings(query, now)).await?;
     findings.retain_mut(|(fingerprint, finding, _)| {
         let counted = counted.remove(fingerprint).filter(|_| !is_whole(finding));
-        let Some(FindingCounts { counts, newest, .. }) = counted else { return is_whole(finding) };
+        let Some(FindingCounts { counts, newest, .. }) = counted else {
+            return is_whole(finding);
+        };
         *finding = Arc::new(finding.with_counts(counts));
         latest.insert(*fingerprint, newest);
         true
@@ -89,10 +113,15 @@ pub(crate) async fn count_within(
 }
 
 /// Returns the findings whose status is wanted.
-pub(crate) fn select(api: &Api, is_wanted: impl Fn(u128, Option<FindingStatus>) -> bool) -> Vec<Entry> {
+pub(crate) fn select(
+    api: &Api,
+    is_wanted: impl Fn(u128, Option<FindingStatus>) -> bool,
+) -> Vec<Entry> {
     let (now, mut found) = (api.view.now(), Vec::new());
     api.view.read(&mut |state| {
-        let entries = state.tracked_findings().map(|(key, finding)| (key, finding, state.status_of(finding, now)));
+        let entries = state
+            .tracked_findings()
+            .map(|(key, finding)| (key, finding, state.status_of(finding, now)));
         let wanted = entries.filter(|(key, _, status)| is_wanted(*key, *status));
         found.extend(wanted.map(|(key, finding, status)| (key, Arc::clone(finding), status)));
     });
@@ -112,25 +141,36 @@ pub(crate) fn read_latest<'a>(
             None => ids.push(finding.latest),
         }
     }
-    let result = api.find_alerts(&ids, &Filter::default(), &mut found).and_then(|()| api.backend.alerts_at(&positions));
+    let result = api
+        .find_alerts(&ids, &Filter::default(), &mut found)
+        .and_then(|()| api.backend.alerts_at(&positions));
     match result {
         Ok(alerts) => found.extend(alerts),
-        Err(error) => tracing::warn!(error = %Chain(&error), "failed to read the latest alerts of findings"),
+        Err(error) => {
+            tracing::warn!(error = %Chain(&error), "failed to read the latest alerts of findings")
+        }
     }
-    found.into_iter().map(|alert| (alert.fingerprint.0, alert)).collect()
+    found
+        .into_iter()
+        .map(|alert| (alert.fingerprint.0, alert))
+        .collect()
 }
 
 /// Returns for each finding the receivers that still lack a notification about it.
 pub(crate) fn undelivered(api: &Api) -> HashMap<u128, BTreeSet<String>> {
     let mut found: HashMap<u128, BTreeSet<String>> = HashMap::new();
     api.view.read(&mut |state| {
-        state.undelivered().for_each(|(key, receiver)| found.entry(key).or_default().extend([receiver.to_string()]));
+        state.undelivered().for_each(|(key, receiver)| {
+            found.entry(key).or_default().extend([receiver.to_string()])
+        });
     });
     found
 }
 
 pub(crate) fn parse_status(text: &str) -> Result<FindingStatus, ApiError> {
-    let status = FindingStatus::ALL.into_iter().find(|status| status.name() == text);
+    let status = FindingStatus::ALL
+        .into_iter()
+        .find(|status| status.name() == text);
     let hint = "open, acknowledged, silenced or resolved";
     status.ok_or_else(|| ApiError::parameter("status", format!("`{text}` is unknown"), hint))
 }
@@ -145,16 +185,29 @@ pub(crate) fn new_status(
     let note = bounded_text("note", note)?.into();
     match parse_status(status)? {
         FindingStatus::Open => Ok(NewStatus::Open),
-        FindingStatus::Acknowledged => Ok(NewStatus::Acknowledged { note, idle_timeout_ms }),
+        FindingStatus::Acknowledged => Ok(NewStatus::Acknowledged {
+            note,
+            idle_timeout_ms,
+        }),
         FindingStatus::Resolved => {
             let name = classification.unwrap_or_default();
-            let classification = Classification::ALL.into_iter().find(|known| known.name() == name);
+            let classification = Classification::ALL
+                .into_iter()
+                .find(|known| known.name() == name);
             let hint = "true_positive, benign or false_positive";
-            let classification = classification
-                .ok_or_else(|| ApiError::parameter("classification", format!("`{name}` is unknown"), hint))?;
-            Ok(NewStatus::Resolved { classification, note })
+            let classification = classification.ok_or_else(|| {
+                ApiError::parameter("classification", format!("`{name}` is unknown"), hint)
+            })?;
+            Ok(NewStatus::Resolved {
+                classification,
+                note,
+            })
         }
-        FindingStatus::Silenced => Err(ApiError::parameter("status", "cannot be set to silenced", "create a silence")),
+        FindingStatus::Silenced => Err(ApiError::parameter(
+            "status",
+            "cannot be set to silenced",
+            "create a silence",
+        )),
     }
 }
 
@@ -166,29 +219,57 @@ pub(crate) async fn check_reach(
     fingerprints: &[u128],
     status: &NewStatus,
 ) -> Result<(), ApiError> {
-    let is_expected =
-        matches!(status, NewStatus::Resolved { classification, .. } if *classification != Classification::TruePositive);
+    let is_expected = matches!(status, NewStatus::Resolved { classification, .. } if *classification != Classification::TruePositive);
     if !is_expected || filter.conditions.is_empty() {
         return Ok(());
     }
     let now = api.view.now();
-    let counted = search::run(api, Query { filter, ..Query::default() }, move |history, query| {
-        Ok([
-            history.findings(&Query { filter: Filter::default(), ..query.clone() }, now)?,
-            history.findings(query, now)?,
-        ])
-    });
+    let counted = search::run(
+        api,
+        Query {
+            filter,
+            ..Query::default()
+        },
+        move |history, query| {
+            Ok([
+                history.findings(
+                    &Query {
+                        filter: Filter::default(),
+                        ..query.clone()
+                    },
+                    now,
+                )?,
+                history.findings(query, now)?,
+            ])
+        },
+    );
     let [(all, _), (visible, _)] = counted.await?;
-    let alerts = |counts: &HashMap<u128, FindingCounts>, fingerprint| counts.get(fingerprint).map(|it| it.alerts);
-    let Some(shared) = fingerprints.iter().find(|it| alerts(&visible, it) < alerts(&all, it)) else { return Ok(()) };
-    let message = format!("finding {} also has alerts outside of your scope", Fingerprint(*shared));
-    Err(ApiError::Rejected { message, hint: "a user who sees all of them can resolve it as expected".to_owned() })
+    let alerts = |counts: &HashMap<u128, FindingCounts>, fingerprint| {
+        counts.get(fingerprint).map(|it| it.alerts)
+    };
+    let Some(shared) = fingerprints
+        .iter()
+        .find(|it| alerts(&visible, it) < alerts(&all, it))
+    else {
+        return Ok(());
+    };
+    let message = format!(
+        "finding {} also has alerts outside of your scope",
+        Fingerprint(*shared)
+    );
+    Err(ApiError::Rejected {
+        message,
+        hint: "a user who sees all of them can resolve it as expected".to_owned(),
+    })
 }
 
 /// Leaves out the findings of a group that somebody has resolved: a decision about the group must not replace that.
 pub(crate) fn unresolved(api: &Api, mut fingerprints: Vec<u128>) -> Vec<u128> {
-    let is_resolved = |finding: &Arc<TrackedFinding>| matches!(finding.decision, Some(Decision::Resolved(_)));
-    api.view.read(&mut |state| fingerprints.retain(|it| !state.tracked_finding(*it).is_some_and(is_resolved)));
+    let is_resolved =
+        |finding: &Arc<TrackedFinding>| matches!(finding.decision, Some(Decision::Resolved(_)));
+    api.view.read(&mut |state| {
+        fingerprints.retain(|it| !state.tracked_finding(*it).is_some_and(is_resolved))
+    });
     fingerprints
 }
 
@@ -197,7 +278,10 @@ pub(crate) fn describe((fingerprint, finding, status): &Entry, now: UnixMillis) 
     let texts = |texts: &[tiercel_alert::Text]| texts.iter().map(ToString::to_string).collect();
     let (decided, classification) = match &finding.decision {
         Some(Decision::Acknowledged(it)) => (Some((&it.owner, &it.note, it.since)), None),
-        Some(Decision::Resolved(it)) => (Some((&it.owner, &it.note, it.since)), Some(it.classification)),
+        Some(Decision::Resolved(it)) => (
+            Some((&it.owner, &it.note, it.since)),
+            Some(it.classification),
+        ),
         None => (None, None),
     };
     rest::Finding {
@@ -214,12 +298,17 @@ pub(crate) fn describe((fingerprint, finding, status): &Entry, now: UnixMillis) 
         undelivered: Vec::new(),
         status: status.map(|status| status.name().to_owned()),
         owner: decided.map(|(owner, ..)| owner.to_string()),
-        note: decided.map(|(_, note, _)| note.to_string()).unwrap_or_default(),
+        note: decided
+            .map(|(_, note, _)| note.to_string())
+            .unwrap_or_default(),
         status_since: decided.map(|(.., since)| rfc3339(since)),
         acknowledged_until: finding.acknowledgement(now).map(|it| rfc3339(it.ends_at())),
         suppressed_alerts: finding.acknowledgement(now).map(|it| it.alerts),
         classification: classification.map(|it| it.name().to_owned()),
-        silence: finding.silence.filter(|_| *status == Some(FindingStatus::Silenced)).map(|id| id.to_string()),
+        silence: finding
+            .silence
+            .filter(|_| *status == Some(FindingStatus::Silenced))
+            .map(|id| id.to_string()),
         process_tree: None,
         latest_id: finding.latest.to_string(),
         latest: None,
@@ -228,15 +317,24 @@ pub(crate) fn describe((fingerprint, finding, status): &Entry, now: UnixMillis) 
 
 pub(crate) fn parse_fingerprint(text: &str) -> Result<u128, ApiError> {
     let hint = "32 hexadecimal digits, as in GET /api/v1/findings";
-    u128::from_str_radix(text, 16)
-        .map_err(|_| ApiError::parameter("fingerprint", format!("`{text}` is not a fingerprint"), hint))
+    u128::from_str_radix(text, 16).map_err(|_| {
+        ApiError::parameter(
+            "fingerprint",
+            format!("`{text}` is not a fingerprint"),
+            hint,
+        )
+    })
 }
 
 pub(crate) fn sort_by(findings: &mut [Entry], order: Order) {
     match order {
-        Order::Priority => findings.sort_by_cached_key(|(key, it, _)| (it.priority, Reverse(it.last_at), *key)),
+        Order::Priority => {
+            findings.sort_by_cached_key(|(key, it, _)| (it.priority, Reverse(it.last_at), *key))
+        }
         Order::LastSeen => findings.sort_by_cached_key(|(key, it, _)| (Reverse(it.last_at), *key)),
-        Order::FirstSeen => findings.sort_by_cached_key(|(key, it, _)| (Reverse(it.first_at), *key)),
+        Order::FirstSeen => {
+            findings.sort_by_cached_key(|(key, it, _)| (Reverse(it.first_at), *key))
+        }
         Order::Alerts => findings.sort_by_cached_key(|(key, it, _)| (Reverse(it.alerts), *key)),
     }
 }

@@ -20,7 +20,11 @@ pub(crate) struct Position {
 impl Position {
     /// Returns the position after everything that this node has.
     pub(crate) fn current(api: &Api) -> Self {
-        let mut position = Self { alerts: api.history.head(), finding_change: 0, note: 0 };
+        let mut position = Self {
+            alerts: api.history.head(),
+            finding_change: 0,
+            note: 0,
+        };
         api.view.read(&mut |state| {
             position.finding_change = state.last_finding_change();
             position.note = last_note(state);
@@ -30,21 +34,37 @@ impl Position {
 
     /// Parses the ID of an event or the `head` of a list. That of alerts contains only their position.
     pub(crate) fn parse(text: &str, api: &Api) -> Result<Self, ApiError> {
-        let invalid = |error: &dyn fmt::Display| ApiError::parameter("after", error, "`head` of an earlier response");
+        let invalid = |error: &dyn fmt::Display| {
+            ApiError::parameter("after", error, "`head` of an earlier response")
+        };
         let mut parts = text.split('.');
-        let alerts = parts.next().filter(|text| !text.is_empty()).map(str::parse).transpose();
+        let alerts = parts
+            .next()
+            .filter(|text| !text.is_empty())
+            .map(str::parse)
+            .transpose();
         let alerts = alerts.map_err(|error| invalid(&error))?;
         let (Some(finding_change), Some(note)) = (parts.next(), parts.next()) else {
-            return Ok(Self { alerts, ..Self::current(api) });
+            return Ok(Self {
+                alerts,
+                ..Self::current(api)
+            });
         };
         let number = |text: &str| text.parse().map_err(|error| invalid(&error));
-        Ok(Self { alerts, finding_change: number(finding_change)?, note: number(note)? })
+        Ok(Self {
+            alerts,
+            finding_change: number(finding_change)?,
+            note: number(note)?,
+        })
     }
 }
 
 impl fmt::Display for Position {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let alerts = self.alerts.map(|cursor| cursor.to_string()).unwrap_or_default();
+        let alerts = self
+            .alerts
+            .map(|cursor| cursor.to_string())
+            .unwrap_or_default();
         write!(formatter, "{alerts}.{}.{}", self.finding_change, self.note)
     }
 }

@@ -22,7 +22,13 @@ pub(crate) fn build<'a>(
     }
     tree.bridge_gaps();
     let (processes, positions) = tree.depth_first();
-    (processes, nodes.into_iter().map(|node| Some(positions[node?])).collect())
+    (
+        processes,
+        nodes
+            .into_iter()
+            .map(|node| Some(positions[node?]))
+            .collect(),
+    )
 }
 
 #[derive(Debug, Default)]
@@ -47,11 +53,23 @@ impl<'a> Tree<'a> {
     fn add(&mut self, alert: &'a HistoryAlert) -> Option<usize> {
         let mut parent = None;
         for process in alert.processes.iter().rev() {
-            let same_pid = self.by_pid.entry((&alert.sender.name, process.pid)).or_default();
-            let node =
-                same_pid.iter().copied().find(|it| self.nodes[*it].process.is_same(process)).unwrap_or_else(|| {
+            let same_pid = self
+                .by_pid
+                .entry((&alert.sender.name, process.pid))
+                .or_default();
+            let node = same_pid
+                .iter()
+                .copied()
+                .find(|it| self.nodes[*it].process.is_same(process))
+                .unwrap_or_else(|| {
                     same_pid.push(self.nodes.len());
-                    self.nodes.push(Node { process, alert, parent: None, is_indirect: false, alerts: Vec::new() });
+                    self.nodes.push(Node {
+                        process,
+                        alert,
+                        parent: None,
+                        is_indirect: false,
+                        alerts: Vec::new(),
+                    });
                     self.nodes.len() - 1
                 });
             self.adopt(node, parent);
@@ -73,7 +91,8 @@ impl<'a> Tree<'a> {
     /// Sets the parent of a node without one, unless contradictory data would create a cycle.
     fn adopt(&mut self, node: usize, parent: Option<usize>) -> bool {
         let mut ancestors = std::iter::successors(parent, |it| self.nodes[*it].parent);
-        let is_set = parent.is_some() && self.nodes[node].parent.is_none() && ancestors.all(|it| it != node);
+        let is_set =
+            parent.is_some() && self.nodes[node].parent.is_none() && ancestors.all(|it| it != node);
         if is_set {
             self.nodes[node].parent = parent;
         }
@@ -85,12 +104,19 @@ impl<'a> Tree<'a> {
         for node in 0..self.nodes.len() {
             let Node { alert, process, .. } = self.nodes[node];
             // `proc.tree` begins with the PID.
-            let pid = alert.processes[0]
-                .tree
-                .as_deref()
-                .and_then(|tree| tree.split(|it: char| !it.is_ascii_digit()).next()?.parse().ok());
-            let same_pid = pid.and_then(|pid| self.by_pid.get(&(&*alert.sender.name, pid))).into_iter().flatten();
-            let first = same_pid.copied().find(|it| self.nodes[*it].process.started_at <= process.started_at);
+            let pid = alert.processes[0].tree.as_deref().and_then(|tree| {
+                tree.split(|it: char| !it.is_ascii_digit())
+                    .next()?
+                    .parse()
+                    .ok()
+            });
+            let same_pid = pid
+                .and_then(|pid| self.by_pid.get(&(&*alert.sender.name, pid)))
+                .into_iter()
+                .flatten();
+            let first = same_pid
+                .copied()
+                .find(|it| self.nodes[*it].process.started_at <= process.started_at);
             self.nodes[node].is_indirect = self.adopt(node, first);
         }
     }
@@ -98,19 +124,29 @@ impl<'a> Tree<'a> {
     /// Also returns the position of each node.
     fn depth_first(mut self) -> (Vec<rest::Process>, Vec<usize>) {
         let mut children: HashMap<Option<usize>, Vec<usize>> = HashMap::new();
-        self.nodes.iter().enumerate().for_each(|(index, node)| children.entry(node.parent).or_default().push(index));
-        children
-            .values_mut()
-            .for_each(|it| it.sort_by_key(|child| Reverse((self.nodes[*child].process.started_at, *child))));
+        self.nodes
+            .iter()
+            .enumerate()
+            .for_each(|(index, node)| children.entry(node.parent).or_default().push(index));
+        children.values_mut().for_each(|it| {
+            it.sort_by_key(|child| Reverse((self.nodes[*child].process.started_at, *child)))
+        });
         let (mut processes, mut positions) = (Vec::new(), vec![0; self.nodes.len()]);
         let mut pending = children.remove(&None).unwrap_or_default();
         while let Some(index) = pending.pop() {
             positions[index] = processes.len();
             pending.extend(children.remove(&Some(index)).into_iter().flatten());
-            let Node { process, alert, parent, is_indirect, alerts } = &mut self.nodes[index];
+            let Node {
+                process,
+                alert,
+                parent,
+                is_indirect,
+                alerts,
+            } = &mut self.nodes[index];
             processes.push(rest::Process {
                 pid: process.pid,
-                started: (process.started_at.0 > 0).then(|| rfc3339(UnixMillis(process.started_at.0 / 1_000_000))),
+                started: (process.started_at.0 > 0)
+                    .then(|| rfc3339(UnixMillis(process.started_at.0 / 1_000_000))),
                 parent: parent.map(|parent| positions[parent]),
                 indirect: *is_indirect,
                 agent: alert.sender.name.to_string(),
@@ -139,7 +175,10 @@ mod tests {
     /// processes as PID or `PID.START`.
     #[track_caller]
     fn check(script: &str, expected: Expect) {
-        let alerts: Vec<_> = (1..).zip(script.trim().lines()).map(|(number, line)| alert(number, line)).collect();
+        let alerts: Vec<_> = (1..)
+            .zip(script.trim().lines())
+            .map(|(number, line)| alert(number, line))
+            .collect();
         let (processes, own) = build(&alerts[..1], alerts.iter());
         let alerted = own[0];
         let mut depths: Vec<usize> = Vec::new();
@@ -147,16 +186,27 @@ mod tests {
         for (index, process) in processes.iter().enumerate() {
             depths.push(process.parent.map_or(0, |parent| depths[parent] + 1));
             let mark = if alerted == Some(index) { " <" } else { "" };
-            let alerts: String = process.alerts.iter().map(|it| format!(" {}x{}", it.rule, it.count)).collect();
+            let alerts: String = process
+                .alerts
+                .iter()
+                .map(|it| format!(" {}x{}", it.rule, it.count))
+                .collect();
             let gap = if process.indirect { "… " } else { "" };
-            text.push_str(&format!("{}{gap}{}{alerts}{mark}\n", "  ".repeat(depths[index]), process.command));
+            text.push_str(&format!(
+                "{}{gap}{}{alerts}{mark}\n",
+                "  ".repeat(depths[index]),
+                process.command
+            ));
         }
         expected.assert_eq(&text);
     }
 
     fn alert(number: u64, line: &str) -> HistoryAlert {
         let mut words = line.split_whitespace();
-        let (rule, tree) = words.next().map(|word| word.split_once('@').unwrap_or((word, ""))).unwrap();
+        let (rule, tree) = words
+            .next()
+            .map(|word| word.split_once('@').unwrap_or((word, "")))
+            .unwrap();
         let rule = rule.to_owned();
         let processes = words.map(|word| {
             let (pid, start) = word.split_once('.').unwrap_or((word, word));
@@ -172,7 +222,13 @@ mod tests {
         });
         HistoryAlert {
             alert_id: testing::alert_id(number),
-            cursor: Cursor { received_at: UnixMillis(number), position: Position { log_index: number, offset: 0 } },
+            cursor: Cursor {
+                received_at: UnixMillis(number),
+                position: Position {
+                    log_index: number,
+                    offset: 0,
+                },
+            },
             fingerprint: Fingerprint(0),
             incident: None,
             sender: Sender::cluster(),
@@ -262,7 +318,11 @@ mod tests {
     #[test]
     fn services_are_not_specific() {
         let check = |line: &str, expected: usize| {
-            assert_eq!(specific(&alert(1, line).processes).len(), expected, "{line}");
+            assert_eq!(
+                specific(&alert(1, line).processes).len(),
+                expected,
+                "{line}"
+            );
         };
         check("a 50 30 20 1", 2);
         check("a 20 1", 1);

@@ -11,7 +11,9 @@ use tiercel_state::{Decision, FindingStatus, UnixMillis};
 
 use crate::{Api, ApiError};
 
-pub(crate) const STOPPING: ApiError = ApiError::Internal { message: "the node is stopping" };
+pub(crate) const STOPPING: ApiError = ApiError::Internal {
+    message: "the node is stopping",
+};
 
 /// Stops a search when its request is dropped, because the client is gone.
 struct Cancel(Arc<AtomicBool>);
@@ -24,7 +26,8 @@ impl Drop for Cancel {
 
 /// Adds the status and owner of all findings if the conditions or one of the counted fields need them.
 pub(crate) fn add_findings(api: &Api, query: &mut Query, counted: &[String]) {
-    let is_needed = |name: &str| query.filter.tests(name) || counted.iter().any(|field| field == name);
+    let is_needed =
+        |name: &str| query.filter.tests(name) || counted.iter().any(|field| field == name);
     if !is_needed("status") && !is_needed("owner") {
         return;
     }
@@ -34,7 +37,10 @@ pub(crate) fn add_findings(api: &Api, query: &mut Query, counted: &[String]) {
         findings = HashMap::from_iter(state.tracked_findings().map(|(fingerprint, finding)| {
             let owner = finding.decision.as_ref().map(Decision::owner).cloned();
             let status = state.status_of(finding, now).map(FindingStatus::name);
-            (Fingerprint(fingerprint).to_string(), FindingState { status, owner })
+            (
+                Fingerprint(fingerprint).to_string(),
+                FindingState { status, owner },
+            )
         }));
     });
     query.filter.findings = Arc::new(findings);
@@ -74,6 +80,9 @@ pub(crate) async fn run_in<T: Send + 'static>(
 /// Returns the end of the searched period.
 pub(crate) fn end(api: &Api, query: &Query, now: UnixMillis) -> UnixMillis {
     // The clock of the leader can be ahead.
-    let newest = api.history.head().map_or(now, |head| head.received_at.plus_ms(1));
+    let newest = api
+        .history
+        .head()
+        .map_or(now, |head| head.received_at.plus_ms(1));
     query.until.unwrap_or_else(|| newest.max(now))
 }

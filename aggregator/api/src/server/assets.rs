@@ -6,8 +6,8 @@ use std::sync::LazyLock;
 
 use actix_web::http::Method;
 use actix_web::http::header::{
-    ACCEPT_ENCODING, CACHE_CONTROL, CONTENT_ENCODING, CONTENT_SECURITY_POLICY, HeaderName, HeaderValue,
-    REFERRER_POLICY, VARY, X_CONTENT_TYPE_OPTIONS, X_FRAME_OPTIONS,
+    ACCEPT_ENCODING, CACHE_CONTROL, CONTENT_ENCODING, CONTENT_SECURITY_POLICY, HeaderName,
+    HeaderValue, REFERRER_POLICY, VARY, X_CONTENT_TYPE_OPTIONS, X_FRAME_OPTIONS,
 };
 use actix_web::middleware::DefaultHeaders;
 use actix_web::web::Bytes;
@@ -23,8 +23,15 @@ static FILES: Dir<'_> = include_dir!("$CARGO_MANIFEST_DIR/../web/dist");
 
 /// Files that become smaller, by path.
 static COMPRESSED: LazyLock<BTreeMap<&str, Bytes>> = LazyLock::new(|| {
-    let files = FILES.get_dir("assets").into_iter().flat_map(Dir::files).filter_map(|file| file.path().to_str());
-    files.filter(|path| !path.ends_with(".woff2")).filter_map(|path| Some((path, compress(path)?))).collect()
+    let files = FILES
+        .get_dir("assets")
+        .into_iter()
+        .flat_map(Dir::files)
+        .filter_map(|file| file.path().to_str());
+    files
+        .filter(|path| !path.ends_with(".woff2"))
+        .filter_map(|path| Some((path, compress(path)?)))
+        .collect()
 });
 
 /// Permits only files of this server, no inline scripts and no frames: alerts contain text chosen by attackers.
@@ -41,7 +48,9 @@ pub(crate) fn headers() -> DefaultHeaders {
     ];
     fixed
         .into_iter()
-        .fold(DefaultHeaders::new(), |headers, (name, value)| headers.add((name, HeaderValue::from_static(value))))
+        .fold(DefaultHeaders::new(), |headers, (name, value)| {
+            headers.add((name, HeaderValue::from_static(value)))
+        })
 }
 
 /// Serves the files of the UI, and its page for all paths outside of the API. They contain no data, so they need no
@@ -52,7 +61,9 @@ pub(crate) async fn serve(request: HttpRequest) -> Result<HttpResponse, ApiError
         return elsewhere(request).await;
     }
     if !path.starts_with("/assets/") {
-        return Ok(HttpResponse::Ok().content_type("text/html; charset=utf-8").body(page(path)));
+        return Ok(HttpResponse::Ok()
+            .content_type("text/html; charset=utf-8")
+            .body(page(path)));
     }
     match FILES.get_file(&path[1..]) {
         Some(file) => Ok(asset(&path[1..], file.contents(), accepts_gzip(&request))),
@@ -62,7 +73,10 @@ pub(crate) async fn serve(request: HttpRequest) -> Result<HttpResponse, ApiError
 
 /// Returns the page with the relative path to its files, so that a proxy can serve the UI below any path.
 fn page(path: &str) -> String {
-    let html = FILES.get_file("index.html").and_then(|file| file.contents_utf8()).expect("the UI has a page");
+    let html = FILES
+        .get_file("index.html")
+        .and_then(|file| file.contents_utf8())
+        .expect("the UI has a page");
     let up = "../".repeat(path.matches('/').count().saturating_sub(1));
     html.replace("\"./", &format!("\"./{up}"))
 }
@@ -81,14 +95,20 @@ fn asset(path: &str, content: &'static [u8], accepts_gzip: bool) -> HttpResponse
         _ => "application/octet-stream",
     });
     match COMPRESSED.get(path).filter(|_| accepts_gzip) {
-        Some(compressed) => response.insert_header((CONTENT_ENCODING, "gzip")).body(compressed.clone()),
+        Some(compressed) => response
+            .insert_header((CONTENT_ENCODING, "gzip"))
+            .body(compressed.clone()),
         None => response.body(Bytes::from_static(content)),
     }
 }
 
 /// Whether the client can decompress the response.
 pub(crate) fn accepts_gzip(request: &HttpRequest) -> bool {
-    request.headers().get(ACCEPT_ENCODING).and_then(|value| value.to_str().ok()).is_some_and(|it| it.contains("gzip"))
+    request
+        .headers()
+        .get(ACCEPT_ENCODING)
+        .and_then(|value| value.to_str().ok())
+        .is_some_and(|it| it.contains("gzip"))
 }
 
 fn compress(path: &str) -> Option<Bytes> {
@@ -99,7 +119,9 @@ fn compress(path: &str) -> Option<Bytes> {
 
 pub(crate) async fn elsewhere(request: HttpRequest) -> Result<HttpResponse, ApiError> {
     if request.method() != actix_web::http::Method::GET {
-        return Err(ApiError::MethodNotAllowed { method: request.method().to_string() });
+        return Err(ApiError::MethodNotAllowed {
+            method: request.method().to_string(),
+        });
     }
     Err(ApiError::NotFound {
         message: format!("unknown path {}", request.path()),

@@ -14,15 +14,24 @@ const BODY_BYTES_MAX: usize = 256 << 10;
 pub(crate) fn bounded_text(name: &str, text: String) -> Result<String, ApiError> {
     match text.len() {
         0..=TEXT_BYTES_MAX => Ok(text),
-        length => {
-            Err(ApiError::parameter(name, format!("has {length} bytes"), format!("at most {TEXT_BYTES_MAX} bytes")))
-        }
+        length => Err(ApiError::parameter(
+            name,
+            format!("has {length} bytes"),
+            format!("at most {TEXT_BYTES_MAX} bytes"),
+        )),
     }
 }
 
 /// Returns the settings for request bodies.
 pub(crate) fn body<E: ResponseError + From<ApiError> + 'static>() -> web::JsonConfig {
-    web::JsonConfig::default().limit(BODY_BYTES_MAX).error_handler(|error, _| {
-        E::from(ApiError::parameter("body", error, "JSON with content-type application/json")).into()
-    })
+    web::JsonConfig::default()
+        .limit(BODY_BYTES_MAX)
+        .error_handler(|error, _| {
+            E::from(ApiError::parameter(
+                "body",
+                error,
+                "JSON with content-type application/json",
+            ))
+            .into()
+        })
 }

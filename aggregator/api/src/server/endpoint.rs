@@ -46,7 +46,11 @@ where
         Arguments::describe(operation);
         F::Output::describe(operation);
     };
-    Endpoint { summary, describe, ..Endpoint::compatible(method, path, permission, handler) }
+    Endpoint {
+        summary,
+        describe,
+        ..Endpoint::compatible(method, path, permission, handler)
+    }
 }
 
 impl Endpoint {
@@ -78,12 +82,18 @@ impl Endpoint {
 
     /// Permits the route to users who may see only some alerts.
     pub(crate) fn obeying_scope(self) -> Self {
-        Self { obeys_scope: true, ..self }
+        Self {
+            obeys_scope: true,
+            ..self
+        }
     }
 
     /// Documents that a search has `limit` and `cursor`.
     pub(crate) fn paged(self) -> Self {
-        Self { is_paged: true, ..self }
+        Self {
+            is_paged: true,
+            ..self
+        }
     }
 }
 
@@ -100,7 +110,9 @@ impl<T> Responder for Text<T> {
     type Body = actix_web::body::BoxBody;
 
     fn respond_to(self, _: &HttpRequest) -> HttpResponse {
-        HttpResponse::Ok().content_type(ContentType::json()).body(self.0)
+        HttpResponse::Ok()
+            .content_type(ContentType::json())
+            .body(self.0)
     }
 }
 
@@ -111,15 +123,27 @@ impl<T: Serialize> Responder for Constant<T> {
     type Body = actix_web::body::BoxBody;
 
     fn respond_to(self, request: &HttpRequest) -> HttpResponse {
-        let Ok(body) = serde_json::to_vec(&self.0) else { return HttpResponse::InternalServerError().finish() };
+        let Ok(body) = serde_json::to_vec(&self.0) else {
+            return HttpResponse::InternalServerError().finish();
+        };
         let tag = EntityTag::new_strong(format!("{:08x}", crc32fast::hash(&body)));
         let is_known = match IfNoneMatch::parse(request) {
             Ok(IfNoneMatch::Items(known)) => known.iter().any(|known| known.weak_eq(&tag)),
             Ok(IfNoneMatch::Any) | Err(_) => false,
         };
-        let mut response = if is_known { HttpResponse::NotModified() } else { HttpResponse::Ok() };
-        response.insert_header(ETag(tag)).insert_header((CACHE_CONTROL, "no-cache"));
-        if is_known { response.finish() } else { response.content_type(ContentType::json()).body(body) }
+        let mut response = if is_known {
+            HttpResponse::NotModified()
+        } else {
+            HttpResponse::Ok()
+        };
+        response
+            .insert_header(ETag(tag))
+            .insert_header((CACHE_CONTROL, "no-cache"));
+        if is_known {
+            response.finish()
+        } else {
+            response.content_type(ContentType::json()).body(body)
+        }
     }
 }
 
@@ -139,7 +163,8 @@ pub(crate) struct Operation<'a> {
 
 impl Operation<'_> {
     pub(crate) fn returns<T: JsonSchema>(&mut self, media_type: &'static str) {
-        self.content.push((media_type, self.responses.subschema_for::<T>()));
+        self.content
+            .push((media_type, self.responses.subschema_for::<T>()));
     }
 
     pub(super) fn add_query<T: JsonSchema>(&mut self) {
@@ -190,7 +215,10 @@ impl Describe for web::Bytes {
 
 impl Describe for Result<web::Bytes, ApiError> {
     fn describe(operation: &mut Operation<'_>) {
-        operation.content.push(("application/octet-stream", json_schema!({"type": "string", "format": "binary"})));
+        operation.content.push((
+            "application/octet-stream",
+            json_schema!({"type": "string", "format": "binary"}),
+        ));
     }
 }
 
@@ -227,7 +255,9 @@ impl<T: Serialize> Responder for WithCookie<T> {
     type Body = actix_web::body::BoxBody;
 
     fn respond_to(self, _: &HttpRequest) -> HttpResponse {
-        HttpResponse::Ok().insert_header((SET_COOKIE, self.1)).json(self.0)
+        HttpResponse::Ok()
+            .insert_header((SET_COOKIE, self.1))
+            .json(self.0)
     }
 }
 

@@ -14,11 +14,17 @@ use crate::auth::Permission;
 const PATH_PARAMETERS: [(&str, &str); 15] = [
     ("/agent-tokens/{id}", "ID of the token."),
     ("/agents/{name}", "Name in the certificate of the agent."),
-    ("/aggregators/{name}", "Name in the certificate of the member."),
+    (
+        "/aggregators/{name}",
+        "Name in the certificate of the member.",
+    ),
     ("/clients/{name}", "Name in the client certificate."),
     ("/alerts/{id}", "ID of the alert."),
     ("/exceptions/{id}", "ID of the exception."),
-    ("/incidents/{id}", "ID of the incident, which is that of its first alert."),
+    (
+        "/incidents/{id}",
+        "ID of the incident, which is that of its first alert.",
+    ),
     ("/members/{node}", "ID of the member."),
     ("/receivers/{name}", "Name of the receiver."),
     ("/rule-bundles/{version}", "Version of the bundle."),
@@ -35,9 +41,15 @@ pub(crate) fn document(prefix: &str, endpoints: Vec<Endpoint>) -> Map<String, Va
         settings.meta_schema = None;
         settings.definitions_path = "/components/schemas".into();
     });
-    let mut requests =
-        settings.clone().for_deserialize().with_transform(RecursiveTransform(simplify_input)).into_generator();
-    let mut responses = settings.for_serialize().with_transform(RecursiveTransform(remove_default)).into_generator();
+    let mut requests = settings
+        .clone()
+        .for_deserialize()
+        .with_transform(RecursiveTransform(simplify_input))
+        .into_generator();
+    let mut responses = settings
+        .for_serialize()
+        .with_transform(RecursiveTransform(remove_default))
+        .into_generator();
     let mut paths = json!({});
     for endpoint in endpoints {
         let path = format!("{prefix}{}", endpoint.path.replace(":.+", ""));
@@ -46,7 +58,9 @@ pub(crate) fn document(prefix: &str, endpoints: Vec<Endpoint>) -> Map<String, Va
     }
     let mut schemas = responses.take_definitions(true);
     schemas.extend(requests.take_definitions(true));
-    schemas.iter_mut().for_each(|(name, schema)| name_variants(name, schema));
+    schemas
+        .iter_mut()
+        .for_each(|(name, schema)| name_variants(name, schema));
     let document = json!({
         "openapi": "3.1.0",
         // Relative to this document, so that it also holds behind a proxy that adds a path.
@@ -69,7 +83,12 @@ fn remove_default(schema: &mut Schema) {
 
 /// Names each variant of a union after the union and its tag. Generators number them otherwise, and need unique names.
 fn name_variants(union: &str, schema: &mut Value) {
-    for variant in schema.get_mut("oneOf").and_then(Value::as_array_mut).into_iter().flatten() {
+    for variant in schema
+        .get_mut("oneOf")
+        .and_then(Value::as_array_mut)
+        .into_iter()
+        .flatten()
+    {
         let mut properties = variant["properties"].as_object().into_iter().flatten();
         if let Some(tag) = properties.find_map(|(_, property)| property["const"].as_str()) {
             variant["title"] = format!("{union} {tag}").into();
@@ -80,12 +99,18 @@ fn name_variants(union: &str, schema: &mut Value) {
 /// A client leaves out an optional value. With `null` or a default, generators make it a union or require it.
 fn simplify_input(schema: &mut Schema) {
     remove_default(schema);
-    if let Some([kind, null]) = schema.get("type").and_then(Value::as_array).map(Vec::as_slice)
+    if let Some([kind, null]) = schema
+        .get("type")
+        .and_then(Value::as_array)
+        .map(Vec::as_slice)
         && null == "null"
     {
         schema.insert("type".to_owned(), kind.clone());
     }
-    if let Some([named, null]) = schema.get("anyOf").and_then(Value::as_array).map(Vec::as_slice)
+    if let Some([named, null]) = schema
+        .get("anyOf")
+        .and_then(Value::as_array)
+        .map(Vec::as_slice)
         && null["type"] == "null"
     {
         schema.insert("$ref".to_owned(), named["$ref"].clone());
@@ -99,16 +124,27 @@ fn operation(
     requests: &mut SchemaGenerator,
     responses: &mut SchemaGenerator,
 ) -> Value {
-    let error = json!({"application/json": {"schema": responses.subschema_for::<rest::ErrorResponse>()}});
+    let error =
+        json!({"application/json": {"schema": responses.subschema_for::<rest::ErrorResponse>()}});
     // A form of another web page cannot send JSON, so every POST needs it.
     let body = (endpoint.method == Method::POST).then(|| requests.subschema_for::<rest::Empty>());
-    let mut described = Operation { requests, responses, path: None, queries: Vec::new(), body, content: Vec::new() };
+    let mut described = Operation {
+        requests,
+        responses,
+        path: None,
+        queries: Vec::new(),
+        body,
+        content: Vec::new(),
+    };
     (endpoint.describe)(&mut described);
     if endpoint.is_paged {
         described.add_query::<rest::PageQuery>();
     }
-    let content: Map<_, _> =
-        described.content.iter().map(|(kind, it)| ((*kind).to_owned(), json!({"schema": it}))).collect();
+    let content: Map<_, _> = described
+        .content
+        .iter()
+        .map(|(kind, it)| ((*kind).to_owned(), json!({"schema": it})))
+        .collect();
     let (status, success) = if content.is_empty() {
         ("303", json!({"description": "Redirect"}))
     } else {
@@ -127,7 +163,8 @@ fn operation(
         operation["security"] = json!([]);
     }
     if let Some(schema) = described.body {
-        operation["requestBody"] = json!({"required": true, "content": {"application/json": {"schema": schema}}});
+        operation["requestBody"] =
+            json!({"required": true, "content": {"application/json": {"schema": schema}}});
     }
     operation
 }
@@ -136,7 +173,9 @@ fn operation_id(summary: &str) -> String {
     let summary = summary.to_ascii_lowercase();
     let mut words = summary.split([' ', '-']).filter(|word| !word.is_empty());
     let first = words.next().unwrap_or_default().to_owned();
-    words.fold(first, |id, word| id + &word[..1].to_ascii_uppercase() + &word[1..])
+    words.fold(first, |id, word| {
+        id + &word[..1].to_ascii_uppercase() + &word[1..]
+    })
 }
 
 fn path_parameters(path: &str, schema: Option<Schema>) -> Vec<Value> {
@@ -161,7 +200,9 @@ fn query_parameters(queries: Vec<Schema>) -> Vec<Value> {
         let query = query.to_value();
         for (name, schema) in query["properties"].as_object().into_iter().flatten() {
             let description = &schema["description"];
-            let required = query["required"].as_array().is_some_and(|names| names.iter().any(|it| it == name));
+            let required = query["required"]
+                .as_array()
+                .is_some_and(|names| names.iter().any(|it| it == name));
             let parameter = json!({"name": name, "in": "query", "required": required, "description": description, "schema": schema});
             parameters.insert(name.clone(), parameter);
         }

@@ -20,8 +20,19 @@ const LIMIT_DEFAULT: usize = 100;
 const LIMIT_MAX: usize = 1000;
 
 /// Parameters that select alerts.
-const NAMES: [&str; 11] =
-    ["condition", "rule", "priority", "hostname", "source", "fingerprint", "since", "until", "text", "match", "after"];
+const NAMES: [&str; 11] = [
+    "condition",
+    "rule",
+    "priority",
+    "hostname",
+    "source",
+    "fingerprint",
+    "since",
+    "until",
+    "text",
+    "match",
+    "after",
+];
 
 /// Parameters that select a page of a list.
 const PAGE_NAMES: [&str; 2] = ["limit", "cursor"];
@@ -38,7 +49,9 @@ pub(crate) fn parse(
     scope: Option<SearchCondition>,
 ) -> Result<Query, ApiError> {
     let matchers = conditions(&matchers(&pairs)?)?;
-    let pairs = pairs.into_iter().filter(|(name, _)| name != "match" && !others.contains(&name.as_str()));
+    let pairs = pairs
+        .into_iter()
+        .filter(|(name, _)| name != "match" && !others.contains(&name.as_str()));
     let mut parameters = Parameters::new(pairs, &[&NAMES, others].concat())?;
     let conditions = [
         scope,
@@ -51,7 +64,10 @@ pub(crate) fn parse(
         parameters.take("text", |text| SearchCondition::parse(&quote(text)))?,
     ];
     Ok(Query {
-        filter: Filter { conditions: conditions.into_iter().flatten().chain(matchers).collect(), ..Filter::default() },
+        filter: Filter {
+            conditions: conditions.into_iter().flatten().chain(matchers).collect(),
+            ..Filter::default()
+        },
         since: parameters.take("since", |text| parse_moment(text, now))?,
         until: parameters.take("until", |text| parse_moment(text, now))?,
         after: parameters.take("after", FromStr::from_str)?,
@@ -66,8 +82,17 @@ pub(crate) fn parse_page(
     now: UnixMillis,
     scope: Option<SearchCondition>,
 ) -> Result<Query, ApiError> {
-    let names: Vec<_> = PAGE_NAMES.into_iter().filter(|name| !others.contains(name)).collect();
-    let mut page = Parameters::new(pairs.iter().filter(|(name, _)| names.contains(&name.as_str())).cloned(), &names)?;
+    let names: Vec<_> = PAGE_NAMES
+        .into_iter()
+        .filter(|name| !others.contains(name))
+        .collect();
+    let mut page = Parameters::new(
+        pairs
+            .iter()
+            .filter(|(name, _)| names.contains(&name.as_str()))
+            .cloned(),
+        &names,
+    )?;
     Ok(Query {
         cursor: page.take("cursor", FromStr::from_str)?,
         limit: page.take("limit", parse_limit)?.unwrap_or(LIMIT_DEFAULT),
@@ -78,7 +103,10 @@ pub(crate) fn parse_page(
 struct Parameters(BTreeMap<String, String>);
 
 impl Parameters {
-    fn new(pairs: impl IntoIterator<Item = (String, String)>, names: &[&str]) -> Result<Self, ApiError> {
+    fn new(
+        pairs: impl IntoIterator<Item = (String, String)>,
+        names: &[&str],
+    ) -> Result<Self, ApiError> {
         let mut map = BTreeMap::new();
         for (name, value) in pairs {
             if !names.contains(&name.as_str()) {
@@ -98,24 +126,41 @@ impl Parameters {
         name: &'static str,
         parse: impl FnOnce(&str) -> Result<T, E>,
     ) -> Result<Option<T>, ApiError> {
-        let Some(text) = self.0.remove(name) else { return Ok(None) };
-        parse(&text).map(Some).map_err(|error| ApiError::parameter(name, error, hint(name)))
+        let Some(text) = self.0.remove(name) else {
+            return Ok(None);
+        };
+        parse(&text)
+            .map(Some)
+            .map_err(|error| ApiError::parameter(name, error, hint(name)))
     }
 
     fn take_condition(&mut self) -> Result<Option<SearchCondition>, ApiError> {
-        let Some(text) = self.0.remove("condition").filter(|text| !text.trim().is_empty()) else { return Ok(None) };
-        SearchCondition::parse_or_words(&text).map(Some).map_err(|error| {
-            let hint =
-                error.hint.unwrap_or_else(|| "see GET /api/v1/fields and POST /api/v1/conditions/check".to_owned());
-            ApiError::parameter("condition", format!("{} at offset {}", error.message, error.offset), hint)
-        })
+        let Some(text) = self
+            .0
+            .remove("condition")
+            .filter(|text| !text.trim().is_empty())
+        else {
+            return Ok(None);
+        };
+        SearchCondition::parse_or_words(&text)
+            .map(Some)
+            .map_err(|error| {
+                let hint = error.hint.unwrap_or_else(|| {
+                    "see GET /api/v1/fields and POST /api/v1/conditions/check".to_owned()
+                });
+                ApiError::parameter(
+                    "condition",
+                    format!("{} at offset {}", error.message, error.offset),
+                    hint,
+                )
+            })
     }
 }
 
 fn unknown(name: &str, names: &[&str]) -> ApiError {
-    let nearest = names
-        .iter()
-        .max_by(|left, right| strsim::jaro_winkler(left, name).total_cmp(&strsim::jaro_winkler(right, name)));
+    let nearest = names.iter().max_by(|left, right| {
+        strsim::jaro_winkler(left, name).total_cmp(&strsim::jaro_winkler(right, name))
+    });
     let nearest = nearest.expect("there are names");
     let hint = format!("did you mean {nearest}? known are: {}", names.join(", "));
     ApiError::parameter(name, "no such parameter", hint)
@@ -126,7 +171,9 @@ fn hint(name: &str) -> &'static str {
         "priority" => {
             "one of emergency, alert, critical, error, warning, notice, informational, debug: that one and all worse"
         }
-        "since" | "until" => "an RFC 3339 time such as 2026-01-31T12:00:00Z, or an age such as 15m, 24h or 7days",
+        "since" | "until" => {
+            "an RFC 3339 time such as 2026-01-31T12:00:00Z, or an age such as 15m, 24h or 7days"
+        }
         "limit" => "a number from 1 to 1000",
         "cursor" => "next_cursor of the previous page",
         "after" => "head of an earlier response",
@@ -138,7 +185,11 @@ fn hint(name: &str) -> &'static str {
 /// Checks the name of a field whose values are requested.
 pub(crate) fn check_field(parameter: &'static str, name: &str) -> Result<(), ApiError> {
     match label::hint(name).filter(|_| !is_property(name)) {
-        Some(hint) => Err(ApiError::parameter(parameter, format!("unknown field {name}"), hint)),
+        Some(hint) => Err(ApiError::parameter(
+            parameter,
+            format!("unknown field {name}"),
+            hint,
+        )),
         None => Ok(()),
     }
 }
@@ -146,26 +197,43 @@ pub(crate) fn check_field(parameter: &'static str, name: &str) -> Result<(), Api
 /// Parses `match`, the only parameter that can be repeated. An alert must match all of them.
 pub(crate) fn matchers(pairs: &[(String, String)]) -> Result<Vec<Matcher>, ApiError> {
     let pairs: Vec<_> = pairs.iter().filter(|(name, _)| name == "match").collect();
-    let expected = format!("at most {MATCHERS_MAX} such as proc.name = cat, user.uid < 1000 or rule =~ \"Read.*\"");
+    let expected = format!(
+        "at most {MATCHERS_MAX} such as proc.name = cat, user.uid < 1000 or rule =~ \"Read.*\""
+    );
     if pairs.len() > MATCHERS_MAX {
-        return Err(ApiError::parameter("match", format!("given {} times", pairs.len()), expected));
+        return Err(ApiError::parameter(
+            "match",
+            format!("given {} times", pairs.len()),
+            expected,
+        ));
     }
-    let texts = pairs.iter().map(|(_, text)| text.trim()).filter(|text| !text.is_empty());
-    let parse = |text| Matcher::parse(text).map_err(|error| ApiError::parameter("match", error, expected.as_str()));
+    let texts = pairs
+        .iter()
+        .map(|(_, text)| text.trim())
+        .filter(|text| !text.is_empty());
+    let parse = |text| {
+        Matcher::parse(text).map_err(|error| ApiError::parameter("match", error, expected.as_str()))
+    };
     texts.map(parse).collect()
 }
 
 pub(crate) fn conditions<'a>(
     matchers: impl IntoIterator<Item = &'a Matcher>,
 ) -> Result<Vec<SearchCondition>, ApiError> {
-    let invalid = |error| ApiError::parameter("match", error, "the name of a label, such as proc.name");
-    matchers.into_iter().map(|matcher| matcher.condition().map_err(invalid)).collect()
+    let invalid =
+        |error| ApiError::parameter("match", error, "the name of a label, such as proc.name");
+    matchers
+        .into_iter()
+        .map(|matcher| matcher.condition().map_err(invalid))
+        .collect()
 }
 
 /// Returns a warning for each matcher whose label alerts probably do not have.
 pub(crate) fn warnings(matchers: &[Matcher]) -> Vec<String> {
     let names = matchers.iter().map(|matcher| matcher.parts().0);
-    names.filter_map(|name| Some(format!("unknown label `{name}`; {}", label::hint(name)?))).collect()
+    names
+        .filter_map(|name| Some(format!("unknown label `{name}`; {}", label::hint(name)?)))
+        .collect()
 }
 
 /// Returns a condition for a whole value, ignoring case; `*` matches any text.
@@ -181,14 +249,20 @@ fn pattern(field: &str, text: &str) -> Result<SearchCondition, SearchError> {
 }
 
 fn parse_priority(text: &str) -> Result<SearchCondition, String> {
-    let priority = Priority::from_name(text).ok_or_else(|| format!("`{text}` is not a priority"))?;
-    SearchCondition::parse(&format!("priority <= {}", priority.name())).map_err(|error| error.to_string())
+    let priority =
+        Priority::from_name(text).ok_or_else(|| format!("`{text}` is not a priority"))?;
+    SearchCondition::parse(&format!("priority <= {}", priority.name()))
+        .map_err(|error| error.to_string())
 }
 
 fn parse_fingerprint(text: &str) -> Result<SearchCondition, String> {
     let is_valid = text.len() == 32 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
-    let condition = SearchCondition::parse(&format!("fingerprint = {}", quote(&text.to_lowercase())));
-    condition.ok().filter(|_| is_valid).ok_or_else(|| format!("`{text}` is not a fingerprint"))
+    let condition =
+        SearchCondition::parse(&format!("fingerprint = {}", quote(&text.to_lowercase())));
+    condition
+        .ok()
+        .filter(|_| is_valid)
+        .ok_or_else(|| format!("`{text}` is not a fingerprint"))
 }
 
 /// Parses a duration of at most `max`.
@@ -208,14 +282,18 @@ pub(crate) fn parse_duration(
 }
 
 fn parse_limit(text: &str) -> Result<usize, String> {
-    let limit = text.parse().ok().filter(|limit| (1..=LIMIT_MAX).contains(limit));
+    let limit = text
+        .parse()
+        .ok()
+        .filter(|limit| (1..=LIMIT_MAX).contains(limit));
     limit.ok_or_else(|| format!("`{text}` is not a number from 1 to {LIMIT_MAX}"))
 }
 
 /// Parses the cursor of a list in the state: the number of items before the page.
 pub(crate) fn parse_offset(cursor: Option<&str>) -> Result<usize, ApiError> {
     let text = cursor.filter(|text| !text.is_empty()).unwrap_or("0");
-    text.parse().map_err(|_| ApiError::parameter("cursor", format!("`{text}` is invalid"), hint("cursor")))
+    text.parse()
+        .map_err(|_| ApiError::parameter("cursor", format!("`{text}` is invalid"), hint("cursor")))
 }
 
 /// Parses the parameter `since` of another list.
@@ -227,12 +305,19 @@ fn parse_moment(text: &str, now: UnixMillis) -> Result<UnixMillis, String> {
     if let Ok(age) = humantime::parse_duration(text) {
         return Ok(before(now, age));
     }
-    let moment = text.parse::<jiff::Timestamp>().map_err(|_| format!("`{text}` is neither a time nor an age"))?;
-    u64::try_from(moment.as_millisecond()).map(UnixMillis).map_err(|_| format!("`{text}` is before 1970"))
+    let moment = text
+        .parse::<jiff::Timestamp>()
+        .map_err(|_| format!("`{text}` is neither a time nor an age"))?;
+    u64::try_from(moment.as_millisecond())
+        .map(UnixMillis)
+        .map_err(|_| format!("`{text}` is before 1970"))
 }
 
 fn before(now: UnixMillis, age: Duration) -> UnixMillis {
-    UnixMillis(now.0.saturating_sub(u64::try_from(age.as_millis()).unwrap_or(u64::MAX)))
+    UnixMillis(
+        now.0
+            .saturating_sub(u64::try_from(age.as_millis()).unwrap_or(u64::MAX)),
+    )
 }
 
 #[cfg(test)]
@@ -250,14 +335,21 @@ mod tests {
     }
 
     fn serde_urlencoded_pairs(text: &str) -> Vec<(String, String)> {
-        actix_web::web::Query::<Vec<(String, String)>>::from_query(text).unwrap().into_inner()
+        actix_web::web::Query::<Vec<(String, String)>>::from_query(text)
+            .unwrap()
+            .into_inner()
     }
 
     #[test]
     fn documented_parameters_are_the_accepted_ones() {
-        let schemas =
-            [schema_for!(tiercel_rest::SearchQuery), schema_for!(tiercel_rest::PageQuery)].map(Schema::to_value);
-        let documented = schemas.iter().flat_map(|schema| schema["properties"].as_object().unwrap().keys());
+        let schemas = [
+            schema_for!(tiercel_rest::SearchQuery),
+            schema_for!(tiercel_rest::PageQuery),
+        ]
+        .map(Schema::to_value);
+        let documented = schemas
+            .iter()
+            .flat_map(|schema| schema["properties"].as_object().unwrap().keys());
         assert_eq!(
             documented.map(String::as_str).collect::<BTreeSet<_>>(),
             NAMES.into_iter().chain(PAGE_NAMES).collect()
@@ -274,7 +366,8 @@ mod tests {
 
     #[test]
     fn forms_with_empty_fields_ask_for_everything() {
-        let query = parsed("rule=&priority=&hostname=&source=&since=&until=&text=&limit=&cursor=").unwrap();
+        let query =
+            parsed("rule=&priority=&hostname=&source=&since=&until=&text=&limit=&cursor=").unwrap();
         assert_eq!((query.limit, query.since, query.cursor), (100, None, None));
         assert!(query.filter.conditions.is_empty());
     }
@@ -289,25 +382,42 @@ mod tests {
 
     #[track_caller]
     fn check_rejected(text: &str, expected: &str) {
-        let ApiError::InvalidParameter { message, hint } = parsed(text).unwrap_err() else { panic!("another error") };
+        let ApiError::InvalidParameter { message, hint } = parsed(text).unwrap_err() else {
+            panic!("another error")
+        };
         let shown = format!("{message}; {hint}");
         assert!(shown.contains(expected), "{shown}");
     }
 
     #[test]
     fn mistakes_come_with_what_would_be_right() {
-        check_rejected("limit=0", "parameter limit: `0` is not a number from 1 to 1000");
+        check_rejected(
+            "limit=0",
+            "parameter limit: `0` is not a number from 1 to 1000",
+        );
         check_rejected("limit=1001", "a number from 1 to 1000");
         check_rejected("limit=ten", "a number from 1 to 1000");
-        check_rejected("priority=loud", "`loud` is not a priority; one of emergency");
-        check_rejected("since=yesterday", "neither a time nor an age; an RFC 3339 time");
+        check_rejected(
+            "priority=loud",
+            "`loud` is not a priority; one of emergency",
+        );
+        check_rejected(
+            "since=yesterday",
+            "neither a time nor an age; an RFC 3339 time",
+        );
         check_rejected("cursor=7", "invalid cursor `7`");
         check_rejected("fingerprint=abc", "32 hexadecimal digits");
         check_rejected("host=web-1", "did you mean hostname?");
         check_rejected("limt=5", "did you mean limit?");
         check_rejected("rule=a&rule=b", "set twice");
-        check_rejected(&format!("text={}", "a".repeat(10_000)), "expected at most 8192");
-        check_rejected("condition=proc.nmae%3Dcat", "unknown field proc.nmae at offset 0; did you mean proc.name?");
+        check_rejected(
+            &format!("text={}", "a".repeat(10_000)),
+            "expected at most 8192",
+        );
+        check_rejected(
+            "condition=proc.nmae%3Dcat",
+            "unknown field proc.nmae at offset 0; did you mean proc.name?",
+        );
         check_rejected("condition=rule", "expected an operator");
     }
 }

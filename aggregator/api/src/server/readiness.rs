@@ -74,7 +74,10 @@ pub(crate) fn checks(view: &dyn ClusterView) -> Vec<Check> {
 
 /// Returns the reason why the node cannot serve.
 pub(crate) fn fault(view: &dyn ClusterView) -> Option<String> {
-    checks(view).into_iter().find(|check| check.state == State::Fail).map(|check| check.detail)
+    checks(view)
+        .into_iter()
+        .find(|check| check.state == State::Fail)
+        .map(|check| check.detail)
 }
 
 /// Middleware: a quarantined node serves only its health, because its state is wrong.
@@ -82,28 +85,46 @@ pub(crate) async fn require_no_quarantine(
     request: ServiceRequest,
     next: Next<impl MessageBody>,
 ) -> Result<ServiceResponse<impl MessageBody>, actix_web::Error> {
-    let api = request.app_data::<web::Data<Api>>().expect("the scope has the API as its data");
+    let api = request
+        .app_data::<web::Data<Api>>()
+        .expect("the scope has the API as its data");
     match api.view.quarantine_reason() {
-        Some(reason) if !OF_HEALTH.contains(&request.path()) => {
-            Err(ApiError::Unavailable { message: in_quarantine(&reason) }.into())
+        Some(reason) if !OF_HEALTH.contains(&request.path()) => Err(ApiError::Unavailable {
+            message: in_quarantine(&reason),
         }
+        .into()),
         Some(_) | None => next.call(request).await,
     }
 }
 
 /// Returns 200 or 503, and all conditions. `?exclude=disk` ignores a condition.
 pub fn answer(view: &dyn ClusterView, request: &HttpRequest) -> HttpResponse {
-    let excluded: Vec<&str> =
-        request.query_string().split('&').filter_map(|pair| pair.strip_prefix("exclude=")).collect();
-    let checks = checks(view).into_iter().filter(|check| !excluded.contains(&&*check.name)).collect::<Vec<_>>();
+    let excluded: Vec<&str> = request
+        .query_string()
+        .split('&')
+        .filter_map(|pair| pair.strip_prefix("exclude="))
+        .collect();
+    let checks = checks(view)
+        .into_iter()
+        .filter(|check| !excluded.contains(&&*check.name))
+        .collect::<Vec<_>>();
     let fault = checks.iter().find(|check| check.state == State::Fail);
     let mut document = json!({"status": if fault.is_some() { "not ready" } else { "ok" }});
     if let Some(fault) = fault {
         document["reason"] = fault.detail.as_str().into();
     }
-    document["checks"] = checks.iter().map(|check| (check.name.clone(), shown(check))).collect();
-    let mut response = if fault.is_some() { HttpResponse::ServiceUnavailable() } else { HttpResponse::Ok() };
-    response.content_type(ContentType::json()).body(document.to_string())
+    document["checks"] = checks
+        .iter()
+        .map(|check| (check.name.clone(), shown(check)))
+        .collect();
+    let mut response = if fault.is_some() {
+        HttpResponse::ServiceUnavailable()
+    } else {
+        HttpResponse::Ok()
+    };
+    response
+        .content_type(ContentType::json())
+        .body(document.to_string())
 }
 
 fn shown(check: &Check) -> Value {
@@ -119,7 +140,11 @@ fn divergence(health: &Health) -> Check {
         Some(reason) => (State::Fail, in_quarantine(reason)),
         None => (State::Ok, "no quorum reports a different state".to_owned()),
     };
-    Check { name: "state".to_owned(), state, detail }
+    Check {
+        name: "state".to_owned(),
+        state,
+        detail,
+    }
 }
 
 fn leader(status: &ClusterStatus) -> Check {
@@ -136,28 +161,57 @@ fn leader(status: &ClusterStatus) -> Check {
             (State::Ok, format!("node {leader} is the leader"))
         }
     };
-    Check { name: "leader".to_owned(), state, detail }
+    Check {
+        name: "leader".to_owned(),
+        state,
+        detail,
+    }
 }
 
 fn member(status: &ClusterStatus, health: &Health) -> Check {
-    let is_member = status.members.iter().any(|member| member.node == status.node);
+    let is_member = status
+        .members
+        .iter()
+        .any(|member| member.node == status.node);
     let (state, detail) = match (is_member, health.is_known) {
         (true, true) => (State::Ok, "this node is a member"),
-        (true, false) => (State::Fail, "the node has just started and is verifying its membership"),
+        (true, false) => (
+            State::Fail,
+            "the node has just started and is verifying its membership",
+        ),
         (false, _) => (State::Fail, "this node is not a member of a cluster yet"),
     };
-    Check { name: "member".to_owned(), state, detail: detail.to_owned() }
+    Check {
+        name: "member".to_owned(),
+        state,
+        detail: detail.to_owned(),
+    }
 }
 
 fn applied(status: &ClusterStatus) -> Check {
-    let behind = status.last_log_index.unwrap_or_default().saturating_sub(status.applied_index.unwrap_or_default());
-    let state = if behind > LAG_ENTRIES_MAX { State::Fail } else { State::Ok };
-    Check { name: "applied".to_owned(), state, detail: format!("{behind} log entries are not applied yet") }
+    let behind = status
+        .last_log_index
+        .unwrap_or_default()
+        .saturating_sub(status.applied_index.unwrap_or_default());
+    let state = if behind > LAG_ENTRIES_MAX {
+        State::Fail
+    } else {
+        State::Ok
+    };
+    Check {
+        name: "applied".to_owned(),
+        state,
+        detail: format!("{behind} log entries are not applied yet"),
+    }
 }
 
 fn disk(health: &Health) -> Check {
     let Some(disk) = health.disk else {
-        return Check { name: "disk".to_owned(), state: State::Warn, detail: "free disk space is unknown".to_owned() };
+        return Check {
+            name: "disk".to_owned(),
+            state: State::Warn,
+            detail: "free disk space is unknown".to_owned(),
+        };
     };
     let percent = disk.free_bytes.saturating_mul(100) / disk.total_bytes.max(1);
     let state = match percent {
@@ -168,7 +222,10 @@ fn disk(health: &Health) -> Check {
     Check {
         name: "disk".to_owned(),
         state,
-        detail: format!("{percent} % of the disk is free ({} MiB)", disk.free_bytes >> 20),
+        detail: format!(
+            "{percent} % of the disk is free ({} MiB)",
+            disk.free_bytes >> 20
+        ),
     }
 }
 
@@ -176,13 +233,30 @@ fn certificate(health: &Health) -> Check {
     let left = health.certificate_ends_at.since_ms(health.now);
     let (state, detail) = match (&health.certificate_error, left / 3_600_000) {
         (Some(error), _) => (State::Fail, error.clone()),
-        (None, hours @ 0..48) => (State::Warn, format!("the certificate of this node expires in {hours} hours")),
+        (None, hours @ 0..48) => (
+            State::Warn,
+            format!("the certificate of this node expires in {hours} hours"),
+        ),
         (None, hours) => {
-            let state = if left < CERTIFICATE_LOW_MS { State::Warn } else { State::Ok };
-            (state, format!("the certificate of this node expires in {} days", hours / 24))
+            let state = if left < CERTIFICATE_LOW_MS {
+                State::Warn
+            } else {
+                State::Ok
+            };
+            (
+                state,
+                format!(
+                    "the certificate of this node expires in {} days",
+                    hours / 24
+                ),
+            )
         }
     };
-    Check { name: "certificate".to_owned(), state, detail }
+    Check {
+        name: "certificate".to_owned(),
+        state,
+        detail,
+    }
 }
 
 fn component(component: &Component) -> Check {
@@ -192,10 +266,25 @@ fn component(component: &Component) -> Check {
         tiercel_health::State::Degraded | tiercel_health::State::Failed => State::Warn,
     };
     // `/readyz` needs no login, and the response of a receiver can quote alerts.
-    let reason = component.reason.split_once(": ").filter(|_| component.receiver().is_some());
-    let reason = reason.map_or(&*component.reason, |(start, _)| start).to_owned();
-    let detail = describe_component(None, &Component { reason, ..component.clone() });
-    Check { name: component.name.clone(), state, detail }
+    let reason = component
+        .reason
+        .split_once(": ")
+        .filter(|_| component.receiver().is_some());
+    let reason = reason
+        .map_or(&*component.reason, |(start, _)| start)
+        .to_owned();
+    let detail = describe_component(
+        None,
+        &Component {
+            reason,
+            ..component.clone()
+        },
+    );
+    Check {
+        name: component.name.clone(),
+        state,
+        detail,
+    }
 }
 
 #[cfg(test)]
@@ -207,38 +296,106 @@ mod tests {
     fn states(health: Health) -> Vec<(&'static str, &'static str)> {
         let cluster = FakeCluster::new();
         *cluster.health.lock().unwrap() = health;
-        checks(&*cluster).into_iter().map(|check| (&*check.name.leak(), check.state.name())).collect()
+        checks(&*cluster)
+            .into_iter()
+            .map(|check| (&*check.name.leak(), check.state.name()))
+            .collect()
     }
 
     #[test]
     fn only_stuck_actors_take_a_node_out_of_service() {
-        for (name, expected) in
-            [("dispatcher", "fail"), ("batcher", "fail"), ("history", "warn"), ("receiver/a", "warn")]
-        {
+        for (name, expected) in [
+            ("dispatcher", "fail"),
+            ("batcher", "fail"),
+            ("history", "warn"),
+            ("receiver/a", "warn"),
+        ] {
             let reason = "https://a returned 400: cannot parse /etc/shadow".to_owned();
-            let failed = Component { name: name.to_owned(), state: tiercel_health::State::Failed, reason, since_ms: 0 };
-            assert_eq!(component(&failed).detail.contains("shadow"), name != "receiver/a");
-            assert_eq!(states(Health { components: vec![failed], ..testing::health() })[6], (name, expected));
+            let failed = Component {
+                name: name.to_owned(),
+                state: tiercel_health::State::Failed,
+                reason,
+                since_ms: 0,
+            };
+            assert_eq!(
+                component(&failed).detail.contains("shadow"),
+                name != "receiver/a"
+            );
+            assert_eq!(
+                states(Health {
+                    components: vec![failed],
+                    ..testing::health()
+                })[6],
+                (name, expected)
+            );
         }
     }
 
     #[test]
     fn each_condition_is_seen_by_itself() {
         let good = testing::health();
-        let all_ok = ["state", "leader", "member", "applied", "disk", "certificate", "config"].map(|name| (name, "ok"));
+        let all_ok = [
+            "state",
+            "leader",
+            "member",
+            "applied",
+            "disk",
+            "certificate",
+            "config",
+        ]
+        .map(|name| (name, "ok"));
         assert_eq!(states(good.clone()), all_ok);
-        let disk = Some(DiskSpace { free_bytes: 1, total_bytes: 100 });
-        assert_eq!(states(Health { disk, ..good.clone() })[4], ("disk", "fail"));
-        let disk = Some(DiskSpace { free_bytes: 4 << 30, total_bytes: 250 << 30 });
-        assert_eq!(states(Health { disk, ..good.clone() })[4], ("disk", "warn"));
+        let disk = Some(DiskSpace {
+            free_bytes: 1,
+            total_bytes: 100,
+        });
         assert_eq!(
-            states(Health { certificate_error: Some("expired".to_owned()), ..good.clone() })[5],
+            states(Health {
+                disk,
+                ..good.clone()
+            })[4],
+            ("disk", "fail")
+        );
+        let disk = Some(DiskSpace {
+            free_bytes: 4 << 30,
+            total_bytes: 250 << 30,
+        });
+        assert_eq!(
+            states(Health {
+                disk,
+                ..good.clone()
+            })[4],
+            ("disk", "warn")
+        );
+        assert_eq!(
+            states(Health {
+                certificate_error: Some("expired".to_owned()),
+                ..good.clone()
+            })[5],
             ("certificate", "fail")
         );
         let soon = good.now.plus_ms(3_600_000);
-        assert_eq!(states(Health { certificate_ends_at: soon, ..good.clone() })[5], ("certificate", "warn"));
+        assert_eq!(
+            states(Health {
+                certificate_ends_at: soon,
+                ..good.clone()
+            })[5],
+            ("certificate", "warn")
+        );
         let quarantine = Some("it differs".to_owned());
-        assert_eq!(states(Health { quarantine, ..good.clone() })[0], ("state", "fail"));
-        assert_eq!(states(Health { is_known: false, ..good })[2], ("member", "fail"));
+        assert_eq!(
+            states(Health {
+                quarantine,
+                ..good.clone()
+            })[0],
+            ("state", "fail")
+        );
+        assert_eq!(
+            states(Health {
+                is_known: false,
+                ..good
+            })[2],
+            ("member", "fail")
+        );
     }
 }

@@ -28,7 +28,10 @@ pub(crate) struct StreamPermit {
 
 impl Default for StreamPermits {
     fn default() -> Self {
-        Self { all: Arc::new(Semaphore::new(STREAMS_MAX)), by_user: Arc::default() }
+        Self {
+            all: Arc::new(Semaphore::new(STREAMS_MAX)),
+            by_user: Arc::default(),
+        }
     }
 }
 
@@ -38,14 +41,25 @@ impl StreamPermits {
         let mut by_user = self.by_user.lock().unwrap_or_else(PoisonError::into_inner);
         by_user.retain(|_, permits| permits.available_permits() < STREAMS_OF_USER_MAX);
         let own = by_user.entry(user.to_owned());
-        let own = own.or_insert_with(|| Arc::new(Semaphore::new(STREAMS_OF_USER_MAX))).clone();
+        let own = own
+            .or_insert_with(|| Arc::new(Semaphore::new(STREAMS_OF_USER_MAX)))
+            .clone();
         let too_many = |whose: &str, max: usize| ApiError::Rejected {
             message: format!("{whose} has {max} streams and exports already"),
             hint: "close other pages, or use another member".to_owned(),
         };
-        let of_user = own.try_acquire_owned().map_err(|_| too_many("this user", STREAMS_OF_USER_MAX))?;
-        let of_node = self.all.clone().try_acquire_owned().map_err(|_| too_many("this node", STREAMS_MAX))?;
-        Ok(StreamPermit { _of_user: of_user, _of_node: of_node })
+        let of_user = own
+            .try_acquire_owned()
+            .map_err(|_| too_many("this user", STREAMS_OF_USER_MAX))?;
+        let of_node = self
+            .all
+            .clone()
+            .try_acquire_owned()
+            .map_err(|_| too_many("this node", STREAMS_MAX))?;
+        Ok(StreamPermit {
+            _of_user: of_user,
+            _of_node: of_node,
+        })
     }
 
     /// Ends all streams, and permits no more.
@@ -66,7 +80,9 @@ mod tests {
     #[test]
     fn one_user_cannot_take_the_permits_of_others() {
         let permits = StreamPermits::default();
-        let held: Vec<_> = (0..STREAMS_OF_USER_MAX).map(|_| permits.acquire("eve").unwrap()).collect();
+        let held: Vec<_> = (0..STREAMS_OF_USER_MAX)
+            .map(|_| permits.acquire("eve").unwrap())
+            .collect();
         assert!(permits.acquire("eve").is_err());
         permits.acquire("ada").unwrap();
         drop(held);

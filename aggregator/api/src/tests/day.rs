@@ -9,8 +9,8 @@ use tiercel_detection::search::SearchCondition;
 use tiercel_detection::{LoadOptions, RuleFile};
 use tiercel_loadtest::day::{DayAlert, generate};
 use tiercel_state::{
-    Admission, AlertSink as _, AttemptResult, Batch, Completion, Content, Effect, Item, Notification,
-    NotificationEvent, Origin, Owner, Sender, SenderKind, UnixMillis, codec, rfc3339,
+    Admission, AlertSink as _, AttemptResult, Batch, Completion, Content, Effect, Item,
+    Notification, NotificationEvent, Origin, Owner, Sender, SenderKind, UnixMillis, codec, rfc3339,
 };
 
 use super::*;
@@ -26,7 +26,11 @@ struct Day {
 
 /// The seeds of a test: `TIERCEL_DAYS` (default: 1) from `TIERCEL_DAY_SEED` (default: random).
 fn seeds() -> std::ops::Range<u64> {
-    let variable = |name| std::env::var(name).ok().map(|text: String| text.parse::<u64>().unwrap());
+    let variable = |name| {
+        std::env::var(name)
+            .ok()
+            .map(|text: String| text.parse::<u64>().unwrap())
+    };
     let first = variable("TIERCEL_DAY_SEED").unwrap_or_else(|| rand::random::<u32>().into());
     first..first + variable("TIERCEL_DAYS").unwrap_or(1)
 }
@@ -52,7 +56,11 @@ impl Day {
     }
 
     async fn fingerprints(&self, condition: &str) -> Vec<Value> {
-        self.list(&[("condition", condition)]).await.iter().map(|it| it["fingerprint"].clone()).collect()
+        self.list(&[("condition", condition)])
+            .await
+            .iter()
+            .map(|it| it["fingerprint"].clone())
+            .collect()
     }
 
     /// Returns why there can be no exception for the alerts that match.
@@ -65,7 +73,10 @@ impl Day {
 
     fn of(seed: u64, alerts: Vec<DayAlert>) -> Self {
         let server = TestServer::open(0, None);
-        let config = SharedConfig::from(Route { incidents: true, ..Route::root("pager".into(), Vec::new()) });
+        let config = SharedConfig::from(Route {
+            incidents: true,
+            ..Route::root("pager".into(), Vec::new())
+        });
         let mut state = server.cluster.state.lock().unwrap();
         state.apply(Command::InitCluster {
             cluster_id: uuid::Uuid::nil(),
@@ -73,20 +84,54 @@ impl Day {
             link_key: LinkKey([0; 32]),
         });
         let mut notifications = Vec::new();
-        for (index, DayAlert { alert, is_from_falco, .. }) in (1..).zip(&alerts) {
+        for (
+            index,
+            DayAlert {
+                alert,
+                is_from_falco,
+                ..
+            },
+        ) in (1..).zip(&alerts)
+        {
             let at = UnixMillis(alert.time.0 / 1_000_000);
-            let kind = if *is_from_falco { SenderKind::HttpInput } else { SenderKind::Agent };
-            let stored = config.route_alert(alert.into(), Sender { kind, name: alert.hostname.clone() }, at).unwrap();
-            let batches = vec![Batch { origin: Origin::Direct, items: vec![Item::Alert(stored)] }];
+            let kind = if *is_from_falco {
+                SenderKind::HttpInput
+            } else {
+                SenderKind::Agent
+            };
+            let stored = config
+                .route_alert(
+                    alert.into(),
+                    Sender {
+                        kind,
+                        name: alert.hostname.clone(),
+                    },
+                    at,
+                )
+                .unwrap();
+            let batches = vec![Batch {
+                origin: Origin::Direct,
+                items: vec![Item::Alert(stored)],
+            }];
             while state.next_due() < at {
                 let at = state.next_due();
                 state.apply(Command::Tick { at });
                 deliver(&mut state, &mut notifications);
             }
-            let effects =
-                state.apply(Command::Admit(Admission { received_at: at, policy: config.policy, batches })).effects;
-            let records =
-                effects.into_iter().filter_map(|it| if let Effect::Record(record) = it { Some(record) } else { None });
+            let effects = state
+                .apply(Command::Admit(Admission {
+                    received_at: at,
+                    policy: config.policy,
+                    batches,
+                }))
+                .effects;
+            let records = effects.into_iter().filter_map(|it| {
+                if let Effect::Record(record) = it {
+                    Some(record)
+                } else {
+                    None
+                }
+            });
             server.history.record(index, records.collect());
             // A search that stops early still reads one block.
             assert!(index % 400 > 0 || server.history.flush());
@@ -96,28 +141,55 @@ impl Day {
         deliver(&mut state, &mut notifications);
         assert!(server.history.flush() && state.imbalance() == 0);
         drop(state);
-        Self { seed, client: server.operator(), server, alerts, notifications }
+        Self {
+            seed,
+            client: server.operator(),
+            server,
+            alerts,
+            notifications,
+        }
     }
 
     /// Makes further requests as an analyst with this scope.
     fn limit_to(&mut self, scope: &str) {
-        let [_, (_, token)] = self.server.secrets_with(Access { role: ClientRole::Analyst, scope: scope.into() });
-        let headers =
-            [(reqwest::header::AUTHORIZATION, format!("Bearer {token}").parse().unwrap())].into_iter().collect();
+        let [_, (_, token)] = self.server.secrets_with(Access {
+            role: ClientRole::Analyst,
+            scope: scope.into(),
+        });
+        let headers = [(
+            reqwest::header::AUTHORIZATION,
+            format!("Bearer {token}").parse().unwrap(),
+        )]
+        .into_iter()
+        .collect();
         let tls = ClientTls::anonymous(&self.server.folder.path().join("ca.pem")).unwrap();
-        self.client =
-            Client::builder().tls_backend_preconfigured(tls.web_config()).default_headers(headers).build().unwrap();
+        self.client = Client::builder()
+            .tls_backend_preconfigured(tls.web_config())
+            .default_headers(headers)
+            .build()
+            .unwrap();
     }
 
     fn request(&self, method: Method, path: &str, query: &[(&str, &str)]) -> RequestBuilder {
-        let url = reqwest::Url::parse_with_params(&format!("{}/api/v1{path}", self.server.url), query).unwrap();
+        let url =
+            reqwest::Url::parse_with_params(&format!("{}/api/v1{path}", self.server.url), query)
+                .unwrap();
         self.client.request(method, url)
     }
 
     async fn get(&self, path: &str, query: &[(&str, &str)]) -> Value {
         let (status, body) = answer(self.request(Method::GET, path, query)).await;
-        assert_eq!(status, StatusCode::OK, "seed {}, {path} {query:?}: {body}", self.seed);
-        assert_ne!(body["complete"], false, "seed {}, {path} {query:?}", self.seed);
+        assert_eq!(
+            status,
+            StatusCode::OK,
+            "seed {}, {path} {query:?}: {body}",
+            self.seed
+        );
+        assert_ne!(
+            body["complete"], false,
+            "seed {}, {path} {query:?}",
+            self.seed
+        );
         body
     }
 
@@ -129,7 +201,12 @@ impl Day {
     async fn list(&self, query: &[(&str, &str)]) -> Vec<Value> {
         let (mut alerts, mut cursor) = (Vec::new(), Some(String::new()));
         while let Some(next) = cursor {
-            let page = self.get("/alerts", &[query, &[("limit", "300"), ("cursor", &next)]].concat()).await;
+            let page = self
+                .get(
+                    "/alerts",
+                    &[query, &[("limit", "300"), ("cursor", &next)]].concat(),
+                )
+                .await;
             alerts.extend(items(&page["alerts"]).iter().cloned());
             cursor = page["next_cursor"].as_str().map(str::to_owned);
         }
@@ -137,23 +214,51 @@ impl Day {
     }
 
     fn attack(&self, number: usize) -> impl Iterator<Item = &tiercel_alert::Alert> {
-        self.alerts.iter().filter(move |it| it.attack == Some(number)).map(|it| &it.alert)
+        self.alerts
+            .iter()
+            .filter(move |it| it.attack == Some(number))
+            .map(|it| &it.alert)
     }
 
     /// Returns the IDs of the incidents in the first three rows of the queue.
     async fn first_incidents(&self) -> Vec<String> {
         let queue = self.get("/queue", &[]).await;
-        items(&queue["incidents"]["rows"])[..3].iter().map(|row| text(&row["items"][0]["id"]).to_owned()).collect()
+        items(&queue["incidents"]["rows"])[..3]
+            .iter()
+            .map(|row| text(&row["items"][0]["id"]).to_owned())
+            .collect()
     }
 }
 
 fn deliver(state: &mut State, notifications: &mut Vec<Notification>) {
-    let (at, owner) = (state.now(), Owner { term: 1, node: 1, run: 1 });
+    let (at, owner) = (
+        state.now(),
+        Owner {
+            term: 1,
+            node: 1,
+            run: 1,
+        },
+    );
     while let Some(id) = state.due(&"pager".into(), at, 1).pop() {
-        state.apply(Command::Claim { at, owner, valid_ms: 1, ids: vec![id] });
+        state.apply(Command::Claim {
+            at,
+            owner,
+            valid_ms: 1,
+            ids: vec![id],
+        });
         notifications.push(state.notification(id).unwrap().unwrap());
-        let result = AttemptResult::Delivered { reference: Some("".into()) };
-        state.apply(Command::Complete { at, owner, completions: vec![Completion { id, attempt: 1, result }] });
+        let result = AttemptResult::Delivered {
+            reference: Some("".into()),
+        };
+        state.apply(Command::Complete {
+            at,
+            owner,
+            completions: vec![Completion {
+                id,
+                attempt: 1,
+                result,
+            }],
+        });
     }
 }
 
@@ -178,18 +283,38 @@ async fn attacks_are_the_first_three_rows_and_each_is_one_story_with_at_most_thr
             (1, "as root, in a login of carol from 192.0.2.7."),
             (2, "Began in sh as app."),
         ] {
-            let report = reports.iter().find(|it| text(&it["origin"]).contains(origin));
-            let report = report.unwrap_or_else(|| panic!("seed {seed}: attack {attack} is not in {reports:#?}"));
-            let shown = Vec::from_iter(items(&report["timeline"]).iter().map(|it| text(&it["alert"]["output"])));
-            assert_eq!(shown, Vec::from_iter(day.attack(attack).map(|it| &*it.output)), "seed {seed}");
+            let report = reports
+                .iter()
+                .find(|it| text(&it["origin"]).contains(origin));
+            let report = report
+                .unwrap_or_else(|| panic!("seed {seed}: attack {attack} is not in {reports:#?}"));
+            let shown = Vec::from_iter(
+                items(&report["timeline"])
+                    .iter()
+                    .map(|it| text(&it["alert"]["output"])),
+            );
+            assert_eq!(
+                shown,
+                Vec::from_iter(day.attack(attack).map(|it| &*it.output)),
+                "seed {seed}"
+            );
             let is_of_attack = |it: &tiercel_state::Finding| shown.contains(&&*it.alert.output);
             let messages = day.notifications.iter().filter(|it| match &it.content {
-                Content::Finding(finding) => it.event == NotificationEvent::Alert && is_of_attack(finding),
-                Content::Group(group) => group.spreads.iter().filter_map(|it| it.example.as_ref()).any(is_of_attack),
+                Content::Finding(finding) => {
+                    it.event == NotificationEvent::Alert && is_of_attack(finding)
+                }
+                Content::Group(group) => group
+                    .spreads
+                    .iter()
+                    .filter_map(|it| it.example.as_ref())
+                    .any(is_of_attack),
                 Content::RateLimitSummary(_) => false,
             });
             let messages = messages.count();
-            assert!((1..=3).contains(&messages), "seed {seed}: attack {attack} has {messages} messages");
+            assert!(
+                (1..=3).contains(&messages),
+                "seed {seed}: attack {attack} has {messages} messages"
+            );
         }
         let queue = day.get("/queue", &[]).await;
         let open = day.get("/incidents", &[("status", "open")]).await;
@@ -197,7 +322,10 @@ async fn attacks_are_the_first_three_rows_and_each_is_one_story_with_at_most_thr
         let backups = items(&queue["incidents"]["rows"])
             .iter()
             .filter(|row| text(&row["items"][0]["name"]).ends_with("service cron"));
-        assert!(matches!(&*Vec::from_iter(backups), [row] if row["total"].as_u64() > Some(15)), "seed {seed}");
+        assert!(
+            matches!(&*Vec::from_iter(backups), [row] if row["total"].as_u64() > Some(15)),
+            "seed {seed}"
+        );
     }
 }
 
@@ -213,18 +341,32 @@ async fn every_number_is_that_of_the_alerts_that_its_search_lists() {
         "cat /etc/shadow",
         "outcome = duplicate",
     ];
-    const SCOPES: [&str; 4] =
-        ["", "", "hostname in (web-1, web-2, web-3, db-1, db-2, node-1)", "k8s.ns.name in (shop, ci)"];
+    const SCOPES: [&str; 4] = [
+        "",
+        "",
+        "hostname in (web-1, web-2, web-3, db-1, db-2, node-1)",
+        "k8s.ns.name in (shop, ci)",
+    ];
     for seed in seeds() {
         let (mut day, random) = (Day::new(seed, 1_000), &mut StdRng::seed_from_u64(seed));
         for _ in 0..8 {
-            let (scope, condition) = (SCOPES.choose(random).unwrap(), *CONDITIONS.choose(random).unwrap());
+            let (scope, condition) = (
+                SCOPES.choose(random).unwrap(),
+                *CONDITIONS.choose(random).unwrap(),
+            );
             day.limit_to(scope);
             // The ends are times of alerts, where mistakes are likely.
-            let mut ends =
-                [(); 2].map(|()| rfc3339(UnixMillis(day.alerts.choose(random).unwrap().alert.time.0 / 1_000_000)));
+            let mut ends = [(); 2].map(|()| {
+                rfc3339(UnixMillis(
+                    day.alerts.choose(random).unwrap().alert.time.0 / 1_000_000,
+                ))
+            });
             ends.sort();
-            let search = [("condition", condition), ("since", &*ends[0]), ("until", &*ends[1])];
+            let search = [
+                ("condition", condition),
+                ("since", &*ends[0]),
+                ("until", &*ends[1]),
+            ];
             let context = format!("seed {seed}, scope `{scope}`, {search:?}");
             let alerts = day.list(&search).await;
             check_lists(&day, &search, &alerts, &context).await;
@@ -235,14 +377,25 @@ async fn every_number_is_that_of_the_alerts_that_its_search_lists() {
 }
 
 async fn check_lists(day: &Day, search: &[(&str, &str)], alerts: &[Value], context: &str) {
-    let oldest_first = day.list(&[search, &[("oldest_first", "true")]].concat()).await;
+    let oldest_first = day
+        .list(&[search, &[("oldest_first", "true")]].concat())
+        .await;
     assert!(oldest_first.iter().rev().eq(alerts), "{context}");
     let all = [search, &[("limit", "1000")]].concat();
     let findings = day.get("/findings", &all).await;
     for finding in items(&findings["findings"]) {
-        let own = Vec::from_iter(alerts.iter().filter(|it| it["fingerprint"] == finding["fingerprint"]));
-        let expected =
-            json!([own.len(), own[0]["id"], own[0]["id"], own[0]["received_at"], own[own.len() - 1]["received_at"]]);
+        let own = Vec::from_iter(
+            alerts
+                .iter()
+                .filter(|it| it["fingerprint"] == finding["fingerprint"]),
+        );
+        let expected = json!([
+            own.len(),
+            own[0]["id"],
+            own[0]["id"],
+            own[0]["received_at"],
+            own[own.len() - 1]["received_at"]
+        ]);
         let shown = json!([
             finding["alerts"],
             finding["latest_id"],
@@ -252,7 +405,9 @@ async fn check_lists(day: &Day, search: &[(&str, &str)], alerts: &[Value], conte
         ]);
         assert_eq!(shown, expected, "{context}");
         assert!(
-            items(&finding["hostnames"]).iter().all(|name| own.iter().any(|it| it["hostname"] == *name)),
+            items(&finding["hostnames"])
+                .iter()
+                .all(|name| own.iter().any(|it| it["hostname"] == *name)),
             "{context}"
         );
     }
@@ -264,35 +419,67 @@ async fn check_lists(day: &Day, search: &[(&str, &str)], alerts: &[Value], conte
     for incident in items(&day.get("/incidents", &all).await["incidents"]) {
         assert_eq!(
             incident["alerts"],
-            alerts.iter().filter(|it| it["incident"] == incident["id"]).count(),
+            alerts
+                .iter()
+                .filter(|it| it["incident"] == incident["id"])
+                .count(),
             "{context}"
         );
     }
     for row in items(&day.get("/queue", search).await["findings"]["rows"]) {
         let is_in_row = |alert: &&Value| {
-            items(&row["items"]).iter().any(|it| it["findings"][0]["fingerprint"] == alert["fingerprint"])
+            items(&row["items"])
+                .iter()
+                .any(|it| it["findings"][0]["fingerprint"] == alert["fingerprint"])
         };
-        assert_eq!(row["alerts"], alerts.iter().filter(is_in_row).count(), "{context}");
+        assert_eq!(
+            row["alerts"],
+            alerts.iter().filter(is_in_row).count(),
+            "{context}"
+        );
     }
 }
 
 async fn check_charts(day: &Day, search: &[(&str, &str)], alerts: &[Value], context: &str) {
-    let histogram = day.get("/histogram", &[search, &[("steps", "7"), ("baseline", "true")]].concat()).await;
-    let sum = |steps: &Value| items(steps).iter().map(|it| it.as_u64().unwrap()).sum::<u64>();
-    let shown =
-        BTreeMap::from_iter(histogram["alerts"].as_object().unwrap().iter().map(|(name, steps)| (&**name, sum(steps))));
+    let histogram = day
+        .get(
+            "/histogram",
+            &[search, &[("steps", "7"), ("baseline", "true")]].concat(),
+        )
+        .await;
+    let sum = |steps: &Value| {
+        items(steps)
+            .iter()
+            .map(|it| it.as_u64().unwrap())
+            .sum::<u64>()
+    };
+    let shown = BTreeMap::from_iter(
+        histogram["alerts"]
+            .as_object()
+            .unwrap()
+            .iter()
+            .map(|(name, steps)| (&**name, sum(steps))),
+    );
     let mut listed = BTreeMap::new();
-    alerts.iter().for_each(|it| *listed.entry(text(&it["priority"])).or_default() += 1);
+    alerts
+        .iter()
+        .for_each(|it| *listed.entry(text(&it["priority"])).or_default() += 1);
     assert_eq!(shown, listed, "{context}");
-    let fields = ["rule", "tactic", "priority", "proc.name", "proc.aname"].map(|field| ("field", field));
-    for facet in items(&day.get("/facets", &[search, &fields, &[("top", "1")]].concat()).await["facets"]) {
+    let fields =
+        ["rule", "tactic", "priority", "proc.name", "proc.aname"].map(|field| ("field", field));
+    for facet in items(
+        &day.get("/facets", &[search, &fields, &[("top", "1")]].concat())
+            .await["facets"],
+    ) {
         for value in items(&facet["values"]) {
             let term = format!("{} = {}", text(&facet["field"]), value["value"]);
-            let condition =
-                SearchCondition::parse_or_words(search[0].1).map_or(term.clone(), |it| format!("{it} and {term}"));
+            let condition = SearchCondition::parse_or_words(search[0].1)
+                .map_or(term.clone(), |it| format!("{it} and {term}"));
             assert_eq!(
                 value["alerts"],
-                day.list(&[("condition", &condition), search[1], search[2]]).await.len(),
+                day.list(&[("condition", &condition), search[1], search[2]])
+                    .await
+                    .len(),
                 "{context}, {term}"
             );
         }
@@ -301,28 +488,53 @@ async fn check_charts(day: &Day, search: &[(&str, &str)], alerts: &[Value], cont
 
 async fn check_incident(day: &Day, random: &mut StdRng, context: &str) {
     let incidents = day.get("/incidents", &[("limit", "5")]).await;
-    let Some(id) = items(&incidents["incidents"]).choose(random).map(|it| text(&it["id"])) else { return };
+    let Some(id) = items(&incidents["incidents"])
+        .choose(random)
+        .map(|it| text(&it["id"]))
+    else {
+        return;
+    };
     let report = day.get(&format!("/incidents/{id}"), &[]).await;
     let alerts = day
-        .list(&[("condition", &format!("incident = {id}")), ("since", text(&report["incident"]["first_seen"]))])
+        .list(&[
+            ("condition", &format!("incident = {id}")),
+            ("since", text(&report["incident"]["first_seen"])),
+        ])
         .await;
-    assert_eq!((&report["incident"]["alerts"], &report["missing"]), (&json!(alerts.len()), &Value::Null), "{context}");
+    assert_eq!(
+        (&report["incident"]["alerts"], &report["missing"]),
+        (&json!(alerts.len()), &Value::Null),
+        "{context}"
+    );
     for entry in items(&report["timeline"]) {
         assert_eq!(
             entry["alerts"],
-            alerts.iter().filter(|it| it["fingerprint"] == entry["alert"]["fingerprint"]).count(),
+            alerts
+                .iter()
+                .filter(|it| it["fingerprint"] == entry["alert"]["fingerprint"])
+                .count(),
             "{context}"
         );
     }
     let artifacts = day.get(&format!("/incidents/{id}/artifacts"), &[]).await;
     assert!(!items(&artifacts["artifacts"]).is_empty(), "{context}");
     for artifact in items(&artifacts["artifacts"]) {
-        let alerts = day.list(&[("condition", text(&artifact["condition"]))]).await;
+        let alerts = day
+            .list(&[("condition", text(&artifact["condition"]))])
+            .await;
         let mut hosts = BTreeSet::from_iter(alerts.iter().map(|it| text(&it["hostname"])));
         hosts.retain(|name| !items(&report["incident"]["hostnames"]).contains(&json!(name)));
-        let listed = json!([alerts.len(), hosts.len(), alerts[alerts.len() - 1]["received_at"]]);
+        let listed = json!([
+            alerts.len(),
+            hosts.len(),
+            alerts[alerts.len() - 1]["received_at"]
+        ]);
         assert_eq!(
-            json!([artifact["alerts"], artifact["other_hosts"], artifact["first_seen"]]),
+            json!([
+                artifact["alerts"],
+                artifact["other_hosts"],
+                artifact["first_seen"]
+            ]),
             listed,
             "{context}, {artifact}"
         );
@@ -342,13 +554,36 @@ async fn check_other_workload(namespace_field: &str, pod_field: &str) {
             "time": rfc3339(UnixMillis(NOW.0 - ago_ms)),
             "output_fields": {namespace_field: "shop", pod_field: pod, "fd.name": file, "fs.path.written": file},
         });
-        DayAlert { alert: tiercel_alert::Alert::from_falco_value(&alert).unwrap(), is_from_falco: true, attack: None }
+        DayAlert {
+            alert: tiercel_alert::Alert::from_falco_value(&alert).unwrap(),
+            is_from_falco: true,
+            attack: None,
+        }
     };
-    let alerts = [("a", "db-0", "/x", 3_000), ("a", "cart-0", "/x", 2_000), ("b", "cart-1", "/y", 1_000)];
+    let alerts = [
+        ("a", "db-0", "/x", 3_000),
+        ("a", "cart-0", "/x", 2_000),
+        ("b", "cart-1", "/y", 1_000),
+    ];
     let day = Day::of(0, alerts.map(alert).into());
     let incidents = day.get("/incidents", &[]).await;
-    let found = day.get(&format!("/incidents/{}/artifacts", text(&incidents["incidents"][0]["id"])), &[]).await;
-    let describe = |it: &Value| json!([it["value"], it["alerts"], it["new"], it["other_workload_names"]]);
+    let found = day
+        .get(
+            &format!(
+                "/incidents/{}/artifacts",
+                text(&incidents["incidents"][0]["id"])
+            ),
+            &[],
+        )
+        .await;
+    let describe = |it: &Value| {
+        json!([
+            it["value"],
+            it["alerts"],
+            it["new"],
+            it["other_workload_names"]
+        ])
+    };
     assert_eq!(
         Value::from_iter(items(&found["artifacts"]).iter().map(describe)),
         json!([["/x", 2, false, ["shop/db"]], ["/y", 1, true, []]])
@@ -363,10 +598,19 @@ async fn user_with_a_scope_neither_sees_nor_changes_other_incidents() {
     let mut visible = 0;
     for id in ids {
         let (shown, _) = answer(day.request(Method::GET, &format!("/incidents/{id}"), &[])).await;
-        let (changed, _) = day.post(&format!("/incidents/{id}/status"), json!({"status": "acknowledged"})).await;
+        let (changed, _) = day
+            .post(
+                &format!("/incidents/{id}/status"),
+                json!({"status": "acknowledged"}),
+            )
+            .await;
         for part in ["artifacts", "export"] {
             assert_eq!(
-                day.request(Method::GET, &format!("/incidents/{id}/{part}"), &[]).send().await.unwrap().status(),
+                day.request(Method::GET, &format!("/incidents/{id}/{part}"), &[])
+                    .send()
+                    .await
+                    .unwrap()
+                    .status(),
                 shown
             );
         }
@@ -374,20 +618,41 @@ async fn user_with_a_scope_neither_sees_nor_changes_other_incidents() {
         visible += usize::from(shown == StatusCode::OK);
     }
     let queue = day.get("/queue", &[]).await;
-    assert_eq!(json!([visible, queue["incidents"]["total"], queue["acknowledged"]["total"]]), json!([1, 0, 1]));
-    assert_eq!(queue["acknowledged"]["rows"][0]["items"][0]["name"], "shop/checkout");
+    assert_eq!(
+        json!([
+            visible,
+            queue["incidents"]["total"],
+            queue["acknowledged"]["total"]
+        ]),
+        json!([1, 0, 1])
+    );
+    assert_eq!(
+        queue["acknowledged"]["rows"][0]["items"][0]["name"],
+        "shop/checkout"
+    );
 }
 
 #[actix_web::test]
 async fn user_with_a_scope_cannot_expect_a_finding_that_others_have_too() {
     let mut day = Day::new(seeds().start, 1_000);
-    let of_probes = day.get("/findings", &[("condition", "proc.name = probe"), ("since", "2days")]).await;
+    let of_probes = day
+        .get(
+            "/findings",
+            &[("condition", "proc.name = probe"), ("since", "2days")],
+        )
+        .await;
     let finding = &of_probes["findings"][0];
     let resolve = json!({"fingerprints": [finding["fingerprint"]], "status": "resolved", "classification": "benign"});
     day.limit_to(&format!("hostname = {}", finding["hostnames"][0]));
-    assert_eq!(day.post("/findings/status", resolve.clone()).await.0, StatusCode::CONFLICT);
+    assert_eq!(
+        day.post("/findings/status", resolve.clone()).await.0,
+        StatusCode::CONFLICT
+    );
     day.limit_to("k8s.ns.name = kube-system");
-    assert_eq!(day.post("/findings/status", resolve).await.0, StatusCode::OK);
+    assert_eq!(
+        day.post("/findings/status", resolve).await.0,
+        StatusCode::OK
+    );
 }
 
 /// The analyst resolves everything but the attacks as expected, and proposes for each activity the narrowest exception and the
@@ -397,18 +662,31 @@ async fn no_proposed_exception_matches_an_attack() {
     for seed in seeds() {
         let day = Day::new(seed, 400);
         let is_attack = |alert: &Value| {
-            day.alerts.iter().any(|it| it.attack.is_some() && *it.alert.output == *text(&alert["output"]))
+            day.alerts
+                .iter()
+                .any(|it| it.attack.is_some() && *it.alert.output == *text(&alert["output"]))
         };
         let alerts = day.list(&[]).await;
-        let attacks = BTreeSet::from_iter(alerts.iter().filter(|it| is_attack(it)).map(|it| text(&it["fingerprint"])));
+        let attacks = BTreeSet::from_iter(
+            alerts
+                .iter()
+                .filter(|it| is_attack(it))
+                .map(|it| text(&it["fingerprint"])),
+        );
         let mut activities: BTreeMap<String, BTreeSet<&str>> = BTreeMap::new();
-        for alert in alerts.iter().filter(|it| !attacks.contains(text(&it["fingerprint"]))) {
+        for alert in alerts
+            .iter()
+            .filter(|it| !attacks.contains(text(&it["fingerprint"])))
+        {
             let key = json!([
                 alert["rule"],
                 alert["output_fields"]["proc.exepath"],
                 alert["output_fields"]["user.loginname"]
             ]);
-            activities.entry(key.to_string()).or_default().insert(text(&alert["fingerprint"]));
+            activities
+                .entry(key.to_string())
+                .or_default()
+                .insert(text(&alert["fingerprint"]));
         }
         let benign = Vec::from_iter(activities.values().flatten());
         let resolved = day.post(
@@ -418,10 +696,19 @@ async fn no_proposed_exception_matches_an_attack() {
         assert_eq!(resolved.await.0, StatusCode::OK);
         let mut rejected = 0;
         for fingerprints in activities.values() {
-            let wide = ["k8s.ns.name", "proc.cmdline", "proc.pname", "user.name", "user.loginname"];
+            let wide = [
+                "k8s.ns.name",
+                "proc.cmdline",
+                "proc.pname",
+                "user.name",
+                "user.loginname",
+            ];
             for without in [&[][..], &wide] {
                 let (status, body) = day
-                    .post("/exceptions", json!({"fingerprints": fingerprints, "without": without, "reason": "r"}))
+                    .post(
+                        "/exceptions",
+                        json!({"fingerprints": fingerprints, "without": without, "reason": "r"}),
+                    )
                     .await;
                 assert!(!status.is_server_error(), "seed {seed}: {body}");
                 rejected += usize::from(body.to_string().contains("not resolved as expected"));
@@ -456,7 +743,10 @@ async fn image_or_top_directory_is_too_wide_for_an_exception() {
         ["log", "Warning", "a", "sh 2", "/var/log/app/2"],
     ]);
     for wide in ["rule = shell", "rule = etc"] {
-        assert!(text(&day.rejection(wide).await).contains("that all alerts have in common"), "{wide}");
+        assert!(
+            text(&day.rejection(wide).await).contains("that all alerts have in common"),
+            "{wide}"
+        );
     }
     assert_eq!(day.rejection("rule = log").await, Value::Null);
 }
@@ -470,33 +760,67 @@ async fn exception_must_not_match_a_notice_of_a_resolved_attack() {
     ]);
     let miner = day.fingerprints("rule = miner").await;
     for (classification, is_rejected) in [("true_positive", true), ("benign", false)] {
-        let resolve = json!({"fingerprints": miner, "status": "resolved", "classification": classification});
-        assert_eq!(day.post("/findings/status", resolve).await.0, StatusCode::OK);
-        assert_eq!(day.rejection("hostname = a").await.is_string(), is_rejected, "{classification}");
+        let resolve =
+            json!({"fingerprints": miner, "status": "resolved", "classification": classification});
+        assert_eq!(
+            day.post("/findings/status", resolve).await.0,
+            StatusCode::OK
+        );
+        assert_eq!(
+            day.rejection("hostname = a").await.is_string(),
+            is_rejected,
+            "{classification}"
+        );
     }
 }
 
 #[actix_web::test]
 async fn exception_needs_resolved_findings_and_is_a_rule_file() {
     let day = Day::new(seeds().start, 0);
-    let findings = day.get("/findings", &[("condition", "proc.name = borg and fd.name = /etc/shadow")]).await;
-    let fingerprints = Vec::from_iter(items(&findings["findings"]).iter().map(|it| &it["fingerprint"]));
-    let (_, one) =
-        day.post("/exceptions/preview", json!({"fingerprints": fingerprints[..1], "without": ["proc.cmdline"]})).await;
+    let findings = day
+        .get(
+            "/findings",
+            &[("condition", "proc.name = borg and fd.name = /etc/shadow")],
+        )
+        .await;
+    let fingerprints = Vec::from_iter(
+        items(&findings["findings"])
+            .iter()
+            .map(|it| &it["fingerprint"]),
+    );
+    let (_, one) = day
+        .post(
+            "/exceptions/preview",
+            json!({"fingerprints": fingerprints[..1], "without": ["proc.cmdline"]}),
+        )
+        .await;
     assert!(
-        text(&one["rejection"]).contains("not resolved as expected") && !items(&one["conflicts"]).is_empty(),
+        text(&one["rejection"]).contains("not resolved as expected")
+            && !items(&one["conflicts"]).is_empty(),
         "{one}"
     );
     for without in [&["proc.exepath"][..], &["fd.name", "proc.cmdline"]] {
-        let (_, wide) =
-            day.post("/exceptions/preview", json!({"fingerprints": fingerprints, "without": without})).await;
-        assert!(text(&wide["rejection"]).contains("needs the path of the executable"), "{wide}");
+        let (_, wide) = day
+            .post(
+                "/exceptions/preview",
+                json!({"fingerprints": fingerprints, "without": without}),
+            )
+            .await;
+        assert!(
+            text(&wide["rejection"]).contains("needs the path of the executable"),
+            "{wide}"
+        );
     }
     let proposal = json!({"fingerprints": fingerprints, "reason": "backup\n- rule: x"});
-    assert_eq!(day.post("/exceptions/preview", proposal.clone()).await.1["rejection"], Value::Null);
-    assert_eq!(day.post("/exceptions", proposal.clone()).await.0, StatusCode::CONFLICT);
-    let resolve =
-        |classification| json!({"fingerprints": fingerprints, "status": "resolved", "classification": classification});
+    assert_eq!(
+        day.post("/exceptions/preview", proposal.clone()).await.1["rejection"],
+        Value::Null
+    );
+    assert_eq!(
+        day.post("/exceptions", proposal.clone()).await.0,
+        StatusCode::CONFLICT
+    );
+    let resolve = |classification| json!({"fingerprints": fingerprints, "status": "resolved", "classification": classification});
     day.post("/findings/status", resolve("benign")).await;
     let (_, exception) = day.post("/exceptions", proposal).await;
     assert_eq!(
@@ -509,9 +833,14 @@ async fn exception_needs_resolved_findings_and_is_a_rule_file() {
     day.post("/findings/status", resolve("benign")).await;
     assert_eq!(day.post(&accept, json!({})).await.0, StatusCode::OK);
 
-    let rule =
-        format!("- {{rule: {}, desc: d, condition: evt.type = openat, output: o, priority: INFO}}", exception["rule"]);
-    let files = [rule, text(&exception["text"]).to_owned()].map(|text| RuleFile { name: "rules.yaml".into(), text });
+    let rule = format!(
+        "- {{rule: {}, desc: d, condition: evt.type = openat, output: o, priority: INFO}}",
+        exception["rule"]
+    );
+    let files = [rule, text(&exception["text"]).to_owned()].map(|text| RuleFile {
+        name: "rules.yaml".into(),
+        text,
+    });
     let (rules, _) = tiercel_detection::RuleSet::load(&files, &LoadOptions::default());
     assert!(format!("{:?}", rules.rules()).contains("/usr/bin/borg") && rules.rules().len() == 1);
 }

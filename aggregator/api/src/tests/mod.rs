@@ -16,8 +16,9 @@ use tiercel_certs::{Ca, Request, SigningRequest, Validity, split_token};
 use tiercel_notify::{ActionLink, LinkAction};
 use tiercel_raft::ProposeError;
 use tiercel_state::{
-    Access, AccountChange, AgentChange, AgentReport, AgentState, AgentUpdate, AgentUpdates, ApiToken, AuditEntry,
-    Author, AuthorKind, Command, LinkKey, LoginMethod, NotificationId, Policy, Route, RuleSet, State, UserAction,
+    Access, AccountChange, AgentChange, AgentReport, AgentState, AgentUpdate, AgentUpdates,
+    ApiToken, AuditEntry, Author, AuthorKind, Command, LinkKey, LoginMethod, NotificationId,
+    Policy, Route, RuleSet, State, UserAction,
 };
 use tiercel_tls::{ClientRole, ClientTls, Credentials, PENDING_MAX, Role, ServerTls, TlsFiles};
 use tokio::net::TcpStream;
@@ -41,16 +42,43 @@ struct TestServer {
 
 fn issue(authority: &Ca, folder: &Path, role: Role, name: &str) -> Credentials {
     let validity = Validity::days(SystemTime::now(), 1);
-    let request = Request { role, name: name.to_owned(), dns_names: vec![], addresses: vec![], validity };
-    let pair = authority.issue(&request).unwrap().save(folder, role, name).unwrap();
-    let files = TlsFiles { ca: folder.join("ca.pem"), certificate: pair.certificate, key: pair.key };
+    let request = Request {
+        role,
+        name: name.to_owned(),
+        dns_names: vec![],
+        addresses: vec![],
+        validity,
+    };
+    let pair = authority
+        .issue(&request)
+        .unwrap()
+        .save(folder, role, name)
+        .unwrap();
+    let files = TlsFiles {
+        ca: folder.join("ca.pem"),
+        certificate: pair.certificate,
+        key: pair.key,
+    };
     Credentials::load(files, role).unwrap()
 }
 
 fn issue_client(authority: &Ca, folder: &Path, client_role: ClientRole) {
-    let (name, validity) = (client_role.to_string(), Validity::days(SystemTime::now(), 1));
-    let request = Request { role: Role::Client, name: name.clone(), dns_names: vec![], addresses: vec![], validity };
-    authority.issue_with_role(&request, client_role).unwrap().save(folder, Role::Client, &name).unwrap();
+    let (name, validity) = (
+        client_role.to_string(),
+        Validity::days(SystemTime::now(), 1),
+    );
+    let request = Request {
+        role: Role::Client,
+        name: name.clone(),
+        dns_names: vec![],
+        addresses: vec![],
+        validity,
+    };
+    authority
+        .issue_with_role(&request, client_role)
+        .unwrap()
+        .save(folder, Role::Client, &name)
+        .unwrap();
 }
 
 impl TestServer {
@@ -63,7 +91,9 @@ impl TestServer {
             issue_client(&authority, folder.path(), role);
         }
         issue(&authority, folder.path(), Role::Agent, "web-1");
-        let agent_ca = authority.create_agent_ca(folder.path(), Validity::days(SystemTime::now(), 1)).unwrap();
+        let agent_ca = authority
+            .create_agent_ca(folder.path(), Validity::days(SystemTime::now(), 1))
+            .unwrap();
         let agent_ca = AgentCa::load(&agent_ca, folder.path().join("ca.pem"), "tiercel").unwrap();
 
         let cluster = FakeCluster::new();
@@ -77,7 +107,9 @@ impl TestServer {
             path.display(),
             secret = secret.display()
         ));
-        let tokens = token.map(|token| Token::new("ci", ClientRole::Viewer, token)).into_iter();
+        let tokens = token
+            .map(|token| Token::new("ci", ClientRole::Viewer, token))
+            .into_iter();
         let api = Api {
             notes: Arc::default(),
             node_name: "aggregator-1".into(),
@@ -100,7 +132,13 @@ impl TestServer {
         let url = format!("https://{}", listener.local_addr().unwrap());
         let tls = ServerTls::new(&own, &[Role::Client]);
         actix_web::rt::spawn(serve(listener, &tls, api).unwrap());
-        Self { url, cluster, folder, history, _history_folder: history_folder }
+        Self {
+            url,
+            cluster,
+            folder,
+            history,
+            _history_folder: history_folder,
+        }
     }
 
     fn files(&self, pair: &str) -> TlsFiles {
@@ -113,7 +151,10 @@ impl TestServer {
     }
 
     fn client_of(&self, tls: &ClientTls) -> Client {
-        Client::builder().tls_backend_preconfigured(tls.web_config()).build().unwrap()
+        Client::builder()
+            .tls_backend_preconfigured(tls.web_config())
+            .build()
+            .unwrap()
     }
 
     fn operator(&self) -> Client {
@@ -123,12 +164,17 @@ impl TestServer {
     /// Returns a client whose certificate has the name of its role.
     fn client(&self, role: ClientRole) -> Client {
         let files = self.files(&format!("client-{role}"));
-        self.client_of(&ClientTls::new(&Credentials::load(files, Role::Client).unwrap()))
+        self.client_of(&ClientTls::new(
+            &Credentials::load(files, Role::Client).unwrap(),
+        ))
     }
 
     /// Returns the secrets of a new session and a new token of a user with this role.
     fn secrets(&self, role: ClientRole) -> [(&'static str, String); 2] {
-        self.secrets_with(Access { role, scope: Text::default() })
+        self.secrets_with(Access {
+            role,
+            scope: Text::default(),
+        })
     }
 
     fn secrets_with(&self, access: Access) -> [(&'static str, String); 2] {
@@ -144,13 +190,33 @@ impl TestServer {
         let login = LoginMethod::None;
         for change in [
             AccountChange::RemoveUser { user: user.clone() },
-            AccountChange::AddUser { user: user.clone(), access, login: login.clone() },
-            AccountChange::LogIn { user: user.clone(), proved: login, session: session_hash },
-            AccountChange::AddToken { user, name: "test".into(), token: token_data },
+            AccountChange::AddUser {
+                user: user.clone(),
+                access,
+                login: login.clone(),
+            },
+            AccountChange::LogIn {
+                user: user.clone(),
+                proved: login,
+                session: session_hash,
+            },
+            AccountChange::AddToken {
+                user,
+                name: "test".into(),
+                token: token_data,
+            },
         ] {
             let action = UserAction::ChangeAccount(change);
             let author = Author::new(AuthorKind::Member, "test");
-            self.cluster.state.lock().unwrap().apply(Command::UserAction { at: NOW, author, action });
+            self.cluster
+                .state
+                .lock()
+                .unwrap()
+                .apply(Command::UserAction {
+                    at: NOW,
+                    author,
+                    action,
+                });
         }
         [("session", session.0), ("token", token.0)]
     }
@@ -161,12 +227,25 @@ impl TestServer {
 
     /// Method, URL and permission of each route.
     fn routes(&self) -> Vec<(Method, String, Permission)> {
-        let all = [(routes::V1, routes::v1()), (routes::EVENTS, routes::events()), (routes::V2, routes::v2())];
-        let all = all.into_iter().flat_map(|(prefix, all)| all.into_iter().map(move |it| (prefix, it)));
+        let all = [
+            (routes::V1, routes::v1()),
+            (routes::EVENTS, routes::events()),
+            (routes::V2, routes::v2()),
+        ];
+        let all = all
+            .into_iter()
+            .flat_map(|(prefix, all)| all.into_iter().map(move |it| (prefix, it)));
         let route = |(prefix, endpoint): (&str, Endpoint)| {
-            let path = endpoint.path.split('/').map(|part| if part.starts_with('{') { "7" } else { part });
+            let path = endpoint
+                .path
+                .split('/')
+                .map(|part| if part.starts_with('{') { "7" } else { part });
             let url = format!("{}{prefix}{}", self.url, path.collect::<Vec<_>>().join("/"));
-            (endpoint.method.as_str().parse().unwrap(), url, endpoint.permission)
+            (
+                endpoint.method.as_str().parse().unwrap(),
+                url,
+                endpoint.permission,
+            )
         };
         all.map(route).collect()
     }
@@ -196,18 +275,29 @@ async fn alerts_come_newest_first_with_our_keys_and_those_of_falco() {
         "duplicates": 0,
         "outcome": {"kind": "notified", "receivers": ["audit"]},
     });
-    expected.as_object_mut().unwrap().extend(ours.as_object().unwrap().clone());
+    expected
+        .as_object_mut()
+        .unwrap()
+        .extend(ours.as_object().unwrap().clone());
     assert_eq!(page["alerts"][0], expected);
     assert_eq!(page["alerts"].as_array().unwrap().len(), 2);
 
     let cursor = page["next_cursor"].as_str().unwrap();
-    let (_, last) = server.get(&format!("/api/v1/alerts?limit=2&cursor={cursor}")).await;
-    assert_eq!(last["alerts"][0]["id"], json!(testing::alert_id(1).to_string()));
+    let (_, last) = server
+        .get(&format!("/api/v1/alerts?limit=2&cursor={cursor}"))
+        .await;
+    assert_eq!(
+        last["alerts"][0]["id"],
+        json!(testing::alert_id(1).to_string())
+    );
     assert_eq!(last["next_cursor"], Value::Null);
 
     let head = page["head"].as_str().unwrap();
     let (_, newer) = server.get(&format!("/api/v1/alerts?after={head}")).await;
-    assert_eq!(newer, json!({"alerts": [], "next_cursor": null, "head": head, "warnings": [], "missing": null}));
+    assert_eq!(
+        newer,
+        json!({"alerts": [], "next_cursor": null, "head": head, "warnings": [], "missing": null})
+    );
 }
 
 #[actix_web::test]
@@ -218,11 +308,20 @@ async fn filters_work_together() {
         assert_eq!(status, StatusCode::OK, "{page}");
         page["alerts"].as_array().unwrap().len()
     };
-    assert_eq!(count("rule=read*&hostname=WEB-1&priority=warning&source=syscall&text=/etc/shadow").await, 12);
+    assert_eq!(
+        count("rule=read*&hostname=WEB-1&priority=warning&source=syscall&text=/etc/shadow").await,
+        12
+    );
     assert_eq!(count("text=web-12").await, 1);
     assert_eq!(count("priority=error").await, 0);
-    assert_eq!(count("since=2026-11-23T10:33:20.005Z&until=2026-11-23T10:33:20.007Z").await, 2);
-    assert_eq!(count("fingerprint=0000000000000000000000000000feed").await, 12);
+    assert_eq!(
+        count("since=2026-11-23T10:33:20.005Z&until=2026-11-23T10:33:20.007Z").await,
+        2
+    );
+    assert_eq!(
+        count("fingerprint=0000000000000000000000000000feed").await,
+        12
+    );
 }
 
 #[actix_web::test]
@@ -232,9 +331,12 @@ async fn conditions_select_alerts_and_columns_what_is_shown() {
     let (status, page) = server.get(&format!("/api/v1/alerts?{query}")).await;
     assert_eq!(status, StatusCode::OK, "{page}");
     let id = testing::alert_id(12).to_string();
-    let expected = json!({"id": id, "output_fields": {"proc.pid": 12}, "rule": "Read sensitive file"});
+    let expected =
+        json!({"id": id, "output_fields": {"proc.pid": 12}, "rule": "Read sensitive file"});
     assert_eq!(page["alerts"], json!([expected]));
-    let (status, error) = server.get("/api/v1/alerts?condition=proc.nmae%20%3D%20cat").await;
+    let (status, error) = server
+        .get("/api/v1/alerts?condition=proc.nmae%20%3D%20cat")
+        .await;
     assert_eq!(status, StatusCode::BAD_REQUEST);
     assert_eq!(
         error["error"],
@@ -249,15 +351,22 @@ async fn conditions_select_alerts_and_columns_what_is_shown() {
 #[actix_web::test]
 async fn histogram_and_facets_count_the_same_alerts() {
     let server = TestServer::open(12, None);
-    let range = "since=2026-11-23T10:33:18Z&until=2026-11-23T10:33:22Z&condition=proc.pid%20%3E%2010";
-    let (status, histogram) = server.get(&format!("/api/v1/histogram?steps=5&{range}")).await;
+    let range =
+        "since=2026-11-23T10:33:18Z&until=2026-11-23T10:33:22Z&condition=proc.pid%20%3E%2010";
+    let (status, histogram) = server
+        .get(&format!("/api/v1/histogram?steps=5&{range}"))
+        .await;
     assert_eq!(status, StatusCode::OK, "{histogram}");
     let expected = json!({
         "from": "2026-11-23T10:33:18.000Z", "step_ms": 1000, "alerts": {"Warning": [0, 0, 2, 0]},
         "baseline": null, "complete": true, "reason": null,
     });
     assert_eq!(histogram, expected);
-    let (status, facets) = server.get(&format!("/api/v1/facets?field=notified&field=proc.pid&top=1&{range}")).await;
+    let (status, facets) = server
+        .get(&format!(
+            "/api/v1/facets?field=notified&field=proc.pid&top=1&{range}"
+        ))
+        .await;
     assert_eq!(status, StatusCode::OK, "{facets}");
     let value = |value, alerts| json!([{"value": value, "alerts": alerts, "priority": "Warning", "by": {}}]);
     let expected = json!({
@@ -269,8 +378,18 @@ async fn histogram_and_facets_count_the_same_alerts() {
         "complete": true, "reason": null,
     });
     assert_eq!(facets, expected);
-    for query in ["", "field=proc.nmae", "field=rule&by=hostnme", "field=rule&top=0", "field=rule&tpo=1"] {
-        assert_eq!(server.get(&format!("/api/v1/facets?{query}")).await.0, StatusCode::BAD_REQUEST, "{query}");
+    for query in [
+        "",
+        "field=proc.nmae",
+        "field=rule&by=hostnme",
+        "field=rule&top=0",
+        "field=rule&tpo=1",
+    ] {
+        assert_eq!(
+            server.get(&format!("/api/v1/facets?{query}")).await.0,
+            StatusCode::BAD_REQUEST,
+            "{query}"
+        );
     }
 }
 
@@ -282,16 +401,33 @@ async fn fields_and_errors_help_to_write_conditions() {
     let tag = response.headers()["etag"].clone();
     let fields: Value = response.json().await.unwrap();
     let known = |name: &str, kind: &str| {
-        fields["fields"].as_array().unwrap().iter().any(|field| field["name"] == name && field["type"] == kind)
+        fields["fields"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .any(|field| field["name"] == name && field["type"] == kind)
     };
-    assert!(known("priority", "priority") && known("proc.name", "text") && known("fd.sport", "number"));
+    assert!(
+        known("priority", "priority") && known("proc.name", "text") && known("fd.sport", "number")
+    );
     assert!(!known("alert.text", "text"));
-    let again = server.operator().get(&url).header("if-none-match", tag).send().await.unwrap();
+    let again = server
+        .operator()
+        .get(&url)
+        .header("if-none-match", tag)
+        .send()
+        .await
+        .unwrap();
     assert_eq!(again.status(), StatusCode::NOT_MODIFIED);
 
     let check = async |condition: &str| {
-        let request = server.operator().post(format!("{}/api/v1/conditions/check", server.url));
-        answer(request.json(&json!({"condition": condition}))).await.1["errors"].clone()
+        let request = server
+            .operator()
+            .post(format!("{}/api/v1/conditions/check", server.url));
+        answer(request.json(&json!({"condition": condition})))
+            .await
+            .1["errors"]
+            .clone()
     };
     assert_eq!(check("priority <= warning and shell").await, json!([]));
     assert_eq!(check(" ").await, json!([]));
@@ -308,39 +444,85 @@ async fn fields_and_errors_help_to_write_conditions() {
 async fn export_contains_all_matching_alerts() {
     let server = TestServer::open(1_200, None);
     let get = async |query: &str| {
-        let request = server.operator().get(format!("{}/api/v1/alerts/export?{query}", server.url));
-        request.header("accept-encoding", "gzip").send().await.unwrap()
+        let request = server
+            .operator()
+            .get(format!("{}/api/v1/alerts/export?{query}", server.url));
+        request
+            .header("accept-encoding", "gzip")
+            .send()
+            .await
+            .unwrap()
     };
     let response = get("condition=proc.pid%20%3E%20100").await;
     assert_eq!(response.headers()["content-encoding"], "gzip");
     let mut text = String::new();
     let compressed = response.bytes().await.unwrap();
-    std::io::Read::read_to_string(&mut flate2::read::GzDecoder::new(&*compressed), &mut text).unwrap();
-    let alerts: Vec<Value> = text.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
-    assert_eq!((alerts.len(), &alerts[1_099]["output_fields"]["proc.pid"]), (1_100, &json!(101)));
+    std::io::Read::read_to_string(&mut flate2::read::GzDecoder::new(&*compressed), &mut text)
+        .unwrap();
+    let alerts: Vec<Value> = text
+        .lines()
+        .map(|line| serde_json::from_str(line).unwrap())
+        .collect();
+    assert_eq!(
+        (alerts.len(), &alerts[1_099]["output_fields"]["proc.pid"]),
+        (1_100, &json!(101))
+    );
 
-    let url = format!("{}/api/v1/alerts/export?format=csv&columns=proc.pid,tags,outcome,x&text=web-1199", server.url);
+    let url = format!(
+        "{}/api/v1/alerts/export?format=csv&columns=proc.pid,tags,outcome,x&text=web-1199",
+        server.url
+    );
     let csv = server.operator().get(url).send().await.unwrap();
     assert_eq!(csv.headers()["content-type"], "text/csv; charset=utf-8");
-    assert_eq!(csv.text().await.unwrap(), "proc.pid,tags,outcome,x\r\n1199,T1555 host,notified,\r\n");
+    assert_eq!(
+        csv.text().await.unwrap(),
+        "proc.pid,tags,outcome,x\r\n1199,T1555 host,notified,\r\n"
+    );
 }
 
 #[actix_web::test]
 async fn exports_streams_and_single_alerts_say_what_the_node_lacks() {
     use tiercel_state::AlertSink as _;
     let server = TestServer::open(2, None);
-    let get = async |path: &str| server.operator().get(format!("{}/api/v1/{path}", server.url)).send().await.unwrap();
-    assert!(!get("alerts/export").await.headers().contains_key("tiercel-missing"));
+    let get = async |path: &str| {
+        server
+            .operator()
+            .get(format!("{}/api/v1/{path}", server.url))
+            .send()
+            .await
+            .unwrap()
+    };
+    assert!(
+        !get("alerts/export")
+            .await
+            .headers()
+            .contains_key("tiercel-missing")
+    );
     let mut stream = get("stream").await;
     server.history.record(2, testing::records(6).split_off(5));
     assert!(server.history.flush());
 
     let lacks = "the history of this node lacks 3 alerts received between ";
     let export = get("alerts/export").await;
-    assert!(export.headers()["tiercel-missing"].to_str().unwrap().starts_with(lacks));
-    assert_eq!(export.headers()["content-disposition"], "attachment; filename=\"alerts-partial.ndjson\"");
+    assert!(
+        export.headers()["tiercel-missing"]
+            .to_str()
+            .unwrap()
+            .starts_with(lacks)
+    );
+    assert_eq!(
+        export.headers()["content-disposition"],
+        "attachment; filename=\"alerts-partial.ndjson\""
+    );
     assert_eq!(export.text().await.unwrap().lines().count(), 3);
-    assert!(get(&format!("alerts/{}", testing::alert_id(4))).await.text().await.unwrap().contains(lacks));
+    assert!(
+        get(&format!("alerts/{}", testing::alert_id(4)))
+            .await
+            .text()
+            .await
+            .unwrap()
+            .contains(lacks)
+    );
     let mut events = String::new();
     while !events.contains("event: alert") {
         events += &String::from_utf8_lossy(&stream.chunk().await.unwrap().unwrap());
@@ -353,36 +535,77 @@ async fn one_alert_is_shown_by_its_id() {
     let server = TestServer::open(2, None);
     let id = testing::alert_id(2);
     let (status, alert) = server.get(&format!("/api/v1/alerts/{id}")).await;
-    assert_eq!((status, &alert["id"]), (StatusCode::OK, &json!(id.to_string())));
+    assert_eq!(
+        (status, &alert["id"]),
+        (StatusCode::OK, &json!(id.to_string()))
+    );
     assert_eq!(alert["output_fields"]["proc.pid"], 2);
 
-    let (status, error) = server.get(&format!("/api/v1/alerts/{}", testing::alert_id(9))).await;
-    assert_eq!((status, &error["error"]["code"]), (StatusCode::NOT_FOUND, &json!("not_found")));
+    let (status, error) = server
+        .get(&format!("/api/v1/alerts/{}", testing::alert_id(9)))
+        .await;
+    assert_eq!(
+        (status, &error["error"]["code"]),
+        (StatusCode::NOT_FOUND, &json!("not_found"))
+    );
     let (status, error) = server.get("/api/v1/alerts/nonsense").await;
-    assert_eq!((status, &error["error"]["code"]), (StatusCode::BAD_REQUEST, &json!("invalid_parameter")));
+    assert_eq!(
+        (status, &error["error"]["code"]),
+        (StatusCode::BAD_REQUEST, &json!("invalid_parameter"))
+    );
 }
 
 #[actix_web::test]
 async fn status_and_counters_show_the_cluster_and_its_sums() {
     let server = TestServer::open(2, None);
     let (_, status) = server.get("/api/v1/status").await;
-    assert_eq!(status["node"], json!({"id": 1, "name": "aggregator-1", "version": env!("CARGO_PKG_VERSION")}));
-    assert_eq!((&status["role"], &status["term"], &status["applied_index"]), (&json!("leader"), &json!(3), &json!(41)));
+    assert_eq!(
+        status["node"],
+        json!({"id": 1, "name": "aggregator-1", "version": env!("CARGO_PKG_VERSION")})
+    );
+    assert_eq!(
+        (&status["role"], &status["term"], &status["applied_index"]),
+        (&json!("leader"), &json!(3), &json!(41))
+    );
     assert_eq!(status["members"][0]["leader"], true);
-    assert_eq!((&status["members"][2]["voter"], &status["members"][1]["match_index"]), (&json!(false), &json!(40)));
+    assert_eq!(
+        (
+            &status["members"][2]["voter"],
+            &status["members"][1]["match_index"]
+        ),
+        (&json!(false), &json!(40))
+    );
     assert_eq!(status["history"]["alerts"], 2);
 
     let (_, counters) = server.get("/api/v1/counters").await;
-    let suppressed: u64 = counters["suppressed"].as_object().unwrap().values().map(|n| n.as_u64().unwrap()).sum();
-    assert_eq!(counters["accepted"].as_u64().unwrap(), counters["notified"].as_u64().unwrap() + suppressed);
+    let suppressed: u64 = counters["suppressed"]
+        .as_object()
+        .unwrap()
+        .values()
+        .map(|n| n.as_u64().unwrap())
+        .sum();
+    assert_eq!(
+        counters["accepted"].as_u64().unwrap(),
+        counters["notified"].as_u64().unwrap() + suppressed
+    );
     assert_eq!(counters["dropped"], json!({"spool full": 5}));
     assert_eq!(status["counters"], counters);
 
     let (_, receivers) = server.get("/api/v1/receivers").await;
     let audit = &receivers["receivers"][0];
     assert_eq!(
-        (&audit["kind"], &audit["pending"], &audit["last_error"], &audit["last_error_at"]),
-        (&json!("file"), &json!(1), &json!("disk full"), &json!("2026-11-23T10:33:21.000Z"))
+        (
+            &audit["kind"],
+            &audit["pending"],
+            &audit["last_error"],
+            &audit["last_error_at"]
+        ),
+        (
+            &json!("file"),
+            &json!(1),
+            &json!("disk full"),
+            &json!("2026-11-23T10:33:21.000Z")
+        )
     );
 }
 
@@ -392,26 +615,59 @@ async fn requests_require_certificate_or_token() {
     let url = format!("{}/api/v1/status", server.url);
     let stranger = server.stranger();
     let (status, error) = answer(stranger.get(&url)).await;
-    assert_eq!((status, &error["error"]["code"]), (StatusCode::UNAUTHORIZED, &json!("unauthorized")));
-    assert!(error["error"]["hint"].as_str().unwrap().contains("api.tokens"));
+    assert_eq!(
+        (status, &error["error"]["code"]),
+        (StatusCode::UNAUTHORIZED, &json!("unauthorized"))
+    );
+    assert!(
+        error["error"]["hint"]
+            .as_str()
+            .unwrap()
+            .contains("api.tokens")
+    );
     for wrong in ["wrong", &TOKEN[1..], ""] {
-        assert_eq!(answer(stranger.get(&url).bearer_auth(wrong)).await.0, StatusCode::UNAUTHORIZED, "{wrong}");
+        assert_eq!(
+            answer(stranger.get(&url).bearer_auth(wrong)).await.0,
+            StatusCode::UNAUTHORIZED,
+            "{wrong}"
+        );
     }
     for (password, expected) in [("wrong", StatusCode::UNAUTHORIZED), (TOKEN, StatusCode::OK)] {
-        assert_eq!(answer(stranger.get(&url).basic_auth("ada", Some(password))).await.0, expected);
+        assert_eq!(
+            answer(stranger.get(&url).basic_auth("ada", Some(password)))
+                .await
+                .0,
+            expected
+        );
     }
-    assert_eq!(answer(stranger.get(&url).bearer_auth(TOKEN)).await.0, StatusCode::OK);
+    assert_eq!(
+        answer(stranger.get(&url).bearer_auth(TOKEN)).await.0,
+        StatusCode::OK
+    );
     assert_eq!(answer(server.operator().get(&url)).await.0, StatusCode::OK);
-    assert_eq!(answer(stranger.get(format!("{}/healthz", server.url))).await.0, StatusCode::OK);
+    assert_eq!(
+        answer(stranger.get(format!("{}/healthz", server.url)))
+            .await
+            .0,
+        StatusCode::OK
+    );
 }
 
 #[actix_web::test]
 async fn without_tokens_every_token_is_unknown() {
     let server = TestServer::open(0, None);
-    let (status, error) =
-        answer(server.stranger().get(format!("{}/api/v1/status", server.url)).bearer_auth(TOKEN)).await;
+    let (status, error) = answer(
+        server
+            .stranger()
+            .get(format!("{}/api/v1/status", server.url))
+            .bearer_auth(TOKEN),
+    )
+    .await;
     assert_eq!(status, StatusCode::UNAUTHORIZED);
-    assert_eq!(error["error"]["message"], "unknown or expired token or session");
+    assert_eq!(
+        error["error"]["message"],
+        "unknown or expired token or session"
+    );
 }
 
 /// Collects the log output.
@@ -436,7 +692,10 @@ impl Log {
             }
             actix_web::rt::time::sleep(Duration::from_millis(10)).await;
         }
-        panic!("{text:?} is not in {}", String::from_utf8_lossy(&self.0.lock().unwrap()));
+        panic!(
+            "{text:?} is not in {}",
+            String::from_utf8_lossy(&self.0.lock().unwrap())
+        );
     }
 }
 
@@ -444,19 +703,36 @@ impl Log {
 async fn rejected_client_is_logged_with_address_and_reason() {
     let log = Log::default();
     let writer = log.clone();
-    tracing_subscriber::fmt().with_ansi(false).with_writer(move || writer.clone()).init();
+    tracing_subscriber::fmt()
+        .with_ansi(false)
+        .with_writer(move || writer.clone())
+        .init();
     let server = TestServer::open(0, None);
-    let agent =
-        server.client_of(&ClientTls::new(&Credentials::load(server.files("agent-web-1"), Role::Agent).unwrap()));
-    agent.get(format!("{}/api/v1/status", server.url)).send().await.unwrap_err();
+    let agent = server.client_of(&ClientTls::new(
+        &Credentials::load(server.files("agent-web-1"), Role::Agent).unwrap(),
+    ));
+    agent
+        .get(format!("{}/api/v1/status", server.url))
+        .send()
+        .await
+        .unwrap_err();
     log.wait_for("rejected connection peer=127.0.0.1:").await;
     log.wait_for("kind=\"wrong_role\"").await;
-    server.operator().post(server.url.replace("https", "http")).send().await.unwrap_err();
+    server
+        .operator()
+        .post(server.url.replace("https", "http"))
+        .send()
+        .await
+        .unwrap_err();
     log.wait_for("kind=\"plaintext\"").await;
     let elsewhere = TestServer::open(0, None);
     let url = server.url.clone();
     let foreigner = elsewhere.operator();
-    foreigner.get(format!("{url}/api/v1/status")).send().await.unwrap_err();
+    foreigner
+        .get(format!("{url}/api/v1/status"))
+        .send()
+        .await
+        .unwrap_err();
     log.wait_for("peer rejected our certificate").await;
 }
 
@@ -474,9 +750,20 @@ async fn mistakes_are_answered_in_json() {
         }})
     );
     let (status, error) = server.get("/api/v1/nothing").await;
-    assert_eq!((status, &error["error"]["code"]), (StatusCode::NOT_FOUND, &json!("not_found")));
-    let (status, error) = answer(server.operator().post(format!("{}/api/v1/alerts", server.url))).await;
-    assert_eq!((status, &error["error"]["code"]), (StatusCode::METHOD_NOT_ALLOWED, &json!("method_not_allowed")));
+    assert_eq!(
+        (status, &error["error"]["code"]),
+        (StatusCode::NOT_FOUND, &json!("not_found"))
+    );
+    let (status, error) = answer(
+        server
+            .operator()
+            .post(format!("{}/api/v1/alerts", server.url)),
+    )
+    .await;
+    assert_eq!(
+        (status, &error["error"]["code"]),
+        (StatusCode::METHOD_NOT_ALLOWED, &json!("method_not_allowed"))
+    );
 }
 
 #[actix_web::test]
@@ -496,7 +783,9 @@ async fn silences_have_the_shape_that_tools_of_alertmanager_know() {
     assert_eq!(status, StatusCode::OK, "{made}");
     let id = made["silenceID"].as_str().unwrap().to_owned();
 
-    let (_, list) = server.get("/api/v2/silences?filter=rule%3D%22Read%20sensitive%20file%22").await;
+    let (_, list) = server
+        .get("/api/v2/silences?filter=rule%3D%22Read%20sensitive%20file%22")
+        .await;
     let now = "2026-11-23T10:33:54.000Z";
     assert_eq!(
         list,
@@ -513,53 +802,128 @@ async fn silences_have_the_shape_that_tools_of_alertmanager_know() {
             "createdBy": "admin", "comment": "backup", "alerts": 0,
         }])
     );
-    assert_eq!(server.get("/api/v2/silences?filter=rule%3Dother").await.1, json!([]));
-    assert_eq!(server.get("/api/v2/silences?filter=alertname%3D~%22Read.*%22").await.1, list);
-    assert_eq!(server.get(&format!("/api/v2/silence/{id}")).await.1, list[0]);
+    assert_eq!(
+        server.get("/api/v2/silences?filter=rule%3Dother").await.1,
+        json!([])
+    );
+    assert_eq!(
+        server
+            .get("/api/v2/silences?filter=alertname%3D~%22Read.*%22")
+            .await
+            .1,
+        list
+    );
+    assert_eq!(
+        server.get(&format!("/api/v2/silence/{id}")).await.1,
+        list[0]
+    );
 
     // Clients can write back a silence that they have read, with another end. Other matchers create a new silence.
     let mut changed = list[0].clone();
     changed["endsAt"] = json!("2026-11-23T13:00:00.000Z");
     let (status, same) = answer(server.operator().post(&url).json(&changed)).await;
-    assert_eq!((status, &same["silenceID"]), (StatusCode::OK, &json!(id)), "{same}");
+    assert_eq!(
+        (status, &same["silenceID"]),
+        (StatusCode::OK, &json!(id)),
+        "{same}"
+    );
     changed["matchers"] = json!(["rule = Other"]);
     let (_, other) = answer(server.operator().post(&url).json(&changed)).await;
     assert_ne!(other["silenceID"], json!(id));
-    assert_eq!(server.get(&format!("/api/v2/silence/{id}")).await.1["status"]["state"], "expired");
+    assert_eq!(
+        server.get(&format!("/api/v2/silence/{id}")).await.1["status"]["state"],
+        "expired"
+    );
 
-    let one = format!("{}/api/v2/silence/{}", server.url, other["silenceID"].as_str().unwrap());
-    assert_eq!(server.operator().delete(&one).send().await.unwrap().status(), StatusCode::OK);
-    assert_eq!(server.operator().delete(&one).send().await.unwrap().status(), StatusCode::NOT_FOUND);
+    let one = format!(
+        "{}/api/v2/silence/{}",
+        server.url,
+        other["silenceID"].as_str().unwrap()
+    );
+    assert_eq!(
+        server
+            .operator()
+            .delete(&one)
+            .send()
+            .await
+            .unwrap()
+            .status(),
+        StatusCode::OK
+    );
+    assert_eq!(
+        server
+            .operator()
+            .delete(&one)
+            .send()
+            .await
+            .unwrap()
+            .status(),
+        StatusCode::NOT_FOUND
+    );
 }
 
 #[actix_web::test]
 async fn links_in_notifications_need_a_confirmation_and_no_login() {
     let server = TestServer::open(0, None);
     let key = LinkKey([7; 32]);
-    let init = Command::InitCluster { cluster_id: uuid::Uuid::from_u128(1), format: 2, link_key: key.clone() };
+    let init = Command::InitCluster {
+        cluster_id: uuid::Uuid::from_u128(1),
+        format: 2,
+        link_key: key.clone(),
+    };
     server.cluster.state.lock().unwrap().apply(init);
     let texts = |state: &State| {
         let findings = state.tracked_findings();
         let acknowledgements = findings.filter_map(|(_, finding)| {
             let acknowledgement = finding.acknowledgement(testing::NOW)?;
-            Some(format!("{} by {}: {}", finding.rule, acknowledgement.owner, acknowledgement.note))
+            Some(format!(
+                "{} by {}: {}",
+                finding.rule, acknowledgement.owner, acknowledgement.note
+            ))
         });
-        acknowledgements.chain(state.silences().map(|it| it.matchers.to_string())).collect::<Vec<_>>()
+        acknowledgements
+            .chain(state.silences().map(|it| it.matchers.to_string()))
+            .collect::<Vec<_>>()
     };
     server.cluster.admit(1);
-    let acknowledge = LinkAction::Acknowledge { fingerprint: 0xfeed, rule: "<b>shell".into(), resource: "web".into() };
-    let silence = LinkAction::Silence { rule: "shell".into(), hostname: "web-1".into() };
+    let acknowledge = LinkAction::Acknowledge {
+        fingerprint: 0xfeed,
+        rule: "<b>shell".into(),
+        resource: "web".into(),
+    };
+    let silence = LinkAction::Silence {
+        rule: "shell".into(),
+        hostname: "web-1".into(),
+    };
     for action in [acknowledge, silence] {
         let (receiver, notification) = ("chat".into(), NotificationId(17));
-        let link = ActionLink { receiver, notification, expires_at: testing::NOW.plus_ms(1), action };
+        let link = ActionLink {
+            receiver,
+            notification,
+            expires_at: testing::NOW.plus_ms(1),
+            action,
+        };
         let url = format!("{}/actions/{}", server.url, link.sign(&key));
         let before = texts(&server.cluster.state.lock().unwrap());
         let page = server.stranger().get(&url).send().await.unwrap();
-        let policy = page.headers()["content-security-policy"].to_str().unwrap().to_owned();
-        assert!(policy.contains("form-action 'self'") && !policy.contains("unsafe"), "{policy}");
+        let policy = page.headers()["content-security-policy"]
+            .to_str()
+            .unwrap()
+            .to_owned();
+        assert!(
+            policy.contains("form-action 'self'") && !policy.contains("unsafe"),
+            "{policy}"
+        );
         let page = page.text().await.unwrap();
-        assert!(page.contains("<form method=\"post\">") && !page.contains("<b>shell"), "{page}");
-        assert_eq!(texts(&server.cluster.state.lock().unwrap()), before, "GET changes nothing");
+        assert!(
+            page.contains("<form method=\"post\">") && !page.contains("<b>shell"),
+            "{page}"
+        );
+        assert_eq!(
+            texts(&server.cluster.state.lock().unwrap()),
+            before,
+            "GET changes nothing"
+        );
 
         let answer = server
             .stranger()
@@ -581,8 +945,10 @@ async fn links_in_notifications_need_a_confirmation_and_no_login() {
         assert_eq!(forged.status(), StatusCode::FORBIDDEN);
     }
     let state = server.cluster.state.lock().unwrap();
-    let expected =
-        ["Read sensitive file by link in notification 17 to chat: Ada", "rule = \"shell\", hostname = \"web-1\""];
+    let expected = [
+        "Read sensitive file by link in notification 17 to chat: Ada",
+        "rule = \"shell\", hostname = \"web-1\"",
+    ];
     assert_eq!(texts(&state), expected);
     assert_eq!(state.audit_log().count(), 2);
 }
@@ -593,22 +959,50 @@ async fn finding_has_the_status_of_its_incident_in_pagerduty() {
     let server = TestServer::open(0, None);
     server.cluster.admit(1);
     let post = async |body: &str, signatures: String| {
-        let request = server.stranger().post(format!("{}/api/v1/receivers/pagerduty/incidents", server.url));
-        let request = request.header("content-type", "application/json").header("x-pagerduty-signature", signatures);
+        let request = server.stranger().post(format!(
+            "{}/api/v1/receivers/pagerduty/incidents",
+            server.url
+        ));
+        let request = request
+            .header("content-type", "application/json")
+            .header("x-pagerduty-signature", signatures);
         request.body(body.to_owned()).send().await.unwrap().status()
     };
     for (event, signature, expected) in [
-        ("acknowledged", "acd60cc84c4dde81e94187a6b60bf7906c98afc768a2e673e220ae1f98392abc", "acknowledge findings"),
-        ("resolved", "ef5fff4854f2892b20d4ffa1d73c3a43694dd9164eec31c08b50863f28a4cb91", "resolve findings"),
+        (
+            "acknowledged",
+            "acd60cc84c4dde81e94187a6b60bf7906c98afc768a2e673e220ae1f98392abc",
+            "acknowledge findings",
+        ),
+        (
+            "resolved",
+            "ef5fff4854f2892b20d4ffa1d73c3a43694dd9164eec31c08b50863f28a4cb91",
+            "resolve findings",
+        ),
     ] {
         let body = r#"{"event":{"id":"01","event_type":"incident.EVENT","resource_type":"incident","agent":{"id":"P1","summary":"Ada Lovelace","type":"user_reference"},"client":{"name":"PagerDuty"},"data":{"id":"P2","type":"incident","incident_key":"0000000000000000000000000000feed"}}}"#;
         let (body, other) = (body.replace("EVENT", event), "0".repeat(64));
-        assert_eq!(post(&body, format!("v1={other}")).await, StatusCode::FORBIDDEN);
-        assert_eq!(post(&format!("{body} "), format!("v1={signature}")).await, StatusCode::FORBIDDEN);
-        assert_eq!(post(&body, format!("v1={other},v1={signature}")).await, StatusCode::OK);
+        assert_eq!(
+            post(&body, format!("v1={other}")).await,
+            StatusCode::FORBIDDEN
+        );
+        assert_eq!(
+            post(&format!("{body} "), format!("v1={signature}")).await,
+            StatusCode::FORBIDDEN
+        );
+        assert_eq!(
+            post(&body, format!("v1={other},v1={signature}")).await,
+            StatusCode::OK
+        );
         let state = server.cluster.state.lock().unwrap();
         let by_ada = |entry: &&AuditEntry| entry.author.to_string() == "Ada Lovelace (PagerDuty)";
-        assert!(state.audit_log().filter(by_ada).any(|entry| &*entry.change.action == expected), "{expected}");
+        assert!(
+            state
+                .audit_log()
+                .filter(by_ada)
+                .any(|entry| &*entry.change.action == expected),
+            "{expected}"
+        );
     }
 }
 
@@ -616,20 +1010,44 @@ async fn finding_has_the_status_of_its_incident_in_pagerduty() {
 async fn link_of_a_group_acknowledges_the_findings_that_are_not_resolved() {
     let server = TestServer::open(0, None);
     let key = LinkKey([7; 32]);
-    let init = Command::InitCluster { cluster_id: uuid::Uuid::from_u128(1), format: 3, link_key: key.clone() };
+    let init = Command::InitCluster {
+        cluster_id: uuid::Uuid::from_u128(1),
+        format: 3,
+        link_key: key.clone(),
+    };
     server.cluster.state.lock().unwrap().apply(init);
     server.cluster.admit(1);
-    let action = LinkAction::AcknowledgeGroup { fingerprints: vec![0xfeed, 0xdead] };
-    let link =
-        ActionLink { receiver: "chat".into(), notification: NotificationId(1), expires_at: NOW.plus_ms(1), action };
+    let action = LinkAction::AcknowledgeGroup {
+        fingerprints: vec![0xfeed, 0xdead],
+    };
+    let link = ActionLink {
+        receiver: "chat".into(),
+        notification: NotificationId(1),
+        expires_at: NOW.plus_ms(1),
+        action,
+    };
     let click = async || {
-        let request = server.stranger().post(format!("{}/actions/{}", server.url, link.sign(&key)));
-        request.header("content-type", "application/x-www-form-urlencoded").body("note=").send().await.unwrap();
+        let request = server
+            .stranger()
+            .post(format!("{}/actions/{}", server.url, link.sign(&key)));
+        request
+            .header("content-type", "application/x-www-form-urlencoded")
+            .body("note=")
+            .send()
+            .await
+            .unwrap();
         server.get("/api/v1/findings").await.1["findings"][0]["status"].take()
     };
     assert_eq!(click().await, "acknowledged");
-    let resolve = json!({"fingerprints": ["feed"], "status": "resolved", "classification": "benign"});
-    server.operator().post(format!("{}/api/v1/findings/status", server.url)).json(&resolve).send().await.unwrap();
+    let resolve =
+        json!({"fingerprints": ["feed"], "status": "resolved", "classification": "benign"});
+    server
+        .operator()
+        .post(format!("{}/api/v1/findings/status", server.url))
+        .json(&resolve)
+        .send()
+        .await
+        .unwrap();
     assert_eq!(click().await, "resolved");
 }
 
@@ -638,31 +1056,61 @@ async fn invalid_silences_are_rejected() {
     let server = TestServer::open(0, None);
     let post = async |path: &str, matchers: Value, ends_at: &str| {
         let silence = json!({"matchers": matchers, "endsAt": ends_at});
-        answer(server.operator().post(format!("{}{path}", server.url)).json(&silence)).await
+        answer(
+            server
+                .operator()
+                .post(format!("{}{path}", server.url))
+                .json(&silence),
+        )
+        .await
     };
     let (late, early) = ("2026-11-23T12:00:00Z", "2026-11-23T10:00:00Z");
     for (matchers, ends_at, expected) in [
-        (json!([]), late, "they match nearly all alerts; add a matcher such as"),
-        (json!(["rule =~ .*", "hostname != web-1"]), late, "they match nearly all alerts"),
+        (
+            json!([]),
+            late,
+            "they match nearly all alerts; add a matcher such as",
+        ),
+        (
+            json!(["rule =~ .*", "hostname != web-1"]),
+            late,
+            "they match nearly all alerts",
+        ),
         (json!(["rule"]), late, "expected a key, one of"),
-        (json!(["rule = x"]), early, "the end time must be after the start time and in the future"),
+        (
+            json!(["rule = x"]),
+            early,
+            "the end time must be after the start time and in the future",
+        ),
         (json!("rule = x"), late, "parameter body"),
     ] {
         let (status, error) = post("/api/v2/silences", matchers, ends_at).await;
         assert_eq!(status, StatusCode::BAD_REQUEST);
         assert!(error.as_str().unwrap().contains(expected), "{error}");
     }
-    assert_eq!(post("/api/v2/silences?force=true", json!([]), late).await.0, StatusCode::OK);
+    assert_eq!(
+        post("/api/v2/silences?force=true", json!([]), late).await.0,
+        StatusCode::OK
+    );
 
     // A form of another site cannot set the content type of JSON.
     let text = json!({"matchers": ["rule = x"], "endsAt": late}).to_string();
-    let form = server.operator().post(format!("{}/api/v2/silences", server.url)).header("content-type", "text/plain");
+    let form = server
+        .operator()
+        .post(format!("{}/api/v2/silences", server.url))
+        .header("content-type", "text/plain");
     assert_eq!(answer(form.body(text)).await.0, StatusCode::BAD_REQUEST);
-    let stranger = server.stranger().post(format!("{}/api/v2/silences", server.url)).json(&json!({}));
+    let stranger = server
+        .stranger()
+        .post(format!("{}/api/v2/silences", server.url))
+        .json(&json!({}));
     assert_eq!(answer(stranger).await.0, StatusCode::UNAUTHORIZED);
 
     *server.cluster.error.lock().unwrap() = Some(ProposeError::NotLeader { leader: None });
-    assert_eq!(post("/api/v2/silences", json!(["rule = x"]), late).await.0, StatusCode::SERVICE_UNAVAILABLE);
+    assert_eq!(
+        post("/api/v2/silences", json!(["rule = x"]), late).await.0,
+        StatusCode::SERVICE_UNAVAILABLE
+    );
 }
 
 #[actix_web::test]
@@ -670,14 +1118,27 @@ async fn finding_is_acknowledged_until_it_is_reopened() {
     let server = TestServer::open(1, None);
     server.cluster.admit(1);
     let set = async |fingerprint: &str, status: &str, idle_timeout: &str| {
-        let status =
-            json!({"fingerprints": [fingerprint], "status": status, "note": "looking", "idle_timeout": idle_timeout});
-        answer(server.operator().post(format!("{}/api/v1/findings/status", server.url)).json(&status)).await.0
+        let status = json!({"fingerprints": [fingerprint], "status": status, "note": "looking", "idle_timeout": idle_timeout});
+        answer(
+            server
+                .operator()
+                .post(format!("{}/api/v1/findings/status", server.url))
+                .json(&status),
+        )
+        .await
+        .0
     };
-    let list = async || server.get("/api/v1/findings?status=acknowledged").await.1["findings"].take();
+    let list =
+        async || server.get("/api/v1/findings?status=acknowledged").await.1["findings"].take();
     let partly_unknown = json!({"fingerprints": ["feed", "dead"], "status": "acknowledged"});
-    let request = server.operator().post(format!("{}/api/v1/findings/status", server.url)).json(&partly_unknown);
-    assert_eq!((answer(request).await.0, list().await), (StatusCode::NOT_FOUND, json!([])));
+    let request = server
+        .operator()
+        .post(format!("{}/api/v1/findings/status", server.url))
+        .json(&partly_unknown);
+    assert_eq!(
+        (answer(request).await.0, list().await),
+        (StatusCode::NOT_FOUND, json!([]))
+    );
     assert_eq!(set("feed", "acknowledged", "2h").await, StatusCode::OK);
     let expected = json!({
         "fingerprint": "0000000000000000000000000000feed", "rule": "Read sensitive file", "resource": "web-1", "owner": "admin",
@@ -685,9 +1146,19 @@ async fn finding_is_acknowledged_until_it_is_reopened() {
         "suppressed_alerts": 0,
     });
     let findings = list().await;
-    expected.as_object().unwrap().iter().for_each(|(key, value)| assert_eq!(findings[0][key], *value, "{key}"));
-    assert_eq!(set("dead", "acknowledged", "2h").await, StatusCode::NOT_FOUND);
-    assert_eq!(set("feed", "acknowledged", "soon").await, StatusCode::BAD_REQUEST);
+    expected
+        .as_object()
+        .unwrap()
+        .iter()
+        .for_each(|(key, value)| assert_eq!(findings[0][key], *value, "{key}"));
+    assert_eq!(
+        set("dead", "acknowledged", "2h").await,
+        StatusCode::NOT_FOUND
+    );
+    assert_eq!(
+        set("feed", "acknowledged", "soon").await,
+        StatusCode::BAD_REQUEST
+    );
     assert_eq!(set("feed", "open", "2h").await, StatusCode::OK);
     assert_eq!(list().await, json!([]));
     assert_eq!(set("feed", "open", "2h").await, StatusCode::NOT_FOUND);
@@ -704,29 +1175,83 @@ async fn findings_are_searched_and_change_their_status() {
     };
     let (_, page) = server.get("/api/v1/findings?status=open").await;
     let finding = &page["findings"][0];
-    assert_eq!((&finding["rule"], &finding["alerts"]), (&json!("Read sensitive file"), &json!(3)), "{page}");
-    assert_eq!(finding["latest"]["id"], json!(testing::alert_id(3).to_string()));
-    assert_eq!((count("match=rule=x").await, count("condition=proc.pid%20=%202&sort=alerts").await), (0, 1));
-    assert_eq!((count("since=2026-11-23T10:40:00Z").await, count("cursor=1").await), (0, 1));
+    assert_eq!(
+        (&finding["rule"], &finding["alerts"]),
+        (&json!("Read sensitive file"), &json!(3)),
+        "{page}"
+    );
+    assert_eq!(
+        finding["latest"]["id"],
+        json!(testing::alert_id(3).to_string())
+    );
+    assert_eq!(
+        (
+            count("match=rule=x").await,
+            count("condition=proc.pid%20=%202&sort=alerts").await
+        ),
+        (0, 1)
+    );
+    assert_eq!(
+        (
+            count("since=2026-11-23T10:40:00Z").await,
+            count("cursor=1").await
+        ),
+        (0, 1)
+    );
 
     let late = json!({"matchers": ["proc.pid = 2"], "endsAt": "2999-01-01T00:00:00Z"});
-    let silence = server.operator().post(format!("{}/api/v2/silences", server.url)).json(&late);
+    let silence = server
+        .operator()
+        .post(format!("{}/api/v2/silences", server.url))
+        .json(&late);
     assert_eq!(answer(silence).await.0, StatusCode::OK);
-    assert_eq!((count("status=open").await, count("status=silenced").await), (0, 1));
+    assert_eq!(
+        (count("status=open").await, count("status=silenced").await),
+        (0, 1)
+    );
 
     let set = async |status: Value| {
         let mut body = json!({"fingerprints": ["0000000000000000000000000000feed"]});
-        body.as_object_mut().unwrap().extend(status.as_object().unwrap().clone());
-        answer(server.operator().post(format!("{}/api/v1/findings/status", server.url)).json(&body)).await.0
+        body.as_object_mut()
+            .unwrap()
+            .extend(status.as_object().unwrap().clone());
+        answer(
+            server
+                .operator()
+                .post(format!("{}/api/v1/findings/status", server.url))
+                .json(&body),
+        )
+        .await
+        .0
     };
-    assert_eq!(set(json!({"status": "resolved"})).await, StatusCode::BAD_REQUEST, "without a classification");
-    assert_eq!(set(json!({"status": "silenced"})).await, StatusCode::BAD_REQUEST);
-    assert_eq!(set(json!({"status": "resolved", "classification": "benign", "note": "test"})).await, StatusCode::OK);
+    assert_eq!(
+        set(json!({"status": "resolved"})).await,
+        StatusCode::BAD_REQUEST,
+        "without a classification"
+    );
+    assert_eq!(
+        set(json!({"status": "silenced"})).await,
+        StatusCode::BAD_REQUEST
+    );
+    assert_eq!(
+        set(json!({"status": "resolved", "classification": "benign", "note": "test"})).await,
+        StatusCode::OK
+    );
     let (_, page) = server.get("/api/v1/findings?status=resolved").await;
-    assert_eq!((&page["findings"][0]["owner"], &page["findings"][0]["note"]), (&json!("admin"), &json!("test")));
-    let (_, facets) =
-        server.get("/api/v1/facets?field=status&condition=owner%20=%20admin%20and%20proc.pid%20=%202").await;
-    assert_eq!((&facets["alerts"], &facets["facets"][0]["values"][0]["value"]), (&json!(1), &json!("resolved")));
+    assert_eq!(
+        (&page["findings"][0]["owner"], &page["findings"][0]["note"]),
+        (&json!("admin"), &json!("test"))
+    );
+    let (_, facets) = server
+        .get("/api/v1/facets?field=status&condition=owner%20=%20admin%20and%20proc.pid%20=%202")
+        .await;
+    assert_eq!(
+        (
+            &facets["alerts"],
+            &facets["facets"][0]["values"][0]["value"]
+        ),
+        (&json!(1), &json!("resolved"))
+    );
     assert_eq!(set(json!({"status": "open"})).await, StatusCode::OK);
 }
 
@@ -734,11 +1259,22 @@ async fn findings_are_searched_and_change_their_status() {
 async fn alert_shows_who_was_notified() {
     let server = TestServer::open(1, None);
     server.cluster.admit(1);
-    let (status, shown) = server.get(&format!("/api/v1/alerts/{}/notifications", testing::alert_id(1))).await;
+    let (status, shown) = server
+        .get(&format!(
+            "/api/v1/alerts/{}/notifications",
+            testing::alert_id(1)
+        ))
+        .await;
     assert_eq!(status, StatusCode::OK, "{shown}");
-    assert_eq!(shown["steps"][7], json!({"kind": "route", "decided": true, "by": "audit", "id": null}));
     assert_eq!(
-        (&shown["notifications"][0]["receiver"], &shown["notifications"][0]["state"]),
+        shown["steps"][7],
+        json!({"kind": "route", "decided": true, "by": "audit", "id": null})
+    );
+    assert_eq!(
+        (
+            &shown["notifications"][0]["receiver"],
+            &shown["notifications"][0]["state"]
+        ),
         (&json!("audit"), &json!("pending"))
     );
 }
@@ -747,22 +1283,69 @@ async fn alert_shows_who_was_notified() {
 async fn notes_and_views_have_their_author() {
     let server = TestServer::open(0, None);
     let send = async |method: Method, path: &str, body: Value| {
-        answer(server.operator().request(method, format!("{}/api/v1{path}", server.url)).json(&body)).await.0
+        answer(
+            server
+                .operator()
+                .request(method, format!("{}/api/v1{path}", server.url))
+                .json(&body),
+        )
+        .await
+        .0
     };
     let note = json!({"about": "host", "subject": "web-1", "text": "will be replaced"});
     assert_eq!(send(Method::POST, "/notes", note).await, StatusCode::OK);
-    assert_eq!(send(Method::POST, "/notes", json!({"about": "host", "text": " "})).await, StatusCode::BAD_REQUEST);
-    assert_eq!(send(Method::POST, "/notes", json!({"about": "shift", "text": "quiet"})).await, StatusCode::OK);
+    assert_eq!(
+        send(
+            Method::POST,
+            "/notes",
+            json!({"about": "host", "text": " "})
+        )
+        .await,
+        StatusCode::BAD_REQUEST
+    );
+    assert_eq!(
+        send(
+            Method::POST,
+            "/notes",
+            json!({"about": "shift", "text": "quiet"})
+        )
+        .await,
+        StatusCode::OK
+    );
     let (_, notes) = server.get("/api/v1/notes?about=host&subject=web-1").await;
-    assert_eq!((&notes["notes"][0]["author"], notes["notes"].as_array().unwrap().len()), (&json!("admin"), 1));
+    assert_eq!(
+        (
+            &notes["notes"][0]["author"],
+            notes["notes"].as_array().unwrap().len()
+        ),
+        (&json!("admin"), 1)
+    );
 
-    for url in ["//example.org", "https://example.org", "/\t/example.org", "/\\example.org"] {
-        assert_eq!(send(Method::PUT, "/views/mine", json!({"url": url})).await, StatusCode::BAD_REQUEST, "{url}");
+    for url in [
+        "//example.org",
+        "https://example.org",
+        "/\t/example.org",
+        "/\\example.org",
+    ] {
+        assert_eq!(
+            send(Method::PUT, "/views/mine", json!({"url": url})).await,
+            StatusCode::BAD_REQUEST,
+            "{url}"
+        );
     }
-    assert_eq!(send(Method::PUT, "/views/mine", json!({"url": "/alerts?q=x"})).await, StatusCode::OK);
+    assert_eq!(
+        send(Method::PUT, "/views/mine", json!({"url": "/alerts?q=x"})).await,
+        StatusCode::OK
+    );
     let (_, views) = server.get("/api/v1/views").await;
-    assert_eq!(views, json!({"views": [{"name": "mine", "url": "/alerts?q=x", "shared": false, "owner": "admin"}]}));
-    assert_eq!(send(Method::DELETE, "/views/mine", json!({})).await, StatusCode::OK);
+    assert_eq!(
+        views,
+        json!({"views": [{"name": "mine", "url": "/alerts?q=x", "shared": false, "owner": "admin"}]})
+    );
+    assert_eq!(
+        send(Method::DELETE, "/views/mine", json!({})).await,
+        StatusCode::OK
+    );
 }
 
 #[actix_web::test]
@@ -770,21 +1353,43 @@ async fn explanation_names_route_and_silence() {
     let server = TestServer::open(1, None);
     let path = format!("/api/v1/routes/test?alert={}", testing::alert_id(1));
     let (status, notified) = server.get(&path).await;
-    assert_eq!((status, &notified["outcome"]), (StatusCode::OK, &json!("notified")), "{notified}");
+    assert_eq!(
+        (status, &notified["outcome"]),
+        (StatusCode::OK, &json!("notified")),
+        "{notified}"
+    );
     assert_eq!(
         notified["routes"],
         json!([{"receiver": "audit", "path": [""], "notified_at": "2026-11-23T10:33:54.000Z", "group": null}])
     );
     let (_, routes) = server.get("/api/v1/routes").await;
     let route = json!({"path": [""], "receiver": "audit", "group_by": null, "continue": false, "alerts": 1});
-    assert_eq!(routes, json!({"routes": [route], "alerts": 1, "complete": true}));
+    assert_eq!(
+        routes,
+        json!({"routes": [route], "alerts": 1, "complete": true})
+    );
     let silence = json!({"matchers": ["fd.name = /etc/shadow"], "endsAt": "2026-11-23T12:00:00Z"});
-    let (_, made) = answer(server.operator().post(format!("{}/api/v2/silences", server.url)).json(&silence)).await;
+    let (_, made) = answer(
+        server
+            .operator()
+            .post(format!("{}/api/v2/silences", server.url))
+            .json(&silence),
+    )
+    .await;
     let alert: Value = serde_json::from_str(&testing::falco_json(7, "web-7")).unwrap();
-    let (_, silenced) = answer(server.operator().post(format!("{}/api/v1/routes/test", server.url)).json(&alert)).await;
+    let (_, silenced) = answer(
+        server
+            .operator()
+            .post(format!("{}/api/v1/routes/test", server.url))
+            .json(&alert),
+    )
+    .await;
     assert_eq!(silenced["outcome"], "silenced");
     assert_eq!(silenced["silences"], json!([made["silenceID"]]));
-    let nothing = server.operator().post(format!("{}/api/v1/routes/test", server.url)).json(&json!({}));
+    let nothing = server
+        .operator()
+        .post(format!("{}/api/v1/routes/test", server.url))
+        .json(&json!({}));
     assert_eq!(answer(nothing).await.0, StatusCode::BAD_REQUEST);
 }
 
@@ -792,26 +1397,55 @@ async fn explanation_names_route_and_silence() {
 async fn receivers_are_tested_and_retried() {
     let server = TestServer::open(0, None);
     let post = async |path: &str| {
-        answer(server.operator().post(format!("{}/api/v1/receivers/{path}", server.url)).json(&json!({}))).await
+        answer(
+            server
+                .operator()
+                .post(format!("{}/api/v1/receivers/{path}", server.url))
+                .json(&json!({})),
+        )
+        .await
     };
     let (status, test) = post("audit/test").await;
-    assert_eq!((status, &test["delivered"], &test["node"]), (StatusCode::OK, &json!(true), &json!("aggregator-1")));
+    assert_eq!(
+        (status, &test["delivered"], &test["node"]),
+        (StatusCode::OK, &json!(true), &json!("aggregator-1"))
+    );
     let path = server.folder.path().join("alerts.jsonl");
     let sent = std::fs::read_to_string(&path).unwrap();
     assert!(sent.contains("admin tests the receiver audit"), "{sent}");
     std::fs::remove_file(&path).unwrap();
     std::fs::create_dir(&path).unwrap();
     let (_, test) = post("audit/test").await;
-    assert!(test["error"].as_str().unwrap().contains("alerts.jsonl"), "{test}");
+    assert!(
+        test["error"].as_str().unwrap().contains("alerts.jsonl"),
+        "{test}"
+    );
     assert_eq!(post("pager/test").await.0, StatusCode::NOT_FOUND);
 
-    assert_eq!(post("audit/retry").await.0, StatusCode::NOT_FOUND, "nothing is pending");
+    assert_eq!(
+        post("audit/retry").await.0,
+        StatusCode::NOT_FOUND,
+        "nothing is pending"
+    );
     server.cluster.admit(1);
-    assert_eq!(post("audit/retry").await, (StatusCode::OK, json!({"resent": 1})));
+    assert_eq!(
+        post("audit/retry").await,
+        (StatusCode::OK, json!({"resent": 1}))
+    );
     let (_, audit) = server.get("/api/v1/audit?by=admin&since=1h").await;
-    let actions = audit["entries"].as_array().unwrap().iter().map(|entry| entry["action"].as_str().unwrap());
-    assert_eq!(actions.collect::<Vec<_>>(), ["retry notifications", "test receiver", "test receiver"]);
-    assert_eq!(server.get("/api/v1/audit?by=ada").await.1["entries"], json!([]));
+    let actions = audit["entries"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|entry| entry["action"].as_str().unwrap());
+    assert_eq!(
+        actions.collect::<Vec<_>>(),
+        ["retry notifications", "test receiver", "test receiver"]
+    );
+    assert_eq!(
+        server.get("/api/v1/audit?by=ada").await.1["entries"],
+        json!([])
+    );
 }
 
 #[actix_web::test]
@@ -819,16 +1453,44 @@ async fn clients_of_falcosidekick_ui_find_their_events() {
     let server = TestServer::open(3, None);
     let events = format!("{}/api/v1/events", server.url);
     let user = json!({"name": "ada", "role": "analyst", "password": "correct horse battery"});
-    assert_eq!(answer(server.operator().post(format!("{}/api/v1/users", server.url)).json(&user)).await.0, 200);
+    assert_eq!(
+        answer(
+            server
+                .operator()
+                .post(format!("{}/api/v1/users", server.url))
+                .json(&user)
+        )
+        .await
+        .0,
+        200
+    );
     let client = server.stranger();
-    let with_password = client.get(format!("{events}/count")).basic_auth("ada", Some("correct horse battery"));
+    let with_password = client
+        .get(format!("{events}/count"))
+        .basic_auth("ada", Some("correct horse battery"));
     let expected = json!({"statistics": {"all": 3}});
     assert_eq!(answer(with_password).await.1, expected);
     let [_, (_, token)] = server.secrets(ClientRole::Analyst);
-    let get = async |path: &str| answer(client.get(format!("{events}/{path}")).basic_auth("ci", Some(&token))).await;
-    assert_eq!(get("count?priority=Warning,Critical&tags=host&filter=shadow%20open&since=99W").await.1, expected);
-    assert_eq!(get("count?rule=Other").await.1, json!({"statistics": {"all": 0}}));
-    let expected = json!({"results": {"T1555": 3, "host": 3}, "statistics": {"distincts": 2, "all": 3}});
+    let get = async |path: &str| {
+        answer(
+            client
+                .get(format!("{events}/{path}"))
+                .basic_auth("ci", Some(&token)),
+        )
+        .await
+    };
+    assert_eq!(
+        get("count?priority=Warning,Critical&tags=host&filter=shadow%20open&since=99W")
+            .await
+            .1,
+        expected
+    );
+    assert_eq!(
+        get("count?rule=Other").await.1,
+        json!({"statistics": {"all": 0}})
+    );
+    let expected =
+        json!({"results": {"T1555": 3, "host": 3}, "statistics": {"distincts": 2, "all": 3}});
     assert_eq!(get("count/tags").await.1, expected);
     assert_eq!(get("count/proc.name").await.0, StatusCode::BAD_REQUEST);
     let (_, page) = get("search?page=2&limit=2").await;
@@ -838,7 +1500,9 @@ async fn clients_of_falcosidekick_ui_find_their_events() {
     assert_eq!(get("search?page=200").await.0, StatusCode::BAD_REQUEST);
 
     let event: Value = serde_json::from_str(&testing::falco_json(7, "web-7")).unwrap();
-    let add = client.post(format!("{events}/add")).basic_auth("ci", Some(&token));
+    let add = client
+        .post(format!("{events}/add"))
+        .basic_auth("ci", Some(&token));
     let added = answer(add.json(&json!({"event": event, "outputs": ["slack"]}))).await;
     assert_eq!(added, (StatusCode::OK, json!("{}")));
     assert_eq!(&*server.cluster.taken.lock().unwrap()[0].hostname, "web-7");
@@ -847,13 +1511,31 @@ async fn clients_of_falcosidekick_ui_find_their_events() {
 /// A heartbeat of each agent with the digest of its rules.
 fn heartbeats(agents: &[(&str, &str)]) -> Command {
     let update = |(agent, rules): &(&str, &str)| {
-        let report = AgentReport { rules_sha256: (*rules).into(), dropped: 7, ..AgentReport::default() };
+        let report = AgentReport {
+            rules_sha256: (*rules).into(),
+            dropped: 7,
+            ..AgentReport::default()
+        };
         let change = AgentChange::Heartbeat(report);
-        AgentUpdate { agent: (*agent).into(), last_heartbeat_at: testing::NOW, change, alert: None }
+        AgentUpdate {
+            agent: (*agent).into(),
+            last_heartbeat_at: testing::NOW,
+            change,
+            alert: None,
+        }
     };
-    let policy = Policy { dedup_window_ms: 1, rule_rate_per_minute: 1, rule_burst: 1, summary_interval_ms: 1 };
+    let policy = Policy {
+        dedup_window_ms: 1,
+        rule_rate_per_minute: 1,
+        rule_burst: 1,
+        summary_interval_ms: 1,
+    };
     let updates = agents.iter().map(update).collect();
-    Command::UpdateAgents(AgentUpdates { at: testing::NOW, policy, updates })
+    Command::UpdateAgents(AgentUpdates {
+        at: testing::NOW,
+        policy,
+        updates,
+    })
 }
 
 #[actix_web::test]
@@ -861,35 +1543,82 @@ async fn agents_that_want_attention_come_first() {
     let server = TestServer::open(0, None);
     let mut command = heartbeats(&[("a", "one"), ("b", "one"), ("c", "two"), ("d", "one")]);
     if let Command::UpdateAgents(AgentUpdates { updates, .. }) = &mut command {
-        let change = AgentChange::Missed { was: AgentState::Connected };
-        updates.push(AgentUpdate { agent: "d".into(), last_heartbeat_at: testing::NOW, change, alert: None });
+        let change = AgentChange::Missed {
+            was: AgentState::Connected,
+        };
+        updates.push(AgentUpdate {
+            agent: "d".into(),
+            last_heartbeat_at: testing::NOW,
+            change,
+            alert: None,
+        });
     }
     server.cluster.state.lock().unwrap().apply(command);
 
     let (status, list) = server.get("/api/v1/agents?limit=3").await;
     assert_eq!(status, StatusCode::OK, "{list}");
-    let names: Vec<_> =
-        list["agents"].as_array().unwrap().iter().map(|agent| agent["name"].as_str().unwrap()).collect();
+    let names: Vec<_> = list["agents"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|agent| agent["name"].as_str().unwrap())
+        .collect();
     assert_eq!((names, &list["total"]), (vec!["d", "c", "a"], &json!(4)));
-    assert_eq!(list["counts"], json!({"offline": 1, "stopped": 0, "connected": 3}));
-    assert_eq!((&list["agents"][1]["differences"], &list["agents"][2]["differences"]), (&json!(["rules"]), &json!([])));
-    let next = list["next_cursor"].as_str().unwrap();
-    let (_, last) = server.get(&format!("/api/v1/agents?limit=3&cursor={next}")).await;
     assert_eq!(
-        (&last["agents"][0]["name"], &last["agents"][1], &last["next_cursor"]),
+        list["counts"],
+        json!({"offline": 1, "stopped": 0, "connected": 3})
+    );
+    assert_eq!(
+        (
+            &list["agents"][1]["differences"],
+            &list["agents"][2]["differences"]
+        ),
+        (&json!(["rules"]), &json!([]))
+    );
+    let next = list["next_cursor"].as_str().unwrap();
+    let (_, last) = server
+        .get(&format!("/api/v1/agents?limit=3&cursor={next}"))
+        .await;
+    assert_eq!(
+        (
+            &last["agents"][0]["name"],
+            &last["agents"][1],
+            &last["next_cursor"]
+        ),
         (&json!("b"), &json!(null), &json!(null))
     );
-    assert_eq!(server.get("/api/v1/agents?cursor=x").await.0, StatusCode::BAD_REQUEST);
+    assert_eq!(
+        server.get("/api/v1/agents?cursor=x").await.0,
+        StatusCode::BAD_REQUEST
+    );
     assert_eq!(server.get("/api/v1/agents?q=B").await.1["total"], 1);
-    assert_eq!(server.get("/api/v1/agents?state=offline").await.1["total"], 1);
-    assert_eq!(server.get("/api/v1/agents?state=dead").await.0, StatusCode::BAD_REQUEST);
+    assert_eq!(
+        server.get("/api/v1/agents?state=offline").await.1["total"],
+        1
+    );
+    assert_eq!(
+        server.get("/api/v1/agents?state=dead").await.0,
+        StatusCode::BAD_REQUEST
+    );
 
     let (_, agent) = server.get("/api/v1/agents/d").await;
-    assert_eq!((&agent["last_heartbeat_at"], &agent["dropped"]), (&json!("2026-11-23T10:33:54.000Z"), &json!(7)));
+    assert_eq!(
+        (&agent["last_heartbeat_at"], &agent["dropped"]),
+        (&json!("2026-11-23T10:33:54.000Z"), &json!(7))
+    );
     let one = format!("{}/api/v1/agents/d", server.url);
-    assert_eq!(answer(server.operator().delete(&one)).await.0, StatusCode::OK);
-    assert_eq!(answer(server.operator().delete(&one)).await.0, StatusCode::NOT_FOUND);
-    assert_eq!(server.get("/api/v1/agents/d").await.0, StatusCode::NOT_FOUND);
+    assert_eq!(
+        answer(server.operator().delete(&one)).await.0,
+        StatusCode::OK
+    );
+    assert_eq!(
+        answer(server.operator().delete(&one)).await.0,
+        StatusCode::NOT_FOUND
+    );
+    assert_eq!(
+        server.get("/api/v1/agents/d").await.0,
+        StatusCode::NOT_FOUND
+    );
 }
 
 /// A rule set as an agent describes it.
@@ -906,11 +1635,18 @@ fn rule_set(sha256: &str, rules: &[(&str, usize, &str)]) -> RuleSet {
         let info = json!({"name": name, "condition": format!("is {name}")});
         json!({"info": info, "details": {"macros": macros}})
     };
-    let macros = [define("outer", &["inner"]), define("inner", &[]), define("other", &[])];
+    let macros = [
+        define("outer", &["inner"]),
+        define("inner", &[]),
+        define("other", &[]),
+    ];
     let document = json!({"rules": rules.iter().map(describe).collect::<Vec<_>>(), "macros": macros, "lists": []});
     let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
     serde_json::to_writer(&mut gzip, &document).unwrap();
-    RuleSet { sha256: sha256.into(), description: gzip.finish().unwrap().into() }
+    RuleSet {
+        sha256: sha256.into(),
+        description: gzip.finish().unwrap().into(),
+    }
 }
 
 #[actix_web::test]
@@ -920,32 +1656,66 @@ async fn rules_show_how_agents_differ() {
     let author = Author::new(AuthorKind::Agent, "web-1");
     for rules in [
         rule_set("one", &[(name, 7, "a and outer"), ("STDIN/STDOUT", 9, "b")]),
-        rule_set("two", &[("STDIN/STDOUT", 3, "b"), (name, 20, "changed and outer")]),
+        rule_set(
+            "two",
+            &[("STDIN/STDOUT", 3, "b"), (name, 20, "changed and outer")],
+        ),
     ] {
-        server.cluster.apply_user_action(author.clone(), UserAction::StoreRules(rules)).await.unwrap().unwrap();
+        server
+            .cluster
+            .apply_user_action(author.clone(), UserAction::StoreRules(rules))
+            .await
+            .unwrap()
+            .unwrap();
     }
     let agents = [("a", "one"), ("b", "one"), ("c", "two"), ("d", "unknown")];
-    server.cluster.state.lock().unwrap().apply(heartbeats(&agents));
+    server
+        .cluster
+        .state
+        .lock()
+        .unwrap()
+        .apply(heartbeats(&agents));
 
     let (status, list) = server.get("/api/v1/rules").await;
     assert_eq!(status, StatusCode::OK, "{list}");
-    assert_eq!((&list["agents"], &list["complete"]), (&json!(3), &json!(false)));
+    assert_eq!(
+        (&list["agents"], &list["complete"]),
+        (&json!(3), &json!(false))
+    );
     let rules = list["rules"].as_array().unwrap();
-    let shown = |rule: &Value| ["name", "agents", "definitions", "alerts"].map(|key| rule[key].clone());
+    let shown =
+        |rule: &Value| ["name", "agents", "definitions", "alerts"].map(|key| rule[key].clone());
     let expected = [json!([name, 3, 2, 3]), json!(["STDIN/STDOUT", 3, 1, 0])];
-    assert_eq!(rules.iter().map(|rule| json!(shown(rule))).collect::<Vec<_>>(), expected);
+    assert_eq!(
+        rules
+            .iter()
+            .map(|rule| json!(shown(rule)))
+            .collect::<Vec<_>>(),
+        expected
+    );
 
     let (_, details) = server.get("/api/v1/rules/Read%20sensitive%20file").await;
-    let [most, other] = &details["definitions"].as_array().unwrap()[..] else { panic!("{details}") };
+    let [most, other] = &details["definitions"].as_array().unwrap()[..] else {
+        panic!("{details}")
+    };
     assert_eq!(
         (&most["line"], &most["condition"], &most["agents"]),
         (&json!(7), &json!("a and outer"), &json!(["a", "b"]))
     );
-    assert_eq!((&other["condition"], &other["rules_sha256"]), (&json!("changed and outer"), &json!(["two"])));
+    assert_eq!(
+        (&other["condition"], &other["rules_sha256"]),
+        (&json!("changed and outer"), &json!(["two"]))
+    );
     let macros = json!([{"name": "inner", "condition": "is inner"}, {"name": "outer", "condition": "is outer"}]);
     assert_eq!(most["macros"], macros);
-    assert_eq!(server.get("/api/v1/rules/STDIN%2FSTDOUT").await.0, StatusCode::OK);
-    assert_eq!(server.get("/api/v1/rules/none").await.0, StatusCode::NOT_FOUND);
+    assert_eq!(
+        server.get("/api/v1/rules/STDIN%2FSTDOUT").await.0,
+        StatusCode::OK
+    );
+    assert_eq!(
+        server.get("/api/v1/rules/none").await.0,
+        StatusCode::NOT_FOUND
+    );
 }
 
 #[actix_web::test]
@@ -956,9 +1726,19 @@ async fn preview_counts_what_matchers_would_have_held_back() {
         server.get("/api/v1/silences/preview?since=24h&match=rule%20%3D~%20Read.*&match=proc.pid%20%3E%2010").await;
     assert_eq!(status, StatusCode::OK, "{preview}");
     let (histogram, findings) = (preview["histogram"].take(), preview["top_findings"].take());
-    let counts = histogram["alerts"]["Warning"].as_array().unwrap().iter().map(|count| count.as_u64().unwrap());
-    assert_eq!((counts.sum::<u64>(), &histogram["step_ms"]), (2, &json!(900_000)));
-    assert_eq!((&findings[0]["resource"], &findings[0]["status"]), (&json!("web-1"), &json!("open")));
+    let counts = histogram["alerts"]["Warning"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|count| count.as_u64().unwrap());
+    assert_eq!(
+        (counts.sum::<u64>(), &histogram["step_ms"]),
+        (2, &json!(900_000))
+    );
+    assert_eq!(
+        (&findings[0]["resource"], &findings[0]["status"]),
+        (&json!("web-1"), &json!("open"))
+    );
     assert_eq!(
         preview,
         json!({
@@ -968,8 +1748,13 @@ async fn preview_counts_what_matchers_would_have_held_back() {
             "open_findings": 1, "top_findings": null, "complete": true, "selective": true, "warnings": [],
         })
     );
-    let (_, all) = server.get("/api/v1/silences/preview?match=hostname%20!%3D%20x").await;
-    assert_eq!((&all["alerts"], &all["selective"]), (&json!(12), &json!(false)));
+    let (_, all) = server
+        .get("/api/v1/silences/preview?match=hostname%20!%3D%20x")
+        .await;
+    assert_eq!(
+        (&all["alerts"], &all["selective"]),
+        (&json!(12), &json!(false))
+    );
 }
 
 #[actix_web::test]
@@ -977,11 +1762,19 @@ async fn unknown_labels_in_matchers_are_warnings() {
     let server = TestServer::open(1, None);
     let expected = json!(["unknown label `hostnme`; did you mean `hostname`?"]);
     for path in ["/api/v1/alerts", "/api/v1/silences/preview"] {
-        let (status, answer) = server.get(&format!("{path}?match=hostnme%3Dweb-1&match=ct.user%3Dada")).await;
+        let (status, answer) = server
+            .get(&format!("{path}?match=hostnme%3Dweb-1&match=ct.user%3Dada"))
+            .await;
         assert_eq!((status, &answer["warnings"]), (StatusCode::OK, &expected));
     }
     let silence = json!({"matchers": ["hostnme = web-1"], "endsAt": "2026-11-23T12:00:00Z"});
-    let (_, made) = answer(server.operator().post(format!("{}/api/v2/silences", server.url)).json(&silence)).await;
+    let (_, made) = answer(
+        server
+            .operator()
+            .post(format!("{}/api/v2/silences", server.url))
+            .json(&silence),
+    )
+    .await;
     assert_eq!(made["warnings"], expected);
 }
 
@@ -989,15 +1782,27 @@ async fn unknown_labels_in_matchers_are_warnings() {
 async fn a_node_without_a_leader_is_alive_and_not_ready() {
     let server = TestServer::open(0, None);
     server.cluster.status.lock().unwrap().leader = None;
-    assert_eq!(server.get("/healthz").await, (StatusCode::OK, json!({"status": "ok"})));
+    assert_eq!(
+        server.get("/healthz").await,
+        (StatusCode::OK, json!({"status": "ok"}))
+    );
     let (status, body) = server.get("/readyz").await;
-    assert_eq!((status, &body["status"]), (StatusCode::SERVICE_UNAVAILABLE, &json!("not ready")));
+    assert_eq!(
+        (status, &body["status"]),
+        (StatusCode::SERVICE_UNAVAILABLE, &json!("not ready"))
+    );
 }
 
 #[actix_web::test]
 async fn the_page_is_there_for_everybody_and_lets_nothing_else_in() {
     let server = TestServer::open(0, None);
-    let get = |url: String| server.stranger().get(url).header("accept-encoding", "gzip").send();
+    let get = |url: String| {
+        server
+            .stranger()
+            .get(url)
+            .header("accept-encoding", "gzip")
+            .send()
+    };
     for path in ["/", "/agents", "/alerts/spool/7/1/42"] {
         let url = reqwest::Url::parse(&format!("{}{path}", server.url)).unwrap();
         let page = get(url.to_string()).await.unwrap();
@@ -1007,19 +1812,30 @@ async fn the_page_is_there_for_everybody_and_lets_nothing_else_in() {
         let policy = page.headers()["content-security-policy"].to_str().unwrap();
         assert!(policy.contains("default-src 'none'") && !policy.contains("unsafe"));
         let text = page.text().await.unwrap();
-        let addresses: Vec<_> = text.split('"').filter(|quoted| quoted.contains("assets/")).collect();
+        let addresses: Vec<_> = text
+            .split('"')
+            .filter(|quoted| quoted.contains("assets/"))
+            .collect();
         assert!(addresses.len() >= 3, "{text}");
         for address in addresses {
             // A proxy can serve the pages below a path, so all addresses are relative.
             assert!(address.starts_with("./"), "{address}");
             let asset = get(url.join(address).unwrap().to_string()).await.unwrap();
             assert_eq!(asset.status(), StatusCode::OK, "{address} on {path}");
-            assert!(asset.headers()["cache-control"].to_str().unwrap().contains("immutable"));
+            assert!(
+                asset.headers()["cache-control"]
+                    .to_str()
+                    .unwrap()
+                    .contains("immutable")
+            );
             assert_eq!(asset.headers()["content-encoding"], "gzip");
         }
     }
     for path in ["/assets/none.js", "/api/none"] {
-        assert_eq!(get(format!("{}{path}", server.url)).await.unwrap().status(), StatusCode::NOT_FOUND);
+        assert_eq!(
+            get(format!("{}{path}", server.url)).await.unwrap().status(),
+            StatusCode::NOT_FOUND
+        );
     }
 }
 
@@ -1027,42 +1843,94 @@ async fn the_page_is_there_for_everybody_and_lets_nothing_else_in() {
 async fn changes_of_the_cluster_have_an_author() {
     let server = TestServer::open(0, Some(TOKEN));
     let url = format!("{}/api/v1/cluster", server.url);
-    let (status, done) =
-        answer(server.operator().post(format!("{url}/transfer-leadership")).json(&json!({"to": 2}))).await;
+    let (status, done) = answer(
+        server
+            .operator()
+            .post(format!("{url}/transfer-leadership"))
+            .json(&json!({"to": 2})),
+    )
+    .await;
     assert_eq!(status, StatusCode::OK);
     assert_eq!(done["message"], "admin: Transfer { to: Some(2) }");
-    let (_, done) = answer(server.operator().delete(format!("{url}/members/3?force=true"))).await;
+    let (_, done) = answer(
+        server
+            .operator()
+            .delete(format!("{url}/members/3?force=true")),
+    )
+    .await;
     assert_eq!(done["message"], "admin: Remove { node: 3, force: true }");
 
-    let with_token = server.stranger().post(format!("{url}/transfer-leadership")).bearer_auth(TOKEN).json(&json!({}));
+    let with_token = server
+        .stranger()
+        .post(format!("{url}/transfer-leadership"))
+        .bearer_auth(TOKEN)
+        .json(&json!({}));
     let (status, error) = answer(with_token).await;
-    assert_eq!((status, &error["error"]["code"]), (StatusCode::FORBIDDEN, &json!("forbidden")));
+    assert_eq!(
+        (status, &error["error"]["code"]),
+        (StatusCode::FORBIDDEN, &json!("forbidden"))
+    );
     let new_member = json!({"name": "four", "raft": "four", "ingest": "four:5050"});
-    let (status, error) = answer(server.operator().post(format!("{url}/members")).json(&new_member)).await;
+    let (status, error) = answer(
+        server
+            .operator()
+            .post(format!("{url}/members"))
+            .json(&new_member),
+    )
+    .await;
     assert_eq!(status, StatusCode::BAD_REQUEST);
-    assert_eq!(error["error"]["message"], "parameter raft: expected host:port, found `four`");
+    assert_eq!(
+        error["error"]["message"],
+        "parameter raft: expected host:port, found `four`"
+    );
 }
 
 #[actix_web::test]
 async fn what_decides_is_not_shown_stale_unless_asked_for() {
     let server = TestServer::open(0, None);
-    *server.cluster.error.lock().unwrap() = Some(ProposeError::NoQuorum { last_contact_ms: 9_000 });
+    *server.cluster.error.lock().unwrap() = Some(ProposeError::NoQuorum {
+        last_contact_ms: 9_000,
+    });
     let (status, error) = server.get("/api/v1/counters").await;
-    assert_eq!((status, &error["error"]["code"]), (StatusCode::SERVICE_UNAVAILABLE, &json!("unavailable")));
-    assert_eq!(server.get("/api/v1/counters?consistency=stale").await.0, StatusCode::OK);
-    assert_eq!(server.get("/api/v1/status").await.0, StatusCode::OK, "asked when something is wrong");
+    assert_eq!(
+        (status, &error["error"]["code"]),
+        (StatusCode::SERVICE_UNAVAILABLE, &json!("unavailable"))
+    );
+    assert_eq!(
+        server.get("/api/v1/counters?consistency=stale").await.0,
+        StatusCode::OK
+    );
+    assert_eq!(
+        server.get("/api/v1/status").await.0,
+        StatusCode::OK,
+        "asked when something is wrong"
+    );
 }
 
 #[actix_web::test]
 async fn quarantined_node_serves_only_its_status() {
     let server = TestServer::open(1, None);
     server.cluster.health.lock().unwrap().quarantine = Some("it differs".to_owned());
-    for path in ["/api/v1/counters?consistency=stale", "/api/v1/alerts", "/api/v2/silences"] {
-        assert_eq!(server.get(path).await.0, StatusCode::SERVICE_UNAVAILABLE, "{path}");
+    for path in [
+        "/api/v1/counters?consistency=stale",
+        "/api/v1/alerts",
+        "/api/v2/silences",
+    ] {
+        assert_eq!(
+            server.get(path).await.0,
+            StatusCode::SERVICE_UNAVAILABLE,
+            "{path}"
+        );
     }
     assert_eq!(server.get("/api/v1/cluster/doctor").await.0, StatusCode::OK);
     let (status, shown) = server.get("/api/v1/status").await;
-    assert_eq!((status, &shown["not_ready"]), (StatusCode::OK, &json!("this node is quarantined: it differs")));
+    assert_eq!(
+        (status, &shown["not_ready"]),
+        (
+            StatusCode::OK,
+            &json!("this node is quarantined: it differs")
+        )
+    );
 }
 
 /// Sends every request of the API as viewer, analyst and admin, each with a certificate, a session and a token, and
@@ -1072,15 +1940,29 @@ async fn every_route_requires_its_permission() {
     let server = TestServer::open(0, None);
     let stranger = server.stranger();
     for (method, url, permission) in server.routes() {
-        let status =
-            async |client: Client| client.request(method.clone(), &url).json(&json!({})).send().await.unwrap().status();
+        let status = async |client: Client| {
+            client
+                .request(method.clone(), &url)
+                .json(&json!({}))
+                .send()
+                .await
+                .unwrap()
+                .status()
+        };
         let is_public = permission == Permission::Public;
-        assert_eq!(status(server.stranger()).await == StatusCode::UNAUTHORIZED, !is_public, "{url}");
+        assert_eq!(
+            status(server.stranger()).await == StatusCode::UNAUTHORIZED,
+            !is_public,
+            "{url}"
+        );
         let role = match permission {
-            Permission::Public | Permission::Read | Permission::ManageOwnAccount => ClientRole::Viewer,
-            Permission::Silence | Permission::Acknowledge | Permission::AddAlerts | Permission::ManageNotifications => {
-                ClientRole::Analyst
+            Permission::Public | Permission::Read | Permission::ManageOwnAccount => {
+                ClientRole::Viewer
             }
+            Permission::Silence
+            | Permission::Acknowledge
+            | Permission::AddAlerts
+            | Permission::ManageNotifications => ClientRole::Analyst,
             Permission::ManageUsers
             | Permission::ManageAgents
             | Permission::ManageMembers
@@ -1089,15 +1971,22 @@ async fn every_route_requires_its_permission() {
             | Permission::Backup
             | Permission::FinalizeUpgrade => ClientRole::Admin,
         };
-        let is_for_people = matches!(permission, Permission::ManageOwnAccount | Permission::ManageUsers);
+        let is_for_people = matches!(
+            permission,
+            Permission::ManageOwnAccount | Permission::ManageUsers
+        );
         for client in ClientRole::ALL {
             let is_forbidden = status(server.client(client)).await == StatusCode::FORBIDDEN;
             assert_eq!(is_forbidden, client < role, "{method} {url} as {client}");
             for (name, secret) in server.secrets(client) {
                 let request = stranger.request(method.clone(), &url).json(&json!({}));
-                let is_forbidden = request.bearer_auth(secret).send().await.unwrap().status() == StatusCode::FORBIDDEN;
+                let is_forbidden = request.bearer_auth(secret).send().await.unwrap().status()
+                    == StatusCode::FORBIDDEN;
                 let is_expected = client < role || (name == "token" && is_for_people);
-                assert_eq!(is_forbidden, is_expected, "{method} {url} as {client} with {name}");
+                assert_eq!(
+                    is_forbidden, is_expected,
+                    "{method} {url} as {client} with {name}"
+                );
             }
         }
     }
@@ -1109,37 +1998,57 @@ async fn host_joins_with_a_token_once() {
     let url = |path: &str| format!("{}/api/v1/{path}", server.url);
     let (_, created) = answer(server.operator().post(url("agent-tokens")).json(&json!({}))).await;
     let (secret, ca) = split_token(created["token"].as_str().unwrap());
-    assert_eq!(ca, std::fs::read_to_string(server.folder.path().join("ca.pem")).ok());
+    assert_eq!(
+        ca,
+        std::fs::read_to_string(server.folder.path().join("ca.pem")).ok()
+    );
     let request = SigningRequest::create().unwrap();
     let join = async |name: &str, token: &str| {
         let agent = json!({"name": name, "token": token, "signing_request": request.request_pem});
         answer(server.stranger().post(url("agents")).json(&agent)).await
     };
-    assert_eq!(join("web-9", &secret.replace('.', ".0")).await.0, StatusCode::FORBIDDEN);
+    assert_eq!(
+        join("web-9", &secret.replace('.', ".0")).await.0,
+        StatusCode::FORBIDDEN
+    );
     assert_eq!(join("../x", secret).await.0, StatusCode::BAD_REQUEST);
     let (status, joined) = join("web-9", secret).await;
     assert_eq!(status, StatusCode::OK, "{joined}");
     let path = server.folder.path().join("web-9");
-    let files = TlsFiles { ca: server.folder.path().join("ca.pem"), certificate: path.clone(), key: path };
-    request.save(joined["certificate"].as_str().unwrap(), &files).unwrap();
+    let files = TlsFiles {
+        ca: server.folder.path().join("ca.pem"),
+        certificate: path.clone(),
+        key: path,
+    };
+    request
+        .save(joined["certificate"].as_str().unwrap(), &files)
+        .unwrap();
     let credentials = Credentials::load(files, Role::Agent).unwrap();
     assert_eq!(credentials.identity().name(), "web-9");
     credentials.verify(None).unwrap();
     let (status, error) = join("web-10", secret).await;
     assert_eq!(
         (status, &error["error"]["message"]),
-        (StatusCode::FORBIDDEN, &json!("unknown, used or expired agent token"))
+        (
+            StatusCode::FORBIDDEN,
+            &json!("unknown, used or expired agent token")
+        )
     );
 }
 
 #[actix_web::test]
 async fn missing_permission_is_named_with_the_role_that_has_it() {
     let server = TestServer::open(0, None);
-    let request =
-        server.client(ClientRole::Viewer).post(format!("{}/api/v1/findings/status", server.url)).json(&json!({}));
+    let request = server
+        .client(ClientRole::Viewer)
+        .post(format!("{}/api/v1/findings/status", server.url))
+        .json(&json!({}));
     let (status, error) = answer(request).await;
     assert_eq!(status, StatusCode::FORBIDDEN);
-    assert_eq!(error["error"]["message"], "this requires role analyst (permission `acknowledge`)");
+    assert_eq!(
+        error["error"]["message"],
+        "this requires role analyst (permission `acknowledge`)"
+    );
 }
 
 /// Sends every request of the API as a page in the browser of an admin can do.
@@ -1157,25 +2066,50 @@ async fn pages_of_other_origins_cannot_change_anything() {
             ("sec-fetch-site", "cross-site"),
             ("sec-fetch-site", "same-site"),
         ] {
-            let status = request().json(&json!({})).header(name, value).send().await.unwrap().status();
+            let status = request()
+                .json(&json!({}))
+                .header(name, value)
+                .send()
+                .await
+                .unwrap()
+                .status();
             assert!(
                 method == Method::GET || status == StatusCode::FORBIDDEN,
                 "{method} {url} {name}: {value}: {status}"
             );
         }
-        for content_type in ["application/x-www-form-urlencoded", "multipart/form-data; boundary=x", "text/plain"] {
+        for content_type in [
+            "application/x-www-form-urlencoded",
+            "multipart/form-data; boundary=x",
+            "text/plain",
+        ] {
             if method == Method::POST {
                 let form = request().header("content-type", content_type).body("{}");
-                assert_eq!(form.send().await.unwrap().status(), StatusCode::BAD_REQUEST, "{url} {content_type}");
+                assert_eq!(
+                    form.send().await.unwrap().status(),
+                    StatusCode::BAD_REQUEST,
+                    "{url} {content_type}"
+                );
             }
         }
     }
     assert_eq!(state(), before);
 
-    let own_pages = [("origin", &*server.url), ("origin", "http://proxy.example"), ("sec-fetch-site", "same-origin")];
+    let own_pages = [
+        ("origin", &*server.url),
+        ("origin", "http://proxy.example"),
+        ("sec-fetch-site", "same-origin"),
+    ];
     for (name, value) in own_pages {
-        let request = server.operator().post(format!("{}/api/v1/cluster/snapshot", server.url)).json(&json!({}));
-        assert_eq!(request.header(name, value).send().await.unwrap().status(), StatusCode::OK, "{name}: {value}");
+        let request = server
+            .operator()
+            .post(format!("{}/api/v1/cluster/snapshot", server.url))
+            .json(&json!({}));
+        assert_eq!(
+            request.header(name, value).send().await.unwrap().status(),
+            StatusCode::OK,
+            "{name}: {value}"
+        );
     }
 }
 
@@ -1187,14 +2121,24 @@ async fn silent_connections_do_not_keep_out_operators() {
     for _ in 0..PENDING_MAX + 100 {
         silent.push(TcpStream::connect(address).await.unwrap());
     }
-    let tls =
-        TlsConnector::from(Arc::new(ClientTls::anonymous(&server.folder.path().join("ca.pem")).unwrap().web_config()));
+    let tls = TlsConnector::from(Arc::new(
+        ClientTls::anonymous(&server.folder.path().join("ca.pem"))
+            .unwrap()
+            .web_config(),
+    ));
     let mut anonymous = Vec::new();
     for _ in 0..20 {
         let socket = TcpStream::connect(address).await.unwrap();
-        anonymous.push(tls.connect("127.0.0.1".try_into().unwrap(), socket).await.unwrap());
+        anonymous.push(
+            tls.connect("127.0.0.1".try_into().unwrap(), socket)
+                .await
+                .unwrap(),
+        );
     }
-    let status = tokio::time::timeout(Duration::from_secs(1), server.get("/api/v1/status")).await.unwrap().0;
+    let status = tokio::time::timeout(Duration::from_secs(1), server.get("/api/v1/status"))
+        .await
+        .unwrap()
+        .0;
     assert_eq!(status, StatusCode::OK);
 }
 
@@ -1202,7 +2146,8 @@ async fn silent_connections_do_not_keep_out_operators() {
 fn cookie(response: &reqwest::Response) -> String {
     let cookie = response.headers()["set-cookie"].to_str().unwrap();
     assert!(
-        cookie.starts_with("__Host-") && cookie.contains("; Path=/; Secure; HttpOnly; SameSite=Strict"),
+        cookie.starts_with("__Host-")
+            && cookie.contains("; Path=/; Secure; HttpOnly; SameSite=Strict"),
         "{cookie}"
     );
     cookie.split(';').next().unwrap().to_owned()
@@ -1212,10 +2157,24 @@ fn cookie(response: &reqwest::Response) -> String {
 async fn short_initial_password_only_permits_setting_a_new_one() {
     let server = TestServer::open(0, None);
     let login = LoginMethod::Password(hash_password("admin").unwrap());
-    let add = UserAction::ChangeAccount(AccountChange::AddFirstUser { user: "admin".into(), login });
-    server.cluster.apply_user_action(Author::new(AuthorKind::Member, "one"), add).await.unwrap().unwrap();
+    let add = UserAction::ChangeAccount(AccountChange::AddFirstUser {
+        user: "admin".into(),
+        login,
+    });
+    server
+        .cluster
+        .apply_user_action(Author::new(AuthorKind::Member, "one"), add)
+        .await
+        .unwrap()
+        .unwrap();
     let url = format!("{}/api/v1/session", server.url);
-    let (_, basic) = answer(server.stranger().get(&url).basic_auth("admin", Some("admin"))).await;
+    let (_, basic) = answer(
+        server
+            .stranger()
+            .get(&url)
+            .basic_auth("admin", Some("admin")),
+    )
+    .await;
     assert_eq!(basic["error"]["code"], "password_change_required");
 
     let long = "correct horse battery";
@@ -1239,33 +2198,87 @@ async fn user_sets_his_password_with_a_link_and_logs_in_and_out() {
     let server = TestServer::open(0, None);
     let (url, browser) = (format!("{}/api/v1", server.url), server.stranger());
     let new_user = json!({"name": "ada@example.org", "role": "analyst"});
-    let (status, added) = answer(server.operator().post(format!("{url}/users")).json(&new_user)).await;
+    let (status, added) = answer(
+        server
+            .operator()
+            .post(format!("{url}/users"))
+            .json(&new_user),
+    )
+    .await;
     assert_eq!(status, StatusCode::OK, "{added}");
-    let link = added["link"].as_str().unwrap().strip_prefix("login#link=").unwrap();
+    let link = added["link"]
+        .as_str()
+        .unwrap()
+        .strip_prefix("login#link=")
+        .unwrap();
 
-    let set =
-        |password: &str| browser.post(format!("{url}/session/link")).json(&json!({"link": link, "password": password}));
+    let set = |password: &str| {
+        browser
+            .post(format!("{url}/session/link"))
+            .json(&json!({"link": link, "password": password}))
+    };
     assert_eq!(answer(set("short")).await.0, StatusCode::BAD_REQUEST);
     let response = set("correct horse battery").send().await.unwrap();
     let session = cookie(&response);
     assert_eq!(response.json::<Value>().await.unwrap()["role"], "analyst");
-    assert_eq!(answer(set("correct horse battery")).await.0, StatusCode::UNAUTHORIZED, "the link is used");
+    assert_eq!(
+        answer(set("correct horse battery")).await.0,
+        StatusCode::UNAUTHORIZED,
+        "the link is used"
+    );
 
-    let show = |session: &str| browser.get(format!("{url}/session")).header("cookie", format!("a=b; {session}"));
+    let show = |session: &str| {
+        browser
+            .get(format!("{url}/session"))
+            .header("cookie", format!("a=b; {session}"))
+    };
     let (_, shown) = answer(show(&session)).await;
-    assert_eq!((&shown["kind"], &shown["name"]), (&json!("user"), &json!("ada@example.org")));
-    assert!(shown["permissions"].as_array().unwrap().contains(&json!("silence")));
+    assert_eq!(
+        (&shown["kind"], &shown["name"]),
+        (&json!("user"), &json!("ada@example.org"))
+    );
+    assert!(
+        shown["permissions"]
+            .as_array()
+            .unwrap()
+            .contains(&json!("silence"))
+    );
 
-    let change = json!({"current_password": "correct horse battery", "password": "another horse battery"});
-    let change = browser.post(format!("{url}/session/password")).header("cookie", &session).json(&change);
+    let change =
+        json!({"current_password": "correct horse battery", "password": "another horse battery"});
+    let change = browser
+        .post(format!("{url}/session/password"))
+        .header("cookie", &session)
+        .json(&change);
     let changed = cookie(&change.send().await.unwrap());
-    assert_eq!(answer(show(&session)).await.0, StatusCode::UNAUTHORIZED, "other sessions end");
+    assert_eq!(
+        answer(show(&session)).await.0,
+        StatusCode::UNAUTHORIZED,
+        "other sessions end"
+    );
     let log_in = json!({"name": "ada@example.org", "password": "another horse battery"});
-    let other = cookie(&browser.post(format!("{url}/session")).json(&log_in).send().await.unwrap());
-    browser.delete(format!("{url}/session")).header("cookie", &changed).send().await.unwrap();
+    let other = cookie(
+        &browser
+            .post(format!("{url}/session"))
+            .json(&log_in)
+            .send()
+            .await
+            .unwrap(),
+    );
+    browser
+        .delete(format!("{url}/session"))
+        .header("cookie", &changed)
+        .send()
+        .await
+        .unwrap();
     assert_eq!(answer(show(&changed)).await.0, StatusCode::UNAUTHORIZED);
     assert_eq!(answer(show(&other)).await.0, StatusCode::OK);
-    browser.delete(format!("{url}/session?everywhere=true")).header("cookie", &other).send().await.unwrap();
+    browser
+        .delete(format!("{url}/session?everywhere=true"))
+        .header("cookie", &other)
+        .send()
+        .await
+        .unwrap();
     assert_eq!(answer(show(&other)).await.0, StatusCode::UNAUTHORIZED);
 }
 
@@ -1275,7 +2288,17 @@ async fn wrong_passwords_are_delayed_and_do_not_reveal_who_exists() {
     let (url, browser) = (format!("{}/api/v1", server.url), server.stranger());
     for name in ["ada", "bob"] {
         let new_user = json!({"name": name, "role": "viewer", "password": "correct horse battery"});
-        assert_eq!(answer(server.operator().post(format!("{url}/users")).json(&new_user)).await.0, StatusCode::OK);
+        assert_eq!(
+            answer(
+                server
+                    .operator()
+                    .post(format!("{url}/users"))
+                    .json(&new_user)
+            )
+            .await
+            .0,
+            StatusCode::OK
+        );
     }
     let log_in = async |name: &str, password: &str| {
         let login = json!({"name": name, "password": password});
@@ -1288,9 +2311,16 @@ async fn wrong_passwords_are_delayed_and_do_not_reveal_who_exists() {
     }
     for name in ["ada", "nobody"] {
         let (status, error) = log_in(name, "correct horse battery").await;
-        assert_eq!((status, &error["error"]["code"]), (StatusCode::TOO_MANY_REQUESTS, &json!("too_many_logins")));
+        assert_eq!(
+            (status, &error["error"]["code"]),
+            (StatusCode::TOO_MANY_REQUESTS, &json!("too_many_logins"))
+        );
     }
-    assert_eq!(log_in("bob", "correct horse battery").await.0, StatusCode::OK, "others are not locked out");
+    assert_eq!(
+        log_in("bob", "correct horse battery").await.0,
+        StatusCode::OK,
+        "others are not locked out"
+    );
 }
 
 #[actix_web::test]
@@ -1299,37 +2329,92 @@ async fn stolen_token_cannot_make_itself_permanent() {
     let (url, client) = (format!("{}/api/v1", server.url), server.stranger());
     let [(_, session), _] = server.secrets(ClientRole::Admin);
     let new_token = json!({"name": "ci", "role": "admin", "expires_in": "1h"});
-    let (_, added) = answer(client.post(format!("{url}/tokens")).bearer_auth(&session).json(&new_token)).await;
+    let (_, added) = answer(
+        client
+            .post(format!("{url}/tokens"))
+            .bearer_auth(&session)
+            .json(&new_token),
+    )
+    .await;
     let token = added["token"].as_str().unwrap();
-    assert_eq!(answer(client.get(format!("{url}/counters")).bearer_auth(token)).await.0, StatusCode::OK);
-    for (path, body) in [("tokens", &new_token), ("users", &json!({"name": "mallory", "role": "admin"}))] {
-        let (status, _) = answer(client.post(format!("{url}/{path}")).bearer_auth(token).json(body)).await;
+    assert_eq!(
+        answer(client.get(format!("{url}/counters")).bearer_auth(token))
+            .await
+            .0,
+        StatusCode::OK
+    );
+    for (path, body) in [
+        ("tokens", &new_token),
+        ("users", &json!({"name": "mallory", "role": "admin"})),
+    ] {
+        let (status, _) = answer(
+            client
+                .post(format!("{url}/{path}"))
+                .bearer_auth(token)
+                .json(body),
+        )
+        .await;
         assert_eq!(status, StatusCode::FORBIDDEN);
     }
-    let revoke = client.delete(format!("{url}/tokens/admin/ci")).bearer_auth(&session);
+    let revoke = client
+        .delete(format!("{url}/tokens/admin/ci"))
+        .bearer_auth(&session);
     assert_eq!(answer(revoke).await.0, StatusCode::OK);
-    assert_eq!(answer(client.get(format!("{url}/counters")).bearer_auth(token)).await.0, StatusCode::UNAUTHORIZED);
+    assert_eq!(
+        answer(client.get(format!("{url}/counters")).bearer_auth(token))
+            .await
+            .0,
+        StatusCode::UNAUTHORIZED
+    );
 }
 
 #[actix_web::test]
 async fn nobody_creates_a_token_above_the_role_or_scope_of_its_user() {
     let server = TestServer::open(0, None);
     let url = format!("{}/api/v1", server.url);
-    let [(_, session), _] = server.secrets_with(Access { role: ClientRole::Analyst, scope: "rule = a".into() });
+    let [(_, session), _] = server.secrets_with(Access {
+        role: ClientRole::Analyst,
+        scope: "rule = a".into(),
+    });
     let add = |client: Client, role: &str| {
-        client.post(format!("{url}/tokens")).json(&json!({"name": "ci", "user": "analyst", "role": role}))
+        client
+            .post(format!("{url}/tokens"))
+            .json(&json!({"name": "ci", "user": "analyst", "role": role}))
     };
-    assert_eq!(answer(add(server.stranger(), "admin").bearer_auth(&session)).await.0, StatusCode::FORBIDDEN);
-    assert_eq!(answer(add(server.operator(), "admin")).await.0, StatusCode::FORBIDDEN);
+    assert_eq!(
+        answer(add(server.stranger(), "admin").bearer_auth(&session))
+            .await
+            .0,
+        StatusCode::FORBIDDEN
+    );
+    assert_eq!(
+        answer(add(server.operator(), "admin")).await.0,
+        StatusCode::FORBIDDEN
+    );
     let namesake = server.client(ClientRole::Analyst);
-    assert_eq!(answer(add(namesake, "viewer")).await.0, StatusCode::NOT_FOUND, "a certificate is not the user");
+    assert_eq!(
+        answer(add(namesake, "viewer")).await.0,
+        StatusCode::NOT_FOUND,
+        "a certificate is not the user"
+    );
 
     let (_, added) = answer(add(server.stranger(), "analyst").bearer_auth(&session)).await;
-    let promote = server.operator().patch(format!("{url}/users/analyst")).json(&json!({"role": "admin", "scope": ""}));
+    let promote = server
+        .operator()
+        .patch(format!("{url}/users/analyst"))
+        .json(&json!({"role": "admin", "scope": ""}));
     assert_eq!(answer(promote).await.0, StatusCode::OK);
-    let (_, shown) =
-        answer(server.stranger().get(format!("{url}/session")).bearer_auth(added["token"].as_str().unwrap())).await;
-    assert_eq!((&shown["role"], &shown["scope"]), (&json!("analyst"), &json!("rule = a")));
+    let (_, shown) = answer(
+        server
+            .stranger()
+            .get(format!("{url}/session"))
+            .bearer_auth(added["token"].as_str().unwrap()),
+    )
+    .await;
+    assert_eq!(
+        (&shown["role"], &shown["scope"]),
+        (&json!("analyst"), &json!("rule = a"))
+    );
 }
 
 #[actix_web::test]
@@ -1340,14 +2425,23 @@ async fn next_user_with_a_name_inherits_nothing() {
     let (url, client) = (format!("{}/api/v1", server.url), server.stranger());
     let before = server.secrets(ClientRole::Viewer);
     for (_, secret) in &before {
-        let save = client.put(format!("{url}/views/mine")).json(&json!({"url": "/alerts", "shared": false}));
+        let save = client
+            .put(format!("{url}/views/mine"))
+            .json(&json!({"url": "/alerts", "shared": false}));
         assert_eq!(answer(save.bearer_auth(secret)).await.0, StatusCode::OK);
     }
     // The server asks for the body after it has authenticated the sender.
-    let mut tls = ClientTls::anonymous(&server.folder.path().join("ca.pem")).unwrap().web_config();
-    let socket = TcpStream::connect(server.url.strip_prefix("https://").unwrap()).await.unwrap();
+    let mut tls = ClientTls::anonymous(&server.folder.path().join("ca.pem"))
+        .unwrap()
+        .web_config();
+    let socket = TcpStream::connect(server.url.strip_prefix("https://").unwrap())
+        .await
+        .unwrap();
     tls.alpn_protocols.clear();
-    let mut delayed = TlsConnector::from(Arc::new(tls)).connect("127.0.0.1".try_into().unwrap(), socket).await.unwrap();
+    let mut delayed = TlsConnector::from(Arc::new(tls))
+        .connect("127.0.0.1".try_into().unwrap(), socket)
+        .await
+        .unwrap();
     let body = r#"{"name": "late"}"#;
     let head = format!(
         "POST /api/v1/tokens HTTP/1.1\r\nhost: a\r\nauthorization: Bearer {}\r\ncontent-type: application/json\r\n\
@@ -1356,17 +2450,33 @@ async fn next_user_with_a_name_inherits_nothing() {
         body.len()
     );
     delayed.write_all(head.as_bytes()).await.unwrap();
-    delayed.read_exact(&mut [0; "HTTP/1.1 100 Continue\r\n\r\n".len()]).await.unwrap();
+    delayed
+        .read_exact(&mut [0; "HTTP/1.1 100 Continue\r\n\r\n".len()])
+        .await
+        .unwrap();
 
     // It deletes the user, and adds one with the same name.
     let after = server.secrets(ClientRole::Viewer);
     delayed.write_all(body.as_bytes()).await.unwrap();
     let mut response = String::new();
     delayed.read_to_string(&mut response).await.unwrap();
-    assert!(response.contains("the permissions have changed during the request"), "{response}");
+    assert!(
+        response.contains("the permissions have changed during the request"),
+        "{response}"
+    );
     for ((_, old), (_, new)) in before.iter().zip(&after) {
-        assert_eq!(answer(client.get(format!("{url}/views")).bearer_auth(old)).await.0, StatusCode::UNAUTHORIZED);
-        assert_eq!(answer(client.get(format!("{url}/views")).bearer_auth(new)).await.1["views"], json!([]));
+        assert_eq!(
+            answer(client.get(format!("{url}/views")).bearer_auth(old))
+                .await
+                .0,
+            StatusCode::UNAUTHORIZED
+        );
+        assert_eq!(
+            answer(client.get(format!("{url}/views")).bearer_auth(new))
+                .await
+                .1["views"],
+            json!([])
+        );
     }
 }
 
@@ -1377,68 +2487,162 @@ async fn user_with_a_scope_sees_no_other_alerts() {
     let client = server.stranger();
     let [(_, session), _] = server.secrets(ClientRole::Viewer);
     let set_scope = async |scope: &str| {
-        let change = server.operator().patch(format!("{}/api/v1/users/viewer", server.url));
+        let change = server
+            .operator()
+            .patch(format!("{}/api/v1/users/viewer", server.url));
         answer(change.json(&json!({"scope": scope}))).await
     };
     assert_eq!(set_scope("k8s.pod.name =").await.0, StatusCode::BAD_REQUEST);
-    assert_eq!(set_scope("k8s.pod.name = web-2 or k8s.pod.name = web-9").await.0, StatusCode::OK);
     assert_eq!(
-        answer(client.get(format!("{}/api/v1/alerts", server.url)).bearer_auth(&session)).await.0,
+        set_scope("k8s.pod.name = web-2 or k8s.pod.name = web-9")
+            .await
+            .0,
+        StatusCode::OK
+    );
+    assert_eq!(
+        answer(
+            client
+                .get(format!("{}/api/v1/alerts", server.url))
+                .bearer_auth(&session)
+        )
+        .await
+        .0,
         StatusCode::UNAUTHORIZED
     );
-    let access = Access { role: ClientRole::Viewer, scope: "k8s.pod.name = web-2 or k8s.pod.name = web-9".into() };
+    let access = Access {
+        role: ClientRole::Viewer,
+        scope: "k8s.pod.name = web-2 or k8s.pod.name = web-9".into(),
+    };
     let [(_, session), (_, token)] = server.secrets_with(access);
-    let get = async |path: &str| answer(client.get(format!("{}/api/v1{path}", server.url)).bearer_auth(&session)).await;
+    let get = async |path: &str| {
+        answer(
+            client
+                .get(format!("{}/api/v1{path}", server.url))
+                .bearer_auth(&session),
+        )
+        .await
+    };
 
     let (_, page) = get("/alerts").await;
     let alerts = page["alerts"].as_array().unwrap();
-    assert_eq!(alerts.iter().map(|alert| &alert["id"]).collect::<Vec<_>>(), [&json!(testing::alert_id(2).to_string())]);
-    assert_eq!(get("/alerts?match=k8s.pod.name%3Dweb-1").await.1["alerts"], json!([]));
-    assert_eq!(get(&format!("/alerts/{}", testing::alert_id(2))).await.0, StatusCode::OK);
-    assert_eq!(get(&format!("/alerts/{}", testing::alert_id(1))).await.0, StatusCode::NOT_FOUND);
-    assert_eq!(get(&format!("/routes/test?alert={}", testing::alert_id(1))).await.0, StatusCode::NOT_FOUND);
+    assert_eq!(
+        alerts.iter().map(|alert| &alert["id"]).collect::<Vec<_>>(),
+        [&json!(testing::alert_id(2).to_string())]
+    );
+    assert_eq!(
+        get("/alerts?match=k8s.pod.name%3Dweb-1").await.1["alerts"],
+        json!([])
+    );
+    assert_eq!(
+        get(&format!("/alerts/{}", testing::alert_id(2))).await.0,
+        StatusCode::OK
+    );
+    assert_eq!(
+        get(&format!("/alerts/{}", testing::alert_id(1))).await.0,
+        StatusCode::NOT_FOUND
+    );
+    assert_eq!(
+        get(&format!("/routes/test?alert={}", testing::alert_id(1)))
+            .await
+            .0,
+        StatusCode::NOT_FOUND
+    );
     for path in ["/notifications", "/agents", "/notes", "/audit"] {
         assert_eq!(get(path).await.0, StatusCode::FORBIDDEN, "{path}");
     }
     // The visible alert is from host web-1, whose name the next check would find.
-    assert_eq!(get("/events/search").await.1["statistics"], json!({"returned": 1, "all": 1}));
-    let is_checked =
-        |(method, url, _): &(Method, String, Permission)| method == Method::GET && !url.ends_with("/events/search");
+    assert_eq!(
+        get("/events/search").await.1["statistics"],
+        json!({"returned": 1, "all": 1})
+    );
+    let is_checked = |(method, url, _): &(Method, String, Permission)| {
+        method == Method::GET && !url.ends_with("/events/search")
+    };
     for (method, url, _) in server.routes().into_iter().filter(is_checked) {
         let url = format!("{url}?field=k8s.pod.name");
-        let text = client.request(method, &url).bearer_auth(&session).send().await.unwrap().text().await.unwrap();
-        assert!(!text.contains("web-1") && !text.contains("web-3"), "{url}: {text}");
+        let text = client
+            .request(method, &url)
+            .bearer_auth(&session)
+            .send()
+            .await
+            .unwrap()
+            .text()
+            .await
+            .unwrap();
+        assert!(
+            !text.contains("web-1") && !text.contains("web-3"),
+            "{url}: {text}"
+        );
     }
     for (number, expected) in [(1, StatusCode::BAD_REQUEST), (2, StatusCode::OK)] {
-        let alert: Value = serde_json::from_str(&testing::falco_json(number, &format!("web-{number}"))).unwrap();
-        let test = client.post(format!("{}/api/v1/routes/test", server.url)).bearer_auth(&session).json(&alert);
+        let alert: Value =
+            serde_json::from_str(&testing::falco_json(number, &format!("web-{number}"))).unwrap();
+        let test = client
+            .post(format!("{}/api/v1/routes/test", server.url))
+            .bearer_auth(&session)
+            .json(&alert);
         assert_eq!(answer(test).await.0, expected);
     }
 
-    let stream = client.get(format!("{}/api/v1/stream", server.url)).timeout(Duration::from_secs(10));
+    let stream = client
+        .get(format!("{}/api/v1/stream", server.url))
+        .timeout(Duration::from_secs(10));
     let stream = stream.bearer_auth(&token).send().await.unwrap();
     assert_eq!(set_scope("k8s.pod.name = web-9").await.0, StatusCode::OK);
-    assert!(stream.text().await.is_ok(), "the stream ends, although the token is still valid");
+    assert!(
+        stream.text().await.is_ok(),
+        "the stream ends, although the token is still valid"
+    );
 
-    let scoped_admin = Access { role: ClientRole::Admin, scope: "k8s.pod.name = web-2".into() };
+    let scoped_admin = Access {
+        role: ClientRole::Admin,
+        scope: "k8s.pod.name = web-2".into(),
+    };
     let [(_, session), _] = server.secrets_with(scoped_admin);
     let token = json!({"name": "all", "user": "viewer"});
-    let add = client.post(format!("{}/api/v1/tokens", server.url)).bearer_auth(&session).json(&token);
-    assert_eq!(answer(add).await.0, StatusCode::NOT_FOUND, "the token of another user could see all alerts");
+    let add = client
+        .post(format!("{}/api/v1/tokens", server.url))
+        .bearer_auth(&session)
+        .json(&token);
+    assert_eq!(
+        answer(add).await.0,
+        StatusCode::NOT_FOUND,
+        "the token of another user could see all alerts"
+    );
 }
 
 #[actix_web::test]
 async fn finding_has_only_the_numbers_of_the_alerts_in_the_scope() {
     let server = TestServer::open(3, None);
     server.cluster.admit(3);
-    let [(_, session), _] =
-        server.secrets_with(Access { role: ClientRole::Viewer, scope: "k8s.pod.name = web-2".into() });
+    let [(_, session), _] = server.secrets_with(Access {
+        role: ClientRole::Viewer,
+        scope: "k8s.pod.name = web-2".into(),
+    });
     let url = format!("{}/api/v1/findings", server.url);
-    let own = answer(server.stranger().get(url).bearer_auth(&session)).await.1["findings"][0].take();
-    assert_eq!(server.get("/api/v1/findings").await.1["findings"][0]["alerts"], 3);
-    let trend: u64 = own["trend"].as_array().unwrap().iter().filter_map(Value::as_u64).sum();
-    assert_eq!((&own["alerts"], trend, &own["hostnames"]), (&json!(1), 1, &json!(["web-1"])), "{own}");
-    assert_eq!([&own["first_seen"], &own["last_seen"]], ["2026-11-23T10:33:20.002Z"; 2]);
+    let own = answer(server.stranger().get(url).bearer_auth(&session))
+        .await
+        .1["findings"][0]
+        .take();
+    assert_eq!(
+        server.get("/api/v1/findings").await.1["findings"][0]["alerts"],
+        3
+    );
+    let trend: u64 = own["trend"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .filter_map(Value::as_u64)
+        .sum();
+    assert_eq!(
+        (&own["alerts"], trend, &own["hostnames"]),
+        (&json!(1), 1, &json!(["web-1"])),
+        "{own}"
+    );
+    assert_eq!(
+        [&own["first_seen"], &own["last_seen"]],
+        ["2026-11-23T10:33:20.002Z"; 2]
+    );
 }
 
 #[actix_web::test]
@@ -1446,11 +2650,21 @@ async fn openapi_document_contains_every_route() {
     let server = TestServer::open(0, None);
     let (status, document) = server.get("/api/v1/openapi.json").await;
     assert_eq!(status, StatusCode::OK);
-    let documented = document["paths"].as_object().unwrap().iter().flat_map(|(path, methods)| {
-        methods.as_object().unwrap().keys().map(move |method| format!("{} {path}", method.to_uppercase()))
-    });
-    let mut registered: Vec<_> =
-        routes::v1().iter().map(|it| format!("{} {}{}", it.method, routes::V1, it.path.replace(":.+", ""))).collect();
+    let documented = document["paths"]
+        .as_object()
+        .unwrap()
+        .iter()
+        .flat_map(|(path, methods)| {
+            methods
+                .as_object()
+                .unwrap()
+                .keys()
+                .map(move |method| format!("{} {path}", method.to_uppercase()))
+        });
+    let mut registered: Vec<_> = routes::v1()
+        .iter()
+        .map(|it| format!("{} {}{}", it.method, routes::V1, it.path.replace(":.+", "")))
+        .collect();
     registered.sort();
     let mut documented: Vec<_> = documented.collect();
     documented.sort();
@@ -1458,8 +2672,15 @@ async fn openapi_document_contains_every_route() {
     // The types of the web UI are generated from this file.
     let text = serde_json::to_string_pretty(&document).unwrap() + "\n";
     expect_file!["../../../web/openapi.json"].assert_eq(&text);
-    for name in document["components"]["schemas"].as_object().unwrap().keys() {
-        assert!(text.contains(&format!("\"#/components/schemas/{name}\"")), "{name} is not used");
+    for name in document["components"]["schemas"]
+        .as_object()
+        .unwrap()
+        .keys()
+    {
+        assert!(
+            text.contains(&format!("\"#/components/schemas/{name}\"")),
+            "{name} is not used"
+        );
     }
     let member = &document["paths"]["/api/v1/cluster/members"]["post"];
     assert_eq!(
@@ -1477,8 +2698,14 @@ async fn every_operation_and_parameter_is_described() {
     let mut ids = HashSet::new();
     for (path, methods) in document["paths"].as_object().unwrap() {
         for (method, operation) in methods.as_object().unwrap() {
-            assert!(is_text(&operation["summary"]) && is_text(&operation["tags"][0]), "{method} {path}: use `route`");
-            assert!(ids.insert(&operation["operationId"]), "{method} {path}: another route has this summary");
+            assert!(
+                is_text(&operation["summary"]) && is_text(&operation["tags"][0]),
+                "{method} {path}: use `route`"
+            );
+            assert!(
+                ids.insert(&operation["operationId"]),
+                "{method} {path}: another route has this summary"
+            );
             for parameter in operation["parameters"].as_array().unwrap() {
                 let name = parameter["name"].as_str().unwrap();
                 assert!(
@@ -1486,15 +2713,32 @@ async fn every_operation_and_parameter_is_described() {
                     "{path}: describe `{name}` at its field or in PATH_PARAMETERS"
                 );
                 let reference = parameter["schema"]["$ref"].as_str();
-                let schema = reference.map_or(&parameter["schema"], |it| document.pointer(&it[1..]).unwrap());
-                assert!(is_text(&schema["type"]), "{path}: `{name}` needs a single type");
+                let schema = reference.map_or(&parameter["schema"], |it| {
+                    document.pointer(&it[1..]).unwrap()
+                });
+                assert!(
+                    is_text(&schema["type"]),
+                    "{path}: `{name}` needs a single type"
+                );
                 for value in schema["enum"].as_array().into_iter().flatten() {
                     let filled = path.replace("{id}", &testing::alert_id(7).to_string());
                     let url = format!("{}{filled}?{name}={}", server.url, value.as_str().unwrap());
                     // Facets require it, and other routes reject it.
-                    let url = if path.ends_with("/facets") { format!("{url}&field=rule") } else { url };
-                    let expected = if filled == *path { StatusCode::OK } else { StatusCode::NOT_FOUND };
-                    assert_eq!(server.operator().get(&url).send().await.unwrap().status(), expected, "{url}");
+                    let url = if path.ends_with("/facets") {
+                        format!("{url}&field=rule")
+                    } else {
+                        url
+                    };
+                    let expected = if filled == *path {
+                        StatusCode::OK
+                    } else {
+                        StatusCode::NOT_FOUND
+                    };
+                    assert_eq!(
+                        server.operator().get(&url).send().await.unwrap().status(),
+                        expected,
+                        "{url}"
+                    );
                 }
             }
         }

@@ -31,8 +31,15 @@ const PAGE: &str = include_str!("action.html");
 
 /// Permits the style of the page and its form, which is sent to the same URL.
 static POLICY: LazyLock<String> = LazyLock::new(|| {
-    let style = PAGE.split("<style>").nth(1).and_then(|rest| rest.split("</style>").next()).unwrap_or_default();
-    let digest = STANDARD.encode(ring::digest::digest(&ring::digest::SHA256, style.as_bytes()));
+    let style = PAGE
+        .split("<style>")
+        .nth(1)
+        .and_then(|rest| rest.split("</style>").next())
+        .unwrap_or_default();
+    let digest = STANDARD.encode(ring::digest::digest(
+        &ring::digest::SHA256,
+        style.as_bytes(),
+    ));
     format!(
         "default-src 'none'; style-src 'sha256-{digest}'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
     )
@@ -47,7 +54,9 @@ struct Confirmation {
 
 /// Registers the page.
 pub(crate) fn routes(config: &mut web::ServiceConfig) {
-    let page = web::resource("/actions/{token}").route(web::get().to(show)).route(web::post().to(apply));
+    let page = web::resource("/actions/{token}")
+        .route(web::get().to(show))
+        .route(web::post().to(apply));
     config.service(page.wrap(from_fn(readiness::require_no_quarantine)));
 }
 
@@ -67,7 +76,11 @@ async fn show(api: web::Data<Api>, token: web::Path<String>) -> HttpResponse {
 }
 
 /// Does what the page said.
-async fn apply(api: web::Data<Api>, token: web::Path<String>, form: web::Form<Confirmation>) -> HttpResponse {
+async fn apply(
+    api: web::Data<Api>,
+    token: web::Path<String>,
+    form: web::Form<Confirmation>,
+) -> HttpResponse {
     let link = match verify(&api, &token) {
         Ok(link) => link,
         Err(error) => return page(StatusCode::FORBIDDEN, &error.to_string(), ""),
@@ -89,26 +102,39 @@ fn verify(api: &Api, token: &str) -> Result<ActionLink, LinkError> {
 
 async fn commit(api: &web::Data<Api>, link: &ActionLink, note: String) -> Result<(), ApiError> {
     let note: Text = bounded_text("note", note)?.into();
-    let status = NewStatus::Acknowledged { note: note.clone(), idle_timeout_ms: UNTIL_RESOLVED_MS };
+    let status = NewStatus::Acknowledged {
+        note: note.clone(),
+        idle_timeout_ms: UNTIL_RESOLVED_MS,
+    };
     let action = match link.action.clone() {
-        LinkAction::Acknowledge { fingerprint, .. } => {
-            UserAction::SetStatus { fingerprints: vec![fingerprint], status }
-        }
-        LinkAction::AcknowledgeGroup { fingerprints } => {
-            UserAction::SetStatus { fingerprints: findings::unresolved(api, fingerprints), status }
-        }
+        LinkAction::Acknowledge { fingerprint, .. } => UserAction::SetStatus {
+            fingerprints: vec![fingerprint],
+            status,
+        },
+        LinkAction::AcknowledgeGroup { fingerprints } => UserAction::SetStatus {
+            fingerprints: findings::unresolved(api, fingerprints),
+            status,
+        },
         LinkAction::AcknowledgeIncident { id, root, .. } => {
             // A record with one finding is removed when it ends.
             let fingerprints = match incidents::record(api, id) {
                 Some(record) => incidents::fingerprints(api, &record, Filter::default()).await?,
                 None => vec![root],
             };
-            UserAction::SetStatus { fingerprints: findings::unresolved(api, fingerprints), status }
+            UserAction::SetStatus {
+                fingerprints: findings::unresolved(api, fingerprints),
+                status,
+            }
         }
         LinkAction::Silence { rule, hostname } => {
-            let matchers = [("rule", rule), ("hostname", hostname)].into_iter().filter(|(_, value)| !value.is_empty());
-            let matchers = matchers.map(|(name, value)| Matcher::of_parts(name, "=", &value)).collect::<Result<_, _>>();
-            let matchers = matchers.map_err(|error| ApiError::parameter("rule", error, "a valid matcher"))?;
+            let matchers = [("rule", rule), ("hostname", hostname)]
+                .into_iter()
+                .filter(|(_, value)| !value.is_empty());
+            let matchers = matchers
+                .map(|(name, value)| Matcher::of_parts(name, "=", &value))
+                .collect::<Result<_, _>>();
+            let matchers =
+                matchers.map_err(|error| ApiError::parameter("rule", error, "a valid matcher"))?;
             let now = api.view.now();
             UserAction::SetSilence(Silence {
                 id: Uuid::new_v4(),
@@ -123,8 +149,13 @@ async fn commit(api: &web::Data<Api>, link: &ActionLink, note: String) -> Result
             })
         }
     };
-    let author = Author::new(AuthorKind::Link, format!("in notification {} to {}", link.notification, link.receiver));
-    api.view.apply_user_action(author.clone(), action.clone()).await??;
+    let author = Author::new(
+        AuthorKind::Link,
+        format!("in notification {} to {}", link.notification, link.receiver),
+    );
+    api.view
+        .apply_user_action(author.clone(), action.clone())
+        .await??;
     if let UserAction::SetSilence(silence) = &action {
         findings::silence(api, &author, silence).await;
     }
@@ -139,20 +170,37 @@ fn describe(action: &LinkAction) -> (&'static str, String) {
         ("Acknowledge", format!("Acknowledge {subject}: {meaning}."))
     };
     match action {
-        LinkAction::Acknowledge { rule, resource, .. } => acknowledge(format!("\"{rule}\" on {resource}")),
-        LinkAction::AcknowledgeGroup { fingerprints } => {
-            acknowledge(format!("the {} findings of this message", fingerprints.len()))
+        LinkAction::Acknowledge { rule, resource, .. } => {
+            acknowledge(format!("\"{rule}\" on {resource}"))
         }
-        LinkAction::AcknowledgeIncident { name, .. } => acknowledge(format!("the incident in {name}")),
+        LinkAction::AcknowledgeGroup { fingerprints } => acknowledge(format!(
+            "the {} findings of this message",
+            fingerprints.len()
+        )),
+        LinkAction::AcknowledgeIncident { name, .. } => {
+            acknowledge(format!("the incident in {name}"))
+        }
         LinkAction::Silence { rule, hostname } => {
-            let hosts = if hostname.is_empty() { "all hosts" } else { hostname };
-            ("Silence for 2 h", format!("Silence \"{rule}\" on {hosts}: there are no notifications for 2 hours."))
+            let hosts = if hostname.is_empty() {
+                "all hosts"
+            } else {
+                hostname
+            };
+            (
+                "Silence for 2 h",
+                format!("Silence \"{rule}\" on {hosts}: there are no notifications for 2 hours."),
+            )
         }
     }
 }
 
 fn page(status: StatusCode, text: &str, form: &str) -> HttpResponse {
-    let body = PAGE.replace("{form}", form).replace("{text}", &escape_html(text));
+    let body = PAGE
+        .replace("{form}", form)
+        .replace("{text}", &escape_html(text));
     let mut response = HttpResponse::build(status);
-    response.insert_header((CONTENT_SECURITY_POLICY, POLICY.as_str())).content_type(ContentType::html()).body(body)
+    response
+        .insert_header((CONTENT_SECURITY_POLICY, POLICY.as_str()))
+        .content_type(ContentType::html())
+        .body(body)
 }

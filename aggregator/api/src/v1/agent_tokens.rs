@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use actix_web::web;
 use tiercel_rest as rest;
-use tiercel_state::{AgentState, AgentToken, AgentTokenChange, Author, AuthorKind, Change, UserAction, rfc3339};
+use tiercel_state::{
+    AgentState, AgentToken, AgentTokenChange, Author, AuthorKind, Change, UserAction, rfc3339,
+};
 use tiercel_tls::Role;
 
 use crate::auth::{Sender, new_secret, parse_secret, sha256};
@@ -27,7 +29,9 @@ pub(crate) async fn list(
     let now = api.view.now();
     let mut tokens = Vec::new();
     api.view.read(&mut |state| {
-        let valid = state.agent_tokens().filter(|(_, token)| now < token.expires_at);
+        let valid = state
+            .agent_tokens()
+            .filter(|(_, token)| now < token.expires_at);
         tokens.extend(valid.map(|(id, token)| rest::AgentToken {
             id: id.to_string(),
             uses: token.uses,
@@ -46,18 +50,36 @@ pub(crate) async fn create(
     let rest::NewAgentToken { uses, expires_in } = body.into_inner();
     let ca = api.agent_ca.as_ref().ok_or_else(no_ca)?;
     let hint = "a time such as 1h or 30days, at most a year";
-    let lifetime = query::parse_duration("expires_in", expires_in.as_deref(), VALID_DEFAULT, VALID_MAX, hint)?;
+    let lifetime = query::parse_duration(
+        "expires_in",
+        expires_in.as_deref(),
+        VALID_DEFAULT,
+        VALID_MAX,
+        hint,
+    )?;
     let expires_at = api.view.now().plus(lifetime);
     let id = format!("{:08x}", rand::random::<u32>());
     let (rest::Secret(secret), hash) = new_secret(&id);
     let token = ca.token(&secret).map_err(|error| {
         tracing::error!(%error, "failed to create agent token");
-        ApiError::Internal { message: "failed to read the CA certificate" }
+        ApiError::Internal {
+            message: "failed to read the CA certificate",
+        }
     })?;
     let uses = uses.map_or(1, NonZeroU32::get);
-    let change = AgentTokenChange::Create { id: id.into(), token: AgentToken { hash, expires_at, uses } };
+    let change = AgentTokenChange::Create {
+        id: id.into(),
+        token: AgentToken {
+            hash,
+            expires_at,
+            uses,
+        },
+    };
     apply_user_action(&api, &principal, UserAction::ChangeAgentToken(change)).await?;
-    Ok(web::Json(rest::TokenAdded { token: rest::Secret(token), expires_at: rfc3339(expires_at) }))
+    Ok(web::Json(rest::TokenAdded {
+        token: rest::Secret(token),
+        expires_at: rfc3339(expires_at),
+    }))
 }
 
 /// Revokes a token. Agents that have joined with it are not affected.
@@ -66,7 +88,9 @@ pub(crate) async fn revoke(
     principal: Sender,
     id: web::Path<String>,
 ) -> Result<web::Json<rest::Empty>, ApiError> {
-    let change = AgentTokenChange::Revoke { id: id.into_inner().into() };
+    let change = AgentTokenChange::Revoke {
+        id: id.into_inner().into(),
+    };
     apply_user_action(&api, &principal, UserAction::ChangeAgentToken(change)).await?;
     Ok(web::Json(rest::Empty {}))
 }
@@ -76,48 +100,87 @@ pub(crate) async fn join(
     api: web::Data<Api>,
     body: web::Json<rest::NewAgent>,
 ) -> Result<web::Json<rest::AgentAdded>, ApiError> {
-    let rest::NewAgent { name, token: rest::Secret(token), signing_request } = body.into_inner();
+    let rest::NewAgent {
+        name,
+        token: rest::Secret(token),
+        signing_request,
+    } = body.into_inner();
     let ca = api.agent_ca.as_ref().ok_or_else(no_ca)?;
     let (author, action) = check_token(&api, &token, &name).await?;
     // Whoever has a token must not be able to replace a running agent unnoticed.
     let (mut is_connected, mut revocation) = (false, None);
     api.view.read(&mut |state| {
         revocation = state.revocations().get(Role::Agent, &name).cloned();
-        is_connected = state.agents().get(&name).is_some_and(|agent| agent.state == AgentState::Connected);
+        is_connected = state
+            .agents()
+            .get(&name)
+            .is_some_and(|agent| agent.state == AgentState::Connected);
     });
     let is_shared = author.name.as_ref() == SHARED_TOKEN;
-    if revocation.as_ref().is_some_and(|revocation| !revocation.admits(&sha256(&token), is_shared)) {
-        let message = format!("agent {name} is revoked, and this token is not known to be newer than that");
+    if revocation
+        .as_ref()
+        .is_some_and(|revocation| !revocation.admits(&sha256(&token), is_shared))
+    {
+        let message =
+            format!("agent {name} is revoked, and this token is not known to be newer than that");
         return Err(ApiError::Forbidden {
             message,
             hint: "`tiercelctl agents token create` creates a new one".to_owned(),
         });
     }
     if is_connected {
-        let hint = "stop the agent and wait until `tiercelctl agents list` shows it as stopped or offline".to_owned();
-        return Err(ApiError::Rejected { message: format!("agent {name} is connected"), hint });
+        let hint =
+            "stop the agent and wait until `tiercelctl agents list` shows it as stopped or offline"
+                .to_owned();
+        return Err(ApiError::Rejected {
+            message: format!("agent {name} is connected"),
+            hint,
+        });
     }
     let revoked_at = revocation.map(|revocation| revocation.at);
-    let certificate = ca.issue(&name, &signing_request, revoked_at).map_err(|error| ApiError::InvalidParameter {
-        message: error.to_string(),
-        hint: "the `join` command of the agent sends a valid request".to_owned(),
-    })?;
+    let certificate = ca
+        .issue(&name, &signing_request, revoked_at)
+        .map_err(|error| ApiError::InvalidParameter {
+            message: error.to_string(),
+            hint: "the `join` command of the agent sends a valid request".to_owned(),
+        })?;
     api.view.apply_user_action(author.clone(), action).await??;
     tracing::info!(agent = name, %author, "agent joined");
-    let aggregators = api.view.status().members.into_iter().map(|member| member.member.ingest).collect();
-    Ok(web::Json(rest::AgentAdded { certificate, aggregators }))
+    let aggregators = api
+        .view
+        .status()
+        .members
+        .into_iter()
+        .map(|member| member.member.ingest)
+        .collect();
+    Ok(web::Json(rest::AgentAdded {
+        certificate,
+        aggregators,
+    }))
 }
 
 /// The author of joins with the token from the configuration.
 const SHARED_TOKEN: &str = "agent_ca.token_file";
 
 /// Returns the action that admits the agent.
-async fn check_token(api: &Api, token: &str, agent: &str) -> Result<(Author, UserAction), ApiError> {
-    if api.auth.agent_token.as_ref().is_some_and(|known| known.matches(token)) {
+async fn check_token(
+    api: &Api,
+    token: &str,
+    agent: &str,
+) -> Result<(Author, UserAction), ApiError> {
+    if api
+        .auth
+        .agent_token
+        .as_ref()
+        .is_some_and(|known| known.matches(token))
+    {
         // For revocations.
         api.operations.catch_up().await?;
         let author = Author::new(AuthorKind::Token, SHARED_TOKEN);
-        return Ok((author, UserAction::Record(Change::new("join agent", agent, "", ""))));
+        return Ok((
+            author,
+            UserAction::Record(Change::new("join agent", agent, "", "")),
+        ));
     }
     let rejected = || ApiError::Forbidden {
         message: "unknown, used or expired agent token".to_owned(),
@@ -131,11 +194,22 @@ async fn check_token(api: &Api, token: &str, agent: &str) -> Result<(Author, Use
     let mut is_valid = false;
     api.view.read(&mut |state| {
         let mut tokens = state.agent_tokens();
-        is_valid = tokens.any(|(known, token)| *known == id && token.hash == hash && now < token.expires_at);
+        is_valid = tokens
+            .any(|(known, token)| *known == id && token.hash == hash && now < token.expires_at);
     });
-    let change = AgentTokenChange::Use { id: id.clone(), agent: agent.into() };
-    let admitted = (Author::new(AuthorKind::Token, id), UserAction::ChangeAgentToken(change));
-    if is_valid { Ok(admitted) } else { Err(rejected()) }
+    let change = AgentTokenChange::Use {
+        id: id.clone(),
+        agent: agent.into(),
+    };
+    let admitted = (
+        Author::new(AuthorKind::Token, id),
+        UserAction::ChangeAgentToken(change),
+    );
+    if is_valid {
+        Ok(admitted)
+    } else {
+        Err(rejected())
+    }
 }
 
 fn no_ca() -> ApiError {

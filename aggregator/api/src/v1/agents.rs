@@ -43,7 +43,11 @@ fn parse_cursor(text: &str) -> Result<Place<'_>, ApiError> {
         Some((parse_state(state).ok()?, is_fine == "1", name))
     };
     parse().ok_or_else(|| {
-        ApiError::parameter("cursor", format!("invalid cursor `{text}`"), "next_cursor of the previous page")
+        ApiError::parameter(
+            "cursor",
+            format!("invalid cursor `{text}`"),
+            "next_cursor of the previous page",
+        )
     })
 }
 
@@ -62,12 +66,14 @@ pub(crate) async fn list(
             .agents()
             .iter()
             .filter(|(name, agent)| {
-                state.is_none_or(|state| agent.state == state) && name.to_lowercase().contains(&text)
+                state.is_none_or(|state| agent.state == state)
+                    && name.to_lowercase().contains(&text)
             })
             .map(|(name, agent)| {
                 let differences = majority.differences(name, agent);
-                let is_fine =
-                    differences.is_empty() && agent.report.missing.is_empty() && agent.report.components.is_empty();
+                let is_fine = differences.is_empty()
+                    && agent.report.missing.is_empty()
+                    && agent.report.components.is_empty();
                 ((agent.state, is_fine, &**name), differences, agent)
             })
             .collect();
@@ -77,21 +83,49 @@ pub(crate) async fn list(
         let limit = selection.limit.unwrap_or(usize::MAX);
         let has_more = rows.len() > limit;
         rows.truncate(limit);
-        let next_cursor = rows.last().filter(|_| has_more).map(|(place, ..)| cursor_text(*place));
-        let count = |state| cluster.agents().iter().filter(|(_, agent)| agent.state == state).count();
-        let counts = AgentState::ALL.map(|state| (state.name().to_owned(), count(state))).into();
-        let agents =
-            rows.iter().map(|((_, _, name), differences, agent)| describe(cluster, name, agent, differences)).collect();
-        document = rest::Agents { agents, total, counts, next_cursor };
+        let next_cursor = rows
+            .last()
+            .filter(|_| has_more)
+            .map(|(place, ..)| cursor_text(*place));
+        let count = |state| {
+            cluster
+                .agents()
+                .iter()
+                .filter(|(_, agent)| agent.state == state)
+                .count()
+        };
+        let counts = AgentState::ALL
+            .map(|state| (state.name().to_owned(), count(state)))
+            .into();
+        let agents = rows
+            .iter()
+            .map(|((_, _, name), differences, agent)| describe(cluster, name, agent, differences))
+            .collect();
+        document = rest::Agents {
+            agents,
+            total,
+            counts,
+            next_cursor,
+        };
     });
     Ok(web::Json(document))
 }
 
-pub(crate) async fn show(api: web::Data<Api>, name: web::Path<String>) -> Result<web::Json<rest::Agent>, ApiError> {
+pub(crate) async fn show(
+    api: web::Data<Api>,
+    name: web::Path<String>,
+) -> Result<web::Json<rest::Agent>, ApiError> {
     let mut found = None;
     api.view.read(&mut |cluster| {
         let agent = cluster.agents().get(&name);
-        found = agent.map(|agent| describe(cluster, &name, agent, &Majority::of(cluster).differences(&name, agent)));
+        found = agent.map(|agent| {
+            describe(
+                cluster,
+                &name,
+                agent,
+                &Majority::of(cluster).differences(&name, agent),
+            )
+        });
     });
     let missing = || ApiError::NotFound {
         message: format!("unknown agent {name}"),
@@ -106,21 +140,43 @@ pub(crate) async fn remove(
     principal: Sender,
     name: web::Path<String>,
 ) -> Result<web::Json<rest::Empty>, ApiError> {
-    apply_user_action(&api, &principal, UserAction::RemoveAgent { agent: name.as_str().into() }).await?;
+    apply_user_action(
+        &api,
+        &principal,
+        UserAction::RemoveAgent {
+            agent: name.as_str().into(),
+        },
+    )
+    .await?;
     tracing::info!(agent = &**name, author = %principal.author, "agent removed");
     Ok(web::Json(rest::Empty {}))
 }
 
 fn parse_state(text: &str) -> Result<AgentState, ApiError> {
     let known = AgentState::ALL.map(AgentState::name);
-    AgentState::ALL.into_iter().find(|state| state.name() == text).ok_or_else(|| {
-        ApiError::parameter("state", format!("unknown state `{text}`"), format!("one of {}", known.join(", ")))
-    })
+    AgentState::ALL
+        .into_iter()
+        .find(|state| state.name() == text)
+        .ok_or_else(|| {
+            ApiError::parameter(
+                "state",
+                format!("unknown state `{text}`"),
+                format!("one of {}", known.join(", ")),
+            )
+        })
 }
 
-fn describe(cluster: &State, name: &str, agent: &Agent, differences: &[&'static str]) -> rest::Agent {
+fn describe(
+    cluster: &State,
+    name: &str,
+    agent: &Agent,
+    differences: &[&'static str],
+) -> rest::Agent {
     let report = &agent.report;
-    let dropped = report.dropped_by_class.iter().filter(|(_, count)| **count > 0);
+    let dropped = report
+        .dropped_by_class
+        .iter()
+        .filter(|(_, count)| **count > 0);
     rest::Agent {
         name: name.to_owned(),
         state: agent.state.name().to_owned(),
@@ -129,15 +185,26 @@ fn describe(cluster: &State, name: &str, agent: &Agent, differences: &[&'static 
         kernel: report.kernel.to_string(),
         boot_id: report.boot_id.to_string(),
         rules_sha256: report.rules_sha256.to_string(),
-        rule_bundle: Some(cluster.rule_bundles().report_of(name).active).filter(|version| *version > 0),
+        rule_bundle: Some(cluster.rule_bundles().report_of(name).active)
+            .filter(|version| *version > 0),
         programs_sha256: report.programs_sha256.to_string(),
         missing_hooks: report.missing.iter().map(ToString::to_string).collect(),
-        not_monitored: report.not_monitored.iter().map(ToString::to_string).collect(),
-        components: report.components.iter().map(|component| components::describe(None, component)).collect(),
+        not_monitored: report
+            .not_monitored
+            .iter()
+            .map(ToString::to_string)
+            .collect(),
+        components: report
+            .components
+            .iter()
+            .map(|component| components::describe(None, component))
+            .collect(),
         differences: differences.iter().map(ToString::to_string).collect(),
         events: report.events,
         dropped: report.dropped,
-        dropped_by_class: dropped.map(|(class, count)| (class.to_string(), *count)).collect(),
+        dropped_by_class: dropped
+            .map(|(class, count)| (class.to_string(), *count))
+            .collect(),
         events_per_second: agent.rates.map(|rates| rates.events),
         dropped_per_second: agent.rates.map(|rates| rates.dropped),
         alerts: report.alerts,
@@ -155,10 +222,23 @@ struct Majority<'a> {
 
 impl<'a> Majority<'a> {
     fn of(cluster: &'a State) -> Self {
-        let mut majority = Self { cluster, rules: Votes::default(), programs: Votes::default() };
-        for (name, agent) in cluster.agents().iter().filter(|(_, agent)| agent.state == AgentState::Connected) {
-            majority.rules.count(cluster.rule_bundles().report_of(name).assigned, &agent.report.rules_sha256);
-            majority.programs.count(build(agent), &agent.report.programs_sha256);
+        let mut majority = Self {
+            cluster,
+            rules: Votes::default(),
+            programs: Votes::default(),
+        };
+        for (name, agent) in cluster
+            .agents()
+            .iter()
+            .filter(|(_, agent)| agent.state == AgentState::Connected)
+        {
+            majority.rules.count(
+                cluster.rule_bundles().report_of(name).assigned,
+                &agent.report.rules_sha256,
+            );
+            majority
+                .programs
+                .count(build(agent), &agent.report.programs_sha256);
         }
         majority
     }
@@ -167,14 +247,24 @@ impl<'a> Majority<'a> {
     fn differences(&self, name: &str, agent: &Agent) -> Vec<&'static str> {
         let report = &agent.report;
         let bundle = self.cluster.rule_bundles().report_of(name).assigned;
-        let rules = self.rules.is_odd(&bundle, &&report.rules_sha256).then_some("rules");
-        let programs = self.programs.is_odd(&build(agent), &&report.programs_sha256).then_some("programs");
+        let rules = self
+            .rules
+            .is_odd(&bundle, &&report.rules_sha256)
+            .then_some("rules");
+        let programs = self
+            .programs
+            .is_odd(&build(agent), &&report.programs_sha256)
+            .then_some("programs");
         rules.into_iter().chain(programs).collect()
     }
 }
 
 fn build(agent: &Agent) -> [&Text; 3] {
-    [&agent.report.version, &agent.report.kernel, &agent.report.rules_sha256]
+    [
+        &agent.report.version,
+        &agent.report.kernel,
+        &agent.report.rules_sha256,
+    ]
 }
 
 /// Counts of values, by the group in which they should be equal.
@@ -193,7 +283,9 @@ impl<G: Ord, V: Ord> Votes<G, V> {
 
     /// Returns whether another value is more frequent in the group.
     fn is_odd(&self, group: &G, value: &V) -> bool {
-        let Some(values) = self.0.get(group) else { return false };
+        let Some(values) = self.0.get(group) else {
+            return false;
+        };
         let own = values.get(value).copied().unwrap_or(0);
         values.values().any(|count| *count > own)
     }

@@ -32,12 +32,19 @@ pub(crate) async fn list(
     parameters: web::Query<ListQuery>,
 ) -> Result<Text<rest::Alerts>, ApiError> {
     let warnings = query::warnings(&query::matchers(&pairs)?);
-    let mut query =
-        query::parse_page(pairs.into_inner(), &["columns", "oldest_first"], wall_clock(), principal.scope()?)?;
+    let mut query = query::parse_page(
+        pairs.into_inner(),
+        &["columns", "oldest_first"],
+        wall_clock(),
+        principal.scope()?,
+    )?;
     if parameters.oldest_first {
         (query.is_oldest_first, query.after) = (true, query.after.max(query.cursor.take()));
     }
-    let columns = parameters.into_inner().columns.and_then(|text| columns(&text));
+    let columns = parameters
+        .into_inner()
+        .columns
+        .and_then(|text| columns(&text));
     let page = search::run(&api, query, |history, query| history.query(query)).await?;
     Ok(Text::new(page_json(&page, columns.as_deref(), &warnings)))
 }
@@ -52,8 +59,13 @@ pub(crate) async fn show(
 }
 
 fn page_json(page: &Page, columns: Option<&[String]>, warnings: &[String]) -> String {
-    let alerts: Vec<String> = page.alerts.iter().map(|alert| columns_json(alert, columns)).collect();
-    let cursor = |cursor: &Option<tiercel_history::Cursor>| json!(cursor.map(|cursor| cursor.to_string()));
+    let alerts: Vec<String> = page
+        .alerts
+        .iter()
+        .map(|alert| columns_json(alert, columns))
+        .collect();
+    let cursor =
+        |cursor: &Option<tiercel_history::Cursor>| json!(cursor.map(|cursor| cursor.to_string()));
     let next_cursor = cursor(&page.next_cursor);
     let head = cursor(&page.head);
     let alerts = alerts.join(",");

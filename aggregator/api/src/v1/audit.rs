@@ -29,13 +29,19 @@ pub(crate) async fn list(
 ) -> Result<web::Json<rest::AuditLog>, ApiError> {
     consistency.wait(&api).await?;
     let since = Some(&*filter.since).filter(|text| !text.is_empty());
-    let since = since.map(|text| query::parse_since(text, api.view.now())).transpose()?.unwrap_or_default();
+    let since = since
+        .map(|text| query::parse_since(text, api.view.now()))
+        .transpose()?
+        .unwrap_or_default();
     let is_wanted = |entry: &AuditEntry| {
         let is_author = [&*entry.author.name, entry.author.person()].contains(&&*filter.by);
         entry.at >= since && (filter.by.is_empty() || is_author)
     };
     let mut log = rest::AuditLog::default();
-    api.view.read(&mut |state| log.entries.extend(state.audit_log().filter(|it| is_wanted(it)).map(entry)));
+    api.view.read(&mut |state| {
+        log.entries
+            .extend(state.audit_log().filter(|it| is_wanted(it)).map(entry))
+    });
     Ok(web::Json(log))
 }
 
@@ -43,7 +49,10 @@ fn entry(entry: &AuditEntry) -> rest::AuditEntry {
     let AuditEntry { at, author, change } = entry;
     rest::AuditEntry {
         at: rfc3339(*at),
-        author: rest::Author { kind: author.kind.name().to_owned(), name: author.name.to_string() },
+        author: rest::Author {
+            kind: author.kind.name().to_owned(),
+            name: author.name.to_string(),
+        },
         action: change.action.to_string(),
         object: change.object.to_string(),
         before: change.before.to_string(),

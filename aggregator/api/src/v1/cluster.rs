@@ -3,7 +3,8 @@
 use actix_web::web;
 use tiercel_raft::{NodeId, Operation, OperationError, Outcome};
 use tiercel_rest::{
-    Addresses, Force, HeldPolicy, NewMember, NodeHealth, Replacement, Response, Snapshot, TransferTarget,
+    Addresses, Force, HeldPolicy, NewMember, NodeHealth, Replacement, Response, Snapshot,
+    TransferTarget,
 };
 use tiercel_state::{Change, rfc3339};
 use tiercel_tls::Identity;
@@ -20,7 +21,11 @@ pub(crate) async fn add(
 ) -> Result<web::Json<Response>, ApiError> {
     let NewMember { name, raft, ingest } = body.into_inner();
     if Identity::new("any", tiercel_tls::Role::Aggregator, &name).is_err() {
-        return Err(ApiError::parameter("name", format!("invalid name `{name}`"), "use the name in its certificate"));
+        return Err(ApiError::parameter(
+            "name",
+            format!("invalid name `{name}`"),
+            "use the name in its certificate",
+        ));
     }
     check_addresses(&raft, &ingest)?;
     operate(&principal, &api, Operation::Add { name, raft, ingest }).await
@@ -28,8 +33,9 @@ pub(crate) async fn add(
 
 fn check_addresses(raft: &str, ingest: &str) -> Result<(), ApiError> {
     for (key, address) in [("raft", raft), ("ingest", ingest)] {
-        tiercel_raft::check_address(address)
-            .map_err(|fault| ApiError::parameter(key, fault, "use the address at which other nodes reach it"))?;
+        tiercel_raft::check_address(address).map_err(|fault| {
+            ApiError::parameter(key, fault, "use the address at which other nodes reach it")
+        })?;
     }
     Ok(())
 }
@@ -40,7 +46,15 @@ pub(crate) async fn remove(
     node: web::Path<NodeId>,
     query: web::Query<Force>,
 ) -> Result<web::Json<Response>, ApiError> {
-    operate(&principal, &api, Operation::Remove { node: node.into_inner(), force: query.force }).await
+    operate(
+        &principal,
+        &api,
+        Operation::Remove {
+            node: node.into_inner(),
+            force: query.force,
+        },
+    )
+    .await
 }
 
 pub(crate) async fn promote(
@@ -49,7 +63,15 @@ pub(crate) async fn promote(
     node: web::Path<NodeId>,
     body: web::Json<Force>,
 ) -> Result<web::Json<Response>, ApiError> {
-    operate(&principal, &api, Operation::Promote { node: node.into_inner(), force: body.force }).await
+    operate(
+        &principal,
+        &api,
+        Operation::Promote {
+            node: node.into_inner(),
+            force: body.force,
+        },
+    )
+    .await
 }
 
 pub(crate) async fn replace(
@@ -59,7 +81,16 @@ pub(crate) async fn replace(
     body: web::Json<Replacement>,
 ) -> Result<web::Json<Response>, ApiError> {
     let Replacement { with: new, force } = body.into_inner();
-    operate(&principal, &api, Operation::Replace { old: node.into_inner(), new, force }).await
+    operate(
+        &principal,
+        &api,
+        Operation::Replace {
+            old: node.into_inner(),
+            new,
+            force,
+        },
+    )
+    .await
 }
 
 pub(crate) async fn change_address(
@@ -68,9 +99,23 @@ pub(crate) async fn change_address(
     node: web::Path<NodeId>,
     body: web::Json<Addresses>,
 ) -> Result<web::Json<Response>, ApiError> {
-    let Addresses { raft, ingest, force } = body.into_inner();
+    let Addresses {
+        raft,
+        ingest,
+        force,
+    } = body.into_inner();
     check_addresses(&raft, &ingest)?;
-    operate(&principal, &api, Operation::ChangeAddresses { node: node.into_inner(), raft, ingest, force }).await
+    operate(
+        &principal,
+        &api,
+        Operation::ChangeAddresses {
+            node: node.into_inner(),
+            raft,
+            ingest,
+            force,
+        },
+    )
+    .await
 }
 
 pub(crate) async fn transfer(
@@ -81,7 +126,10 @@ pub(crate) async fn transfer(
     operate(&principal, &api, Operation::Transfer { to: body.to }).await
 }
 
-pub(crate) async fn finalize_upgrade(principal: Sender, api: web::Data<Api>) -> Result<web::Json<Response>, ApiError> {
+pub(crate) async fn finalize_upgrade(
+    principal: Sender,
+    api: web::Data<Api>,
+) -> Result<web::Json<Response>, ApiError> {
     operate(&principal, &api, Operation::FinalizeUpgrade).await
 }
 
@@ -90,16 +138,30 @@ pub(crate) async fn decide_held(
     api: web::Data<Api>,
     body: web::Json<HeldPolicy>,
 ) -> Result<web::Json<Response>, ApiError> {
-    let policy = body.policy.parse().map_err(|error| ApiError::parameter("policy", error, "send or discard"))?;
+    let policy = body
+        .policy
+        .parse()
+        .map_err(|error| ApiError::parameter("policy", error, "send or discard"))?;
     operate(&principal, &api, Operation::DecideHeld { policy }).await
 }
 
-pub(crate) async fn snapshot(principal: Sender, api: web::Data<Api>) -> Result<web::Json<Snapshot>, ApiError> {
+pub(crate) async fn snapshot(
+    principal: Sender,
+    api: web::Data<Api>,
+) -> Result<web::Json<Snapshot>, ApiError> {
     let index = api.operations.snapshot().await?;
-    let change = Change::new("write snapshot", &api.node_name, "", format_args!("entry {index}"));
+    let change = Change::new(
+        "write snapshot",
+        &api.node_name,
+        "",
+        format_args!("entry {index}"),
+    );
     audit::record(&api, &principal.author, change).await;
     let message = format!("wrote a snapshot up to log entry {index}");
-    Ok(web::Json(Snapshot { message, snapshot_index: index }))
+    Ok(web::Json(Snapshot {
+        message,
+        snapshot_index: index,
+    }))
 }
 
 pub(crate) async fn backup(
@@ -109,12 +171,19 @@ pub(crate) async fn backup(
 ) -> Result<web::Bytes, ApiError> {
     query.wait(&api).await?;
     let file = api.operations.backup().await?;
-    let change = Change::new("download backup", &api.node_name, "", format_args!("{} bytes", file.len()));
+    let change = Change::new(
+        "download backup",
+        &api.node_name,
+        "",
+        format_args!("{} bytes", file.len()),
+    );
     audit::record_once(&api, &principal.author, change).await;
     Ok(file.into())
 }
 
-pub(crate) async fn doctor(api: web::Data<Api>) -> Result<web::Json<tiercel_rest::HealthReport>, ApiError> {
+pub(crate) async fn doctor(
+    api: web::Data<Api>,
+) -> Result<web::Json<tiercel_rest::HealthReport>, ApiError> {
     let report = api.operations.check_health().await;
     let nodes = report.nodes.iter().map(|(node, peer_status)| {
         let node = NodeHealth {
@@ -133,13 +202,24 @@ pub(crate) async fn doctor(api: web::Data<Api>) -> Result<web::Json<tiercel_rest
                 applied_index: peer_info.applied_index,
                 log_write_p50_us: Some(peer_info.fsync.p50_us),
                 log_write_p99_us: Some(peer_info.fsync.p99_us),
-                log_write_trend_us: peer_info.disk_trend.iter().map(|hour| hour.write_us).collect(),
+                log_write_trend_us: peer_info
+                    .disk_trend
+                    .iter()
+                    .map(|hour| hour.write_us)
+                    .collect(),
                 disk_used_percent: peer_info.disk_trend.last().map(|hour| hour.used_percent),
-                disk_used_trend_percent: peer_info.disk_trend.iter().map(|hour| hour.used_percent).collect(),
+                disk_used_trend_percent: peer_info
+                    .disk_trend
+                    .iter()
+                    .map(|hour| hour.used_percent)
+                    .collect(),
                 agents: peer_info.agents,
                 ..node
             },
-            Err(error) => NodeHealth { error: Some(error.to_string()), ..node },
+            Err(error) => NodeHealth {
+                error: Some(error.to_string()),
+                ..node
+            },
         }
     });
     Ok(web::Json(tiercel_rest::HealthReport {
@@ -151,16 +231,34 @@ pub(crate) async fn doctor(api: web::Data<Api>) -> Result<web::Json<tiercel_rest
     }))
 }
 
-async fn operate(principal: &Sender, api: &Api, operation: Operation) -> Result<web::Json<Response>, ApiError> {
-    let Outcome { message, node, token } = api.operations.operate(principal.confirmed_author(api)?, operation).await?;
+async fn operate(
+    principal: &Sender,
+    api: &Api,
+    operation: Operation,
+) -> Result<web::Json<Response>, ApiError> {
+    let Outcome {
+        message,
+        node,
+        token,
+    } = api
+        .operations
+        .operate(principal.confirmed_author(api)?, operation)
+        .await?;
     let token = token.map(|token| token.to_string());
-    Ok(web::Json(Response { message, node, token }))
+    Ok(web::Json(Response {
+        message,
+        node,
+        token,
+    }))
 }
 
 impl From<OperationError> for ApiError {
     fn from(error: OperationError) -> Self {
         match error {
-            OperationError::Rejected { reason, hint } => Self::Rejected { message: reason, hint },
+            OperationError::Rejected { reason, hint } => Self::Rejected {
+                message: reason,
+                hint,
+            },
             OperationError::Unavailable { reason } => Self::Unavailable { message: reason },
             OperationError::Unknown => Self::UnknownOutcome,
         }

@@ -13,14 +13,26 @@ use crate::server::endpoint::Constant;
 pub(crate) async fn fields() -> Result<Constant<rest::Fields>, ApiError> {
     let properties = PROPERTIES.iter().map(|property| rest::Field {
         name: property.name.to_owned(),
-        kind: if property.name == "priority" { "priority" } else { "text" }.to_owned(),
+        kind: if property.name == "priority" {
+            "priority"
+        } else {
+            "text"
+        }
+        .to_owned(),
         list: property.list,
         argument: "none".to_owned(),
         description: property.description.to_owned(),
     });
     // Alerts contain only fields of outputs.
-    let unusable = [FieldFlags::HIDDEN, FieldFlags::FILTER_ONLY, FieldFlags::PRINT_ONLY, FieldFlags::NEVER];
-    let fields = FieldId::all().map(FieldId::field).filter(|field| !unusable.iter().any(|flag| field.flags.has(*flag)));
+    let unusable = [
+        FieldFlags::HIDDEN,
+        FieldFlags::FILTER_ONLY,
+        FieldFlags::PRINT_ONLY,
+        FieldFlags::NEVER,
+    ];
+    let fields = FieldId::all()
+        .map(FieldId::field)
+        .filter(|field| !unusable.iter().any(|flag| field.flags.has(*flag)));
     let fields = fields.map(|field| rest::Field {
         name: field.name.to_owned(),
         kind: type_name(field.kind).to_owned(),
@@ -28,7 +40,9 @@ pub(crate) async fn fields() -> Result<Constant<rest::Fields>, ApiError> {
         argument: argument_name(field.argument).to_owned(),
         description: field.description.to_owned(),
     });
-    Ok(Constant(rest::Fields { fields: properties.chain(fields).collect() }))
+    Ok(Constant(rest::Fields {
+        fields: properties.chain(fields).collect(),
+    }))
 }
 
 fn type_name(kind: FieldType) -> &'static str {
@@ -55,17 +69,32 @@ fn argument_name(rule: ArgumentRule) -> &'static str {
 }
 
 /// Checks a condition. An empty one is valid and matches all alerts.
-pub(crate) async fn check(body: web::Json<rest::Condition>) -> Result<web::Json<rest::ConditionCheck>, ApiError> {
+pub(crate) async fn check(
+    body: web::Json<rest::Condition>,
+) -> Result<web::Json<rest::ConditionCheck>, ApiError> {
     let text = &body.condition;
-    let error = SearchCondition::parse_or_words(text).err().filter(|_| !text.trim().is_empty());
-    Ok(web::Json(rest::ConditionCheck { errors: error.map(|error| describe(text, error)).into_iter().collect() }))
+    let error = SearchCondition::parse_or_words(text)
+        .err()
+        .filter(|_| !text.trim().is_empty());
+    Ok(web::Json(rest::ConditionCheck {
+        errors: error
+            .map(|error| describe(text, error))
+            .into_iter()
+            .collect(),
+    }))
 }
 
 fn describe(text: &str, error: SearchError) -> rest::ConditionError {
     let (before, after) = text.split_at(error.offset);
-    let length = match after.chars().next().filter(|first| matches!(first, '"' | '\'')) {
+    let length = match after
+        .chars()
+        .next()
+        .filter(|first| matches!(first, '"' | '\''))
+    {
         Some(quote) => after[1..].find(quote).map_or(after.len(), |end| end + 2),
-        None => after.find(|next: char| next.is_whitespace() || "(),=<>!".contains(next)).unwrap_or(after.len()),
+        None => after
+            .find(|next: char| next.is_whitespace() || "(),=<>!".contains(next))
+            .unwrap_or(after.len()),
     };
     let from = before.encode_utf16().count();
     let code = match error.kind {

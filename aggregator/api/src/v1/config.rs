@@ -17,7 +17,8 @@ pub(crate) async fn versions(
 ) -> Result<web::Json<rest::ConfigVersions>, ApiError> {
     query.wait(&api).await?;
     let mut found = rest::ConfigVersions::default();
-    api.view.read(&mut |state| found.versions.extend(state.config().iter().map(describe)));
+    api.view
+        .read(&mut |state| found.versions.extend(state.config().iter().map(describe)));
     Ok(web::Json(found))
 }
 
@@ -30,9 +31,13 @@ pub(crate) async fn show(
     let mut found = None;
     api.view.read(&mut |state| {
         let mut versions = state.config().iter();
-        let version = versions.find(|version| query.version.is_none_or(|number| version.number == number));
+        let version =
+            versions.find(|version| query.version.is_none_or(|number| version.number == number));
         found = version.and_then(|version| {
-            Some(rest::Config { version: version.number, text: version.text.as_ref()?.to_string() })
+            Some(rest::Config {
+                version: version.number,
+                text: version.text.as_ref()?.to_string(),
+            })
         });
     });
     found.map(web::Json).ok_or_else(|| ApiError::NotFound {
@@ -47,16 +52,30 @@ pub(crate) async fn apply(
     api: web::Data<Api>,
     body: web::Json<rest::NewConfig>,
 ) -> Result<web::Json<rest::ConfigChange>, ApiError> {
-    let rest::NewConfig { text, file, dry_run } = body.into_inner();
+    let rest::NewConfig {
+        text,
+        file,
+        dry_run,
+    } = body.into_inner();
     // This node may still use an earlier version.
     let mut current = String::new();
     api.view.read(&mut |state| {
-        let text = state.config().current().and_then(|version| version.text.as_ref());
+        let text = state
+            .config()
+            .current()
+            .and_then(|version| version.text.as_ref());
         current = text.map(ToString::to_string).unwrap_or_default();
     });
-    let read = web::block(move || (read_shared("current version", &current).0, read_shared(&file, &text))).await;
-    let (current, (config, errors, warnings)) =
-        read.map_err(|_| ApiError::Internal { message: "the node is stopping" })?;
+    let read = web::block(move || {
+        (
+            read_shared("current version", &current).0,
+            read_shared(&file, &text),
+        )
+    })
+    .await;
+    let (current, (config, errors, warnings)) = read.map_err(|_| ApiError::Internal {
+        message: "the node is stopping",
+    })?;
     let Some(config) = config.filter(|_| errors.lines().is_empty()) else {
         return Err(ApiError::InvalidParameter {
             message: errors.to_string(),
@@ -69,13 +88,24 @@ pub(crate) async fn apply(
     if !dry_run {
         let digest = config.digest();
         let changes = changes.join(", ").into();
-        let new = NewConfig { text: text.as_str().into(), digest, changes, file_of: None };
+        let new = NewConfig {
+            text: text.as_str().into(),
+            digest,
+            changes,
+            file_of: None,
+        };
         apply_user_action(&api, &sender, UserAction::ApplyConfig(new)).await?;
     }
     let mut version = 0;
-    api.view.read(&mut |state| version = state.config().current().map_or(0, |version| version.number));
+    api.view
+        .read(&mut |state| version = state.config().current().map_or(0, |version| version.number));
     let warnings = warnings.into_iter().map(|warning| warning.line).collect();
-    Ok(web::Json(rest::ConfigChange { version, changes, text, warnings }))
+    Ok(web::Json(rest::ConfigChange {
+        version,
+        changes,
+        text,
+        warnings,
+    }))
 }
 
 fn describe(version: &ConfigVersion) -> rest::ConfigVersion {

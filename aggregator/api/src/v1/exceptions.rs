@@ -10,7 +10,9 @@ use tiercel_alert::{Fingerprint, Priority};
 use tiercel_detection::search::{SearchCondition, quote};
 use tiercel_history::{FacetQuery, Filter, Query};
 use tiercel_rest as rest;
-use tiercel_state::{Exception, ExceptionChange, ExceptionField, FindingStatus, UnixMillis, UserAction, rfc3339};
+use tiercel_state::{
+    Exception, ExceptionChange, ExceptionField, FindingStatus, UnixMillis, UserAction, rfc3339,
+};
 use uuid::Uuid;
 
 use crate::auth::Sender;
@@ -38,8 +40,14 @@ const OBJECTS: [&str; 9] = [
 ];
 
 /// What else an exception tests.
-const CIRCUMSTANCES: [&str; 6] =
-    ["container.image.repository", "ka.verb", "k8s.ns.name", "proc.pname", "user.name", "user.loginname"];
+const CIRCUMSTANCES: [&str; 6] = [
+    "container.image.repository",
+    "ka.verb",
+    "k8s.ns.name",
+    "proc.pname",
+    "user.name",
+    "user.loginname",
+];
 
 /// Only alerts of correlations have it.
 const STEPS: &str = "correlation.steps";
@@ -59,7 +67,9 @@ pub(crate) async fn list(
 ) -> Result<web::Json<rest::Exceptions>, ApiError> {
     consistency.wait(&api).await?;
     let mut exceptions = Vec::new();
-    api.view.read(&mut |state| exceptions.extend(state.exceptions().iter().map(|(id, it)| describe(id, it))));
+    api.view.read(&mut |state| {
+        exceptions.extend(state.exceptions().iter().map(|(id, it)| describe(id, it)))
+    });
     exceptions.sort_by(|left, right| left.proposed_at.cmp(&right.proposed_at));
     Ok(web::Json(rest::Exceptions { exceptions }))
 }
@@ -70,7 +80,10 @@ pub(crate) async fn preview(
     posted: web::Json<rest::NewException>,
 ) -> Result<web::Json<rest::ExceptionPreview>, ApiError> {
     let (exception, fields, own) = derive(&api, &posted).await?;
-    Ok(web::Json(rest::ExceptionPreview { fields, ..test(&api, &exception, &own).await? }))
+    Ok(web::Json(rest::ExceptionPreview {
+        fields,
+        ..test(&api, &exception, &own).await?
+    }))
 }
 
 /// Proposes an exception for findings that are resolved as expected, if it passes the test.
@@ -80,14 +93,35 @@ pub(crate) async fn propose(
     posted: web::Json<rest::NewException>,
 ) -> Result<web::Json<rest::Exception>, ApiError> {
     if posted.reason.trim().is_empty() {
-        return Err(ApiError::parameter("reason", "empty", "why this activity is normal"));
+        return Err(ApiError::parameter(
+            "reason",
+            "empty",
+            "why this activity is normal",
+        ));
     }
     let (exception, ..) = derive(&api, &posted).await?;
-    let exception = Exception { reason: bounded_text("reason", posted.reason.clone())?.into(), ..exception };
+    let exception = Exception {
+        reason: bounded_text("reason", posted.reason.clone())?.into(),
+        ..exception
+    };
     let name = format!("{}\0{}", exception.rule, exception.condition());
-    let id = Uuid::new_v5(&Uuid::nil(), name.as_bytes()).simple().to_string()[..12].to_owned();
-    change(&api, &principal, &id, Some(&exception), ExceptionChange::Propose(exception.clone())).await?;
-    let proposed = Exception { author: principal.author.to_string().into(), proposed_at: api.view.now(), ..exception };
+    let id = Uuid::new_v5(&Uuid::nil(), name.as_bytes())
+        .simple()
+        .to_string()[..12]
+        .to_owned();
+    change(
+        &api,
+        &principal,
+        &id,
+        Some(&exception),
+        ExceptionChange::Propose(exception.clone()),
+    )
+    .await?;
+    let proposed = Exception {
+        author: principal.author.to_string().into(),
+        proposed_at: api.view.now(),
+        ..exception
+    };
     Ok(web::Json(describe(&id, &proposed)))
 }
 
@@ -99,8 +133,16 @@ pub(crate) async fn accept(
 ) -> Result<web::Json<rest::Empty>, ApiError> {
     api.operations.catch_up().await?;
     let mut exception = None;
-    api.view.read(&mut |state| exception = state.exceptions().get(id.as_str()).cloned());
-    change(&api, &principal, &id, exception.as_ref(), ExceptionChange::Accept).await
+    api.view
+        .read(&mut |state| exception = state.exceptions().get(id.as_str()).cloned());
+    change(
+        &api,
+        &principal,
+        &id,
+        exception.as_ref(),
+        ExceptionChange::Accept,
+    )
+    .await
 }
 
 /// Removes an exception. Rule files that contain it do not change.
@@ -127,7 +169,15 @@ async fn change(
             hint: "POST /api/v1/exceptions/preview shows what it matches".to_owned(),
         });
     }
-    apply_user_action(api, principal, UserAction::ChangeException { id: id.into(), change }).await?;
+    apply_user_action(
+        api,
+        principal,
+        UserAction::ChangeException {
+            id: id.into(),
+            change,
+        },
+    )
+    .await?;
     Ok(web::Json(rest::Empty {}))
 }
 
@@ -136,7 +186,11 @@ async fn derive(
     api: &Api,
     request: &rest::NewException,
 ) -> Result<(Exception, Vec<rest::ExceptionField>, Vec<u128>), ApiError> {
-    let own = request.fingerprints.iter().map(|text| parse_fingerprint(text)).collect::<Result<Vec<_>, _>>()?;
+    let own = request
+        .fingerprints
+        .iter()
+        .map(|text| parse_fingerprint(text))
+        .collect::<Result<Vec<_>, _>>()?;
     if !(1..=FINDINGS_MAX).contains(&own.len()) {
         return Err(ApiError::parameter(
             "fingerprints",
@@ -146,9 +200,18 @@ async fn derive(
     }
     api.operations.catch_up().await?;
     let texts: Vec<String> = own.iter().map(|it| Fingerprint(*it).to_string()).collect();
-    let fields =
-        ["rule", STEPS].into_iter().chain(SUBJECTS).chain(OBJECTS).chain(CIRCUMSTANCES).map(str::to_owned).collect();
-    let wanted = FacetQuery { fields, top: VALUES_MAX, ..FacetQuery::default() };
+    let fields = ["rule", STEPS]
+        .into_iter()
+        .chain(SUBJECTS)
+        .chain(OBJECTS)
+        .chain(CIRCUMSTANCES)
+        .map(str::to_owned)
+        .collect();
+    let wanted = FacetQuery {
+        fields,
+        top: VALUES_MAX,
+        ..FacetQuery::default()
+    };
     let query = query_of(&format!("fingerprint in ({})", texts.join(",")))?;
     let rest::Facets { alerts, facets, .. } =
         search::run(api, query, move |it, query| it.facets(query, &wanted)).await?;
@@ -168,7 +231,10 @@ async fn derive(
             ));
         }
     };
-    let mut fields: Vec<ExceptionField> = facets[2..].iter().filter_map(|facet| common(facet, alerts)).collect();
+    let mut fields: Vec<ExceptionField> = facets[2..]
+        .iter()
+        .filter_map(|facet| common(facet, alerts))
+        .collect();
     let is_required = |field: &ExceptionField| SUBJECTS.contains(&&*field.name);
     let narrowest = Vec::from_iter(fields.iter().map(|it| rest::ExceptionField {
         name: it.name.to_string(),
@@ -193,16 +259,27 @@ async fn derive(
 /// Returns the test that all of the alerts pass, if there is one.
 fn common(facet: &rest::Facet, alerts: u64) -> Option<ExceptionField> {
     let values = || facet.values.iter().map(|it| it.value.as_str());
-    let is_in_all = facet.values.len() == VALUES_MAX || facet.values.iter().map(|it| it.alerts).sum::<u64>() == alerts;
+    let is_in_all = facet.values.len() == VALUES_MAX
+        || facet.values.iter().map(|it| it.alerts).sum::<u64>() == alerts;
     let first = values().next().filter(|_| is_in_all)?;
-    let (operator, value) = match first.rfind("->").filter(|_| facet.field == "fd.name" && !first.starts_with('/')) {
+    let (operator, value) = match first
+        .rfind("->")
+        .filter(|_| facet.field == "fd.name" && !first.starts_with('/'))
+    {
         // The port of the client changes.
-        Some(at) => ("endswith", Some(&first[at..]).filter(|server| values().all(|it| it.ends_with(server)))?),
+        Some(at) => (
+            "endswith",
+            Some(&first[at..]).filter(|server| values().all(|it| it.ends_with(server)))?,
+        ),
         None if facet.distinct == 1 => ("=", first),
         // Files with a date in their names. The beginning of a command would permit any end.
         None if facet.field.starts_with('f') => {
             let directory = &first[..=first.rfind('/')?];
-            ("startswith", Some(directory).filter(|it| it.len() > 1 && values().all(|value| value.starts_with(it)))?)
+            (
+                "startswith",
+                Some(directory)
+                    .filter(|it| it.len() > 1 && values().all(|value| value.starts_with(it)))?,
+            )
         }
         None => return None,
     };
@@ -217,11 +294,23 @@ fn common(facet: &rest::Facet, alerts: u64) -> Option<ExceptionField> {
 }
 
 /// Searches the history for what the exception would remove. The `own` findings may still be open.
-async fn test(api: &Api, exception: &Exception, own: &[u128]) -> Result<rest::ExceptionPreview, ApiError> {
+async fn test(
+    api: &Api,
+    exception: &Exception,
+    own: &[u128],
+) -> Result<rest::ExceptionPreview, ApiError> {
     let rule = exception.rule.to_string();
     // All of /etc/ or /tmp/ is no object.
-    let is_narrow = |field: &&ExceptionField| &*field.operator != "startswith" || field.value.matches('/').count() > 2;
-    let has_one_of = |names: &[&str]| exception.fields.iter().filter(is_narrow).any(|it| names.contains(&&*it.name));
+    let is_narrow = |field: &&ExceptionField| {
+        &*field.operator != "startswith" || field.value.matches('/').count() > 2
+    };
+    let has_one_of = |names: &[&str]| {
+        exception
+            .fields
+            .iter()
+            .filter(is_narrow)
+            .any(|it| names.contains(&&*it.name))
+    };
     if !has_one_of(&SUBJECTS) || !has_one_of(&OBJECTS) {
         let rejection = "an exception needs the path of the executable (`proc.exepath` in the output of the rule) or the \
                          Kubernetes user, and a file, an address or a command that all alerts have in common";
@@ -231,22 +320,36 @@ async fn test(api: &Api, exception: &Exception, own: &[u128]) -> Result<rest::Ex
             ..rest::ExceptionPreview::default()
         });
     }
-    let (condition, now) = (format!("rule = {} and {}", quote(&rule), exception.condition()), api.view.now());
-    let (matched, is_complete) =
-        search::run(api, query_of(&condition)?, move |it, query| it.findings(query, now)).await?;
+    let (condition, now) = (
+        format!("rule = {} and {}", quote(&rule), exception.condition()),
+        api.view.now(),
+    );
+    let (matched, is_complete) = search::run(api, query_of(&condition)?, move |it, query| {
+        it.findings(query, now)
+    })
+    .await?;
     let mut suspected = HashSet::new();
     api.view.read(&mut |state| {
-        let is_attack = |fingerprint| state.tracked_finding(fingerprint).is_some_and(|it| it.is_resolved_as_attack());
+        let is_attack = |fingerprint| {
+            state
+                .tracked_finding(fingerprint)
+                .is_some_and(|it| it.is_resolved_as_attack())
+        };
         let incidents = state.incidents().filter(|it| {
             state.status_of_incident(&it.findings, now) <= FindingStatus::Acknowledged
                 || it.findings.iter().any(|it| is_attack(it.fingerprint))
         });
-        suspected.extend(incidents.flat_map(|it| &it.findings).map(|it| it.fingerprint));
+        suspected.extend(
+            incidents
+                .flat_map(|it| &it.findings)
+                .map(|it| it.fingerprint),
+        );
     });
     let is_conflict = |(fingerprint, finding, status): &Entry| {
         let is_assumed = own.contains(fingerprint) && *status != Some(FindingStatus::Resolved);
-        let matters =
-            finding.priority <= Priority::Warning || finding.decision.is_some() || suspected.contains(fingerprint);
+        let matters = finding.priority <= Priority::Warning
+            || finding.decision.is_some()
+            || suspected.contains(fingerprint);
         matters && finding.expectation().is_none() && !is_assumed
     };
     let mut conflicts = findings::select(api, |fingerprint, _| matched.contains_key(&fingerprint));
@@ -266,7 +369,11 @@ async fn test(api: &Api, exception: &Exception, own: &[u128]) -> Result<rest::Ex
         condition,
         alerts: matched.values().map(|it| it.alerts).sum(),
         findings: matched.len(),
-        conflicts: conflicts.iter().take(CONFLICTS_MAX).map(|entry| findings::describe(entry, now)).collect(),
+        conflicts: conflicts
+            .iter()
+            .take(CONFLICTS_MAX)
+            .map(|entry| findings::describe(entry, now))
+            .collect(),
         rejection,
     })
 }
@@ -274,18 +381,36 @@ async fn test(api: &Api, exception: &Exception, own: &[u128]) -> Result<rest::Ex
 fn query_of(condition: &str) -> Result<Query, ApiError> {
     let condition = SearchCondition::parse(condition)
         .map_err(|error| ApiError::parameter("without", error, "leave out that field"))?;
-    Ok(Query { filter: Filter { conditions: vec![condition], ..Filter::default() }, ..Query::default() })
+    Ok(Query {
+        filter: Filter {
+            conditions: vec![condition],
+            ..Filter::default()
+        },
+        ..Query::default()
+    })
 }
 
 fn describe(id: &str, exception: &Exception) -> rest::Exception {
-    let Exception { rule, is_correlation, fields, reason, author, proposed_at, accepted_by } = exception;
+    let Exception {
+        rule,
+        is_correlation,
+        fields,
+        reason,
+        author,
+        proposed_at,
+        accepted_by,
+    } = exception;
     let list = |part: fn(&ExceptionField) -> String| json!(Vec::from_iter(fields.iter().map(part)));
     // JSON is YAML.
     let text = format!(
         "# {}\n- {}: {}\n  override: {{exceptions: append}}\n  exceptions:\n    - name: tiercel_{id}\n      fields: {}\n      comps: {}\n      values: [{}]\n",
         format!("{author}: {reason} ({})", exception.condition())
             .replace(|it: char| it.is_control() || it.is_whitespace(), " "),
-        if *is_correlation { "correlation" } else { "rule" },
+        if *is_correlation {
+            "correlation"
+        } else {
+            "rule"
+        },
         json!(rule),
         list(|it| it.name.to_string()),
         list(|it| it.operator.to_string()),
@@ -307,8 +432,14 @@ fn describe(id: &str, exception: &Exception) -> rest::Exception {
 /// quotes, if they are between two of these delimiters.
 fn literal(value: &str) -> String {
     const DELIMITERS: [char; 5] = [' ', '(', ')', ',', '='];
-    let escape = |text: String, delimiter: char| text.replace(delimiter, &format!("\\x{:02x}", u32::from(delimiter)));
-    if value.matches(DELIMITERS).count() < 2 { quote(value) } else { DELIMITERS.into_iter().fold(quote(value), escape) }
+    let escape = |text: String, delimiter: char| {
+        text.replace(delimiter, &format!("\\x{:02x}", u32::from(delimiter)))
+    };
+    if value.matches(DELIMITERS).count() < 2 {
+        quote(value)
+    } else {
+        DELIMITERS.into_iter().fold(quote(value), escape)
+    }
 }
 
 #[cfg(test)]
@@ -358,18 +489,31 @@ mod tests {
                 accepted_by: None,
             };
             let files = [RULES.to_owned(), describe("1", &exception).text];
-            let (rules, report) =
-                RuleSet::load(&files.map(|text| RuleFile { name: "f".into(), text }), &LoadOptions::default());
+            let (rules, report) = RuleSet::load(
+                &files.map(|text| RuleFile {
+                    name: "f".into(),
+                    text,
+                }),
+                &LoadOptions::default(),
+            );
             assert_eq!(rules.rules().len(), 1, "{value}: {report:?}");
-            let mut engine = Engine::new(rules, OutputContext::new("".into(), jiff::tz::TimeZone::UTC));
+            let mut engine = Engine::new(
+                rules,
+                OutputContext::new("".into(), jiff::tz::TimeZone::UTC),
+            );
             let is_excluded = |command: &&str| {
-                let event =
-                    json!({"evt.type": "execve", "proc.exepath": "/a", "proc.name": "a", "proc.cmdline": command});
+                let event = json!({"evt.type": "execve", "proc.exepath": "/a", "proc.name": "a", "proc.cmdline": command});
                 let mut alerts = Vec::new();
-                engine.evaluate_fields(&FieldMap::from_json(event.as_object().unwrap()).unwrap(), &mut alerts);
+                engine.evaluate_fields(
+                    &FieldMap::from_json(event.as_object().unwrap()).unwrap(),
+                    &mut alerts,
+                );
                 alerts.is_empty()
             };
-            assert_eq!(Vec::from_iter(values.into_iter().chain(["a"]).filter(is_excluded)), [value]);
+            assert_eq!(
+                Vec::from_iter(values.into_iter().chain(["a"]).filter(is_excluded)),
+                [value]
+            );
         }
     }
 }

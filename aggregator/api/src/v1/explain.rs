@@ -13,7 +13,9 @@ use tiercel_alert::{Alert, Fingerprint};
 use tiercel_history::{Backend, HistoryError, Query};
 use tiercel_proto::AlertId;
 use tiercel_rest as rest;
-use tiercel_state::{AlertOutcome, Explanation, RouteResult, Sender, SenderKind, State, Target, UnixMillis, rfc3339};
+use tiercel_state::{
+    AlertOutcome, Explanation, RouteResult, Sender, SenderKind, State, Target, UnixMillis, rfc3339,
+};
 
 use crate::resources::{alerts, search};
 use crate::{Api, ApiError, auth};
@@ -29,14 +31,22 @@ const PAGE_ALERTS: usize = 1_000;
 pub(crate) async fn list(api: web::Data<Api>) -> Result<web::Json<rest::Routes>, ApiError> {
     let config = api.config.get();
     let since = Some(UnixMillis(api.view.now().0.saturating_sub(COUNTED_MS)));
-    let query = Query { since, limit: PAGE_ALERTS, ..Query::default() };
+    let query = Query {
+        since,
+        limit: PAGE_ALERTS,
+        ..Query::default()
+    };
     let counted = search::run_in(&api, api.history.backend(), query, move |history, query| {
         count(&config, history, query.clone())
     });
     Ok(web::Json(counted.await?))
 }
 
-fn count(config: &Arc<SharedConfig>, history: &dyn Backend, mut query: Query) -> Result<rest::Routes, HistoryError> {
+fn count(
+    config: &Arc<SharedConfig>,
+    history: &dyn Backend,
+    mut query: Query,
+) -> Result<rest::Routes, HistoryError> {
     let started = Instant::now();
     let all = config.route.all();
     let mut counts = vec![0; all.len()];
@@ -44,24 +54,37 @@ fn count(config: &Arc<SharedConfig>, history: &dyn Backend, mut query: Query) ->
     while !result.complete && started.elapsed() < COUNT_TIME_MAX {
         let page = history.query(&query)?;
         for alert in &page.alerts {
-            let Ok(alert) = Alert::from_falco_json(&alert.alert_json) else { continue };
+            let Ok(alert) = Alert::from_falco_json(&alert.alert_json) else {
+                continue;
+            };
             result.alerts += 1;
             config.route.select(&alert, &mut |selected| {
-                let index = all.iter().position(|(_, route)| std::ptr::eq(*route, selected));
+                let index = all
+                    .iter()
+                    .position(|(_, route)| std::ptr::eq(*route, selected));
                 index.into_iter().for_each(|index| counts[index] += 1);
             });
         }
         result.complete = page.next_cursor.is_none();
         query.cursor = page.next_cursor;
     }
-    result.complete &= history.missing(&Query { cursor: None, ..query }).is_none();
-    let describe = |((path, route), alerts): ((Vec<String>, &tiercel_state::Route), u64)| rest::Route {
-        path,
-        receiver: route.receiver.to_string(),
-        group_by: route.group_by.as_ref().map(|it| it.labels.iter().map(ToString::to_string).collect()),
-        continue_matching: route.continue_matching,
-        alerts,
-    };
+    result.complete &= history
+        .missing(&Query {
+            cursor: None,
+            ..query
+        })
+        .is_none();
+    let describe =
+        |((path, route), alerts): ((Vec<String>, &tiercel_state::Route), u64)| rest::Route {
+            path,
+            receiver: route.receiver.to_string(),
+            group_by: route
+                .group_by
+                .as_ref()
+                .map(|it| it.labels.iter().map(ToString::to_string).collect()),
+            continue_matching: route.continue_matching,
+            alerts,
+        };
     result.routes = all.into_iter().zip(counts).map(describe).collect();
     Ok(result)
 }
@@ -79,11 +102,20 @@ pub(crate) async fn past(
     principal: auth::Sender,
     query: web::Query<AlertQuery>,
 ) -> Result<web::Json<rest::RouteTest>, ApiError> {
-    let id: AlertId = query
-        .alert
-        .parse()
-        .map_err(|error| ApiError::parameter("alert", error, "`tiercelctl alerts list --ids` shows the IDs"))?;
-    let alert = alerts::find(&api, &principal, id, "search with GET /api/v1/alerts, or post the alert itself").await?;
+    let id: AlertId = query.alert.parse().map_err(|error| {
+        ApiError::parameter(
+            "alert",
+            error,
+            "`tiercelctl alerts list --ids` shows the IDs",
+        )
+    })?;
+    let alert = alerts::find(
+        &api,
+        &principal,
+        id,
+        "search with GET /api/v1/alerts, or post the alert itself",
+    )
+    .await?;
     explain(&api, &alert.alert_json, alert.sender)
 }
 
@@ -104,22 +136,36 @@ pub(crate) async fn posted(
             format!("an alert with {}", principal.access.scope),
         ));
     }
-    explain(&api, &text, Sender { kind: SenderKind::HttpInput, name: "".into() })
+    explain(
+        &api,
+        &text,
+        Sender {
+            kind: SenderKind::HttpInput,
+            name: "".into(),
+        },
+    )
 }
 
 fn explain(api: &Api, text: &str, sender: Sender) -> Result<web::Json<rest::RouteTest>, ApiError> {
-    let invalid_alert =
-        |error: &dyn std::fmt::Display| ApiError::parameter("body", error, "an alert in the JSON format of Falco");
+    let invalid_alert = |error: &dyn std::fmt::Display| {
+        ApiError::parameter("body", error, "an alert in the JSON format of Falco")
+    };
     let alert = Alert::from_falco_json(text).map_err(|error| invalid_alert(&error))?;
-    let stored =
-        api.config.get().route_alert((&alert).into(), sender, api.view.now()).map_err(|error| invalid_alert(&error))?;
+    let stored = api
+        .config
+        .get()
+        .route_alert((&alert).into(), sender, api.view.now())
+        .map_err(|error| invalid_alert(&error))?;
     let now = api.view.now();
     let mut state = State::default();
     api.view.read(&mut |current| state = current.clone());
     let explanation = state.explain(&stored, &api.config.get().policy, now);
     let duplicate = |of: AlertId| {
         let until = rfc3339(explanation.duplicate_until.unwrap_or(now));
-        rest::Duplicate { duplicate_of: of.to_string(), until }
+        rest::Duplicate {
+            duplicate_of: of.to_string(),
+            until,
+        }
     };
     let mut routes = Vec::new();
     let mut other_routes = Vec::new();
@@ -134,7 +180,11 @@ fn explain(api: &Api, text: &str, sender: Sender) -> Result<web::Json<rest::Rout
             RouteResult::NotMatched(condition) => format!("`{condition}` does not match"),
             RouteResult::NotReached => "an earlier route matches and has no `continue`".to_owned(),
         };
-        other_routes.push(rest::OtherRoute { receiver: receiver.to_string(), path, reason });
+        other_routes.push(rest::OtherRoute {
+            receiver: receiver.to_string(),
+            path,
+            reason,
+        });
     }
     Ok(web::Json(rest::RouteTest {
         rule: alert.rule.to_string(),
@@ -143,7 +193,11 @@ fn explain(api: &Api, text: &str, sender: Sender) -> Result<web::Json<rest::Rout
         outcome: explanation.outcome.name().to_owned(),
         routes,
         other_routes,
-        silences: explanation.silences.iter().map(ToString::to_string).collect(),
+        silences: explanation
+            .silences
+            .iter()
+            .map(ToString::to_string)
+            .collect(),
         acknowledged_by: explanation
             .acknowledged
             .as_ref()
@@ -165,11 +219,23 @@ fn explain(api: &Api, text: &str, sender: Sender) -> Result<web::Json<rest::Rout
 
 fn route(path: Vec<String>, target: &Target, explanation: &Explanation) -> rest::MatchedRoute {
     let group = target.group.as_ref().map(|group| rest::Group {
-        labels: group.labels.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect(),
+        labels: group
+            .labels
+            .iter()
+            .map(|(name, value)| (name.to_string(), value.to_string()))
+            .collect(),
         wait_ms: group.wait_ms,
         interval_ms: group.interval_ms,
         repeat_interval_ms: group.repeat_interval_ms,
     });
-    let notified_at = explanation.notified_at.get(&target.receiver).map(|at| rfc3339(*at));
-    rest::MatchedRoute { receiver: target.receiver.to_string(), path, notified_at, group }
+    let notified_at = explanation
+        .notified_at
+        .get(&target.receiver)
+        .map(|at| rfc3339(*at));
+    rest::MatchedRoute {
+        receiver: target.receiver.to_string(),
+        path,
+        notified_at,
+        group,
+    }
 }

@@ -63,10 +63,21 @@ pub(crate) async fn export(
     parameters: web::Query<ExportParameters>,
 ) -> Result<HttpResponse, ApiError> {
     let permit = api.streams.acquire(principal.author.person())?;
-    let query = query::parse(pairs.into_inner(), &["format", "columns"], wall_clock(), principal.scope()?)?;
-    let mut query = Query { limit: PAGE_ALERTS, ..query };
+    let query = query::parse(
+        pairs.into_inner(),
+        &["format", "columns"],
+        wall_clock(),
+        principal.scope()?,
+    )?;
+    let mut query = Query {
+        limit: PAGE_ALERTS,
+        ..query
+    };
     add_findings(&api, &mut query, &[]);
-    let ExportParameters { format, columns: names } = parameters.into_inner();
+    let ExportParameters {
+        format,
+        columns: names,
+    } = parameters.into_inner();
     let format = format.unwrap_or_default();
     let is_compressed = accepts_gzip(&request);
     let writer = Writer {
@@ -75,17 +86,32 @@ pub(crate) async fn export(
         gzip: is_compressed.then(|| GzEncoder::new(Vec::new(), Compression::fast())),
         has_heading: false,
     };
-    let missing = search::run(&api, query.clone(), |history, query| Ok(history.missing(query))).await?;
+    let missing = search::run(&api, query.clone(), |history, query| {
+        Ok(history.missing(query))
+    })
+    .await?;
     let query = Some(query);
     let is_partial = missing.is_some();
-    let export = Export { api, principal: principal.into_inner(), query, is_partial, writer, _permit: permit };
+    let export = Export {
+        api,
+        principal: principal.into_inner(),
+        query,
+        is_partial,
+        writer,
+        _permit: permit,
+    };
     let (content_type, extension) = match format {
         Format::Ndjson => ("application/x-ndjson", "ndjson"),
         Format::Csv => ("text/csv; charset=utf-8", "csv"),
     };
-    let name = format!("attachment; filename=\"alerts{}.{extension}\"", if is_partial { "-partial" } else { "" });
+    let name = format!(
+        "attachment; filename=\"alerts{}.{extension}\"",
+        if is_partial { "-partial" } else { "" }
+    );
     let mut response = HttpResponse::Ok();
-    response.content_type(content_type).insert_header((CONTENT_DISPOSITION, name));
+    response
+        .content_type(content_type)
+        .insert_header((CONTENT_DISPOSITION, name));
     response.insert_header((VARY, "Accept-Encoding"));
     if let Some(missing) = missing {
         response.insert_header(("Tiercel-Missing", missing));
@@ -111,7 +137,9 @@ struct Export {
 
 impl Export {
     async fn next(mut self) -> Result<Option<(Bytes, Self)>, ApiError> {
-        let Some(query) = self.query.take() else { return Ok(None) };
+        let Some(query) = self.query.take() else {
+            return Ok(None);
+        };
         // A slow client can make an export last for days.
         if !self.principal.is_valid(&self.api) {
             return Err(ApiError::Unauthorized {
@@ -128,8 +156,18 @@ impl Export {
             Ok((bytes, page.next_cursor, writer))
         });
         let (bytes, cursor, writer) = page.await?;
-        let query = cursor.map(|cursor| Query { cursor: Some(cursor), ..query });
-        Ok(Some((bytes.into(), Self { query, writer, ..self })))
+        let query = cursor.map(|cursor| Query {
+            cursor: Some(cursor),
+            ..query
+        });
+        Ok(Some((
+            bytes.into(),
+            Self {
+                query,
+                writer,
+                ..self
+            },
+        )))
     }
 }
 
@@ -152,7 +190,9 @@ impl Writer {
                 }
             }
             Format::Csv => {
-                let names = self.names.get_or_insert_with(|| columns(CSV_COLUMNS).unwrap_or_default());
+                let names = self
+                    .names
+                    .get_or_insert_with(|| columns(CSV_COLUMNS).unwrap_or_default());
                 if !std::mem::replace(&mut self.has_heading, true) {
                     text.push_str(&row(names.iter().cloned()));
                 }
@@ -162,15 +202,23 @@ impl Writer {
                 }
             }
         }
-        let Some(gzip) = &mut self.gzip else { return text.into_bytes() };
+        let Some(gzip) = &mut self.gzip else {
+            return text.into_bytes();
+        };
         let written = gzip.write_all(text.as_bytes());
-        written.and_then(|()| if is_last { gzip.try_finish() } else { Ok(()) }).expect("writing to memory succeeds");
+        written
+            .and_then(|()| if is_last { gzip.try_finish() } else { Ok(()) })
+            .expect("writing to memory succeeds");
         std::mem::take(gzip.get_mut())
     }
 }
 
 fn row(cells: impl Iterator<Item = String>) -> String {
-    cells.map(|cell| escape(&cell)).collect::<Vec<_>>().join(",") + "\r\n"
+    cells
+        .map(|cell| escape(&cell))
+        .collect::<Vec<_>>()
+        .join(",")
+        + "\r\n"
 }
 
 fn cell(alert: &Map<String, Value>, name: &str) -> String {
@@ -179,7 +227,10 @@ fn cell(alert: &Map<String, Value>, name: &str) -> String {
         None | Some(Value::Null) => String::new(),
         Some(Value::String(text)) => text.clone(),
         Some(Value::Array(items)) => {
-            let items = items.iter().map(|item| item.as_str().map_or_else(|| item.to_string(), str::to_owned));
+            let items = items.iter().map(|item| {
+                item.as_str()
+                    .map_or_else(|| item.to_string(), str::to_owned)
+            });
             items.collect::<Vec<_>>().join(" ")
         }
         Some(Value::Object(outcome)) if name == "outcome" => cell(outcome, "kind"),
@@ -191,8 +242,16 @@ fn cell(alert: &Map<String, Value>, name: &str) -> String {
 /// alerts contain text that attackers choose: <https://owasp.org/www-community/attacks/CSV_Injection>.
 fn escape(cell: &str) -> String {
     let is_formula = cell.starts_with(['=', '+', '-', '@', '\t', '\r']);
-    let cell = if is_formula { format!("'{cell}") } else { cell.to_owned() };
-    if cell.contains([',', '"', '\r', '\n']) { format!("\"{}\"", cell.replace('"', "\"\"")) } else { cell }
+    let cell = if is_formula {
+        format!("'{cell}")
+    } else {
+        cell.to_owned()
+    };
+    if cell.contains([',', '"', '\r', '\n']) {
+        format!("\"{}\"", cell.replace('"', "\"\""))
+    } else {
+        cell
+    }
 }
 
 #[cfg(test)]
@@ -203,7 +262,10 @@ mod tests {
     fn formulas_and_separators_are_neutralised() {
         for (cell, expected) in [
             ("cat /etc/shadow", "cat /etc/shadow"),
-            ("=HYPERLINK(\"http://x\")", "\"'=HYPERLINK(\"\"http://x\"\")\""),
+            (
+                "=HYPERLINK(\"http://x\")",
+                "\"'=HYPERLINK(\"\"http://x\"\")\"",
+            ),
             ("+1", "'+1"),
             ("-1", "'-1"),
             ("@SUM(A1)", "'@SUM(A1)"),

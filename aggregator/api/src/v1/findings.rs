@@ -12,8 +12,8 @@ use crate::auth::Sender;
 use crate::resources::alerts::{alert_json, tree_id};
 use crate::resources::audit::apply_user_action;
 use crate::resources::findings::{
-    Entry, Order, check_reach, count_within, describe, idle_timeout_ms, new_status, parse_fingerprint, parse_status,
-    read_latest, select, sort_by, undelivered,
+    Entry, Order, check_reach, count_within, describe, idle_timeout_ms, new_status,
+    parse_fingerprint, parse_status, read_latest, select, sort_by, undelivered,
 };
 use crate::resources::position::Position;
 use crate::resources::search::{self, STOPPING};
@@ -47,16 +47,28 @@ pub(crate) async fn list(
     consistency: web::Query<Consistency>,
 ) -> Result<Text<rest::Findings>, ApiError> {
     consistency.wait(&api).await?;
-    let ListQuery { status, sort, cursor } = own.into_inner();
-    let status = status.filter(|text| !text.is_empty()).map(|text| parse_status(&text)).transpose()?;
+    let ListQuery {
+        status,
+        sort,
+        cursor,
+    } = own.into_inner();
+    let status = status
+        .filter(|text| !text.is_empty())
+        .map(|text| parse_status(&text))
+        .transpose()?;
     let order = parse_order(sort.as_deref().unwrap_or_default())?;
     let skipped = query::parse_offset(cursor.as_deref())?;
     let now = api.view.now();
-    let query =
-        query::parse_page(pairs.into_inner(), &["status", "sort", "cursor", "consistency"], now, principal.scope()?)?;
+    let query = query::parse_page(
+        pairs.into_inner(),
+        &["status", "sort", "cursor", "consistency"],
+        now,
+        principal.scope()?,
+    )?;
     let head = Position::current(&api);
     let reader = api.clone();
-    let findings = web::block(move || select(&reader, |_, current| status.is_none() || current == status));
+    let findings =
+        web::block(move || select(&reader, |_, current| status.is_none() || current == status));
     let mut findings = findings.await.map_err(|_| STOPPING)?;
     let (latest, complete) = count_within(&api, &query, &mut findings).await?;
     let page = web::block(move || {
@@ -64,7 +76,8 @@ pub(crate) async fn list(
         let total = findings.len();
         let end = total.min(skipped.saturating_add(query.limit));
         let page = &findings[skipped.min(end)..end];
-        let (latest, mut undelivered) = (read_latest(&api, page.iter(), &latest), undelivered(&api));
+        let (latest, mut undelivered) =
+            (read_latest(&api, page.iter(), &latest), undelivered(&api));
         let with_latest = |entry: &Entry| {
             let (finding, latest) = (describe(entry, now), latest.get(&entry.0));
             let finding = rest::Finding {
@@ -73,11 +86,21 @@ pub(crate) async fn list(
                 latest_id: latest.map_or(finding.latest_id, |alert| alert.alert_id.to_string()),
                 ..finding
             };
-            splice(&finding, "latest", &latest.map_or_else(|| "null".to_owned(), alert_json))
+            splice(
+                &finding,
+                "latest",
+                &latest.map_or_else(|| "null".to_owned(), alert_json),
+            )
         };
         let findings: Vec<String> = page.iter().map(with_latest).collect();
         let next_cursor = (end < total).then(|| end.to_string());
-        let document = rest::Findings { findings: Vec::new(), total, next_cursor, head: head.to_string(), complete };
+        let document = rest::Findings {
+            findings: Vec::new(),
+            total,
+            next_cursor,
+            head: head.to_string(),
+            complete,
+        };
         splice(&document, "findings", &format!("[{}]", findings.join(",")))
     });
     Ok(Text::new(page.await.map_err(|_| STOPPING)?))
@@ -89,38 +112,87 @@ pub(crate) async fn set_status(
     principal: Sender,
     posted: web::Json<rest::NewStatus>,
 ) -> Result<web::Json<rest::Empty>, ApiError> {
-    let rest::NewStatus { fingerprints, status, classification, note, idle_timeout } = posted.into_inner();
+    let rest::NewStatus {
+        fingerprints,
+        status,
+        classification,
+        note,
+        idle_timeout,
+    } = posted.into_inner();
     if fingerprints.len() > CHANGED_MAX {
-        return Err(ApiError::parameter("fingerprints", "too many", format!("at most {CHANGED_MAX}")));
+        return Err(ApiError::parameter(
+            "fingerprints",
+            "too many",
+            format!("at most {CHANGED_MAX}"),
+        ));
     }
-    let fingerprints = fingerprints.iter().map(|text| parse_fingerprint(text)).collect::<Result<Vec<_>, _>>()?;
+    let fingerprints = fingerprints
+        .iter()
+        .map(|text| parse_fingerprint(text))
+        .collect::<Result<Vec<_>, _>>()?;
     check_findings(&api, &principal, &fingerprints).await?;
-    let new_status = new_status(&status, classification, note, idle_timeout_ms(idle_timeout.as_deref())?)?;
+    let new_status = new_status(
+        &status,
+        classification,
+        note,
+        idle_timeout_ms(idle_timeout.as_deref())?,
+    )?;
     check_reach(&api, principal.filter()?, &fingerprints, &new_status).await?;
-    apply_user_action(&api, &principal, UserAction::SetStatus { fingerprints, status: new_status }).await?;
+    apply_user_action(
+        &api,
+        &principal,
+        UserAction::SetStatus {
+            fingerprints,
+            status: new_status,
+        },
+    )
+    .await?;
     tracing::info!(status, author = %principal.author, "status of findings changed");
     Ok(web::Json(rest::Empty {}))
 }
 
 /// Fails unless all findings exist and are visible. The state would change the others, and report success.
-async fn check_findings(api: &Api, principal: &Sender, fingerprints: &[u128]) -> Result<(), ApiError> {
+async fn check_findings(
+    api: &Api,
+    principal: &Sender,
+    fingerprints: &[u128],
+) -> Result<(), ApiError> {
     api.operations.catch_up().await?;
     let mut unknown = None;
-    api.view.read(&mut |state| unknown = fingerprints.iter().find(|it| state.tracked_finding(**it).is_none()));
+    api.view.read(&mut |state| {
+        unknown = fingerprints
+            .iter()
+            .find(|it| state.tracked_finding(**it).is_none())
+    });
     if !principal.access.scope.is_empty() {
-        let query = Query { filter: principal.filter()?, ..Query::default() };
-        let (visible, _) = search::run(api, query, |history, query| history.fingerprints(query)).await?;
-        unknown = fingerprints.iter().find(|it| !visible.contains(it)).or(unknown);
+        let query = Query {
+            filter: principal.filter()?,
+            ..Query::default()
+        };
+        let (visible, _) =
+            search::run(api, query, |history, query| history.fingerprints(query)).await?;
+        unknown = fingerprints
+            .iter()
+            .find(|it| !visible.contains(it))
+            .or(unknown);
     }
-    let Some(unknown) = unknown else { return Ok(()) };
+    let Some(unknown) = unknown else {
+        return Ok(());
+    };
     let message = format!("no finding {}", Fingerprint(*unknown));
-    Err(ApiError::NotFound { message, hint: "nothing has changed; list your findings with GET /api/v1/findings" })
+    Err(ApiError::NotFound {
+        message,
+        hint: "nothing has changed; list your findings with GET /api/v1/findings",
+    })
 }
 
 /// Serializes a document and replaces the value of its key by JSON text.
 fn splice(document: &impl serde::Serialize, key: &str, value: &str) -> String {
     let mut document = serde_json::to_value(document).expect("a document has text keys");
-    document.as_object_mut().expect("a document is an object").remove(key);
+    document
+        .as_object_mut()
+        .expect("a document is an object")
+        .remove(key);
     let text = document.to_string();
     let without_end = text.strip_suffix('}').expect("a document is an object");
     format!("{without_end},\"{key}\":{value}}}")
@@ -134,7 +206,11 @@ fn parse_order(text: &str) -> Result<Order, ApiError> {
         "alerts" => Order::Alerts,
         _ => {
             let hint = "priority, last_seen, first_seen or alerts";
-            return Err(ApiError::parameter("sort", format!("`{text}` is unknown"), hint));
+            return Err(ApiError::parameter(
+                "sort",
+                format!("`{text}` is unknown"),
+                hint,
+            ));
         }
     })
 }

@@ -36,10 +36,25 @@ pub(crate) async fn list(
     consistency.wait(&api).await?;
     let mut notes = Vec::new();
     let is_wanted = |note: &rest::Note| {
-        query.about.as_ref().is_none_or(|about| *about == note.about)
-            && query.subject.as_ref().is_none_or(|subject| *subject == note.subject)
+        query
+            .about
+            .as_ref()
+            .is_none_or(|about| *about == note.about)
+            && query
+                .subject
+                .as_ref()
+                .is_none_or(|subject| *subject == note.subject)
     };
-    api.view.read(&mut |state| notes.extend(state.notes().rev().map(describe).filter(is_wanted).take(NOTES_MAX)));
+    api.view.read(&mut |state| {
+        notes.extend(
+            state
+                .notes()
+                .rev()
+                .map(describe)
+                .filter(is_wanted)
+                .take(NOTES_MAX),
+        )
+    });
     Ok(web::Json(rest::Notes { notes }))
 }
 
@@ -49,7 +64,11 @@ pub(crate) async fn add(
     principal: Sender,
     posted: web::Json<rest::NewNote>,
 ) -> Result<web::Json<rest::Empty>, ApiError> {
-    let rest::NewNote { about, subject, text } = posted.into_inner();
+    let rest::NewNote {
+        about,
+        subject,
+        text,
+    } = posted.into_inner();
     if text.trim().is_empty() {
         return Err(ApiError::parameter("text", "empty", "the text of the note"));
     }
@@ -58,15 +77,26 @@ pub(crate) async fn add(
         "finding" => NoteSubject::Finding(parse_fingerprint(&subject)?),
         "alert" => {
             let id = subject.parse();
-            NoteSubject::Alert(id.map_err(|error| ApiError::parameter("subject", error, "the ID of an alert"))?)
+            NoteSubject::Alert(
+                id.map_err(|error| ApiError::parameter("subject", error, "the ID of an alert"))?,
+            )
         }
         "host" => NoteSubject::Host(bounded_text("subject", subject)?.into()),
         "shift" => NoteSubject::Shift,
         _ => {
-            return Err(ApiError::parameter("about", format!("`{about}` is unknown"), "finding, alert, host or shift"));
+            return Err(ApiError::parameter(
+                "about",
+                format!("`{about}` is unknown"),
+                "finding, alert, host or shift",
+            ));
         }
     };
-    let note = Note { subject, author: "".into(), at: UnixMillis(0), text };
+    let note = Note {
+        subject,
+        author: "".into(),
+        at: UnixMillis(0),
+        text,
+    };
     apply_user_action(&api, &principal, UserAction::AddNote(note)).await?;
     Ok(web::Json(rest::Empty {}))
 }

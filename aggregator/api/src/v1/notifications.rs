@@ -3,10 +3,13 @@
 use actix_web::web;
 use schemars::JsonSchema;
 use serde::Deserialize;
-use tiercel_rest::{AlertNotification, AlertNotifications, Attempt, Notification, Notifications, Resend, Resent, Step};
+use tiercel_rest::{
+    AlertNotification, AlertNotifications, Attempt, Notification, Notifications, Resend, Resent,
+    Step,
+};
 use tiercel_state::{
-    self as triage, AlertOutcome, LoggedNotification, NotificationId, NotificationInfo, NotificationState, UserAction,
-    rfc3339,
+    self as triage, AlertOutcome, LoggedNotification, NotificationId, NotificationInfo,
+    NotificationState, UserAction, rfc3339,
 };
 
 use crate::auth::Sender;
@@ -34,7 +37,10 @@ pub(crate) async fn list(
     query: web::Query<ListQuery>,
 ) -> Result<web::Json<Notifications>, ApiError> {
     let (notifications, total) = notifications(&api, &query, NOTIFICATIONS_MAX);
-    Ok(web::Json(Notifications { notifications: notifications.iter().map(notification).collect(), total }))
+    Ok(web::Json(Notifications {
+        notifications: notifications.iter().map(notification).collect(),
+        total,
+    }))
 }
 
 /// Sends failed notifications again.
@@ -45,10 +51,25 @@ pub(crate) async fn resend(
 ) -> Result<web::Json<Resent>, ApiError> {
     let Resend { ids, all, receiver } = resend.into_inner();
     if ids.is_empty() && !all && receiver.is_none() {
-        return Err(ApiError::parameter("body", "selects no notifications", "set ids, receiver, or all: true"));
+        return Err(ApiError::parameter(
+            "body",
+            "selects no notifications",
+            "set ids, receiver, or all: true",
+        ));
     }
-    let failed = notifications(&api, &ListQuery { receiver, state: Some(NotificationState::Failed) }, usize::MAX).0;
-    let chosen = failed.iter().map(|notification| notification.id).filter(|id| ids.is_empty() || ids.contains(&id.0));
+    let failed = notifications(
+        &api,
+        &ListQuery {
+            receiver,
+            state: Some(NotificationState::Failed),
+        },
+        usize::MAX,
+    )
+    .0;
+    let chosen = failed
+        .iter()
+        .map(|notification| notification.id)
+        .filter(|id| ids.is_empty() || ids.contains(&id.0));
     let ids: Vec<NotificationId> = chosen.collect();
     let count = ids.len();
     if count == 0 {
@@ -71,9 +92,9 @@ pub(crate) async fn about(
     let alert = alerts::by_id(&api, &principal, &id).await?;
     // A duplicate triggered no notification, so those about the first alert are shown.
     let since = match alert.outcome {
-        AlertOutcome::Duplicate { of } => {
-            alerts::find(&api, &principal, of, "").await.map_or(alert.cursor, |first| first.cursor)
-        }
+        AlertOutcome::Duplicate { of } => alerts::find(&api, &principal, of, "")
+            .await
+            .map_or(alert.cursor, |first| first.cursor),
         AlertOutcome::Notified { .. }
         | AlertOutcome::RateLimited
         | AlertOutcome::NoRoute
@@ -86,17 +107,33 @@ pub(crate) async fn about(
     let mut notifications = Vec::new();
     api.view.read(&mut |state| {
         let found = state.notifications_about(&alert.rule, alert.fingerprint.0, since.received_at);
-        notifications = found.iter().map(|(id, it)| logged(*id, it, state.receiver_of(*id).is_some())).collect();
+        notifications = found
+            .iter()
+            .map(|(id, it)| logged(*id, it, state.receiver_of(*id).is_some()))
+            .collect();
     });
-    Ok(web::Json(AlertNotifications { steps: steps(&alert.outcome), notifications }))
+    Ok(web::Json(AlertNotifications {
+        steps: steps(&alert.outcome),
+        notifications,
+    }))
 }
 
 /// Returns the steps up to the one that decided, in the order of their evaluation.
 fn steps(outcome: &AlertOutcome) -> Vec<Step> {
-    const KINDS: [&str; 8] =
-        ["silence", "acknowledgement", "resolution", "inhibition", "time_interval", "duplicate", "rate_limit", "route"];
+    const KINDS: [&str; 8] = [
+        "silence",
+        "acknowledgement",
+        "resolution",
+        "inhibition",
+        "time_interval",
+        "duplicate",
+        "rate_limit",
+        "route",
+    ];
     let (decided, by, id) = match outcome {
-        AlertOutcome::Silenced { by, author } => ("silence", author.to_string(), Some(by.to_string())),
+        AlertOutcome::Silenced { by, author } => {
+            ("silence", author.to_string(), Some(by.to_string()))
+        }
         AlertOutcome::Acknowledged { by } => ("acknowledgement", by.to_string(), None),
         AlertOutcome::Expected { by } => ("resolution", by.to_string(), None),
         AlertOutcome::Inhibited { by } => ("inhibition", String::new(), Some(by.to_string())),
@@ -107,11 +144,25 @@ fn steps(outcome: &AlertOutcome) -> Vec<Step> {
         AlertOutcome::Notified { receivers } => ("route", receivers.join(", "), None),
     };
     let before = KINDS.iter().take_while(|kind| **kind != decided);
-    let before = before.map(|kind| Step { kind: (*kind).to_owned(), ..Step::default() });
-    before.chain([Step { kind: decided.to_owned(), decided: true, by, id }]).collect()
+    let before = before.map(|kind| Step {
+        kind: (*kind).to_owned(),
+        ..Step::default()
+    });
+    before
+        .chain([Step {
+            kind: decided.to_owned(),
+            decided: true,
+            by,
+            id,
+        }])
+        .collect()
 }
 
-fn logged(id: NotificationId, notification: &LoggedNotification, is_pending: bool) -> AlertNotification {
+fn logged(
+    id: NotificationId,
+    notification: &LoggedNotification,
+    is_pending: bool,
+) -> AlertNotification {
     let state = match notification.attempts.back().map(|attempt| &attempt.result) {
         Some(None) => "sending",
         Some(Some((_, None))) => "delivered",
@@ -121,7 +172,10 @@ fn logged(id: NotificationId, notification: &LoggedNotification, is_pending: boo
     let attempt = |attempt: &triage::Attempt| Attempt {
         started_at: rfc3339(attempt.started_at),
         ended_at: attempt.result.as_ref().map(|(at, _)| rfc3339(*at)),
-        error: attempt.result.as_ref().and_then(|(_, error)| error.as_deref().map(str::to_owned)),
+        error: attempt
+            .result
+            .as_ref()
+            .and_then(|(_, error)| error.as_deref().map(str::to_owned)),
     };
     AlertNotification {
         id: id.0,
@@ -134,13 +188,20 @@ fn logged(id: NotificationId, notification: &LoggedNotification, is_pending: boo
 }
 
 /// Returns the first matching notifications, and the number of all.
-fn notifications(api: &Api, query: &ListQuery, notifications_max: usize) -> (Vec<NotificationInfo>, usize) {
+fn notifications(
+    api: &Api,
+    query: &ListQuery,
+    notifications_max: usize,
+) -> (Vec<NotificationInfo>, usize) {
     let mut found = Vec::new();
     let mut total = 0;
     api.view.read(&mut |state| {
         let wanted = state.notifications().filter(|notification| {
             query.state.is_none_or(|state| state == notification.state)
-                && query.receiver.as_deref().is_none_or(|name| name == &*notification.receiver)
+                && query
+                    .receiver
+                    .as_deref()
+                    .is_none_or(|name| name == &*notification.receiver)
         });
         for notification in wanted {
             total += 1;

@@ -27,7 +27,10 @@ pub(crate) async fn tree(
 ) -> Result<web::Json<rest::ProcessTree>, ApiError> {
     let alert = alerts::by_id(&api, &principal, &id).await?;
     if alert.processes.is_empty() {
-        return Ok(web::Json(rest::ProcessTree { complete: true, ..rest::ProcessTree::default() }));
+        return Ok(web::Json(rest::ProcessTree {
+            complete: true,
+            ..rest::ProcessTree::default()
+        }));
     }
     let query = Query {
         filter: Filter {
@@ -37,7 +40,9 @@ pub(crate) async fn tree(
             }),
             ..principal.filter()?
         },
-        since: Some(UnixMillis(alert.cursor.received_at.0.saturating_sub(WINDOW_MS))),
+        since: Some(UnixMillis(
+            alert.cursor.received_at.0.saturating_sub(WINDOW_MS),
+        )),
         until: Some(alert.cursor.received_at.plus_ms(WINDOW_MS)),
         limit: RELATED_MAX,
         ..Query::default()
@@ -45,13 +50,27 @@ pub(crate) async fn tree(
     let mut page = search::run(&api, query.clone(), |history, query| history.query(query)).await?;
     if let Some(id) = alert.incident {
         // Deeply nested processes have no known ancestor in common, but the same incident and tree.
-        let query = Query { filter: incidents::with_id(principal.filter()?, id), ..query };
-        let others = search::run(&api, query, |history, query| history.query(query)).await?.alerts;
-        page.alerts.extend(others.into_iter().filter(|other| tree_id(other) == tree_id(&alert)));
+        let query = Query {
+            filter: incidents::with_id(principal.filter()?, id),
+            ..query
+        };
+        let others = search::run(&api, query, |history, query| history.query(query))
+            .await?
+            .alerts;
+        page.alerts.extend(
+            others
+                .into_iter()
+                .filter(|other| tree_id(other) == tree_id(&alert)),
+        );
         page.alerts.sort_by_key(|alert| Reverse(alert.cursor));
         page.alerts.dedup_by_key(|alert| alert.cursor);
     }
-    let (processes, own) = process_tree::build(std::slice::from_ref(&alert), page.alerts.iter().rev());
+    let (processes, own) =
+        process_tree::build(std::slice::from_ref(&alert), page.alerts.iter().rev());
     let complete = page.next_cursor.is_none() && page.missing.is_none();
-    Ok(web::Json(rest::ProcessTree { processes, alerted: own[0], complete }))
+    Ok(web::Json(rest::ProcessTree {
+        processes,
+        alerted: own[0],
+        complete,
+    }))
 }

@@ -37,16 +37,27 @@ pub(crate) async fn list(
     let mut listed = describe(&api.config.get().receivers, &api.view.replicated_counters());
     let now = api.view.now();
     let mut delivered = Default::default();
-    api.view.read(&mut |state| delivered = state.deliveries(now));
+    api.view
+        .read(&mut |state| delivered = state.deliveries(now));
     let health = api.view.health();
     for receiver in &mut listed {
-        let component = health.components.iter().find(|component| component.receiver() == Some(&receiver.name));
+        let component = health
+            .components
+            .iter()
+            .find(|component| component.receiver() == Some(&receiver.name));
         receiver.health = component.map(|component| components::describe(None, component));
         // Archives have no errors in the replicated state.
-        if let Some(health) = receiver.health.as_ref().filter(|it| receiver.mode != "notify" && it.state != "ok") {
-            (receiver.last_error, receiver.last_error_at) = (Some(health.reason.clone()), Some(health.since.clone()));
+        if let Some(health) = receiver
+            .health
+            .as_ref()
+            .filter(|it| receiver.mode != "notify" && it.state != "ok")
+        {
+            (receiver.last_error, receiver.last_error_at) =
+                (Some(health.reason.clone()), Some(health.since.clone()));
         }
-        let Some(deliveries) = delivered.get(&*receiver.name) else { continue };
+        let Some(deliveries) = delivered.get(&*receiver.name) else {
+            continue;
+        };
         receiver.delivered = deliveries.trend.iter().sum();
         receiver.trend = deliveries.trend.into();
         receiver.latency_p99_ms = Some(deliveries.latency_p99_ms);
@@ -61,25 +72,46 @@ pub(crate) async fn test(
     name: web::Path<String>,
 ) -> Result<web::Json<rest::ReceiverTest>, ApiError> {
     let config = api.config.get();
-    let notifier = config.receivers.get(&name).ok_or_else(|| unknown(format!("no notifying receiver `{name}`")))?;
+    let notifier = config
+        .receivers
+        .get(&name)
+        .ok_or_else(|| unknown(format!("no notifying receiver `{name}`")))?;
     let _permit = TESTS.try_acquire().map_err(|_| ApiError::Rejected {
         message: "another test is in progress".to_owned(),
         hint: "retry when it has ended".to_owned(),
     })?;
-    let text = format!("{} tests the receiver {name}. No action is required.", principal.confirmed_author(&api)?);
+    let text = format!(
+        "{} tests the receiver {name}. No action is required.",
+        principal.confirmed_author(&api)?
+    );
     let alert = internal_alert(TEST_RULE, Priority::Informational, &text, api.view.now());
-    let failed = || ApiError::Internal { message: "failed to create the test notification" };
+    let failed = || ApiError::Internal {
+        message: "failed to create the test notification",
+    };
     let alert = api
         .config
         .get()
-        .route_alert((&alert).into(), tiercel_state::Sender::cluster(), api.view.now())
+        .route_alert(
+            (&alert).into(),
+            tiercel_state::Sender::cluster(),
+            api.view.now(),
+        )
         .map_err(|_| failed())?;
     let id = direct_id(&alert, Sequence(0));
     let receiver = name.as_str().into();
-    let notification = Notification::about(id, &alert, receiver, api.view.now()).map_err(|_| failed())?;
+    let notification =
+        Notification::about(id, &alert, receiver, api.view.now()).map_err(|_| failed())?;
     // Otherwise receivers that detect duplicates would ignore the second test.
-    let notification = Notification { key: Uuid::new_v4(), ..notification };
-    audit::record(&api, &principal.author, Change::new("test receiver", &name, "", "")).await;
+    let notification = Notification {
+        key: Uuid::new_v4(),
+        ..notification
+    };
+    audit::record(
+        &api,
+        &principal.author,
+        Change::new("test receiver", &name, "", ""),
+    )
+    .await;
     let started = Instant::now();
     let response = notifier.deliver_within(Duration::MAX, &notification).await;
     Ok(web::Json(rest::ReceiverTest {
@@ -87,7 +119,10 @@ pub(crate) async fn test(
         delivered: response.is_ok(),
         duration_ms: u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX),
         error: response.as_ref().err().map(ToString::to_string),
-        reference: response.ok().flatten().map(|reference| reference.to_string()),
+        reference: response
+            .ok()
+            .flatten()
+            .map(|reference| reference.to_string()),
     }))
 }
 
@@ -99,14 +134,31 @@ pub(crate) async fn retry(
 ) -> Result<web::Json<rest::Resent>, ApiError> {
     Consistency::default().wait(&api).await?;
     let mut pending = 0;
-    let count = |state: &State| state.backlogs().iter().find(|it| *it.receiver == **name).map_or(0, |it| it.pending);
+    let count = |state: &State| {
+        state
+            .backlogs()
+            .iter()
+            .find(|it| *it.receiver == **name)
+            .map_or(0, |it| it.pending)
+    };
     api.view.read(&mut |state| pending = count(state));
     if pending == 0 {
-        return Err(unknown(format!("no notifications are pending for receiver `{name}`")));
+        return Err(unknown(format!(
+            "no notifications are pending for receiver `{name}`"
+        )));
     }
-    apply_user_action(&api, &principal, UserAction::RetryNow { receiver: name.as_str().into() }).await?;
+    apply_user_action(
+        &api,
+        &principal,
+        UserAction::RetryNow {
+            receiver: name.as_str().into(),
+        },
+    )
+    .await?;
     tracing::info!(receiver = %name, pending, author = %principal.author, "retrying pending notifications");
-    Ok(web::Json(rest::Resent { resent: usize::try_from(pending).unwrap_or(usize::MAX) }))
+    Ok(web::Json(rest::Resent {
+        resent: usize::try_from(pending).unwrap_or(usize::MAX),
+    }))
 }
 
 /// Sends alerts of the history to an archive again, from this node. Stops at the first one that it does not accept.
@@ -117,36 +169,64 @@ pub(crate) async fn resend(
     posted: web::Json<rest::ResendAlerts>,
 ) -> Result<web::Json<rest::Resent>, ApiError> {
     let config = api.config.get();
-    let archive = config.receivers.archive(&name).ok_or_else(|| unknown(format!("no archive `{name}`")))?;
+    let archive = config
+        .receivers
+        .archive(&name)
+        .ok_or_else(|| unknown(format!("no archive `{name}`")))?;
     let ids = posted.into_inner().alerts;
     if !(1..=RESENT_MAX).contains(&ids.len()) {
-        return Err(ApiError::parameter("alerts", format!("{} IDs", ids.len()), format!("1 to {RESENT_MAX} IDs")));
+        return Err(ApiError::parameter(
+            "alerts",
+            format!("{} IDs", ids.len()),
+            format!("1 to {RESENT_MAX} IDs"),
+        ));
     }
     let mut found = Vec::new();
     for id in &ids {
-        let alert = alerts::by_id(&api, &principal, id).await?.into_archive_alert();
-        let alert = alert.ok_or(ApiError::Internal { message: "the alert is damaged" })?;
+        let alert = alerts::by_id(&api, &principal, id)
+            .await?
+            .into_archive_alert();
+        let alert = alert.ok_or(ApiError::Internal {
+            message: "the alert is damaged",
+        })?;
         if !archive.selects(&alert) {
             let reason = format!("the matchers of `{name}` exclude {id}");
-            return Err(ApiError::parameter("alerts", reason, "leave this alert out"));
+            return Err(ApiError::parameter(
+                "alerts",
+                reason,
+                "leave this alert out",
+            ));
         }
         found.push(alert);
     }
-    let change = Change::new("resend alerts", &name, "", format_args!("{} alerts from {}", ids.len(), ids[0]));
+    let change = Change::new(
+        "resend alerts",
+        &name,
+        "",
+        format_args!("{} alerts from {}", ids.len(), ids[0]),
+    );
     audit::record(&api, &principal.confirmed_author(&api)?, change).await;
     let started = Instant::now();
     for (id, alert) in ids.iter().zip(found) {
         if started.elapsed() > RESEND_TIMEOUT {
             let hint = "the alerts before it were sent; send the others again".to_owned();
-            return Err(ApiError::Rejected { message: format!("`{name}` is too slow; stopped at alert {id}"), hint });
+            return Err(ApiError::Rejected {
+                message: format!("`{name}` is too slow; stopped at alert {id}"),
+                hint,
+            });
         }
         let reason = match store_out_of_order(&**archive, &alert).await {
             Ok(rejected) => rejected.map(|rejected| rejected.reason),
             Err(error) => Some(error.to_string()),
         };
         if let Some(reason) = reason {
-            let hint = "the alerts before it were sent; repair the archive, and send the others again".to_owned();
-            return Err(ApiError::Rejected { message: format!("`{name}` did not accept alert {id}: {reason}"), hint });
+            let hint =
+                "the alerts before it were sent; repair the archive, and send the others again"
+                    .to_owned();
+            return Err(ApiError::Rejected {
+                message: format!("`{name}` did not accept alert {id}: {reason}"),
+                hint,
+            });
         }
     }
     Ok(web::Json(rest::Resent { resent: ids.len() }))
@@ -162,7 +242,10 @@ fn unknown(message: String) -> ApiError {
 fn describe(receivers: &Receivers, sums: &ReplicatedCounters) -> Vec<rest::Receiver> {
     let notifying = receivers.iter().map(|(name, notifier)| {
         let stats = notifier.stats();
-        let backlog = sums.backlogs.iter().find(|backlog| backlog.receiver.as_ref() == name);
+        let backlog = sums
+            .backlogs
+            .iter()
+            .find(|backlog| backlog.receiver.as_ref() == name);
         let last_error = sums.last_errors.get(name);
         rest::Receiver {
             name: name.to_string(),
@@ -172,7 +255,9 @@ fn describe(receivers: &Receivers, sums: &ReplicatedCounters) -> Vec<rest::Recei
             pending: backlog.map_or(0, |backlog| backlog.pending),
             sending: backlog.map_or(0, |backlog| backlog.sending),
             oldest_at: backlog.map(|backlog| rfc3339(backlog.oldest_at)),
-            next_attempt_at: backlog.and_then(|backlog| backlog.next_attempt_at).map(rfc3339),
+            next_attempt_at: backlog
+                .and_then(|backlog| backlog.next_attempt_at)
+                .map(rfc3339),
             last_error: last_error.map(|last_error| last_error.error.to_string()),
             last_error_at: last_error.map(|last_error| rfc3339(last_error.at)),
             local_attempts: LocalAttempts {
@@ -197,7 +282,9 @@ fn describe(receivers: &Receivers, sums: &ReplicatedCounters) -> Vec<rest::Recei
             ..rest::Receiver::default()
         }
     });
-    let unavailable =
-        receivers.unavailable().map(|name| rest::Receiver { name: name.to_owned(), ..Default::default() });
+    let unavailable = receivers.unavailable().map(|name| rest::Receiver {
+        name: name.to_owned(),
+        ..Default::default()
+    });
     notifying.chain(archives).chain(unavailable).collect()
 }

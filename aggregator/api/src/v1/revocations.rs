@@ -20,13 +20,18 @@ pub(crate) async fn list(
     consistency.wait(&api).await?;
     let mut revocations = Vec::new();
     api.view.read(&mut |state| {
-        revocations.extend(state.revocations().iter().map(|((role, name), revocation)| rest::Revocation {
-            role: role.to_string(),
-            name: name.to_string(),
-            revoked_at: rfc3339(revocation.at),
-            author: revocation.author.to_string(),
-            reason: revocation.reason.to_string(),
-        }));
+        revocations.extend(
+            state
+                .revocations()
+                .iter()
+                .map(|((role, name), revocation)| rest::Revocation {
+                    role: role.to_string(),
+                    name: name.to_string(),
+                    revoked_at: rfc3339(revocation.at),
+                    author: revocation.author.to_string(),
+                    reason: revocation.reason.to_string(),
+                }),
+        );
     });
     Ok(web::Json(rest::Revocations { revocations }))
 }
@@ -57,9 +62,21 @@ pub(crate) async fn revoke_member(
     body: web::Json<rest::NewRevocation>,
 ) -> Result<web::Json<rest::Empty>, ApiError> {
     api.operations.catch_up().await?;
-    if let Some(member) = api.view.status().members.iter().find(|it| it.member.name == *name) {
-        let message = format!("node {} is a member with the certificate of {name}", member.node);
-        return Err(ApiError::Rejected { message, hint: "remove or replace it first".to_owned() });
+    if let Some(member) = api
+        .view
+        .status()
+        .members
+        .iter()
+        .find(|it| it.member.name == *name)
+    {
+        let message = format!(
+            "node {} is a member with the certificate of {name}",
+            member.node
+        );
+        return Err(ApiError::Rejected {
+            message,
+            hint: "remove or replace it first".to_owned(),
+        });
     }
     revoke(&api, &principal, Role::Aggregator, &name, body.into_inner()).await
 }
@@ -71,10 +88,15 @@ async fn revoke(
     name: &str,
     rest::NewRevocation { reason, force }: rest::NewRevocation,
 ) -> Result<web::Json<rest::Empty>, ApiError> {
-    let invalid = |error| ApiError::parameter("name", format!("{error}"), "the name in the certificate");
+    let invalid =
+        |error| ApiError::parameter("name", format!("{error}"), "the name in the certificate");
     Identity::new("any", role, name).map_err(invalid)?;
     if reason.len() > REASON_BYTES_MAX {
-        return Err(ApiError::parameter("reason", "too long", format!("at most {REASON_BYTES_MAX} bytes")));
+        return Err(ApiError::parameter(
+            "reason",
+            "too long",
+            format!("at most {REASON_BYTES_MAX} bytes"),
+        ));
     }
     let (mut is_known, mut format) = (false, 0);
     api.view.read(&mut |state| {
@@ -83,21 +105,37 @@ async fn revoke(
             Role::Agent => state.agents().get(name).is_some(),
             Role::Client => state.audit_log().any(|entry| entry.author == client),
             // The entry of its removal.
-            Role::Aggregator => state.audit_log().any(|entry| entry.change.object.ends_with(&format!(" ({name})"))),
+            Role::Aggregator => state
+                .audit_log()
+                .any(|entry| entry.change.object.ends_with(&format!(" ({name})"))),
         };
-        (is_known, format) = (is_active || state.revocations().get(role, name).is_some(), state.format());
+        (is_known, format) = (
+            is_active || state.revocations().get(role, name).is_some(),
+            state.format(),
+        );
     });
     if format < REVOCATIONS_FORMAT {
         let message = CodecError::NotFinalized(format).to_string();
-        return Err(ApiError::Rejected { message, hint: "nothing has changed".to_owned() });
+        return Err(ApiError::Rejected {
+            message,
+            hint: "nothing has changed".to_owned(),
+        });
     }
     // With a misspelt name, the thief would stay in.
     if !is_known && !force {
         let message = format!("neither the list of agents nor the audit log has the {role} {name}");
-        return Err(ApiError::NotFound { message, hint: "if the name is right, use --force" });
+        return Err(ApiError::NotFound {
+            message,
+            hint: "if the name is right, use --force",
+        });
     }
     let shared_token = api.auth.agent_token.as_ref().map(|token| token.hash);
-    let revocation = NewRevocation { role, name: name.into(), reason: reason.into(), shared_token };
+    let revocation = NewRevocation {
+        role,
+        name: name.into(),
+        reason: reason.into(),
+        shared_token,
+    };
     apply_user_action(api, principal, UserAction::Revoke(revocation)).await?;
     tracing::info!(%role, name, author = %principal.author, "certificates revoked");
     Ok(web::Json(rest::Empty {}))

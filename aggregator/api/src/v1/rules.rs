@@ -103,7 +103,11 @@ pub(crate) async fn list(api: web::Data<Api>) -> Result<web::Json<rest::Rules>, 
         }
         let mut rules: Vec<_> = rules.into_values().collect();
         rules.sort_by_key(|rule| Priority::from_name(&rule.priority));
-        rest::Rules { rules, agents: sets.iter().map(|set| set.agents.len()).sum(), complete }
+        rest::Rules {
+            rules,
+            agents: sets.iter().map(|set| set.agents.len()).sum(),
+            complete,
+        }
     };
     Ok(web::Json(web::block(list).await.map_err(|_| STOPPING)?))
 }
@@ -117,7 +121,12 @@ pub(crate) async fn show(
     let show = move || {
         let definitions = definitions(&Fleet::read(&api).sets, &wanted);
         let (alerts, last_alert_at) = counted(&count_alerts(&api.history), &wanted);
-        rest::RuleDetails { name: wanted, alerts, last_alert_at, definitions }
+        rest::RuleDetails {
+            name: wanted,
+            alerts,
+            last_alert_at,
+            definitions,
+        }
     };
     let details = web::block(show).await.map_err(|_| STOPPING)?;
     if details.definitions.is_empty() {
@@ -135,8 +144,14 @@ impl Fleet {
         let mut complete = true;
         api.view.read(&mut |cluster| {
             let mut used: BTreeMap<&Text, Vec<Text>> = BTreeMap::new();
-            for (name, agent) in cluster.agents().iter().filter(|(_, agent)| agent.state != AgentState::Stopped) {
-                used.entry(&agent.report.rules_sha256).or_default().push(name.clone());
+            for (name, agent) in cluster
+                .agents()
+                .iter()
+                .filter(|(_, agent)| agent.state != AgentState::Stopped)
+            {
+                used.entry(&agent.report.rules_sha256)
+                    .or_default()
+                    .push(name.clone());
             }
             for (sha256, agents) in used {
                 match cluster.rule_sets().get(sha256) {
@@ -165,8 +180,14 @@ impl UsedSet {
         let Description { rules, macros } = serde_json::from_reader(BufReader::new(text))?;
         Ok(Self {
             sha256: set.sha256.clone(),
-            rules: rules.into_iter().map(|rule| (rule.info.name.clone(), rule)).collect(),
-            macros: macros.into_iter().map(|it| (it.info.name.clone(), it)).collect(),
+            rules: rules
+                .into_iter()
+                .map(|rule| (rule.info.name.clone(), rule))
+                .collect(),
+            macros: macros
+                .into_iter()
+                .map(|it| (it.info.name.clone(), it))
+                .collect(),
             agents,
         })
     }
@@ -175,8 +196,16 @@ impl UsedSet {
 /// Returns the different definitions of a rule, that of most agents first. A rule at another position is the same.
 fn definitions(sets: &[UsedSet], name: &str) -> Vec<rest::RuleDefinition> {
     let mut found: Vec<(&DescribedRule, Vec<rest::Macro>, rest::RuleDefinition)> = Vec::new();
-    for UsedSet { sha256, rules, macros, agents } in sets {
-        let Some(rule) = rules.get(name) else { continue };
+    for UsedSet {
+        sha256,
+        rules,
+        macros,
+        agents,
+    } in sets
+    {
+        let Some(rule) = rules.get(name) else {
+            continue;
+        };
         let macros = macros_of(macros, &rule.details.macros);
         let same = found.iter_mut().find(|(known, known_macros, _)| {
             known.info == rule.info && known.details == rule.details && *known_macros == macros
@@ -190,16 +219,25 @@ fn definitions(sets: &[UsedSet], name: &str) -> Vec<rest::RuleDefinition> {
         };
         definition.rules_sha256.push(sha256.to_string());
         let listed = AGENTS_MAX - definition.agents.len();
-        definition.agents.extend(agents.iter().take(listed).map(ToString::to_string));
+        definition
+            .agents
+            .extend(agents.iter().take(listed).map(ToString::to_string));
         definition.agents_total += agents.len();
     }
-    let mut definitions: Vec<_> = found.into_iter().map(|(_, _, definition)| definition).collect();
+    let mut definitions: Vec<_> = found
+        .into_iter()
+        .map(|(_, _, definition)| definition)
+        .collect();
     definitions.sort_by_key(|definition| std::cmp::Reverse(definition.agents_total));
     definitions
 }
 
 fn define(rule: &DescribedRule, macros: Vec<rest::Macro>) -> rest::RuleDefinition {
-    let DescribedRule { info, details, position } = rule;
+    let DescribedRule {
+        info,
+        details,
+        position,
+    } = rule;
     rest::RuleDefinition {
         file: position.file.clone(),
         line: position.line,
@@ -226,7 +264,10 @@ fn macros_of(all: &BTreeMap<String, DescribedMacro>, names: &[String]) -> Vec<re
             pending.extend(&it.details.macros);
         }
     }
-    let define = |it: &DescribedMacro| rest::Macro { name: it.info.name.clone(), condition: it.info.condition.clone() };
+    let define = |it: &DescribedMacro| rest::Macro {
+        name: it.info.name.clone(),
+        condition: it.info.condition.clone(),
+    };
     found.into_values().map(define).collect()
 }
 
@@ -239,7 +280,10 @@ fn summary(name: &str, definitions: &[rest::RuleDefinition], alerts: &AlertCount
         source: most.source,
         tags: most.tags,
         enabled: most.enabled,
-        agents: definitions.iter().map(|definition| definition.agents_total).sum(),
+        agents: definitions
+            .iter()
+            .map(|definition| definition.agents_total)
+            .sum(),
         definitions: definitions.len(),
         alerts,
         last_alert_at,
@@ -260,5 +304,7 @@ fn count_alerts(history: &History) -> AlertCounts {
 }
 
 fn counted(counts: &AlertCounts, name: &str) -> (u64, Option<String>) {
-    counts.get(name).map_or((0, None), |(alerts, last_at)| (*alerts, Some(rfc3339(*last_at))))
+    counts.get(name).map_or((0, None), |(alerts, last_at)| {
+        (*alerts, Some(rfc3339(*last_at)))
+    })
 }

@@ -45,11 +45,21 @@ pub(crate) async fn histogram(
     parameters: web::Query<HistogramParameters>,
 ) -> Result<web::Json<rest::Histogram>, ApiError> {
     let now = wall_clock();
-    let query = query::parse(pairs.into_inner(), &["steps", "baseline"], now, principal.scope()?)?;
+    let query = query::parse(
+        pairs.into_inner(),
+        &["steps", "baseline"],
+        now,
+        principal.scope()?,
+    )?;
     let HistogramParameters { steps, baseline } = parameters.into_inner();
     let steps = steps.unwrap_or(STEPS_DEFAULT).clamp(1, STEPS_MAX);
     let until = end(&api, &query, now);
-    Ok(web::Json(run(&api, query, move |history, query| history.histogram(query, until, steps, baseline)).await?))
+    Ok(web::Json(
+        run(&api, query, move |history, query| {
+            history.histogram(query, until, steps, baseline)
+        })
+        .await?,
+    ))
 }
 
 /// Parameters of facets. `field` can be repeated.
@@ -93,21 +103,56 @@ pub(crate) async fn facets(
     parameters: web::Query<FacetParameters>,
 ) -> Result<web::Json<rest::Facets>, ApiError> {
     let scope = principal.scope()?;
-    let mut query = query::parse(pairs.into_inner(), &["field", "by", "prefix", "top"], wall_clock(), scope)?;
-    let FacetParameters { field: fields, by, prefix, top } = parameters.into_inner();
+    let mut query = query::parse(
+        pairs.into_inner(),
+        &["field", "by", "prefix", "top"],
+        wall_clock(),
+        scope,
+    )?;
+    let FacetParameters {
+        field: fields,
+        by,
+        prefix,
+        top,
+    } = parameters.into_inner();
     if !(1..=FIELDS_MAX).contains(&fields.len()) {
         let hint = format!("1 to {FIELDS_MAX} fields, such as field=rule&field=hostname");
-        return Err(ApiError::parameter("field", format!("given {} times", fields.len()), hint));
+        return Err(ApiError::parameter(
+            "field",
+            format!("given {} times", fields.len()),
+            hint,
+        ));
     }
-    fields.iter().try_for_each(|field| query::check_field("field", field))?;
+    fields
+        .iter()
+        .try_for_each(|field| query::check_field("field", field))?;
     let by = Some(by).filter(|by| !by.is_empty());
     by.iter().try_for_each(|by| query::check_field("by", by))?;
-    let top = if top.is_empty() { Some(TOP_DEFAULT) } else { top.parse().ok() };
+    let top = if top.is_empty() {
+        Some(TOP_DEFAULT)
+    } else {
+        top.parse().ok()
+    };
     let top = top.filter(|top| (1..=TOP_MAX).contains(top));
-    let top =
-        top.ok_or_else(|| ApiError::parameter("top", "invalid number", format!("a number from 1 to {TOP_MAX}")))?;
+    let top = top.ok_or_else(|| {
+        ApiError::parameter(
+            "top",
+            "invalid number",
+            format!("a number from 1 to {TOP_MAX}"),
+        )
+    })?;
     let counted: Vec<String> = fields.iter().chain(&by).cloned().collect();
     add_findings(&api, &mut query, &counted);
-    let wanted = FacetQuery { fields, by, prefix, top };
-    Ok(web::Json(run(&api, query, move |history, query| history.facets(query, &wanted)).await?))
+    let wanted = FacetQuery {
+        fields,
+        by,
+        prefix,
+        top,
+    };
+    Ok(web::Json(
+        run(&api, query, move |history, query| {
+            history.facets(query, &wanted)
+        })
+        .await?,
+    ))
 }

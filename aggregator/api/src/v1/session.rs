@@ -7,7 +7,9 @@ use tiercel_rest as rest;
 use tiercel_state::{AccountChange, Author, AuthorKind, LoginMethod, UserAction};
 
 use crate::auth::login::{verify_login, verify_password};
-use crate::auth::{Permission, Principal, Sender, new_secret, parse_secret, read_user, set_session_cookie};
+use crate::auth::{
+    Permission, Principal, Sender, new_secret, parse_secret, read_user, set_session_cookie,
+};
 use crate::resources::audit::apply_user_action;
 use crate::server::endpoint::WithCookie;
 use crate::{Api, ApiError};
@@ -18,7 +20,11 @@ pub(crate) async fn log_in(
     request: HttpRequest,
     login: web::Json<rest::Login>,
 ) -> Result<WithCookie<rest::Session>, ApiError> {
-    let rest::Login { name, password, new_password } = login.into_inner();
+    let rest::Login {
+        name,
+        password,
+        new_password,
+    } = login.into_inner();
     if let Some(new_password) = new_password {
         let proved = verify_password(&api, &request, &name, password).await?;
         return replace_password(&api, &request, &name, proved, new_password).await;
@@ -33,14 +39,19 @@ pub(crate) async fn log_in_with_link(
     request: HttpRequest,
     login: web::Json<rest::LinkLogin>,
 ) -> Result<WithCookie<rest::Session>, ApiError> {
-    let rest::LinkLogin { link: rest::Secret(link), password } = login.into_inner();
+    let rest::LinkLogin {
+        link: rest::Secret(link),
+        password,
+    } = login.into_inner();
     api.operations.catch_up().await?;
     let now = api.view.now();
     let known = parse_secret(&link).and_then(|(name, secret)| {
         let is_valid = |login: &LoginMethod| matches!(login, LoginMethod::Link { hash, expires_at } if *hash == secret && now < *expires_at);
         read_user(&api, &name, |user| is_valid(&user.login).then(|| (name.clone(), user.login.clone())))
     });
-    let (name, proved) = known.ok_or(ApiError::LoginFailed { message: "the link is invalid, used or expired" })?;
+    let (name, proved) = known.ok_or(ApiError::LoginFailed {
+        message: "the link is invalid, used or expired",
+    })?;
     replace_password(&api, &request, &name, proved, password).await
 }
 
@@ -51,14 +62,20 @@ pub(crate) async fn change_password(
     request: HttpRequest,
     change: web::Json<rest::PasswordChange>,
 ) -> Result<WithCookie<rest::Session>, ApiError> {
-    let rest::PasswordChange { current_password, password } = change.into_inner();
+    let rest::PasswordChange {
+        current_password,
+        password,
+    } = change.into_inner();
     let name = principal.user()?;
     let proved = verify_password(&api, &request, name, current_password).await?;
     replace_password(&api, &request, name, proved, password).await
 }
 
 /// Shows the sender and his permissions.
-pub(crate) async fn show(api: web::Data<Api>, principal: Sender) -> Result<web::Json<rest::Session>, ApiError> {
+pub(crate) async fn show(
+    api: web::Data<Api>,
+    principal: Sender,
+) -> Result<web::Json<rest::Session>, ApiError> {
     Ok(web::Json(describe(&api, &principal)))
 }
 
@@ -78,7 +95,12 @@ pub(crate) async fn log_out(
 ) -> Result<WithCookie<rest::Empty>, ApiError> {
     let user = principal.user()?.clone();
     let session = principal.secret.filter(|_| !parameters.everywhere);
-    apply_user_action(&api, &principal, UserAction::ChangeAccount(AccountChange::LogOut { user, session })).await?;
+    apply_user_action(
+        &api,
+        &principal,
+        UserAction::ChangeAccount(AccountChange::LogOut { user, session }),
+    )
+    .await?;
     Ok(WithCookie(rest::Empty {}, set_session_cookie(None)))
 }
 
@@ -89,29 +111,64 @@ async fn replace_password(
     proved: LoginMethod,
     password: rest::Secret,
 ) -> Result<WithCookie<rest::Session>, ApiError> {
-    let hash = api.auth.passwords.hash(api.auth.client_address(request), password).await?;
+    let hash = api
+        .auth
+        .passwords
+        .hash(api.auth.client_address(request), password)
+        .await?;
     let login = LoginMethod::Password(hash);
-    let change = AccountChange::SetLogin { user: name.into(), proved: Some(proved), login: login.clone() };
-    api.view.apply_user_action(Author::new(AuthorKind::User, name), UserAction::ChangeAccount(change)).await??;
+    let change = AccountChange::SetLogin {
+        user: name.into(),
+        proved: Some(proved),
+        login: login.clone(),
+    };
+    api.view
+        .apply_user_action(
+            Author::new(AuthorKind::User, name),
+            UserAction::ChangeAccount(change),
+        )
+        .await??;
     start_session(api, name, login).await
 }
 
-async fn start_session(api: &Api, name: &str, proved: LoginMethod) -> Result<WithCookie<rest::Session>, ApiError> {
+async fn start_session(
+    api: &Api,
+    name: &str,
+    proved: LoginMethod,
+) -> Result<WithCookie<rest::Session>, ApiError> {
     let (secret, session) = new_secret(name);
-    let change = AccountChange::LogIn { user: name.into(), proved, session };
+    let change = AccountChange::LogIn {
+        user: name.into(),
+        proved,
+        session,
+    };
     let author = Author::new(AuthorKind::User, name);
-    api.view.apply_user_action(author.clone(), UserAction::ChangeAccount(change)).await??;
+    api.view
+        .apply_user_action(author.clone(), UserAction::ChangeAccount(change))
+        .await??;
     api.operations.catch_up().await?;
     let access = read_user(api, name, |user| Some(user.access.clone())).unwrap_or_default();
     tracing::info!(user = name, "logged in");
-    let principal = Principal { author, access, secret: Some(session), certificate: None };
-    Ok(WithCookie(describe(api, &principal), set_session_cookie(Some(&secret))))
+    let principal = Principal {
+        author,
+        access,
+        secret: Some(session),
+        certificate: None,
+    };
+    Ok(WithCookie(
+        describe(api, &principal),
+        set_session_cookie(Some(&secret)),
+    ))
 }
 
 fn describe(api: &Api, principal: &Principal) -> rest::Session {
     let Principal { author, access, .. } = principal;
-    let permissions = Permission::all().filter(|it| *it != Permission::Public && principal.permits(*it));
-    let at_provider = principal.user().ok().and_then(|user| read_user(api, user, |it| Some(it.oidc()?.name.clone())));
+    let permissions =
+        Permission::all().filter(|it| *it != Permission::Public && principal.permits(*it));
+    let at_provider = principal
+        .user()
+        .ok()
+        .and_then(|user| read_user(api, user, |it| Some(it.oidc()?.name.clone())));
     rest::Session {
         kind: author.kind.name().to_owned(),
         name: author.name.to_string(),

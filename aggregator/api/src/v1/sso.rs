@@ -38,18 +38,30 @@ pub(crate) struct Callback {
 }
 
 /// Lists the ways to log in.
-pub(crate) async fn options(api: web::Data<Api>) -> Result<web::Json<rest::LoginOptions>, ApiError> {
-    Ok(web::Json(rest::LoginOptions { oidc: api.auth.oidc.as_ref().map(|oidc| oidc.name().to_owned()) }))
+pub(crate) async fn options(
+    api: web::Data<Api>,
+) -> Result<web::Json<rest::LoginOptions>, ApiError> {
+    Ok(web::Json(rest::LoginOptions {
+        oidc: api.auth.oidc.as_ref().map(|oidc| oidc.name().to_owned()),
+    }))
 }
 
 /// Sends the browser to the provider.
-pub(crate) async fn start(api: web::Data<Api>, start: web::Query<Start>) -> Result<Redirect, ApiError> {
+pub(crate) async fn start(
+    api: web::Data<Api>,
+    start: web::Query<Start>,
+) -> Result<Redirect, ApiError> {
     let (oidc, base) = provider(&api)?;
     match oidc.start(&base, start.into_inner().r#return).await {
         Ok((url, login)) => {
             let cookie = login.cookie();
-            let cookie = format!("{LOGIN_COOKIE}={cookie}; Path=/; Secure; HttpOnly; SameSite=Lax; Max-Age=600");
-            Ok(Redirect { location: url.into(), cookies: vec![cookie] })
+            let cookie = format!(
+                "{LOGIN_COOKIE}={cookie}; Path=/; Secure; HttpOnly; SameSite=Lax; Max-Age=600"
+            );
+            Ok(Redirect {
+                location: url.into(),
+                cookies: vec![cookie],
+            })
         }
         Err(error) => Ok(failed(&base, &error)),
     }
@@ -80,26 +92,48 @@ async fn log_in(
         // Anybody can send it, so it must not look like further lines of the log.
         anyhow::bail!("the provider reports: {error:?}");
     }
-    let login = login.context("the browser has not started this login, or more than 10 minutes ago")?;
+    let login =
+        login.context("the browser has not started this login, or more than 10 minutes ago")?;
     let location = format!("{}{}", base.as_str().trim_end_matches('/'), login.return_to);
-    let (identity, access) = oidc.finish(base, login, &callback.state, &callback.code).await?;
+    let (identity, access) = oidc
+        .finish(base, login, &callback.state, &callback.code)
+        .await?;
     api.operations.catch_up().await?;
     let mut known = None;
-    api.view.read(&mut |state| known = state.users().find(|(_, it)| it.is(&identity)).map(|(name, _)| name.clone()));
+    api.view.read(&mut |state| {
+        known = state
+            .users()
+            .find(|(_, it)| it.is(&identity))
+            .map(|(name, _)| name.clone())
+    });
     let user = known.unwrap_or_else(|| new_oidc_name(&identity.name));
     let (secret, session) = new_secret(&user);
     let author = Author::new(AuthorKind::User, user.clone());
-    let change = AccountChange::LogInWithOidc { user: user.clone(), identity, access, session };
-    let result = api.view.apply_user_action(author, UserAction::ChangeAccount(change)).await?;
+    let change = AccountChange::LogInWithOidc {
+        user: user.clone(),
+        identity,
+        access,
+        session,
+    };
+    let result = api
+        .view
+        .apply_user_action(author, UserAction::ChangeAccount(change))
+        .await?;
     result.with_context(|| format!("user {user} is disabled or cannot be added"))?;
     tracing::info!(user = &*user, "logged in with OpenID Connect");
-    Ok(Redirect { location, cookies: vec![set_session_cookie(Some(&secret)), remove_login()] })
+    Ok(Redirect {
+        location,
+        cookies: vec![set_session_cookie(Some(&secret)), remove_login()],
+    })
 }
 
 /// Returns to the login page. The reason is only in the log, because the URL can come from anybody.
 fn failed(base: &Url, error: &anyhow::Error) -> Redirect {
     tracing::warn!(error = %Chain(&**error), "login with OpenID Connect failed");
-    Redirect { location: format!("{}login#error=oidc", base), cookies: vec![remove_login()] }
+    Redirect {
+        location: format!("{}login#error=oidc", base),
+        cookies: vec![remove_login()],
+    }
 }
 
 fn remove_login() -> String {
@@ -108,9 +142,16 @@ fn remove_login() -> String {
 
 /// Returns the provider and `external_url` with a final slash.
 fn provider(api: &Api) -> Result<(&Oidc, Url), ApiError> {
-    let url =
-        api.config.get().external_url.as_ref().and_then(|url| format!("{}/", url.trim_end_matches('/')).parse().ok());
+    let url = api
+        .config
+        .get()
+        .external_url
+        .as_ref()
+        .and_then(|url| format!("{}/", url.trim_end_matches('/')).parse().ok());
     let message = "no OpenID Connect provider is configured".to_owned();
-    let missing = ApiError::NotFound { message, hint: "set `api.oidc` and `external_url`" };
+    let missing = ApiError::NotFound {
+        message,
+        hint: "set `api.oidc` and `external_url`",
+    };
     api.auth.oidc.as_ref().zip(url).ok_or(missing)
 }

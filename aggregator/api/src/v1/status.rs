@@ -6,7 +6,8 @@ use actix_web::{HttpRequest, HttpResponse, web};
 use serde_json::json;
 use tiercel_alert::Text;
 use tiercel_rest::{
-    Component, Counters, History, JoiningMember, Member, Node, NotificationCounters, RejectedAlert, Status,
+    Component, Counters, History, JoiningMember, Member, Node, NotificationCounters, RejectedAlert,
+    Status,
 };
 use tiercel_state::{UnixMillis, rfc3339};
 
@@ -18,14 +19,24 @@ use crate::server::readiness;
 use crate::{Api, ApiError, Rejection, ReplicatedCounters, answer};
 
 /// Returns the status of the node, its cluster and its history. Never waits for the leader.
-pub(crate) async fn status(api: web::Data<Api>, principal: Sender) -> Result<web::Json<Status>, ApiError> {
+pub(crate) async fn status(
+    api: web::Data<Api>,
+    principal: Sender,
+) -> Result<web::Json<Status>, ApiError> {
     let status = api.view.status();
     let not_ready = readiness::fault(&*api.view);
-    let node = Node { id: status.node, name: api.node_name.to_string(), version: env!("CARGO_PKG_VERSION").to_owned() };
+    let node = Node {
+        id: status.node,
+        name: api.node_name.to_string(),
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+    };
     let role = status.role.name().to_owned();
     let ready = not_ready.is_none();
     let health = api.view.health();
-    let components = health.components_of_cluster(status.node).into_iter().map(|(node, it)| describe(node, it));
+    let components = health
+        .components_of_cluster(status.node)
+        .into_iter()
+        .map(|(node, it)| describe(node, it));
     if !principal.access.scope.is_empty() {
         // Names of receivers, reasons and the rest are about the whole cluster.
         let hide = |it: Component| Component {
@@ -34,7 +45,14 @@ pub(crate) async fn status(api: web::Data<Api>, principal: Sender) -> Result<web
             ..it
         };
         let components = components.filter(|it| it.state != "ok").map(hide).collect();
-        return Ok(web::Json(Status { node, role, leader: status.leader, ready, components, ..Status::default() }));
+        return Ok(web::Json(Status {
+            node,
+            role,
+            leader: status.leader,
+            ready,
+            components,
+            ..Status::default()
+        }));
     }
     let history = api.history.stats();
     let members = status.members.into_iter().map(|member| Member {
@@ -77,7 +95,12 @@ pub(crate) async fn status(api: web::Data<Api>, principal: Sender) -> Result<web
             top_sender: history.top_sender.as_ref().map(sender),
         },
         counters: counters_of(&api.view.replicated_counters(), status.applied_index),
-        rejected_alerts: api.inputs.latest_rejections().into_iter().map(rejected).collect(),
+        rejected_alerts: api
+            .inputs
+            .latest_rejections()
+            .into_iter()
+            .map(rejected)
+            .collect(),
         components: components.collect(),
     }))
 }
@@ -100,7 +123,10 @@ pub(crate) async fn counters(
     query: web::Query<Consistency>,
 ) -> Result<web::Json<Counters>, ApiError> {
     query.wait(&api).await?;
-    Ok(web::Json(counters_of(&api.view.replicated_counters(), api.view.status().applied_index)))
+    Ok(web::Json(counters_of(
+        &api.view.replicated_counters(),
+        api.view.status().applied_index,
+    )))
 }
 
 /// Liveness check.
@@ -125,21 +151,38 @@ fn counters_of(sums: &ReplicatedCounters, applied_index: Option<u64>) -> Counter
         acked_by_previous_cluster: counters.acked_by_previous_cluster,
         notified: counters.notified,
         suppressed: by_name(counters.suppressed()),
-        dropped: by_name(counters.dropped.iter().map(|(reason, count)| (&**reason, *count))),
+        dropped: by_name(
+            counters
+                .dropped
+                .iter()
+                .map(|(reason, count)| (&**reason, *count)),
+        ),
         rejected_batches: by_name(counters.rejected_batches()),
         routed: by_name(
-            [("total", counters.routed), ("summarised", counters.routed_summarised)]
-                .into_iter()
-                .chain(counters.routed_by_outcome()),
+            [
+                ("total", counters.routed),
+                ("summarised", counters.routed_summarised),
+            ]
+            .into_iter()
+            .chain(counters.routed_by_outcome()),
         ),
         notifications: NotificationCounters {
             total: counters.notifications,
             delivered: counters.delivered,
-            failed: by_name(counters.failed.iter().map(|(reason, count)| (reason.name(), *count))),
+            failed: by_name(
+                counters
+                    .failed
+                    .iter()
+                    .map(|(reason, count)| (reason.name(), *count)),
+            ),
             cancelled: counters.cancelled,
             coalesced: counters.coalesced,
             resent: counters.resent,
-            pending: sums.backlogs.iter().map(|backlog| backlog.pending + backlog.sending).sum(),
+            pending: sums
+                .backlogs
+                .iter()
+                .map(|backlog| backlog.pending + backlog.sending)
+                .sum(),
             attempts: counters.attempts,
             retries: counters.retries,
             result_unknown: counters.result_unknown,
@@ -149,5 +192,8 @@ fn counters_of(sums: &ReplicatedCounters, applied_index: Option<u64>) -> Counter
 }
 
 fn by_name<'a>(counts: impl IntoIterator<Item = (&'a str, u64)>) -> BTreeMap<String, u64> {
-    counts.into_iter().map(|(name, count)| (name.to_owned(), count)).collect()
+    counts
+        .into_iter()
+        .map(|(name, count)| (name.to_owned(), count))
+        .collect()
 }

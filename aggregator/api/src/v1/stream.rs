@@ -67,10 +67,19 @@ pub(crate) async fn stream(
 ) -> Result<Events, ApiError> {
     let permit = api.streams.acquire(principal.author.person())?;
     let mut pairs = pairs.into_inner();
-    let after = pairs.extract_if(.., |(name, _)| *name == "after").next().map(|(_, text)| text);
-    let query = Query { limit: ALERTS_MAX, ..query::parse(pairs, &[], api.view.now(), principal.scope()?)? };
+    let after = pairs
+        .extract_if(.., |(name, _)| *name == "after")
+        .next()
+        .map(|(_, text)| text);
+    let query = Query {
+        limit: ALERTS_MAX,
+        ..query::parse(pairs, &[], api.view.now(), principal.scope()?)?
+    };
     // Browsers send it when they connect again.
-    let last = request.headers().get(HeaderName::from_static("last-event-id")).and_then(|id| id.to_str().ok());
+    let last = request
+        .headers()
+        .get(HeaderName::from_static("last-event-id"))
+        .and_then(|id| id.to_str().ok());
     let position = match last.or(after.as_deref()).filter(|text| !text.is_empty()) {
         Some(text) => Position::parse(text, &api)?,
         None => Position::current(&api),
@@ -90,7 +99,9 @@ pub(crate) async fn stream(
     };
     let chunks = futures::stream::unfold(reader, Reader::next);
     let mut response = HttpResponse::Ok();
-    response.content_type("text/event-stream").insert_header((CACHE_CONTROL, "no-store"));
+    response
+        .content_type("text/event-stream")
+        .insert_header((CACHE_CONTROL, "no-store"));
     // Otherwise nginx collects events.
     response.insert_header(("x-accel-buffering", "no"));
     Ok(Events(response.streaming(chunks)))
@@ -115,7 +126,10 @@ struct Batch(Vec<(&'static str, String)>);
 
 impl Batch {
     fn add(&mut self, event: &'static str, data: &impl Serialize) {
-        self.0.push((event, serde_json::to_string(data).expect("a document has text keys")));
+        self.0.push((
+            event,
+            serde_json::to_string(data).expect("a document has text keys"),
+        ));
     }
 
     /// Only the last event has an ID: after a failure in between, the whole batch is sent again.
@@ -123,8 +137,13 @@ impl Batch {
         let mut text = String::new();
         let last = self.0.len() - 1;
         for (index, (event, data)) in self.0.into_iter().enumerate() {
-            let id = if index == last { format!("id: {position}\n") } else { String::new() };
-            write!(text, "event: {event}\n{id}data: {data}\n\n").expect("writing to a string does not fail");
+            let id = if index == last {
+                format!("id: {position}\n")
+            } else {
+                String::new()
+            };
+            write!(text, "event: {event}\n{id}data: {data}\n\n")
+                .expect("writing to a string does not fail");
         }
         text
     }
@@ -158,7 +177,9 @@ impl Reader {
     async fn read(&mut self) -> Result<Batch, ApiError> {
         let mut batch = Batch::default();
         if self.api.history.head() > self.position.alerts {
-            let Some(page) = self.new_alerts().await? else { return Ok(self.skip()) };
+            let Some(page) = self.new_alerts().await? else {
+                return Ok(self.skip());
+            };
             if page.missing.is_some() {
                 batch.add("reload", &rest::Empty {});
             }
@@ -188,10 +209,18 @@ impl Reader {
         let mut found = Page::default();
         while found.alerts.len() < ALERTS_MAX {
             let after = self.position.alerts;
-            let query = Query { after, cursor: found.next_cursor, ..self.query.clone() };
-            let page =
-                search::run_in(&self.api, self.api.history.backend(), query, |history, query| history.query(query))
-                    .await?;
+            let query = Query {
+                after,
+                cursor: found.next_cursor,
+                ..self.query.clone()
+            };
+            let page = search::run_in(
+                &self.api,
+                self.api.history.backend(),
+                query,
+                |history, query| history.query(query),
+            )
+            .await?;
             found.alerts.extend(page.alerts);
             // Later pages have a newer head, but not the alerts before it.
             found.head = found.head.or(page.head);
@@ -226,14 +255,23 @@ impl Reader {
                     let finding = state.tracked_finding(fingerprint)?;
                     Some((fingerprint, finding.clone(), state.status_of(finding, now)))
                 };
-                changed = fingerprints.map(|changed| changed.into_iter().filter_map(entry).collect());
+                changed =
+                    fingerprints.map(|changed| changed.into_iter().filter_map(entry).collect());
                 position.finding_change = state.last_finding_change();
             }
-            notes.extend(state.notes().rev().take_while(|(number, _)| *number > position.note).map(notes::describe));
+            notes.extend(
+                state
+                    .notes()
+                    .rev()
+                    .take_while(|(number, _)| *number > position.note)
+                    .map(notes::describe),
+            );
             position.note = position.note.max(last_note(state));
         });
         let Some(changed) = changed else { return false };
-        changed.iter().for_each(|entry| batch.add("finding", &findings::describe(entry, now)));
+        changed
+            .iter()
+            .for_each(|entry| batch.add("finding", &findings::describe(entry, now)));
         notes.iter().rev().for_each(|note| batch.add("note", note));
         true
     }
@@ -254,19 +292,34 @@ fn add_alerts(alerts: Vec<HistoryAlert>, batch: &mut Batch) {
         }
     }
     for (fingerprint, alerts) in duplicates {
-        batch.add("duplicate", &rest::Duplicates { fingerprint: Fingerprint(fingerprint).to_string(), alerts });
+        batch.add(
+            "duplicate",
+            &rest::Duplicates {
+                fingerprint: Fingerprint(fingerprint).to_string(),
+                alerts,
+            },
+        );
     }
 }
 
 fn status(api: &Api) -> rest::StreamStatus {
     let now = api.view.now();
-    let mut status =
-        rest::StreamStatus { has_leader: api.view.status().leader.is_some(), ..rest::StreamStatus::default() };
+    let mut status = rest::StreamStatus {
+        has_leader: api.view.status().leader.is_some(),
+        ..rest::StreamStatus::default()
+    };
     api.view.read(&mut |state| {
         let by_status = state.findings_by_status(now);
-        status.open_findings =
-            by_status.iter().filter(|(it, _)| *it == FindingStatus::Open).map(|(_, count)| count).sum();
-        status.offline_agents = state.agents().iter().filter(|(_, it)| it.state == AgentState::Offline).count();
+        status.open_findings = by_status
+            .iter()
+            .filter(|(it, _)| *it == FindingStatus::Open)
+            .map(|(_, count)| count)
+            .sum();
+        status.offline_agents = state
+            .agents()
+            .iter()
+            .filter(|(_, it)| it.state == AgentState::Offline)
+            .count();
         status.failed_notifications = state.dead_letters_len();
     });
     status

@@ -5,7 +5,9 @@ use std::time::Duration;
 use actix_web::{HttpRequest, web};
 use tiercel_alert::Text;
 use tiercel_rest as rest;
-use tiercel_state::{Access, AccountChange, ApiToken, LoginMethod, UnixMillis, User, UserAction, rfc3339};
+use tiercel_state::{
+    Access, AccountChange, ApiToken, LoginMethod, UnixMillis, User, UserAction, rfc3339,
+};
 use tiercel_tls::ClientRole;
 
 use crate::auth::login::new_link;
@@ -28,7 +30,9 @@ pub(crate) async fn list(
     consistency.wait(&api).await?;
     let now = api.view.now();
     let mut users = Vec::new();
-    api.view.read(&mut |state| users.extend(state.users().map(|(name, user)| describe(name, user, now))));
+    api.view.read(&mut |state| {
+        users.extend(state.users().map(|(name, user)| describe(name, user, now)))
+    });
     Ok(web::Json(rest::Users { users }))
 }
 
@@ -39,11 +43,23 @@ pub(crate) async fn add(
     request: HttpRequest,
     body: web::Json<rest::NewUser>,
 ) -> Result<web::Json<rest::PasswordLink>, ApiError> {
-    let rest::NewUser { name, role, scope, password } = body.into_inner();
+    let rest::NewUser {
+        name,
+        role,
+        scope,
+        password,
+    } = body.into_inner();
     check_name(&name)?;
-    let access = Access { role: parse_role(&role)?, scope: check_scope(scope)? };
+    let access = Access {
+        role: parse_role(&role)?,
+        scope: check_scope(scope)?,
+    };
     let (login, link) = first_login(&api, &request, &name, password).await?;
-    let change = AccountChange::AddUser { user: name.into(), access, login };
+    let change = AccountChange::AddUser {
+        user: name.into(),
+        access,
+        login,
+    };
     apply_user_action(&api, &principal, UserAction::ChangeAccount(change)).await?;
     Ok(web::Json(link))
 }
@@ -55,7 +71,11 @@ pub(crate) async fn update(
     name: web::Path<String>,
     body: web::Json<rest::UserChange>,
 ) -> Result<web::Json<rest::Empty>, ApiError> {
-    let rest::UserChange { role, scope, disabled } = body.into_inner();
+    let rest::UserChange {
+        role,
+        scope,
+        disabled,
+    } = body.into_inner();
     check_is_other(&principal, &name)?;
     Consistency::default().wait(&api).await?;
     let user = read_user(&api, &name, |user| Some(user.clone())).ok_or_else(|| unknown(&name))?;
@@ -64,7 +84,11 @@ pub(crate) async fn update(
         scope: scope.map_or(Ok(user.access.scope), check_scope)?,
     };
     let is_disabled = disabled.unwrap_or(user.is_disabled);
-    let change = AccountChange::UpdateUser { user: name.into_inner().into(), access, is_disabled };
+    let change = AccountChange::UpdateUser {
+        user: name.into_inner().into(),
+        access,
+        is_disabled,
+    };
     apply_user_action(&api, &principal, UserAction::ChangeAccount(change)).await?;
     Ok(web::Json(rest::Empty {}))
 }
@@ -76,7 +100,9 @@ pub(crate) async fn remove(
     name: web::Path<String>,
 ) -> Result<web::Json<rest::Empty>, ApiError> {
     check_is_other(&principal, &name)?;
-    let change = AccountChange::RemoveUser { user: name.into_inner().into() };
+    let change = AccountChange::RemoveUser {
+        user: name.into_inner().into(),
+    };
     apply_user_action(&api, &principal, UserAction::ChangeAccount(change)).await?;
     Ok(web::Json(rest::Empty {}))
 }
@@ -90,7 +116,11 @@ pub(crate) async fn reset_password(
     body: web::Json<rest::PasswordReset>,
 ) -> Result<web::Json<rest::PasswordLink>, ApiError> {
     let (login, link) = first_login(&api, &request, &path, body.into_inner().password).await?;
-    let change = AccountChange::SetLogin { user: path.into_inner().into(), proved: None, login };
+    let change = AccountChange::SetLogin {
+        user: path.into_inner().into(),
+        proved: None,
+        login,
+    };
     apply_user_action(&api, &principal, UserAction::ChangeAccount(change)).await?;
     Ok(web::Json(link))
 }
@@ -105,7 +135,9 @@ pub(crate) async fn tokens(
     let is_admin = principal.manages_users();
     let mut tokens = Vec::new();
     api.view.read(&mut |state| {
-        let users = state.users().filter(|(name, _)| is_admin || principal.user().is_ok_and(|own| own == *name));
+        let users = state
+            .users()
+            .filter(|(name, _)| is_admin || principal.user().is_ok_and(|own| own == *name));
         tokens.extend(users.flat_map(|(user, known)| {
             known.tokens.iter().map(move |(name, token)| rest::Token {
                 user: user.to_string(),
@@ -127,22 +159,49 @@ pub(crate) async fn add_token(
     principal: Sender,
     body: web::Json<rest::NewToken>,
 ) -> Result<web::Json<rest::TokenAdded>, ApiError> {
-    let rest::NewToken { name, user, role, scope, expires_in } = body.into_inner();
+    let rest::NewToken {
+        name,
+        user,
+        role,
+        scope,
+        expires_in,
+    } = body.into_inner();
     check_name(&name)?;
     let user = user.map_or_else(|| principal.user().map(ToString::to_string), Ok)?;
     check_owner(&principal, &user)?;
     let role = role.map_or(Ok(ClientRole::Viewer), |role| parse_role(&role))?;
-    let access = Access { role, scope: check_scope(scope)? };
+    let access = Access {
+        role,
+        scope: check_scope(scope)?,
+    };
     let now = api.view.now();
     let hint = "a time such as 12h or 90days, at most a year";
-    let lifetime =
-        query::parse_duration("expires_in", expires_in.as_deref(), TOKEN_VALID_DEFAULT, TOKEN_VALID_MAX, hint)?;
+    let lifetime = query::parse_duration(
+        "expires_in",
+        expires_in.as_deref(),
+        TOKEN_VALID_DEFAULT,
+        TOKEN_VALID_MAX,
+        hint,
+    )?;
     let expires_at = now.plus(lifetime);
     let (secret, hash) = new_secret(&user);
-    let token = ApiToken { hash, access, created_at: now, expires_at, last_used_at: None };
-    let change = AccountChange::AddToken { user: user.into(), name: name.into(), token };
+    let token = ApiToken {
+        hash,
+        access,
+        created_at: now,
+        expires_at,
+        last_used_at: None,
+    };
+    let change = AccountChange::AddToken {
+        user: user.into(),
+        name: name.into(),
+        token,
+    };
     apply_user_action(&api, &principal, UserAction::ChangeAccount(change)).await?;
-    Ok(web::Json(rest::TokenAdded { token: secret, expires_at: rfc3339(expires_at) }))
+    Ok(web::Json(rest::TokenAdded {
+        token: secret,
+        expires_at: rfc3339(expires_at),
+    }))
 }
 
 /// Revokes a token on every member.
@@ -153,7 +212,10 @@ pub(crate) async fn remove_token(
 ) -> Result<web::Json<rest::Empty>, ApiError> {
     let (user, name) = path.into_inner();
     check_owner(&principal, &user)?;
-    let change = AccountChange::RemoveToken { user: user.into(), name: name.into() };
+    let change = AccountChange::RemoveToken {
+        user: user.into(),
+        name: name.into(),
+    };
     apply_user_action(&api, &principal, UserAction::ChangeAccount(change)).await?;
     Ok(web::Json(rest::Empty {}))
 }
@@ -166,7 +228,11 @@ async fn first_login(
     password: Option<rest::Secret>,
 ) -> Result<(LoginMethod, rest::PasswordLink), ApiError> {
     if let Some(password) = password {
-        let hash = api.auth.passwords.hash(api.auth.client_address(request), password).await?;
+        let hash = api
+            .auth
+            .passwords
+            .hash(api.auth.client_address(request), password)
+            .await?;
         return Ok((LoginMethod::Password(hash), rest::PasswordLink::default()));
     }
     Ok(new_link(name, api.view.now()))
@@ -193,7 +259,15 @@ fn describe(name: &str, user: &User, now: UnixMillis) -> rest::User {
 
 fn check_name(name: &str) -> Result<(), ApiError> {
     let hint = "1 to 64 letters, digits and . _ - + @";
-    if is_name(name) { Ok(()) } else { Err(ApiError::parameter("name", format!("invalid name `{name}`"), hint)) }
+    if is_name(name) {
+        Ok(())
+    } else {
+        Err(ApiError::parameter(
+            "name",
+            format!("invalid name `{name}`"),
+            hint,
+        ))
+    }
 }
 
 /// The last admin must not lock everybody out by mistake.
@@ -213,15 +287,22 @@ fn check_owner(principal: &Sender, user: &str) -> Result<(), ApiError> {
         return Ok(());
     }
     let hint = "`tiercelctl token list` shows your tokens; only admins can manage those of others";
-    Err(ApiError::NotFound { message: format!("you have no access to tokens of {user}"), hint })
+    Err(ApiError::NotFound {
+        message: format!("you have no access to tokens of {user}"),
+        hint,
+    })
 }
 
 fn unknown(name: &str) -> ApiError {
-    ApiError::NotFound { message: format!("unknown user {name}"), hint: "`tiercelctl user list` shows the users" }
+    ApiError::NotFound {
+        message: format!("unknown user {name}"),
+        hint: "`tiercelctl user list` shows the users",
+    }
 }
 
 fn parse_role(text: &str) -> Result<ClientRole, ApiError> {
-    text.parse().map_err(|error| ApiError::parameter("role", error, "viewer, analyst or admin"))
+    text.parse()
+        .map_err(|error| ApiError::parameter("role", error, "viewer, analyst or admin"))
 }
 
 fn check_scope(text: String) -> Result<Text, ApiError> {

@@ -22,8 +22,12 @@ pub(crate) async fn list(
     let sees_shared = principal.access.scope.is_empty();
     let mut views = Vec::new();
     api.view.read(&mut |state| {
-        views
-            .extend(state.views().filter(|view| (view.is_shared && sees_shared) || *view.owner == *user).map(describe));
+        views.extend(
+            state
+                .views()
+                .filter(|view| (view.is_shared && sees_shared) || *view.owner == *user)
+                .map(describe),
+        );
     });
     views.sort_by(|left: &rest::View, right| left.name.cmp(&right.name));
     Ok(web::Json(rest::Views { views }))
@@ -37,7 +41,8 @@ pub(crate) async fn save(
     posted: web::Json<rest::NewView>,
 ) -> Result<web::Json<rest::Empty>, ApiError> {
     let rest::NewView { url, shared } = posted.into_inner();
-    if shared && (principal.access.role < ClientRole::Analyst || !principal.access.scope.is_empty()) {
+    if shared && (principal.access.role < ClientRole::Analyst || !principal.access.scope.is_empty())
+    {
         return Err(ApiError::Forbidden {
             message: "only analysts and admins without a scope can share views".to_owned(),
             hint: "save it without sharing, and send its link to others".to_owned(),
@@ -45,8 +50,15 @@ pub(crate) async fn save(
     }
     // Others open a shared view with a click, so it must not lead to another site.
     // Browsers ignore control characters and read `\` as `/`.
-    if !url.starts_with('/') || url.starts_with("//") || url.contains(|c: char| c.is_control() || c == '\\') {
-        return Err(ApiError::parameter("url", "not a page of the web UI", "a path such as /alerts?q=..."));
+    if !url.starts_with('/')
+        || url.starts_with("//")
+        || url.contains(|c: char| c.is_control() || c == '\\')
+    {
+        return Err(ApiError::parameter(
+            "url",
+            "not a page of the web UI",
+            "a path such as /alerts?q=...",
+        ));
     }
     let view = View {
         name: bounded_text("name", name.into_inner())?.into(),
@@ -64,7 +76,14 @@ pub(crate) async fn remove(
     principal: Sender,
     name: web::Path<String>,
 ) -> Result<web::Json<rest::Empty>, ApiError> {
-    apply_user_action(&api, &principal, UserAction::RemoveView { name: name.into_inner().into() }).await?;
+    apply_user_action(
+        &api,
+        &principal,
+        UserAction::RemoveView {
+            name: name.into_inner().into(),
+        },
+    )
+    .await?;
     Ok(web::Json(rest::Empty {}))
 }
 

@@ -63,14 +63,23 @@ pub(super) fn fingerprints(
     let mut found = HashSet::new();
     let stopped = backend.count(query, &[FINGERPRINT], None, &mut |part, rows| {
         let column = part.column(FINGERPRINT);
-        let numbers: HashSet<u32> = rows.iter().map(|row| column.numbers[*row as usize]).collect();
-        found.extend(numbers.into_iter().filter_map(|number| fingerprint(&column.values[number as usize])));
+        let numbers: HashSet<u32> = rows
+            .iter()
+            .map(|row| column.numbers[*row as usize])
+            .collect();
+        found.extend(
+            numbers
+                .into_iter()
+                .filter_map(|number| fingerprint(&column.values[number as usize])),
+        );
     })?;
     Ok((found, stopped.is_none()))
 }
 
 pub(super) fn fingerprint(value: &Option<Value<'_>>) -> Option<u128> {
-    let Some(Value::Text(text)) = value else { return None };
+    let Some(Value::Text(text)) = value else {
+        return None;
+    };
     u128::from_str_radix(text, 16).ok()
 }
 
@@ -92,31 +101,65 @@ pub(super) fn histogram(
     // By the number of the priority.
     let mut alerts: [Option<Vec<u64>>; 256] = [const { None }; 256];
     let mut hours: FxHashMap<u64, u64> = FxHashMap::default();
-    let query = Query { until: Some(until), ..query.clone() };
+    let query = Query {
+        until: Some(until),
+        ..query.clone()
+    };
     // The first step can begin before the range, but has only the alerts within it: the sum is what a search lists.
-    let mut reason = backend.count(&query, &["priority"], Some(Resolution { from, step_ms }), &mut |part, rows| {
-        let priorities = priorities(&part.column("priority"));
-        for &row in &rows {
-            let counts = alerts[usize::from(priorities[row as usize])].get_or_insert_with(|| vec![0_u64; steps]);
-            let step = part.keys[row as usize].0.checked_sub(from).and_then(|it| usize::try_from(it / step_ms).ok());
-            step.and_then(|step| counts.get_mut(step)).into_iter().for_each(|count| *count += part.alerts(row));
-        }
-    })?;
+    let mut reason = backend.count(
+        &query,
+        &["priority"],
+        Some(Resolution { from, step_ms }),
+        &mut |part, rows| {
+            let priorities = priorities(&part.column("priority"));
+            for &row in &rows {
+                let counts = alerts[usize::from(priorities[row as usize])]
+                    .get_or_insert_with(|| vec![0_u64; steps]);
+                let step = part.keys[row as usize]
+                    .0
+                    .checked_sub(from)
+                    .and_then(|it| usize::try_from(it / step_ms).ok());
+                step.and_then(|step| counts.get_mut(step))
+                    .into_iter()
+                    .for_each(|count| *count += part.alerts(row));
+            }
+        },
+    )?;
     let has_baseline = with_baseline && first_hour + 24 <= until.0 / HOUR_MS;
     if has_baseline {
-        let [since, until] = [first_hour, until.0 / HOUR_MS - 23].map(|hour| Some(UnixMillis(hour * HOUR_MS)));
-        let resolution = Some(Resolution { from: 0, step_ms: HOUR_MS });
-        let stopped = backend.count(&Query { since, until, ..query }, &[], resolution, &mut |part, rows| {
-            rows.into_iter()
-                .for_each(|row| *hours.entry(part.keys[row as usize].0 / HOUR_MS).or_default() += part.alerts(row));
-        })?;
+        let [since, until] =
+            [first_hour, until.0 / HOUR_MS - 23].map(|hour| Some(UnixMillis(hour * HOUR_MS)));
+        let resolution = Some(Resolution {
+            from: 0,
+            step_ms: HOUR_MS,
+        });
+        let stopped = backend.count(
+            &Query {
+                since,
+                until,
+                ..query
+            },
+            &[],
+            resolution,
+            &mut |part, rows| {
+                rows.into_iter().for_each(|row| {
+                    *hours
+                        .entry(part.keys[row as usize].0 / HOUR_MS)
+                        .or_default() += part.alerts(row)
+                });
+            },
+        )?;
         reason = reason.or(stopped);
     }
 
     let usual = |step: u64| {
         let hour = (from + step * step_ms) / HOUR_MS;
-        let days = (1..=BASELINE_DAYS).map_while(|day| hour.checked_sub(24 * day)).filter(|hour| *hour >= first_hour);
-        let mut counts: Vec<u64> = days.map(|hour| hours.get(&hour).copied().unwrap_or_default()).collect();
+        let days = (1..=BASELINE_DAYS)
+            .map_while(|day| hour.checked_sub(24 * day))
+            .filter(|hour| *hour >= first_hour);
+        let mut counts: Vec<u64> = days
+            .map(|hour| hours.get(&hour).copied().unwrap_or_default())
+            .collect();
         counts.sort_unstable();
         let median = counts.get(counts.len() / 2).copied().unwrap_or_default();
         median as f64 * step_ms as f64 / HOUR_MS as f64
@@ -140,7 +183,12 @@ pub(crate) fn facets(
 ) -> Result<rest::Facets, HistoryError> {
     let prefix = wanted.prefix.to_lowercase();
     let by = wanted.by.as_deref();
-    let columns = wanted.fields.iter().map(String::as_str).chain(by).chain(["priority"]);
+    let columns = wanted
+        .fields
+        .iter()
+        .map(String::as_str)
+        .chain(by)
+        .chain(["priority"]);
     let columns: Vec<&str> = columns.map(column_of).collect();
     let findings = &query.filter.findings;
     let mut alerts = 0;
@@ -152,19 +200,24 @@ pub(crate) fn facets(
         let by_column = by.map(|name| part.values_of(name, findings));
         for (field, values) in wanted.fields.iter().zip(&mut values) {
             let column = part.values_of(field, findings);
-            for ((value, by_value), (alerts, priority)) in count(part, &column, by_column.as_ref(), &priorities, &rows)
+            for ((value, by_value), (alerts, priority)) in
+                count(part, &column, by_column.as_ref(), &priorities, &rows)
             {
                 let others = by_column.as_ref().zip(by);
-                let others = others.map(|(column, name)| texts(name, &column.values[by_value as usize]));
+                let others =
+                    others.map(|(column, name)| texts(name, &column.values[by_value as usize]));
                 for text in texts(field, &column.values[value as usize]) {
                     if !prefix.is_empty() && !text.to_lowercase().starts_with(&prefix) {
                         continue;
                     }
-                    let Some(count) = entry(values, text, &mut values_left) else { continue };
+                    let Some(count) = entry(values, text, &mut values_left) else {
+                        continue;
+                    };
                     count.alerts += alerts;
                     count.priority = count.priority.into_iter().chain([priority]).min();
                     for other in others.iter().flatten() {
-                        if let Some(of_both) = entry(&mut count.by, other.clone(), &mut values_left) {
+                        if let Some(of_both) = entry(&mut count.by, other.clone(), &mut values_left)
+                        {
                             *of_both += alerts;
                         }
                     }
@@ -172,17 +225,30 @@ pub(crate) fn facets(
             }
         }
     })?;
-    let too_many = || format!("the fields have more than {VALUES_MAX} different values; narrow the search");
+    let too_many =
+        || format!("the fields have more than {VALUES_MAX} different values; narrow the search");
     let reason = stopped.or_else(|| (values_left == 0).then(too_many));
-    let facets = wanted.fields.iter().zip(values).map(|(field, values)| facet(field, values, wanted.top));
-    Ok(rest::Facets { alerts, facets: facets.collect(), complete: reason.is_none(), reason })
+    let facets = wanted
+        .fields
+        .iter()
+        .zip(values)
+        .map(|(field, values)| facet(field, values, wanted.top));
+    Ok(rest::Facets {
+        alerts,
+        facets: facets.collect(),
+        complete: reason.is_none(),
+        reason,
+    })
 }
 
 /// Returns the length of the steps that divide a time range into at most `steps_max`.
 fn step_ms(range_ms: u64, steps_max: u64) -> u64 {
     // The first step can begin before the range.
     let least = range_ms.div_ceil(steps_max.saturating_sub(1).max(1));
-    STEPS_MS.into_iter().find(|step| *step >= least).unwrap_or_else(|| least.next_multiple_of(DAY_MS))
+    STEPS_MS
+        .into_iter()
+        .find(|step| *step >= least)
+        .unwrap_or_else(|| least.next_multiple_of(DAY_MS))
 }
 
 #[derive(Debug, Clone, Default)]
@@ -193,7 +259,11 @@ struct Count {
 }
 
 /// Returns the count of a value; `None` for new values beyond the limit.
-fn entry<'m, T: Default>(counts: &'m mut FxHashMap<String, T>, text: String, left: &mut usize) -> Option<&'m mut T> {
+fn entry<'m, T: Default>(
+    counts: &'m mut FxHashMap<String, T>,
+    text: String,
+    left: &mut usize,
+) -> Option<&'m mut T> {
     if !counts.contains_key(&text) {
         *left = left.checked_sub(1)?;
     }
@@ -206,11 +276,18 @@ pub(super) fn priorities(column: &Column<'_>) -> Vec<u8> {
         Some(_) | None => u8::MAX,
     };
     let by_value: Vec<u8> = column.values.iter().map(number).collect();
-    column.numbers.iter().map(|value| by_value[*value as usize]).collect()
+    column
+        .numbers
+        .iter()
+        .map(|value| by_value[*value as usize])
+        .collect()
 }
 
 fn priority_name(number: u8) -> String {
-    Priority::from_number(number).unwrap_or(Priority::Debug).name().to_owned()
+    Priority::from_number(number)
+        .unwrap_or(Priority::Debug)
+        .name()
+        .to_owned()
 }
 
 /// Counts the combinations of two values in these rows, with the highest priority of each.
@@ -238,9 +315,9 @@ fn count(
 pub(super) fn texts(field: &str, value: &Option<Value<'_>>) -> Vec<String> {
     match value {
         None => Vec::new(),
-        Some(Value::List(items)) => {
-            Vec::from_iter(BTreeSet::from_iter(items.iter().map(|item| item.to_field_value().to_string())))
-        }
+        Some(Value::List(items)) => Vec::from_iter(BTreeSet::from_iter(
+            items.iter().map(|item| item.to_field_value().to_string()),
+        )),
         Some(Value::Unsigned(number)) if field == "priority" => {
             vec![priority_name(u8::try_from(*number).unwrap_or(u8::MAX))]
         }
@@ -251,11 +328,33 @@ pub(super) fn texts(field: &str, value: &Option<Value<'_>>) -> Vec<String> {
 fn facet(field: &str, values: FxHashMap<String, Count>, top: usize) -> rest::Facet {
     let distinct = values.len() as u64;
     let mut values: Vec<_> = values.into_iter().collect();
-    values.sort_unstable_by(|left, right| right.1.alerts.cmp(&left.1.alerts).then_with(|| left.0.cmp(&right.0)));
+    values.sort_unstable_by(|left, right| {
+        right
+            .1
+            .alerts
+            .cmp(&left.1.alerts)
+            .then_with(|| left.0.cmp(&right.0))
+    });
     values.truncate(top);
-    let describe = |(value, Count { alerts, priority, by }): (String, Count)| {
+    let describe = |(
+        value,
+        Count {
+            alerts,
+            priority,
+            by,
+        },
+    ): (String, Count)| {
         let priority = priority_name(priority.unwrap_or(u8::MAX));
-        rest::FacetValue { value, alerts, priority, by: by.into_iter().collect() }
+        rest::FacetValue {
+            value,
+            alerts,
+            priority,
+            by: by.into_iter().collect(),
+        }
     };
-    rest::Facet { field: field.to_owned(), distinct, values: values.into_iter().map(describe).collect() }
+    rest::Facet {
+        field: field.to_owned(),
+        distinct,
+        values: values.into_iter().map(describe).collect(),
+    }
 }

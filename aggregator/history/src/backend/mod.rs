@@ -41,7 +41,11 @@ pub trait Backend: Debug + Send + Sync {
     fn query(&self, query: &Query) -> Result<Page, HistoryError>;
 
     /// Returns those of the alerts that exist and match the filter.
-    fn find(&self, alert_ids: &[AlertId], filter: &Filter) -> Result<Vec<HistoryAlert>, HistoryError>;
+    fn find(
+        &self,
+        alert_ids: &[AlertId],
+        filter: &Filter,
+    ) -> Result<Vec<HistoryAlert>, HistoryError>;
 
     /// Returns the alerts at these positions, in any order.
     fn alerts_at(&self, positions: &[Cursor]) -> Result<Vec<HistoryAlert>, HistoryError>;
@@ -70,12 +74,19 @@ pub trait Backend: Debug + Send + Sync {
     }
 
     /// Counts the matching alerts of each finding. This and the following functions also return whether all were read.
-    fn findings(&self, query: &Query, now: UnixMillis) -> Result<(HashMap<u128, FindingCounts>, bool), HistoryError> {
+    fn findings(
+        &self,
+        query: &Query,
+        now: UnixMillis,
+    ) -> Result<(HashMap<u128, FindingCounts>, bool), HistoryError> {
         tallies::findings(self, query, now)
     }
 
     /// Counts the matching alerts of each incident.
-    fn incidents(&self, query: &Query) -> Result<(HashMap<AlertId, IncidentCounts>, bool), HistoryError> {
+    fn incidents(
+        &self,
+        query: &Query,
+    ) -> Result<(HashMap<AlertId, IncidentCounts>, bool), HistoryError> {
         tallies::incidents(self, query)
     }
 

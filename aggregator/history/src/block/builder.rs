@@ -49,7 +49,11 @@ struct OpenBlock {
 impl BlockWriter {
     /// Blocks end at about `bytes_max` before compression.
     pub(crate) fn new(after: ArchiveCursor, bytes_max: usize) -> Self {
-        Self { blocks: Vec::new(), open: OpenBlock::after(after), bytes_max }
+        Self {
+            blocks: Vec::new(),
+            open: OpenBlock::after(after),
+            bytes_max,
+        }
     }
 
     /// The span of the block that is not complete yet.
@@ -64,7 +68,11 @@ impl BlockWriter {
 
     /// Returns that block as it is now.
     pub(crate) fn open_block(&mut self) -> Arc<Block> {
-        let block = self.open.encoded.take().unwrap_or_else(|| Arc::new(self.open.encode()));
+        let block = self
+            .open
+            .encoded
+            .take()
+            .unwrap_or_else(|| Arc::new(self.open.encode()));
         Arc::clone(self.open.encoded.insert(block))
     }
 
@@ -110,7 +118,10 @@ impl BlockWriter {
 
 impl OpenBlock {
     fn after(position: ArchiveCursor) -> Self {
-        Self { span: Span::at(position), ..Self::default() }
+        Self {
+            span: Span::at(position),
+            ..Self::default()
+        }
     }
 
     fn push(&mut self, row: &Row, alert: &AlertView<'_>) {
@@ -118,7 +129,8 @@ impl OpenBlock {
             self.senders.insert(row.sender.clone(), self.senders.len());
             self.senders.len() - 1
         });
-        self.usage.push((sender, alert.priority.number(), row.size()));
+        self.usage
+            .push((sender, alert.priority.number(), row.size()));
         self.bytes += row.size();
         self.cursors.push(row.cursor);
         self.ids.extend(id_hash(&row.alert_id).to_le_bytes());
@@ -146,19 +158,33 @@ impl OpenBlock {
         ] {
             columns.set(property, |bytes| values::put_text(bytes, text));
         }
-        columns.set(Property::Priority, |bytes| bytes.extend([UNSIGNED, b'0' + alert.priority.number()]));
-        columns.set(Property::Fingerprint, |bytes| values::put_display(bytes, TEXT, Fingerprint(row.fingerprint)));
-        columns.set(Property::Tags, |bytes| values::put_texts(bytes, alert.tags.iter().copied()));
-        let tactics = alert.tags.iter().filter_map(|tag| tag.strip_prefix("mitre_"));
+        columns.set(Property::Priority, |bytes| {
+            bytes.extend([UNSIGNED, b'0' + alert.priority.number()])
+        });
+        columns.set(Property::Fingerprint, |bytes| {
+            values::put_display(bytes, TEXT, Fingerprint(row.fingerprint))
+        });
+        columns.set(Property::Tags, |bytes| {
+            values::put_texts(bytes, alert.tags.iter().copied())
+        });
+        let tactics = alert
+            .tags
+            .iter()
+            .filter_map(|tag| tag.strip_prefix("mitre_"));
         columns.set(Property::Tactic, |bytes| values::put_texts(bytes, tactics));
         if let AlertOutcome::Notified { receivers } = &row.outcome {
-            columns.set(Property::Notified, |bytes| values::put_texts(bytes, receivers.iter().map(|it| &**it)));
+            columns.set(Property::Notified, |bytes| {
+                values::put_texts(bytes, receivers.iter().map(|it| &**it))
+            });
         }
         if !row.processes.is_empty() {
             columns.set(Property::Processes, |bytes| {
                 bytes.push(LIST);
                 values::put_text(bytes, &row.sender.name);
-                visit_processes(&row.processes, |it| it.iter().for_each(|it| values::put_display(bytes, UNSIGNED, it)));
+                visit_processes(&row.processes, |it| {
+                    it.iter()
+                        .for_each(|it| values::put_display(bytes, UNSIGNED, it))
+                });
                 bytes.push(LIST_END);
             });
         }
@@ -178,10 +204,23 @@ impl OpenBlock {
         let mut senders: Vec<_> = self.senders.iter().collect();
         senders.sort_unstable_by_key(|(_, index)| **index);
         let senders: Vec<_> = senders.into_iter().map(|(sender, _)| sender).collect();
-        let usage = postcard::to_stdvec(&(senders, &self.usage)).expect("lists have a known length");
-        let ends = self.cursors.first().copied().zip(self.cursors.last().copied());
-        let summary = Summary { span: self.span, rows: self.cursors.len() as u64, ends };
+        let usage =
+            postcard::to_stdvec(&(senders, &self.usage)).expect("lists have a known length");
+        let ends = self
+            .cursors
+            .first()
+            .copied()
+            .zip(self.cursors.last().copied());
+        let summary = Summary {
+            span: self.span,
+            rows: self.cursors.len() as u64,
+            ends,
+        };
         let cursors = super::encode_cursors(&self.cursors);
-        Block::encode(summary, [&cursors, &usage, &self.ids, &self.details], self.columns.encode())
+        Block::encode(
+            summary,
+            [&cursors, &usage, &self.ids, &self.details],
+            self.columns.encode(),
+        )
     }
 }

@@ -42,8 +42,19 @@ pub(super) fn is_hidden(name: &str) -> bool {
 pub(crate) const OTHER_TEXT: &str = "\0text";
 
 /// The first columns of each part. Those of output fields follow.
-pub(super) const PROPERTIES: [&str; 11] =
-    ["priority", "source", FINGERPRINT, OUTCOME, NOTIFIED, PROCESSES, TACTIC, OUTPUT, "rule", "hostname", "tags"];
+pub(super) const PROPERTIES: [&str; 11] = [
+    "priority",
+    "source",
+    FINGERPRINT,
+    OUTCOME,
+    NOTIFIED,
+    PROCESSES,
+    TACTIC,
+    OUTPUT,
+    "rule",
+    "hostname",
+    "tags",
+];
 
 /// Indexes of [`PROPERTIES`]. A search for a text reads `Output` and all later columns.
 #[derive(Debug, Clone, Copy)]
@@ -87,8 +98,16 @@ struct ColumnBuilder {
 
 impl Default for ColumnsBuilder {
     fn default() -> Self {
-        let columns = PROPERTIES.map(|name| ColumnBuilder { name: name.to_owned(), ..ColumnBuilder::default() });
-        Self { rows: 0, columns: columns.into(), fields: FxHashMap::default(), last_fields: Vec::new() }
+        let columns = PROPERTIES.map(|name| ColumnBuilder {
+            name: name.to_owned(),
+            ..ColumnBuilder::default()
+        });
+        Self {
+            rows: 0,
+            columns: columns.into(),
+            fields: FxHashMap::default(),
+            last_fields: Vec::new(),
+        }
     }
 }
 
@@ -111,12 +130,18 @@ impl ColumnsBuilder {
     pub(super) fn set_field(&mut self, name: &str, put: impl FnOnce(&mut Vec<u8>)) {
         let index = self.fields.get(name).copied().unwrap_or_else(|| {
             self.fields.insert(name.to_owned(), self.columns.len());
-            self.columns.push(ColumnBuilder { name: name.to_owned(), ..ColumnBuilder::default() });
+            self.columns.push(ColumnBuilder {
+                name: name.to_owned(),
+                ..ColumnBuilder::default()
+            });
             self.columns.len() - 1
         });
-        let Some(value) = self.columns[index].set(self.rows, put) else { return };
+        let Some(value) = self.columns[index].set(self.rows, put) else {
+            return;
+        };
         let is_text = value.len() > 1 && self.columns[index].values[value.start] != LIST;
-        if is_text && !is_hidden(name) && index < 1 << 12 && self.last_fields.len() < REFERENCES_MAX {
+        if is_text && !is_hidden(name) && index < 1 << 12 && self.last_fields.len() < REFERENCES_MAX
+        {
             self.last_fields.push((index, value.start + 1..value.end));
         }
     }
@@ -126,19 +151,27 @@ impl ColumnsBuilder {
     #[expect(clippy::cast_possible_truncation, reason = "the index has twelve bits")]
     pub(super) fn set_message(&mut self, message: &str) {
         let (properties, fields) = self.columns.split_at_mut(PROPERTIES.len());
-        let is_end = |byte: Option<&u8>| byte.is_none_or(|byte| WORD_SEPARATORS.contains(&char::from(*byte)));
+        let is_end = |byte: Option<&u8>| {
+            byte.is_none_or(|byte| WORD_SEPARATORS.contains(&char::from(*byte)))
+        };
         properties[Property::Output as usize].set(self.rows, |bytes| {
             bytes.push(TEXT);
             let mut rest = message.as_bytes();
             for _ in 0..REFERENCES_MAX {
-                let Some(before) = memchr(b'=', rest).and_then(|at| rest.split_off(..=at)) else { break };
+                let Some(before) = memchr(b'=', rest).and_then(|at| rest.split_off(..=at)) else {
+                    break;
+                };
                 bytes.extend_from_slice(before);
                 let found = self.last_fields.iter().filter(|(index, text)| {
                     is_end(rest.get(text.len()))
                         && rest.starts_with(&fields[index - PROPERTIES.len()].values[text.clone()])
                 });
                 if let Some((index, text)) = found.max_by_key(|(_, text)| text.len()) {
-                    bytes.extend([FIELD, 0x80 | (index >> 6) as u8, 0x80 | (index & 0x3f) as u8]);
+                    bytes.extend([
+                        FIELD,
+                        0x80 | (index >> 6) as u8,
+                        0x80 | (index & 0x3f) as u8,
+                    ]);
                     rest = &rest[text.len()..];
                 }
             }
@@ -188,7 +221,10 @@ impl ColumnBuilder {
         self.values.push(END);
         let (old, new) = self.values.split_at(end);
         let length = new.len();
-        let known = self.known.entry(FxBuildHasher.hash_one(new)).or_insert((0, end));
+        let known = self
+            .known
+            .entry(FxBuildHasher.hash_one(new))
+            .or_insert((0, end));
         if old[known.1..].starts_with(new) {
             self.values.truncate(end);
         } else {
@@ -231,7 +267,11 @@ pub(crate) fn names_of(field: &SearchField) -> Vec<&str> {
     if field.text().is_some() {
         return vec![OUTPUT, "hostname", OTHER_TEXT];
     }
-    vec![if field.is_label() { field.name() } else { column_of(field.name()) }]
+    vec![if field.is_label() {
+        field.name()
+    } else {
+        column_of(field.name())
+    }]
 }
 
 /// Some columns of a part of the history.
@@ -275,24 +315,44 @@ impl<'a> Cells<'a> {
     fn new(mut bytes: &'a [u8], rows: usize) -> Self {
         let [low, high] = [(); 2].map(|()| bytes.split_off(..rows).unwrap_or_default());
         let mut start = 0;
-        let values = memchr_iter(END, bytes).map(|end| &bytes[std::mem::replace(&mut start, end + 1)..end]);
-        Self { low, high, values: std::iter::once(&bytes[..0]).chain(values).collect() }
+        let values =
+            memchr_iter(END, bytes).map(|end| &bytes[std::mem::replace(&mut start, end + 1)..end]);
+        Self {
+            low,
+            high,
+            values: std::iter::once(&bytes[..0]).chain(values).collect(),
+        }
     }
 
     /// Empty if the alert does not have the field.
     pub(super) fn get(&self, row: usize) -> &'a [u8] {
-        let number = self.low.get(row).zip(self.high.get(row)).map(|(low, high)| u16::from_le_bytes([*low, *high]));
-        number.and_then(|number| self.values.get(usize::from(number)).copied()).unwrap_or_default()
+        let number = self
+            .low
+            .get(row)
+            .zip(self.high.get(row))
+            .map(|(low, high)| u16::from_le_bytes([*low, *high]));
+        number
+            .and_then(|number| self.values.get(usize::from(number)).copied())
+            .unwrap_or_default()
     }
 }
 
 /// Appends the message of an alert, with the values of its fields.
 fn put_message(message: &mut Vec<u8>, columns: &[Cells<'_>], row: usize) {
-    let mut rest = columns[Property::Output as usize].get(row).get(1..).unwrap_or_default();
-    while let Some((text, [_, high, low, later @ ..])) = memchr(FIELD, rest).map(|at| rest.split_at(at)) {
+    let mut rest = columns[Property::Output as usize]
+        .get(row)
+        .get(1..)
+        .unwrap_or_default();
+    while let Some((text, [_, high, low, later @ ..])) =
+        memchr(FIELD, rest).map(|at| rest.split_at(at))
+    {
         let field = columns.get(usize::from(high & 0x3f) << 6 | usize::from(low & 0x3f));
         message.extend_from_slice(text);
-        message.extend_from_slice(field.and_then(|field| field.get(row).get(1..)).unwrap_or_default());
+        message.extend_from_slice(
+            field
+                .and_then(|field| field.get(row).get(1..))
+                .unwrap_or_default(),
+        );
         rest = later;
     }
     message.extend_from_slice(rest);
@@ -313,11 +373,18 @@ impl Part {
     /// Returns the positions of the oldest and the newest alert in a row.
     pub(crate) fn ends(&self, row: u32) -> [Cursor; 2] {
         let newest = self.keys[row as usize];
-        [self.oldest.get(row as usize).copied().unwrap_or(newest), newest].map(Cursor::from_key)
+        [
+            self.oldest.get(row as usize).copied().unwrap_or(newest),
+            newest,
+        ]
+        .map(Cursor::from_key)
     }
 
     pub(super) fn cells(&self) -> Vec<Cells<'_>> {
-        self.columns.iter().map(|(_, bytes)| Cells::new(bytes, self.keys.len())).collect()
+        self.columns
+            .iter()
+            .map(|(_, bytes)| Cells::new(bytes, self.keys.len()))
+            .collect()
     }
 
     /// Returns a column that was read; all values are missing if no alert has the field.
@@ -327,16 +394,34 @@ impl Part {
             let columns = self.cells();
             let messages = rows.map(|row| Some(Value::owned(message(&columns, row))));
             let numbers = (1..).take(self.keys.len()).collect();
-            return Column { values: std::iter::once(None).chain(messages).collect(), numbers };
+            return Column {
+                values: std::iter::once(None).chain(messages).collect(),
+                numbers,
+            };
         }
-        let bytes = self.columns.iter().find(|(known, _)| known == name).map(|(_, bytes)| &**bytes);
+        let bytes = self
+            .columns
+            .iter()
+            .find(|(known, _)| known == name)
+            .map(|(_, bytes)| &**bytes);
         let cells = Cells::new(bytes.unwrap_or_default(), rows.len());
-        let values: Vec<_> = cells.values.iter().map(|value| values::search_value(value)).collect();
-        let present =
-            Vec::from_iter(values.iter().zip(0..).map(|(value, number)| value.as_ref().map_or(0, |_| number)));
+        let values: Vec<_> = cells
+            .values
+            .iter()
+            .map(|value| values::search_value(value))
+            .collect();
+        let present = Vec::from_iter(
+            values
+                .iter()
+                .zip(0..)
+                .map(|(value, number)| value.as_ref().map_or(0, |_| number)),
+        );
         let mut numbers = vec![0; rows.len()];
         for (number, (low, high)) in numbers.iter_mut().zip(cells.low.iter().zip(cells.high)) {
-            *number = present.get(usize::from(u16::from_le_bytes([*low, *high]))).copied().unwrap_or(0);
+            *number = present
+                .get(usize::from(u16::from_le_bytes([*low, *high])))
+                .copied()
+                .unwrap_or(0);
         }
         Column { values, numbers }
     }
@@ -345,25 +430,54 @@ impl Part {
     pub(crate) fn values_of<'a>(&'a self, name: &str, findings: &'a FindingStates) -> Column<'a> {
         let Column { values, numbers } = self.column(column_of(name));
         let of_finding = |fingerprint: Option<Value<'_>>| {
-            let Some(Value::Text(fingerprint)) = fingerprint else { return None };
+            let Some(Value::Text(fingerprint)) = fingerprint else {
+                return None;
+            };
             let FindingState { status, owner } = findings.get(&*fingerprint)?;
-            if name == "status" { status.map(Value::text) } else { owner.as_deref().map(Value::text) }
+            if name == "status" {
+                status.map(Value::text)
+            } else {
+                owner.as_deref().map(Value::text)
+            }
         };
         match name {
-            "status" | "owner" => Column { values: values.into_iter().map(of_finding).collect(), numbers },
+            "status" | "owner" => Column {
+                values: values.into_iter().map(of_finding).collect(),
+                numbers,
+            },
             _ => Column { values, numbers },
         }
     }
 
     /// Returns the values that a condition tests.
-    pub(crate) fn search_column<'a>(&'a self, field: &SearchField, findings: &'a FindingStates) -> Column<'a> {
+    pub(crate) fn search_column<'a>(
+        &'a self,
+        field: &SearchField,
+        findings: &'a FindingStates,
+    ) -> Column<'a> {
         let Some(text) = field.text() else {
-            let Column { values, numbers } =
-                if field.is_label() { self.column(field.name()) } else { self.values_of(field.name(), findings) };
-            return Column { values: values.into_iter().map(|value| field.convert(value)).collect(), numbers };
+            let Column { values, numbers } = if field.is_label() {
+                self.column(field.name())
+            } else {
+                self.values_of(field.name(), findings)
+            };
+            return Column {
+                values: values
+                    .into_iter()
+                    .map(|value| field.convert(value))
+                    .collect(),
+                numbers,
+            };
         };
-        let numbers = self.find_text(text, field.words()).into_iter().map(u32::from).collect();
-        Column { values: vec![None, Some(Value::Bool(true))], numbers }
+        let numbers = self
+            .find_text(text, field.words())
+            .into_iter()
+            .map(u32::from)
+            .collect();
+        Column {
+            values: vec![None, Some(Value::Bool(true))],
+            numbers,
+        }
     }
 
     /// Returns for each row whether it contains the text. Only a text of several words can reach across a reference in the
@@ -379,7 +493,14 @@ impl Part {
         }
         let mut is_found = self.find_in_values(text);
         rows.retain(|row| !words.is_empty() && !is_found[*row]);
-        let (columns, mut message) = (if rows.is_empty() { Vec::new() } else { self.cells() }, Vec::new());
+        let (columns, mut message) = (
+            if rows.is_empty() {
+                Vec::new()
+            } else {
+                self.cells()
+            },
+            Vec::new(),
+        );
         for row in rows {
             message.clear();
             put_message(&mut message, &columns, row);
@@ -391,7 +512,10 @@ impl Part {
     /// Returns for each row whether one of its searchable values contains the text.
     fn find_in_values(&self, text: &Regex) -> Vec<bool> {
         let mut rows = vec![false; self.keys.len()];
-        for (_, bytes) in self.columns[Property::Output as usize..].iter().filter(|(name, _)| !is_hidden(name)) {
+        for (_, bytes) in self.columns[Property::Output as usize..]
+            .iter()
+            .filter(|(name, _)| !is_hidden(name))
+        {
             // Searching all values at once takes less time than searching each, and most columns do not have the text.
             let values = bytes.get(2 * rows.len()..).unwrap_or_default();
             let mut next = text.shortest_match(values);
@@ -400,10 +524,16 @@ impl Part {
             }
             let is_in_value = |end: usize| {
                 let is_found = next.is_some_and(|next| next <= end);
-                next = if is_found { text.shortest_match_at(values, end + 1) } else { next };
+                next = if is_found {
+                    text.shortest_match_at(values, end + 1)
+                } else {
+                    next
+                };
                 is_found
             };
-            let is_found: Vec<bool> = std::iter::once(false).chain(memchr_iter(END, values).map(is_in_value)).collect();
+            let is_found: Vec<bool> = std::iter::once(false)
+                .chain(memchr_iter(END, values).map(is_in_value))
+                .collect();
             let (low, high) = bytes.split_at(rows.len().min(bytes.len()));
             for (row, (low, high)) in rows.iter_mut().zip(low.iter().zip(high)) {
                 *row |= is_found.get(usize::from(u16::from_le_bytes([*low, *high]))) == Some(&true);

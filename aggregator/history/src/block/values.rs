@@ -85,7 +85,11 @@ fn decode<'a, T>(bytes: &'a [u8], scalar: &impl Fn(&'a [u8]) -> T, list: fn(Vec<
     if bytes.first() != Some(&LIST) {
         return scalar(bytes);
     }
-    next(&mut bytes.chunk_by(|_, byte| *byte < TEXT).peekable(), scalar, list)
+    next(
+        &mut bytes.chunk_by(|_, byte| *byte < TEXT).peekable(),
+        scalar,
+        list,
+    )
 }
 
 fn scalar(bytes: &[u8]) -> Option<Value<'_>> {

@@ -73,13 +73,20 @@ type Row = (Key, Key, u64, Vec<Vec<String>>);
 impl ClickHouse {
     /// Checks the options; opens no connection.
     pub fn new(options: &ClickHouseOptions, runtime: Handle) -> Result<Self, OptionError> {
-        Ok(Self { client: options.http.client(&[])?, table: options.table.clone(), runtime })
+        Ok(Self {
+            client: options.http.client(&[])?,
+            table: options.table.clone(),
+            runtime,
+        })
     }
 
     /// Returns the result as one JSON array in each line.
     fn select(&self, values: &str, sql: &Sql, end: &str) -> Result<String, HistoryError> {
-        let text =
-            format!("SELECT {values} FROM {} FINAL {} {end} FORMAT JSONCompactEachRow", self.table, sql.conditions());
+        let text = format!(
+            "SELECT {values} FROM {} FINAL {} {end} FORMAT JSONCompactEachRow",
+            self.table,
+            sql.conditions()
+        );
         let timeout = self.client.timeout().as_secs().max(1).to_string();
         let mut url = self.client.url_below("");
         url.query_pairs_mut().extend_pairs([
@@ -89,61 +96,124 @@ impl ClickHouse {
         ]);
         url.query_pairs_mut().extend_pairs(sql.parameters());
         let request = self.client.post_to(url).body(text);
-        let result = self.runtime.block_on(async { read_text(self.client.send(request).await?).await });
-        result.map_err(|error| HistoryError::Database { hint: hint(&error), message: error.to_string() })
+        let result = self
+            .runtime
+            .block_on(async { read_text(self.client.send(request).await?).await });
+        result.map_err(|error| HistoryError::Database {
+            hint: hint(&error),
+            message: error.to_string(),
+        })
     }
 
     /// Reads the values of columns.
-    fn read(&self, mut sql: Sql, columns: &BTreeSet<&str>, rows: Rows) -> Result<Part, HistoryError> {
+    fn read(
+        &self,
+        mut sql: Sql,
+        columns: &BTreeSet<&str>,
+        rows: Rows,
+    ) -> Result<Part, HistoryError> {
         let position = format!("({AT}, log_index, log_offset)");
         let (key, end) = match rows {
-            Rows::Alerts(order, limit) => (format!("{position}, {position}, 1"), format!("{order} LIMIT {limit}")),
+            Rows::Alerts(order, limit) => (
+                format!("{position}, {position}, 1"),
+                format!("{order} LIMIT {limit}"),
+            ),
             Rows::Groups(resolution) => {
                 let step = resolution.map_or(String::new(), |Resolution { from, step_ms }| {
-                    format!(", {AT} - {AT} % if({AT} < {from}, {HOUR_MS}, {})", step_ms.min(HOUR_MS))
+                    format!(
+                        ", {AT} - {AT} % if({AT} < {from}, {HOUR_MS}, {})",
+                        step_ms.min(HOUR_MS)
+                    )
                 });
                 let end = format!("GROUP BY texts{step} ORDER BY count() DESC LIMIT {GROUPS_MAX}");
                 (format!("max({position}), min({position}), count()"), end)
             }
         };
-        let values: Vec<String> = columns.iter().map(|name| sql.column(name).into_list()).collect();
-        let result =
-            self.select(&format!("{key}, [{}]::Array(Array(String)) AS texts", values.join(", ")), &sql, &end)?;
+        let values: Vec<String> = columns
+            .iter()
+            .map(|name| sql.column(name).into_list())
+            .collect();
+        let result = self.select(
+            &format!(
+                "{key}, [{}]::Array(Array(String)) AS texts",
+                values.join(", ")
+            ),
+            &sql,
+            &end,
+        )?;
         let mut builder = ColumnsBuilder::default();
         let (mut keys, mut oldest, mut alerts) = (Vec::new(), Vec::new(), Vec::new());
         for line in result.lines().take(GROUPS_MAX) {
-            let (newest, first, count, values): Row = serde_json::from_str(line).map_err(unexpected)?;
+            let (newest, first, count, values): Row =
+                serde_json::from_str(line).map_err(unexpected)?;
             builder.add_row();
-            columns.iter().zip(values).for_each(|(name, texts)| builder.set_texts(name, &texts));
+            columns
+                .iter()
+                .zip(values)
+                .for_each(|(name, texts)| builder.set_texts(name, &texts));
             keys.push(newest);
             oldest.push(first);
             alerts.push(count);
         }
-        Ok(Part { keys, alerts, oldest, columns: builder.encode().collect() })
+        Ok(Part {
+            keys,
+            alerts,
+            oldest,
+            columns: builder.encode().collect(),
+        })
     }
 
     /// Returns the positions of matching alerts, in the order of the query, and where the search stopped. If `alert_ids` are given,
     /// the others do not match.
-    fn positions(&self, query: &Query, alert_ids: &[AlertId]) -> Result<(Vec<Key>, Option<Cursor>), HistoryError> {
+    fn positions(
+        &self,
+        query: &Query,
+        alert_ids: &[AlertId],
+    ) -> Result<(Vec<Key>, Option<Cursor>), HistoryError> {
         let started = Instant::now();
         let mut query = query.clone();
         let mut found: Vec<Key> = Vec::new();
-        let order = if query.is_oldest_first { OLDEST_FIRST } else { NEWEST_FIRST };
+        let order = if query.is_oldest_first {
+            OLDEST_FIRST
+        } else {
+            NEWEST_FIRST
+        };
         loop {
             let mut sql = Sql::new(&query);
             sql.add_ids(alert_ids);
             let rest = sql.add_filter(&query.filter);
             let left = query.limit - found.len();
-            let limit = if rest.is_empty() { left } else { SCANNED_ALERTS };
+            let limit = if rest.is_empty() {
+                left
+            } else {
+                SCANNED_ALERTS
+            };
             let part = self.read(sql, &rest.columns().collect(), Rows::Alerts(order, limit))?;
-            found.extend(select_all(&rest, &part).iter().take(left).map(|row| part.keys[*row as usize]));
+            found.extend(
+                select_all(&rest, &part)
+                    .iter()
+                    .take(left)
+                    .map(|row| part.keys[*row as usize]),
+            );
             let is_full = found.len() >= query.limit;
-            let last = if is_full { found.last() } else { part.keys.last() }.map(|key| Cursor::from_key(*key));
-            *if query.is_oldest_first { &mut query.after } else { &mut query.cursor } = last;
+            let last = if is_full {
+                found.last()
+            } else {
+                part.keys.last()
+            }
+            .map(|key| Cursor::from_key(*key));
+            *if query.is_oldest_first {
+                &mut query.after
+            } else {
+                &mut query.cursor
+            } = last;
             if !is_full && part.keys.len() < limit {
                 return Ok((found, None));
             }
-            if is_full || query.cancelled.load(Ordering::Relaxed) || started.elapsed() > PAGE_TIME_MAX {
+            if is_full
+                || query.cancelled.load(Ordering::Relaxed)
+                || started.elapsed() > PAGE_TIME_MAX
+            {
                 return Ok((found, last));
             }
         }
@@ -158,16 +228,28 @@ impl ClickHouse {
         sql.add_positions(positions);
         let parse = |line: &str| {
             let [alert]: [String; 1] = serde_json::from_str(line).map_err(unexpected)?;
-            ArchiveAlert::from_json(&alert).map(HistoryAlert::from).map_err(unexpected)
+            ArchiveAlert::from_json(&alert)
+                .map(HistoryAlert::from)
+                .map_err(unexpected)
         };
-        self.select("alert", &sql, NEWEST_FIRST)?.lines().map(parse).collect()
+        self.select("alert", &sql, NEWEST_FIRST)?
+            .lines()
+            .map(parse)
+            .collect()
     }
 
     /// Returns the position of the first alert in this order.
     fn first(&self, order: &str) -> Result<Option<Cursor>, HistoryError> {
-        let result =
-            self.select(&format!("{AT}, log_index, log_offset"), &Sql::default(), &format!("{order} LIMIT 1"))?;
-        let key = result.lines().next().map(serde_json::from_str::<Key>).transpose();
+        let result = self.select(
+            &format!("{AT}, log_index, log_offset"),
+            &Sql::default(),
+            &format!("{order} LIMIT 1"),
+        )?;
+        let key = result
+            .lines()
+            .next()
+            .map(serde_json::from_str::<Key>)
+            .transpose();
         Ok(key.map_err(unexpected)?.map(Cursor::from_key))
     }
 }
@@ -185,29 +267,63 @@ impl Backend for ClickHouse {
     fn query(&self, query: &Query) -> Result<Page, HistoryError> {
         let head = self.first(NEWEST_FIRST)?;
         // Newer alerts follow after `head`.
-        let end = head.map(|Cursor { received_at, position }| {
-            let position = Position { offset: position.offset.saturating_add(1), ..position };
-            Cursor { received_at, position }
-        });
-        let (positions, next_cursor) = self.positions(&Query { cursor: query.cursor.or(end), ..query.clone() }, &[])?;
+        let end = head.map(
+            |Cursor {
+                 received_at,
+                 position,
+             }| {
+                let position = Position {
+                    offset: position.offset.saturating_add(1),
+                    ..position
+                };
+                Cursor {
+                    received_at,
+                    position,
+                }
+            },
+        );
+        let (positions, next_cursor) = self.positions(
+            &Query {
+                cursor: query.cursor.or(end),
+                ..query.clone()
+            },
+            &[],
+        )?;
         let mut alerts = self.alerts(&positions)?;
         if query.is_oldest_first {
             alerts.reverse();
         }
-        Ok(Page { alerts, next_cursor, head, missing: None })
+        Ok(Page {
+            alerts,
+            next_cursor,
+            head,
+            missing: None,
+        })
     }
 
-    fn find(&self, alert_ids: &[AlertId], filter: &Filter) -> Result<Vec<HistoryAlert>, HistoryError> {
-        let query = Query { filter: filter.clone(), limit: alert_ids.len(), ..Query::default() };
+    fn find(
+        &self,
+        alert_ids: &[AlertId],
+        filter: &Filter,
+    ) -> Result<Vec<HistoryAlert>, HistoryError> {
+        let query = Query {
+            filter: filter.clone(),
+            limit: alert_ids.len(),
+            ..Query::default()
+        };
         self.alerts(&self.positions(&query, alert_ids)?.0)
     }
 
     fn alerts_at(&self, positions: &[Cursor]) -> Result<Vec<HistoryAlert>, HistoryError> {
-        self.alerts(&Vec::from_iter(positions.iter().map(|position| position.key())))
+        self.alerts(&Vec::from_iter(
+            positions.iter().map(|position| position.key()),
+        ))
     }
 
     fn oldest_at(&self) -> Result<Option<UnixMillis>, HistoryError> {
-        Ok(self.first("ORDER BY received_at")?.map(|oldest| oldest.received_at))
+        Ok(self
+            .first("ORDER BY received_at")?
+            .map(|oldest| oldest.received_at))
     }
 
     fn count(
@@ -223,14 +339,26 @@ impl Backend for ClickHouse {
         let part = self.read(sql, &columns, Rows::Groups(resolution))?;
         visit(&part, select_all(&rest, &part));
         let is_complete = part.keys.len() < GROUPS_MAX;
-        Ok((!is_complete).then(|| format!("only the {GROUPS_MAX} most frequent values are counted; narrow the search")))
+        Ok((!is_complete).then(|| {
+            format!("only the {GROUPS_MAX} most frequent values are counted; narrow the search")
+        }))
     }
 
     /// Counts one field at a time, because there are far more combinations of values.
     fn facets(&self, query: &Query, wanted: &FacetQuery) -> Result<rest::Facets, HistoryError> {
-        let mut all = rest::Facets { complete: true, ..rest::Facets::default() };
+        let mut all = rest::Facets {
+            complete: true,
+            ..rest::Facets::default()
+        };
         for field in &wanted.fields {
-            let one = counts::facets(self, query, &FacetQuery { fields: vec![field.clone()], ..wanted.clone() })?;
+            let one = counts::facets(
+                self,
+                query,
+                &FacetQuery {
+                    fields: vec![field.clone()],
+                    ..wanted.clone()
+                },
+            )?;
             all.alerts = all.alerts.max(one.alerts);
             all.facets.extend(one.facets);
             all.complete &= one.complete;
@@ -246,19 +374,27 @@ fn select_all(filter: &Filter, part: &Part) -> Vec<u32> {
 
 fn unexpected(error: impl Display) -> HistoryError {
     let message = format!("unexpected response from ClickHouse: {error}");
-    HistoryError::Database { message, hint: "check that `history.clickhouse.table` was created as in docs/history.md" }
+    HistoryError::Database {
+        message,
+        hint: "check that `history.clickhouse.table` was created as in docs/history.md",
+    }
 }
 
 /// Returns what an operator can do. Errors of ClickHouse begin with a number:
 /// <https://github.com/ClickHouse/ClickHouse/blob/master/src/Common/ErrorCodes.cpp>
 fn hint(error: &RequestError) -> &'static str {
     let text = error.to_string();
-    let code =
-        text.split_once("Code: ").and_then(|(_, rest)| rest.split(|letter: char| !letter.is_ascii_digit()).next());
+    let code = text
+        .split_once("Code: ")
+        .and_then(|(_, rest)| rest.split(|letter: char| !letter.is_ascii_digit()).next());
     match code {
-        Some("60" | "81") => "create the table as in docs/history.md, or correct `history.clickhouse.table`",
+        Some("60" | "81") => {
+            "create the table as in docs/history.md, or correct `history.clickhouse.table`"
+        }
         Some("47" | "16" | "36" | "43" | "62") => "create the table as in docs/history.md",
-        Some("159" | "160" | "241") => "select a shorter time range, or raise `history.clickhouse.timeout`",
+        Some("159" | "160" | "241") => {
+            "select a shorter time range, or raise `history.clickhouse.timeout`"
+        }
         Some("164") => "permit the user to change settings: `readonly = 2` in its profile",
         Some("192" | "193" | "194" | "497" | "516") => {
             "check `history.clickhouse.basic_auth` and the privileges of the user"

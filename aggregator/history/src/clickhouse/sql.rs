@@ -4,13 +4,16 @@ use std::fmt::Write as _;
 use std::net::Ipv4Addr;
 
 use tiercel_alert::Priority;
-use tiercel_detection::condition::ast::{Check, Expression, Literal, Modifier, Operand, Operator, Test};
+use tiercel_detection::condition::ast::{
+    Check, Expression, Literal, Modifier, Operand, Operator, Test,
+};
 use tiercel_detection::field::FieldType;
 use tiercel_detection::search::{SearchCondition, SearchField};
 use tiercel_proto::AlertId;
 
 use crate::block::columns::{
-    ANCESTORS, FINGERPRINT, INCIDENT, NOTIFIED, OTHER_TEXT, OUTCOME, OUTPUT, PROCESSES, TACTIC, column_of,
+    ANCESTORS, FINGERPRINT, INCIDENT, NOTIFIED, OTHER_TEXT, OUTCOME, OUTPUT, PROCESSES, TACTIC,
+    column_of,
 };
 use crate::record::Key;
 use crate::{Filter, Query};
@@ -50,13 +53,21 @@ struct Bound {
 impl Column {
     /// Returns the values as a list.
     pub(super) fn into_list(self) -> String {
-        if self.is_list { self.sql } else { format!("[{}]", self.sql) }
+        if self.is_list {
+            self.sql
+        } else {
+            format!("[{}]", self.sql)
+        }
     }
 
     /// Returns whether one of the values passes a test.
     fn any(&self, test: &dyn Fn(&str) -> String) -> String {
         let Self { sql, is_list } = self;
-        if *is_list { format!("arrayExists(x -> {}, {sql})", test("x")) } else { format!("({})", test(sql)) }
+        if *is_list {
+            format!("arrayExists(x -> {}, {sql})", test("x"))
+        } else {
+            format!("({})", test(sql))
+        }
     }
 
     fn is_one_of(&self, constants: &[String]) -> String {
@@ -65,8 +76,11 @@ impl Column {
         if !self.is_list {
             return format!("{sql} IN ({constants})");
         }
-        let by_index =
-            if sql.starts_with("fields[") { format!("hasAny({VALUES}, [{constants}]) AND ") } else { String::new() };
+        let by_index = if sql.starts_with("fields[") {
+            format!("hasAny({VALUES}, [{constants}]) AND ")
+        } else {
+            String::new()
+        };
         format!("({by_index}hasAny({sql}, [{constants}]))")
     }
 }
@@ -74,7 +88,10 @@ impl Column {
 fn time(milliseconds: u64) -> String {
     /// The last time of the type of `received_at`, in the year 2299.
     const TIME_MAX: u64 = 10_413_791_999_999;
-    format!("fromUnixTimestamp64Milli({}, 'UTC')", milliseconds.min(TIME_MAX))
+    format!(
+        "fromUnixTimestamp64Milli({}, 'UTC')",
+        milliseconds.min(TIME_MAX)
+    )
 }
 
 fn position((at, log_index, log_offset): Key) -> String {
@@ -86,49 +103,78 @@ impl Sql {
     pub(super) fn new(query: &Query) -> Self {
         let mut sql = Self::default();
         let mut add = |condition: String| sql.conditions.push(condition);
-        query.since.iter().for_each(|since| add(format!("received_at >= {}", time(since.0))));
-        query.until.iter().for_each(|until| add(format!("received_at < {}", time(until.0))));
+        query
+            .since
+            .iter()
+            .for_each(|since| add(format!("received_at >= {}", time(since.0))));
+        query
+            .until
+            .iter()
+            .for_each(|until| add(format!("received_at < {}", time(until.0))));
         // The first condition finds the partitions.
-        for (key, order) in
-            [(query.after, '>'), (query.cursor, '<')].into_iter().filter_map(|(it, order)| Some((it?.key(), order)))
+        for (key, order) in [(query.after, '>'), (query.cursor, '<')]
+            .into_iter()
+            .filter_map(|(it, order)| Some((it?.key(), order)))
         {
             add(format!("received_at {order}= {}", time(key.0)));
-            add(format!("(received_at, log_index, log_offset) {order} {}", position(key)));
+            add(format!(
+                "(received_at, log_index, log_offset) {order} {}",
+                position(key)
+            ));
         }
         sql
     }
 
     /// Returns the `WHERE` clause.
     pub(super) fn conditions(&self) -> String {
-        if self.conditions.is_empty() { String::new() } else { format!("WHERE {}", self.conditions.join(" AND ")) }
+        if self.conditions.is_empty() {
+            String::new()
+        } else {
+            format!("WHERE {}", self.conditions.join(" AND "))
+        }
     }
 
     /// Returns names and values of the parameters.
     pub(super) fn parameters(&self) -> impl Iterator<Item = (String, &String)> {
-        self.parameters.iter().enumerate().map(|(index, value)| (format!("param_p{index}"), value))
+        self.parameters
+            .iter()
+            .enumerate()
+            .map(|(index, value)| (format!("param_p{index}"), value))
     }
 
     /// Selects alerts by their IDs, unless there are none.
     pub(super) fn add_ids(&mut self, alert_ids: &[AlertId]) {
         if !alert_ids.is_empty() {
             let ids: Vec<String> = alert_ids.iter().map(|id| format!("'{id}'")).collect();
-            self.conditions.push(format!("alert_id IN ({})", ids.join(", ")));
+            self.conditions
+                .push(format!("alert_id IN ({})", ids.join(", ")));
         }
     }
 
     /// Selects alerts by their positions.
     pub(super) fn add_positions(&mut self, positions: &[Key]) {
-        let [newest, oldest] =
-            [positions.iter().max(), positions.iter().min()].map(|key| time(key.map_or(0, |key| key.0)));
+        let [newest, oldest] = [positions.iter().max(), positions.iter().min()]
+            .map(|key| time(key.map_or(0, |key| key.0)));
         let positions: Vec<String> = positions.iter().map(|key| position(*key)).collect();
-        self.conditions.push(format!("received_at BETWEEN {oldest} AND {newest}"));
-        self.conditions.push(format!("(received_at, log_index, log_offset) IN ({})", positions.join(", ")));
+        self.conditions
+            .push(format!("received_at BETWEEN {oldest} AND {newest}"));
+        self.conditions.push(format!(
+            "(received_at, log_index, log_offset) IN ({})",
+            positions.join(", ")
+        ));
     }
 
     /// Adds the conditions of a filter, and returns what remains to be tested.
     pub(super) fn add_filter(&mut self, filter: &Filter) -> Filter {
-        let mut rest = Filter { conditions: Vec::new(), ..filter.clone() };
-        for condition in filter.conditions.iter().flat_map(SearchCondition::conjuncts) {
+        let mut rest = Filter {
+            conditions: Vec::new(),
+            ..filter.clone()
+        };
+        for condition in filter
+            .conditions
+            .iter()
+            .flat_map(SearchCondition::conjuncts)
+        {
             let bound = self.expression(&condition, condition.expression());
             if bound.as_ref().is_none_or(|bound| !bound.is_exact) {
                 rest.conditions.push(condition);
@@ -144,7 +190,10 @@ impl Sql {
 
     /// Returns the value of one of the columns of the history.
     pub(super) fn column(&mut self, name: &str) -> Column {
-        let text = |sql: &str| Column { sql: sql.to_owned(), is_list: false };
+        let text = |sql: &str| Column {
+            sql: sql.to_owned(),
+            is_list: false,
+        };
         let list = |sql: String| Column { sql, is_list: true };
         match name {
             "rule" | "source" | "hostname" => text(name),
@@ -192,24 +241,47 @@ impl Sql {
         format!("{{p{}:String}}", self.parameters.len() - 1)
     }
 
-    fn expression(&mut self, condition: &SearchCondition, expression: &Expression) -> Option<Bound> {
+    fn expression(
+        &mut self,
+        condition: &SearchCondition,
+        expression: &Expression,
+    ) -> Option<Bound> {
         match expression {
             Expression::And(parts) => {
-                let parts: Vec<_> = parts.iter().map(|part| self.expression(condition, part)).collect();
-                let is_exact = parts.iter().all(|part| part.as_ref().is_some_and(|part| part.is_exact));
+                let parts: Vec<_> = parts
+                    .iter()
+                    .map(|part| self.expression(condition, part))
+                    .collect();
+                let is_exact = parts
+                    .iter()
+                    .all(|part| part.as_ref().is_some_and(|part| part.is_exact));
                 let sql: Vec<String> = parts.into_iter().flatten().map(|part| part.sql).collect();
-                (!sql.is_empty()).then(|| Bound { sql: format!("({})", sql.join(" AND ")), is_exact })
+                (!sql.is_empty()).then(|| Bound {
+                    sql: format!("({})", sql.join(" AND ")),
+                    is_exact,
+                })
             }
             Expression::Or(parts) => {
-                let parts: Option<Vec<_>> = parts.iter().map(|part| self.expression(condition, part)).collect();
+                let parts: Option<Vec<_>> = parts
+                    .iter()
+                    .map(|part| self.expression(condition, part))
+                    .collect();
                 let parts = parts?;
                 let is_exact = parts.iter().all(|part| part.is_exact);
                 let sql: Vec<String> = parts.into_iter().map(|part| part.sql).collect();
-                Some(Bound { sql: format!("({})", sql.join(" OR ")), is_exact })
+                Some(Bound {
+                    sql: format!("({})", sql.join(" OR ")),
+                    is_exact,
+                })
             }
             Expression::Not(part) => {
-                let part = self.expression(condition, part).filter(|part| part.is_exact)?;
-                Some(Bound { sql: format!("NOT {}", part.sql), is_exact: true })
+                let part = self
+                    .expression(condition, part)
+                    .filter(|part| part.is_exact)?;
+                Some(Bound {
+                    sql: format!("NOT {}", part.sql),
+                    is_exact: true,
+                })
             }
             Expression::Check(check) => self.check(condition, check),
             // Searches have no macros.
@@ -218,7 +290,9 @@ impl Sql {
     }
 
     fn check(&mut self, condition: &SearchCondition, check: &Check) -> Option<Bound> {
-        let Operand::Field(name) = &check.left else { return None };
+        let Operand::Field(name) = &check.left else {
+            return None;
+        };
         let field = condition.field(name)?;
         if let Some(text) = field.text() {
             return Some(self.contains(text.as_str()));
@@ -230,9 +304,20 @@ impl Sql {
         let column = self.column(column_of(field.name()));
         let is_text = matches!(field.value_type(), FieldType::Text | FieldType::Dynamic);
         // Every comparison with a missing value is false.
-        let exists = Bound { sql: column.any(&|x| format!("{x} != {MISSING}")), is_exact: false };
-        let Test::Compare { operator, modifier, right } = &check.test else {
-            return Some(Bound { is_exact: is_text, ..exists });
+        let exists = Bound {
+            sql: column.any(&|x| format!("{x} != {MISSING}")),
+            is_exact: false,
+        };
+        let Test::Compare {
+            operator,
+            modifier,
+            right,
+        } = &check.test
+        else {
+            return Some(Bound {
+                is_exact: is_text,
+                ..exists
+            });
         };
         let is_one_comparison = match modifier {
             None => true,
@@ -243,7 +328,9 @@ impl Sql {
         let literals: Option<Vec<String>> = right.literals().iter().map(text).collect();
         let literals = literals.filter(|texts| is_one_comparison && !texts.is_empty());
         let bound = literals.and_then(|literals| match field.value_type() {
-            FieldType::Text | FieldType::Dynamic => self.text(field, &column, *operator, &literals, &exists.sql),
+            FieldType::Text | FieldType::Dynamic => {
+                self.text(field, &column, *operator, &literals, &exists.sql)
+            }
             FieldType::Signed | FieldType::Unsigned | FieldType::Port | FieldType::Double => {
                 numbers(field, &column, *operator, &literals)
             }
@@ -260,11 +347,15 @@ impl Sql {
     /// Searches a text in all values.
     fn contains(&mut self, pattern: &str) -> Bound {
         let pattern = self.parameter(pattern);
-        let mut sql = format!("(arrayExists(x -> match(x, {pattern}), arrayConcat(tags, {VALUES}))");
+        let mut sql =
+            format!("(arrayExists(x -> match(x, {pattern}), arrayConcat(tags, {VALUES}))");
         for text in [MESSAGE, "hostname", "rule"] {
             write!(sql, " OR match({text}, {pattern})").expect("writing to a string does not fail");
         }
-        Bound { sql: sql + ")", is_exact: true }
+        Bound {
+            sql: sql + ")",
+            is_exact: true,
+        }
     }
 
     fn text(
@@ -278,15 +369,27 @@ impl Sql {
         if literals.iter().any(|text| format!("'{text}'") == MISSING) {
             return None;
         }
-        #[expect(clippy::wildcard_enum_match_arm, reason = "the other operators have no patterns")]
+        #[expect(
+            clippy::wildcard_enum_match_arm,
+            reason = "the other operators have no patterns"
+        )]
         let literals: Option<Vec<String>> = match operator {
             Operator::Glob => literals.iter().map(|text| like(text)).collect(),
-            Operator::IgnoreCaseGlob => literals.iter().map(|text| like(&text.to_ascii_lowercase())).collect(),
+            Operator::IgnoreCaseGlob => literals
+                .iter()
+                .map(|text| like(&text.to_ascii_lowercase()))
+                .collect(),
             _ => Some(literals.to_vec()),
         };
         let constants: Vec<String> = literals?.iter().map(|text| self.parameter(text)).collect();
         let any = |test: &dyn Fn(&str, &str) -> String| {
-            let tests = |x: &str| constants.iter().map(|constant| test(x, constant)).collect::<Vec<_>>().join(" OR ");
+            let tests = |x: &str| {
+                constants
+                    .iter()
+                    .map(|constant| test(x, constant))
+                    .collect::<Vec<_>>()
+                    .join(" OR ")
+            };
             column.any(&|x| format!("{x} != {MISSING} AND ({})", tests(x)))
         };
         let sql = match operator {
@@ -294,11 +397,17 @@ impl Sql {
             Operator::NotEqual if field.has_several_values() => {
                 format!("({exists} AND NOT {})", column.is_one_of(&constants))
             }
-            Operator::NotEqual | Operator::Less | Operator::LessEqual | Operator::Greater | Operator::GreaterEqual => {
+            Operator::NotEqual
+            | Operator::Less
+            | Operator::LessEqual
+            | Operator::Greater
+            | Operator::GreaterEqual => {
                 any(&|x, constant| format!("{x} {} {constant}", operator.text()))
             }
             Operator::Contains => any(&|x, constant| format!("position({x}, {constant}) > 0")),
-            Operator::IgnoreCaseContains => any(&|x, constant| format!("positionCaseInsensitive({x}, {constant}) > 0")),
+            Operator::IgnoreCaseContains => {
+                any(&|x, constant| format!("positionCaseInsensitive({x}, {constant}) > 0"))
+            }
             Operator::StartsWith => any(&|x, constant| format!("startsWith({x}, {constant})")),
             Operator::EndsWith => any(&|x, constant| format!("endsWith({x}, {constant})")),
             Operator::Glob => any(&|x, constant| format!("{x} LIKE {constant}")),
@@ -311,14 +420,25 @@ impl Sql {
             | Operator::BytesStartWith => return None,
         };
         // All items of a list must be `in` the constants.
-        Some(Bound { sql, is_exact: !field.is_list() || operator == Operator::Intersects })
+        Some(Bound {
+            sql,
+            is_exact: !field.is_list() || operator == Operator::Intersects,
+        })
     }
 }
 
 /// Returns a bound for a comparison with numbers. Large numbers are rounded, and other texts are zero.
-fn numbers(field: &SearchField, column: &Column, operator: Operator, literals: &[String]) -> Option<Bound> {
+fn numbers(
+    field: &SearchField,
+    column: &Column,
+    operator: Operator,
+    literals: &[String],
+) -> Option<Bound> {
     let is_exact = field.name() == "priority";
-    #[expect(clippy::wildcard_enum_match_arm, reason = "numbers have no other operators")]
+    #[expect(
+        clippy::wildcard_enum_match_arm,
+        reason = "numbers have no other operators"
+    )]
     let relation = match operator {
         Operator::Equal | Operator::In | Operator::Intersects => "=",
         Operator::NotEqual if !is_exact => return None,
@@ -328,21 +448,37 @@ fn numbers(field: &SearchField, column: &Column, operator: Operator, literals: &
     };
     // Negative numbers of an unsigned field wrap around, and ports can have names.
     let is_signed = field.value_type() == FieldType::Signed;
-    let number = |text: &String| text.parse::<f64>().ok().filter(|number| is_signed || *number >= 0.0);
+    let number = |text: &String| {
+        text.parse::<f64>()
+            .ok()
+            .filter(|number| is_signed || *number >= 0.0)
+    };
     let numbers: Vec<f64> = literals.iter().map(number).collect::<Option<_>>()?;
     let test = |x: &str| {
-        let tests = numbers.iter().map(|number| format!("toFloat64OrZero({x}) {relation} {number}"));
+        let tests = numbers
+            .iter()
+            .map(|number| format!("toFloat64OrZero({x}) {relation} {number}"));
         tests.collect::<Vec<_>>().join(" OR ")
     };
-    Some(Bound { sql: column.any(&test), is_exact })
+    Some(Bound {
+        sql: column.any(&test),
+        is_exact,
+    })
 }
 
 /// Returns a bound for a comparison with IPv4 addresses. Only their IPv6 form has other texts.
 fn addresses(column: &Column, operator: Operator, literals: &[String]) -> Option<Bound> {
-    let addresses: Option<Vec<String>> =
-        literals.iter().map(|text| Some(format!("'{}'", text.parse::<Ipv4Addr>().ok()?))).collect();
-    let addresses = addresses.filter(|_| operator != Operator::NotEqual)?.join(", ");
-    Some(Bound { sql: column.any(&|x| format!("{x} IN ({addresses}) OR position({x}, ':') > 0")), is_exact: false })
+    let addresses: Option<Vec<String>> = literals
+        .iter()
+        .map(|text| Some(format!("'{}'", text.parse::<Ipv4Addr>().ok()?)))
+        .collect();
+    let addresses = addresses
+        .filter(|_| operator != Operator::NotEqual)?
+        .join(", ");
+    Some(Bound {
+        sql: column.any(&|x| format!("{x} IN ({addresses}) OR position({x}, ':') > 0")),
+        is_exact: false,
+    })
 }
 
 /// Converts a shell pattern for `LIKE`; `None` if it contains a bracket expression.

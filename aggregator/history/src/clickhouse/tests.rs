@@ -18,16 +18,34 @@ fn failure(response: &'static str) -> (String, &'static str) {
         // Closing with unread bytes would discard the response.
         drop(stream.read_to_end(&mut Vec::new()));
     });
-    let http = HttpOptions { url, timeout: Some("300ms".to_owned()), ..HttpOptions::default() };
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
-    let options = ClickHouseOptions { http, table: "falco".to_owned() };
+    let http = HttpOptions {
+        url,
+        timeout: Some("300ms".to_owned()),
+        ..HttpOptions::default()
+    };
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(1)
+        .enable_all()
+        .build()
+        .unwrap();
+    let options = ClickHouseOptions {
+        http,
+        table: "falco".to_owned(),
+    };
     let database = ClickHouse::new(&options, runtime.handle().clone()).unwrap();
     let started = Instant::now();
-    let error = database.query(&Query { limit: 10, ..Query::default() }).unwrap_err();
+    let error = database
+        .query(&Query {
+            limit: 10,
+            ..Query::default()
+        })
+        .unwrap_err();
     assert!(started.elapsed() < Duration::from_secs(5));
     drop(runtime);
     server.join().unwrap();
-    let HistoryError::Database { message, hint } = error else { panic!("{error}") };
+    let HistoryError::Database { message, hint } = error else {
+        panic!("{error}")
+    };
     (message, hint)
 }
 
@@ -45,10 +63,17 @@ fn errors_have_a_hint() {
             "does not exist",
             "create the table",
         ),
-        ("HTTP/1.1 200 OK\r\nconnection: close\r\n\r\n[1]\n", "unexpected response", "docs/history.md"),
+        (
+            "HTTP/1.1 200 OK\r\nconnection: close\r\n\r\n[1]\n",
+            "unexpected response",
+            "docs/history.md",
+        ),
     ];
     for (response, expected, expected_hint) in cases {
         let (message, hint) = failure(response);
-        assert!(message.contains(expected) && hint.contains(expected_hint), "{message}; {hint}");
+        assert!(
+            message.contains(expected) && hint.contains(expected_hint),
+            "{message}; {hint}"
+        );
     }
 }

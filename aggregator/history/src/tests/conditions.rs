@@ -24,16 +24,29 @@ use tokio::runtime::Runtime;
 use crate::backend::counts::HOUR_MS;
 use crate::store::Store;
 use crate::tests::{agent, alert_id, record, store_with};
-use crate::{Backend, ClickHouse, ClickHouseOptions, FacetQuery, Filter, HistoryAlert, ProcessFilter, Query};
+use crate::{
+    Backend, ClickHouse, ClickHouseOptions, FacetQuery, Filter, HistoryAlert, ProcessFilter, Query,
+};
 
 const ALERTS: u64 = 80;
 
 /// Fields with arguments; the catalogue has all others.
-const WITH_ARGUMENT: [&str; 5] =
-    ["proc.aname[2]", "evt.arg.flags", "k8s.pod.label.app", "proc.env[PATH]", "evt.arg[1]"];
+const WITH_ARGUMENT: [&str; 5] = [
+    "proc.aname[2]",
+    "evt.arg.flags",
+    "k8s.pod.label.app",
+    "proc.env[PATH]",
+    "evt.arg[1]",
+];
 
 /// Texts that have a meaning in SQL, in patterns, or in the formats of requests.
-const ATTACKS: [&str; 5] = ["' OR 1=1 -- ", "100%_\\", "(a|b)*[c]$", "tab\tnew\nline\r", "{p0:String}"];
+const ATTACKS: [&str; 5] = [
+    "' OR 1=1 -- ",
+    "100%_\\",
+    "(a|b)*[c]$",
+    "tab\tnew\nline\r",
+    "{p0:String}",
+];
 
 /// Conditions that the rule engine does not know.
 const PROPERTIES: [&str; 40] = [
@@ -80,14 +93,24 @@ const PROPERTIES: [&str; 40] = [
 ];
 
 fn fields() -> Vec<FieldRef> {
-    let unusable = [FieldFlags::HIDDEN, FieldFlags::FILTER_ONLY, FieldFlags::PRINT_ONLY];
+    let unusable = [
+        FieldFlags::HIDDEN,
+        FieldFlags::FILTER_ONLY,
+        FieldFlags::PRINT_ONLY,
+    ];
     let is_usable = |id: &FieldId| {
         let field = id.field();
-        field.argument != ArgumentRule::Required && !unusable.iter().any(|flag| field.flags.has(*flag))
+        field.argument != ArgumentRule::Required
+            && !unusable.iter().any(|flag| field.flags.has(*flag))
     };
     // A third of them is enough: there are several of each type.
-    let plain = FieldId::all().filter(is_usable).step_by(3).map(FieldRef::plain);
-    plain.chain(WITH_ARGUMENT.map(|name| FieldRef::parse(name).unwrap())).collect()
+    let plain = FieldId::all()
+        .filter(is_usable)
+        .step_by(3)
+        .map(FieldRef::plain);
+    plain
+        .chain(WITH_ARGUMENT.map(|name| FieldRef::parse(name).unwrap()))
+        .collect()
 }
 
 /// Values that an alert can have, as JSON, and that a condition can contain, as text.
@@ -97,7 +120,11 @@ fn values(field: &FieldRef) -> Vec<Value> {
     }
     match field.value_type().unwrap() {
         FieldType::Text | FieldType::Dynamic | FieldType::Bytes => {
-            ["sh", "/etc/shadow", "", "a b", "é", "10"].into_iter().chain(ATTACKS).map(|text| json!(text)).collect()
+            ["sh", "/etc/shadow", "", "a b", "é", "10"]
+                .into_iter()
+                .chain(ATTACKS)
+                .map(|text| json!(text))
+                .collect()
         }
         FieldType::Signed => vec![json!(-1), json!(0), json!(42)],
         FieldType::Unsigned
@@ -116,11 +143,26 @@ fn constant(value: &Value) -> String {
 
 /// Returns a test of the field that the rule engine accepts.
 fn condition(field: &FieldRef, random: &mut StdRng) -> String {
-    const OPERATORS: [&str; 12] =
-        ["=", "!=", "<", "<=", ">", ">=", "contains", "icontains", "startswith", "endswith", "glob", "iglob"];
+    const OPERATORS: [&str; 12] = [
+        "=",
+        "!=",
+        "<",
+        "<=",
+        ">",
+        ">=",
+        "contains",
+        "icontains",
+        "startswith",
+        "endswith",
+        "glob",
+        "iglob",
+    ];
     let values = values(field);
     loop {
-        let (first, second) = (constant(values.choose(random).unwrap()), constant(values.choose(random).unwrap()));
+        let (first, second) = (
+            constant(values.choose(random).unwrap()),
+            constant(values.choose(random).unwrap()),
+        );
         let test = match random.random_range(0..20) {
             0 => format!("in ({first}, {second})"),
             1 => format!("intersects ({first}, {second})"),
@@ -151,48 +193,82 @@ impl Server {
     fn start() -> Option<Self> {
         let root = Path::new(env!("CARGO_MANIFEST_DIR"));
         let has_library = |python: &String| {
-            Command::new(python).args(["-c", "import chdb"]).output().is_ok_and(|output| output.status.success())
+            Command::new(python)
+                .args(["-c", "import chdb"])
+                .output()
+                .is_ok_and(|output| output.status.success())
         };
         let installed = root.join("../../.tools/bin/python3").display().to_string();
-        let Some(python) = [installed, "python3".to_owned()].into_iter().find(has_library) else {
+        let Some(python) = [installed, "python3".to_owned()]
+            .into_iter()
+            .find(has_library)
+        else {
             tiercel_skip::skip("chdb is not installed; `dev/setup.sh test` installs it");
             return None;
         };
         let port = tiercel_ports::free_address().unwrap().port();
         let script = root.join("src/clickhouse/server.py");
-        let mut process = Command::new(python).arg(script).arg(port.to_string()).spawn().unwrap();
+        let mut process = Command::new(python)
+            .arg(script)
+            .arg(port.to_string())
+            .spawn()
+            .unwrap();
         while TcpStream::connect(("127.0.0.1", port)).is_err() {
             assert!(process.try_wait().unwrap().is_none(), "the server exited");
             sleep(Duration::from_millis(20));
         }
         let url = Some(format!("http://127.0.0.1:{port}"));
-        let http = HttpOptions { url, timeout: Some("60s".to_owned()), ..HttpOptions::default() };
-        Some(Self { process, runtime: Runtime::new().unwrap(), http })
+        let http = HttpOptions {
+            url,
+            timeout: Some("60s".to_owned()),
+            ..HttpOptions::default()
+        };
+        Some(Self {
+            process,
+            runtime: Runtime::new().unwrap(),
+            http,
+        })
     }
 
     /// Creates the documented table, and fills it as the receiver does.
     fn database(&self, store: &Store) -> ClickHouse {
-        let options = |table: &str| ClickHouseOptions { http: self.http.clone(), table: table.to_owned() };
+        let options = |table: &str| ClickHouseOptions {
+            http: self.http.clone(),
+            table: table.to_owned(),
+        };
         let missing = ClickHouse::new(&options("falko"), self.runtime.handle().clone()).unwrap();
         let error = missing.query(&Query::default()).unwrap_err().to_string();
         assert!(error.contains("Unknown table"), "{error}");
 
         let manual = include_str!("../../../../docs/history.md");
-        let table = manual.split("```sql\n").find(|text| text.starts_with("CREATE TABLE falco"));
+        let table = manual
+            .split("```sql\n")
+            .find(|text| text.starts_with("CREATE TABLE falco"));
         let table = table.unwrap().split(';').next().unwrap();
         let client = self.http.client(&[]).unwrap();
-        self.runtime.block_on(client.send(client.post().body(table))).unwrap();
-        let insert = [("date_time_input_format", "best_effort"), ("query", "INSERT INTO falco FORMAT JSONEachRow")];
+        self.runtime
+            .block_on(client.send(client.post().body(table)))
+            .unwrap();
+        let insert = [
+            ("date_time_input_format", "best_effort"),
+            ("query", "INSERT INTO falco FORMAT JSONEachRow"),
+        ];
         let url = Url::parse_with_params(self.http.url.as_ref().unwrap(), insert).unwrap();
         for block in store.blocks() {
             let rows: Vec<u32> = (0..block.summary.rows.try_into().unwrap()).collect();
             let alerts = block.read(|reader| reader.alerts(&rows)).unwrap().unwrap();
-            let documents = alerts.iter().map(|(_, alert)| serde_json::from_str(&alert.to_json()).unwrap());
-            let rows: String = documents.map(|document| row(&document).to_string() + "\n").collect();
+            let documents = alerts
+                .iter()
+                .map(|(_, alert)| serde_json::from_str(&alert.to_json()).unwrap());
+            let rows: String = documents
+                .map(|document| row(&document).to_string() + "\n")
+                .collect();
             // Batches can be repeated.
             for _ in 0..2 {
                 self.runtime
-                    .block_on(client.send(client.request(Method::POST, url.clone()).body(rows.clone())))
+                    .block_on(
+                        client.send(client.request(Method::POST, url.clone()).body(rows.clone())),
+                    )
                     .unwrap();
             }
         }
@@ -211,16 +287,28 @@ impl Drop for Server {
 fn row(alert: &Value) -> Value {
     let ours = &alert["tiercel"];
     let parsed = Alert::from_falco_value(alert).unwrap();
-    let fields = parsed.fields.iter().map(|(name, value)| (name.to_string(), json!(value.texts())));
+    let fields = parsed
+        .fields
+        .iter()
+        .map(|(name, value)| (name.to_string(), json!(value.texts())));
     let fields: Map<_, _> = fields.filter(|(_, texts)| *texts != json!([])).collect();
     let mut row = json!({
         "fields": fields, "notified": ours.get("receivers").unwrap_or(&json!([])), "sender": ours["sender"]["name"],
         "alert": alert.to_string(),
     });
-    for key in ["time", "rule", "priority", "source", "output", "tags", "hostname"] {
+    for key in [
+        "time", "rule", "priority", "source", "output", "tags", "hostname",
+    ] {
         row[key] = alert[key].clone();
     }
-    for key in ["received_at", "log_index", "log_offset", "outcome", "fingerprint", "alert_id"] {
+    for key in [
+        "received_at",
+        "log_index",
+        "log_offset",
+        "outcome",
+        "fingerprint",
+        "alert_id",
+    ] {
         row[key] = ours[key].clone();
     }
     row
@@ -229,14 +317,29 @@ fn row(alert: &Value) -> Value {
 /// This crate does not depend on the receivers, so it reads the requests that their tests have recorded.
 #[test]
 fn rows_are_those_of_the_receiver() {
-    let (_, requests) = include_str!("../../../notify/tests/presets.txt").split_once("=== clickhouse\n").unwrap();
-    let sent: Value = serde_json::from_str(requests.lines().find(|line| line.starts_with('{')).unwrap()).unwrap();
-    assert_eq!(row(&serde_json::from_str(sent["alert"].as_str().unwrap()).unwrap()), sent);
+    let (_, requests) = include_str!("../../../notify/tests/presets.txt")
+        .split_once("=== clickhouse\n")
+        .unwrap();
+    let sent: Value =
+        serde_json::from_str(requests.lines().find(|line| line.starts_with('{')).unwrap()).unwrap();
+    assert_eq!(
+        row(&serde_json::from_str(sent["alert"].as_str().unwrap()).unwrap()),
+        sent
+    );
 }
 
 fn search(condition: &str) -> Query {
-    let conditions = vec![SearchCondition::parse(condition).unwrap_or_else(|error| panic!("{condition}: {error}"))];
-    Query { filter: Filter { conditions, ..Filter::default() }, limit: 1_000, ..Query::default() }
+    let conditions = vec![
+        SearchCondition::parse(condition).unwrap_or_else(|error| panic!("{condition}: {error}")),
+    ];
+    Query {
+        filter: Filter {
+            conditions,
+            ..Filter::default()
+        },
+        limit: 1_000,
+        ..Query::default()
+    }
 }
 
 /// Returns the numbers of the alerts, which are their fingerprints.
@@ -254,7 +357,11 @@ fn read_pages(backend: &dyn Backend, query: &Query) -> Vec<HistoryAlert> {
     loop {
         let page = backend.query(&query).unwrap();
         alerts.extend(page.alerts);
-        *if query.is_oldest_first { &mut query.after } else { &mut query.cursor } = page.next_cursor;
+        *if query.is_oldest_first {
+            &mut query.after
+        } else {
+            &mut query.cursor
+        } = page.next_cursor;
         if page.next_cursor.is_none() {
             return alerts;
         }
@@ -263,24 +370,59 @@ fn read_pages(backend: &dyn Backend, query: &Query) -> Vec<HistoryAlert> {
 
 /// Every third alert has no incident, and every second one has nginx above the ancestors that its fields name.
 fn check_incidents_and_ancestors(backend: &dyn Backend) {
-    let numbers = |is_wanted: fn(u128) -> bool| Vec::from_iter((1..=ALERTS.into()).filter(|n| is_wanted(*n)));
-    assert_eq!(find(backend, &search(&format!("incident = {}", alert_id(1, 0)))), numbers(|n| n % 3 == 1));
-    assert_eq!(find(backend, &search("not incident exists")), numbers(|n| n % 3 == 0));
-    assert_eq!(find(backend, &search("proc.aname = nginx")), numbers(|n| n % 2 == 0));
-    assert_eq!(find(backend, &search("proc.aname = cron")), numbers(|n| n % 5 == 0));
+    let numbers =
+        |is_wanted: fn(u128) -> bool| Vec::from_iter((1..=ALERTS.into()).filter(|n| is_wanted(*n)));
+    assert_eq!(
+        find(backend, &search(&format!("incident = {}", alert_id(1, 0)))),
+        numbers(|n| n % 3 == 1)
+    );
+    assert_eq!(
+        find(backend, &search("not incident exists")),
+        numbers(|n| n % 3 == 0)
+    );
+    assert_eq!(
+        find(backend, &search("proc.aname = nginx")),
+        numbers(|n| n % 2 == 0)
+    );
+    assert_eq!(
+        find(backend, &search("proc.aname = cron")),
+        numbers(|n| n % 5 == 0)
+    );
     // A process is not its own ancestor, and the ID of an incident is no text of an alert.
-    assert_eq!(find(backend, &search(&format!("proc.aname = cat or \"{}\"", alert_id(1, 0)))), []);
+    assert_eq!(
+        find(
+            backend,
+            &search(&format!("proc.aname = cat or \"{}\"", alert_id(1, 0)))
+        ),
+        []
+    );
 }
 
 /// Returns what the pages of findings and incidents count, in a form that can be compared.
 fn tallies(backend: &dyn Backend, query: &Query) -> Vec<String> {
-    let (findings, _) = backend.findings(query, UnixMillis(ALERTS * HOUR_MS)).unwrap();
+    let (findings, _) = backend
+        .findings(query, UnixMillis(ALERTS * HOUR_MS))
+        .unwrap();
     let (incidents, _) = backend.incidents(query).unwrap();
-    let (things, _) = backend.occurrences(query, &["my.number", "proc.exe"], &|_, value| Some(value.len())).unwrap();
+    let (things, _) = backend
+        .occurrences(query, &["my.number", "proc.exe"], &|_, value| {
+            Some(value.len())
+        })
+        .unwrap();
     assert!(!findings.is_empty() && !incidents.is_empty() && !things.is_empty());
-    let alerts = backend.alerts_at(&Vec::from_iter(findings.values().map(|it| it.oldest))).unwrap();
+    let alerts = backend
+        .alerts_at(&Vec::from_iter(findings.values().map(|it| it.oldest)))
+        .unwrap();
     let incidents = incidents.into_iter().map(|(id, it)| {
-        format!("{:?}", (id, it.occurrences, it.tactics, std::collections::BTreeMap::from_iter(it.findings)))
+        format!(
+            "{:?}",
+            (
+                id,
+                it.occurrences,
+                it.tactics,
+                std::collections::BTreeMap::from_iter(it.findings)
+            )
+        )
     });
     let mut lines = Vec::from_iter(incidents);
     lines.extend(findings.iter().map(|it| format!("{it:?}")));
@@ -298,27 +440,60 @@ fn compare(store: &Store, database: &ClickHouse) {
         assert_eq!(find(database, &query), find(store, &query), "{condition}");
     }
     let wanted = FacetQuery {
-        fields: ["rule", "tags", "proc.exe", "my.text", "notified"].map(str::to_owned).into(),
+        fields: ["rule", "tags", "proc.exe", "my.text", "notified"]
+            .map(str::to_owned)
+            .into(),
         by: Some("priority".to_owned()),
         prefix: String::new(),
         top: 5,
     };
-    for condition in ["rule exists", "my.number > 0 and my.text regex \"[a-z]+\"", "my.number > 5"] {
+    for condition in [
+        "rule exists",
+        "my.number > 0 and my.text regex \"[a-z]+\"",
+        "my.number > 5",
+    ] {
         let query = search(condition);
         let until = UnixMillis((ALERTS + 1) * HOUR_MS);
         let histogram = |backend: &dyn Backend| backend.histogram(&query, until, 10, true).unwrap();
         assert_eq!(histogram(database), histogram(store), "{condition}");
-        assert_eq!(database.facets(&query, &wanted).unwrap(), store.facets(&query, &wanted).unwrap(), "{condition}");
-        assert_eq!(tallies(database, &query), tallies(store, &query), "{condition}");
+        assert_eq!(
+            database.facets(&query, &wanted).unwrap(),
+            store.facets(&query, &wanted).unwrap(),
+            "{condition}"
+        );
+        assert_eq!(
+            tallies(database, &query),
+            tallies(store, &query),
+            "{condition}"
+        );
         let query = Query { limit: 30, ..query };
         let mut alerts = read_pages(store, &query);
         assert_eq!(read_pages(database, &query), alerts, "{condition}");
         alerts.reverse();
-        assert_eq!(read_pages(database, &Query { is_oldest_first: true, ..query }), alerts, "{condition}");
+        assert_eq!(
+            read_pages(
+                database,
+                &Query {
+                    is_oldest_first: true,
+                    ..query
+                }
+            ),
+            alerts,
+            "{condition}"
+        );
     }
-    let newest = Query { limit: 1, ..Query::default() };
-    assert_eq!(database.query(&newest).unwrap(), store.query(&newest).unwrap());
-    let matcher = tiercel_detection::Matcher::parse("my.text =~ \"x|7\"").unwrap().condition().unwrap();
+    let newest = Query {
+        limit: 1,
+        ..Query::default()
+    };
+    assert_eq!(
+        database.query(&newest).unwrap(),
+        store.query(&newest).unwrap()
+    );
+    let matcher = tiercel_detection::Matcher::parse("my.text =~ \"x|7\"")
+        .unwrap()
+        .condition()
+        .unwrap();
     let processes = vec![ProcessSummary {
         tree: None,
         origin: None,
@@ -328,9 +503,20 @@ fn compare(store: &Store, database: &ClickHouse) {
         command_line: "".into(),
         user: "".into(),
     }];
-    let processes = Some(ProcessFilter { sender: agent("web-1"), processes });
-    for filter in [Filter { conditions: vec![matcher], ..Filter::default() }, Filter { processes, ..Filter::default() }]
-    {
+    let processes = Some(ProcessFilter {
+        sender: agent("web-1"),
+        processes,
+    });
+    for filter in [
+        Filter {
+            conditions: vec![matcher],
+            ..Filter::default()
+        },
+        Filter {
+            processes,
+            ..Filter::default()
+        },
+    ] {
         let query = Query {
             filter,
             since: Some(UnixMillis(5 * HOUR_MS)),
@@ -353,7 +539,9 @@ fn history_and_rule_engine_find_the_same_alerts() {
 
 #[test]
 fn clickhouse_finds_the_same_alerts_with_server() {
-    let Some(server) = Server::start() else { return };
+    let Some(server) = Server::start() else {
+        return;
+    };
     check_conditions(Some(&server));
 }
 
@@ -364,7 +552,11 @@ fn check_conditions(server: Option<&Server>) {
         .map(|_| {
             let value = |field: &FieldRef| {
                 let value = values(field).choose(&mut random).unwrap().clone();
-                let value = if field.is_list() { json!([value]) } else { value };
+                let value = if field.is_list() {
+                    json!([value])
+                } else {
+                    value
+                };
                 random.random_bool(0.7).then(|| (field.to_string(), value))
             };
             fields.iter().filter_map(value).collect()
@@ -400,9 +592,14 @@ fn check_conditions(server: Option<&Server>) {
     let (_directory, store) = store_with(&records, 40);
     check_incidents_and_ancestors(&store);
     let database = server.map(|server| server.database(&store));
-    database.iter().for_each(|database| compare(&store, database));
+    database
+        .iter()
+        .for_each(|database| compare(&store, database));
 
-    let mut conditions: Vec<String> = fields.iter().map(|field| condition(field, &mut random)).collect();
+    let mut conditions: Vec<String> = fields
+        .iter()
+        .map(|field| condition(field, &mut random))
+        .collect();
     for _ in 0..50 {
         let [first, second, third] =
             std::array::from_fn(|_| condition(fields.choose(&mut random).unwrap(), &mut random));
@@ -410,14 +607,23 @@ fn check_conditions(server: Option<&Server>) {
         conditions.push(format!("({first} or not {second}) and {third}"));
     }
     assert!(conditions.len() >= 200);
-    let events: Vec<FieldMap> = alerts.iter().map(|alert| FieldMap::from_json(alert).unwrap()).collect();
+    let events: Vec<FieldMap> = alerts
+        .iter()
+        .map(|alert| FieldMap::from_json(alert).unwrap())
+        .collect();
     let mut matches = 0;
     for text in conditions {
         let mut rule = Condition::compile(&text, DEPTH_MAX).unwrap();
-        let expected: Vec<u128> = (1..).zip(&events).filter(|(_, event)| rule.holds(*event)).map(|(n, _)| n).collect();
+        let expected: Vec<u128> = (1..)
+            .zip(&events)
+            .filter(|(_, event)| rule.holds(*event))
+            .map(|(n, _)| n)
+            .collect();
         let query = search(&text);
         assert_eq!(find(&store, &query), expected, "{text}");
-        database.iter().for_each(|database| assert_eq!(find(database, &query), expected, "ClickHouse: {text}"));
+        database.iter().for_each(|database| {
+            assert_eq!(find(database, &query), expected, "ClickHouse: {text}")
+        });
         matches += expected.len();
     }
     assert!(matches > 500, "{matches}");

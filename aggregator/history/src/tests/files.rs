@@ -4,7 +4,11 @@ use super::*;
 use crate::Contents;
 
 fn numbers(store: &Store) -> Vec<u64> {
-    all_alerts(store).iter().rev().map(|alert| alert.cursor.position.log_index).collect()
+    all_alerts(store)
+        .iter()
+        .rev()
+        .map(|alert| alert.cursor.position.log_index)
+        .collect()
 }
 
 /// One file with three blocks of 1,100 alerts.
@@ -12,7 +16,9 @@ fn three_blocks() -> (tempfile::TempDir, PathBuf) {
     let (directory, mut store) = store_with(&(1..=3_300).map(shell).collect::<Vec<_>>(), 1_100);
     flush(&store);
     trim(&mut store, FOREVER, 0);
-    let [path] = &*segment_files(directory.path()) else { panic!("small segments are merged") };
+    let [path] = &*segment_files(directory.path()) else {
+        panic!("small segments are merged")
+    };
     (directory, path.clone())
 }
 
@@ -21,18 +27,42 @@ fn any_damaged_byte_loses_one_block_and_searches_say_so() {
     let (directory, path) = three_blocks();
     let bytes = fs::read(&path).unwrap();
     let third = bytes.len() / 3;
-    for at in (0..24).chain((24..bytes.len()).step_by(bytes.len() / 40)).chain([third, bytes.len() - 1]) {
-        segment_files(directory.path()).iter().for_each(|path| fs::remove_file(path).unwrap());
+    for at in (0..24)
+        .chain((24..bytes.len()).step_by(bytes.len() / 40))
+        .chain([third, bytes.len() - 1])
+    {
+        segment_files(directory.path())
+            .iter()
+            .for_each(|path| fs::remove_file(path).unwrap());
         let mut damaged = bytes.clone();
         damaged[at] ^= 0x10;
         fs::write(&path, damaged).unwrap();
         let store = Store::open(directory.path(), FOREVER).unwrap();
         store.skip_to(shell(3_300).cursor);
-        let page = store.query(&Query { limit: 9_999, ..search("rule exists") }).unwrap();
-        assert!(page.alerts.len() == 3_300 || (page.alerts.len() == 2_200 && page.missing.is_some()), "byte {at}");
-        store.blocks().iter().for_each(|block| drop(block.read(|reader| reader.verify())));
+        let page = store
+            .query(&Query {
+                limit: 9_999,
+                ..search("rule exists")
+            })
+            .unwrap();
+        assert!(
+            page.alerts.len() == 3_300 || (page.alerts.len() == 2_200 && page.missing.is_some()),
+            "byte {at}"
+        );
+        store
+            .blocks()
+            .iter()
+            .for_each(|block| drop(block.read(|reader| reader.verify())));
         store.trim(UnixMillis(0)).unwrap();
-        assert_eq!(store.gaps().iter().map(|gap| gap.alerts()).collect::<Vec<_>>(), [1_100], "byte {at}");
+        assert_eq!(
+            store
+                .gaps()
+                .iter()
+                .map(|gap| gap.alerts())
+                .collect::<Vec<_>>(),
+            [1_100],
+            "byte {at}"
+        );
         assert!(!path.exists());
     }
 }
@@ -43,18 +73,41 @@ fn truncated_and_deleted_files_are_gaps() {
     let damages: [(Damage, usize); 4] = [
         (|path| fs::remove_file(path).unwrap(), 0),
         (|path| fs::write(path, []).unwrap(), 0),
-        (|path| fs::write(path, vec![0xff; size_of(path).try_into().unwrap()]).unwrap(), 0),
-        (|path| fs::File::options().write(true).open(path).unwrap().set_len(size_of(path) / 2).unwrap(), 1_100),
+        (
+            |path| fs::write(path, vec![0xff; size_of(path).try_into().unwrap()]).unwrap(),
+            0,
+        ),
+        (
+            |path| {
+                fs::File::options()
+                    .write(true)
+                    .open(path)
+                    .unwrap()
+                    .set_len(size_of(path) / 2)
+                    .unwrap()
+            },
+            1_100,
+        ),
     ];
-    for ((damage, left), is_running) in damages.into_iter().flat_map(|it| [(it, false), (it, true)]) {
+    for ((damage, left), is_running) in damages.into_iter().flat_map(|it| [(it, false), (it, true)])
+    {
         let (directory, path) = three_blocks();
         let running = is_running.then(|| Store::open(directory.path(), FOREVER).unwrap());
         damage(&path);
         let store = running.unwrap_or_else(|| Store::open(directory.path(), FOREVER).unwrap());
         store.skip_to(shell(3_300).cursor);
-        let page = store.query(&Query { limit: 9_999, ..search("rule exists") }).unwrap();
+        let page = store
+            .query(&Query {
+                limit: 9_999,
+                ..search("rule exists")
+            })
+            .unwrap();
         assert_eq!(page.alerts.len(), left);
-        assert!(page.missing.unwrap().contains(&format!(" {} alerts", 3_300 - left)));
+        assert!(
+            page.missing
+                .unwrap()
+                .contains(&format!(" {} alerts", 3_300 - left))
+        );
     }
 }
 
@@ -64,7 +117,10 @@ fn segment_that_is_overwritten_with_another_one_is_a_gap() {
     let files = segment_files(directory.path());
     fs::copy(&files[1], &files[0]).unwrap();
     let page = store.query(&search("rule exists")).unwrap();
-    assert_eq!((indexes(&page), page.missing.is_some()), (vec![10, 9, 8, 7, 6, 5], true));
+    assert_eq!(
+        (indexes(&page), page.missing.is_some()),
+        (vec![10, 9, 8, 7, 6, 5], true)
+    );
 }
 
 #[test]
@@ -76,8 +132,13 @@ fn later_format_is_an_error_and_not_damage() {
     let checksum = crc32fast::hash(&bytes[16..16 + length]);
     bytes[12..16].copy_from_slice(&checksum.to_le_bytes());
     fs::write(&path, &bytes).unwrap();
-    let error = tiercel_proto::error::Chain(&Store::open(directory.path(), FOREVER).unwrap_err()).to_string();
-    assert!(error.ends_with("it has format 7, but this release reads format 6; install a newer release"), "{error}");
+    let error = tiercel_proto::error::Chain(&Store::open(directory.path(), FOREVER).unwrap_err())
+        .to_string();
+    assert!(
+        error
+            .ends_with("it has format 7, but this release reads format 6; install a newer release"),
+        "{error}"
+    );
     assert_eq!(fs::read(&path).unwrap(), bytes);
 }
 
@@ -87,11 +148,21 @@ fn overlapping_files_of_a_crash_or_of_another_member_have_each_alert_once() {
     let (other, store) = store_with(&(1..=4_000).map(shell).collect::<Vec<_>>(), 700);
     flush(&store);
     for path in segment_files(other.path()) {
-        fs::copy(&path, directory.path().join("history").join(path.file_name().unwrap())).unwrap();
+        fs::copy(
+            &path,
+            directory
+                .path()
+                .join("history")
+                .join(path.file_name().unwrap()),
+        )
+        .unwrap();
     }
     for _ in 0..2 {
         let store = Store::open(directory.path(), FOREVER).unwrap();
-        assert_eq!((numbers(&store), store.gaps()), ((1..=4_000).collect(), vec![]));
+        assert_eq!(
+            (numbers(&store), store.gaps()),
+            ((1..=4_000).collect(), vec![])
+        );
         assert_eq!(lock(&store.stats).totals.bytes, size_of(directory.path()));
     }
 }
@@ -102,7 +173,14 @@ fn search_reads_segments_that_are_removed_meanwhile() {
     let mut store = Store::open(directory.path(), FOREVER).unwrap();
     let blocks = store.blocks();
     trim(&mut store, NOTHING, 9_999);
-    assert_eq!(blocks[0].read(|reader| reader.alerts(&[0])).unwrap().unwrap().len(), 1);
+    assert_eq!(
+        blocks[0]
+            .read(|reader| reader.alerts(&[0]))
+            .unwrap()
+            .unwrap()
+            .len(),
+        1
+    );
     drop(blocks);
     assert!(!path.exists());
 }
@@ -110,7 +188,10 @@ fn search_reads_segments_that_are_removed_meanwhile() {
 #[test]
 fn backup_gets_only_new_alerts_from_any_member_and_loses_none_that_a_member_lacks() {
     let [first, second, backups, restored] = [(); 4].map(|()| tempfile::tempdir().unwrap());
-    let retention = Retention { bytes_max: 4 << 20, ..FOREVER };
+    let retention = Retention {
+        bytes_max: 4 << 20,
+        ..FOREVER
+    };
     let back_up = |directory: &Path, numbers: std::ops::RangeInclusive<u64>| {
         let history = History::open(directory, retention).unwrap();
         append(&history, numbers.map(shell));
@@ -121,21 +202,45 @@ fn backup_gets_only_new_alerts_from_any_member_and_loses_none_that_a_member_lack
     assert_eq!(back_up(first.path(), 1..=9_000), 9_000);
     let before = segment_files(backups.path());
     assert_eq!(back_up(second.path(), 8_000..=9_500), 9_500);
-    assert!(before.len() > 1 && before[..before.len() - 1].iter().all(|path| path.exists()), "{before:?}");
+    assert!(
+        before.len() > 1 && before[..before.len() - 1].iter().all(|path| path.exists()),
+        "{before:?}"
+    );
     let mut bytes = fs::read(&before[0]).unwrap();
     *bytes.last_mut().unwrap() ^= 1;
     fs::write(&before[0], bytes).unwrap();
-    assert_eq!(back_up(first.path(), 1..=9_000), 9_500, "the damaged block is copied again");
-    let contents = History::restore(backups.path(), shell(9_400).cursor, restored.path(), retention).unwrap();
-    assert_eq!(contents, Contents { alerts: 9_500, missing: None });
-    assert_eq!(numbers(&Store::open(restored.path(), retention).unwrap()), (1..=9_500).collect::<Vec<_>>());
+    assert_eq!(
+        back_up(first.path(), 1..=9_000),
+        9_500,
+        "the damaged block is copied again"
+    );
+    let contents = History::restore(
+        backups.path(),
+        shell(9_400).cursor,
+        restored.path(),
+        retention,
+    )
+    .unwrap();
+    assert_eq!(
+        contents,
+        Contents {
+            alerts: 9_500,
+            missing: None
+        }
+    );
+    assert_eq!(
+        numbers(&Store::open(restored.path(), retention).unwrap()),
+        (1..=9_500).collect::<Vec<_>>()
+    );
 }
 
 #[test]
 fn backup_and_restore_say_what_they_lack() {
     for damaged in 0..3 {
         let damage = |directory: &Path| {
-            let [path] = &*segment_files(directory) else { panic!("small segments are merged") };
+            let [path] = &*segment_files(directory) else {
+                panic!("small segments are merged")
+            };
             let mut bytes = fs::read(path).unwrap();
             let at = bytes.len() * (2 * damaged + 1) / 6;
             bytes[at] ^= 1;
@@ -143,23 +248,48 @@ fn backup_and_restore_say_what_they_lack() {
         };
         let lacks_a_block = |contents: Contents| {
             assert_eq!(contents.alerts, 2_200);
-            assert!(contents.missing.as_ref().unwrap().contains("1100 alerts received "), "{contents:?}");
+            assert!(
+                contents
+                    .missing
+                    .as_ref()
+                    .unwrap()
+                    .contains("1100 alerts received "),
+                "{contents:?}"
+            );
         };
         let [first, second, restored] = [(); 3].map(|()| tempfile::tempdir().unwrap());
         let (directory, _) = three_blocks();
         let history = History::open(directory.path(), FOREVER).unwrap();
-        assert_eq!(history.back_up(first.path(), || {}).unwrap(), Contents { alerts: 3_300, missing: None });
+        assert_eq!(
+            history.back_up(first.path(), || {}).unwrap(),
+            Contents {
+                alerts: 3_300,
+                missing: None
+            }
+        );
         damage(directory.path());
         lacks_a_block(history.back_up(second.path(), || {}).unwrap());
         damage(first.path());
-        lacks_a_block(History::restore(first.path(), shell(3_300).cursor, restored.path(), FOREVER).unwrap());
+        lacks_a_block(
+            History::restore(first.path(), shell(3_300).cursor, restored.path(), FOREVER).unwrap(),
+        );
     }
 }
 
 fn unpack(format: u32) -> tempfile::TempDir {
     let directory = tempfile::tempdir().unwrap();
-    let archive = format!("{}/tests/data/format-{format}.tar.gz", env!("CARGO_MANIFEST_DIR"));
-    assert!(Command::new("tar").args(["-xzf", &archive, "-C"]).arg(directory.path()).status().unwrap().success());
+    let archive = format!(
+        "{}/tests/data/format-{format}.tar.gz",
+        env!("CARGO_MANIFEST_DIR")
+    );
+    assert!(
+        Command::new("tar")
+            .args(["-xzf", &archive, "-C"])
+            .arg(directory.path())
+            .status()
+            .unwrap()
+            .success()
+    );
     directory
 }
 
@@ -172,19 +302,39 @@ fn histories_of_all_formats_are_read() {
         for _ in 0..2 {
             let history = History::open(directory.path(), FOREVER).unwrap();
             let alerts = all_alerts(&history.store);
-            assert_eq!((alerts.len(), history.store.gaps()), (exported.lines().count(), vec![]));
+            assert_eq!(
+                (alerts.len(), history.store.gaps()),
+                (exported.lines().count(), vec![])
+            );
             for (alert, line) in alerts.iter().zip(exported.lines()) {
                 let [found, expected]: [serde_json::Value; 2] =
                     [&*alert.alert_json, line].map(|it| it.parse().unwrap());
-                found.as_object().unwrap().iter().for_each(|(key, value)| assert_eq!(value, &expected[key]));
+                found
+                    .as_object()
+                    .unwrap()
+                    .iter()
+                    .for_each(|(key, value)| assert_eq!(value, &expected[key]));
                 assert_eq!(
                     [&expected["id"], &expected["outcome"]["kind"]],
                     [&alert.alert_id.to_string(), alert.outcome.name()]
                 );
             }
-            assert_eq!(history.series().iter().map(|(_, count)| count.alerts).sum::<u64>(), alerts.len() as u64);
-            let files = fs::read_dir(directory.path().join("history")).unwrap().count();
-            assert_eq!(files, segment_files(directory.path()).len() + 1, "old segments are deleted");
+            assert_eq!(
+                history
+                    .series()
+                    .iter()
+                    .map(|(_, count)| count.alerts)
+                    .sum::<u64>(),
+                alerts.len() as u64
+            );
+            let files = fs::read_dir(directory.path().join("history"))
+                .unwrap()
+                .count();
+            assert_eq!(
+                files,
+                segment_files(directory.path()).len() + 1,
+                "old segments are deleted"
+            );
         }
     }
 }
@@ -193,14 +343,22 @@ fn histories_of_all_formats_are_read() {
 fn damaged_database_of_an_earlier_release_is_an_error() {
     let directory = tempfile::tempdir().unwrap();
     fs::write(directory.path().join("history.redb"), [0x55; 9_000]).unwrap();
-    let error = Store::open(directory.path(), FOREVER).unwrap_err().to_string();
-    assert!(error.starts_with("failed to convert history") && error.contains("move the file away"), "{error}");
+    let error = Store::open(directory.path(), FOREVER)
+        .unwrap_err()
+        .to_string();
+    assert!(
+        error.starts_with("failed to convert history") && error.contains("move the file away"),
+        "{error}"
+    );
 }
 
 /// The old history is more than half full, so alerts that it lacks without a reason count as evicted.
 #[test]
 fn damage_in_a_history_of_an_earlier_release_is_a_gap() {
-    let retention = Retention { bytes_max: 8 << 20, ..FOREVER };
+    let retention = Retention {
+        bytes_max: 8 << 20,
+        ..FOREVER
+    };
     let whole = lock(&Store::open(unpack(5).path(), retention).unwrap().stats).totals;
     type Damage = fn(&mut Vec<u8>);
     let damages: [Damage; 4] = [
@@ -216,7 +374,10 @@ fn damage_in_a_history_of_an_earlier_release_is_a_gap() {
         damage(&mut bytes);
         fs::write(path, bytes).unwrap();
         let totals = lock(&Store::open(directory.path(), retention).unwrap().stats).totals;
-        assert!(totals.missing > 0 && totals.records + totals.missing == whole.records, "{totals:?} of {whole:?}");
+        assert!(
+            totals.missing > 0 && totals.records + totals.missing == whole.records,
+            "{totals:?} of {whole:?}"
+        );
     }
 }
 
@@ -226,9 +387,19 @@ fn database_of_another_format_is_an_error_and_is_kept() {
     let path = directory.path().join("history.redb");
     let database = redb::Database::open(&path).unwrap();
     let transaction = database.begin_write().unwrap();
-    transaction.open_table(redb::TableDefinition::<&str, u64>::new("meta")).unwrap().insert("format", 4).unwrap();
+    transaction
+        .open_table(redb::TableDefinition::<&str, u64>::new("meta"))
+        .unwrap()
+        .insert("format", 4)
+        .unwrap();
     transaction.commit().unwrap();
     drop(database);
-    let error = Store::open(directory.path(), FOREVER).unwrap_err().to_string();
-    assert!(error.contains("it has format 4, but this release reads format 5 and later") && path.exists(), "{error}");
+    let error = Store::open(directory.path(), FOREVER)
+        .unwrap_err()
+        .to_string();
+    assert!(
+        error.contains("it has format 4, but this release reads format 5 and later")
+            && path.exists(),
+        "{error}"
+    );
 }

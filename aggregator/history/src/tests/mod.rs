@@ -22,12 +22,20 @@ use super::queue::{QUEUED_BYTES_MAX, Queue, STALL_MAX};
 use super::record::Row;
 use super::store::Store;
 use super::trim::Removed;
-use super::{Backend, Cursor, FacetQuery, Filter, History, HistoryAlert, Page, Query, Retention, lock};
+use super::{
+    Backend, Cursor, FacetQuery, Filter, History, HistoryAlert, Page, Query, Retention, lock,
+};
 
-const FOREVER: Retention = Retention { age_max: Duration::MAX, bytes_max: u64::MAX };
+const FOREVER: Retention = Retention {
+    age_max: Duration::MAX,
+    bytes_max: u64::MAX,
+};
 
 /// Removes all alerts.
-const NOTHING: Retention = Retention { age_max: Duration::ZERO, bytes_max: 0 };
+const NOTHING: Retention = Retention {
+    age_max: Duration::ZERO,
+    bytes_max: 0,
+};
 
 /// Its number is its log index.
 fn record(log_index: u64, offset: u32, at: u64, rule: &str, priority: Priority, host: &str) -> Row {
@@ -37,24 +45,38 @@ fn record(log_index: u64, offset: u32, at: u64, rule: &str, priority: Priority, 
         priority,
         source: "syscall".into(),
         hostname: host.into(),
-        output: format!("00:00:00.000000000: {} {rule} (file=/etc/shadow)", priority.name()).into(),
+        output: format!(
+            "00:00:00.000000000: {} {rule} (file=/etc/shadow)",
+            priority.name()
+        )
+        .into(),
         fields: vec![
             ("container.id".into(), FieldValue::Text("host".into())),
-            ("proc.cmdline".into(), FieldValue::Text(format!("cat \"C:\\{log_index}\" é").into())),
+            (
+                "proc.cmdline".into(),
+                FieldValue::Text(format!("cat \"C:\\{log_index}\" é").into()),
+            ),
             ("proc.pid".into(), FieldValue::Unsigned(40_000 + log_index)),
         ],
         tags: Arc::from(["T1003".into()]),
         processes: Vec::new(),
     };
     let outcome = match log_index % 4 {
-        0 => AlertOutcome::Notified { receivers: Arc::from(["pager".into()]) },
+        0 => AlertOutcome::Notified {
+            receivers: Arc::from(["pager".into()]),
+        },
         1 => AlertOutcome::Duplicate { of: alert_id(1, 0) },
         2 => AlertOutcome::RateLimited,
         _ => AlertOutcome::NoRoute,
     };
     Row {
         incident: None,
-        cursor: ArchiveCursor { received_at: UnixMillis(at), log_index, offset, number: log_index },
+        cursor: ArchiveCursor {
+            received_at: UnixMillis(at),
+            log_index,
+            offset,
+            number: log_index,
+        },
         alert_id: alert_id(log_index, offset),
         fingerprint: u128::from(log_index % 2),
         seen: log_index,
@@ -71,14 +93,26 @@ fn shell(number: u64) -> Row {
 
 fn alert_id(log_index: u64, offset: u32) -> AlertId {
     let sequence = Sequence(log_index * 100 + u64::from(offset));
-    AlertId { spool: SpoolId([7; 16]), generation: Generation(1), lane: Lane::Rest, sequence }
+    AlertId {
+        spool: SpoolId([7; 16]),
+        generation: Generation(1),
+        lane: Lane::Rest,
+        sequence,
+    }
 }
 
 /// Ten alerts, one per millisecond: even ones are shells on web-1, odd ones are reads on db-1.
 fn ten() -> Vec<Row> {
     (1..=10)
         .map(|n| match n % 2 {
-            0 => record(n, 0, n, "Terminal shell in container", Priority::Notice, "web-1"),
+            0 => record(
+                n,
+                0,
+                n,
+                "Terminal shell in container",
+                Priority::Notice,
+                "web-1",
+            ),
             _ => record(n, 0, n, "Read sensitive file", Priority::Warning, "db-1"),
         })
         .collect()
@@ -113,28 +147,51 @@ fn get(store: &Store, alert_id: AlertId) -> Option<HistoryAlert> {
 }
 
 fn segment_files(data_dir: &Path) -> Vec<PathBuf> {
-    let files = fs::read_dir(data_dir.join("history")).unwrap().map(|it| it.unwrap().path());
-    let mut files: Vec<_> = files.filter(|path| path.extension().is_some_and(|it| it == "alerts")).collect();
+    let files = fs::read_dir(data_dir.join("history"))
+        .unwrap()
+        .map(|it| it.unwrap().path());
+    let mut files: Vec<_> = files
+        .filter(|path| path.extension().is_some_and(|it| it == "alerts"))
+        .collect();
     files.sort();
     files
 }
 
 fn indexes(page: &Page) -> Vec<u64> {
-    page.alerts.iter().map(|alert| alert.cursor.position.log_index).collect()
+    page.alerts
+        .iter()
+        .map(|alert| alert.cursor.position.log_index)
+        .collect()
 }
 
 #[track_caller]
 fn check(query: Query, expected: &[u64]) {
-    let query = Query { limit: 100, ..query };
+    let query = Query {
+        limit: 100,
+        ..query
+    };
     for per_write in [1, 4, 10] {
         let (_directory, store) = store_with(&ten(), per_write);
-        assert_eq!(indexes(&store.query(&query).unwrap()), expected, "{per_write} records per write");
+        assert_eq!(
+            indexes(&store.query(&query).unwrap()),
+            expected,
+            "{per_write} records per write"
+        );
     }
 }
 
 fn search(condition: &str) -> Query {
-    let conditions = vec![SearchCondition::parse(condition).unwrap_or_else(|error| panic!("{condition}: {error}"))];
-    Query { filter: Filter { conditions, ..Filter::default() }, limit: 1_000, ..Query::default() }
+    let conditions = vec![
+        SearchCondition::parse(condition).unwrap_or_else(|error| panic!("{condition}: {error}")),
+    ];
+    Query {
+        filter: Filter {
+            conditions,
+            ..Filter::default()
+        },
+        limit: 1_000,
+        ..Query::default()
+    }
 }
 
 #[test]
@@ -145,18 +202,35 @@ fn newest_alert_is_first() {
 #[test]
 fn conditions_and_matchers_apply() {
     check(search("rule iglob \"terminal SHELL*\""), &[10, 8, 6, 4, 2]);
-    check(search("hostname = db-1 and priority <= warning"), &[9, 7, 5, 3, 1]);
+    check(
+        search("hostname = db-1 and priority <= warning"),
+        &[9, 7, 5, 3, 1],
+    );
     check(search("source = k8s_audit or proc.pid = 40003"), &[3]);
     check(search("fingerprint endswith 0"), &[10, 8, 6, 4, 2]);
     check(search("outcome = notified and notified = pager"), &[8, 4]);
     let matching = |text: &str| {
-        let conditions = vec![tiercel_detection::Matcher::parse(text).unwrap().condition().unwrap()];
-        Query { filter: Filter { conditions, ..Filter::default() }, ..Query::default() }
+        let conditions = vec![
+            tiercel_detection::Matcher::parse(text)
+                .unwrap()
+                .condition()
+                .unwrap(),
+        ];
+        Query {
+            filter: Filter {
+                conditions,
+                ..Filter::default()
+            },
+            ..Query::default()
+        }
     };
     check(matching("priority < notice"), &[9, 7, 5, 3, 1]);
     check(matching("tags = T1003"), &[10, 9, 8, 7, 6, 5, 4, 3, 2, 1]);
     check(matching("proc.pid =~ 4000[12]"), &[2, 1]);
-    check(matching("k8s.ns.name = \"\""), &[10, 9, 8, 7, 6, 5, 4, 3, 2, 1]);
+    check(
+        matching("k8s.ns.name = \"\""),
+        &[10, 9, 8, 7, 6, 5, 4, 3, 2, 1],
+    );
     // Silences do not know this property.
     check(matching("outcome = notified"), &[]);
 }
@@ -164,10 +238,36 @@ fn conditions_and_matchers_apply() {
 #[test]
 fn since_is_inclusive_and_until_exclusive() {
     let at = |milliseconds| Some(UnixMillis(milliseconds));
-    check(Query { since: at(8), ..Query::default() }, &[10, 9, 8]);
-    check(Query { until: at(3), ..Query::default() }, &[2, 1]);
-    check(Query { since: at(4), until: at(6), ..Query::default() }, &[5, 4]);
-    check(Query { since: at(6), until: at(4), ..Query::default() }, &[]);
+    check(
+        Query {
+            since: at(8),
+            ..Query::default()
+        },
+        &[10, 9, 8],
+    );
+    check(
+        Query {
+            until: at(3),
+            ..Query::default()
+        },
+        &[2, 1],
+    );
+    check(
+        Query {
+            since: at(4),
+            until: at(6),
+            ..Query::default()
+        },
+        &[5, 4],
+    );
+    check(
+        Query {
+            since: at(6),
+            until: at(4),
+            ..Query::default()
+        },
+        &[],
+    );
 }
 
 #[test]
@@ -188,38 +288,101 @@ fn text_is_found_in_values_and_not_in_keys() {
 fn any_alert_is_returned_unchanged_and_any_part_of_its_message_is_found() {
     let mut random = StdRng::seed_from_u64(1);
     let mut text = |parts_max: usize| -> String {
-        let parts = ["=", " ", ",", ")", "a", "b=", "é", "0", "7", "\0", ": Notice ", "-1"];
-        (0..random.random_range(0..=parts_max)).map(|_| parts[random.random_range(0..parts.len())]).collect()
+        let parts = [
+            "=",
+            " ",
+            ",",
+            ")",
+            "a",
+            "b=",
+            "é",
+            "0",
+            "7",
+            "\0",
+            ": Notice ",
+            "-1",
+        ];
+        (0..random.random_range(0..=parts_max))
+            .map(|_| parts[random.random_range(0..parts.len())])
+            .collect()
     };
     let mut alerts = Vec::new();
     for _ in 0..300 {
-        let list =
-            FieldValue::List(vec![FieldValue::Missing, FieldValue::List(vec![]), FieldValue::Text(text(2).into())]);
-        let others = [FieldValue::Signed(-1), FieldValue::Unsigned(7), FieldValue::Float(0.1), FieldValue::Bool(true)];
-        let values = [(); 4].map(|()| FieldValue::Text(text(3).into())).into_iter().chain(others).chain([list]);
-        let names = ["rule", "\0output", "x"].map(str::to_owned).into_iter().chain(std::iter::repeat_with(|| text(2)));
-        let fields: Vec<_> = names.map(Into::into).zip(values.chain([FieldValue::Missing])).collect();
-        let output: String = fields.iter().map(|(_, value)| format!("{}={value}{}", text(1), text(1))).collect();
+        let list = FieldValue::List(vec![
+            FieldValue::Missing,
+            FieldValue::List(vec![]),
+            FieldValue::Text(text(2).into()),
+        ]);
+        let others = [
+            FieldValue::Signed(-1),
+            FieldValue::Unsigned(7),
+            FieldValue::Float(0.1),
+            FieldValue::Bool(true),
+        ];
+        let values = [(); 4]
+            .map(|()| FieldValue::Text(text(3).into()))
+            .into_iter()
+            .chain(others)
+            .chain([list]);
+        let names = ["rule", "\0output", "x"]
+            .map(str::to_owned)
+            .into_iter()
+            .chain(std::iter::repeat_with(|| text(2)));
+        let fields: Vec<_> = names
+            .map(Into::into)
+            .zip(values.chain([FieldValue::Missing]))
+            .collect();
+        let output: String = fields
+            .iter()
+            .map(|(_, value)| format!("{}={value}{}", text(1), text(1)))
+            .collect();
         let tags = [text(1).into(), text(1).into()].into();
-        let message = v1::Alert::from(Alert { fields, output: output.into(), tags, ..decoded(&shell(1)) });
+        let message = v1::Alert::from(Alert {
+            fields,
+            output: output.into(),
+            tags,
+            ..decoded(&shell(1))
+        });
         alerts.push(message.encode_to_vec());
     }
-    let rows: Vec<_> = (1..).zip(alerts).map(|(n, body)| Row { body: body.into(), ..shell(n) }).collect();
+    let rows: Vec<_> = (1..)
+        .zip(alerts)
+        .map(|(n, body)| Row {
+            body: body.into(),
+            ..shell(n)
+        })
+        .collect();
     let (_directory, store) = store_with(&rows, 200);
     let expected: Vec<_> = rows.iter().rev().map(decoded).collect();
-    let found: Vec<_> = all_alerts(&store).into_iter().map(|alert| alert.alert_json).collect();
-    assert_eq!(found, expected.iter().map(Alert::to_falco_json).collect::<Vec<_>>());
+    let found: Vec<_> = all_alerts(&store)
+        .into_iter()
+        .map(|alert| alert.alert_json)
+        .collect();
+    assert_eq!(
+        found,
+        expected
+            .iter()
+            .map(Alert::to_falco_json)
+            .collect::<Vec<_>>()
+    );
     for _ in 0..200 {
         let wanted = text(4);
         let contains = |alert: &&Alert| {
             let values = alert.fields.iter().flat_map(|(_, value)| value.texts());
-            let others =
-                [alert.message(), &alert.rule, &alert.hostname].into_iter().chain(alert.tags.iter().map(|it| &**it));
-            values.chain(others.map(Into::into)).any(|it| it.to_lowercase().contains(&wanted.to_lowercase()))
+            let others = [alert.message(), &alert.rule, &alert.hostname]
+                .into_iter()
+                .chain(alert.tags.iter().map(|it| &**it));
+            values
+                .chain(others.map(Into::into))
+                .any(|it| it.to_lowercase().contains(&wanted.to_lowercase()))
         };
         if !wanted.is_empty() && !wanted.contains('\0') {
             let found = store.query(&search(&quote(&wanted))).unwrap().alerts.len();
-            assert_eq!(found, expected.iter().filter(contains).count(), "{wanted:?}");
+            assert_eq!(
+                found,
+                expected.iter().filter(contains).count(),
+                "{wanted:?}"
+            );
         }
     }
 }
@@ -231,19 +394,42 @@ fn decoded(row: &Row) -> Alert {
 #[test]
 fn alerts_with_thousands_of_fields_get_small_blocks() {
     let wide = |n| {
-        let fields = (0..20_000).map(|field| (format!("{n}.{field}").into(), FieldValue::Unsigned(1))).collect();
-        Row { body: v1::Alert::from(Alert { fields, ..decoded(&shell(n)) }).encode_to_vec().into(), ..shell(n) }
+        let fields = (0..20_000)
+            .map(|field| (format!("{n}.{field}").into(), FieldValue::Unsigned(1)))
+            .collect();
+        Row {
+            body: v1::Alert::from(Alert {
+                fields,
+                ..decoded(&shell(n))
+            })
+            .encode_to_vec()
+            .into(),
+            ..shell(n)
+        }
     };
     let rows: Vec<_> = (1..=100).map(shell).chain((101..=102).map(wide)).collect();
     let (_directory, store) = store_with(&rows, 1_000);
-    assert_eq!(store.blocks().iter().map(|block| block.summary.rows).collect::<Vec<_>>(), [100, 2]);
-    assert_eq!(get(&store, alert_id(102, 0)).unwrap().alert_json, decoded(&rows[101]).to_falco_json());
+    assert_eq!(
+        store
+            .blocks()
+            .iter()
+            .map(|block| block.summary.rows)
+            .collect::<Vec<_>>(),
+        [100, 2]
+    );
+    assert_eq!(
+        get(&store, alert_id(102, 0)).unwrap().alert_json,
+        decoded(&rows[101]).to_falco_json()
+    );
 }
 
 #[test]
 fn pages_have_no_gaps_or_duplicates() {
     let (_directory, store) = store_with(&ten(), 4);
-    let mut query = Query { limit: 3, ..Query::default() };
+    let mut query = Query {
+        limit: 3,
+        ..Query::default()
+    };
     let mut seen = Vec::new();
     for _ in 0..10 {
         let page = store.query(&query).unwrap();
@@ -259,63 +445,126 @@ fn pages_have_no_gaps_or_duplicates() {
 #[test]
 fn stopped_search_continues_from_its_cursor() {
     let (_directory, store) = store_with(&ten(), 4);
-    let mut query = Query { limit: 5, ..search("\"C:\\x5c1\\x22\"") };
+    let mut query = Query {
+        limit: 5,
+        ..search("\"C:\\x5c1\\x22\"")
+    };
     let mut pages = Vec::new();
     loop {
         let page = store.page(&query, Duration::ZERO).unwrap();
-        pages.push((indexes(&page), page.next_cursor.map(|cursor| cursor.position.log_index)));
+        pages.push((
+            indexes(&page),
+            page.next_cursor.map(|cursor| cursor.position.log_index),
+        ));
         query.cursor = page.next_cursor;
         if query.cursor.is_none() {
             break;
         }
     }
-    assert_eq!(pages, [(vec![], Some(9)), (vec![], Some(5)), (vec![1], Some(1)), (vec![], None)]);
+    assert_eq!(
+        pages,
+        [
+            (vec![], Some(9)),
+            (vec![], Some(5)),
+            (vec![1], Some(1)),
+            (vec![], None)
+        ]
+    );
 }
 
 #[test]
 fn stopped_search_never_returns_to_newer_alerts() {
     let (_directory, store) = store_with(&ten(), 6);
-    let query = Query { limit: 5, cursor: Some(Cursor::from(ten()[2].cursor)), ..Query::default() };
+    let query = Query {
+        limit: 5,
+        cursor: Some(Cursor::from(ten()[2].cursor)),
+        ..Query::default()
+    };
     let page = store.page(&query, Duration::ZERO).unwrap();
-    assert_eq!((indexes(&page), page.next_cursor), (vec![2, 1], Some(Cursor::from(ten()[0].cursor))));
+    assert_eq!(
+        (indexes(&page), page.next_cursor),
+        (vec![2, 1], Some(Cursor::from(ten()[0].cursor)))
+    );
 }
 
 #[test]
 fn after_returns_only_newer_alerts() {
     let (_directory, store) = store_with(&ten(), 10);
     let eighth = Cursor::from(ten()[7].cursor);
-    let newer = Query { after: Some(eighth), limit: 100, ..Query::default() };
+    let newer = Query {
+        after: Some(eighth),
+        limit: 100,
+        ..Query::default()
+    };
     assert_eq!(indexes(&store.query(&newer).unwrap()), [10, 9]);
     let head = store.query(&newer).unwrap().head;
     assert_eq!(head, Some(Cursor::from(ten()[9].cursor)));
-    let none = Query { after: head, limit: 100, ..Query::default() };
-    assert_eq!(store.query(&none).unwrap(), Page { head, ..Page::default() });
+    let none = Query {
+        after: head,
+        limit: 100,
+        ..Query::default()
+    };
+    assert_eq!(
+        store.query(&none).unwrap(),
+        Page {
+            head,
+            ..Page::default()
+        }
+    );
 }
 
 #[test]
 fn expired_alerts_are_removed() {
     for per_write in [1, 4, 10] {
         let (_directory, mut store) = store_with(&ten(), per_write);
-        let by_age = Retention { age_max: Duration::from_millis(3), bytes_max: u64::MAX };
+        let by_age = Retention {
+            age_max: Duration::from_millis(3),
+            bytes_max: u64::MAX,
+        };
         flush(&store);
-        assert_eq!(trim(&mut store, by_age, 10), Removed { expired: 6, ..Removed::default() });
+        assert_eq!(
+            trim(&mut store, by_age, 10),
+            Removed {
+                expired: 6,
+                ..Removed::default()
+            }
+        );
         assert_eq!(trim(&mut store, by_age, 10), Removed::default());
-        let left = store.query(&Query { limit: 100, ..Query::default() }).unwrap();
+        let left = store
+            .query(&Query {
+                limit: 100,
+                ..Query::default()
+            })
+            .unwrap();
         assert_eq!(indexes(&left), [10, 9, 8, 7]);
         assert!(get(&store, alert_id(6, 0)).is_none());
         assert!(get(&store, alert_id(7, 0)).is_some());
         assert_eq!(lock(&store.stats).totals.records, 4);
         store.append(&[shell(11)]);
-        assert_eq!(trim(&mut store, NOTHING, 99).expired, 5, "also one in memory");
+        assert_eq!(
+            trim(&mut store, NOTHING, 99).expired,
+            5,
+            "also one in memory"
+        );
         store.segments.retention = FOREVER;
-        assert_eq!((lock(&store.stats).totals.records, store.gaps()), (0, vec![]));
+        assert_eq!(
+            (lock(&store.stats).totals.records, store.gaps()),
+            (0, vec![])
+        );
     }
 }
 
 /// Writes alerts until they are three times as large as the limit, which the files must not exceed. Returns the number of
 /// alerts.
-fn flood(directory: &Path, bytes_max: u64, sender_of: impl Fn(u64) -> (Sender, Priority)) -> (Store, u64) {
-    let retention = Retention { age_max: Duration::MAX, bytes_max };
+fn flood(
+    directory: &Path,
+    bytes_max: u64,
+    sender_of: impl Fn(u64) -> (Sender, Priority),
+) -> (Store, u64) {
+    let retention = Retention {
+        age_max: Duration::MAX,
+        bytes_max,
+    };
     let mut store = Store::open(directory, retention).unwrap();
     let mut random = StdRng::seed_from_u64(1);
     let (mut log_index, mut written) = (0, 0);
@@ -323,15 +572,35 @@ fn flood(directory: &Path, bytes_max: u64, sender_of: impl Fn(u64) -> (Sender, P
         let mut next = || {
             log_index += 1;
             let (sender, priority) = sender_of(log_index);
-            let record = record(log_index, 0, log_index, "Shell", priority, &format!("host-{}", log_index % 50));
+            let record = record(
+                log_index,
+                0,
+                log_index,
+                "Shell",
+                priority,
+                &format!("host-{}", log_index % 50),
+            );
             // It shrinks to about 3,300 bytes.
-            let output = (0..4_000).map(|_| char::from(random.random_range(b'!'..=b'~'))).collect();
-            let output =
-                v1::Alert { output, priority: priority.number().into(), ..v1::Alert::default() }.encode_to_vec();
-            Row { sender, body: [&*record.body, &output].concat().into(), ..record }
+            let output = (0..4_000)
+                .map(|_| char::from(random.random_range(b'!'..=b'~')))
+                .collect();
+            let output = v1::Alert {
+                output,
+                priority: priority.number().into(),
+                ..v1::Alert::default()
+            }
+            .encode_to_vec();
+            Row {
+                sender,
+                body: [&*record.body, &output].concat().into(),
+                ..record
+            }
         };
         let batch: Vec<_> = (0..20).map(|_| next()).collect();
-        written += batch.iter().map(|record| record.body.len() as u64).sum::<u64>();
+        written += batch
+            .iter()
+            .map(|record| record.body.len() as u64)
+            .sum::<u64>();
         store.append(&batch);
         trim(&mut store, retention, log_index);
         let size = lock(&store.stats).totals.bytes;
@@ -346,11 +615,17 @@ fn size_of(path: &Path) -> u64 {
     if metadata.is_file() {
         return metadata.len();
     }
-    fs::read_dir(path).unwrap().map(|entry| size_of(&entry.unwrap().path())).sum()
+    fs::read_dir(path)
+        .unwrap()
+        .map(|entry| size_of(&entry.unwrap().path()))
+        .sum()
 }
 
 fn all_alerts(store: &Store) -> Vec<HistoryAlert> {
-    let mut query = Query { limit: 1_000, ..Query::default() };
+    let mut query = Query {
+        limit: 1_000,
+        ..Query::default()
+    };
     let mut alerts = Vec::new();
     loop {
         let page = store.query(&query).unwrap();
@@ -382,28 +657,65 @@ fn check_shares(bytes_max: u64, senders: &[(u64, Sender)]) {
     for (_, sender) in senders {
         let sent = (1..=written).filter(|n| sender_of(*n).0 == *sender).count();
         let kept = left.iter().filter(|alert| alert.sender == *sender).count();
-        assert!(kept >= sent.min(fair), "{sender:?} sent {sent}, has {kept} of {}", left.len());
+        assert!(
+            kept >= sent.min(fair),
+            "{sender:?} sent {sent}, has {kept} of {}",
+            left.len()
+        );
     }
 }
 
 #[test]
 fn one_sender_does_not_evict_the_alerts_of_others() {
-    let client = |name: &str| Sender { kind: SenderKind::HttpInput, name: name.into() };
+    let client = |name: &str| Sender {
+        kind: SenderKind::HttpInput,
+        name: name.into(),
+    };
     check_shares(
         2 << 20,
-        &[(1, agent("web-1")), (1, client("10.0.0.1")), (1, Sender::cluster()), (97, agent("web-2"))],
+        &[
+            (1, agent("web-1")),
+            (1, client("10.0.0.1")),
+            (1, Sender::cluster()),
+            (97, agent("web-2")),
+        ],
     );
-    check_shares(2 << 20, &[(1, agent("10.0.0.2")), (40, agent("web-1")), (50, client("10.0.0.2"))]);
-    check_shares(2 << 20, &[(1, agent("a")), (2, agent("b")), (4, agent("c")), (8, agent("d")), (16, agent("e"))]);
+    check_shares(
+        2 << 20,
+        &[
+            (1, agent("10.0.0.2")),
+            (40, agent("web-1")),
+            (50, client("10.0.0.2")),
+        ],
+    );
+    check_shares(
+        2 << 20,
+        &[
+            (1, agent("a")),
+            (2, agent("b")),
+            (4, agent("c")),
+            (8, agent("d")),
+            (16, agent("e")),
+        ],
+    );
 }
 
 #[test]
 fn critical_alerts_are_evicted_last() {
     let directory = tempfile::tempdir().unwrap();
-    let priority = |n| if n % 50 == 0 { Priority::Critical } else { Priority::Error };
+    let priority = |n| {
+        if n % 50 == 0 {
+            Priority::Critical
+        } else {
+            Priority::Error
+        }
+    };
     let (store, written) = flood(directory.path(), 2 << 20, |n| (agent("web-1"), priority(n)));
     let critical = search("priority = critical");
-    assert_eq!(store.query(&critical).unwrap().alerts.len() as u64, written / 50);
+    assert_eq!(
+        store.query(&critical).unwrap().alerts.len() as u64,
+        written / 50
+    );
 }
 
 #[test]
@@ -413,38 +725,87 @@ fn remaining_alerts_are_found_after_others_were_evicted() {
     let (store, written) = flood(directory.path(), 2 << 20, |n| (sender(n), Priority::Notice));
     let alerts = all_alerts(&store);
     assert_eq!(alerts.len() as u64, lock(&store.stats).totals.records);
-    assert!(alerts.windows(2).all(|pair| pair[0].cursor > pair[1].cursor));
-    alerts.iter().for_each(|alert| assert_eq!(get(&store, alert.alert_id).as_ref(), Some(alert)));
-    let evicted = (1..=written).filter(|n| alerts.iter().all(|alert| alert.alert_id != alert_id(*n, 0)));
+    assert!(
+        alerts
+            .windows(2)
+            .all(|pair| pair[0].cursor > pair[1].cursor)
+    );
+    alerts
+        .iter()
+        .for_each(|alert| assert_eq!(get(&store, alert.alert_id).as_ref(), Some(alert)));
+    let evicted =
+        (1..=written).filter(|n| alerts.iter().all(|alert| alert.alert_id != alert_id(*n, 0)));
     evicted.for_each(|n| assert_eq!(get(&store, alert_id(n, 0)), None));
     assert_eq!(store.gaps(), [], "evicted alerts are not missing");
 
     flush(&store);
     drop(store);
-    fs::write(directory.path().join("history/999.partial"), "left by a crash").unwrap();
+    fs::write(
+        directory.path().join("history/999.partial"),
+        "left by a crash",
+    )
+    .unwrap();
     let reopened = Store::open(directory.path(), FOREVER).unwrap();
     assert_eq!(all_alerts(&reopened), alerts);
-    assert_eq!(lock(&reopened.stats).totals.bytes, size_of(directory.path()));
+    assert_eq!(
+        lock(&reopened.stats).totals.bytes,
+        size_of(directory.path())
+    );
 }
 
 #[test]
 fn alerts_of_a_large_write_are_found_by_id() {
-    let mut burst: Vec<_> = (0..5_000).map(|n| record(7, n, 7, "Burst", Priority::Notice, "web-1")).collect();
-    (1..).zip(&mut burst).for_each(|(number, row)| row.cursor.number = number);
+    let mut burst: Vec<_> = (0..5_000)
+        .map(|n| record(7, n, 7, "Burst", Priority::Notice, "web-1"))
+        .collect();
+    (1..)
+        .zip(&mut burst)
+        .for_each(|(number, row)| row.cursor.number = number);
     let (_directory, store) = store_with(&burst, 5_000);
-    let ids: Vec<_> = all_alerts(&store).iter().rev().map(|alert| alert.alert_id).collect();
-    assert_eq!(ids, burst.iter().map(|record| record.alert_id).collect::<Vec<_>>());
+    let ids: Vec<_> = all_alerts(&store)
+        .iter()
+        .rev()
+        .map(|alert| alert.alert_id)
+        .collect();
+    assert_eq!(
+        ids,
+        burst
+            .iter()
+            .map(|record| record.alert_id)
+            .collect::<Vec<_>>()
+    );
     let found = store.find(&ids, &Filter::default()).unwrap();
-    assert_eq!(found.iter().rev().map(|alert| alert.alert_id).collect::<Vec<_>>(), ids);
-    assert_eq!(store.find(&ids, &search("rule != Burst").filter).unwrap(), []);
+    assert_eq!(
+        found
+            .iter()
+            .rev()
+            .map(|alert| alert.alert_id)
+            .collect::<Vec<_>>(),
+        ids
+    );
+    assert_eq!(
+        store.find(&ids, &search("rule != Burst").filter).unwrap(),
+        []
+    );
 }
 
 #[test]
 fn later_of_two_alerts_with_the_same_id_is_found() {
-    let rows: Vec<_> =
-        (1..).zip([1, 2, 3, 2, 3, 3]).map(|(n, id)| Row { alert_id: alert_id(0, id), ..shell(n) }).collect();
+    let rows: Vec<_> = (1..)
+        .zip([1, 2, 3, 2, 3, 3])
+        .map(|(n, id)| Row {
+            alert_id: alert_id(0, id),
+            ..shell(n)
+        })
+        .collect();
     let (_directory, store) = store_with(&rows, 4);
-    let found = |n| get(&store, alert_id(0, n)).unwrap().cursor.position.log_index;
+    let found = |n| {
+        get(&store, alert_id(0, n))
+            .unwrap()
+            .cursor
+            .position
+            .log_index
+    };
     assert_eq!((1..=3).map(found).collect::<Vec<_>>(), [1, 4, 6]);
 }
 
@@ -452,7 +813,10 @@ fn later_of_two_alerts_with_the_same_id_is_found() {
 fn alert_is_found_by_id() {
     let (_directory, store) = store_with(&ten(), 10);
     let found = get(&store, alert_id(5, 0)).unwrap();
-    assert_eq!((found.alert_id, found.seen, found.fingerprint), (alert_id(5, 0), 5, Fingerprint(1)));
+    assert_eq!(
+        (found.alert_id, found.seen, found.fingerprint),
+        (alert_id(5, 0), 5, Fingerprint(1))
+    );
     let alert: serde_json::Value = serde_json::from_str(&found.alert_json).unwrap();
     assert_eq!(alert["output_fields"]["proc.cmdline"], "cat \"C:\\5\" é");
     assert_eq!(found.outcome, ten()[4].outcome);
@@ -463,18 +827,45 @@ fn alert_is_found_by_id() {
 fn cached_alert_obeys_filter_and_retention() {
     let (_folder, mut store) = store_with(&ten(), 1);
     let alert = get(&store, alert_id(3, 0)).unwrap();
-    assert_eq!(crate::lock(&store.cache).get([alert.cursor.key()].into_iter()), Some(vec![alert.clone()]));
-    assert_eq!(store.find(&[alert.alert_id], &search("hostname = other").filter).unwrap(), []);
-    trim(&mut store, Retention { age_max: Duration::from_millis(3), bytes_max: u64::MAX }, 10);
-    assert_eq!((get(&store, alert.alert_id), store.alerts_at(&[alert.cursor]).unwrap()), (None, Vec::new()));
+    assert_eq!(
+        crate::lock(&store.cache).get([alert.cursor.key()].into_iter()),
+        Some(vec![alert.clone()])
+    );
+    assert_eq!(
+        store
+            .find(&[alert.alert_id], &search("hostname = other").filter)
+            .unwrap(),
+        []
+    );
+    trim(
+        &mut store,
+        Retention {
+            age_max: Duration::from_millis(3),
+            bytes_max: u64::MAX,
+        },
+        10,
+    );
+    assert_eq!(
+        (
+            get(&store, alert.alert_id),
+            store.alerts_at(&[alert.cursor]).unwrap()
+        ),
+        (None, Vec::new())
+    );
 }
 
 #[test]
 fn full_cache_is_emptied_and_counted() {
     let (_folder, store) = store_with(&ten(), 10);
-    let large = all_alerts(&store).into_iter().map(|it| HistoryAlert { alert_json: "x".repeat(1 << 20), ..it });
+    let large = all_alerts(&store).into_iter().map(|it| HistoryAlert {
+        alert_json: "x".repeat(1 << 20),
+        ..it
+    });
     let mut cache = crate::cache::AlertCache::default();
-    assert_eq!(Vec::from_iter(large.map(|it| cache.add(&[it.clone(), it]))), [0, 0, 0, 0, 0, 0, 0, 8, 0, 0]);
+    assert_eq!(
+        Vec::from_iter(large.map(|it| cache.add(&[it.clone(), it]))),
+        [0, 0, 0, 0, 0, 0, 0, 8, 0, 0]
+    );
 }
 
 #[test]
@@ -490,7 +881,10 @@ fn invalid_alert_does_not_block_later_ones() {
     let mut records = ten();
     records[3].body = vec![0xff].into();
     let (_directory, store) = store_with(&records, 10);
-    assert_eq!(indexes(&store.query(&search("rule exists")).unwrap()), [10, 9, 8, 7, 6, 5, 3, 2, 1]);
+    assert_eq!(
+        indexes(&store.query(&search("rule exists")).unwrap()),
+        [10, 9, 8, 7, 6, 5, 3, 2, 1]
+    );
 }
 
 fn append(history: &History, rows: impl IntoIterator<Item = Row>) {
@@ -500,12 +894,26 @@ fn append(history: &History, rows: impl IntoIterator<Item = Row>) {
 #[test]
 fn series_persist_after_restart_and_retention() {
     let directory = tempfile::tempdir().unwrap();
-    let history = History::open(directory.path(), Retention { age_max: Duration::MAX, bytes_max: 0 }).unwrap();
+    let history = History::open(
+        directory.path(),
+        Retention {
+            age_max: Duration::MAX,
+            bytes_max: 0,
+        },
+    )
+    .unwrap();
     append(&history, ten());
     drop(history);
     let history = History::open(directory.path(), FOREVER).unwrap();
-    let counts: Vec<_> = history.series().into_iter().map(|(labels, count)| (labels.hostname, count.alerts)).collect();
-    assert_eq!((counts, history.stats().totals.records), (vec![("db-1".into(), 5), ("web-1".into(), 5)], 0));
+    let counts: Vec<_> = history
+        .series()
+        .into_iter()
+        .map(|(labels, count)| (labels.hostname, count.alerts))
+        .collect();
+    assert_eq!(
+        (counts, history.stats().totals.records),
+        (vec![("db-1".into(), 5), ("web-1".into(), 5)], 0)
+    );
 }
 
 #[test]
@@ -514,22 +922,57 @@ fn appended_alerts_are_written_once_and_skipped_ones_are_a_gap() {
     let history = History::open(directory.path(), FOREVER).unwrap();
     append(&history, ten());
     history.flush();
-    assert_eq!((history.head(), segment_files(directory.path()).len()), (Some(ten()[9].cursor.into()), 1));
-    assert!(History::open(directory.path(), FOREVER).unwrap_err().to_string().contains("failed to access history"));
+    assert_eq!(
+        (history.head(), segment_files(directory.path()).len()),
+        (Some(ten()[9].cursor.into()), 1)
+    );
+    assert!(
+        History::open(directory.path(), FOREVER)
+            .unwrap_err()
+            .to_string()
+            .contains("failed to access history")
+    );
     append(&history, [shell(11)]);
     drop(history);
     let history = History::open(directory.path(), FOREVER).unwrap();
     append(&history, ten().into_iter().chain([shell(11), shell(20)]));
     history.flush();
     let stats = history.stats();
-    assert_eq!((stats.totals.records, stats.dropped_records, stats.totals.missing), (12, 8, 8), "12 to 19");
+    assert_eq!(
+        (
+            stats.totals.records,
+            stats.dropped_records,
+            stats.totals.missing
+        ),
+        (12, 8, 8),
+        "12 to 19"
+    );
     let missing = |query| history.backend().query(&query).unwrap().missing;
     let expected = "the history of this node lacks 8 alerts received between 1970-01-01T00:00:00.011Z and 1970-01-01T00:00:00.020Z";
     assert_eq!(missing(search("rule exists")).as_deref(), Some(expected));
-    assert_eq!(missing(Query { until: Some(UnixMillis(11)), ..search("rule exists") }), None);
-    assert_eq!(missing(Query { limit: 1, ..search("rule exists") }), None, "the next page says it");
-    let histogram = history.backend().histogram(&search("rule exists"), UnixMillis(99), 5, false).unwrap();
-    assert_eq!((histogram.complete, histogram.reason.as_deref()), (false, Some(expected)));
+    assert_eq!(
+        missing(Query {
+            until: Some(UnixMillis(11)),
+            ..search("rule exists")
+        }),
+        None
+    );
+    assert_eq!(
+        missing(Query {
+            limit: 1,
+            ..search("rule exists")
+        }),
+        None,
+        "the next page says it"
+    );
+    let histogram = history
+        .backend()
+        .histogram(&search("rule exists"), UnixMillis(99), 5, false)
+        .unwrap();
+    assert_eq!(
+        (histogram.complete, histogram.reason.as_deref()),
+        (false, Some(expected))
+    );
 }
 
 #[test]
@@ -538,16 +981,34 @@ fn snapshot_without_later_alerts_is_a_gap_at_once() {
     let (history, mut writer) = History::open_idle(directory.path(), FOREVER).unwrap();
     history.skip_to(shell(300).cursor);
     for _ in 0..2 {
-        let missing = history.backend().query(&search("rule exists")).unwrap().missing.unwrap();
-        assert_eq!(missing, "the history of this node lacks up to 300 alerts received until 1970-01-01T00:00:00.300Z");
+        let missing = history
+            .backend()
+            .query(&search("rule exists"))
+            .unwrap()
+            .missing
+            .unwrap();
+        assert_eq!(
+            missing,
+            "the history of this node lacks up to 300 alerts received until 1970-01-01T00:00:00.300Z"
+        );
         writer.catch_up(false);
     }
 }
 
 /// Makes writes of this process behind this position of a file fail.
 fn limit_files(bytes: &str) {
-    let limit = ["--pid".to_owned(), std::process::id().to_string(), format!("--fsize={bytes}:unlimited")];
-    assert!(Command::new("prlimit").args(limit).status().unwrap().success());
+    let limit = [
+        "--pid".to_owned(),
+        std::process::id().to_string(),
+        format!("--fsize={bytes}:unlimited"),
+    ];
+    assert!(
+        Command::new("prlimit")
+            .args(limit)
+            .status()
+            .unwrap()
+            .success()
+    );
 }
 
 #[test]
@@ -555,9 +1016,13 @@ fn history_is_complete_after_a_full_disk() {
     const IN_CHILD: &str = "TIERCEL_TEST_FULL_DISK";
     if env::var_os(IN_CHILD).is_none() {
         // The limit applies to a whole process, and its signal ends the process unless it is ignored from the start.
-        let script = r#"trap "" XFSZ; exec "$0" --exact tests::history_is_complete_after_a_full_disk"#;
+        let script =
+            r#"trap "" XFSZ; exec "$0" --exact tests::history_is_complete_after_a_full_disk"#;
         let mut child = Command::new("sh");
-        child.args(["-c", script]).arg(env::current_exe().unwrap()).env(IN_CHILD, "true");
+        child
+            .args(["-c", script])
+            .arg(env::current_exe().unwrap())
+            .env(IN_CHILD, "true");
         let output = String::from_utf8(child.output().unwrap().stdout).unwrap();
         assert!(output.contains("ok. 1 passed"), "{output}");
         return;
@@ -572,7 +1037,11 @@ fn history_is_complete_after_a_full_disk() {
         let began_at = Instant::now();
         let wait_until = |is_over: &dyn Fn(crate::HistoryStats) -> bool| {
             while !is_over(history.stats()) {
-                assert!(began_at.elapsed() < Duration::from_secs(30), "{:?}", history.stats());
+                assert!(
+                    began_at.elapsed() < Duration::from_secs(30),
+                    "{:?}",
+                    history.stats()
+                );
                 std::thread::sleep(Duration::from_millis(10));
             }
         };
@@ -587,10 +1056,22 @@ fn history_is_complete_after_a_full_disk() {
 
     drop(history);
     let path = segment_files(directory.path()).remove(0);
-    fs::write(&path, [fs::read(&path).unwrap(), b"damage".to_vec()].concat()).unwrap();
+    fs::write(
+        &path,
+        [fs::read(&path).unwrap(), b"damage".to_vec()].concat(),
+    )
+    .unwrap();
     limit_files("100");
     let history = History::open(directory.path(), FOREVER).unwrap();
-    assert_eq!(history.backend().query(&search("rule exists")).unwrap().alerts.len(), 30);
+    assert_eq!(
+        history
+            .backend()
+            .query(&search("rule exists"))
+            .unwrap()
+            .alerts
+            .len(),
+        30
+    );
     limit_files("unlimited");
 }
 
@@ -598,7 +1079,10 @@ fn history_is_complete_after_a_full_disk() {
 fn full_queue_makes_the_state_machine_wait_and_drops_only_if_the_writer_has_stalled() {
     let progress_at = Arc::new(std::sync::Mutex::new(Instant::now()));
     let queue = Queue::new(ArchiveCursor::default(), Arc::clone(&progress_at));
-    let large = |n| Row { body: vec![0; QUEUED_BYTES_MAX].into(), ..shell(n) };
+    let large = |n| Row {
+        body: vec![0; QUEUED_BYTES_MAX].into(),
+        ..shell(n)
+    };
     queue.push([large(1)].into_iter());
     assert!(queue.exceeds(QUEUED_BYTES_MAX));
     queue.push([shell(2)].into_iter());
@@ -607,7 +1091,10 @@ fn full_queue_makes_the_state_machine_wait_and_drops_only_if_the_writer_has_stal
     assert!(!queue.exceeds(QUEUED_BYTES_MAX) && !queue.flush() && queue.is_overflowing());
     queue.push([shell(3)].into_iter());
     let work = queue.take(Duration::from_secs(3_600), Duration::from_secs(3_600));
-    assert_eq!((work.rows.len(), work.latest, work.must_flush), (2, shell(3).cursor, true));
+    assert_eq!(
+        (work.rows.len(), work.latest, work.must_flush),
+        (2, shell(3).cursor, true)
+    );
     assert_eq!(queue.out_of_reach(), Some(shell(3).cursor));
     queue.finish(&work);
     assert_eq!(queue.out_of_reach(), None);
@@ -618,7 +1105,15 @@ fn half_full_queue_is_congested_and_ends_the_pause_of_the_writer() {
     let directory = tempfile::tempdir().unwrap();
     let (history, _writer) = History::open_idle(directory.path(), FOREVER).unwrap();
     let (queue, hour) = (&history.store.queue, Duration::from_secs(3_600));
-    let push = |n| queue.push([Row { body: vec![0; QUEUED_BYTES_MAX / 3].into(), ..shell(n) }].into_iter());
+    let push = |n| {
+        queue.push(
+            [Row {
+                body: vec![0; QUEUED_BYTES_MAX / 3].into(),
+                ..shell(n)
+            }]
+            .into_iter(),
+        )
+    };
     push(1);
     assert!(!history.is_congested());
     let (began_at, pause) = (Instant::now(), Duration::from_millis(50));
@@ -630,7 +1125,10 @@ fn half_full_queue_is_congested_and_ends_the_pause_of_the_writer() {
     std::thread::scope(|scope| {
         let flushed = scope.spawn(|| history.flush());
         queue.finish(&queue.take(hour, hour));
-        assert!(flushed.join().unwrap(), "a caller that waits also ends the pause");
+        assert!(
+            flushed.join().unwrap(),
+            "a caller that waits also ends the pause"
+        );
     });
 }
 
@@ -640,9 +1138,20 @@ fn series_expire_while_alerts_keep_coming() {
     let (history, mut writer) = History::open_idle(directory.path(), Retention::default()).unwrap();
     let now = UnixMillis::from(std::time::SystemTime::now()).0;
     let rows = [(1, now - 8 * 24 * HOUR_MS, "old"), (2, now, "new")];
-    append(&history, rows.map(|(n, at, host)| record(n, 0, at, "Shell", Priority::Notice, host)));
+    append(
+        &history,
+        rows.map(|(n, at, host)| record(n, 0, at, "Shell", Priority::Notice, host)),
+    );
     writer.catch_up(false);
-    assert_eq!(Vec::from_iter(history.series().into_iter().map(|(labels, _)| labels.hostname)), ["new"]);
+    assert_eq!(
+        Vec::from_iter(
+            history
+                .series()
+                .into_iter()
+                .map(|(labels, _)| labels.hostname)
+        ),
+        ["new"]
+    );
 }
 
 #[test]
@@ -652,9 +1161,19 @@ fn history_continues_with_a_new_log_even_if_the_old_clock_was_ahead() {
     let appended = |log_index: u64, at: u64| {
         History::prepare_for_new_log(directory.path(), FOREVER, UnixMillis(now)).unwrap();
         let history = History::open(directory.path(), FOREVER).unwrap();
-        append(&history, [record(log_index, 0, at, "Shell", Priority::Notice, "web-1")]);
+        append(
+            &history,
+            [record(log_index, 0, at, "Shell", Priority::Notice, "web-1")],
+        );
         history.close();
-        history.backend().query(&search("rule exists")).unwrap().alerts[0].cursor.received_at.0
+        history
+            .backend()
+            .query(&search("rule exists"))
+            .unwrap()
+            .alerts[0]
+            .cursor
+            .received_at
+            .0
     };
     for at in [now - 2, now - 1, now + HOUR_MS, now] {
         assert_eq!(appended(1, at), at);
@@ -667,21 +1186,54 @@ const HOUR_MS: u64 = 3_600_000;
 fn alerts_are_counted_over_time() {
     let notice = |n, at| record(n, 0, at, "Shell", Priority::Notice, "web-1");
     // At 10:30, after 2, 6 and 4 alerts in the same hour of the previous days.
-    let days = [2, 6, 4, 3].into_iter().zip(100..).flat_map(|(count, day)| vec![(day * 24 + 10) * HOUR_MS; count]);
-    let mut records: Vec<_> = (1..).zip(days).map(|(n, at)| notice(n, at + 30 * 60_000)).collect();
-    records.push(record(16, 0, (103 * 24 + 11) * HOUR_MS - 1, "Read", Priority::Warning, "web-1"));
+    let days = [2, 6, 4, 3]
+        .into_iter()
+        .zip(100..)
+        .flat_map(|(count, day)| vec![(day * 24 + 10) * HOUR_MS; count]);
+    let mut records: Vec<_> = (1..)
+        .zip(days)
+        .map(|(n, at)| notice(n, at + 30 * 60_000))
+        .collect();
+    records.push(record(
+        16,
+        0,
+        (103 * 24 + 11) * HOUR_MS - 1,
+        "Read",
+        Priority::Warning,
+        "web-1",
+    ));
     let (_directory, store) = store_with(&records, 3);
-    let range = |since| Query { since: Some(UnixMillis(since)), ..search("rule exists") };
+    let range = |since| Query {
+        since: Some(UnixMillis(since)),
+        ..search("rule exists")
+    };
     for _ in ["in memory", "in a segment"] {
         let since = (103 * 24 + 10) * HOUR_MS;
-        let histogram = store.histogram(&range(since), UnixMillis(since + HOUR_MS), 5, true).unwrap();
+        let histogram = store
+            .histogram(&range(since), UnixMillis(since + HOUR_MS), 5, true)
+            .unwrap();
         assert_eq!((histogram.step_ms, histogram.complete), (HOUR_MS / 4, true));
         assert_eq!(histogram.from, "1970-04-14T10:00:00.000Z");
         let expected = [("Notice", vec![0, 0, 3, 0]), ("Warning", vec![0, 0, 0, 1])];
-        assert_eq!(histogram.alerts, expected.map(|(name, counts)| (name.to_owned(), counts)).into());
+        assert_eq!(
+            histogram.alerts,
+            expected
+                .map(|(name, counts)| (name.to_owned(), counts))
+                .into()
+        );
         assert_eq!(histogram.baseline, Some(vec![1.0; 4]));
-        let all = store.histogram(&search("rule = Shell"), UnixMillis(since + HOUR_MS), 5, false).unwrap();
-        assert_eq!((all.step_ms, &all.alerts["Notice"]), (24 * HOUR_MS, &vec![2, 6, 4, 3]));
+        let all = store
+            .histogram(
+                &search("rule = Shell"),
+                UnixMillis(since + HOUR_MS),
+                5,
+                false,
+            )
+            .unwrap();
+        assert_eq!(
+            (all.step_ms, &all.alerts["Notice"]),
+            (24 * HOUR_MS, &vec![2, 6, 4, 3])
+        );
         flush(&store);
     }
 }
@@ -689,35 +1241,79 @@ fn alerts_are_counted_over_time() {
 #[test]
 fn alerts_are_counted_by_value() {
     let (_directory, store) = store_with(&ten(), 4);
-    store.append(&[record(11, 0, 11, "Read sensitive file", Priority::Critical, "web-1")]);
+    store.append(&[record(
+        11,
+        0,
+        11,
+        "Read sensitive file",
+        Priority::Critical,
+        "web-1",
+    )]);
     let facets = |condition, fields: &[&str], by: Option<&str>, prefix: &str| {
         let fields = fields.iter().map(|field| (*field).to_owned()).collect();
-        let wanted = FacetQuery { fields, by: by.map(str::to_owned), prefix: prefix.to_owned(), top: 3 };
+        let wanted = FacetQuery {
+            fields,
+            by: by.map(str::to_owned),
+            prefix: prefix.to_owned(),
+            top: 3,
+        };
         let facets = store.facets(&search(condition), &wanted).unwrap();
         assert!(facets.complete && facets.reason.is_none());
         let shown = |value: tiercel_rest::FacetValue| {
-            format!("{} {} {} {:?}", value.value, value.alerts, value.priority, value.by)
+            format!(
+                "{} {} {} {:?}",
+                value.value, value.alerts, value.priority, value.by
+            )
         };
-        let values = facets.facets.into_iter().map(|it| (it.distinct, it.values.into_iter().map(shown).collect()));
+        let values = facets
+            .facets
+            .into_iter()
+            .map(|it| (it.distinct, it.values.into_iter().map(shown).collect()));
         (facets.alerts, values.collect::<Vec<(u64, Vec<String>)>>())
     };
-    let one = |values: &[&str]| values.iter().map(|value| (*value).to_owned()).collect::<Vec<_>>();
+    let one = |values: &[&str]| {
+        values
+            .iter()
+            .map(|value| (*value).to_owned())
+            .collect::<Vec<_>>()
+    };
     assert_eq!(
         facets("rule exists", &["hostname", "tags"], Some("priority"), ""),
         (
             11,
             vec![
-                (2, one(&["web-1 6 Critical {\"Critical\": 1, \"Notice\": 5}", "db-1 5 Warning {\"Warning\": 5}"])),
-                (1, one(&["T1003 11 Critical {\"Critical\": 1, \"Notice\": 5, \"Warning\": 5}"])),
+                (
+                    2,
+                    one(&[
+                        "web-1 6 Critical {\"Critical\": 1, \"Notice\": 5}",
+                        "db-1 5 Warning {\"Warning\": 5}"
+                    ])
+                ),
+                (
+                    1,
+                    one(&["T1003 11 Critical {\"Critical\": 1, \"Notice\": 5, \"Warning\": 5}"])
+                ),
             ]
         )
     );
-    assert_eq!(facets("hostname = db-1", &["outcome"], None, "DUP"), (5, vec![(1, one(&["duplicate 3 Warning {}"]))]));
+    assert_eq!(
+        facets("hostname = db-1", &["outcome"], None, "DUP"),
+        (5, vec![(1, one(&["duplicate 3 Warning {}"]))])
+    );
     assert_eq!(facets("rule exists", &["proc.pid"], None, "4").1[0].0, 11);
-    assert_eq!(store.fingerprints(&search("hostname = db-1")).unwrap(), ([1].into(), true));
-    assert_eq!(facets("rule exists", &["proc.tty"], None, ""), (11, vec![(0, vec![])]));
+    assert_eq!(
+        store.fingerprints(&search("hostname = db-1")).unwrap(),
+        ([1].into(), true)
+    );
+    assert_eq!(
+        facets("rule exists", &["proc.tty"], None, ""),
+        (11, vec![(0, vec![])])
+    );
 }
 
 pub(crate) fn agent(name: &str) -> Sender {
-    Sender { kind: SenderKind::Agent, name: name.into() }
+    Sender {
+        kind: SenderKind::Agent,
+        name: name.into(),
+    }
 }

@@ -22,7 +22,8 @@ impl Members for Others {
 
     async fn ask(&self, node: u64, request: Bytes) -> Result<Bytes, String> {
         let mut response =
-            crate::replica::respond(self.stores[&node].as_ref().ok_or("it is down")?, &request)?.to_vec();
+            crate::replica::respond(self.stores[&node].as_ref().ok_or("it is down")?, &request)?
+                .to_vec();
         *response.last_mut().unwrap() ^= u8::from(self.flips_a_bit);
         Ok(response.into())
     }
@@ -37,34 +38,65 @@ type Member = (tempfile::TempDir, Arc<Store>);
 /// A member that has applied 3,000 alerts, and has stored these.
 fn member(numbers: impl IntoIterator<Item = u64>, per_block: usize) -> Member {
     let (directory, store) = store_with(&[], 1);
-    for rows in numbers.into_iter().map(shell).collect::<Vec<_>>().chunks(per_block) {
+    for rows in numbers
+        .into_iter()
+        .map(shell)
+        .collect::<Vec<_>>()
+        .chunks(per_block)
+    {
         flush(&store);
         store.append(rows);
     }
-    store.skip_to(ArchiveCursor { offset: u32::MAX, ..shell(3_000).cursor });
+    store.skip_to(ArchiveCursor {
+        offset: u32::MAX,
+        ..shell(3_000).cursor
+    });
     (directory, Arc::new(store))
 }
 
 /// Removes alerts as the retention does.
 fn evict((_, store): &Member, is_evicted: impl Fn(u64) -> bool) {
     flush(store);
-    let kept =
-        store.segments.rewrite(&store.segments.blocks(), crate::record::Span::ALL, |it| !is_evicted(it.cursor.number));
-    store.segments.replace(&store.segments.list(), &kept.unwrap()).unwrap();
+    let kept = store
+        .segments
+        .rewrite(&store.segments.blocks(), crate::record::Span::ALL, |it| {
+            !is_evicted(it.cursor.number)
+        });
+    store
+        .segments
+        .replace(&store.segments.list(), &kept.unwrap())
+        .unwrap();
 }
 
 fn replica((_, store): &Member, others: &[Option<&Member>]) -> Replica<Others> {
-    let stores = (1..).zip(others.iter().map(|other| other.map(|(_, store)| Arc::clone(store)))).collect();
-    Replica { store: Arc::clone(store), members: Others { stores, flips_a_bit: false } }
+    let stores = (1..)
+        .zip(
+            others
+                .iter()
+                .map(|other| other.map(|(_, store)| Arc::clone(store))),
+        )
+        .collect();
+    Replica {
+        store: Arc::clone(store),
+        members: Others {
+            stores,
+            flips_a_bit: false,
+        },
+    }
 }
 
 fn run<T>(work: impl Future<Output = T>) -> T {
-    tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(work)
+    tokio::runtime::Builder::new_current_thread()
+        .build()
+        .unwrap()
+        .block_on(work)
 }
 
 fn repair(replica: &Replica<Others>) -> Repair {
     let mut results = (0..100).map(|_| run(replica.repair()).unwrap());
-    results.find(|result| !matches!(result, Repair::Copied { .. })).expect("each copy makes progress")
+    results
+        .find(|result| !matches!(result, Repair::Copied { .. }))
+        .expect("each copy makes progress")
 }
 
 /// Returns the numbers of the alerts that an archive gets, and why it stops early.
@@ -77,7 +109,9 @@ fn archive(replica: &Replica<Others>, alerts_max: usize) -> (Vec<u64>, Option<St
         };
         assert!(page.alerts.len() <= alerts_max);
         numbers.extend(page.alerts.iter().map(|alert| alert.log_index));
-        let Some(through) = page.through else { return (numbers, None) };
+        let Some(through) = page.through else {
+            return (numbers, None);
+        };
         after = through;
     }
 }
@@ -99,23 +133,45 @@ fn gaps_are_filled_from_members_that_have_gaps_themselves() {
     for _ in 0..10 {
         let owners: Vec<u8> = (0..=30).map(|_| random.random_range(1..8)).collect();
         let has = |bit: u8, number: u64| owners[usize::try_from(number / 100).unwrap()] & bit != 0;
-        let members =
-            [(1, 170), (2, 1_100), (4, 3_000)].map(|(bit, rows)| member((1..=3_000).filter(|n| has(bit, *n)), rows));
+        let members = [(1, 170), (2, 1_100), (4, 3_000)]
+            .map(|(bit, rows)| member((1..=3_000).filter(|n| has(bit, *n)), rows));
         let replica = replica(&members[0], &[Some(&members[1]), Some(&members[2])]);
-        assert_eq!(archive(&replica, 77), ((1..=3_000).collect(), None), "{owners:?}");
+        assert_eq!(
+            archive(&replica, 77),
+            ((1..=3_000).collect(), None),
+            "{owners:?}"
+        );
         assert_eq!(repair(&replica), Repair::Complete, "{owners:?}");
-        assert_eq!((all_alerts(&replica.store) == whole, difference(&replica)), (true, None), "{owners:?}");
+        assert_eq!(
+            (all_alerts(&replica.store) == whole, difference(&replica)),
+            (true, None),
+            "{owners:?}"
+        );
     }
 }
 
 #[test]
 fn gap_is_given_up_only_when_all_members_have_responded() {
     let [own, other] = [(); 2].map(|()| member((1..=10).chain(21..=3_000), 500));
-    let missing = "10 alerts received between 1970-01-01T00:00:00.010Z and 1970-01-01T00:00:00.021Z".to_owned();
+    let missing =
+        "10 alerts received between 1970-01-01T00:00:00.010Z and 1970-01-01T00:00:00.021Z"
+            .to_owned();
     let waiting = replica(&own, &[Some(&other), None]);
     let reason = "failed to ask node 2: it is down".to_owned();
-    assert_eq!(archive(&waiting, 1_000), ((1..=10).collect(), Some(format!("waiting for {missing}: {reason}"))));
-    assert_eq!(repair(&waiting), Repair::Waiting { missing: missing.clone(), reason });
+    assert_eq!(
+        archive(&waiting, 1_000),
+        (
+            (1..=10).collect(),
+            Some(format!("waiting for {missing}: {reason}"))
+        )
+    );
+    assert_eq!(
+        repair(&waiting),
+        Repair::Waiting {
+            missing: missing.clone(),
+            reason
+        }
+    );
 
     let (directory, behind) = store_with(&ten()[..5], 5);
     let behind = (directory, Arc::new(behind));
@@ -127,11 +183,17 @@ fn gap_is_given_up_only_when_all_members_have_responded() {
     );
 
     let lost = replica(&own, &[Some(&other)]);
-    assert_eq!(archive(&lost, 1_000), ((1..=10).chain(21..=3_000).collect(), None));
+    assert_eq!(
+        archive(&lost, 1_000),
+        ((1..=10).chain(21..=3_000).collect(), None)
+    );
     assert_eq!(repair(&lost), Repair::Lost { missing });
 
     let whole = member(1..=3_000, 500);
-    assert_eq!(archive(&replica(&own, &[None, Some(&whole)]), 1_000), ((1..=3_000).collect(), None));
+    assert_eq!(
+        archive(&replica(&own, &[None, Some(&whole)]), 1_000),
+        ((1..=3_000).collect(), None)
+    );
 }
 
 #[test]
@@ -141,16 +203,25 @@ fn archive_gets_alerts_that_only_the_leader_has_evicted() {
     evict(&second, |n| n < 500 || n % 3 == 0);
     evict(&third, |n| n < 2_000);
     let replica = replica(&own, &[Some(&second), Some(&third), None]);
-    let expected = (500..=3_000).filter(|n| n % 3 != 0 || (*n >= 1_000 && n % 2 != 0) || *n >= 2_000).collect();
+    let expected = (500..=3_000)
+        .filter(|n| n % 3 != 0 || (*n >= 1_000 && n % 2 != 0) || *n >= 2_000)
+        .collect();
     assert_eq!(archive(&replica, 400), (expected, None));
-    assert_eq!((repair(&replica), difference(&replica)), (Repair::Complete, None), "the retention explains it");
+    assert_eq!(
+        (repair(&replica), difference(&replica)),
+        (Repair::Complete, None),
+        "the retention explains it"
+    );
 }
 
 #[test]
 fn new_member_prefers_the_member_that_has_evicted_nothing() {
     let [new, evicted, whole] = [0, 3_000, 3_000].map(|last| member(1..=last, 1_100));
     evict(&evicted, |n| n % 2 == 0);
-    assert_eq!(repair(&replica(&new, &[Some(&evicted), Some(&whole)])), Repair::Complete);
+    assert_eq!(
+        repair(&replica(&new, &[Some(&evicted), Some(&whole)])),
+        Repair::Complete
+    );
     assert_eq!(all_alerts(&new.1).len(), 3_000);
 }
 
@@ -159,7 +230,9 @@ fn damaged_response_is_not_stored() {
     let [new, whole] = [0, 3_000].map(|last| member(1..=last, 3_000));
     let mut replica = replica(&new, &[Some(&whole)]);
     replica.members.flips_a_bit = true;
-    let Repair::Waiting { reason, .. } = repair(&replica) else { panic!("it was accepted") };
+    let Repair::Waiting { reason, .. } = repair(&replica) else {
+        panic!("it was accepted")
+    };
     assert_eq!(reason, "node 1 sent a damaged block: wrong checksum");
 }
 
@@ -173,7 +246,10 @@ fn check_finds_damage_that_no_search_has_read_and_the_block_is_copied_again() {
     let replica = replica(&own, &[Some(&other)]);
     assert_eq!((difference(&replica), own.1.gaps().len()), (None, 1));
     assert_eq!(repair(&replica), Repair::Complete);
-    assert_eq!((all_alerts(&own.1), path.exists()), (all_alerts(&other.1), false));
+    assert_eq!(
+        (all_alerts(&own.1), path.exists()),
+        (all_alerts(&other.1), false)
+    );
 }
 
 #[test]
@@ -181,7 +257,10 @@ fn check_says_which_member_it_could_not_compare() {
     let [own, other] = [1_100, 700].map(|per_block| member(1..=3_000, per_block));
     let failures = |others: &[_]| check(&replica(&own, others)).failures;
     assert_eq!(failures(&[Some(&other)]), [].into());
-    assert_eq!(failures(&[None, Some(&other)]), [(1, "failed to ask node 1: it is down".into())].into());
+    assert_eq!(
+        failures(&[None, Some(&other)]),
+        [(1, "failed to ask node 1: it is down".into())].into()
+    );
 }
 
 #[test]
@@ -189,11 +268,17 @@ fn copying_keeps_the_size_limit_and_counts_what_it_evicts() {
     let whole = member(1..=3_000, 500);
     let (directory, mut new) = store_with(&[], 1);
     new.segments.retention.bytes_max = (256 << 10) + 20_000;
-    new.skip_to(ArchiveCursor { offset: u32::MAX, ..shell(3_000).cursor });
+    new.skip_to(ArchiveCursor {
+        offset: u32::MAX,
+        ..shell(3_000).cursor
+    });
     let new = (directory, Arc::new(new));
     assert_eq!(repair(&replica(&new, &[Some(&whole)])), Repair::Complete);
     let stats = lock(&new.1.stats).clone();
-    assert!(stats.evicted_records > 0 && stats.totals.bytes <= 20_000, "{stats:?}");
+    assert!(
+        stats.evicted_records > 0 && stats.totals.bytes <= 20_000,
+        "{stats:?}"
+    );
     assert_eq!(stats.totals.records + stats.evicted_records, 3_000);
 }
 
@@ -206,7 +291,10 @@ fn one_other_alert_is_a_difference() {
     let other = (directory, Arc::new(other));
     let thinned = member(1..=3_000, 3_000);
     evict(&thinned, |n| n > 1_501 || n % 2 == 0);
-    assert!(difference(&replica(&thinned, &[Some(&other)])).is_some(), "also if the retention has removed others");
+    assert!(
+        difference(&replica(&thinned, &[Some(&other)])).is_some(),
+        "also if the retention has removed others"
+    );
     let difference = difference(&replica(&own, &[Some(&other)])).unwrap();
     assert!(
         difference.starts_with("it has 1100 alerts received between 1970-01-01T00:00:01.100Z and "),
@@ -218,17 +306,29 @@ fn one_other_alert_is_a_difference() {
 fn new_member_gets_the_alerts_of_both_clusters_after_a_restore() {
     // The history has 1,000 alerts, the backup had 800, and the new cluster continues with 801.
     let later = |number| Row {
-        cursor: ArchiveCursor { received_at: UnixMillis(5_000), ..shell(number).cursor },
+        cursor: ArchiveCursor {
+            received_at: UnixMillis(5_000),
+            ..shell(number).cursor
+        },
         ..shell(number)
     };
     let (directory, restored) = store_with(&(1..=1_000).map(shell).collect::<Vec<_>>(), 300);
     restored.skip_to(later(800).cursor);
-    assert_eq!(restored.append(&(801..=900).map(later).collect::<Vec<_>>()), 0);
+    assert_eq!(
+        restored.append(&(801..=900).map(later).collect::<Vec<_>>()),
+        0
+    );
     let restored = (directory, Arc::new(restored));
     let (directory, new) = store_with(&[], 1);
     new.skip_to(later(900).cursor);
     let new = (directory, Arc::new(new));
     let replica = replica(&new, &[Some(&restored)]);
-    assert_eq!((repair(&replica), difference(&replica)), (Repair::Complete, None));
-    assert_eq!((all_alerts(&new.1).len(), restored.1.gaps()), (1_100, vec![]));
+    assert_eq!(
+        (repair(&replica), difference(&replica)),
+        (Repair::Complete, None)
+    );
+    assert_eq!(
+        (all_alerts(&new.1).len(), restored.1.gaps()),
+        (1_100, vec![])
+    );
 }

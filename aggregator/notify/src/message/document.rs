@@ -9,8 +9,8 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use tiercel_alert::{Alert, FieldValue, Fingerprint, Priority, Text, Timestamp};
 use tiercel_state::{
-    Content, Finding, FindingGroup, FindingSpread, HostAlerts, IncidentThread, Notification, RateLimitSummary, Sender,
-    UnixMillis, rfc3339,
+    Content, Finding, FindingGroup, FindingSpread, HostAlerts, IncidentThread, Notification,
+    RateLimitSummary, Sender, UnixMillis, rfc3339,
 };
 
 /// Event source of groups and summaries.
@@ -106,7 +106,11 @@ pub(crate) fn key(notification: &Notification) -> String {
     match &notification.content {
         Content::Finding(finding) => finding.fingerprint.to_string(),
         // Nothing resolves a summary, so its incident would swallow those of all later storms.
-        Content::RateLimitSummary(summary) => format!("rate limit {} {}", &rfc3339(summary.since)[..13], summary.rule),
+        Content::RateLimitSummary(summary) => format!(
+            "rate limit {} {}",
+            &rfc3339(summary.since)[..13],
+            summary.rule
+        ),
         Content::Group(group) => format!("{GROUP_KEY_PREFIX}{}", Fingerprint(group.key)),
     }
 }
@@ -150,7 +154,15 @@ fn envelope(notification: &Notification) -> Envelope<'_> {
     }
 }
 
-fn finding_content(finding: &Finding) -> (&'static str, UnixMillis, UnixMillis, u64, EnvelopeContent<'_>) {
+fn finding_content(
+    finding: &Finding,
+) -> (
+    &'static str,
+    UnixMillis,
+    UnixMillis,
+    u64,
+    EnvelopeContent<'_>,
+) {
     let content = EnvelopeContent::Finding {
         alert_id: finding.alert_id.to_string(),
         fingerprint: finding.fingerprint.to_string(),
@@ -159,20 +171,55 @@ fn finding_content(finding: &Finding) -> (&'static str, UnixMillis, UnixMillis, 
         suppressed_before: finding.suppressed_before,
         sender: sender_json(&finding.sender),
     };
-    ("alert", finding.received_at, finding.last_at, 1 + finding.duplicates, content)
+    (
+        "alert",
+        finding.received_at,
+        finding.last_at,
+        1 + finding.duplicates,
+        content,
+    )
 }
 
-fn summary_content(summary: &RateLimitSummary) -> (&'static str, UnixMillis, UnixMillis, u64, EnvelopeContent<'_>) {
+fn summary_content(
+    summary: &RateLimitSummary,
+) -> (
+    &'static str,
+    UnixMillis,
+    UnixMillis,
+    u64,
+    EnvelopeContent<'_>,
+) {
     let samples = summary.samples.iter().map(ToString::to_string).collect();
-    ("rate_limit_summary", summary.since, summary.until, summary.alerts, EnvelopeContent::RateLimitSummary { samples })
+    (
+        "rate_limit_summary",
+        summary.since,
+        summary.until,
+        summary.alerts,
+        EnvelopeContent::RateLimitSummary { samples },
+    )
 }
 
-fn group_content(group: &FindingGroup) -> (&'static str, UnixMillis, UnixMillis, u64, EnvelopeContent<'_>) {
-    let duplicates =
-        group.spreads.iter().filter_map(|spread| spread.example.as_ref()).map(|finding| finding.duplicates);
+fn group_content(
+    group: &FindingGroup,
+) -> (
+    &'static str,
+    UnixMillis,
+    UnixMillis,
+    u64,
+    EnvelopeContent<'_>,
+) {
+    let duplicates = group
+        .spreads
+        .iter()
+        .filter_map(|spread| spread.example.as_ref())
+        .map(|finding| finding.duplicates);
     let alerts = group.findings_len() + duplicates.sum::<u64>();
     let content = EnvelopeContent::Group {
-        group: group.labels.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect(),
+        group: group
+            .labels
+            .iter()
+            .map(|(name, value)| (name.to_string(), value.to_string()))
+            .collect(),
         findings: group.spreads.iter().map(group_member).collect(),
         omitted: group.omitted,
     };
@@ -183,7 +230,11 @@ fn group_member(spread: &FindingSpread) -> GroupMember<'_> {
     GroupMember {
         rule: &spread.rule,
         priority: spread.priority.name(),
-        resources: spread.resources.keys().map(|resource| &**resource).collect(),
+        resources: spread
+            .resources
+            .keys()
+            .map(|resource| &**resource)
+            .collect(),
         example: spread.example.as_ref().map(example),
     }
 }
@@ -197,7 +248,8 @@ fn example(finding: &Finding) -> Example {
         duplicates: finding.duplicates,
         suppressed_before: finding.suppressed_before,
         sender: sender_json(&finding.sender),
-        alert: serde_json::from_str(&finding.alert.to_falco_json()).expect("an alert prints as JSON"),
+        alert: serde_json::from_str(&finding.alert.to_falco_json())
+            .expect("an alert prints as JSON"),
     }
 }
 
@@ -209,7 +261,12 @@ fn sender_json(sender: &Sender) -> Value {
 /// A group as an alert, for programs that read only the keys of Falco.
 fn group_alert(group: &FindingGroup) -> Alert {
     let time = Timestamp(group.until.0.saturating_mul(1_000_000));
-    let labels = group.labels.iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join(" ");
+    let labels = group
+        .labels
+        .iter()
+        .map(|(name, value)| format!("{name}={value}"))
+        .collect::<Vec<_>>()
+        .join(" ");
     let mut rules: BTreeMap<&str, (Priority, u64, BTreeSet<&str>)> = BTreeMap::new();
     for spread in &group.spreads {
         let first = || (spread.priority, 0, BTreeSet::new());
@@ -219,11 +276,20 @@ fn group_alert(group: &FindingGroup) -> Alert {
     }
     let mut rules: Vec<_> = rules.into_iter().collect();
     rules.sort_by_key(|(_, (priority, _, _))| *priority);
-    let named: Vec<String> =
-        rules.into_iter().map(|(rule, (_, findings, on))| format!("{rule}: {findings} on {}", names(on))).collect();
-    let omitted = if group.omitted == 0 { String::new() } else { format!(", and {} more", group.omitted) };
+    let named: Vec<String> = rules
+        .into_iter()
+        .map(|(rule, (_, findings, on))| format!("{rule}: {findings} on {}", names(on)))
+        .collect();
+    let omitted = if group.omitted == 0 {
+        String::new()
+    } else {
+        format!(", and {} more", group.omitted)
+    };
     // What happened is the same on all resources of a spread. The first is the most severe.
-    let examples = group.spreads.iter().filter_map(|spread| Some(spread.example.as_ref()?.alert.message()));
+    let examples = group
+        .spreads
+        .iter()
+        .filter_map(|spread| Some(spread.example.as_ref()?.alert.message()));
     let examples = examples.take(EXAMPLES_MAX).collect::<Vec<_>>();
     let message = match examples.len() {
         0 => String::new(),
@@ -231,9 +297,13 @@ fn group_alert(group: &FindingGroup) -> Alert {
         _ => format!(", for example: {}", examples.join("\n")),
     };
     let resources = group.resources();
-    let mut hosts = group.spreads.iter().filter_map(|spread| Some(&spread.example.as_ref()?.alert.hostname));
+    let mut hosts = group
+        .spreads
+        .iter()
+        .filter_map(|spread| Some(&spread.example.as_ref()?.alert.hostname));
     let first = hosts.next().cloned().unwrap_or_default();
-    let is_one_host = group.omitted == 0 && resources.len() == 1 && hosts.all(|host| *host == first);
+    let is_one_host =
+        group.omitted == 0 && resources.len() == 1 && hosts.all(|host| *host == first);
     let moment = group.until.timestamp().strftime("%H:%M:%S.%9f");
     let priority = group.priority;
     let findings = group.findings_len();
@@ -244,13 +314,25 @@ fn group_alert(group: &FindingGroup) -> Alert {
         priority,
         source: SOURCE.into(),
         hostname: if is_one_host { first } else { "".into() },
-        output: format!("{moment}: {} {findings} findings ({named}{omitted}) {labels}{message}", priority.name())
-            .into(),
+        output: format!(
+            "{moment}: {} {findings} findings ({named}{omitted}) {labels}{message}",
+            priority.name()
+        )
+        .into(),
         fields: vec![
             ("evt.time".into(), FieldValue::Unsigned(time.0)),
-            ("tiercel.group.findings".into(), FieldValue::Unsigned(findings)),
-            ("tiercel.group.labels".into(), FieldValue::Text(labels.into())),
-            ("tiercel.group.resources".into(), FieldValue::Text(names(resources.into_iter().map(|it| &**it)).into())),
+            (
+                "tiercel.group.findings".into(),
+                FieldValue::Unsigned(findings),
+            ),
+            (
+                "tiercel.group.labels".into(),
+                FieldValue::Text(labels.into()),
+            ),
+            (
+                "tiercel.group.resources".into(),
+                FieldValue::Text(names(resources.into_iter().map(|it| &**it)).into()),
+            ),
         ],
         tags: [GROUP_TAG.into()].into(),
         processes: Vec::new(),
@@ -281,7 +363,11 @@ fn summary_alert(summary: &RateLimitSummary) -> Alert {
         "{} alerts of rule \"{}\" on {}{hosts} host{} between {} and {} exceeded the rate limit (hosts={})",
         summary.alerts,
         summary.rule,
-        if summary.alerts_of_other_hosts == 0 { "" } else { "at least " },
+        if summary.alerts_of_other_hosts == 0 {
+            ""
+        } else {
+            "at least "
+        },
         if hosts == 1 { "" } else { "s" },
         rfc3339(summary.since),
         rfc3339(summary.until),
@@ -297,10 +383,22 @@ fn summary_alert(summary: &RateLimitSummary) -> Alert {
         output: format!("{moment}: {} {text}", summary.priority.name()).into(),
         fields: vec![
             ("evt.time".into(), FieldValue::Unsigned(time.0)),
-            ("tiercel.rate_limit.alerts".into(), FieldValue::Unsigned(summary.alerts)),
-            ("tiercel.rate_limit.hosts".into(), FieldValue::Text(top_hosts(summary).into())),
-            ("tiercel.rate_limit.since".into(), FieldValue::Text(rfc3339(summary.since).into())),
-            ("tiercel.rate_limit.until".into(), FieldValue::Text(rfc3339(summary.until).into())),
+            (
+                "tiercel.rate_limit.alerts".into(),
+                FieldValue::Unsigned(summary.alerts),
+            ),
+            (
+                "tiercel.rate_limit.hosts".into(),
+                FieldValue::Text(top_hosts(summary).into()),
+            ),
+            (
+                "tiercel.rate_limit.since".into(),
+                FieldValue::Text(rfc3339(summary.since).into()),
+            ),
+            (
+                "tiercel.rate_limit.until".into(),
+                FieldValue::Text(rfc3339(summary.until).into()),
+            ),
         ],
         tags: [SUMMARY_TAG.into()].into(),
         processes: Vec::new(),
@@ -317,11 +415,20 @@ pub(super) fn top_hosts(summary: &RateLimitSummary) -> String {
     let mut hosts: Vec<_> = summary.hosts.iter().collect();
     hosts.sort_by_key(|((sender, _), host)| (sender, order(host)));
     let by_sender = hosts.chunk_by(|((left, _), _), ((right, _), _)| left == right);
-    let mut ranked: Vec<_> = by_sender.flat_map(|hosts| hosts.iter().enumerate()).collect();
+    let mut ranked: Vec<_> = by_sender
+        .flat_map(|hosts| hosts.iter().enumerate())
+        .collect();
     ranked.sort_by_key(|(rank, (_, host))| (*rank, order(host)));
-    let named = ranked.iter().take(HOSTS_NAMED_MAX).map(|(_, ((_, name), host))| format!("{name}:{}", host.alerts));
+    let named = ranked
+        .iter()
+        .take(HOSTS_NAMED_MAX)
+        .map(|(_, ((_, name), host))| format!("{name}:{}", host.alerts));
     let named = named.collect::<Vec<_>>().join(" ");
-    let at_least = if summary.alerts_of_other_hosts == 0 { "" } else { "at least " };
+    let at_least = if summary.alerts_of_other_hosts == 0 {
+        ""
+    } else {
+        "at least "
+    };
     match hosts.len().saturating_sub(HOSTS_NAMED_MAX) {
         0 => named,
         rest => format!("{named} and {at_least}{rest} more"),
@@ -521,15 +628,34 @@ mod tests {
 
     #[test]
     fn summary_names_hosts_of_all_senders() {
-        let Content::RateLimitSummary(mut summary) = examples::summary().content else { unreachable!() };
-        let host = |sender: &str, name: String, alerts, is_notified| {
-            ((examples::agent(sender), name.into()), HostAlerts { alerts, is_notified })
+        let Content::RateLimitSummary(mut summary) = examples::summary().content else {
+            unreachable!()
         };
-        summary.hosts = (0..50).map(|n| host("noisy", format!("invented-{n:02}"), 900 - n, false)).collect();
-        summary.hosts.extend((1..=3).map(|n| host(&format!("web-{n}"), format!("web-{n}"), 100 + n, true)));
-        summary.hosts.extend([host("db-1", "db-1".to_owned(), 1, false)]);
-        let named = "invented-00:900 db-1:1 web-3:103 web-2:102 web-1:101 invented-01:899 invented-02:898";
-        assert!(top_hosts(&summary).starts_with(named), "{}", top_hosts(&summary));
+        let host = |sender: &str, name: String, alerts, is_notified| {
+            (
+                (examples::agent(sender), name.into()),
+                HostAlerts {
+                    alerts,
+                    is_notified,
+                },
+            )
+        };
+        summary.hosts = (0..50)
+            .map(|n| host("noisy", format!("invented-{n:02}"), 900 - n, false))
+            .collect();
+        summary
+            .hosts
+            .extend((1..=3).map(|n| host(&format!("web-{n}"), format!("web-{n}"), 100 + n, true)));
+        summary
+            .hosts
+            .extend([host("db-1", "db-1".to_owned(), 1, false)]);
+        let named =
+            "invented-00:900 db-1:1 web-3:103 web-2:102 web-1:101 invented-01:899 invented-02:898";
+        assert!(
+            top_hosts(&summary).starts_with(named),
+            "{}",
+            top_hosts(&summary)
+        );
         assert!(top_hosts(&summary).ends_with(" and 44 more"));
         summary.alerts_of_other_hosts = 7;
         assert!(top_hosts(&summary).ends_with(" and at least 44 more"));

@@ -14,22 +14,41 @@ type Fields = serde_json::Map<String, serde_json::Value>;
 
 /// Adds all filters and functions.
 pub(super) fn add(environment: &mut Environment<'_>) {
-    environment.add_filter("shorten", |text: String, chars_max: usize| shorten(&text, chars_max));
-    environment.add_filter("shorten_bytes", |text: String, bytes_max: usize| shorten_bytes(&text, bytes_max));
+    environment.add_filter("shorten", |text: String, chars_max: usize| {
+        shorten(&text, chars_max)
+    });
+    environment.add_filter("shorten_bytes", |text: String, bytes_max: usize| {
+        shorten_bytes(&text, bytes_max)
+    });
     environment.add_filter("escape_slack", |text: String| escape_html(&text));
     environment.add_filter("escape_html", |text: String| escape_html(&text));
-    environment.add_filter("escape_markdown", |text: String| Markup::Markdown.escape(&text));
+    environment.add_filter("escape_markdown", |text: String| {
+        Markup::Markdown.escape(&text)
+    });
     environment.add_filter("escape_tag", |text: String| escape_tag(&text));
     environment.add_filter("mute_mentions", |text: String| mute_mentions(&text));
-    environment.add_filter("format_links", |links: Value, format: String| format_links(&links, &format));
-    environment.add_filter("json_text", |value: Value| serde_json::to_string(&value).ok());
+    environment.add_filter("format_links", |links: Value, format: String| {
+        format_links(&links, &format)
+    });
+    environment.add_filter("json_text", |value: Value| {
+        serde_json::to_string(&value).ok()
+    });
     environment.add_filter("texts", |Serde(fields): Serde<Fields>| texts(&fields));
-    environment.add_filter("color_number", |color: String| u32::from_str_radix(color.trim_start_matches('#'), 16).ok());
+    environment.add_filter("color_number", |color: String| {
+        u32::from_str_radix(color.trim_start_matches('#'), 16).ok()
+    });
     environment.add_filter("unix", |time: String, unit: String| unix(&time, &unit));
-    environment.add_filter("after", |time: String, duration: String| after(&time, &duration));
+    environment.add_filter("after", |time: String, duration: String| {
+        after(&time, &duration)
+    });
     environment.add_filter("severity", |priority: String| severity(&priority));
-    environment.add_filter("common", |Serde(all): Serde<Vec<Fields>>| Value::from(Serde(common(all))));
-    environment.add_filter("label", |Serde(alerts): Serde<serde_json::Value>, name: String| label(&alerts, &name));
+    environment.add_filter("common", |Serde(all): Serde<Vec<Fields>>| {
+        Value::from(Serde(common(all)))
+    });
+    environment.add_filter(
+        "label",
+        |Serde(alerts): Serde<serde_json::Value>, name: String| label(&alerts, &name),
+    );
     environment.add_function("now", || rfc3339(SystemTime::now().into()));
 }
 
@@ -44,7 +63,11 @@ fn severity(priority: &str) -> &'static str {
 
 /// The entries that all mappings have.
 fn common(all: Vec<Fields>) -> Fields {
-    let both = |left: Fields, right: Fields| left.into_iter().filter(|(key, it)| right.get(key) == Some(it)).collect();
+    let both = |left: Fields, right: Fields| {
+        left.into_iter()
+            .filter(|(key, it)| right.get(key) == Some(it))
+            .collect()
+    };
     all.into_iter().reduce(both).unwrap_or_default()
 }
 
@@ -53,13 +76,17 @@ fn common(all: Vec<Fields>) -> Fields {
 fn label(alerts: &serde_json::Value, name: &str) -> String {
     if let Some(alerts) = alerts.as_array() {
         let labels = alerts.iter().map(|alert| label(alert, name));
-        return labels.reduce(|left, right| if left == right { left } else { String::new() }).unwrap_or_default();
+        return labels
+            .reduce(|left, right| if left == right { left } else { String::new() })
+            .unwrap_or_default();
     }
     if name == "severity" {
         return severity(&label(alerts, "priority")).to_owned();
     }
     let value = alerts.get(name).unwrap_or(&alerts["output_fields"][name]);
-    FieldValue::from_json(value, LIST_DEPTH_MAX).texts().join(",")
+    FieldValue::from_json(value, LIST_DEPTH_MAX)
+        .texts()
+        .join(",")
 }
 
 /// `shorten(100)`: limits a text to a number of characters. A shortened text ends with `…`.
@@ -85,7 +112,9 @@ fn shorten_bytes(text: &str, bytes_max: usize) -> String {
     });
     match sizes.clone().last() {
         Some(bytes) if bytes > bytes_max => {
-            let kept = sizes.take_while(|sum| sum + '…'.len_utf8() <= bytes_max).count();
+            let kept = sizes
+                .take_while(|sum| sum + '…'.len_utf8() <= bytes_max)
+                .count();
             format!("{}…", text.chars().take(kept).collect::<String>())
         }
         Some(_) | None => text.to_owned(),
@@ -100,16 +129,26 @@ fn escape_tag(text: &str) -> String {
         _ if letter.is_control() => "_".to_owned(),
         _ => letter.to_string(),
     };
-    if text.is_empty() { "_".to_owned() } else { text.chars().map(escape).collect() }
+    if text.is_empty() {
+        "_".to_owned()
+    } else {
+        text.chars().map(escape).collect()
+    }
 }
 
 /// `format_links("{text}: {url}")`: all links in one line.
 fn format_links(links: &Value, format: &str) -> Result<String, Error> {
     let format_link = |link: Value| {
         let [text, url] = ["text", "url"].map(|name| link.get_attr(name));
-        Ok(format.replace("{text}", &text?.to_string()).replace("{url}", &url?.to_string()))
+        Ok(format
+            .replace("{text}", &text?.to_string())
+            .replace("{url}", &url?.to_string()))
     };
-    Ok(links.try_iter()?.map(format_link).collect::<Result<Vec<_>, Error>>()?.join(" | "))
+    Ok(links
+        .try_iter()?
+        .map(format_link)
+        .collect::<Result<Vec<_>, Error>>()?
+        .join(" | "))
 }
 
 /// Adds an invisible character to `@all`, `@channel` and names, so that nobody is notified because of them.
@@ -119,9 +158,15 @@ fn mute_mentions(text: &str) -> String {
 
 /// A text as one word of letters, digits and `_`: the separators and wildcards of subjects must not come from alerts.
 pub(crate) fn word(text: &str) -> String {
-    let words = text.split(|letter: char| !letter.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
+    let words = text
+        .split(|letter: char| !letter.is_ascii_alphanumeric())
+        .filter(|word| !word.is_empty());
     let word = words.collect::<Vec<_>>().join("_").to_ascii_lowercase();
-    if word.is_empty() { "_".to_owned() } else { word }
+    if word.is_empty() {
+        "_".to_owned()
+    } else {
+        word
+    }
 }
 
 /// `unix("ms")`: the seconds (`s`), milliseconds or nanoseconds (`ns`) of a time since 1970.
@@ -131,13 +176,17 @@ fn unix(time: &str, unit: &str) -> Result<i64, Error> {
         "s" => Ok(time.as_second()),
         "ms" => Ok(time.as_millisecond()),
         "ns" => Ok(i64::try_from(time.as_nanosecond()).unwrap_or(i64::MAX)),
-        _ => Err(invalid(format!("expected `s`, `ms` or `ns`, found `{unit}`"))),
+        _ => Err(invalid(format!(
+            "expected `s`, `ms` or `ns`, found `{unit}`"
+        ))),
     }
 }
 
 /// `output_fields | texts`: a list of texts for each field, because the type of a value can differ between rules.
 fn texts(fields: &Fields) -> Value {
-    let values = fields.iter().map(|(name, value)| (name.as_str(), FieldValue::from_json(value, LIST_DEPTH_MAX)));
+    let values = fields
+        .iter()
+        .map(|(name, value)| (name.as_str(), FieldValue::from_json(value, LIST_DEPTH_MAX)));
     let values = values.filter(|(_, value)| !value.texts().is_empty());
     Value::from_pairs(values.map(|(name, value)| (name, Value::from(Serde(value.texts())))))
 }
@@ -146,11 +195,16 @@ fn texts(fields: &Fields) -> Value {
 fn after(time: &str, duration: &str) -> Result<String, Error> {
     let tiercel_config::TimeSpan(duration) = duration.to_owned().try_into().map_err(invalid)?;
     let milliseconds = u64::try_from(parse(time)?.as_millisecond()).unwrap_or_default();
-    Ok(rfc3339(UnixMillis(0).plus(Duration::from_millis(milliseconds)).plus(duration)))
+    Ok(rfc3339(
+        UnixMillis(0)
+            .plus(Duration::from_millis(milliseconds))
+            .plus(duration),
+    ))
 }
 
 fn parse(time: &str) -> Result<jiff::Timestamp, Error> {
-    time.parse().map_err(|error| invalid(format!("`{time}` is no time: {error}")))
+    time.parse()
+        .map_err(|error| invalid(format!("`{time}` is no time: {error}")))
 }
 
 fn invalid(reason: String) -> Error {
@@ -180,7 +234,10 @@ mod tests {
 
     #[test]
     fn word_has_no_separators_and_wildcards() {
-        assert_eq!(word(" Write below /etc (rpm.d) > *"), "write_below_etc_rpm_d");
+        assert_eq!(
+            word(" Write below /etc (rpm.d) > *"),
+            "write_below_etc_rpm_d"
+        );
         assert_eq!(word("日本語"), "_");
     }
 
@@ -188,14 +245,24 @@ mod tests {
     fn times_are_converted() {
         let time = "2001-01-01T01:10:00.123456789Z";
         let converted = ["s", "ms", "ns"].map(|unit| unix(time, unit).unwrap());
-        assert_eq!(converted, [978_311_400, 978_311_400_123, 978_311_400_123_456_789]);
+        assert_eq!(
+            converted,
+            [978_311_400, 978_311_400_123, 978_311_400_123_456_789]
+        );
         assert_eq!(after(time, "90m").unwrap(), "2001-01-01T02:40:00.123Z");
-        assert!(unix("yesterday", "s").is_err() && unix(time, "h").is_err() && after(time, "soon").is_err());
+        assert!(
+            unix("yesterday", "s").is_err()
+                && unix(time, "h").is_err()
+                && after(time, "soon").is_err()
+        );
     }
 
     #[test]
     fn texts_cannot_notify_people() {
-        assert_eq!(escape_html("<!channel> & <@U1>"), "&lt;!channel&gt; &amp; &lt;@U1&gt;");
+        assert_eq!(
+            escape_html("<!channel> & <@U1>"),
+            "&lt;!channel&gt; &amp; &lt;@U1&gt;"
+        );
         assert!(!mute_mentions("@channel @all").contains("@channel"));
     }
 }

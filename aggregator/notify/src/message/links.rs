@@ -8,7 +8,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tiercel_alert::{Alert, FieldValue, Text};
 use tiercel_proto::AlertId;
-use tiercel_state::{Content, LinkKey, Notification, NotificationEvent, NotificationId, UnixMillis};
+use tiercel_state::{
+    Content, LinkKey, Notification, NotificationEvent, NotificationId, UnixMillis,
+};
 
 use super::{percent_encode, shorten};
 
@@ -89,12 +91,20 @@ impl ActionLink {
 
     /// Returns the content of a token with a valid signature.
     pub fn verify(token: &str, key: &LinkKey, now: UnixMillis) -> Result<Self, LinkError> {
-        let token = URL_SAFE_NO_PAD.decode(token).map_err(|_| LinkError::Invalid)?;
-        let (content, tag) = token.split_last_chunk::<TAG_BYTES>().ok_or(LinkError::Invalid)?;
+        let token = URL_SAFE_NO_PAD
+            .decode(token)
+            .map_err(|_| LinkError::Invalid)?;
+        let (content, tag) = token
+            .split_last_chunk::<TAG_BYTES>()
+            .ok_or(LinkError::Invalid)?;
         let key = hmac::Key::new(hmac::HMAC_SHA256, &key.0);
         hmac::verify(&key, content, tag).map_err(|_| LinkError::Invalid)?;
         let link: Self = postcard::from_bytes(content).map_err(|_| LinkError::Invalid)?;
-        if now < link.expires_at { Ok(link) } else { Err(LinkError::Expired) }
+        if now < link.expires_at {
+            Ok(link)
+        } else {
+            Err(LinkError::Expired)
+        }
     }
 }
 
@@ -102,8 +112,12 @@ impl ActionLink {
 pub(super) fn web_ui(external_url: &str, notification: &Notification, alert: &Alert) -> String {
     let external_url = external_url.trim_end_matches('/');
     // The first message is read when further findings have arrived. Without them, the page shows the first alert.
-    let is_first = |id| matches!(&notification.content, Content::Finding(finding) if finding.alert_id == id);
-    if let Some(thread) = notification.incident.as_ref().filter(|it| it.record.is_incident() || is_first(it.record.id))
+    let is_first =
+        |id| matches!(&notification.content, Content::Finding(finding) if finding.alert_id == id);
+    if let Some(thread) = notification
+        .incident
+        .as_ref()
+        .filter(|it| it.record.is_incident() || is_first(it.record.id))
     {
         return format!("{external_url}/incidents/{}", thread.record.id);
     }
@@ -116,11 +130,20 @@ pub(super) fn web_ui(external_url: &str, notification: &Notification, alert: &Al
     }
     let terms = [("rule", &*alert.rule), ("hostname", &*alert.hostname)];
     let terms = terms.into_iter().filter(|(_, value)| !value.is_empty());
-    let condition: Vec<String> = terms.map(|(name, value)| format!("{name} = {}", json!(value))).collect();
-    format!("{external_url}/alerts?q={}", percent_encode(&condition.join(" and ")))
+    let condition: Vec<String> = terms
+        .map(|(name, value)| format!("{name} = {}", json!(value)))
+        .collect();
+    format!(
+        "{external_url}/alerts?q={}",
+        percent_encode(&condition.join(" and "))
+    )
 }
 
-pub(super) fn all(notification: &Notification, alert: &Alert, external_url: Option<&str>) -> Vec<Link> {
+pub(super) fn all(
+    notification: &Notification,
+    alert: &Alert,
+    external_url: Option<&str>,
+) -> Vec<Link> {
     let mut links = Vec::new();
     if let Some(external_url) = external_url {
         let actions = notification.link_key.iter().flat_map(|key| {
@@ -131,34 +154,66 @@ pub(super) fn all(notification: &Notification, alert: &Alert, external_url: Opti
                     expires_at: notification.created_at.plus_ms(VALID_MS),
                     action,
                 };
-                Link { text, url: format!("{}/actions/{}", external_url.trim_end_matches('/'), link.sign(key)) }
+                Link {
+                    text,
+                    url: format!(
+                        "{}/actions/{}",
+                        external_url.trim_end_matches('/'),
+                        link.sign(key)
+                    ),
+                }
             };
-            actions(notification, alert).into_iter().map(sign).collect::<Vec<_>>()
+            actions(notification, alert)
+                .into_iter()
+                .map(sign)
+                .collect::<Vec<_>>()
         });
-        links.push(Link { text: "Open", url: web_ui(external_url, notification, alert) });
+        links.push(Link {
+            text: "Open",
+            url: web_ui(external_url, notification, alert),
+        });
         links.extend(actions);
     }
-    let runbook = alert.fields.iter().find(|(name, _)| &**name == RUNBOOK_FIELD);
+    let runbook = alert
+        .fields
+        .iter()
+        .find(|(name, _)| &**name == RUNBOOK_FIELD);
     if let Some((_, FieldValue::Text(url))) = runbook.filter(|(_, url)| is_web_url(url)) {
-        links.push(Link { text: "Runbook", url: url.to_string() });
+        links.push(Link {
+            text: "Runbook",
+            url: url.to_string(),
+        });
     }
     links.retain(|link| link.url.len() <= URL_CHARS_MAX);
     links
 }
 
 fn is_web_url(value: &FieldValue) -> bool {
-    let is_printable = |url: &str| url.bytes().all(|byte| byte.is_ascii_graphic() && !b"\"'<>|()[]\\`".contains(&byte));
+    let is_printable = |url: &str| {
+        url.bytes()
+            .all(|byte| byte.is_ascii_graphic() && !b"\"'<>|()[]\\`".contains(&byte))
+    };
     matches!(value, FieldValue::Text(url) if (url.starts_with("https://") || url.starts_with("http://")) && is_printable(url))
 }
 
 /// Returns the actions that make sense, each with its text.
 fn actions(notification: &Notification, alert: &Alert) -> Vec<(&'static str, LinkAction)> {
     let mut actions = Vec::new();
-    let is_open = matches!(notification.event, NotificationEvent::Alert | NotificationEvent::Open);
+    let is_open = matches!(
+        notification.event,
+        NotificationEvent::Alert | NotificationEvent::Open
+    );
     match &notification.content {
         _ if let Some(thread) = notification.incident.as_ref().filter(|_| is_open) => {
-            let (id, root, name) = (thread.record.id, thread.root, shorten(&thread.record.name, NAME_CHARS_MAX).into());
-            actions.push(("Acknowledge", LinkAction::AcknowledgeIncident { id, root, name }));
+            let (id, root, name) = (
+                thread.record.id,
+                thread.root,
+                shorten(&thread.record.name, NAME_CHARS_MAX).into(),
+            );
+            actions.push((
+                "Acknowledge",
+                LinkAction::AcknowledgeIncident { id, root, name },
+            ));
         }
         Content::Finding(finding) if is_open => {
             let acknowledge = LinkAction::Acknowledge {
@@ -169,7 +224,12 @@ fn actions(notification: &Notification, alert: &Alert) -> Vec<(&'static str, Lin
             actions.push(("Acknowledge", acknowledge));
         }
         Content::Group(group) if is_open && group.omitted == 0 => {
-            actions.push(("Acknowledge", LinkAction::AcknowledgeGroup { fingerprints: group.fingerprints.clone() }));
+            actions.push((
+                "Acknowledge",
+                LinkAction::AcknowledgeGroup {
+                    fingerprints: group.fingerprints.clone(),
+                },
+            ));
         }
         Content::Finding(_) | Content::Group(_) | Content::RateLimitSummary(_) => {}
     }
@@ -178,7 +238,10 @@ fn actions(notification: &Notification, alert: &Alert) -> Vec<(&'static str, Lin
         Content::Finding(_) | Content::RateLimitSummary(_) => true,
     };
     if has_one_rule && !matches!(notification.event, NotificationEvent::Resolved { .. }) {
-        let silence = LinkAction::Silence { rule: alert.rule.clone(), hostname: alert.hostname.clone() };
+        let silence = LinkAction::Silence {
+            rule: alert.rule.clone(),
+            hostname: alert.hostname.clone(),
+        };
         actions.push(("Silence for 2 h", silence));
     }
     actions
@@ -192,19 +255,55 @@ mod tests {
     #[test]
     fn only_the_cluster_can_sign_links_and_they_expire() {
         let key = LinkKey([7; 32]);
-        let notification = Notification { link_key: Some(key.clone()), ..examples::finding() };
-        let links = all(&notification, &super::super::document::as_alert(&notification), Some("https://ui/base/"));
-        assert_eq!(links.iter().map(|link| link.text).collect::<Vec<_>>(), ["Open", "Acknowledge", "Silence for 2 h"]);
-        let token = links[1].url.strip_prefix("https://ui/base/actions/").unwrap();
+        let notification = Notification {
+            link_key: Some(key.clone()),
+            ..examples::finding()
+        };
+        let links = all(
+            &notification,
+            &super::super::document::as_alert(&notification),
+            Some("https://ui/base/"),
+        );
+        assert_eq!(
+            links.iter().map(|link| link.text).collect::<Vec<_>>(),
+            ["Open", "Acknowledge", "Silence for 2 h"]
+        );
+        let token = links[1]
+            .url
+            .strip_prefix("https://ui/base/actions/")
+            .unwrap();
         let link = ActionLink::verify(token, &key, notification.created_at).unwrap();
-        assert_eq!((&*link.receiver, link.notification), ("pager", NotificationId(7)));
-        assert!(matches!(link.action, LinkAction::Acknowledge { fingerprint: 0xfeed, .. }));
+        assert_eq!(
+            (&*link.receiver, link.notification),
+            ("pager", NotificationId(7))
+        );
+        assert!(matches!(
+            link.action,
+            LinkAction::Acknowledge {
+                fingerprint: 0xfeed,
+                ..
+            }
+        ));
 
         let later = notification.created_at.plus_ms(VALID_MS);
-        assert_eq!(ActionLink::verify(token, &key, later), Err(LinkError::Expired));
-        assert_eq!(ActionLink::verify(token, &LinkKey([8; 32]), UnixMillis(0)), Err(LinkError::Invalid));
-        for forged in [format!("A{token}"), token.replacen('a', "b", 1), String::new(), "?".to_owned()] {
-            assert_eq!(ActionLink::verify(&forged, &key, UnixMillis(0)), Err(LinkError::Invalid));
+        assert_eq!(
+            ActionLink::verify(token, &key, later),
+            Err(LinkError::Expired)
+        );
+        assert_eq!(
+            ActionLink::verify(token, &LinkKey([8; 32]), UnixMillis(0)),
+            Err(LinkError::Invalid)
+        );
+        for forged in [
+            format!("A{token}"),
+            token.replacen('a', "b", 1),
+            String::new(),
+            "?".to_owned(),
+        ] {
+            assert_eq!(
+                ActionLink::verify(&forged, &key, UnixMillis(0)),
+                Err(LinkError::Invalid)
+            );
         }
     }
 
@@ -212,12 +311,24 @@ mod tests {
     fn runbook_is_a_link_only_if_it_is_a_url() {
         let links = |url: &str| {
             let fields = vec![(RUNBOOK_FIELD.into(), FieldValue::Text(url.into()))];
-            let alert = Alert { fields, ..super::super::document::as_alert(&examples::finding()).into_owned() };
-            all(&examples::finding(), &alert, None).into_iter().map(|link| link.url).collect::<Vec<_>>()
+            let alert = Alert {
+                fields,
+                ..super::super::document::as_alert(&examples::finding()).into_owned()
+            };
+            all(&examples::finding(), &alert, None)
+                .into_iter()
+                .map(|link| link.url)
+                .collect::<Vec<_>>()
         };
-        assert_eq!(links("https://wiki/runbooks/7"), ["https://wiki/runbooks/7"]);
-        for invalid in ["javascript:alert(1)", "https://x/\"><b>", &format!("https://x/{}", "y".repeat(URL_CHARS_MAX))]
-        {
+        assert_eq!(
+            links("https://wiki/runbooks/7"),
+            ["https://wiki/runbooks/7"]
+        );
+        for invalid in [
+            "javascript:alert(1)",
+            "https://x/\"><b>",
+            &format!("https://x/{}", "y".repeat(URL_CHARS_MAX)),
+        ] {
             assert_eq!(links(invalid), [""; 0]);
         }
     }

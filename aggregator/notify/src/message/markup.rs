@@ -38,7 +38,9 @@ impl Markup {
 
 /// Escapes the characters that begin markup in HTML, and links and mentions in Slack.
 pub fn escape_html(text: &str) -> String {
-    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
+    text.replace('&', "&amp;")
+        .replace('<', "&lt;")
+        .replace('>', "&gt;")
 }
 
 /// Escapes only what CommonMark and its common extensions can take for markup, because previews show the backslashes.
@@ -48,7 +50,9 @@ pub fn escape_markdown(text: &str) -> String {
     for (index, letter) in text.char_indices() {
         let line = &text[line_start..index];
         let is_markup = match letter {
-            '\\' | '`' | '*' | '_' | '~' | '[' | ']' | '<' | '>' | '#' | '|' | '&' | '{' | '$' => true,
+            '\\' | '`' | '*' | '_' | '~' | '[' | ']' | '<' | '>' | '#' | '|' | '&' | '{' | '$' => {
+                true
+            }
             // Lists, rules and headings.
             '-' | '+' | '=' => line.is_empty(),
             ':' => line.is_empty() || text[index..].starts_with("://"),
@@ -61,7 +65,11 @@ pub fn escape_markdown(text: &str) -> String {
             escaped.push('\\');
         }
         // An indented line would be code.
-        escaped.push(if line.is_empty() && matches!(letter, ' ' | '\t') { '\u{a0}' } else { letter });
+        escaped.push(if line.is_empty() && matches!(letter, ' ' | '\t') {
+            '\u{a0}'
+        } else {
+            letter
+        });
         if matches!(letter, '\n' | '\r') {
             line_start = index + 1;
         }

@@ -88,7 +88,9 @@ impl Message {
         let subject = wording::title(notification, &alert);
         // The summary of a reply lists its findings, so the details are those of the one in its title.
         let headline = match (&notification.content, &notification.incident) {
-            (Content::Group(group), Some(_)) => wording::headline(group).and_then(|spread| spread.example.as_ref()),
+            (Content::Group(group), Some(_)) => {
+                wording::headline(group).and_then(|spread| spread.example.as_ref())
+            }
             _ => None,
         };
         let details = headline.map_or(&*alert, |finding| &finding.alert);
@@ -121,16 +123,31 @@ impl Message {
     /// Escapes the texts for people, and the values that whoever triggers an alert chooses. `alert` and `alerts` stay as they
     /// are.
     fn escape(&mut self, markup: Markup) {
-        let fields = self.fields.iter_mut().flat_map(|field| [&mut field.name, &mut field.value]);
+        let fields = self
+            .fields
+            .iter_mut()
+            .flat_map(|field| [&mut field.name, &mut field.value]);
         for text in fields
-            .chain([&mut self.title, &mut self.subject, &mut self.summary, &mut self.advice, &mut self.text])
+            .chain([
+                &mut self.title,
+                &mut self.subject,
+                &mut self.summary,
+                &mut self.advice,
+                &mut self.text,
+            ])
             .chain(&mut self.status)
         {
             *text = markup.escape(text);
         }
-        self.document.pointer_mut("/tiercel/incident/name").into_iter().for_each(|name| markup.escape_all(name));
+        self.document
+            .pointer_mut("/tiercel/incident/name")
+            .into_iter()
+            .for_each(|name| markup.escape_all(name));
         for key in ["output", "output_fields", "hostname"] {
-            self.document.get_mut(key).into_iter().for_each(|value| markup.escape_all(value));
+            self.document
+                .get_mut(key)
+                .into_iter()
+                .for_each(|value| markup.escape_all(value));
         }
     }
 }
@@ -151,13 +168,22 @@ fn alerts(document: &serde_json::Value) -> Vec<serde_json::Value> {
             }
             // Of the others, the notification has only rule, resource and the labels of the group. Custom fields, which have no
             // class in their names, are part of what all findings of a spread say.
-            let fields = spread["alert"]["output_fields"].as_object().into_iter().flatten();
+            let fields = spread["alert"]["output_fields"]
+                .as_object()
+                .into_iter()
+                .flatten();
             let fields = fields
                 .filter(|(name, _)| !name.contains('.'))
                 .chain(envelope["group"].as_object().into_iter().flatten());
-            let fields: serde_json::Map<_, _> = fields.map(|(name, value)| (name.clone(), value.clone())).collect();
-            let output = [&spread["rule"], resource].map(|text| text.as_str().unwrap_or_default()).join(" on ");
-            let id = Uuid::new_v5(&Uuid::nil(), output.as_bytes()).simple().to_string();
+            let fields: serde_json::Map<_, _> = fields
+                .map(|(name, value)| (name.clone(), value.clone()))
+                .collect();
+            let output = [&spread["rule"], resource]
+                .map(|text| text.as_str().unwrap_or_default())
+                .join(" on ");
+            let id = Uuid::new_v5(&Uuid::nil(), output.as_bytes())
+                .simple()
+                .to_string();
             alerts.push(json!({
                 "rule": spread["rule"], "priority": spread["priority"], "source": spread["alert"]["source"],
                 "hostname": envelope["group"]["hostname"], "tags": spread["alert"].get("tags").unwrap_or(&json!([])),
@@ -166,14 +192,25 @@ fn alerts(document: &serde_json::Value) -> Vec<serde_json::Value> {
             }));
         }
     }
-    if alerts.is_empty() { vec![document.clone()] } else { alerts }
+    if alerts.is_empty() {
+        vec![document.clone()]
+    } else {
+        alerts
+    }
 }
 
 /// Returns the end of the title. That of a reply has the number of findings.
 fn count(notification: &Notification, document: &serde_json::Value) -> String {
-    let is_reply = notification.incident.as_ref().is_some_and(|thread| thread.is_reply);
-    let alerts = document["tiercel"]["alerts"].as_u64().filter(|alerts| *alerts > 1 && !is_reply);
-    alerts.map(|alerts| format!(" ({alerts} alerts)")).unwrap_or_default()
+    let is_reply = notification
+        .incident
+        .as_ref()
+        .is_some_and(|thread| thread.is_reply);
+    let alerts = document["tiercel"]["alerts"]
+        .as_u64()
+        .filter(|alerts| *alerts > 1 && !is_reply);
+    alerts
+        .map(|alerts| format!(" ({alerts} alerts)"))
+        .unwrap_or_default()
 }
 
 fn fields(alert: &Alert, document: &serde_json::Value) -> Vec<Field> {
@@ -181,7 +218,11 @@ fn fields(alert: &Alert, document: &serde_json::Value) -> Vec<Field> {
     let [kind, name] = ["kind", "name"].map(|key| sender[key].as_str().unwrap_or_default());
     // Most alerts are from the agent of their node. Internal alerts may also be from the cluster, or pretend to be.
     let is_known = kind == "agent" && name == &*alert.hostname && &*alert.source != "internal";
-    let sender = if is_known { String::new() } else { format!("{kind} {name}").trim().to_owned() };
+    let sender = if is_known {
+        String::new()
+    } else {
+        format!("{kind} {name}").trim().to_owned()
+    };
     let own = [
         ("rule", alert.rule.to_string()),
         ("priority", alert.priority.name().to_owned()),
@@ -190,15 +231,22 @@ fn fields(alert: &Alert, document: &serde_json::Value) -> Vec<Field> {
         ("tags", alert.tags.join(", ")),
         ("sender", sender),
     ];
-    let output = alert.fields.iter().map(|(name, value)| (&**name, value.to_string()));
-    let all = own.into_iter().chain(output.filter(|(name, _)| *name != "evt.time"));
+    let output = alert
+        .fields
+        .iter()
+        .map(|(name, value)| (&**name, value.to_string()));
+    let all = own
+        .into_iter()
+        .chain(output.filter(|(name, _)| *name != "evt.time"));
     let field = |(name, value): (&str, String)| Field {
         name: name.to_owned(),
         key: name.to_owned(),
         short: value.chars().count() <= SHORT_CHARS_MAX,
         value,
     };
-    all.filter(|(_, value)| !value.is_empty() && value != "<NA>").map(field).collect()
+    all.filter(|(_, value)| !value.is_empty() && value != "<NA>")
+        .map(field)
+        .collect()
 }
 
 /// The colours of falcosidekick.
@@ -224,7 +272,9 @@ pub(crate) fn event(event: &NotificationEvent) -> &'static str {
 }
 
 fn values(reference: Option<&Text>) -> serde_json::Value {
-    reference.and_then(|reference| serde_json::from_str(reference).ok()).unwrap_or_default()
+    reference
+        .and_then(|reference| serde_json::from_str(reference).ok())
+        .unwrap_or_default()
 }
 
 fn status(event: &NotificationEvent) -> Option<String> {
@@ -239,7 +289,11 @@ fn status(event: &NotificationEvent) -> Option<String> {
 
 /// Encodes everything but the unreserved characters of RFC 3986.
 pub(crate) fn percent_encode(text: &str) -> String {
-    const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+    const RESERVED: &AsciiSet = &NON_ALPHANUMERIC
+        .remove(b'-')
+        .remove(b'.')
+        .remove(b'_')
+        .remove(b'~');
     utf8_percent_encode(text, RESERVED).to_string()
 }
 
@@ -251,7 +305,9 @@ pub(crate) struct Alerts {
 
 impl Alerts {
     pub(crate) fn new(alerts: &[ArchiveAlert]) -> Self {
-        Self { alerts: alerts.iter().map(|alert| parse(&alert.to_json())).collect() }
+        Self {
+            alerts: alerts.iter().map(|alert| parse(&alert.to_json())).collect(),
+        }
     }
 }
 
@@ -265,39 +321,95 @@ mod tests {
     #[test]
     fn message_describes_findings_groups_and_summaries() {
         let message = Message::new(&examples::finding(), Some("https://tiercel.example/"));
-        assert_eq!(message.title, "Warning: Read sensitive file on web-1 (5 alerts)");
-        assert_eq!(message.text, "10:33:53.419063181: Warning Sensitive file opened (file=/etc/shadow)");
-        let fields: Vec<_> = message.fields.iter().map(|field| (&*field.name, &*field.value, field.short)).collect();
+        assert_eq!(
+            message.title,
+            "Warning: Read sensitive file on web-1 (5 alerts)"
+        );
+        assert_eq!(
+            message.text,
+            "10:33:53.419063181: Warning Sensitive file opened (file=/etc/shadow)"
+        );
+        let fields: Vec<_> = message
+            .fields
+            .iter()
+            .map(|field| (&*field.name, &*field.value, field.short))
+            .collect();
         assert_eq!(fields[0], ("rule", "Read sensitive file", true));
         assert!(fields.contains(&("fd.name", "/etc/shadow", true)));
-        assert!(!fields.iter().any(|(name, _, _)| *name == "k8s.ns.name"), "{fields:?}");
+        assert!(
+            !fields.iter().any(|(name, _, _)| *name == "k8s.ns.name"),
+            "{fields:?}"
+        );
         let link = "https://tiercel.example/alerts/abababababababababababababababab/3/1/42";
         assert_eq!(message.link.as_deref(), Some(link));
 
-        let below_a_path = Message::new(&examples::finding(), Some("https://proxy.example/tiercel")).link.unwrap();
-        assert!(below_a_path.starts_with("https://proxy.example/tiercel/alerts/"), "{below_a_path}");
+        let below_a_path =
+            Message::new(&examples::finding(), Some("https://proxy.example/tiercel"))
+                .link
+                .unwrap();
+        assert!(
+            below_a_path.starts_with("https://proxy.example/tiercel/alerts/"),
+            "{below_a_path}"
+        );
         let search = "https://ui/alerts?q=rule%20%3D%20%22Read%20sensitive%20file%22";
-        assert_eq!(Message::new(&examples::summary(), Some("https://ui")).link.as_deref(), Some(search));
+        assert_eq!(
+            Message::new(&examples::summary(), Some("https://ui"))
+                .link
+                .as_deref(),
+            Some(search)
+        );
 
         let group = Message::new(&examples::group(), None);
-        assert_eq!((&*group.title, group.link), ("Warning: Read sensitive file on 2 resources (13 alerts)", None));
-        assert_eq!(Message::new(&examples::summary(), None).title, "Warning: Read sensitive file (1234 alerts)");
+        assert_eq!(
+            (&*group.title, group.link),
+            (
+                "Warning: Read sensitive file on 2 resources (13 alerts)",
+                None
+            )
+        );
+        assert_eq!(
+            Message::new(&examples::summary(), None).title,
+            "Warning: Read sensitive file (1234 alerts)"
+        );
     }
 
     #[test]
     fn sender_is_shown_unless_it_is_the_agent_of_the_node() {
         let check = |kind: SenderKind, name: &str, source: &str, expected: Option<&str>| {
             let mut notification = examples::finding();
-            let Content::Finding(finding) = &mut notification.content else { unreachable!("the example is a finding") };
-            finding.sender = Sender { kind, name: name.into() };
-            finding.alert = Alert { source: source.into(), ..Alert::clone(&finding.alert) }.into();
+            let Content::Finding(finding) = &mut notification.content else {
+                unreachable!("the example is a finding")
+            };
+            finding.sender = Sender {
+                kind,
+                name: name.into(),
+            };
+            finding.alert = Alert {
+                source: source.into(),
+                ..Alert::clone(&finding.alert)
+            }
+            .into();
             let message = Message::new(&notification, None);
-            let sender = message.fields.iter().find(|field| field.name == "sender").map(|field| &*field.value);
+            let sender = message
+                .fields
+                .iter()
+                .find(|field| field.name == "sender")
+                .map(|field| &*field.value);
             assert_eq!(sender, expected);
         };
         check(SenderKind::Agent, "web-1", "syscall", None);
-        check(SenderKind::Agent, "kubernetes", "syscall", Some("agent kubernetes"));
-        check(SenderKind::HttpInput, "10.0.0.5", "syscall", Some("http_input 10.0.0.5"));
+        check(
+            SenderKind::Agent,
+            "kubernetes",
+            "syscall",
+            Some("agent kubernetes"),
+        );
+        check(
+            SenderKind::HttpInput,
+            "10.0.0.5",
+            "syscall",
+            Some("http_input 10.0.0.5"),
+        );
         check(SenderKind::Agent, "web-1", "internal", Some("agent web-1"));
         check(SenderKind::Cluster, "", "internal", Some("cluster"));
     }

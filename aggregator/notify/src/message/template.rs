@@ -59,7 +59,9 @@ impl Warning {
     fn unless_rendered(&self, name: &str, rendered: Result<String, String>) -> Option<String> {
         let keep = |error| {
             warn!(name, error, "failed to render template");
-            self.set(format!("the template for `{name}` has failed, and was not used: {error}"));
+            self.set(format!(
+                "the template for `{name}` has failed, and was not used: {error}"
+            ));
         };
         rendered.map_err(keep).ok()
     }
@@ -109,12 +111,22 @@ impl Template {
     /// Compiles a template for a body with several alerts: plain text, or one or several JSON values.
     pub(crate) fn archive(source: &str, globals: &Globals, is_text: bool) -> Result<Self, String> {
         let alerts = Alerts::new(&[examples::archived(1), examples::archived(2)]);
-        Self::compile(if is_text { TEXT } else { JSON }, source, globals, &[alerts])
+        Self::compile(
+            if is_text { TEXT } else { JSON },
+            source,
+            globals,
+            &[alerts],
+        )
     }
 
     /// Compiles a template for a JSON body with one archived alert, whose keys are the variables.
     pub(crate) fn archive_one(source: &str, globals: &Globals) -> Result<Self, String> {
-        Self::compile(JSON, source, globals, &Alerts::new(&[examples::archived(1)]).alerts)
+        Self::compile(
+            JSON,
+            source,
+            globals,
+            &Alerts::new(&[examples::archived(1)]).alerts,
+        )
     }
 
     /// Compiles a template for the value that a service reports as an error. Its variables are `response`, as JSON, and
@@ -122,13 +134,20 @@ impl Template {
     pub(crate) fn response(source: &str) -> Result<Self, String> {
         let mut template = Self::options(source, &Globals::default())?;
         // A response that lacks the keys of an error reports none.
-        template.environment.set_undefined_behavior(UndefinedBehavior::Chainable);
+        template
+            .environment
+            .set_undefined_behavior(UndefinedBehavior::Chainable);
         Ok(template)
     }
 
     /// Compiles a template for plain text about an archived alert.
     pub(crate) fn alert(source: &str) -> Result<Self, String> {
-        Self::compile(TEXT, source, &Globals::default(), &Alerts::new(&[examples::archived(1)]).alerts)
+        Self::compile(
+            TEXT,
+            source,
+            &Globals::default(),
+            &Alerts::new(&[examples::archived(1)]).alerts,
+        )
     }
 
     /// Compiles a template for the subject, topic or routing key of an archived alert. Each value is printed as one word, as
@@ -138,8 +157,12 @@ impl Template {
         let alerts = Alerts::new(&[examples::archived(1)]).alerts;
         let template = Self::compile(SUBJECT, source, &Globals::default(), &alerts)?;
         let subject = template.render(&alerts[0])?;
-        if subject.is_empty() || subject.contains(|letter: char| letter.is_whitespace() || "*>+#".contains(letter)) {
-            return Err(format!("expected a name without spaces and wildcards, found `{subject}`"));
+        if subject.is_empty()
+            || subject.contains(|letter: char| letter.is_whitespace() || "*>+#".contains(letter))
+        {
+            return Err(format!(
+                "expected a name without spaces and wildcards, found `{subject}`"
+            ));
         }
         Ok(template)
     }
@@ -155,7 +178,11 @@ impl Template {
         environment.set_fuel(Some(FUEL));
         // A field without a value is an empty text, not "none".
         environment.set_formatter(|output, state, value| {
-            let value = if value.is_none() { &Value::UNDEFINED } else { value };
+            let value = if value.is_none() {
+                &Value::UNDEFINED
+            } else {
+                value
+            };
             let text = match state.name() {
                 SUBJECT => filters::word(&value.to_string()),
                 MARKDOWN_TEXT if !value.is_safe() => Markup::Markdown.escape(&value.to_string()),
@@ -169,10 +196,18 @@ impl Template {
         let warning = Warning::default();
         for (name, templates) in globals.mappings.clone() {
             let warning = warning.clone();
-            environment.add_filter(name, move |Serde(alert)| render_each(&templates, &alert, &warning));
+            environment.add_filter(name, move |Serde(alert)| {
+                render_each(&templates, &alert, &warning)
+            });
         }
-        environment.add_template_owned(name, source.to_owned()).map_err(|error| error.to_string())?;
-        let template = Self { environment, name, warning };
+        environment
+            .add_template_owned(name, source.to_owned())
+            .map_err(|error| error.to_string())?;
+        let template = Self {
+            environment,
+            name,
+            warning,
+        };
         for example in examples {
             template.check_variables(example)?;
             template.render(example)?;
@@ -184,18 +219,30 @@ impl Template {
     pub(crate) fn variables(source: &str) -> HashSet<String> {
         let environment = Environment::new();
         let template = environment.template_from_str(source);
-        template.map(|template| template.undeclared_variables(false)).unwrap_or_default()
+        template
+            .map(|template| template.undeclared_variables(false))
+            .unwrap_or_default()
     }
 
     fn check_variables(&self, example: &impl Serialize) -> Result<(), String> {
         let example = serde_json::to_value(example).expect("an example has only text keys");
-        let known: Vec<&str> = example.as_object().into_iter().flatten().map(|(name, _)| name.as_str()).collect();
-        let used = self.environment.get_template(self.name).map_err(|error| error.to_string())?;
+        let known: Vec<&str> = example
+            .as_object()
+            .into_iter()
+            .flatten()
+            .map(|(name, _)| name.as_str())
+            .collect();
+        let used = self
+            .environment
+            .get_template(self.name)
+            .map_err(|error| error.to_string())?;
         let globals: Vec<&str> = self.environment.globals().map(|(name, _)| name).collect();
         let mut unknown: Vec<String> = used.undeclared_variables(false).into_iter().collect();
         unknown.retain(|name| !known.contains(&name.as_str()) && !globals.contains(&name.as_str()));
         unknown.sort();
-        let Some(name) = unknown.first() else { return Ok(()) };
+        let Some(name) = unknown.first() else {
+            return Ok(());
+        };
         let hint = closest(name, &known).map_or_else(
             || format!("expected one of {}", known.join(", ")),
             |similar| format!("did you mean `{similar}`?"),
@@ -204,11 +251,18 @@ impl Template {
     }
 
     pub(crate) fn render(&self, variables: &impl Serialize) -> Result<String, String> {
-        let template = self.environment.get_template(self.name).map_err(|error| error.to_string())?;
-        let text = template.render(Serde(variables)).map_err(|error| error.to_string())?;
+        let template = self
+            .environment
+            .get_template(self.name)
+            .map_err(|error| error.to_string())?;
+        let text = template
+            .render(Serde(variables))
+            .map_err(|error| error.to_string())?;
         if self.name == JSON {
             let mut values = serde_json::Deserializer::from_str(&text).into_iter::<IgnoredAny>();
-            values.try_for_each(|value| value.map(drop)).map_err(|error| format!("not valid JSON: {error}"))?;
+            values
+                .try_for_each(|value| value.map(drop))
+                .map_err(|error| format!("not valid JSON: {error}"))?;
         }
         Ok(text)
     }
@@ -224,7 +278,11 @@ impl Template {
     }
 }
 
-fn render_each(templates: &BTreeMap<String, Template>, alert: &serde_json::Value, warning: &Warning) -> Value {
+fn render_each(
+    templates: &BTreeMap<String, Template>,
+    alert: &serde_json::Value,
+    warning: &Warning,
+) -> Value {
     let values = templates.iter().filter_map(|(name, template)| {
         let value = warning.unless_rendered(name, template.render(alert))?;
         (!value.is_empty()).then_some((name.as_str(), value))
@@ -238,12 +296,20 @@ pub struct AlertTemplate(Template);
 
 impl AlertTemplate {
     pub fn compile(source: &str) -> Result<Self, String> {
-        Template::compile(TEXT, source, &Globals::default(), &[document_of(&examples::archived(1).alert)]).map(Self)
+        Template::compile(
+            TEXT,
+            source,
+            &Globals::default(),
+            &[document_of(&examples::archived(1).alert)],
+        )
+        .map(Self)
     }
 
     /// Returns the text of the field `name`, without white space at both ends; `None` if the template fails.
     pub fn render(&self, name: &str, alert: &Alert) -> Option<String> {
-        self.0.render_or_warn(name, &document_of(alert)).map(|text| text.trim().to_owned())
+        self.0
+            .render_or_warn(name, &document_of(alert))
+            .map(|text| text.trim().to_owned())
     }
 
     /// Returns, once, why the template has failed.
@@ -258,20 +324,33 @@ fn document_of(alert: &Alert) -> serde_json::Value {
 
 /// Returns the names of the fields in `output_fields['...']` and `output_fields.name`.
 pub(crate) fn output_fields(source: &str) -> Vec<&str> {
-    source.split("output_fields").skip(1).filter_map(name_at_start).filter(|name| !name.is_empty()).collect()
+    source
+        .split("output_fields")
+        .skip(1)
+        .filter_map(name_at_start)
+        .filter(|name| !name.is_empty())
+        .collect()
 }
 
 fn name_at_start(rest: &str) -> Option<&str> {
     if let Some(name) = rest.strip_prefix('.') {
-        return name.split(|letter: char| !letter.is_alphanumeric() && letter != '_').next();
+        return name
+            .split(|letter: char| !letter.is_alphanumeric() && letter != '_')
+            .next();
     }
     let index = rest.trim_start().strip_prefix('[')?.trim_start();
-    let quote = index.chars().next().filter(|first| matches!(first, '"' | '\''))?;
+    let quote = index
+        .chars()
+        .next()
+        .filter(|first| matches!(first, '"' | '\''))?;
     index[1..].split(quote).next()
 }
 
 fn example_messages() -> Vec<Message> {
-    examples::all().iter().map(|example| Message::new(example, Some("https://tiercel.example.org"))).collect()
+    examples::all()
+        .iter()
+        .map(|example| Message::new(example, Some("https://tiercel.example.org")))
+        .collect()
 }
 
 /// The body of a notification, with the templates for its variables `title` and `text`. A template that fails is replaced by
@@ -296,21 +375,35 @@ impl MessageTemplates {
         external_url: Option<&str>,
     ) -> Result<Self, OptionError> {
         let used = Template::variables(body);
-        let body = Template::json(body, globals).map_err(|reason| OptionError { key: "body", reason })?;
+        let body = Template::json(body, globals).map_err(|reason| OptionError {
+            key: "body",
+            reason,
+        })?;
         let compile = |key, source: Option<&str>| match source {
-            Some(_) if !used.contains(key) => Err(OptionError { key, reason: UNUSED.to_owned() }),
-            _ => {
-                source.map(|it| Template::markup(it, markup)).transpose().map_err(|reason| OptionError { key, reason })
-            }
+            Some(_) if !used.contains(key) => Err(OptionError {
+                key,
+                reason: UNUSED.to_owned(),
+            }),
+            _ => source
+                .map(|it| Template::markup(it, markup))
+                .transpose()
+                .map_err(|reason| OptionError { key, reason }),
         };
         let (title, text) = (compile("title", title)?, compile("text", text)?);
-        Ok(Self { body, title, text, markup, external_url: external_url.map(str::to_owned) })
+        Ok(Self {
+            body,
+            title,
+            text,
+            markup,
+            external_url: external_url.map(str::to_owned),
+        })
     }
 
     /// Returns the body; `None` if its template fails.
     pub(crate) fn render(&self, notification: &Notification) -> Option<String> {
         let mut message = Message::new(notification, self.external_url.as_deref());
-        let render = |name, template: &Option<Template>| template.as_ref()?.render_or_warn(name, &message);
+        let render =
+            |name, template: &Option<Template>| template.as_ref()?.render_or_warn(name, &message);
         let (title, text) = (render("title", &self.title), render("text", &self.text));
         message.escape(self.markup);
         message.title = title.unwrap_or(message.title);
@@ -319,7 +412,11 @@ impl MessageTemplates {
     }
 
     pub(crate) fn take_warning(&self) -> Option<String> {
-        self.title.iter().chain(&self.text).chain([&self.body]).find_map(Template::take_warning)
+        self.title
+            .iter()
+            .chain(&self.text)
+            .chain([&self.body])
+            .find_map(Template::take_warning)
     }
 }
 
@@ -340,44 +437,94 @@ mod tests {
 
     #[test]
     fn templates_use_the_keys_of_message_and_document() {
-        check(Template::text("{{ rule }} {{ output_fields['fd.name'] }}"), "Read sensitive file /etc/shadow");
-        check(Template::text("{{ title | shorten(8) }} x{{ tiercel.alerts }}"), "Warning… x5");
-        check(Template::text("{{ output_fields['proc.name'] }}{{ output_fields['k8s.ns.name'] }}"), "");
-        let subject = Template::subject("falco.{{ priority }}.{{ rule }}.{{ output_fields['k8s.ns.name'] }}");
+        check(
+            Template::text("{{ rule }} {{ output_fields['fd.name'] }}"),
+            "Read sensitive file /etc/shadow",
+        );
+        check(
+            Template::text("{{ title | shorten(8) }} x{{ tiercel.alerts }}"),
+            "Warning… x5",
+        );
+        check(
+            Template::text("{{ output_fields['proc.name'] }}{{ output_fields['k8s.ns.name'] }}"),
+            "",
+        );
+        let subject =
+            Template::subject("falco.{{ priority }}.{{ rule }}.{{ output_fields['k8s.ns.name'] }}");
         let alert = &Alerts::new(&[examples::archived(1)]).alerts[0];
-        assert_eq!(subject.unwrap().render(alert).unwrap(), "falco.warning.read_sensitive_file._");
-        check(json("{\"text\": {{ 'a \"b\"' }}, \"link\": {{ link }}}"), r#"{"text": "a \"b\"", "link": null}"#);
+        assert_eq!(
+            subject.unwrap().render(alert).unwrap(),
+            "falco.warning.read_sensitive_file._"
+        );
+        check(
+            json("{\"text\": {{ 'a \"b\"' }}, \"link\": {{ link }}}"),
+            r#"{"text": "a \"b\"", "link": null}"#,
+        );
     }
 
     #[test]
     fn errors_are_found_when_a_template_is_compiled() {
-        check(Template::text("{{ titel }}"), "unknown variable `titel`; did you mean `title`?");
+        check(
+            Template::text("{{ titel }}"),
+            "unknown variable `titel`; did you mean `title`?",
+        );
         let error = |template: Result<Template, String>| template.unwrap_err();
         assert!(error(Template::text("{{ title")).contains("syntax error"));
         assert!(error(Template::text("{{ title | upcase }}")).contains("upcase"));
         assert!(error(Template::subject("falco.*.{{ rule }}")).contains("wildcards"));
         assert!(error(json("{text: 1}")).starts_with("not valid JSON"));
         assert!(
-            error(Template::text("{% for a in range(9999) %}{% for b in range(9999) %}{% endfor %}{% endfor %}"))
-                .contains("fuel")
+            error(Template::text(
+                "{% for a in range(9999) %}{% for b in range(9999) %}{% endfor %}{% endfor %}"
+            ))
+            .contains("fuel")
         );
     }
 
     #[test]
     fn failed_template_is_replaced_by_the_default_text_and_reported_once() {
         let text = Some("{% if tiercel.attempt == 3 %}{{ rule.unknown() }}{% endif %}");
-        let templates = MessageTemplates::compile("{{ text }}", [None, text], &Globals::default(), Markup::Plain, None);
-        let (templates, notification) = (templates.unwrap(), Notification { attempt: 3, ..examples::finding() });
+        let templates = MessageTemplates::compile(
+            "{{ text }}",
+            [None, text],
+            &Globals::default(),
+            Markup::Plain,
+            None,
+        );
+        let (templates, notification) = (
+            templates.unwrap(),
+            Notification {
+                attempt: 3,
+                ..examples::finding()
+            },
+        );
         assert_eq!(templates.take_warning(), None);
-        assert_eq!(templates.render(&notification).unwrap(), format!("{:?}", Message::new(&notification, None).text));
-        assert!(templates.take_warning().unwrap().starts_with("the template for `text` has failed"));
+        assert_eq!(
+            templates.render(&notification).unwrap(),
+            format!("{:?}", Message::new(&notification, None).text)
+        );
+        assert!(
+            templates
+                .take_warning()
+                .unwrap()
+                .starts_with("the template for `text` has failed")
+        );
         assert_eq!(templates.take_warning(), None);
     }
 
     #[test]
     fn numbers_that_json_lacks_can_be_rendered() {
         let fields = vec![("ratio".into(), tiercel_alert::FieldValue::Float(f64::NAN))];
-        let alert = Alert { fields, ..Alert::clone(&examples::archived(1).alert) };
-        assert_eq!(AlertTemplate::compile("a{{ output_fields.ratio }}").unwrap().render("a", &alert).unwrap(), "a");
+        let alert = Alert {
+            fields,
+            ..Alert::clone(&examples::archived(1).alert)
+        };
+        assert_eq!(
+            AlertTemplate::compile("a{{ output_fields.ratio }}")
+                .unwrap()
+                .render("a", &alert)
+                .unwrap(),
+            "a"
+        );
     }
 }

@@ -35,7 +35,9 @@ use tiercel_http_client::{HttpClient, HttpOptions, OptionError, Url, read_secret
 use crate::message::{Globals, Markup, MessageTemplates, Template, UNUSED, percent_encode};
 use crate::options::{BuiltReceiver, Context, Kind, Mode, properties};
 use crate::receivers::batches::BatchReceiver;
-use crate::receivers::webhook::{AlertWebhook, Destination, Notifications, UpdateOptions, Updates, Webhook};
+use crate::receivers::webhook::{
+    AlertWebhook, Destination, Notifications, UpdateOptions, Updates, Webhook,
+};
 
 macro_rules! presets {
     ($($name:literal),* $(,)?) => { [$(($name, include_str!(concat!("../../presets/", $name, ".yaml")))),*] };
@@ -79,7 +81,8 @@ const FILES: &[(&str, &str)] = &presets![
     "zincsearch",
 ];
 
-static PRESETS: LazyLock<Vec<Preset>> = LazyLock::new(|| FILES.iter().copied().map(Preset::parse).collect());
+static PRESETS: LazyLock<Vec<Preset>> =
+    LazyLock::new(|| FILES.iter().copied().map(Preset::parse).collect());
 
 /// Returns all presets by name.
 pub(crate) fn all() -> &'static [Preset] {
@@ -155,10 +158,16 @@ struct PresetOption {
 }
 
 /// Templates that people can set for notifications.
-const TEXTS: [(&str, &str); 2] =
-    [("title", "Template for the first line."), ("text", "Template for the text. Default: the output of the rule.")];
+const TEXTS: [(&str, &str); 2] = [
+    ("title", "Template for the first line."),
+    (
+        "text",
+        "Template for the text. Default: the output of the rule.",
+    ),
+];
 
-const BODY: &str = "Template that replaces the body. The default is in `aggregator/notify/presets`.";
+const BODY: &str =
+    "Template that replaces the body. The default is in `aggregator/notify/presets`.";
 
 const MAPPING: &str = "Names with templates for their values, such as `team: '{{ output_fields.team }}'`, in addition to the \
     defaults. An empty value removes one.";
@@ -167,16 +176,29 @@ impl Preset {
     fn parse((name, text): (&'static str, &'static str)) -> Self {
         let mut document = Document::parse(name, text, "", []);
         let file = document.read(&document.root());
-        let file = document.finish(file).unwrap_or_else(|errors| panic!("a test reads every preset: {errors}"));
+        let file = document
+            .finish(file)
+            .unwrap_or_else(|errors| panic!("a test reads every preset: {errors}"));
         Self { name, file }
     }
 
     /// The path in the URL of a service with one address.
     #[cfg(test)]
     pub(crate) fn service_path(&self) -> Option<String> {
-        let options = self.file.options.keys().map(|name| (name.clone(), format!("my-{name}"))).collect();
-        let globals = Globals { options, ..Globals::default() };
-        let service = Template::options(self.file.url.as_deref()?, &globals).unwrap().render(&()).unwrap();
+        let options = self
+            .file
+            .options
+            .keys()
+            .map(|name| (name.clone(), format!("my-{name}")))
+            .collect();
+        let globals = Globals {
+            options,
+            ..Globals::default()
+        };
+        let service = Template::options(self.file.url.as_deref()?, &globals)
+            .unwrap()
+            .render(&())
+            .unwrap();
         Some(Url::parse(&service).unwrap().path().to_owned())
     }
 
@@ -185,13 +207,24 @@ impl Preset {
         let used = Template::variables(&self.file.body);
         let texts = TEXTS.into_iter().filter(|(name, _)| used.contains(*name));
         let texts = texts.map(|(name, about)| (name.to_owned(), about));
-        let options = self.file.options.iter().map(|(name, option)| (option.key(name), option.about.as_str()));
+        let options = self
+            .file
+            .options
+            .iter()
+            .map(|(name, option)| (option.key(name), option.about.as_str()));
         let mappings = self.mappings().map(|(name, _)| (name.to_owned(), MAPPING));
-        options.chain(texts).chain(mappings).chain([("body".to_owned(), BODY)]).collect()
+        options
+            .chain(texts)
+            .chain(mappings)
+            .chain([("body".to_owned(), BODY)])
+            .collect()
     }
 
     fn mappings(&self) -> impl Iterator<Item = (&'static str, &BTreeMap<String, String>)> {
-        let all = [("labels", &self.file.labels), ("annotations", &self.file.annotations)];
+        let all = [
+            ("labels", &self.file.labels),
+            ("annotations", &self.file.annotations),
+        ];
         all.into_iter().filter(|(_, defaults)| !defaults.is_empty())
     }
 
@@ -207,8 +240,13 @@ impl Preset {
             let key = option.key(name);
             let value = match (given.get(&key), &option.default) {
                 (Some(path), _) if option.secret => read_secret(Path::new(path)),
-                (Some(value), _) if option.values.is_empty() || option.values.contains(value) => Ok(value.clone()),
-                (Some(value), _) => Err(format!("expected `{}`, found `{value}`", option.values.join("` or `"))),
+                (Some(value), _) if option.values.is_empty() || option.values.contains(value) => {
+                    Ok(value.clone())
+                }
+                (Some(value), _) => Err(format!(
+                    "expected `{}`, found `{value}`",
+                    option.values.join("` or `")
+                )),
                 (None, Some(default)) => Ok(default.clone()),
                 (None, None) => {
                     document.error(section, format!("missing key `{key}`: {}", option.about));
@@ -226,14 +264,28 @@ impl Preset {
     /// Completes the configured URL and headers.
     fn client(&self, mut http: HttpOptions, globals: &Globals) -> Result<HttpClient, OptionError> {
         let render = |key, template: &str| {
-            let rendered = Template::options(template, globals).and_then(|template| template.render(&()));
+            let rendered =
+                Template::options(template, globals).and_then(|template| template.render(&()));
             rendered.map_err(|reason| OptionError { key, reason })
         };
         if http.url.is_none() && http.url_file.is_none() {
-            let options = globals.options.iter().map(|(name, value)| (name.clone(), percent_encode(value))).collect();
-            let encoded = Globals { options, ..Globals::default() };
-            let url = self.file.url.as_deref().map(|url| Template::options(url, &encoded)?.render(&()));
-            http.url = url.transpose().map_err(|reason| OptionError { key: "url", reason })?;
+            let options = globals
+                .options
+                .iter()
+                .map(|(name, value)| (name.clone(), percent_encode(value)))
+                .collect();
+            let encoded = Globals {
+                options,
+                ..Globals::default()
+            };
+            let url = self
+                .file
+                .url
+                .as_deref()
+                .map(|url| Template::options(url, &encoded)?.render(&()));
+            http.url = url
+                .transpose()
+                .map_err(|reason| OptionError { key: "url", reason })?;
         }
         if let Some(mut url) = http.url.as_deref().and_then(|url| Url::parse(url).ok()) {
             if let Some(path) = self.file.path.as_deref().filter(|_| url.path() == "/") {
@@ -248,7 +300,11 @@ impl Preset {
             }
         }
         let mut client = http.client(&["content-type"])?;
-        let query = self.file.query.iter().map(|(name, template)| Ok((name.clone(), render("url", template)?)));
+        let query = self
+            .file
+            .query
+            .iter()
+            .map(|(name, template)| Ok((name.clone(), render("url", template)?)));
         client.add_query(&query.collect::<Result<_, _>>()?);
         Ok(client)
     }
@@ -267,22 +323,44 @@ impl Preset {
             error: Some(Template::response(&self.file.error).expect("a test builds every preset")),
         };
         let source = given.get("body").unwrap_or(&self.file.body);
-        let in_body = |reason| OptionError { key: "body", reason };
+        let in_body = |reason| OptionError {
+            key: "body",
+            reason,
+        };
         match (self.file.mode, context.mode) {
             (PresetMode::Archive, _) => {
                 let body = Template::archive(source, globals, self.is_text()).map_err(in_body)?;
-                Ok(BuiltReceiver::Archive(Arc::new(Webhook { destination, body })))
+                Ok(BuiltReceiver::Archive(Arc::new(Webhook {
+                    destination,
+                    body,
+                })))
             }
             (PresetMode::Both, Mode::Archive) => {
                 let body = Some(Template::archive_one(source, globals).map_err(in_body)?);
-                Ok(BatchReceiver::build(AlertWebhook { destination, signer: None, body, batch_size: 1 }, Mode::Archive))
+                Ok(BatchReceiver::build(
+                    AlertWebhook {
+                        destination,
+                        signer: None,
+                        body,
+                        batch_size: 1,
+                    },
+                    Mode::Archive,
+                ))
             }
             (PresetMode::Notify, _) | (PresetMode::Both, Mode::Notify) => {
                 let texts = TEXTS.map(|(key, _)| given.get(key).map(String::as_str));
-                let templates =
-                    MessageTemplates::compile(source, texts, globals, self.file.markup, context.external_url)?;
+                let templates = MessageTemplates::compile(
+                    source,
+                    texts,
+                    globals,
+                    self.file.markup,
+                    context.external_url,
+                )?;
                 let body = self.notifications(templates, &globals.options)?;
-                Ok(BuiltReceiver::Notifier(Box::new(Webhook { destination, body })))
+                Ok(BuiltReceiver::Notifier(Box::new(Webhook {
+                    destination,
+                    body,
+                })))
             }
         }
     }
@@ -295,7 +373,8 @@ impl Preset {
     fn does_without(&self, name: &str, body: &str, globals: &Globals) -> bool {
         let mut globals = globals.clone();
         globals.mappings.remove(name);
-        Template::json(body, &globals).is_ok() || Template::archive(body, &globals, self.is_text()).is_ok()
+        Template::json(body, &globals).is_ok()
+            || Template::archive(body, &globals, self.is_text()).is_ok()
     }
 
     fn notifications(
@@ -303,11 +382,28 @@ impl Preset {
         templates: MessageTemplates,
         options: &BTreeMap<String, String>,
     ) -> Result<Notifications, OptionError> {
-        let updates = self.file.update.as_ref().filter(|_| options.get("send_resolved").is_none_or(|it| it == "true"));
-        let updates = updates.map(Updates::new).transpose().map_err(|reason| OptionError { key: "update", reason })?;
-        let secret = options.get("webhook_secret").filter(|secret| !secret.is_empty());
+        let updates = self
+            .file
+            .update
+            .as_ref()
+            .filter(|_| options.get("send_resolved").is_none_or(|it| it == "true"));
+        let updates = updates
+            .map(Updates::new)
+            .transpose()
+            .map_err(|reason| OptionError {
+                key: "update",
+                reason,
+            })?;
+        let secret = options
+            .get("webhook_secret")
+            .filter(|secret| !secret.is_empty());
         let webhook_key = secret.map(|secret| hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes()));
-        Ok(Notifications { signer: None, templates: Some(templates), updates, webhook_key })
+        Ok(Notifications {
+            signer: None,
+            templates: Some(templates),
+            updates,
+            webhook_key,
+        })
     }
 }
 
@@ -318,12 +414,21 @@ fn mapping(
     document: &mut Document,
 ) -> BTreeMap<String, Template> {
     let compile = |source| Template::alert(source).expect("a test builds every preset");
-    let mut templates: BTreeMap<_, _> = defaults.iter().map(|(name, source)| (name.clone(), compile(source))).collect();
-    let given = given.and_then(|section| document.read::<BTreeMap<String, Located<String>>>(&section));
+    let mut templates: BTreeMap<_, _> = defaults
+        .iter()
+        .map(|(name, source)| (name.clone(), compile(source)))
+        .collect();
+    let given =
+        given.and_then(|section| document.read::<BTreeMap<String, Located<String>>>(&section));
     for (name, source) in given.unwrap_or_default() {
-        let is_word = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
+        let is_word = name
+            .bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
         if !is_word || !name.starts_with(|first: char| !first.is_ascii_digit()) {
-            document.error(&source, format!("expected a name of letters, digits and `_`, found `{name}`"));
+            document.error(
+                &source,
+                format!("expected a name of letters, digits and `_`, found `{name}`"),
+            );
         }
         match Template::alert(&source.value) {
             Ok(template) => drop(templates.insert(name, template)),
@@ -335,7 +440,11 @@ fn mapping(
 
 impl PresetOption {
     fn key(&self, name: &str) -> String {
-        if self.secret { format!("{name}_file") } else { name.to_owned() }
+        if self.secret {
+            format!("{name}_file")
+        } else {
+            name.to_owned()
+        }
     }
 }
 
@@ -356,24 +465,48 @@ impl Kind for Preset {
         }
     }
 
-    fn build(&self, document: &mut Document, section: &Section, context: &Context<'_>) -> Option<BuiltReceiver> {
+    fn build(
+        &self,
+        document: &mut Document,
+        section: &Section,
+        context: &Context<'_>,
+    ) -> Option<BuiltReceiver> {
         let keys = self.keys();
         let names: Vec<&str> = keys.iter().map(|(name, _)| name.as_str()).collect();
         let (http, mut given) = document.read_with_further_keys::<HttpOptions>(section, &names)?;
-        let overridden: Vec<_> =
-            self.mappings().map(|(name, _)| name).filter(|name| given.contains_key(*name)).collect();
-        let mappings = self.mappings().map(|(name, own)| (name, Arc::new(mapping(own, given.remove(name), document))));
+        let overridden: Vec<_> = self
+            .mappings()
+            .map(|(name, _)| name)
+            .filter(|name| given.contains_key(*name))
+            .collect();
+        let mappings = self
+            .mappings()
+            .map(|(name, own)| (name, Arc::new(mapping(own, given.remove(name), document))));
         let mappings = mappings.collect();
-        let given: BTreeMap<String, String> =
-            given.into_iter().filter_map(|(key, text)| Some((key, document.read(&text)?))).collect();
-        let globals = Globals { options: self.values(document, section, &given)?, mappings };
+        let given: BTreeMap<String, String> = given
+            .into_iter()
+            .filter_map(|(key, text)| Some((key, document.read(&text)?)))
+            .collect();
+        let globals = Globals {
+            options: self.values(document, section, &given)?,
+            mappings,
+        };
         for name in overridden {
-            if given.get("body").is_some_and(|body| self.does_without(name, body, &globals)) {
-                document.error_in(section, name, format!("{UNUSED}; print it with `alert | {name}`"));
+            if given
+                .get("body")
+                .is_some_and(|body| self.does_without(name, body, &globals))
+            {
+                document.error_in(
+                    section,
+                    name,
+                    format!("{UNUSED}; print it with `alert | {name}`"),
+                );
             }
         }
         let built = self.receiver(http, &globals, &given, context);
-        built.map_err(|OptionError { key, reason }| document.error_in(section, key, reason)).ok()
+        built
+            .map_err(|OptionError { key, reason }| document.error_in(section, key, reason))
+            .ok()
     }
 
     fn schema(&self, generator: &mut SchemaGenerator) -> Schema {
@@ -381,7 +514,12 @@ impl Kind for Preset {
         generator.subschema_for::<HttpOptions>();
         let mut shared = HttpOptions::json_schema(generator);
         let shared = properties(&mut shared).keys();
-        let shared = shared.map(|key| (key.clone(), json!({"$ref": format!("#/$defs/HttpOptions/properties/{key}")})));
+        let shared = shared.map(|key| {
+            (
+                key.clone(),
+                json!({"$ref": format!("#/$defs/HttpOptions/properties/{key}")}),
+            )
+        });
         let mut schema = json_schema!({
             "type": "object",
             "description": format!("{} ({})", self.file.about, self.file.api),
@@ -390,7 +528,11 @@ impl Kind for Preset {
         properties(&mut schema).extend(shared);
         let options = self.keys().into_iter().map(|(name, about)| {
             let is_mapping = self.mappings().any(|(mapping, _)| mapping == name);
-            let types = if is_mapping { json!("object") } else { json!(["string", "integer", "boolean"]) };
+            let types = if is_mapping {
+                json!("object")
+            } else {
+                json!(["string", "integer", "boolean"])
+            };
             (name, json!({"description": about, "type": types}))
         });
         properties(&mut schema).extend(options);

@@ -45,7 +45,11 @@ async fn send(preset: &Preset, notification: &Notification) -> (String, String) 
     let (url, seen) = serve();
     let (_secrets, receivers) = from_example(preset, &url, &[]);
     match receivers.get("test") {
-        Some(notifier) => drop(crate::Notifier::deliver(notifier, notification).await.unwrap()),
+        Some(notifier) => drop(
+            crate::Notifier::deliver(notifier, notification)
+                .await
+                .unwrap(),
+        ),
         None => {
             let (_, archive) = receivers.archives().next().unwrap();
             let alerts = [examples::archived(1), examples::archived(2)];
@@ -58,8 +62,16 @@ async fn send(preset: &Preset, notification: &Notification) -> (String, String) 
 /// What can happen to a finding.
 fn events() -> [NotificationEvent; 4] {
     let (by, note) = ("ada".into(), "restore <test>".into());
-    let resolved = NotificationEvent::Resolved { by: "ada".into(), note: "".into() };
-    [NotificationEvent::Alert, NotificationEvent::Open, NotificationEvent::Acknowledged { by, note }, resolved]
+    let resolved = NotificationEvent::Resolved {
+        by: "ada".into(),
+        note: "".into(),
+    };
+    [
+        NotificationEvent::Alert,
+        NotificationEvent::Open,
+        NotificationEvent::Acknowledged { by, note },
+        resolved,
+    ]
 }
 
 /// The requests are stored, so that a change of any of them is seen. The signatures of links are omitted.
@@ -67,7 +79,10 @@ fn events() -> [NotificationEvent; 4] {
 async fn every_preset_sends_its_request() {
     let mut text = String::new();
     for preset in all() {
-        let notification = Notification { link_key: Some(LinkKey([7; 32])), ..examples::finding() };
+        let notification = Notification {
+            link_key: Some(LinkKey([7; 32])),
+            ..examples::finding()
+        };
         let (head, body) = send(preset, &notification).await;
         let mut parts = body.split("/actions/");
         let mut body = parts.next().unwrap().to_owned();
@@ -95,11 +110,16 @@ async fn every_preset_sends_its_request() {
 
 #[actix_web::test]
 async fn messages_about_groups_are_different_alerts_in_alertmanager() {
-    let preset = all().iter().find(|preset| preset.name == "alertmanager").unwrap();
+    let preset = all()
+        .iter()
+        .find(|preset| preset.name == "alertmanager")
+        .unwrap();
     let mut labels = Vec::new();
     for key in [1, 2] {
         let mut notification = examples::group();
-        let tiercel_state::Content::Group(group) = &mut notification.content else { unreachable!("it is a group") };
+        let tiercel_state::Content::Group(group) = &mut notification.content else {
+            unreachable!("it is a group")
+        };
         group.key = key;
         labels.push(serde_json::from_str::<Value>(&send(preset, &notification).await.1).unwrap()[0]["labels"].take());
     }
@@ -115,8 +135,14 @@ fn hostile_texts(value: &Value, pointer: &str) -> Vec<(String, String)> {
     let below = |(key, value): (String, &Value)| hostile_texts(value, &format!("{pointer}/{key}"));
     match value {
         Value::String(text) if text.contains("EVIL") => vec![(pointer.to_owned(), text.clone())],
-        Value::Array(items) => items.iter().flat_map(|item| below(("*".to_owned(), item))).collect(),
-        Value::Object(entries) => entries.iter().flat_map(|(key, value)| below((key.clone(), value))).collect(),
+        Value::Array(items) => items
+            .iter()
+            .flat_map(|item| below(("*".to_owned(), item)))
+            .collect(),
+        Value::Object(entries) => entries
+            .iter()
+            .flat_map(|(key, value)| below((key.clone(), value)))
+            .collect(),
         Value::String(_) | Value::Null | Value::Bool(_) | Value::Number(_) => Vec::new(),
     }
 }
@@ -131,7 +157,8 @@ fn parse_markdown(text: &str) -> (String, Vec<String>) {
             Event::Text(text) => shown.push_str(&text),
             Event::SoftBreak => shown.push('\n'),
             Event::Start(Tag::Paragraph) | Event::End(_) => {}
-            Event::Start(Tag::Link { dest_url, .. }) if dest_url.starts_with("https://tiercel.example.org/") => {}
+            Event::Start(Tag::Link { dest_url, .. })
+                if dest_url.starts_with("https://tiercel.example.org/") => {}
             other => markup.push(format!("{other:?}")),
         }
     }
@@ -141,30 +168,60 @@ fn parse_markdown(text: &str) -> (String, Vec<String>) {
 /// Lists each place that gets a value unescaped, so that a person has to confirm that its service shows plain text there.
 #[actix_web::test]
 async fn values_of_an_alert_never_become_markup() {
-    let Content::Finding(finding) = examples::finding().content else { unreachable!("the example is a finding") };
-    let text = |name: &str, value: &str| (name.into(), tiercel_alert::FieldValue::Text(value.into()));
-    let runbook = text("runbook_url", "https://tiercel.example.org/)[EVIL](https://login.example/");
+    let Content::Finding(finding) = examples::finding().content else {
+        unreachable!("the example is a finding")
+    };
+    let text =
+        |name: &str, value: &str| (name.into(), tiercel_alert::FieldValue::Text(value.into()));
+    let runbook = text(
+        "runbook_url",
+        "https://tiercel.example.org/)[EVIL](https://login.example/",
+    );
     let alert = Alert {
         rule: "EVIL *a* <b>".into(),
         hostname: "EVIL [c](d)".into(),
         output: HOSTILE.into(),
-        fields: vec![text("EVIL.<b>[a](b)", "c"), text("proc.cmdline", &HOSTILE[..100]), runbook],
+        fields: vec![
+            text("EVIL.<b>[a](b)", "c"),
+            text("proc.cmdline", &HOSTILE[..100]),
+            runbook,
+        ],
         ..Alert::clone(&finding.alert)
     };
-    let content = Content::Finding(Finding { alert: alert.into(), ..finding });
-    let notification = Notification { content, ..examples::finding() };
+    let content = Content::Finding(Finding {
+        alert: alert.into(),
+        ..finding
+    });
+    let notification = Notification {
+        content,
+        ..examples::finding()
+    };
     let mut unescaped = String::new();
-    for preset in all().iter().filter(|preset| preset.modes() == [Mode::Notify]) {
+    for preset in all()
+        .iter()
+        .filter(|preset| preset.modes() == [Mode::Notify])
+    {
         let has_text = preset.keys().iter().any(|(key, _)| key == "text");
         let mut places = std::collections::BTreeSet::new();
-        for options in [&[][..], &["text: '{{ output }}'"]].into_iter().take(1 + usize::from(has_text)) {
+        for options in [&[][..], &["text: '{{ output }}'"]]
+            .into_iter()
+            .take(1 + usize::from(has_text))
+        {
             let (url, seen) = serve();
             let (_secrets, receivers) = from_example(preset, &url, options);
-            crate::Notifier::deliver(receivers.get("test").unwrap(), &notification).await.unwrap();
-            let texts = hostile_texts(&serde_json::from_str(&seen.lock().unwrap()[0].1).unwrap(), "");
+            crate::Notifier::deliver(receivers.get("test").unwrap(), &notification)
+                .await
+                .unwrap();
+            let texts = hostile_texts(
+                &serde_json::from_str(&seen.lock().unwrap()[0].1).unwrap(),
+                "",
+            );
             let is_markdown = preset.file.markup == Markup::Markdown;
             assert!(
-                !is_markdown || texts.iter().any(|(_, text)| parse_markdown(text).0.ends_with(HOSTILE)),
+                !is_markdown
+                    || texts
+                        .iter()
+                        .any(|(_, text)| parse_markdown(text).0.ends_with(HOSTILE)),
                 "{texts:?}"
             );
             let has_markup = |text: &str| {
@@ -174,10 +231,23 @@ async fn values_of_an_alert_never_become_markup() {
                     text.contains("<b>") || text.contains("<!")
                 }
             };
-            places.extend(texts.into_iter().filter(|(_, text)| has_markup(text)).map(|(pointer, _)| pointer));
+            places.extend(
+                texts
+                    .into_iter()
+                    .filter(|(_, text)| has_markup(text))
+                    .map(|(pointer, _)| pointer),
+            );
         }
-        let places: Vec<_> = places.iter().map(|pointer| pointer.rsplit('/').next().unwrap()).collect();
-        writeln!(unescaped, "{}", format!("{}: {}", preset.name, places.join(" ")).trim_end()).unwrap();
+        let places: Vec<_> = places
+            .iter()
+            .map(|pointer| pointer.rsplit('/').next().unwrap())
+            .collect();
+        writeln!(
+            unescaped,
+            "{}",
+            format!("{}: {}", preset.name, places.join(" ")).trim_end()
+        )
+        .unwrap();
     }
     expect_test::expect![[r#"
         alertmanager: description info summary alertname rule
@@ -205,22 +275,62 @@ async fn values_of_an_alert_never_become_markup() {
 
 /// Behaves as the documentation of the services says: stores messages, incidents and alerts with their text and status,
 /// and rejects everything that is not documented.
-fn answer(request: &HttpRequest, body: &Value, stored: &mut BTreeMap<String, String>) -> Result<Value, String> {
-    let text = |pointer: &str| body.pointer(pointer).and_then(Value::as_str).unwrap_or_default().to_owned();
-    let has_only = |keys: &[&str]| body.as_object().unwrap().keys().all(|key| keys.contains(&key.as_str()));
-    let authorization = request.headers().get("authorization").map_or("", |value| value.to_str().unwrap());
+fn answer(
+    request: &HttpRequest,
+    body: &Value,
+    stored: &mut BTreeMap<String, String>,
+) -> Result<Value, String> {
+    let text = |pointer: &str| {
+        body.pointer(pointer)
+            .and_then(Value::as_str)
+            .unwrap_or_default()
+            .to_owned()
+    };
+    let has_only = |keys: &[&str]| {
+        body.as_object()
+            .unwrap()
+            .keys()
+            .all(|key| keys.contains(&key.as_str()))
+    };
+    let authorization = request
+        .headers()
+        .get("authorization")
+        .map_or("", |value| value.to_str().unwrap());
     let (path, query) = (request.path(), request.query_string());
     let known = stored.clone();
-    let check = |is_valid: bool| if is_valid { Ok(()) } else { Err(format!("{path}?{query} {authorization}: {body}")) };
+    let check = |is_valid: bool| {
+        if is_valid {
+            Ok(())
+        } else {
+            Err(format!("{path}?{query} {authorization}: {body}"))
+        }
+    };
     match path {
         "/api/chat.postMessage" | "/api/chat.update" => {
-            let keys = ["channel", "text", "blocks", "attachments", "reply_broadcast"];
-            let own =
-                if path.ends_with("update") { &["ts"][..] } else { &["thread_ts", "unfurl_links", "unfurl_media"] };
+            let keys = [
+                "channel",
+                "text",
+                "blocks",
+                "attachments",
+                "reply_broadcast",
+            ];
+            let own = if path.ends_with("update") {
+                &["ts"][..]
+            } else {
+                &["thread_ts", "unfurl_links", "unfurl_media"]
+            };
             check(authorization == "Bearer slack-token" && has_only(&[&keys, own].concat()))?;
             let thread = text("/thread_ts");
-            let attachment = format!("{} [{}]", text("/text").lines().next().unwrap(), text("/blocks/2/text/text"));
-            let id = if path.ends_with("update") { text("/ts") } else { format!("{}.5", stored.len()) };
+            let attachment = format!(
+                "{} [{}]",
+                text("/text").lines().next().unwrap(),
+                text("/blocks/2/text/text")
+            );
+            let id = if path.ends_with("update") {
+                text("/ts")
+            } else {
+                format!("{}.5", stored.len())
+            };
             let is_known = path.ends_with("update") || !thread.is_empty();
             if text("/channel") != if is_known { "C1" } else { "#security" } {
                 return Ok(json!({"ok": false, "error": "channel_not_found"}));
@@ -234,10 +344,24 @@ fn answer(request: &HttpRequest, body: &Value, stored: &mut BTreeMap<String, Str
         }
         "/botmy-token/sendMessage" | "/botmy-token/editMessageText" => {
             let is_edit = path.ends_with("Text");
-            let id = if is_edit { body["message_id"].as_u64().unwrap_or(99) } else { stored.len() as u64 };
-            check(text("/chat_id") == "-1001234567890" && known.contains_key(&id.to_string()) == is_edit)?;
-            let status = text("/text").lines().find(|line| line.contains(" by ada")).unwrap_or_default().to_owned();
-            stored.insert(id.to_string(), format!("{} [{status}]", text("/text").lines().next().unwrap()));
+            let id = if is_edit {
+                body["message_id"].as_u64().unwrap_or(99)
+            } else {
+                stored.len() as u64
+            };
+            check(
+                text("/chat_id") == "-1001234567890"
+                    && known.contains_key(&id.to_string()) == is_edit,
+            )?;
+            let status = text("/text")
+                .lines()
+                .find(|line| line.contains(" by ada"))
+                .unwrap_or_default()
+                .to_owned();
+            stored.insert(
+                id.to_string(),
+                format!("{} [{status}]", text("/text").lines().next().unwrap()),
+            );
             return Ok(json!({"ok": true, "result": {"message_id": id, "chat": {}}}));
         }
         "/v2/enqueue" => {
@@ -245,9 +369,11 @@ fn answer(request: &HttpRequest, body: &Value, stored: &mut BTreeMap<String, Str
             let is_trigger = text("/event_action") == "trigger";
             let severities = ["critical", "error", "warning", "info"];
             check(if is_trigger {
-                severities.contains(&&*text("/payload/severity")) && !text("/payload/source").is_empty()
+                severities.contains(&&*text("/payload/severity"))
+                    && !text("/payload/source").is_empty()
             } else {
-                has_only(&["routing_key", "dedup_key", "event_action"]) && known.contains_key(&text("/dedup_key"))
+                has_only(&["routing_key", "dedup_key", "event_action"])
+                    && known.contains_key(&text("/dedup_key"))
             })?;
             stored.insert(text("/dedup_key"), text("/event_action"));
         }
@@ -258,13 +384,22 @@ fn answer(request: &HttpRequest, body: &Value, stored: &mut BTreeMap<String, Str
         "/api/v2/alerts" => {
             let ends_at: jiff::Timestamp = text("/0/endsAt").parse().unwrap();
             let is_resolved = ends_at <= jiff::Timestamp::now();
-            stored.insert(body[0]["labels"].to_string(), if is_resolved { "resolved" } else { "active" }.to_owned());
+            stored.insert(
+                body[0]["labels"].to_string(),
+                if is_resolved { "resolved" } else { "active" }.to_owned(),
+            );
         }
         _ => {
-            let (alias, action) =
-                path.strip_prefix("/v2/alerts/").and_then(|it| it.split_once('/')).unwrap_or_default();
+            let (alias, action) = path
+                .strip_prefix("/v2/alerts/")
+                .and_then(|it| it.split_once('/'))
+                .unwrap_or_default();
             let is_known = known.contains_key(alias) && ["acknowledge", "close"].contains(&action);
-            check(is_known && query == "identifierType=alias" && has_only(&["source", "user", "note"]))?;
+            check(
+                is_known
+                    && query == "identifierType=alias"
+                    && has_only(&["source", "user", "note"]),
+            )?;
             stored.insert(alias.to_owned(), format!("{action} [{}]", text("/note")));
         }
     }
@@ -280,8 +415,15 @@ async fn finding_is_one_message_or_incident() {
         let (keep, sent) = (stored.clone(), was_sent.clone());
         let url = testing::serve(0, move |request, body| {
             sent.store(true, Ordering::SeqCst);
-            let answered = answer(request, &serde_json::from_str(body).unwrap(), &mut keep.lock().unwrap());
-            answered.map_or_else(|error| HttpResponse::BadRequest().body(error), |it| HttpResponse::Ok().json(it))
+            let answered = answer(
+                request,
+                &serde_json::from_str(body).unwrap(),
+                &mut keep.lock().unwrap(),
+            );
+            answered.map_or_else(
+                |error| HttpResponse::BadRequest().body(error),
+                |it| HttpResponse::Ok().json(it),
+            )
         });
         let preset = all().iter().find(|preset| preset.name == name).unwrap();
         let (_secrets, receivers) = from_example(preset, &url, &[]);
@@ -291,27 +433,51 @@ async fn finding_is_one_message_or_incident() {
         for event in [NotificationEvent::Alert].into_iter().chain(events()) {
             let is_noticed = !matches!(event, NotificationEvent::Alert | NotificationEvent::Open);
             let thread = reference.clone().filter(|_| is_noticed);
-            let notification = Notification { event, reference, thread, ..examples::finding() };
-            reference = crate::Notifier::deliver(notifier, &notification).await.unwrap();
+            let notification = Notification {
+                event,
+                reference,
+                thread,
+                ..examples::finding()
+            };
+            reference = crate::Notifier::deliver(notifier, &notification)
+                .await
+                .unwrap();
             assert_eq!(
                 crate::Notifier::sends(notifier, &notification),
                 was_sent.swap(false, Ordering::SeqCst),
                 "{name}"
             );
             let stored: Vec<_> = stored.lock().unwrap().values().cloned().collect();
-            writeln!(text, "  {}: {}", crate::message::event(&notification.event), stored.join(", ")).unwrap();
+            writeln!(
+                text,
+                "  {}: {}",
+                crate::message::event(&notification.event),
+                stored.join(", ")
+            )
+            .unwrap();
         }
         // It comes again after it was resolved.
-        let notification = Notification { thread: reference.clone(), ..examples::finding() };
-        let next = crate::Notifier::deliver(notifier, &notification).await.unwrap();
+        let notification = Notification {
+            thread: reference.clone(),
+            ..examples::finding()
+        };
+        let next = crate::Notifier::deliver(notifier, &notification)
+            .await
+            .unwrap();
         assert_eq!(next == reference, name != "telegram", "{name}");
         let messages = stored.lock().unwrap().len();
         writeln!(text, "  again: {messages} in total").unwrap();
         // If the message was deleted, the finding gets a new one.
         for (thread, reference) in [(None, reference.clone()), (reference, None)] {
             stored.lock().unwrap().clear();
-            let notification = Notification { reference, thread, ..examples::finding() };
-            crate::Notifier::deliver(notifier, &notification).await.unwrap();
+            let notification = Notification {
+                reference,
+                thread,
+                ..examples::finding()
+            };
+            crate::Notifier::deliver(notifier, &notification)
+                .await
+                .unwrap();
             assert_eq!(stored.lock().unwrap().len(), 1);
         }
     }
@@ -359,24 +525,58 @@ async fn finding_is_one_message_or_incident() {
 async fn alertmanager_has_one_alert_for_each_open_finding_with_server() {
     let directory = tempfile::tempdir().unwrap();
     let (path, port) = (directory.path().display(), free_port());
-    fs::write(directory.path().join("config"), "{route: {receiver: none}, receivers: [{name: none}]}").unwrap();
+    fs::write(
+        directory.path().join("config"),
+        "{route: {receiver: none}, receivers: [{name: none}]}",
+    )
+    .unwrap();
     let options = format!(
         "--config.file={path}/config --storage.path={path} --web.listen-address=127.0.0.1:{port} --cluster.listen-address="
     );
-    let Some(_server) = Server::start("prometheus-alertmanager", options.split(' '), port) else { return };
-    let receivers = testing::receivers(&format!("alertmanager: {{url: 'http://127.0.0.1:{port}'}}"));
-    let Content::Finding(finding) = examples::finding().content else { unreachable!("the example is a finding") };
+    let Some(_server) = Server::start("prometheus-alertmanager", options.split(' '), port) else {
+        return;
+    };
+    let receivers =
+        testing::receivers(&format!("alertmanager: {{url: 'http://127.0.0.1:{port}'}}"));
+    let Content::Finding(finding) = examples::finding().content else {
+        unreachable!("the example is a finding")
+    };
     let [alert, .., resolved] = events();
     let mut references = BTreeMap::new();
     // Two findings with the same rule and host.
-    for (number, event, active) in [(1, &alert, 1), (1, &alert, 1), (2, &alert, 2), (1, &resolved, 1)] {
-        let content = Content::Finding(Finding { fingerprint: Fingerprint(number), ..finding.clone() });
+    for (number, event, active) in [
+        (1, &alert, 1),
+        (1, &alert, 1),
+        (2, &alert, 2),
+        (1, &resolved, 1),
+    ] {
+        let content = Content::Finding(Finding {
+            fingerprint: Fingerprint(number),
+            ..finding.clone()
+        });
         let reference = references.remove(&number).flatten();
-        let notification = Notification { event: event.clone(), reference, content, ..examples::finding() };
-        references
-            .insert(number, crate::Notifier::deliver(receivers.get("test").unwrap(), &notification).await.unwrap());
-        let alerts = testing::get(format!("http://127.0.0.1:{port}/api/v2/alerts")).await.unwrap();
-        assert_eq!(alerts.matches(r#""alertname":"Read sensitive file""#).count(), active, "{alerts}");
+        let notification = Notification {
+            event: event.clone(),
+            reference,
+            content,
+            ..examples::finding()
+        };
+        references.insert(
+            number,
+            crate::Notifier::deliver(receivers.get("test").unwrap(), &notification)
+                .await
+                .unwrap(),
+        );
+        let alerts = testing::get(format!("http://127.0.0.1:{port}/api/v2/alerts"))
+            .await
+            .unwrap();
+        assert_eq!(
+            alerts
+                .matches(r#""alertname":"Read sensitive file""#)
+                .count(),
+            active,
+            "{alerts}"
+        );
     }
 }
 
@@ -385,13 +585,25 @@ async fn alertmanager_has_one_alert_for_each_open_finding_with_server() {
 async fn ntfy_publishes_the_message_with_server() {
     let port = free_port();
     let address = format!("127.0.0.1:{port}");
-    let Some(_server) = Server::start("ntfy", ["serve", "--listen-http", &address], port) else { return };
+    let Some(_server) = Server::start("ntfy", ["serve", "--listen-http", &address], port) else {
+        return;
+    };
     let preset = all().iter().find(|preset| preset.name == "ntfy").unwrap();
     let (_secrets, receivers) = from_example(preset, &format!("http://{address}"), &[]);
-    let notification = Notification { link_key: Some(LinkKey([1; 32])), ..examples::finding() };
-    crate::Notifier::deliver(receivers.get("test").unwrap(), &notification).await.unwrap();
-    let message = testing::get(format!("http://{address}/security/json?poll=1")).await.unwrap();
-    assert!(message.contains("/etc/shadow") && message.contains("Acknowledge"), "{message}");
+    let notification = Notification {
+        link_key: Some(LinkKey([1; 32])),
+        ..examples::finding()
+    };
+    crate::Notifier::deliver(receivers.get("test").unwrap(), &notification)
+        .await
+        .unwrap();
+    let message = testing::get(format!("http://{address}/security/json?poll=1"))
+        .await
+        .unwrap();
+    assert!(
+        message.contains("/etc/shadow") && message.contains("Acknowledge"),
+        "{message}"
+    );
 }
 
 /// Tests `otlp_logs`, `otlp_traces` against a real server (the collector Rotel).
@@ -401,13 +613,26 @@ async fn collector_accepts_logs_and_traces_with_server() {
     let options = format!(
         "start --exporter blackhole --otlp-http-endpoint 127.0.0.1:{port} --otlp-grpc-endpoint 127.0.0.1:{grpc_port}"
     );
-    let Some(_server) = Server::start("rotel-agent", options.split(' '), port) else { return };
+    let Some(_server) = Server::start("rotel-agent", options.split(' '), port) else {
+        return;
+    };
     for kind in ["otlp_logs", "otlp_traces"] {
-        testing::store(&*archive(kind, &format!("url: 'http://127.0.0.1:{port}'")), [1, 2]).await.unwrap();
+        testing::store(
+            &*archive(kind, &format!("url: 'http://127.0.0.1:{port}'")),
+            [1, 2],
+        )
+        .await
+        .unwrap();
     }
     // The collector checks what it receives.
-    let other = archive("victorialogs", &format!("url: 'http://127.0.0.1:{port}/v1/logs'"));
-    other.store(&[1, 2].map(examples::archived)).await.unwrap_err();
+    let other = archive(
+        "victorialogs",
+        &format!("url: 'http://127.0.0.1:{port}/v1/logs'"),
+    );
+    other
+        .store(&[1, 2].map(examples::archived))
+        .await
+        .unwrap_err();
 }
 
 /// The server of Debian does not know all types of the documented table, which the tests of the history use.
@@ -425,7 +650,9 @@ async fn clickhouse_replaces_repeated_alerts_with_server() {
     );
     fs::write(directory.path().join("config.xml"), config).unwrap();
     let config = format!("--config-file={path}/config.xml");
-    let Some(server) = Server::start("clickhouse-server", [&config], port) else { return };
+    let Some(server) = Server::start("clickhouse-server", [&config], port) else {
+        return;
+    };
     let password = directory.path().join("password");
     fs::write(&password, "wrong").unwrap();
     let options = format!(
@@ -436,20 +663,37 @@ async fn clickhouse_replaces_repeated_alerts_with_server() {
     let alerts = [examples::archived(1), examples::archived(2)];
     let check = |error: crate::DeliveryError, expected: &str| {
         let is_retryable = matches!(error, crate::DeliveryError::Retryable { .. });
-        assert!(is_retryable && error.to_string().contains(expected), "{error}");
+        assert!(
+            is_retryable && error.to_string().contains(expected),
+            "{error}"
+        );
     };
     check(archive.store(&alerts).await.unwrap_err(), "Wrong password");
     fs::write(&password, "right").unwrap();
-    check(archive.store(&alerts).await.unwrap_err(), "falco doesn't exist");
+    check(
+        archive.store(&alerts).await.unwrap_err(),
+        "falco doesn't exist",
+    );
 
     let client: HttpOptions = serde_json::from_value(json!({
         "url": format!("http://127.0.0.1:{port}"), "basic_auth": {"username": "default", "password_file": password},
     }))
     .unwrap();
     let client = client.client(&[]).unwrap();
-    let query = async |sql: String| client.send(client.post().body(sql)).await.unwrap().text().await.unwrap();
+    let query = async |sql: String| {
+        client
+            .send(client.post().body(sql))
+            .await
+            .unwrap()
+            .text()
+            .await
+            .unwrap()
+    };
     let columns = "time DateTime, rule String, tags Array(String), alert_id String";
-    query(format!("CREATE TABLE falco ({columns}) ENGINE = ReplacingMergeTree ORDER BY (time, alert_id)")).await;
+    query(format!(
+        "CREATE TABLE falco ({columns}) ENGINE = ReplacingMergeTree ORDER BY (time, alert_id)"
+    ))
+    .await;
     for _ in 0..2 {
         assert_eq!(archive.store(&alerts).await.unwrap(), []);
     }
@@ -457,8 +701,14 @@ async fn clickhouse_replaces_repeated_alerts_with_server() {
     check(archive.store(&alerts).await.unwrap_err(), "");
     let _server = Server::start("clickhouse-server", [&config], port).unwrap();
     assert_eq!(archive.store(&alerts).await.unwrap(), []);
-    let rows = query("SELECT alert_id, tags, rule FROM falco FINAL ORDER BY alert_id".to_owned()).await;
-    let row = |sequence| format!("{}\t['T1555','host']\tRead sensitive file\n", examples::archived(sequence).alert_id);
+    let rows =
+        query("SELECT alert_id, tags, rule FROM falco FINAL ORDER BY alert_id".to_owned()).await;
+    let row = |sequence| {
+        format!(
+            "{}\t['T1555','host']\tRead sensitive file\n",
+            examples::archived(sequence).alert_id
+        )
+    };
     assert_eq!(rows, row(1) + &row(2));
 }
 
@@ -473,24 +723,61 @@ async fn influxdb_stores_each_alert_once_with_server() {
          dir = '{path}/data'\nwal-dir = '{path}/wal'\n[http]\nbind-address = '127.0.0.1:{port}'\nlog-enabled = false\n"
     );
     fs::write(directory.path().join("influxdb.conf"), config).unwrap();
-    let Some(_server) = Server::start("influxd", ["-config", &format!("{path}/influxdb.conf")], port) else { return };
+    let Some(_server) = Server::start(
+        "influxd",
+        ["-config", &format!("{path}/influxdb.conf")],
+        port,
+    ) else {
+        return;
+    };
     let query = async |sql: &str| {
-        let url = format!("http://127.0.0.1:{port}/query?db=falco&q={}", percent_encode(sql));
-        let client = HttpOptions { url: Some(url), ..HttpOptions::default() }.client(&[]).unwrap();
-        client.send(client.post().body("")).await.unwrap().text().await.unwrap()
+        let url = format!(
+            "http://127.0.0.1:{port}/query?db=falco&q={}",
+            percent_encode(sql)
+        );
+        let client = HttpOptions {
+            url: Some(url),
+            ..HttpOptions::default()
+        }
+        .client(&[])
+        .unwrap();
+        client
+            .send(client.post().body(""))
+            .await
+            .unwrap()
+            .text()
+            .await
+            .unwrap()
     };
     query("CREATE DATABASE falco").await;
-    let archive = archive("influxdb", &format!("url: 'http://127.0.0.1:{port}/write?db=falco'"));
+    let archive = archive(
+        "influxdb",
+        &format!("url: 'http://127.0.0.1:{port}/write?db=falco'"),
+    );
     let alert = examples::archived(1);
-    let hostile = Alert { rule: "a, b=\"c\\".into(), output: "d \"e\"\\f".into(), ..(*alert.alert).clone() };
-    let alerts = [alert.clone(), ArchiveAlert { alert: hostile.into(), ..alert }];
+    let hostile = Alert {
+        rule: "a, b=\"c\\".into(),
+        output: "d \"e\"\\f".into(),
+        ..(*alert.alert).clone()
+    };
+    let alerts = [
+        alert.clone(),
+        ArchiveAlert {
+            alert: hostile.into(),
+            ..alert
+        },
+    ];
     for _ in 0..2 {
         assert_eq!(archive.store(&alerts).await.unwrap(), []);
     }
-    let found: Value = serde_json::from_str(&query("SELECT rule, value FROM events").await).unwrap();
+    let found: Value =
+        serde_json::from_str(&query("SELECT rule, value FROM events").await).unwrap();
     let rows = found.pointer("/results/0/series/0/values").unwrap();
     assert_eq!(rows.as_array().unwrap().len(), alerts.len());
-    assert!(rows.to_string().contains(r#""a, b=\"c/","d \"e\"\\f""#), "{rows}");
+    assert!(
+        rows.to_string().contains(r#""a, b=\"c/","d \"e\"\\f""#),
+        "{rows}"
+    );
 }
 
 /// Values that falcosidekick sends and that its users rely on, for example in filters and automations. Where it differs on
@@ -498,17 +785,32 @@ async fn influxdb_stores_each_alert_once_with_server() {
 /// messages that begin with a summary.
 const COMPATIBLE: [(&str, &str); 13] = [
     ("slack", "/attachments/0/color"),
-    ("mattermost", "/attachments/0/fallback /attachments/0/color /attachments/0/text /attachments/0/fields"),
-    ("rocketchat", "/attachments/0/fallback /attachments/0/color /attachments/0/text /attachments/0/fields"),
+    (
+        "mattermost",
+        "/attachments/0/fallback /attachments/0/color /attachments/0/text /attachments/0/fields",
+    ),
+    (
+        "rocketchat",
+        "/attachments/0/fallback /attachments/0/color /attachments/0/text /attachments/0/fields",
+    ),
     ("discord", ""),
     ("teams", ""),
     ("cliq", "/slides/0 /slides/1/type /slides/1/data/headers"),
     ("datadog", "/text /alert_type /source_type_name"),
     ("opsgenie", "/priority"),
     ("pagerduty", "/event_action"),
-    ("loki", "/streams/0/values/0/0 /streams/0/values/0/1 /streams/0/stream"),
-    ("splunk", "/sourcetype /event/output /event/output_fields /event/rule /event/hostname"),
-    ("dynatrace", "/0/event.name /0/event.provider /0/severity /0/host.name /0/log.source /0/process.executable.name"),
+    (
+        "loki",
+        "/streams/0/values/0/0 /streams/0/values/0/1 /streams/0/stream",
+    ),
+    (
+        "splunk",
+        "/sourcetype /event/output /event/output_fields /event/rule /event/hostname",
+    ),
+    (
+        "dynatrace",
+        "/0/event.name /0/event.provider /0/severity /0/host.name /0/log.source /0/process.executable.name",
+    ),
     (
         "alertmanager",
         "/0/labels/rule /0/labels/tags /0/annotations/info /0/labels/alertname /0/labels/severity /0/labels/priority /0/labels/source /0/labels/eventsource",
@@ -518,7 +820,8 @@ const COMPATIBLE: [(&str, &str); 13] = [
 #[actix_web::test]
 async fn payloads_agree_with_falcosidekick() {
     let default = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../shared/data");
-    let directory = std::env::var_os("TIERCEL_COMPAT_DIR").map_or_else(|| default.into(), PathBuf::from);
+    let directory =
+        std::env::var_os("TIERCEL_COMPAT_DIR").map_or_else(|| default.into(), PathBuf::from);
     let path = directory.join("falcosidekick/payload_facts.json");
     let Ok(text) = fs::read_to_string(&path) else {
         return tiercel_skip::skip(format!(
@@ -528,26 +831,57 @@ async fn payloads_agree_with_falcosidekick() {
     };
     let facts: Value = serde_json::from_str(&text).unwrap();
     let alert = Arc::new(Alert::from_falco_json(&facts["input"].to_string()).unwrap());
-    let notification = |content| Notification { content, ..examples::finding() };
-    let Content::Finding(finding) = examples::finding().content else { unreachable!("the example is a finding") };
-    let finding = Finding { alert: alert.clone(), duplicates: 0, suppressed_before: 0, ..finding };
+    let notification = |content| Notification {
+        content,
+        ..examples::finding()
+    };
+    let Content::Finding(finding) = examples::finding().content else {
+        unreachable!("the example is a finding")
+    };
+    let finding = Finding {
+        alert: alert.clone(),
+        duplicates: 0,
+        suppressed_before: 0,
+        ..finding
+    };
     let mut differences = String::new();
     for (name, pointers) in COMPATIBLE {
-        let kind = crate::registry::kinds().find(|kind| kind.name() == name).unwrap();
+        let kind = crate::registry::kinds()
+            .find(|kind| kind.name() == name)
+            .unwrap();
         let (url, seen) = serve();
         let (_secrets, receivers) = from_example(kind, &url, &[]);
         if let Some(notifier) = receivers.get("test") {
-            crate::Notifier::deliver(notifier, &notification(Content::Finding(finding.clone()))).await.unwrap();
+            crate::Notifier::deliver(notifier, &notification(Content::Finding(finding.clone())))
+                .await
+                .unwrap();
         } else {
-            let archived = tiercel_state::ArchiveAlert { alert: alert.clone(), ..examples::archived(1) };
-            receivers.archives().next().unwrap().1.store(&[archived]).await.unwrap();
+            let archived = tiercel_state::ArchiveAlert {
+                alert: alert.clone(),
+                ..examples::archived(1)
+            };
+            receivers
+                .archives()
+                .next()
+                .unwrap()
+                .1
+                .store(&[archived])
+                .await
+                .unwrap();
         }
         let sent: Value = serde_json::from_str(&seen.lock().unwrap().pop().unwrap().1).unwrap();
         let expected = &facts["cases"][name]["expect"];
         for pointer in pointers.split_whitespace() {
             let (sent, expected) = (sent.pointer(pointer), expected.pointer(pointer));
-            if !agree(sent.unwrap_or(&Value::Null), expected.unwrap_or(&Value::Null)) {
-                writeln!(differences, "{name} {pointer}: {sent:?}, falcosidekick sends {expected:?}").unwrap();
+            if !agree(
+                sent.unwrap_or(&Value::Null),
+                expected.unwrap_or(&Value::Null),
+            ) {
+                writeln!(
+                    differences,
+                    "{name} {pointer}: {sent:?}, falcosidekick sends {expected:?}"
+                )
+                .unwrap();
             }
         }
     }
@@ -559,7 +893,10 @@ fn agree(sent: &Value, expected: &Value) -> bool {
     match (sent, expected) {
         (Value::Array(sent), Value::Array(expected)) => {
             let is_time = |value: &Value| value["title"] == "time";
-            expected.iter().filter(|value| !is_time(value)).all(|value| sent.contains(value))
+            expected
+                .iter()
+                .filter(|value| !is_time(value))
+                .all(|value| sent.contains(value))
         }
         _ => sent == expected,
     }
@@ -574,8 +911,15 @@ async fn answered(preset: &Preset, response: &'static str) -> Result<(), String>
     let url = testing::serve(0, move |_, _| HttpResponse::Ok().body(response));
     let (_secrets, receivers) = from_example(preset, &url, &[]);
     let result = match receivers.get("test") {
-        Some(notifier) => crate::Notifier::deliver(notifier, &examples::finding()).await.map(drop),
-        None => receivers.archive("test").unwrap().store(&[examples::archived(1)]).await.map(drop),
+        Some(notifier) => crate::Notifier::deliver(notifier, &examples::finding())
+            .await
+            .map(drop),
+        None => receivers
+            .archive("test")
+            .unwrap()
+            .store(&[examples::archived(1)])
+            .await
+            .map(drop),
     };
     result.map_err(|error| error.to_string())
 }
@@ -587,7 +931,11 @@ async fn failure_in_a_response_with_status_200_is_a_failure() {
         ("clickhouse", "", "Code: 60. DB::Exception: why"),
         ("datadog", r#"{"status": "ok"}"#, r#"{"errors": ["why"]}"#),
         ("datadog_logs", "{}", r#"{"errors": [{"detail": "why"}]}"#),
-        ("dynatrace", "", r#"{"success": {"code": 200, "message": "why"}}"#),
+        (
+            "dynatrace",
+            "",
+            r#"{"success": {"code": 200, "message": "why"}}"#,
+        ),
         (
             "kafka_rest",
             r#"{"offsets": [{"offset": 1, "error": null}]}"#,
@@ -613,45 +961,96 @@ async fn failure_in_a_response_with_status_200_is_a_failure() {
             r#"{"num_rejected_docs": 0}"#,
             r#"{"num_rejected_docs": 1, "parse_failures": [{"message": "why"}]}"#,
         ),
-        ("rocketchat", r#"{"success": true}"#, r#"{"success": false, "error": "why"}"#),
+        (
+            "rocketchat",
+            r#"{"success": true}"#,
+            r#"{"success": false, "error": "why"}"#,
+        ),
         ("slack", "ok", r#"{"ok": false, "error": "why"}"#),
-        ("splunk_oncall", r#"{"result": "success"}"#, r#"{"result": "failure", "message": "why"}"#),
-        ("teams", "1", "Webhook message delivery failed with error: why"),
-        ("telegram", r#"{"ok": true}"#, r#"{"ok": false, "description": "why"}"#),
-        ("zincsearch", r#"{"record_count": 1}"#, r#"{"error": "why"}"#),
+        (
+            "splunk_oncall",
+            r#"{"result": "success"}"#,
+            r#"{"result": "failure", "message": "why"}"#,
+        ),
+        (
+            "teams",
+            "1",
+            "Webhook message delivery failed with error: why",
+        ),
+        (
+            "telegram",
+            r#"{"ok": true}"#,
+            r#"{"ok": false, "description": "why"}"#,
+        ),
+        (
+            "zincsearch",
+            r#"{"record_count": 1}"#,
+            r#"{"error": "why"}"#,
+        ),
     ];
     let with_errors = all().iter().filter(|preset| !preset.file.error.is_empty());
-    assert!(with_errors.map(|preset| preset.name).eq(cases.map(|(name, ..)| name)));
+    assert!(
+        with_errors
+            .map(|preset| preset.name)
+            .eq(cases.map(|(name, ..)| name))
+    );
     for (name, success, failure) in cases {
         assert_eq!(answered(preset(name), success).await, Ok(()), "{name}");
-        assert!(answered(preset(name), failure).await.is_err_and(|error| error.contains("why")), "{name}");
+        assert!(
+            answered(preset(name), failure)
+                .await
+                .is_err_and(|error| error.contains("why")),
+            "{name}"
+        );
     }
     for (name, ..) in cases {
         for response in ["", "{}", "OK"] {
-            assert_eq!(answered(preset(name), response).await, Ok(()), "{name}: {response}");
+            assert_eq!(
+                answered(preset(name), response).await,
+                Ok(()),
+                "{name}: {response}"
+            );
         }
     }
     let nonsense = answered(preset("openobserve"), r#"{"status": 200}"#).await;
     assert!(nonsense.is_err_and(|error| error.contains("an unexpected response")));
     for preset in all() {
         let result = answered(preset, "\n<!DOCTYPE html><title>Log in</title>").await;
-        assert!(result.is_err_and(|error| error.contains("a web page")), "{}", preset.name);
+        assert!(
+            result.is_err_and(|error| error.contains("a web page")),
+            "{}",
+            preset.name
+        );
     }
 }
 
 #[actix_web::test]
 async fn group_has_the_labels_that_its_findings_share() {
     let mut notification = examples::group();
-    let Content::Group(group) = &mut notification.content else { unreachable!("it is a group") };
+    let Content::Group(group) = &mut notification.content else {
+        unreachable!("it is a group")
+    };
     let fields = &mut Arc::make_mut(&mut group.spreads[0].example.as_mut().unwrap().alert).fields;
-    *fields = ["cluster", "k8s.pod.name"].map(|name| (name.into(), tiercel_alert::FieldValue::Text("a".into()))).into();
+    *fields = ["cluster", "k8s.pod.name"]
+        .map(|name| (name.into(), tiercel_alert::FieldValue::Text("a".into())))
+        .into();
     let (url, seen) = serve();
-    let (_secrets, receivers) =
-        from_example(preset("alertmanager"), &url, &["labels: {cluster: '{{ output_fields.cluster }}'}"]);
-    crate::Notifier::deliver(receivers.get("test").unwrap(), &notification).await.unwrap();
-    let labels = serde_json::from_str::<Value>(&seen.lock().unwrap()[0].1).unwrap()[0]["labels"].take();
-    let found = ["cluster", "eventsource", "tags", "k8s_pod_name"].map(|name| labels[name].as_str());
-    assert_eq!(found, [Some("a"), Some("syscall"), Some("T1555,host"), None]);
+    let (_secrets, receivers) = from_example(
+        preset("alertmanager"),
+        &url,
+        &["labels: {cluster: '{{ output_fields.cluster }}'}"],
+    );
+    crate::Notifier::deliver(receivers.get("test").unwrap(), &notification)
+        .await
+        .unwrap();
+    let labels =
+        serde_json::from_str::<Value>(&seen.lock().unwrap()[0].1).unwrap()[0]["labels"].take();
+    let found =
+        ["cluster", "eventsource", "tags", "k8s_pod_name"].map(|name| labels[name].as_str());
+    assert_eq!(
+        found,
+        [Some("a"), Some("syscall"), Some("T1555,host"), None]
+    );
 }
 
 #[actix_web::test]
@@ -663,7 +1062,11 @@ async fn label_that_fails_is_left_out_and_reported() {
     assert_eq!(loki.take_warning(), None);
     testing::store(&*loki, [7]).await.unwrap();
     assert_eq!(seen.lock().unwrap().len(), 2);
-    assert!(loki.take_warning().unwrap().starts_with("the template for `team` has failed"));
+    assert!(
+        loki.take_warning()
+            .unwrap()
+            .starts_with("the template for `team` has failed")
+    );
 }
 
 #[test]
@@ -672,7 +1075,12 @@ fn template_that_an_own_body_leaves_out_is_an_error() {
         ("slack", "title", "a", "title"),
         ("teams", "text", "a", "text"),
         ("webhook", "text", "a", "text"),
-        ("alertmanager", "annotations", "{a: b}", "alert | annotations"),
+        (
+            "alertmanager",
+            "annotations",
+            "{a: b}",
+            "alert | annotations",
+        ),
         ("loki", "labels", "{a: b}", "alerts[0] | labels"),
     ] {
         let errors = |body: &str| {
@@ -680,7 +1088,10 @@ fn template_that_an_own_body_leaves_out_is_an_error() {
             testing::try_receivers(&entry).err().unwrap_or_default()
         };
         assert_eq!(errors(&format!("{{{{ {used} }}}}")), "");
-        assert!(errors(&format!(r#"{{"{key}": 1}}"#)).contains("has no effect"), "{name}");
+        assert!(
+            errors(&format!(r#"{{"{key}": 1}}"#)).contains("has no effect"),
+            "{name}"
+        );
     }
 }
 
@@ -690,11 +1101,15 @@ async fn values_in_an_own_body_are_escaped_for_the_service() {
     let body = "body: '[{{ output }}, {{ output_fields.a }}, {{ hostname }}, {{ alert.output }}]'";
     let (_secrets, receivers) = from_example(preset("teams"), &url, &[body]);
     let mut notification = examples::finding();
-    let Content::Finding(finding) = &mut notification.content else { unreachable!("it is a finding") };
+    let Content::Finding(finding) = &mut notification.content else {
+        unreachable!("it is a finding")
+    };
     let alert = Arc::make_mut(&mut finding.alert);
     (alert.output, alert.hostname) = ("[a](b)".into(), "*c*".into());
     alert.fields = vec![("a".into(), tiercel_alert::FieldValue::Text("<d>".into()))];
-    crate::Notifier::deliver(receivers.get("test").unwrap(), &notification).await.unwrap();
+    crate::Notifier::deliver(receivers.get("test").unwrap(), &notification)
+        .await
+        .unwrap();
     let body: Value = serde_json::from_str(&seen.lock().unwrap()[0].1).unwrap();
     assert_eq!(body, json!([r"\[a\](b)", r"\<d\>", r"\*c\*", "[a](b)"]));
 }
@@ -704,24 +1119,45 @@ async fn labels_and_bodies_can_be_overridden() {
     let (url, seen) = serve();
     let last = || serde_json::from_str::<Value>(&seen.lock().unwrap().pop().unwrap().1).unwrap();
     let labels = r#"labels: {tags: '', hostname: 'on {{ hostname }}', uid: "{{ output_fields['user.loginuid'] }}"}"#;
-    testing::store(&*archive("loki", &format!("url: '{url}', {labels}")), [1]).await.unwrap();
+    testing::store(&*archive("loki", &format!("url: '{url}', {labels}")), [1])
+        .await
+        .unwrap();
     expect_test::expect![[
         r#"{"hostname":"on web-1","priority":"Warning","rule":"Read sensitive file","source":"syscall","uid":"1000"}"#
     ]]
     .assert_eq(&last()["streams"][0]["stream"].to_string());
-    testing::store(&*archive("loki", &format!("url: '{url}', body: '{{{{ alerts | length }}}}'")), [1, 2])
-        .await
-        .unwrap();
+    testing::store(
+        &*archive(
+            "loki",
+            &format!("url: '{url}', body: '{{{{ alerts | length }}}}'"),
+        ),
+        [1, 2],
+    )
+    .await
+    .unwrap();
     assert_eq!(last(), 2);
-    let (_secrets, receivers) =
-        from_example(preset("pagerduty"), &url, &["body: '[{{ options.routing_key }}, {{ rule }}]'"]);
-    crate::Notifier::deliver(receivers.get("test").unwrap(), &examples::finding()).await.unwrap();
-    assert_eq!(last(), json!(["pagerduty-key", "Read sensitive file"]));
-    testing::store(&*archive("webhook", &format!("url: '{url}', batch_size: 2, body: '{{{{ hostname }}}}'")), [1, 2])
+    let (_secrets, receivers) = from_example(
+        preset("pagerduty"),
+        &url,
+        &["body: '[{{ options.routing_key }}, {{ rule }}]'"],
+    );
+    crate::Notifier::deliver(receivers.get("test").unwrap(), &examples::finding())
         .await
         .unwrap();
+    assert_eq!(last(), json!(["pagerduty-key", "Read sensitive file"]));
+    testing::store(
+        &*archive(
+            "webhook",
+            &format!("url: '{url}', batch_size: 2, body: '{{{{ hostname }}}}'"),
+        ),
+        [1, 2],
+    )
+    .await
+    .unwrap();
     assert_eq!(last(), json!(["web-1", "web-1"]));
-    testing::store(&*archive("cloudevents", &format!("url: '{url}'")), [1, 2]).await.unwrap();
+    testing::store(&*archive("cloudevents", &format!("url: '{url}'")), [1, 2])
+        .await
+        .unwrap();
     assert_eq!(
         [last()["id"].take(), last()["id"].take()],
         [2, 1].map(|it| examples::archived(it).alert_id.to_string())
@@ -731,7 +1167,10 @@ async fn labels_and_bodies_can_be_overridden() {
 /// Returns the keys and types in a body.
 fn shape(value: &Value) -> Value {
     match value {
-        Value::Object(entries) => entries.iter().map(|(key, value)| (key, shape(value))).collect(),
+        Value::Object(entries) => entries
+            .iter()
+            .map(|(key, value)| (key, shape(value)))
+            .collect(),
         Value::Array(items) => items.iter().map(shape).collect(),
         Value::String(_) => "text".into(),
         Value::Null | Value::Bool(_) | Value::Number(_) => value.clone(),
@@ -752,25 +1191,55 @@ async fn webhook_has_the_body_of_alertmanager_with_server() {
     let options = format!(
         "--config.file={path}/config --storage.path={path} --web.listen-address=127.0.0.1:{port} --cluster.listen-address="
     );
-    let Some(_server) = Server::start("prometheus-alertmanager", options.split(' '), port) else { return };
-    let ours: Value =
-        serde_json::from_str(&send(preset("alertmanager_webhook"), &examples::finding()).await.1).unwrap();
-    let client = HttpOptions { url: Some(format!("http://127.0.0.1:{port}/api/v2/alerts")), ..HttpOptions::default() };
+    let Some(_server) = Server::start("prometheus-alertmanager", options.split(' '), port) else {
+        return;
+    };
+    let ours: Value = serde_json::from_str(
+        &send(preset("alertmanager_webhook"), &examples::finding())
+            .await
+            .1,
+    )
+    .unwrap();
+    let client = HttpOptions {
+        url: Some(format!("http://127.0.0.1:{port}/api/v2/alerts")),
+        ..HttpOptions::default()
+    };
     let client = client.client(&[]).unwrap();
     let alert = json!([{"labels": ours["alerts"][0]["labels"], "annotations": ours["alerts"][0]["annotations"]}]);
     client.send(client.post().json(&alert)).await.unwrap();
     let deadline = std::time::Instant::now() + std::time::Duration::from_secs(60);
     while seen.lock().unwrap().is_empty() {
-        assert!(std::time::Instant::now() < deadline, "Alertmanager sends nothing");
+        assert!(
+            std::time::Instant::now() < deadline,
+            "Alertmanager sends nothing"
+        );
         tokio::time::sleep(std::time::Duration::from_millis(50)).await;
     }
     let theirs: Value = serde_json::from_str(&seen.lock().unwrap()[0].1).unwrap();
     assert_eq!(shape(&ours), shape(&theirs));
-    for key in ["/version", "/status", "/receiver", "/groupLabels", "/commonLabels", "/alerts/0/endsAt"] {
+    for key in [
+        "/version",
+        "/status",
+        "/receiver",
+        "/groupLabels",
+        "/commonLabels",
+        "/alerts/0/endsAt",
+    ] {
         assert_eq!(ours.pointer(key), theirs.pointer(key), "{key}");
     }
-    let group: Value = serde_json::from_str(&send(preset("alertmanager_webhook"), &examples::group()).await.1).unwrap();
-    assert_eq!((&group["groupLabels"], &group["truncatedAlerts"]), (&json!({"hostname": "web-1"}), &json!(7)));
-    assert_eq!(group["alerts"][1]["annotations"]["description"], "Read sensitive file on web-2");
+    let group: Value = serde_json::from_str(
+        &send(preset("alertmanager_webhook"), &examples::group())
+            .await
+            .1,
+    )
+    .unwrap();
+    assert_eq!(
+        (&group["groupLabels"], &group["truncatedAlerts"]),
+        (&json!({"hostname": "web-1"}), &json!(7))
+    );
+    assert_eq!(
+        group["alerts"][1]["annotations"]["description"],
+        "Read sensitive file on web-2"
+    );
     assert_eq!(group["alerts"][0]["labels"], ours["alerts"][0]["labels"]);
 }

@@ -73,13 +73,18 @@ impl Item {
 
     /// Consumers of falcosidekick expect this key.
     pub(crate) fn json_with_uuid(&self) -> String {
-        self.json.replacen('{', &format!("{{\"uuid\":\"{}\",", uuid(&self.id)), 1)
+        self.json
+            .replacen('{', &format!("{{\"uuid\":\"{}\",", uuid(&self.id)), 1)
     }
 
     /// The name of an object that starts with this item. A batch that is sent again starts with the same one, even if its
     /// size differs, and replaces the object.
     pub(crate) fn object_name(&self) -> String {
-        format!("{}{}", self.id.replace('/', "-"), if self.is_out_of_order { "-single" } else { "" })
+        format!(
+            "{}{}",
+            self.id.replace('/', "-"),
+            if self.is_out_of_order { "-single" } else { "" }
+        )
     }
 }
 
@@ -90,7 +95,11 @@ pub(crate) fn uuid(ids: &str) -> Uuid {
 
 /// Returns an array, unless a request never has more than one document.
 pub(crate) fn documents(documents: &[String], items_max: usize) -> String {
-    if items_max > 1 { format!("[{}]", documents.join(",")) } else { documents.concat() }
+    if items_max > 1 {
+        format!("[{}]", documents.join(","))
+    } else {
+        documents.concat()
+    }
 }
 
 /// An item that the service did not accept, although it accepted the request.
@@ -122,11 +131,20 @@ pub(crate) trait Service: fmt::Debug + Send + Sync + 'static {
 
     fn batching(&self) -> Batching {
         let default = Batching::default();
-        Batching { alerts_max: self.items_max().saturating_mul(BATCH_REQUESTS_MAX).min(default.alerts_max), ..default }
+        Batching {
+            alerts_max: self
+                .items_max()
+                .saturating_mul(BATCH_REQUESTS_MAX)
+                .min(default.alerts_max),
+            ..default
+        }
     }
 
     /// Sends one request.
-    fn send<'a>(&'a self, items: &'a [Item]) -> BoxFuture<'a, Result<Vec<ItemError>, DeliveryError>>;
+    fn send<'a>(
+        &'a self,
+        items: &'a [Item],
+    ) -> BoxFuture<'a, Result<Vec<ItemError>, DeliveryError>>;
 }
 
 /// A receiver that uses a service.
@@ -140,7 +158,10 @@ pub(crate) struct BatchReceiver<S> {
 
 impl<S: Service> BatchReceiver<S> {
     pub(crate) fn build(service: S, mode: Mode) -> BuiltReceiver {
-        let receiver = Self { service, accepted: Mutex::default() };
+        let receiver = Self {
+            service,
+            accepted: Mutex::default(),
+        };
         match mode {
             Mode::Archive => BuiltReceiver::Archive(Arc::new(receiver)),
             Mode::Notify => BuiltReceiver::Notifier(Box::new(receiver)),
@@ -153,23 +174,42 @@ impl<S: Service> BatchReceiver<S> {
         accepted: &mut BTreeSet<(UnixMillis, String)>,
     ) -> Result<Vec<RejectedAlert>, DeliveryError> {
         items.sort_by_key(|item| item.at);
-        let (items, too_large): (Vec<_>, Vec<_>) = items.into_iter().partition(|item| item.json.len() <= S::BYTES_MAX);
+        let (items, too_large): (Vec<_>, Vec<_>) = items
+            .into_iter()
+            .partition(|item| item.json.len() <= S::BYTES_MAX);
         let too_large = too_large.into_iter().map(|item| {
-            let reason = format!("{} bytes are more than the service accepts", item.json.len());
-            RejectedAlert { alert_id: item.id, reason }
+            let reason = format!(
+                "{} bytes are more than the service accepts",
+                item.json.len()
+            );
+            RejectedAlert {
+                alert_id: item.id,
+                reason,
+            }
         });
         let mut rejected: Vec<_> = too_large.collect();
         let mut failure = None;
         for request in requests::<S>(&items, self.service.items_max()) {
             let mut errors = self.service.send(request).await?;
             for (index, item) in request.iter().enumerate() {
-                match errors.iter().position(|error| error.index == index).map(|found| errors.swap_remove(found)) {
+                match errors
+                    .iter()
+                    .position(|error| error.index == index)
+                    .map(|found| errors.swap_remove(found))
+                {
                     None => {
                         accepted.insert((item.at, item.id.clone()));
                     }
-                    Some(ItemError { reason, retryable: true, .. }) => failure = Some(reason),
+                    Some(ItemError {
+                        reason,
+                        retryable: true,
+                        ..
+                    }) => failure = Some(reason),
                     Some(ItemError { reason, .. }) => {
-                        rejected.push(RejectedAlert { alert_id: item.id.clone(), reason });
+                        rejected.push(RejectedAlert {
+                            alert_id: item.id.clone(),
+                            reason,
+                        });
                     }
                 }
             }
@@ -190,7 +230,8 @@ fn requests<S: Service>(mut items: &[Item], items_max: usize) -> impl Iterator<I
             bytes += item.json.len();
             bytes <= S::BYTES_MAX && item.at.0 - first.at.0 <= S::SPAN_MS_MAX
         };
-        let (request, rest) = items.split_at(items.iter().take(items_max).take_while(fits).count().max(1));
+        let (request, rest) =
+            items.split_at(items.iter().take(items_max).take_while(fits).count().max(1));
         items = rest;
         Some(request)
     })
@@ -207,12 +248,18 @@ impl<S: Service> Receiver for BatchReceiver<S> {
 }
 
 impl<S: Service> Archive for BatchReceiver<S> {
-    fn store<'a>(&'a self, alerts: &'a [ArchiveAlert]) -> BoxFuture<'a, Result<Vec<RejectedAlert>, DeliveryError>> {
+    fn store<'a>(
+        &'a self,
+        alerts: &'a [ArchiveAlert],
+    ) -> BoxFuture<'a, Result<Vec<RejectedAlert>, DeliveryError>> {
         Box::pin(async {
             let start = alerts.iter().map(|alert| alert.received_at).min();
             let mut accepted = self.accepted.lock().await;
             accepted.retain(|(at, _)| Some(*at) >= start);
-            let items = alerts.iter().map(Item::of).filter(|item| !accepted.contains(&(item.at, item.id.clone())));
+            let items = alerts
+                .iter()
+                .map(Item::of)
+                .filter(|item| !accepted.contains(&(item.at, item.id.clone())));
             let items = items.collect();
             self.send(items, &mut accepted).await
         })
@@ -223,7 +270,14 @@ impl<S: Service> Archive for BatchReceiver<S> {
         alert: &'a ArchiveAlert,
     ) -> BoxFuture<'a, Result<Vec<RejectedAlert>, DeliveryError>> {
         Box::pin(async {
-            self.send(vec![Item { is_out_of_order: true, ..Item::of(alert) }], &mut BTreeSet::new()).await
+            self.send(
+                vec![Item {
+                    is_out_of_order: true,
+                    ..Item::of(alert)
+                }],
+                &mut BTreeSet::new(),
+            )
+            .await
         })
     }
 
@@ -237,10 +291,22 @@ impl<S: Service> Archive for BatchReceiver<S> {
 }
 
 impl<S: Service> Notifier for BatchReceiver<S> {
-    fn deliver<'a>(&'a self, notification: &'a Notification) -> BoxFuture<'a, Result<Option<Text>, DeliveryError>> {
+    fn deliver<'a>(
+        &'a self,
+        notification: &'a Notification,
+    ) -> BoxFuture<'a, Result<Option<Text>, DeliveryError>> {
         Box::pin(async {
-            match self.send(vec![Item::of_notification(notification)], &mut BTreeSet::new()).await?.pop() {
-                Some(rejected) => Err(DeliveryError::Permanent { source: anyhow::Error::msg(rejected.reason) }),
+            match self
+                .send(
+                    vec![Item::of_notification(notification)],
+                    &mut BTreeSet::new(),
+                )
+                .await?
+                .pop()
+            {
+                Some(rejected) => Err(DeliveryError::Permanent {
+                    source: anyhow::Error::msg(rejected.reason),
+                }),
                 None => Ok(None),
             }
         })
@@ -249,14 +315,31 @@ impl<S: Service> Notifier for BatchReceiver<S> {
 
 /// These services answer 400 to wrong credentials and throttled requests too, so that a retry may always succeed.
 pub(crate) fn retryable(error: RequestError) -> DeliveryError {
-    let RequestError { retry_after, may_have_arrived, .. } = error;
-    DeliveryError::Retryable { after: retry_after, may_have_arrived, source: error.into() }
+    let RequestError {
+        retry_after,
+        may_have_arrived,
+        ..
+    } = error;
+    DeliveryError::Retryable {
+        after: retry_after,
+        may_have_arrived,
+        source: error.into(),
+    }
 }
 
 /// Checks the option `batch_size` of a service that gets alerts at once.
-pub(crate) fn request_size(size: Option<NonZeroUsize>, default: usize) -> Result<usize, OptionError> {
-    let (size, alerts_max) = (size.map_or(default, NonZeroUsize::get), Batching::default().alerts_max);
-    let too_large = || OptionError { key: "batch_size", reason: format!("expected at most {alerts_max}") };
+pub(crate) fn request_size(
+    size: Option<NonZeroUsize>,
+    default: usize,
+) -> Result<usize, OptionError> {
+    let (size, alerts_max) = (
+        size.map_or(default, NonZeroUsize::get),
+        Batching::default().alerts_max,
+    );
+    let too_large = || OptionError {
+        key: "batch_size",
+        reason: format!("expected at most {alerts_max}"),
+    };
     (size <= alerts_max).then_some(size).ok_or_else(too_large)
 }
 
@@ -267,13 +350,29 @@ pub(crate) fn object_batching(
     mode: Mode,
 ) -> Result<Batching, OptionError> {
     let alerts_max = size.map_or(OBJECT_ALERTS_DEFAULT, NonZeroUsize::get);
-    let batching = Batching { alerts_max, interval: interval.map_or(default_interval, |TimeSpan(interval)| interval) };
+    let batching = Batching {
+        alerts_max,
+        interval: interval.map_or(default_interval, |TimeSpan(interval)| interval),
+    };
     let (key, reason) = if mode == Mode::Notify && (size.is_some() || interval.is_some()) {
-        (if size.is_some() { "batch_size" } else { "batch_interval" }, "only archives have batches".to_owned())
+        (
+            if size.is_some() {
+                "batch_size"
+            } else {
+                "batch_interval"
+            },
+            "only archives have batches".to_owned(),
+        )
     } else if alerts_max > OBJECT_ALERTS_MAX {
-        ("batch_size", format!("expected at most {OBJECT_ALERTS_MAX}"))
+        (
+            "batch_size",
+            format!("expected at most {OBJECT_ALERTS_MAX}"),
+        )
     } else if batching.interval > OBJECT_INTERVAL_MAX {
-        ("batch_interval", format!("expected at most {}", TimeSpan(OBJECT_INTERVAL_MAX)))
+        (
+            "batch_interval",
+            format!("expected at most {}", TimeSpan(OBJECT_INTERVAL_MAX)),
+        )
     } else {
         return Ok(batching);
     };
@@ -288,7 +387,10 @@ pub(crate) fn object(prefix: &str, items: &[Item]) -> (String, Vec<u8>) {
     let date = date[..10].replace('-', "/");
     let prefix = prefix.trim_matches('/');
     let separator = if prefix.is_empty() { "" } else { "/" };
-    let key = format!("{prefix}{separator}{date}/{hour}/{}.json.gz", first.object_name());
+    let key = format!(
+        "{prefix}{separator}{date}/{hour}/{}.json.gz",
+        first.object_name()
+    );
     let mut content = GzEncoder::new(Vec::new(), Compression::default());
     for item in items {
         writeln!(content, "{}", item.json).expect("memory can be written to");
@@ -314,8 +416,14 @@ mod tests {
             "bucket".to_owned()
         }
 
-        fn send<'a>(&'a self, items: &'a [Item]) -> BoxFuture<'a, Result<Vec<ItemError>, DeliveryError>> {
-            self.0.lock().unwrap().insert(object("", items).0, items.len());
+        fn send<'a>(
+            &'a self,
+            items: &'a [Item],
+        ) -> BoxFuture<'a, Result<Vec<ItemError>, DeliveryError>> {
+            self.0
+                .lock()
+                .unwrap()
+                .insert(object("", items).0, items.len());
             Box::pin(async { Ok(Vec::new()) })
         }
     }
@@ -323,23 +431,49 @@ mod tests {
     #[test]
     fn batch_fits_into_the_time_limit_or_is_an_object() {
         let batching = |kind, options: &str| {
-            let Batching { alerts_max, interval } =
-                crate::testing::archive(kind, &format!("url: 'http://a'{options}")).batching();
+            let Batching {
+                alerts_max,
+                interval,
+            } = crate::testing::archive(kind, &format!("url: 'http://a'{options}")).batching();
             (alerts_max, interval.as_secs())
         };
         assert_eq!(batching("webhook", ""), (100, 0));
         assert_eq!(batching("webhook", ", batch_size: 500"), (1_000, 0));
-        assert_eq!(request_size(NonZeroUsize::new(1_001), 1).unwrap_err().reason, "expected at most 1000");
+        assert_eq!(
+            request_size(NonZeroUsize::new(1_001), 1)
+                .unwrap_err()
+                .reason,
+            "expected at most 1000"
+        );
         assert_eq!(batching("s3", ", bucket: b"), (10_000, 30));
-        assert_eq!(batching("gcp_storage", ", bucket: b, batch_size: 5, batch_interval: 10m"), (5, 600));
+        assert_eq!(
+            batching(
+                "gcp_storage",
+                ", bucket: b, batch_size: 5, batch_interval: 10m"
+            ),
+            (5, 600)
+        );
     }
 
     #[tokio::test]
     async fn alert_that_is_sent_again_replaces_no_object_and_is_not_skipped() {
-        let archive = BatchReceiver { service: Bucket::default(), accepted: Mutex::default() };
+        let archive = BatchReceiver {
+            service: Bucket::default(),
+            accepted: Mutex::default(),
+        };
         let alerts = [1, 2, 3].map(examples::archived);
         archive.store(&alerts).await.unwrap();
         archive.store_out_of_order(&alerts[0]).await.unwrap();
-        assert_eq!(archive.service.0.lock().unwrap().values().copied().collect::<BTreeSet<_>>(), [1, 3].into());
+        assert_eq!(
+            archive
+                .service
+                .0
+                .lock()
+                .unwrap()
+                .values()
+                .copied()
+                .collect::<BTreeSet<_>>(),
+            [1, 3].into()
+        );
     }
 }

@@ -58,27 +58,65 @@ pub(super) struct Brokers {
 
 impl BrokerOptions {
     /// Checks the options and the addresses, which are the value of `key`.
-    pub(super) fn brokers(self, key: &'static str, addresses: &[String]) -> Result<Brokers, OptionError> {
-        let Self { username, password_file, tls, ca_file, cert_file, key_file } = self;
-        let addresses: Vec<Endpoint> =
-            addresses.iter().map(|address| Endpoint::parse(key, address)).collect::<Result<_, _>>()?;
+    pub(super) fn brokers(
+        self,
+        key: &'static str,
+        addresses: &[String],
+    ) -> Result<Brokers, OptionError> {
+        let Self {
+            username,
+            password_file,
+            tls,
+            ca_file,
+            cert_file,
+            key_file,
+        } = self;
+        let addresses: Vec<Endpoint> = addresses
+            .iter()
+            .map(|address| Endpoint::parse(key, address))
+            .collect::<Result<_, _>>()?;
         let first = addresses.first().cloned();
-        let first = first.ok_or_else(|| OptionError { key, reason: "expected at least one address".to_owned() })?;
-        let tls = first.with_tls(&TlsOptions { ca_file, cert_file, key_file }, tls)?.tls_config();
+        let first = first.ok_or_else(|| OptionError {
+            key,
+            reason: "expected at least one address".to_owned(),
+        })?;
+        let tls = first
+            .with_tls(
+                &TlsOptions {
+                    ca_file,
+                    cert_file,
+                    key_file,
+                },
+                tls,
+            )?
+            .tls_config();
         let login = match (username, password_file) {
             (None, None) => None,
             (Some(username), Some(path)) => {
-                read_secret(&path).map_err(|reason| OptionError { key: "password_file", reason })?;
+                read_secret(&path).map_err(|reason| OptionError {
+                    key: "password_file",
+                    reason,
+                })?;
                 Some((username, path))
             }
             (Some(_), None) => {
-                return Err(OptionError { key: "password_file", reason: "required with `username`".to_owned() });
+                return Err(OptionError {
+                    key: "password_file",
+                    reason: "required with `username`".to_owned(),
+                });
             }
             (None, Some(_)) => {
-                return Err(OptionError { key: "username", reason: "required with `password_file`".to_owned() });
+                return Err(OptionError {
+                    key: "username",
+                    reason: "required with `password_file`".to_owned(),
+                });
             }
         };
-        Ok(Brokers { addresses, tls, login })
+        Ok(Brokers {
+            addresses,
+            tls,
+            login,
+        })
     }
 }
 
@@ -91,7 +129,9 @@ impl Brokers {
     /// Reads the user name and the password.
     pub(super) fn credentials(&self) -> anyhow::Result<Option<(String, String)>> {
         let read = |(username, path): &(String, PathBuf)| {
-            read_secret(path).map(|password| (username.clone(), password)).map_err(anyhow::Error::msg)
+            read_secret(path)
+                .map(|password| (username.clone(), password))
+                .map_err(anyhow::Error::msg)
         };
         self.login.as_ref().map(read).transpose()
     }
@@ -122,11 +162,19 @@ impl Message {
         subject.truncate(subject[..end].trim_end_matches('.').len());
         let alert_id = alert.alert_id.to_string();
         let received_at = alert.received_at;
-        Ok(Self { alert_id, received_at, subject, document })
+        Ok(Self {
+            alert_id,
+            received_at,
+            subject,
+            document,
+        })
     }
 
     pub(super) fn rejected(&self, reason: impl fmt::Display) -> RejectedAlert {
-        RejectedAlert { alert_id: self.alert_id.clone(), reason: reason.to_string() }
+        RejectedAlert {
+            alert_id: self.alert_id.clone(),
+            reason: reason.to_string(),
+        }
     }
 }
 
@@ -156,12 +204,17 @@ pub(super) struct BrokerArchive<B: Broker> {
 
 impl<B: Broker> BrokerArchive<B> {
     pub(super) fn build(broker: B, subject: Template) -> BuiltReceiver {
-        BuiltReceiver::Archive(Arc::new(Self { broker, subject, connection: Mutex::default() }))
+        BuiltReceiver::Archive(Arc::new(Self {
+            broker,
+            subject,
+            connection: Mutex::default(),
+        }))
     }
 
     async fn connect(&self) -> anyhow::Result<B::Connection> {
         let connected = tokio::time::timeout(CONNECT_TIMEOUT, self.broker.connect()).await;
-        let connected = connected.unwrap_or_else(|_| Err(anyhow::anyhow!("the server did not respond in time")));
+        let connected = connected
+            .unwrap_or_else(|_| Err(anyhow::anyhow!("the server did not respond in time")));
         connected.with_context(|| format!("failed to connect to {}", self.broker.brokers()))
     }
 
@@ -171,25 +224,42 @@ impl<B: Broker> BrokerArchive<B> {
         for alert in alerts {
             match Message::new(alert, &self.subject) {
                 Ok(message) => messages.push(message),
-                Err(reason) => rejected.push(RejectedAlert { alert_id: alert.alert_id.to_string(), reason }),
+                Err(reason) => rejected.push(RejectedAlert {
+                    alert_id: alert.alert_id.to_string(),
+                    reason,
+                }),
             }
         }
-        let kept = self.connection.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let kept = self
+            .connection
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .take();
         let mut connection = match kept.filter(|(_, used_at)| used_at.elapsed() < IDLE_MAX) {
             Some((connection, _)) => connection,
-            None => self.connect().await.map_err(|error| DeliveryError::retryable(false, error))?,
+            None => self
+                .connect()
+                .await
+                .map_err(|error| DeliveryError::retryable(false, error))?,
         };
         let published = self.broker.publish(&mut connection, messages).await;
-        let published = published.with_context(|| format!("failed to publish to {}", self.broker.brokers()));
+        let published =
+            published.with_context(|| format!("failed to publish to {}", self.broker.brokers()));
         rejected.extend(published.map_err(|error| DeliveryError::retryable(true, error))?);
-        *self.connection.lock().unwrap_or_else(PoisonError::into_inner) = Some((connection, Instant::now()));
+        *self
+            .connection
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner) = Some((connection, Instant::now()));
         Ok(rejected)
     }
 }
 
 impl<B: Broker> fmt::Debug for BrokerArchive<B> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.debug_struct("BrokerArchive").field("target", &self.target()).finish_non_exhaustive()
+        formatter
+            .debug_struct("BrokerArchive")
+            .field("target", &self.target())
+            .finish_non_exhaustive()
     }
 }
 
@@ -204,7 +274,10 @@ impl<B: Broker> Receiver for BrokerArchive<B> {
 }
 
 impl<B: Broker> Archive for BrokerArchive<B> {
-    fn store<'a>(&'a self, alerts: &'a [ArchiveAlert]) -> BoxFuture<'a, Result<Vec<RejectedAlert>, DeliveryError>> {
+    fn store<'a>(
+        &'a self,
+        alerts: &'a [ArchiveAlert],
+    ) -> BoxFuture<'a, Result<Vec<RejectedAlert>, DeliveryError>> {
         Box::pin(self.publish(alerts))
     }
 }

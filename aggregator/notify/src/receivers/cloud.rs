@@ -28,11 +28,24 @@ pub(crate) struct Environment {
 
 impl Environment {
     pub(super) fn of_receiver(options: &HttpOptions) -> Self {
-        let variables =
-            env::vars_os().filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
-        let HttpOptions { ca_file, proxy_url, timeout, .. } = options.clone();
-        let http = HttpOptions { ca_file, proxy_url, timeout, ..HttpOptions::default() };
-        Self { variables: variables.filter(|(_, value)| !value.is_empty()).collect(), http }
+        let variables = env::vars_os()
+            .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
+        let HttpOptions {
+            ca_file,
+            proxy_url,
+            timeout,
+            ..
+        } = options.clone();
+        let http = HttpOptions {
+            ca_file,
+            proxy_url,
+            timeout,
+            ..HttpOptions::default()
+        };
+        Self {
+            variables: variables.filter(|(_, value)| !value.is_empty()).collect(),
+            http,
+        }
     }
 
     pub(super) fn variable(&self, name: &str) -> Option<&str> {
@@ -41,36 +54,70 @@ impl Environment {
 
     /// For metadata services, which only this host can reach.
     pub(super) fn without_proxy_url(&self) -> Self {
-        Self { http: HttpOptions { proxy_url: None, ..self.http.clone() }, ..self.clone() }
+        Self {
+            http: HttpOptions {
+                proxy_url: None,
+                ..self.http.clone()
+            },
+            ..self.clone()
+        }
     }
 
     /// Returns a context with variables and files, but no HTTP. No context runs programs.
     pub(super) fn context(&self) -> Context {
-        let variables = StaticEnv { home_dir: self.variable("HOME").map(Into::into), envs: self.variables.clone() };
-        Context::new().with_env(variables).with_file_read(Files).with_crypto(Ring::default())
+        let variables = StaticEnv {
+            home_dir: self.variable("HOME").map(Into::into),
+            envs: self.variables.clone(),
+        };
+        Context::new()
+            .with_env(variables)
+            .with_file_read(Files)
+            .with_crypto(Ring::default())
     }
 
     /// Sends a request to a server of tokens. Every status other than 2xx is an error.
     pub(super) async fn send(&self, request: http::Request<Bytes>) -> anyhow::Result<String> {
         let (head, body) = request.into_parts();
-        let options = HttpOptions { url: Some(head.uri.to_string()), ..self.http.clone() };
+        let options = HttpOptions {
+            url: Some(head.uri.to_string()),
+            ..self.http.clone()
+        };
         let client = options.client(&[])?;
-        let request = client.request(head.method, options.url()?).headers(head.headers).body(body);
+        let request = client
+            .request(head.method, options.url()?)
+            .headers(head.headers)
+            .body(body);
         Ok(read_text(client.send(request).await?).await?)
     }
 
     /// Asks one provider. The default chains of `reqsign` would continue with another identity after an error.
-    pub(super) async fn load<P: ProvideCredential>(&self, provider: P) -> anyhow::Result<P::Credential> {
-        let http = Arc::new(Http { environment: self.clone(), failure: Mutex::default() });
-        let loaded = provider.provide_credential(&self.context().with_http_send(http.clone())).await;
-        let failure = http.failure.lock().unwrap_or_else(PoisonError::into_inner).take();
-        loaded.map_err(|error| failure.unwrap_or_else(|| error.into()))?.context("missing, incomplete or not supported")
+    pub(super) async fn load<P: ProvideCredential>(
+        &self,
+        provider: P,
+    ) -> anyhow::Result<P::Credential> {
+        let http = Arc::new(Http {
+            environment: self.clone(),
+            failure: Mutex::default(),
+        });
+        let loaded = provider
+            .provide_credential(&self.context().with_http_send(http.clone()))
+            .await;
+        let failure = http
+            .failure
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .take();
+        loaded
+            .map_err(|error| failure.unwrap_or_else(|| error.into()))?
+            .context("missing, incomplete or not supported")
     }
 }
 
 impl fmt::Debug for Environment {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.debug_struct("Environment").finish_non_exhaustive()
+        formatter
+            .debug_struct("Environment")
+            .finish_non_exhaustive()
     }
 }
 
@@ -100,10 +147,17 @@ struct Files;
 impl FileRead for Files {
     async fn file_read(&self, path: &str) -> Result<Vec<u8>, Error> {
         let text = fs::read_to_string(path);
-        let text = text.map_err(|error| Error::config_invalid(format!("failed to read {path}: {error}")))?;
+        let text =
+            text.map_err(|error| Error::config_invalid(format!("failed to read {path}: {error}")))?;
         // The AWS command line accepts indented keys. For `reqsign` they would continue the previous value.
         let lines = text.split_inclusive('\n');
-        let lines = lines.map(|line| if line.trim_start().starts_with("aws_") { line.trim_start() } else { line });
+        let lines = lines.map(|line| {
+            if line.trim_start().starts_with("aws_") {
+                line.trim_start()
+            } else {
+                line
+            }
+        });
         Ok(lines.collect::<String>().into_bytes())
     }
 }
@@ -116,11 +170,18 @@ struct Http {
 }
 
 impl HttpSend for Http {
-    async fn http_send(&self, request: http::Request<Bytes>) -> Result<http::Response<Bytes>, Error> {
-        self.environment.send(request).await.map(|text| http::Response::new(text.into())).map_err(|error| {
-            *self.failure.lock().unwrap_or_else(PoisonError::into_inner) = Some(error);
-            Error::unexpected("request failed")
-        })
+    async fn http_send(
+        &self,
+        request: http::Request<Bytes>,
+    ) -> Result<http::Response<Bytes>, Error> {
+        self.environment
+            .send(request)
+            .await
+            .map(|text| http::Response::new(text.into()))
+            .map_err(|error| {
+                *self.failure.lock().unwrap_or_else(PoisonError::into_inner) = Some(error);
+                Error::unexpected("request failed")
+            })
     }
 }
 
@@ -133,10 +194,17 @@ pub(super) struct Ring {
 
 impl CryptoProvider for Ring {
     fn sha256(&self, input: &[u8]) -> Result<[u8; 32], Error> {
-        if let Some(start) = input.strip_suffix(b"\nUNSIGNED-PAYLOAD").filter(|_| self.signs_empty_payload) {
-            return self.sha256(&[start, b"\n", hex::encode(self.sha256(b"")?).as_bytes()].concat());
+        if let Some(start) = input
+            .strip_suffix(b"\nUNSIGNED-PAYLOAD")
+            .filter(|_| self.signs_empty_payload)
+        {
+            return self
+                .sha256(&[start, b"\n", hex::encode(self.sha256(b"")?).as_bytes()].concat());
         }
-        Ok(digest::digest(&digest::SHA256, input).as_ref().try_into().expect("SHA-256 has 32 bytes"))
+        Ok(digest::digest(&digest::SHA256, input)
+            .as_ref()
+            .try_into()
+            .expect("SHA-256 has 32 bytes"))
     }
 
     fn hmac_sha256(&self, key: &[u8], input: &[u8]) -> Result<[u8; 32], Error> {
@@ -149,7 +217,12 @@ impl CryptoProvider for Ring {
         let key = der.and_then(|der| RsaKeyPair::from_pkcs8(der.secret_pkcs8_der()).ok());
         let key = key.ok_or_else(|| Error::config_invalid("private_key is not an RSA key"))?;
         let mut signature = vec![0; key.public().modulus_len()];
-        let signed = key.sign(&RSA_PKCS1_SHA256, &SystemRandom::new(), message, &mut signature);
+        let signed = key.sign(
+            &RSA_PKCS1_SHA256,
+            &SystemRandom::new(),
+            message,
+            &mut signature,
+        );
         signed.map_err(|_| Error::unexpected("failed to sign with private_key"))?;
         Ok(signature)
     }

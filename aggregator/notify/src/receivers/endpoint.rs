@@ -42,23 +42,44 @@ pub(super) struct Endpoint {
 impl Endpoint {
     /// Parses `host:port`, which is the value of `key`.
     pub(super) fn parse(key: &'static str, text: &str) -> Result<Self, OptionError> {
-        let parts = text.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse().ok()?)));
-        let parts = parts.map(|(host, port)| (host.trim_start_matches('[').trim_end_matches(']'), port));
-        let valid = parts.filter(|(host, port)| !host.is_empty() && !host.contains(['/', ' ']) && *port > 0);
+        let parts = text
+            .rsplit_once(':')
+            .and_then(|(host, port)| Some((host, port.parse().ok()?)));
+        let parts =
+            parts.map(|(host, port)| (host.trim_start_matches('[').trim_end_matches(']'), port));
+        let valid = parts
+            .filter(|(host, port)| !host.is_empty() && !host.contains(['/', ' ']) && *port > 0);
         let (host, port) = valid.ok_or_else(|| OptionError {
             key,
-            reason: format!("expected a host and a port, such as server.example.org:1234, found `{text}`"),
+            reason: format!(
+                "expected a host and a port, such as server.example.org:1234, found `{text}`"
+            ),
         })?;
-        Ok(Self { host: host.to_owned(), port, tls: None })
+        Ok(Self {
+            host: host.to_owned(),
+            port,
+            tls: None,
+        })
     }
 
     /// Adds the options of TLS, or checks that there are none.
-    pub(super) fn with_tls(mut self, options: &TlsOptions, is_used: bool) -> Result<Self, OptionError> {
+    pub(super) fn with_tls(
+        mut self,
+        options: &TlsOptions,
+        is_used: bool,
+    ) -> Result<Self, OptionError> {
         if is_used {
             self.tls = Some(TlsConnector::from(Arc::new(options.client_config()?)));
         } else if *options != TlsOptions::default() {
-            let key = if options.ca_file.is_some() { "ca_file" } else { "cert_file" };
-            return Err(OptionError { key, reason: "connections do not use TLS; remove this option".to_owned() });
+            let key = if options.ca_file.is_some() {
+                "ca_file"
+            } else {
+                "cert_file"
+            };
+            return Err(OptionError {
+                key,
+                reason: "connections do not use TLS; remove this option".to_owned(),
+            });
         }
         Ok(self)
     }
@@ -71,7 +92,11 @@ impl Endpoint {
 
     /// Opens a connection without TLS.
     pub(super) async fn connect(&self) -> anyhow::Result<TcpStream> {
-        let connected = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect((&*self.host, self.port))).await;
+        let connected = tokio::time::timeout(
+            CONNECT_TIMEOUT,
+            TcpStream::connect((&*self.host, self.port)),
+        )
+        .await;
         connected
             .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
             .with_context(|| format!("failed to connect to {self}"))
@@ -79,20 +104,32 @@ impl Endpoint {
 
     /// Starts TLS on a connection, if it is configured.
     pub(super) async fn encrypt(&self, stream: TcpStream) -> anyhow::Result<Box<dyn Connection>> {
-        let Some(tls) = &self.tls else { return Ok(Box::new(stream)) };
-        let name = self.host.clone().try_into().with_context(|| format!("`{}` is not a host name", self.host))?;
+        let Some(tls) = &self.tls else {
+            return Ok(Box::new(stream));
+        };
+        let name = self
+            .host
+            .clone()
+            .try_into()
+            .with_context(|| format!("`{}` is not a host name", self.host))?;
         let encrypted = tokio::time::timeout(CONNECT_TIMEOUT, tls.connect(name, stream)).await;
         let error = match encrypted {
             Ok(Ok(stream)) => return Ok(Box::new(stream)),
             Ok(Err(error)) => HandshakeError::of(&error),
             Err(_) => HandshakeError::Timeout,
         };
-        Err(anyhow!("failed to start TLS with {self}: {}", describe_tls_error(&error)))
+        Err(anyhow!(
+            "failed to start TLS with {self}: {}",
+            describe_tls_error(&error)
+        ))
     }
 
     /// Sends each message in a datagram of its own.
     pub(super) async fn send_datagrams(&self, messages: &[String]) -> Result<(), DeliveryError> {
-        let socket = self.open_socket().await.map_err(|error| self.failed(false, error))?;
+        let socket = self
+            .open_socket()
+            .await
+            .map_err(|error| self.failed(false, error))?;
         let mut burst = 0;
         for (sent, message) in messages.iter().enumerate() {
             if burst + message.len() > BURST_BYTES_MAX {
@@ -100,7 +137,10 @@ impl Endpoint {
                 burst = 0;
             }
             burst += message.len();
-            socket.send(message.as_bytes()).await.map_err(|error| self.failed(sent > 0, error))?;
+            socket
+                .send(message.as_bytes())
+                .await
+                .map_err(|error| self.failed(sent > 0, error))?;
         }
         match tokio::time::timeout(ICMP_TIMEOUT, socket.recv(&mut [0])).await {
             Ok(Err(error)) => Err(self.failed(messages.len() > 1, error)),
@@ -111,7 +151,12 @@ impl Endpoint {
     async fn open_socket(&self) -> io::Result<UdpSocket> {
         let mut addresses = tokio::net::lookup_host((&*self.host, self.port)).await?;
         let address = addresses.next().ok_or(io::ErrorKind::HostUnreachable)?;
-        let socket = UdpSocket::bind(if address.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" }).await?;
+        let socket = UdpSocket::bind(if address.is_ipv4() {
+            "0.0.0.0:0"
+        } else {
+            "[::]:0"
+        })
+        .await?;
         socket.connect(address).await?;
         Ok(socket)
     }
@@ -125,7 +170,11 @@ impl Endpoint {
 impl fmt::Display for Endpoint {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { host, port, .. } = self;
-        if host.contains(':') { write!(formatter, "[{host}]:{port}") } else { write!(formatter, "{host}:{port}") }
+        if host.contains(':') {
+            write!(formatter, "[{host}]:{port}")
+        } else {
+            write!(formatter, "{host}:{port}")
+        }
     }
 }
 
@@ -144,7 +193,14 @@ mod tests {
         for text in ["mail.example.org:587", "10.0.0.1:25", "[2001:db8::1]:6514"] {
             assert_eq!(Endpoint::parse("address", text).unwrap().to_string(), text);
         }
-        for text in ["mail.example.org", ":25", "mail:smtp", "mail:0", "tcp://mail:25", "2001:db8::x"] {
+        for text in [
+            "mail.example.org",
+            ":25",
+            "mail:smtp",
+            "mail:0",
+            "tcp://mail:25",
+            "2001:db8::x",
+        ] {
             Endpoint::parse("address", text).unwrap_err();
         }
     }

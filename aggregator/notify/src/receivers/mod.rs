@@ -43,7 +43,8 @@ use tiercel_state::Notification;
 use super::{Archive, DeliveryError, DeliveryGuarantee, Notifier, Receiver};
 
 /// Buckets of the latency histogram. Most services respond within a second; the largest time limit is one minute.
-pub const LATENCY_BUCKETS_SECONDS: [f64; 10] = [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 1.0, 5.0, 10.0, 60.0];
+pub const LATENCY_BUCKETS_SECONDS: [f64; 10] =
+    [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 1.0, 5.0, 10.0, 60.0];
 
 /// The receivers by name.
 #[derive(Debug, Default)]
@@ -73,7 +74,12 @@ impl Receivers {
         delivery: DeliveryGuarantee,
         action_links: bool,
     ) {
-        let notifier = InstrumentedNotifier { inner: notifier, delivery, action_links, stats: Arc::default() };
+        let notifier = InstrumentedNotifier {
+            inner: notifier,
+            delivery,
+            action_links,
+            stats: Arc::default(),
+        };
         self.notifiers.insert(name, notifier);
     }
 
@@ -84,7 +90,9 @@ impl Receivers {
 
     /// Whether people read the messages of a receiver: it is a chat, mail or a pager.
     pub fn is_for_people(&self, name: &str) -> bool {
-        self.kinds.get(name).is_some_and(|(_, is_for_people)| *is_for_people)
+        self.kinds
+            .get(name)
+            .is_some_and(|(_, is_for_people)| *is_for_people)
     }
 
     /// Returns the kind of a receiver, such as `webhook`.
@@ -128,12 +136,16 @@ impl Receivers {
 
     /// Returns the archives by name.
     pub fn archives(&self) -> impl Iterator<Item = (&str, &Arc<dyn Archive>)> {
-        self.archives.iter().map(|(name, archive)| (name.as_str(), archive))
+        self.archives
+            .iter()
+            .map(|(name, archive)| (name.as_str(), archive))
     }
 
     /// Returns the notifying receivers by name.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &InstrumentedNotifier)> {
-        self.notifiers.iter().map(|(name, notifier)| (name.as_str(), notifier))
+        self.notifiers
+            .iter()
+            .map(|(name, notifier)| (name.as_str(), notifier))
     }
 }
 
@@ -168,7 +180,10 @@ impl AttemptStats {
         self.retryable += other.retryable;
         self.permanent += other.permanent;
         self.seconds_total += other.seconds_total;
-        self.at_most.iter_mut().zip(other.at_most).for_each(|(count, others)| *count += others);
+        self.at_most
+            .iter_mut()
+            .zip(other.at_most)
+            .for_each(|(count, others)| *count += others);
     }
 
     fn count(&mut self, delivered: &Result<Option<Text>, DeliveryError>, took: Duration) {
@@ -207,14 +222,22 @@ impl InstrumentedNotifier {
         limit: Duration,
         notification: &Notification,
     ) -> Result<Option<Text>, DeliveryError> {
-        tokio::time::timeout(limit.min(self.timeout()), self.deliver(notification)).await.unwrap_or_else(|_| {
-            Err(DeliveryError::retryable(true, anyhow::anyhow!("the receiver did not respond in time")))
-        })
+        tokio::time::timeout(limit.min(self.timeout()), self.deliver(notification))
+            .await
+            .unwrap_or_else(|_| {
+                Err(DeliveryError::retryable(
+                    true,
+                    anyhow::anyhow!("the receiver did not respond in time"),
+                ))
+            })
     }
 
     /// Returns the statistics.
     pub fn stats(&self) -> AttemptStats {
-        *self.stats.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
+        *self
+            .stats
+            .lock()
+            .unwrap_or_else(|poisoned| poisoned.into_inner())
     }
 }
 
@@ -229,15 +252,27 @@ impl Receiver for InstrumentedNotifier {
 }
 
 impl Notifier for InstrumentedNotifier {
-    fn deliver<'a>(&'a self, notification: &'a Notification) -> BoxFuture<'a, Result<Option<Text>, DeliveryError>> {
+    fn deliver<'a>(
+        &'a self,
+        notification: &'a Notification,
+    ) -> BoxFuture<'a, Result<Option<Text>, DeliveryError>> {
         Box::pin(async move {
             if !self.sends(notification) {
                 return Ok(notification.reference.clone());
             }
             let started = Instant::now();
-            let without_links = (!self.action_links).then(|| Notification { link_key: None, ..notification.clone() });
-            let delivered = self.inner.deliver(without_links.as_ref().unwrap_or(notification)).await;
-            let mut stats = self.stats.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
+            let without_links = (!self.action_links).then(|| Notification {
+                link_key: None,
+                ..notification.clone()
+            });
+            let delivered = self
+                .inner
+                .deliver(without_links.as_ref().unwrap_or(notification))
+                .await;
+            let mut stats = self
+                .stats
+                .lock()
+                .unwrap_or_else(|poisoned| poisoned.into_inner());
             stats.count(&delivered, started.elapsed());
             drop(stats);
             delivered
@@ -274,7 +309,10 @@ mod tests {
         drop(directory);
         audit.deliver(&examples::finding()).await.unwrap_err();
         let stats = audit.stats();
-        assert_eq!((stats.delivered, stats.retryable, stats.permanent), (1, 1, 0));
+        assert_eq!(
+            (stats.delivered, stats.retryable, stats.permanent),
+            (1, 1, 0)
+        );
         assert_eq!(stats.at_most.last(), Some(&2));
         assert!(receivers.get("pager").is_none());
     }

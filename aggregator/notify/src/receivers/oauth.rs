@@ -7,8 +7,8 @@ use std::time::Duration;
 use anyhow::{Context as _, anyhow};
 use oauth2::basic::{BasicClient, BasicTokenResponse};
 use oauth2::{
-    AuthType, ClientId, ClientSecret, HttpRequest, HttpResponse, RefreshToken, RequestTokenError, Scope,
-    TokenResponse as _, TokenUrl,
+    AuthType, ClientId, ClientSecret, HttpRequest, HttpResponse, RefreshToken, RequestTokenError,
+    Scope, TokenResponse as _, TokenUrl,
 };
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -49,12 +49,23 @@ impl OAuthOptions {
     /// Fails if a file cannot be read. They are read again for each token.
     pub(super) fn source(self) -> Result<OAuthTokenSource, OptionError> {
         let failed = |key| move |reason| OptionError { key, reason };
-        let http =
-            HttpOptions { url: Some(self.token_url.clone()), ca_file: self.ca_file.clone(), ..Default::default() };
-        http.url().map_err(|error| error.reason).map_err(failed("oauth2.token_url"))?;
-        http.client(&[]).map_err(|error| error.reason).map_err(failed("oauth2.ca_file"))?;
+        let http = HttpOptions {
+            url: Some(self.token_url.clone()),
+            ca_file: self.ca_file.clone(),
+            ..Default::default()
+        };
+        http.url()
+            .map_err(|error| error.reason)
+            .map_err(failed("oauth2.token_url"))?;
+        http.client(&[])
+            .map_err(|error| error.reason)
+            .map_err(failed("oauth2.ca_file"))?;
         read_secret(&self.client_secret_file).map_err(failed("oauth2.client_secret_file"))?;
-        self.refresh_token_file.as_deref().map(read_secret).transpose().map_err(failed("oauth2.refresh_token_file"))?;
+        self.refresh_token_file
+            .as_deref()
+            .map(read_secret)
+            .transpose()
+            .map_err(failed("oauth2.refresh_token_file"))?;
         Ok(OAuthTokenSource {
             options: self,
             environment: Environment::of_receiver(&http),
@@ -65,26 +76,49 @@ impl OAuthOptions {
 
 impl OAuthTokenSource {
     pub(super) async fn get(&self) -> anyhow::Result<String> {
-        self.cached.get(self.load()).await.context("failed to get an access token")
+        self.cached
+            .get(self.load())
+            .await
+            .context("failed to get an access token")
     }
 
     async fn load(&self) -> anyhow::Result<(String, Duration)> {
         // Providers support only one of both.
         let response = match self.request(AuthType::BasicAuth).await {
             Ok(response) => response,
-            Err(first) => self.request(AuthType::RequestBody).await.map_err(|second| {
-                let [first, second] = [first, second].map(|error| format!("{error:#}"));
-                if first == second { anyhow!(first) } else { anyhow!("{first}; with the secret in the body: {second}") }
-            })?,
+            Err(first) => self
+                .request(AuthType::RequestBody)
+                .await
+                .map_err(|second| {
+                    let [first, second] = [first, second].map(|error| format!("{error:#}"));
+                    if first == second {
+                        anyhow!(first)
+                    } else {
+                        anyhow!("{first}; with the secret in the body: {second}")
+                    }
+                })?,
         };
-        let kept = response.expires_in().unwrap_or_default().min(Duration::from_hours(1)).saturating_sub(MARGIN);
+        let kept = response
+            .expires_in()
+            .unwrap_or_default()
+            .min(Duration::from_hours(1))
+            .saturating_sub(MARGIN);
         Ok((response.access_token().secret().clone(), kept))
     }
 
     async fn request(&self, auth_type: AuthType) -> anyhow::Result<BasicTokenResponse> {
-        let OAuthOptions { token_url, client_id, client_secret_file, scopes, refresh_token_file, .. } = &self.options;
+        let OAuthOptions {
+            token_url,
+            client_id,
+            client_secret_file,
+            scopes,
+            refresh_token_file,
+            ..
+        } = &self.options;
         let client = BasicClient::new(ClientId::new(client_id.clone()))
-            .set_client_secret(ClientSecret::new(read_secret(client_secret_file).map_err(anyhow::Error::msg)?))
+            .set_client_secret(ClientSecret::new(
+                read_secret(client_secret_file).map_err(anyhow::Error::msg)?,
+            ))
             .set_token_uri(TokenUrl::new(token_url.clone())?)
             .set_auth_type(auth_type);
         let scopes = scopes.iter().cloned().map(Scope::new).collect::<Vec<_>>();
@@ -92,20 +126,40 @@ impl OAuthTokenSource {
         let send = move |request: HttpRequest| {
             let environment = environment.clone();
             async move {
-                let response = environment.send(request.map(Into::into)).await.map_err(io::Error::other);
+                let response = environment
+                    .send(request.map(Into::into))
+                    .await
+                    .map_err(io::Error::other);
                 response.map(|text| HttpResponse::new(text.into_bytes()))
             }
         };
-        let response = match refresh_token_file.as_deref().map(read_secret).transpose().map_err(anyhow::Error::msg)? {
+        let response = match refresh_token_file
+            .as_deref()
+            .map(read_secret)
+            .transpose()
+            .map_err(anyhow::Error::msg)?
+        {
             Some(token) => {
-                client.exchange_refresh_token(&RefreshToken::new(token)).add_scopes(scopes).request_async(&send).await
+                client
+                    .exchange_refresh_token(&RefreshToken::new(token))
+                    .add_scopes(scopes)
+                    .request_async(&send)
+                    .await
             }
-            None => client.exchange_client_credentials().add_scopes(scopes).request_async(&send).await,
+            None => {
+                client
+                    .exchange_client_credentials()
+                    .add_scopes(scopes)
+                    .request_async(&send)
+                    .await
+            }
         };
         response.map_err(|error| match error {
             RequestTokenError::Request(error) => anyhow!(error),
             // The error of the parser could quote a token.
-            RequestTokenError::Parse(..) | RequestTokenError::ServerResponse(_) | RequestTokenError::Other(_) => {
+            RequestTokenError::Parse(..)
+            | RequestTokenError::ServerResponse(_)
+            | RequestTokenError::Other(_) => {
                 anyhow!("the response contains none")
             }
         })

@@ -52,7 +52,11 @@ pub struct SnapshotTriggers {
 
 impl Default for SnapshotTriggers {
     fn default() -> Self {
-        Self { entries: 50_000, bytes: 128 << 20, bytes_kept: 256 << 20 }
+        Self {
+            entries: 50_000,
+            bytes: 128 << 20,
+            bytes_kept: 256 << 20,
+        }
     }
 }
 
@@ -71,13 +75,18 @@ impl ClusterConfig {
     /// Returns the minimum random timeout after the lease. It is longer than the heartbeat interval, because a
     /// heartbeat may be delayed.
     fn follower_timeout_min(&self) -> Duration {
-        self.election_timeout_min.saturating_sub(self.lease()).max(self.heartbeat * 5 / 4)
+        self.election_timeout_min
+            .saturating_sub(self.lease())
+            .max(self.heartbeat * 5 / 4)
     }
 
     /// Validates the settings and converts them to an openraft configuration.
     pub fn build(&self) -> Result<openraft::Config, ClusterConfigError> {
         if self.bootstrap && !self.members.contains_key(&self.node) {
-            return Err(ClusterConfigError(format!("node {} is missing in cluster.members", self.node)));
+            return Err(ClusterConfigError(format!(
+                "node {} is missing in cluster.members",
+                self.node
+            )));
         }
         openraft::Config {
             cluster_name: "tiercel".to_owned(),
@@ -120,9 +129,18 @@ mod tests {
         };
         let settings = config.build().unwrap();
         let lease = settings.election_timeout_max;
-        assert_eq!((lease + settings.election_timeout_min, lease + settings.election_timeout_max), (2000, 3000));
+        assert_eq!(
+            (
+                lease + settings.election_timeout_min,
+                lease + settings.election_timeout_max
+            ),
+            (2000, 3000)
+        );
         config.node = 2;
         let error = config.build().unwrap_err().to_string();
-        assert_eq!(error, "invalid cluster configuration: node 2 is missing in cluster.members");
+        assert_eq!(
+            error,
+            "invalid cluster configuration: node 2 is missing in cluster.members"
+        );
     }
 }

@@ -47,13 +47,21 @@ impl Cluster {
     /// Records a message from the leader with this vote, unless there is a later vote.
     pub(crate) fn record_leader_contact(&self, vote: &Vote) {
         if *vote >= self.inner.raft.metrics().borrow().vote {
-            *self.inner.leader_contact.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+            *self
+                .inner
+                .leader_contact
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
         }
     }
 
     /// Returns the time since the last message from a leader; `None` if this process has received none.
     pub(super) fn since_leader_contact(&self) -> Option<Duration> {
-        self.inner.leader_contact.lock().unwrap_or_else(PoisonError::into_inner).map(|at| at.elapsed())
+        self.inner
+            .leader_contact
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .map(|at| at.elapsed())
     }
 
     /// Probes the other voters whenever this node has had no contact to a leader for half of the lease. Never returns.
@@ -61,8 +69,15 @@ impl Cluster {
         let half_lease = self.inner.quorum_contact_max / 2;
         loop {
             let metrics = self.inner.raft.metrics().borrow().clone();
-            let remaining = self.since_leader_contact().and_then(|elapsed| half_lease.checked_sub(elapsed));
-            if remaining.is_none() && matches!(metrics.state, ServerState::Follower | ServerState::Candidate) {
+            let remaining = self
+                .since_leader_contact()
+                .and_then(|elapsed| half_lease.checked_sub(elapsed));
+            if remaining.is_none()
+                && matches!(
+                    metrics.state,
+                    ServerState::Follower | ServerState::Candidate
+                )
+            {
                 self.schedule_election(&metrics).await;
             } else {
                 self.inner.raft.runtime_config().elect(true);
@@ -77,12 +92,21 @@ impl Cluster {
         let lease = self.inner.quorum_contact_max;
         let margin = lease / MARGIN_PARTS;
         let lease_end = tokio::time::sleep(lease / 2 + margin);
-        let election = self.survey(before, lease / 2).await.election(lease / 2 - margin);
+        let election = self
+            .survey(before, lease / 2)
+            .await
+            .election(lease / 2 - margin);
         raft.runtime_config().elect(election != Election::Postponed);
         lease_end.await;
-        let has_expired = self.since_leader_contact().is_some_and(|elapsed| elapsed >= lease);
-        if election == Election::Early && has_expired && raft.metrics().borrow().vote == before.vote {
-            info!(leader = before.current_leader, "leader does not respond, starting an election");
+        let has_expired = self
+            .since_leader_contact()
+            .is_some_and(|elapsed| elapsed >= lease);
+        if election == Election::Early && has_expired && raft.metrics().borrow().vote == before.vote
+        {
+            info!(
+                leader = before.current_leader,
+                "leader does not respond, starting an election"
+            );
             if let Err(error) = raft.trigger().elect().await {
                 debug!(%error, "failed to start an election: openraft has stopped");
             }
@@ -92,16 +116,27 @@ impl Cluster {
     async fn survey(&self, metrics: &RaftMetrics, timeout: Duration) -> Survey {
         let membership = metrics.membership_config.membership();
         let others = membership.voter_ids().filter(|node| *node != metrics.id);
-        let others = others.filter_map(|node| Some((node, membership.get_node(&node)?.clone()))).collect();
-        let statuses =
-            probe_peers_with(&self.inner.peers, others, &self.inner.peers.peer_info_request(), timeout).await;
-        let statuses = statuses.into_iter().filter(|(_, status)| status.takes_part());
+        let others = others
+            .filter_map(|node| Some((node, membership.get_node(&node)?.clone())))
+            .collect();
+        let statuses = probe_peers_with(
+            &self.inner.peers,
+            others,
+            &self.inner.peers.peer_info_request(),
+            timeout,
+        )
+        .await;
+        let statuses = statuses
+            .into_iter()
+            .filter(|(_, status)| status.takes_part());
         Survey {
             node: metrics.id,
             last_log_index: metrics.last_log_index,
             leader: metrics.current_leader,
             voters: membership.voter_ids().count(),
-            responses: statuses.filter_map(|(node, status)| Some((node, status.response.ok()?))).collect(),
+            responses: statuses
+                .filter_map(|(node, status)| Some((node, status.response.ok()?)))
+                .collect(),
         }
     }
 }
@@ -109,14 +144,22 @@ impl Cluster {
 impl Survey {
     /// A voter has a leader if its last contact was less than `contact_max` ago.
     fn election(&self, contact_max: Duration) -> Election {
-        let has_leader = |peer: &&PeerInfo| peer.since_leader_contact.is_some_and(|elapsed| elapsed < contact_max);
+        let has_leader = |peer: &&PeerInfo| {
+            peer.since_leader_contact
+                .is_some_and(|elapsed| elapsed < contact_max)
+        };
         let followers = self.responses.values().filter(has_leader).count();
         // A leader or a candidate is part of its own quorum.
         let is_quorum = |others: usize| others + 1 >= majority(self.voters);
-        let has_failed = self.leader.is_some_and(|leader| !self.responses.contains_key(&leader));
+        let has_failed = self
+            .leader
+            .is_some_and(|leader| !self.responses.contains_key(&leader));
         // All voters choose the same candidate, so the vote is not split.
         let own = (self.last_log_index, self.node);
-        let is_successor = self.responses.iter().all(|(node, peer)| (peer.last_log_index, *node) < own);
+        let is_successor = self
+            .responses
+            .iter()
+            .all(|(node, peer)| (peer.last_log_index, *node) < own);
         if followers > 0 && is_quorum(followers) {
             Election::Postponed
         } else if has_failed && is_successor && is_quorum(self.responses.len() - followers) {
@@ -136,10 +179,22 @@ mod tests {
     fn check(voters: usize, responses: &[(NodeId, u64, Option<u64>)], expected: Election) {
         let responses = responses.iter().map(|&(node, entries, seconds)| {
             let since_leader_contact = seconds.map(Duration::from_secs);
-            (node, PeerInfo { last_log_index: Some(entries), since_leader_contact, ..PeerInfo::default() })
+            (
+                node,
+                PeerInfo {
+                    last_log_index: Some(entries),
+                    since_leader_contact,
+                    ..PeerInfo::default()
+                },
+            )
         });
-        let survey =
-            Survey { node: 3, last_log_index: Some(10), leader: Some(1), voters, responses: responses.collect() };
+        let survey = Survey {
+            node: 3,
+            last_log_index: Some(10),
+            leader: Some(1),
+            voters,
+            responses: responses.collect(),
+        };
         assert_eq!(survey.election(Duration::from_secs(1)), expected);
     }
 
@@ -166,6 +221,10 @@ mod tests {
     #[test]
     fn leader_of_a_quorum_is_not_deposed() {
         check(3, &[(2, 10, Some(0))], Election::Postponed);
-        check(5, &[(1, 10, None), (2, 10, Some(0)), (4, 10, Some(0))], Election::Postponed);
+        check(
+            5,
+            &[(1, 10, None), (2, 10, Some(0)), (4, 10, Some(0))],
+            Election::Postponed,
+        );
     }
 }

@@ -50,9 +50,19 @@ pub(crate) struct LeadershipWatcher {
 
 impl LeadershipWatcher {
     /// Starts the watcher and the snapshot scheduler. Both run until the node stops.
-    pub(crate) fn start(self, log: LogStore, triggers: SnapshotTriggers) -> watch::Receiver<Leadership> {
+    pub(crate) fn start(
+        self,
+        log: LogStore,
+        triggers: SnapshotTriggers,
+    ) -> watch::Receiver<Leadership> {
         let (leadership, leadership_seen) = watch::channel(Leadership::Nowhere);
-        let scheduler = SnapshotScheduler { raft: self.raft.clone(), log, triggers, snapshot_bytes: 0, asked_at: None };
+        let scheduler = SnapshotScheduler {
+            raft: self.raft.clone(),
+            log,
+            triggers,
+            snapshot_bytes: 0,
+            asked_at: None,
+        };
         tokio::spawn(scheduler.run(self.stop.clone()));
         tokio::spawn(self.run(leadership));
         leadership_seen
@@ -86,7 +96,8 @@ impl LeadershipWatcher {
             fail(&self.failure, &Failure::Broken(cause_of(fatal)));
         }
         let changed_at = metrics.membership_config.log_id().map(|id| id.index);
-        self.membership.send_if_modified(|known| std::mem::replace(known, changed_at) != changed_at);
+        self.membership
+            .send_if_modified(|known| std::mem::replace(known, changed_at) != changed_at);
         let now = match self.state.divergence.quarantine_reason() {
             Some(_) => Leadership::Nowhere,
             None => Leadership::new(metrics),
@@ -109,7 +120,10 @@ impl LeadershipWatcher {
                 self.init_cluster();
                 tokio::spawn(finish_change(self.raft.clone()));
             }
-            Leadership::Elsewhere { node: leader, member } => {
+            Leadership::Elsewhere {
+                node: leader,
+                member,
+            } => {
                 info!(node, leader, term = metrics.current_term, address = %member.raft, "following leader");
             }
             Leadership::Nowhere if self.stop.is_cancelled() => {}
@@ -125,9 +139,15 @@ impl LeadershipWatcher {
         let raft = self.raft.clone();
         tokio::spawn(async move {
             let mut key = [0; 32];
-            SystemRandom::new().fill(&mut key).expect("the system has randomness");
+            SystemRandom::new()
+                .fill(&mut key)
+                .expect("the system has randomness");
             let link_key = LinkKey(key);
-            let command = Command::InitCluster { cluster_id: Uuid::new_v4(), format: FORMAT, link_key };
+            let command = Command::InitCluster {
+                cluster_id: Uuid::new_v4(),
+                format: FORMAT,
+                link_key,
+            };
             let encoded = Encoded::new(FORMAT, &command).expect("two numbers can be encoded");
             if let Err(error) = raft.client_write(encoded).await {
                 warn!(%error, "failed to commit the cluster ID, the next leader retries");
@@ -155,12 +175,19 @@ pub(crate) async fn finish_change(raft: Raft) {
     loop {
         let metrics = raft.metrics().borrow().clone();
         let membership = metrics.membership_config.membership().clone();
-        let goal = membership.get_joint_config().last().cloned().unwrap_or_default();
+        let goal = membership
+            .get_joint_config()
+            .last()
+            .cloned()
+            .unwrap_or_default();
         if membership.get_joint_config().len() < 2 || metrics.current_leader != Some(metrics.id) {
             return;
         }
         info!(voters = ?goal, "completing the interrupted membership change");
-        if let Err(error) = raft.change_membership(ChangeMembers::ReplaceAllVoters(goal), false).await {
+        if let Err(error) = raft
+            .change_membership(ChangeMembers::ReplaceAllVoters(goal), false)
+            .await
+        {
             warn!(%error, "failed to complete the membership change, retrying");
             tokio::time::sleep(RETRY_PAUSE).await;
         }
@@ -195,7 +222,9 @@ impl SnapshotScheduler {
 
     async fn round(&mut self) -> Result<(), openraft::error::Fatal<u64>> {
         let metrics = self.raft.metrics().borrow().clone();
-        let Some(applied) = metrics.last_applied.map(|id| id.index) else { return Ok(()) };
+        let Some(applied) = metrics.last_applied.map(|id| id.index) else {
+            return Ok(());
+        };
         let snapshot = metrics.snapshot.map_or(0, |id| id.index);
         if self.asked_at.is_some_and(|asked_at| snapshot >= asked_at) {
             self.asked_at = None;

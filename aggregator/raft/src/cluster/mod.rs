@@ -16,7 +16,8 @@ use openraft::error::{ClientWriteError, RaftError};
 use tiercel_health::Components;
 use tiercel_state::codec::FORMAT;
 use tiercel_state::{
-    Author, Batch, Command, Counters, HeartbeatReport, Reply, State, UnixMillis, UserAction, UserActionError,
+    Author, Batch, Command, Counters, HeartbeatReport, Reply, State, UnixMillis, UserAction,
+    UserActionError,
 };
 use tiercel_tls::Credentials;
 use tokio::sync::watch;
@@ -144,7 +145,12 @@ impl Cluster {
             resigning: AtomicBool::new(false),
             stop,
         };
-        (Self { inner: Arc::new(inner) }, failure)
+        (
+            Self {
+                inner: Arc::new(inner),
+            },
+            failure,
+        )
     }
 
     pub fn node(&self) -> NodeId {
@@ -175,7 +181,11 @@ impl Cluster {
 
     /// Returns the result of the last probe of each other member.
     pub fn peer_statuses(&self) -> BTreeMap<NodeId, PeerStatus> {
-        self.inner.peer_statuses.lock().unwrap_or_else(|poisoned| poisoned.into_inner()).clone()
+        self.inner
+            .peer_statuses
+            .lock()
+            .unwrap_or_else(|poisoned| poisoned.into_inner())
+            .clone()
     }
 
     /// Returns the number of agents that are connected to this node. Ingest updates it, and other members request it.
@@ -206,7 +216,12 @@ impl Cluster {
             (None, _, _) if has_left => MembershipStatus::Departed,
             (None, _, _) => MembershipStatus::Stranger,
         };
-        let ends_at = self.inner.credentials.not_after().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let ends_at = self
+            .inner
+            .credentials
+            .not_after()
+            .duration_since(UNIX_EPOCH)
+            .unwrap_or_default();
         PeerInfo {
             node: self.inner.node,
             name: self.inner.name.clone(),
@@ -216,7 +231,12 @@ impl Cluster {
             format: FORMAT,
             membership_status,
             has_members: members.nodes().next().is_some(),
-            founders: self.inner.founders.iter().map(|(id, member)| (*id, member.raft.clone())).collect(),
+            founders: self
+                .inner
+                .founders
+                .iter()
+                .map(|(id, member)| (*id, member.raft.clone()))
+                .collect(),
             time: wall_clock(),
             certificate_ends_at: UnixMillis::default().plus(ends_at),
             applied_index: metrics.last_applied.map(|id| id.index),
@@ -229,7 +249,9 @@ impl Cluster {
             quarantine: divergence.quarantine_reason().map(str::to_owned),
             backups: self.own_backups(),
             components: self.components().all(),
-            missing_alerts: request.with_history.then(|| self.inner.state.sink.missing()),
+            missing_alerts: request
+                .with_history
+                .then(|| self.inner.state.sink.missing()),
             exporter: self.exporter_claim(),
         }
     }
@@ -248,7 +270,11 @@ impl Cluster {
     /// the log if that is ahead. Reads the state, so it must not be called within [`Self::read`].
     pub fn now(&self) -> UnixMillis {
         let log = self.read(State::now);
-        let mut clock = self.inner.clock.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
+        let mut clock = self
+            .inner
+            .clock
+            .lock()
+            .unwrap_or_else(|poisoned| poisoned.into_inner());
         clock.now(wall_clock(), log, Instant::now())
     }
 
@@ -302,12 +328,18 @@ impl Cluster {
                 Err(ProposeError::NotLeader { leader: None })
             }
             Leadership::Here { term } => match metrics.millis_since_quorum_ack {
-                Some(last_contact_ms) if u128::from(last_contact_ms) <= self.inner.quorum_contact_max.as_millis() => {
+                Some(last_contact_ms)
+                    if u128::from(last_contact_ms) <= self.inner.quorum_contact_max.as_millis() =>
+                {
                     Ok(term)
                 }
-                elapsed_ms => Err(ProposeError::NoQuorum { last_contact_ms: elapsed_ms.unwrap_or_default() }),
+                elapsed_ms => Err(ProposeError::NoQuorum {
+                    last_contact_ms: elapsed_ms.unwrap_or_default(),
+                }),
             },
-            Leadership::Elsewhere { node, member } => Err(ProposeError::NotLeader { leader: Some((node, member)) }),
+            Leadership::Elsewhere { node, member } => Err(ProposeError::NotLeader {
+                leader: Some((node, member)),
+            }),
             Leadership::Nowhere => Err(ProposeError::NotLeader { leader: None }),
         }
     }
@@ -315,30 +347,50 @@ impl Cluster {
     /// Proposes a command as the leader. Returns its log index and reply after this node has applied it.
     pub async fn propose(&self, command: Command) -> Result<(u64, Reply), ProposeError> {
         self.leads()?;
-        let encoded = self.inner.peers.local_node.encode_command(&command).map_err(|error| {
-            error!(%error, %command, "failed to encode command, proposal dropped");
-            ProposeError::Busy
-        })?;
+        let encoded = self
+            .inner
+            .peers
+            .local_node
+            .encode_command(&command)
+            .map_err(|error| {
+                error!(%error, %command, "failed to encode command, proposal dropped");
+                ProposeError::Busy
+            })?;
         let write = self.inner.raft.client_write(encoded);
         let written = match tokio::time::timeout(PROPOSE_TIMEOUT, write).await {
             Ok(Ok(response)) => Ok((response.log_id.index, response.data)),
             Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(forward)))) => {
-                Err(ProposeError::NotLeader { leader: forward.leader_id.zip(forward.leader_node) })
+                Err(ProposeError::NotLeader {
+                    leader: forward.leader_id.zip(forward.leader_node),
+                })
             }
             // openraft returns this error only for membership changes, and a command is not a membership change.
-            Ok(Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(_)))) => Err(ProposeError::Unknown),
+            Ok(Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(_)))) => {
+                Err(ProposeError::Unknown)
+            }
             Ok(Err(RaftError::Fatal(_))) | Err(_) => Err(ProposeError::Unknown),
         };
         written.inspect_err(|_| {
-            self.inner.counts.proposals_failed.fetch_add(1, Ordering::Relaxed);
+            self.inner
+                .counts
+                .proposals_failed
+                .fetch_add(1, Ordering::Relaxed);
         })
     }
 
     /// Forwards batches to the leader. Stops waiting when it is replaced, because a host without power closes no connection.
-    pub async fn forward_batches(&self, leader: (NodeId, Member), batches: &[Batch]) -> Result<Admitted, ProposeError> {
+    pub async fn forward_batches(
+        &self,
+        leader: (NodeId, Member),
+        batches: &[Batch],
+    ) -> Result<Admitted, ProposeError> {
         let node = leader.0;
         let mut metrics = self.inner.raft.server_metrics();
-        let replaced = metrics.wait_for(|metrics| metrics.current_leader.is_some_and(|current| current != node));
+        let replaced = metrics.wait_for(|metrics| {
+            metrics
+                .current_leader
+                .is_some_and(|current| current != node)
+        });
         tokio::select! {
             biased;
             result = self.inner.peers.forward_batches(leader, batches, PROPOSE_TIMEOUT) => result,
@@ -352,7 +404,10 @@ impl Cluster {
         leader: (NodeId, Member),
         heartbeats: &[HeartbeatReport],
     ) -> Result<(), ProposeError> {
-        self.inner.peers.forward_heartbeats(leader, heartbeats, PROPOSE_TIMEOUT).await
+        self.inner
+            .peers
+            .forward_heartbeats(leader, heartbeats, PROPOSE_TIMEOUT)
+            .await
     }
 
     /// Submits a user action, through the leader if that is another node. Waits for a short time until this node has
@@ -363,12 +418,26 @@ impl Cluster {
         action: UserAction,
     ) -> Result<Result<(), UserActionError>, ProposeError> {
         let leader = match self.leads() {
-            Err(ProposeError::NotLeader { leader: Some(leader) }) => leader,
-            Ok(_) | Err(_) => return self.apply_user_action_as_leader(author, action).await.map(|(_, result)| result),
+            Err(ProposeError::NotLeader {
+                leader: Some(leader),
+            }) => leader,
+            Ok(_) | Err(_) => {
+                return self
+                    .apply_user_action_as_leader(author, action)
+                    .await
+                    .map(|(_, result)| result);
+            }
         };
-        let (log_index, result) = self.inner.peers.user_action(leader, &(author, action), PROPOSE_TIMEOUT).await?;
+        let (log_index, result) = self
+            .inner
+            .peers
+            .user_action(leader, &(author, action), PROPOSE_TIMEOUT)
+            .await?;
         let waiting = self.inner.raft.wait(Some(CATCH_UP_TIMEOUT));
-        if let Err(error) = waiting.applied_index_at_least(Some(log_index), "order").await {
+        if let Err(error) = waiting
+            .applied_index_at_least(Some(log_index), "order")
+            .await
+        {
             tracing::debug!(%error, "responded before this node applied the change");
         }
         Ok(result)
@@ -380,12 +449,20 @@ impl Cluster {
         author: Author,
         action: UserAction,
     ) -> Result<(u64, Result<(), UserActionError>), ProposeError> {
-        match self.propose(Command::UserAction { at: self.now(), author, action }).await? {
+        match self
+            .propose(Command::UserAction {
+                at: self.now(),
+                author,
+                action,
+            })
+            .await?
+        {
             (log_index, Reply::UserAction(result)) => Ok((log_index, result)),
             // The reply to a user action is always `Reply::UserAction`; any other reply belongs to another entry.
-            (_, Reply::Admitted(_) | Reply::Claimed(_) | Reply::Done | Reply::MembershipChanged(_)) => {
-                Err(ProposeError::Unknown)
-            }
+            (
+                _,
+                Reply::Admitted(_) | Reply::Claimed(_) | Reply::Done | Reply::MembershipChanged(_),
+            ) => Err(ProposeError::Unknown),
         }
     }
 
@@ -396,19 +473,31 @@ impl Cluster {
 
     /// Updates the state of the scheduled backups on this node. Other members receive it when they probe this node.
     pub fn note_backups(&self, record: BackupRecord) {
-        *self.inner.backups.lock().unwrap_or_else(|poisoned| poisoned.into_inner()) = Some(record);
+        *self
+            .inner
+            .backups
+            .lock()
+            .unwrap_or_else(|poisoned| poisoned.into_inner()) = Some(record);
     }
 
     /// Returns the state of the scheduled backups on this node; `None` without a schedule.
     pub(crate) fn own_backups(&self) -> Option<BackupRecord> {
-        self.inner.backups.lock().unwrap_or_else(|poisoned| poisoned.into_inner()).clone()
+        self.inner
+            .backups
+            .lock()
+            .unwrap_or_else(|poisoned| poisoned.into_inner())
+            .clone()
     }
 
     /// Returns the state of the scheduled backups on all reachable nodes that have a schedule.
     pub fn backup_records(&self) -> BTreeMap<NodeId, BackupRecord> {
-        let response =
-            self.peer_statuses().into_iter().filter_map(|(node, known)| Some((node, known.response.ok()?.backups?)));
-        response.chain(self.own_backups().map(|record| (self.node(), record))).collect()
+        let response = self
+            .peer_statuses()
+            .into_iter()
+            .filter_map(|(node, known)| Some((node, known.response.ok()?.backups?)));
+        response
+            .chain(self.own_backups().map(|record| (self.node(), record)))
+            .collect()
     }
 
     /// Waits for a failure after which this node must not take part in the cluster. The process must then exit.
@@ -435,6 +524,9 @@ impl Cluster {
 
 impl std::fmt::Debug for Cluster {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        formatter.debug_struct("Cluster").field("node", &self.inner.node).finish_non_exhaustive()
+        formatter
+            .debug_struct("Cluster")
+            .field("node", &self.inner.node)
+            .finish_non_exhaustive()
     }
 }

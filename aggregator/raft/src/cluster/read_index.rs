@@ -25,15 +25,16 @@ impl Cluster {
         let since = Instant::now();
         let index = match self.leads() {
             Ok(_) => self.read_index().await?,
-            Err(ProposeError::NotLeader { leader: Some(leader) }) => {
-                self.inner.peers.read_index(leader, READ_TIMEOUT).await?
-            }
+            Err(ProposeError::NotLeader {
+                leader: Some(leader),
+            }) => self.inner.peers.read_index(leader, READ_TIMEOUT).await?,
             Err(error) => return Err(error.into()),
         };
         while self.status().applied_index.unwrap_or_default() < index {
             if since.elapsed() > READ_TIMEOUT {
                 return Err(OperationError::Unavailable {
-                    reason: "this node is too far behind the leader; retry, or ask another member".to_owned(),
+                    reason: "this node is too far behind the leader; retry, or ask another member"
+                        .to_owned(),
                 });
             }
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -45,8 +46,15 @@ impl Cluster {
     pub async fn snapshot(&self) -> Result<u64, OperationError> {
         let since = Instant::now();
         let applied = self.status().applied_index.unwrap_or_default();
-        let unavailable = |reason: &str| OperationError::Unavailable { reason: reason.to_owned() };
-        self.inner.raft.trigger().snapshot().await.map_err(|_| unavailable("the node is stopping"))?;
+        let unavailable = |reason: &str| OperationError::Unavailable {
+            reason: reason.to_owned(),
+        };
+        self.inner
+            .raft
+            .trigger()
+            .snapshot()
+            .await
+            .map_err(|_| unavailable("the node is stopping"))?;
         loop {
             match self.status().snapshot_index {
                 Some(index) if index >= applied => return Ok(index),
@@ -67,7 +75,9 @@ impl Cluster {
             loop {
                 self.leads()?;
                 match self.inner.raft.ensure_linearizable().await {
-                    Ok(log_id) => return Ok(log_id.map_or(0, |id| self.read_index_after_restart(id))),
+                    Ok(log_id) => {
+                        return Ok(log_id.map_or(0, |id| self.read_index_after_restart(id)));
+                    }
                     // openraft waits for each peer for one heartbeat interval only, and a busy peer may need longer.
                     Err(RaftError::APIError(CheckIsLeaderError::QuorumNotEnough(_))) => {
                         tokio::time::sleep(QUORUM_PAUSE).await;
@@ -84,7 +94,11 @@ impl Cluster {
     /// lower than one already sent to peers. All entries of that term that were in the log at the start therefore count
     /// as committed.
     fn read_index_after_restart(&self, committed: LogId) -> u64 {
-        let last = self.inner.log.last_at_start().filter(|last| last.leader_id == committed.leader_id);
+        let last = self
+            .inner
+            .log
+            .last_at_start()
+            .filter(|last| last.leader_id == committed.leader_id);
         last.map_or(committed.index, |last| last.index.max(committed.index))
     }
 }

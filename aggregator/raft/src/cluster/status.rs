@@ -101,7 +101,11 @@ impl ClusterStatus {
         let membership = metrics.membership_config.membership();
         let voters: Vec<_> = membership.voter_ids().collect();
         let matched = |node: &NodeId| {
-            metrics.replication.as_ref().and_then(|peers| peers.get(node)).and_then(|id| id.map(|id| id.index))
+            metrics
+                .replication
+                .as_ref()
+                .and_then(|peers| peers.get(node))
+                .and_then(|id| id.map(|id| id.index))
         };
         let members = membership.nodes().map(|(node, member)| MemberStatus {
             node: *node,
@@ -121,14 +125,21 @@ impl ClusterStatus {
             purged_index: metrics.purged.map(|id| id.index),
             last_quorum_contact_ms: metrics.millis_since_quorum_ack,
             members: members.collect(),
-            joining: state.membership().joining().map(|(node, joining_member)| (node, joining_member.into())).collect(),
+            joining: state
+                .membership()
+                .joining()
+                .map(|(node, joining_member)| (node, joining_member.into()))
+                .collect(),
         }
     }
 }
 
 impl From<&JoiningMember> for Member {
     fn from(joining_member: &JoiningMember) -> Self {
-        Self { name: joining_member.name.to_string(), ..Self::at(&*joining_member.raft, &*joining_member.ingest) }
+        Self {
+            name: joining_member.name.to_string(),
+            ..Self::at(&*joining_member.raft, &*joining_member.ingest)
+        }
     }
 }
 
@@ -136,14 +147,20 @@ impl Leadership {
     /// A leader that restarts remains the leader of its previous term until it receives a newer one. It counts as the
     /// leader only after a quorum has responded.
     pub(crate) fn new(metrics: &RaftMetrics) -> Self {
-        let is_confirmed = metrics.state == ServerState::Leader && metrics.millis_since_quorum_ack.is_some();
+        let is_confirmed =
+            metrics.state == ServerState::Leader && metrics.millis_since_quorum_ack.is_some();
         match metrics.current_leader {
-            Some(leader) if leader == metrics.id && is_confirmed => Self::Here { term: metrics.current_term },
+            Some(leader) if leader == metrics.id && is_confirmed => Self::Here {
+                term: metrics.current_term,
+            },
             Some(leader) if leader != metrics.id => metrics
                 .membership_config
                 .membership()
                 .get_node(&leader)
-                .map_or(Self::Nowhere, |member| Self::Elsewhere { node: leader, member: member.clone() }),
+                .map_or(Self::Nowhere, |member| Self::Elsewhere {
+                    node: leader,
+                    member: member.clone(),
+                }),
             Some(_) | None => Self::Nowhere,
         }
     }

@@ -50,14 +50,37 @@ impl Cluster {
             others.remove(&by);
         }
         let mut nodes = probe_peers(&self.inner.peers, others).await;
-        let why_not_formed = status.members.is_empty().then(|| self.why_not_formed(&nodes));
-        let own = self.peer_info(&PeerInfoRequest { node: by, ..self.inner.peers.peer_info_request() });
-        nodes.insert(by, PeerStatus { response: Ok(own.clone()), round_trip: Duration::ZERO, clock_skew_ms: 0 });
+        let why_not_formed = status
+            .members
+            .is_empty()
+            .then(|| self.why_not_formed(&nodes));
+        let own = self.peer_info(&PeerInfoRequest {
+            node: by,
+            ..self.inner.peers.peer_info_request()
+        });
+        nodes.insert(
+            by,
+            PeerStatus {
+                response: Ok(own.clone()),
+                round_trip: Duration::ZERO,
+                clock_skew_ms: 0,
+            },
+        );
         if let Some(warning) = why_not_formed {
-            return HealthReport { by, nodes, majority: 0, voters: BTreeSet::new(), warnings: vec![warning] };
+            return HealthReport {
+                by,
+                nodes,
+                majority: 0,
+                voters: BTreeSet::new(),
+                warnings: vec![warning],
+            };
         }
-        let voters: BTreeSet<_> =
-            status.members.iter().filter(|member| member.is_voter).map(|member| member.node).collect();
+        let voters: BTreeSet<_> = status
+            .members
+            .iter()
+            .filter(|member| member.is_voter)
+            .map(|member| member.node)
+            .collect();
         // Ten slow writes in a row must not take longer than the leader lease, or an election starts.
         let write_max = self.inner.quorum_contact_max / 10;
         let mut warnings = warnings(&nodes, &status, wall_clock(), write_max);
@@ -68,8 +91,18 @@ impl Cluster {
                 "{difference}; run `tiercelctl cluster doctor` again in a minute, then replace the member that differs"
             )
         }));
-        warnings.extend(self.health().certificate_error.map(|error| format!("node {by}: {error}")));
-        HealthReport { by, nodes, majority: majority(voters.len()), voters, warnings }
+        warnings.extend(
+            self.health()
+                .certificate_error
+                .map(|error| format!("node {by}: {error}")),
+        );
+        HealthReport {
+            by,
+            nodes,
+            majority: majority(voters.len()),
+            voters,
+            warnings,
+        }
     }
 
     /// Describes what a node without members waits for.
@@ -81,7 +114,9 @@ impl Cluster {
             );
         }
         let reason = match decide(own, &self.inner.founders, self.inner.may_bootstrap, others) {
-            Decision::Bootstrap(_) => "all members have responded, and it will form in a moment".to_owned(),
+            Decision::Bootstrap(_) => {
+                "all members have responded, and it will form in a moment".to_owned()
+            }
             Decision::Wait(obstacles) => obstacles.join("; "),
             Decision::GiveUp(objection) => objection,
         };
@@ -97,8 +132,16 @@ fn warnings(
 ) -> Vec<String> {
     let mut found = Vec::new();
     let takes_part = |node: &NodeId| nodes.get(node).is_some_and(PeerStatus::takes_part);
-    for MemberStatus { node, member, is_voter, .. } in &status.members {
-        let Some(peer_status) = nodes.get(node) else { continue };
+    for MemberStatus {
+        node,
+        member,
+        is_voter,
+        ..
+    } in &status.members
+    {
+        let Some(peer_status) = nodes.get(node) else {
+            continue;
+        };
         match &peer_status.response {
             Ok(peer_info) if peer_info.node != *node => found.push(format!(
                 "node {} responds at {}, the address of node {node}: correct it with `tiercelctl cluster update`",
@@ -112,10 +155,18 @@ fn warnings(
         }
     }
     found.extend(status.joining.iter().map(|(node, member)| {
-        format!("node {node} ({}) was added, but has not joined: start it with its join token", member.name)
+        format!(
+            "node {node} ({}) was added, but has not joined: start it with its join token",
+            member.name
+        )
     }));
     found.extend(clock_warnings(nodes));
-    let voters: Vec<_> = status.members.iter().filter(|member| member.is_voter).map(|member| member.node).collect();
+    let voters: Vec<_> = status
+        .members
+        .iter()
+        .filter(|member| member.is_voter)
+        .map(|member| member.node)
+        .collect();
     let answering = voters.iter().filter(|node| takes_part(node)).count();
     let needed = majority(voters.len());
     if answering < needed {
@@ -130,7 +181,10 @@ fn warnings(
                 .to_owned(),
         );
     } else if answering == needed && voters.len() > 2 {
-        found.push("no failure is tolerated: if one more voter fails, the cluster loses its quorum".to_owned());
+        found.push(
+            "no failure is tolerated: if one more voter fails, the cluster loses its quorum"
+                .to_owned(),
+        );
     }
     if voters.len().is_multiple_of(2) {
         found.push(format!(
@@ -138,11 +192,18 @@ fn warnings(
             strength(voters.len())
         ));
     }
-    let peer_infos = nodes.values().filter_map(|peer_status| peer_status.response.as_ref().ok());
-    let versions: BTreeSet<&str> = peer_infos.map(|peer_info| peer_info.version.as_str()).collect();
+    let peer_infos = nodes
+        .values()
+        .filter_map(|peer_status| peer_status.response.as_ref().ok());
+    let versions: BTreeSet<&str> = peer_infos
+        .map(|peer_info| peer_info.version.as_str())
+        .collect();
     if versions.len() > 1 {
         let versions: Vec<&str> = versions.into_iter().collect();
-        found.push(format!("the members run different releases: {}; complete the upgrade", versions.join(", ")));
+        found.push(format!(
+            "the members run different releases: {}; complete the upgrade",
+            versions.join(", ")
+        ));
     }
     found.extend(component_warnings(nodes, status));
     found
@@ -150,23 +211,41 @@ fn warnings(
 
 /// Returns the components that are not ok. Only the leader sends to receivers, so it has their latest states.
 fn component_warnings(nodes: &BTreeMap<NodeId, PeerStatus>, status: &ClusterStatus) -> Vec<String> {
-    let members = nodes.iter().filter_map(|(node, known)| Some((*node, &known.response.as_ref().ok()?.components)));
-    let leader = members.clone().map(|(node, _)| node).find(|node| status.leader == Some(*node));
+    let members = nodes
+        .iter()
+        .filter_map(|(node, known)| Some((*node, &known.response.as_ref().ok()?.components)));
+    let leader = members
+        .clone()
+        .map(|(node, _)| node)
+        .find(|node| status.leader == Some(*node));
     let components = components_of_cluster(members, leader.unwrap_or(status.node)).into_iter();
-    components.filter(|(_, it)| it.state != State::Ok).map(|(node, it)| describe_component(node, it)).collect()
+    components
+        .filter(|(_, it)| it.state != State::Ok)
+        .map(|(node, it)| describe_component(node, it))
+        .collect()
 }
 
 /// Returns warnings about clocks that differ from those of most members, which may be the clock of this node.
 fn clock_warnings(nodes: &BTreeMap<NodeId, PeerStatus>) -> Vec<String> {
-    let responding = nodes.iter().filter(|(_, peer_status)| peer_status.response.is_ok());
-    let mut skews: Vec<_> = responding.clone().map(|(_, peer_status)| peer_status.clock_skew_ms).collect();
+    let responding = nodes
+        .iter()
+        .filter(|(_, peer_status)| peer_status.response.is_ok());
+    let mut skews: Vec<_> = responding
+        .clone()
+        .map(|(_, peer_status)| peer_status.clock_skew_ms)
+        .collect();
     skews.sort_unstable();
     let count = skews.len();
     // The median. If there are two, this node is the reference unless both contradict it.
     let median = |first: usize| skews.get(first).copied().unwrap_or_default();
     let reference = 0.clamp(median(count.saturating_sub(1) / 2), median(count / 2));
-    let slowest = responding.clone().map(|(_, peer_status)| peer_status.round_trip).max().unwrap_or_default();
-    let skew_max_ms = CLOCK_SKEW_MAX_MS + i64::try_from(slowest.as_millis()).unwrap_or(i64::MAX - CLOCK_SKEW_MAX_MS);
+    let slowest = responding
+        .clone()
+        .map(|(_, peer_status)| peer_status.round_trip)
+        .max()
+        .unwrap_or_default();
+    let skew_max_ms = CLOCK_SKEW_MAX_MS
+        + i64::try_from(slowest.as_millis()).unwrap_or(i64::MAX - CLOCK_SKEW_MAX_MS);
     let skews = responding.map(|(node, peer_status)| (node, peer_status.clock_skew_ms - reference));
     let wrong = skews.filter(|(_, skew_ms)| skew_ms.abs() > skew_max_ms);
     wrong
@@ -190,18 +269,30 @@ fn warnings_about(
         found.push(format!("node {node} is quarantined: {reason}"));
     }
     if peer_status.round_trip > ROUND_TRIP_MAX {
-        found.push(format!("the round trip to node {node} takes {} ms", peer_status.round_trip.as_millis()));
+        found.push(format!(
+            "the round trip to node {node} takes {} ms",
+            peer_status.round_trip.as_millis()
+        ));
     }
     let left_ms = peer_info.certificate_ends_at.since_ms(now);
     if left_ms < CERTIFICATE_LEFT_MIN_MS {
         let days = left_ms / (24 * 3_600_000);
-        let state = if left_ms == 0 { "has expired".to_owned() } else { format!("expires in {days} days") };
-        found.push(format!("the certificate of node {node} {state}: renew it with `tiercel-certs renew`"));
+        let state = if left_ms == 0 {
+            "has expired".to_owned()
+        } else {
+            format!("expires in {days} days")
+        };
+        found.push(format!(
+            "the certificate of node {node} {state}: renew it with `tiercel-certs renew`"
+        ));
     }
     let p99 = Duration::from_micros(peer_info.fsync.p99_us);
     if p99 > write_max {
         let reason = "acks are delayed, and elections may start needlessly";
-        found.push(format!("the log of node {node} has an fsync p99 of {} ms: {reason}", p99.as_millis()));
+        found.push(format!(
+            "the log of node {node} has an fsync p99 of {} ms: {reason}",
+            p99.as_millis()
+        ));
     }
     found
 }
@@ -220,7 +311,14 @@ mod tests {
             u64::MAX
         );
         let response = Ok(serde_json::from_str(&text).unwrap());
-        (node, PeerStatus { response, round_trip: Duration::from_millis(1), clock_skew_ms: 3 })
+        (
+            node,
+            PeerStatus {
+                response,
+                round_trip: Duration::from_millis(1),
+                clock_skew_ms: 3,
+            },
+        )
     }
 
     #[track_caller]
@@ -229,7 +327,11 @@ mod tests {
     }
 
     #[track_caller]
-    fn check_with(nodes: &BTreeMap<NodeId, PeerStatus>, change: fn(&mut ClusterStatus), expected: &[&str]) {
+    fn check_with(
+        nodes: &BTreeMap<NodeId, PeerStatus>,
+        change: fn(&mut ClusterStatus),
+        expected: &[&str],
+    ) {
         let member = |node| MemberStatus {
             node,
             member: Member::at(format!("{node}:5051"), format!("{node}:5050")),
@@ -251,15 +353,24 @@ mod tests {
             joining: Vec::new(),
         };
         change(&mut status);
-        assert_eq!(warnings(nodes, &status, UnixMillis(0), Duration::from_millis(150)), expected);
+        assert_eq!(
+            warnings(nodes, &status, UnixMillis(0), Duration::from_millis(150)),
+            expected
+        );
     }
 
     #[test]
     fn warning_names_the_member_that_needs_attention() {
         let nodes: BTreeMap<_, _> = [1, 2, 3].map(well).into();
         let mut own_clock_is_wrong = nodes.clone();
-        own_clock_is_wrong.iter_mut().skip(1).for_each(|(_, peer_status)| peer_status.clock_skew_ms = 7_200);
-        check(&own_clock_is_wrong, &["the clock of node 1 is 7 s behind: check its time synchronisation"]);
+        own_clock_is_wrong
+            .iter_mut()
+            .skip(1)
+            .for_each(|(_, peer_status)| peer_status.clock_skew_ms = 7_200);
+        check(
+            &own_clock_is_wrong,
+            &["the clock of node 1 is 7 s behind: check its time synchronisation"],
+        );
 
         check_with(
             &nodes,
@@ -283,10 +394,23 @@ mod tests {
         );
         check_with(
             &nodes,
-            |status| status.joining = vec![(4, Member { name: "four".to_owned(), ..Member::default() })],
+            |status| {
+                status.joining = vec![(
+                    4,
+                    Member {
+                        name: "four".to_owned(),
+                        ..Member::default()
+                    },
+                )]
+            },
             &["node 4 (four) was added, but has not joined: start it with its join token"],
         );
-        down.get_mut(&2).unwrap().response.as_mut().unwrap().quarantine = Some("its state differs".to_owned());
+        down.get_mut(&2)
+            .unwrap()
+            .response
+            .as_mut()
+            .unwrap()
+            .quarantine = Some("its state differs".to_owned());
         check(
             &down,
             &[
@@ -302,17 +426,32 @@ mod tests {
         let mut nodes: BTreeMap<_, _> = [1, 2, 3].map(well).into();
         check(&nodes, &[]);
         nodes.get_mut(&2).unwrap().clock_skew_ms = -7_200;
-        check(&nodes, &["the clock of node 2 is 7 s behind: check its time synchronisation"]);
-        nodes.get_mut(&2).unwrap().response = Err(WireError::new(ErrorCode::Unavailable, "connection refused"));
+        check(
+            &nodes,
+            &["the clock of node 2 is 7 s behind: check its time synchronisation"],
+        );
+        nodes.get_mut(&2).unwrap().response =
+            Err(WireError::new(ErrorCode::Unavailable, "connection refused"));
         let failed = |name: &str| tiercel_health::Component {
             name: name.to_owned(),
             state: State::Failed,
             reason: "no space left".to_owned(),
             since_ms: 0,
         };
-        nodes.get_mut(&1).unwrap().response.as_mut().unwrap().components = vec![failed("receiver/file")];
-        nodes.get_mut(&3).unwrap().response.as_mut().unwrap().components =
-            ["backups", "receiver/file"].map(failed).into();
+        nodes
+            .get_mut(&1)
+            .unwrap()
+            .response
+            .as_mut()
+            .unwrap()
+            .components = vec![failed("receiver/file")];
+        nodes
+            .get_mut(&3)
+            .unwrap()
+            .response
+            .as_mut()
+            .unwrap()
+            .components = ["backups", "receiver/file"].map(failed).into();
         check(
             &nodes,
             &[
@@ -322,7 +461,10 @@ mod tests {
                 "backups of node 3: failed since 1970-01-01T00:00:00.000Z: no space left",
             ],
         );
-        nodes.values_mut().flat_map(|it| &mut it.response).for_each(|it| it.components.clear());
+        nodes
+            .values_mut()
+            .flat_map(|it| &mut it.response)
+            .for_each(|it| it.components.clear());
         check(
             &nodes,
             &[

@@ -27,19 +27,30 @@ impl Cluster {
         let known = self.exporter_claim();
         let now = wall_clock();
         let since = known.as_ref().map_or(now, |claim| claim.since);
-        *self.claim() = Some(ExporterClaim { target: target.to_owned(), since, renewed_at: now });
+        *self.claim() = Some(ExporterClaim {
+            target: target.to_owned(),
+            since,
+            renewed_at: now,
+        });
         let is_taken = |peers: &BTreeMap<NodeId, PeerStatus>| {
-            let mut claims =
-                peers.iter().filter_map(|(id, it)| Some((*id, it.response.as_ref().ok()?.exporter.as_ref()?)));
-            claims.any(|(other, claim)| claim.target != target && (claim.since, other) < (since, node))
+            let mut claims = peers
+                .iter()
+                .filter_map(|(id, it)| Some((*id, it.response.as_ref().ok()?.exporter.as_ref()?)));
+            claims.any(|(other, claim)| {
+                claim.target != target && (claim.since, other) < (since, node)
+            })
         };
         // The last probe can be seconds old.
         let is_certain = known.is_some() && !is_taken(&self.health().peers);
-        let is_free =
-            is_certain || !is_taken(&probe_peers(&self.inner.peers, others(&self.inner.raft, node).await).await);
+        let is_free = is_certain
+            || !is_taken(
+                &probe_peers(&self.inner.peers, others(&self.inner.raft, node).await).await,
+            );
         let status = self.status();
-        let is_isolated =
-            status.leader.is_none() && status.last_quorum_contact_ms.is_none_or(|ms| ms > ISOLATION_MAX_MS);
+        let is_isolated = status.leader.is_none()
+            && status
+                .last_quorum_contact_ms
+                .is_none_or(|ms| ms > ISOLATION_MAX_MS);
         if !is_free || is_isolated {
             *self.claim() = None;
         }
@@ -47,10 +58,15 @@ impl Cluster {
     }
 
     pub(crate) fn exporter_claim(&self) -> Option<ExporterClaim> {
-        self.claim().clone().filter(|claim| claim.renewed_at.plus(CLAIM_TIMEOUT) > wall_clock())
+        self.claim()
+            .clone()
+            .filter(|claim| claim.renewed_at.plus(CLAIM_TIMEOUT) > wall_clock())
     }
 
     fn claim(&self) -> MutexGuard<'_, Option<ExporterClaim>> {
-        self.inner.exporter.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner
+            .exporter
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -51,8 +51,10 @@ pub struct Health {
 impl Health {
     /// Returns the components of all members that respond, with their nodes. Receivers have none.
     pub fn components_of_cluster(&self, own: NodeId) -> Vec<(Option<NodeId>, &Component)> {
-        let peers =
-            self.peers.iter().filter_map(|(node, peer)| Some((*node, &peer.response.as_ref().ok()?.components)));
+        let peers = self
+            .peers
+            .iter()
+            .filter_map(|(node, peer)| Some((*node, &peer.response.as_ref().ok()?.components)));
         components_of_cluster(peers.chain([(own, &self.components)]), own)
     }
 }
@@ -62,29 +64,49 @@ fn components_of_cluster<'a>(
     members: impl Iterator<Item = (NodeId, &'a Vec<Component>)>,
     with_receivers: NodeId,
 ) -> Vec<(Option<NodeId>, &'a Component)> {
-    let all = members.flat_map(|(node, components)| components.iter().map(move |component| (node, component)));
-    let once = all.filter(|(node, component)| component.receiver().is_none() || *node == with_receivers);
-    once.map(|(node, component)| (component.receiver().is_none().then_some(node), component)).collect()
+    let all = members
+        .flat_map(|(node, components)| components.iter().map(move |component| (node, component)));
+    let once =
+        all.filter(|(node, component)| component.receiver().is_none() || *node == with_receivers);
+    once.map(|(node, component)| (component.receiver().is_none().then_some(node), component))
+        .collect()
 }
 
 /// Returns a line for people, such as `history of node 2: failed since TIME: no space left`.
 pub fn describe_component(node: Option<NodeId>, component: &Component) -> String {
-    let Component { name, state, reason, since_ms } = component;
-    let node = node.map(|node| format!(" of node {node}")).unwrap_or_default();
+    let Component {
+        name,
+        state,
+        reason,
+        since_ms,
+    } = component;
+    let node = node
+        .map(|node| format!(" of node {node}"))
+        .unwrap_or_default();
     let separator = if reason.is_empty() { "" } else { ": " };
-    format!("{name}{node}: {} since {}{separator}{reason}", state.name(), rfc3339(UnixMillis(*since_ms)))
+    format!(
+        "{name}{node}: {} since {}{separator}{reason}",
+        state.name(),
+        rfc3339(UnixMillis(*since_ms))
+    )
 }
 
 impl Cluster {
     /// Collects the health of this node.
     pub fn health(&self) -> Health {
-        let ends_at = self.inner.credentials.not_after().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let ends_at = self
+            .inner
+            .credentials
+            .not_after()
+            .duration_since(UNIX_EPOCH)
+            .unwrap_or_default();
         Health {
             now: wall_clock(),
             certificate_ends_at: UnixMillis::default().plus(ends_at),
             certificate_error: self.certificate_error(),
             disk: disk_space(&self.inner.data),
-            log_bytes: std::fs::metadata(self.inner.data.join(LOG_FILE)).map_or(0, |file| file.len()),
+            log_bytes: std::fs::metadata(self.inner.data.join(LOG_FILE))
+                .map_or(0, |file| file.len()),
             is_known: *self.inner.is_known.borrow(),
             quarantine: self.quarantine_reason().map(str::to_owned),
             writes: self.inner.log.writes(),
@@ -100,7 +122,14 @@ impl Cluster {
 impl Cluster {
     fn certificate_error(&self) -> Option<String> {
         let members = self.status().members;
-        let own = members.iter().find(|member| member.node == self.node()).filter(|_| members.len() > 1);
-        self.inner.credentials.verify(own.map(|member| &*member.member.raft)).err().map(|error| error.to_string())
+        let own = members
+            .iter()
+            .find(|member| member.node == self.node())
+            .filter(|_| members.len() > 1);
+        self.inner
+            .credentials
+            .verify(own.map(|member| &*member.member.raft))
+            .err()
+            .map(|error| error.to_string())
     }
 }

@@ -33,9 +33,14 @@ impl PeerMonitor {
         loop {
             let members = others(&self.raft, self.peers.local_node.node).await;
             let round = probe_peers(&self.peers, members).await;
-            let objection = round.iter().find_map(|(node, peer_status)| self.objection(*node, peer_status));
+            let objection = round
+                .iter()
+                .find_map(|(node, peer_status)| self.objection(*node, peer_status));
             self.compare(&round);
-            *self.peer_statuses.lock().unwrap_or_else(|poisoned| poisoned.into_inner()) = round;
+            *self
+                .peer_statuses
+                .lock()
+                .unwrap_or_else(|poisoned| poisoned.into_inner()) = round;
             // A rejected node must not vote while its process stops.
             self.is_known.send_replace(objection.is_none());
             if let Some(reason) = objection {
@@ -58,8 +63,17 @@ impl PeerMonitor {
             checksums: local_node.state.divergence.checksums(),
             ..PeerInfo::default()
         };
-        let Some(difference) = difference(&own, round) else { return };
-        let voters = self.raft.metrics().borrow().membership_config.membership().voter_ids().collect();
+        let Some(difference) = difference(&own, round) else {
+            return;
+        };
+        let voters = self
+            .raft
+            .metrics()
+            .borrow()
+            .membership_config
+            .membership()
+            .voter_ids()
+            .collect();
         match difference.objection(local_node.node, &voters) {
             Some(reason) => local_node.state.divergence.quarantine(&reason),
             None => warn!(%difference, "state checksums differ"),
@@ -70,9 +84,15 @@ impl PeerMonitor {
     fn objection(&self, peer: NodeId, peer_status: &PeerStatus) -> Option<String> {
         let peer_info = peer_status.response.as_ref().ok()?;
         if peer_info.node != peer {
-            warn!(peer, found = peer_info.node, "another node responds at the address of a member");
+            warn!(
+                peer,
+                found = peer_info.node,
+                "another node responds at the address of a member"
+            );
             return None;
         }
-        peer_info.membership_status.objection(self.peers.local_node.node)
+        peer_info
+            .membership_status
+            .objection(self.peers.local_node.node)
     }
 }

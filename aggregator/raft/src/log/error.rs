@@ -123,25 +123,43 @@ pub enum LogError {
 
 impl LogError {
     pub(super) fn write(error: impl Into<redb::Error>) -> Self {
-        Self::Write { source: DiskError::from(error.into()) }
+        Self::Write {
+            source: DiskError::from(error.into()),
+        }
     }
 
     pub(super) fn read(error: impl Into<redb::Error>) -> Self {
-        Self::Read { source: Box::new(error.into()) }
+        Self::Read {
+            source: Box::new(error.into()),
+        }
     }
 
     /// Adds the path to an error that occurred while the log was opened. Everything that cannot be read then is damage.
     pub(super) fn while_opening(path: &Path) -> impl Fn(Self) -> Self {
         let path = path.to_owned();
         move |error| {
-            if let Self::Write { source: DiskError::Damaged(fault) }
-            | Self::Open { source: DiskError::Damaged(fault), .. } = error
+            if let Self::Write {
+                source: DiskError::Damaged(fault),
+            }
+            | Self::Open {
+                source: DiskError::Damaged(fault),
+                ..
+            } = error
             {
-                Self::Corrupt { path: path.clone(), fault }
+                Self::Corrupt {
+                    path: path.clone(),
+                    fault,
+                }
             } else if let Self::Write { source } = error {
-                Self::Open { path: path.clone(), source }
+                Self::Open {
+                    path: path.clone(),
+                    source,
+                }
             } else if let Self::Read { .. } | Self::Decode { .. } | Self::Damaged { .. } = error {
-                Self::Corrupt { path: path.clone(), fault: Chain(&error).to_string() }
+                Self::Corrupt {
+                    path: path.clone(),
+                    fault: Chain(&error).to_string(),
+                }
             } else {
                 error
             }

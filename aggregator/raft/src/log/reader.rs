@@ -31,16 +31,27 @@ impl LogReader {
         if purged.is_some_and(|purged| purged.index == index) {
             return Ok(purged);
         }
-        Ok(self.read(index, index + 1, usize::MAX).await?.first().map(|entry| entry.log_id))
+        Ok(self
+            .read(index, index + 1, usize::MAX)
+            .await?
+            .first()
+            .map(|entry| entry.log_id))
     }
 
-    async fn read(&self, start: u64, end: u64, bytes_max: usize) -> Result<Vec<Entry>, StorageError> {
+    async fn read(
+        &self,
+        start: u64,
+        end: u64,
+        bytes_max: usize,
+    ) -> Result<Vec<Entry>, StorageError> {
         let mut entries = Vec::new();
         let mut next = start;
         // The file and the memory may each contain a part of the range, and the boundary between them moves meanwhile.
         while next < end {
             let part = self.locate(next, end);
-            let Some(read) = self.read_part(&part, bytes_max).await? else { continue };
+            let Some(read) = self.read_part(&part, bytes_max).await? else {
+                continue;
+            };
             let last = read.last().map(|entry| entry.log_id.index);
             entries.extend(read);
             next = match (last, part) {
@@ -61,11 +72,19 @@ impl LogReader {
         let tail = lock(&self.tail);
         let end = end.min(tail.last().map_or(0, |last| last.index + 1));
         let in_file_end = tail.first_cached().unwrap_or(end).min(end);
-        if start < in_file_end { Part::InFile(start..=in_file_end - 1) } else { Part::InMemory { start, end } }
+        if start < in_file_end {
+            Part::InFile(start..=in_file_end - 1)
+        } else {
+            Part::InMemory { start, end }
+        }
     }
 
     /// Reads a part; `None` if its entries were evicted from memory meanwhile.
-    async fn read_part(&self, part: &Part, bytes_max: usize) -> Result<Option<Vec<Entry>>, StorageError> {
+    async fn read_part(
+        &self,
+        part: &Part,
+        bytes_max: usize,
+    ) -> Result<Option<Vec<Entry>>, StorageError> {
         match part {
             Part::InMemory { start, end } => Ok(lock(&self.tail).read(*start, *end, bytes_max)),
             Part::InFile(indexes) => {
@@ -108,8 +127,14 @@ impl RaftLogReader<TypeConfig> for LogReader {
 
     /// Returns nothing if `start` is purged. openraft 0.9 lets the replication of a former leader go on for a moment, no longer
     /// delays purges for it, and checks on neither side that the entries begin at `start`: the follower would skip some.
-    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, StorageError> {
+    async fn limited_get_log_entries(
+        &mut self,
+        start: u64,
+        end: u64,
+    ) -> Result<Vec<Entry>, StorageError> {
         let entries = (start..).zip(self.read(start, end, APPEND_BYTES_MAX).await?);
-        Ok(entries.map_while(|(index, entry)| (entry.log_id.index == index).then_some(entry)).collect())
+        Ok(entries
+            .map_while(|(index, entry)| (entry.log_id.index == index).then_some(entry))
+            .collect())
     }
 }

@@ -49,9 +49,17 @@ pub(crate) fn assign_log(path: &Path, node: NodeId) -> Result<(), LogError> {
 }
 
 /// Replaces the log with an empty one, for a node that starts a new cluster from a snapshot.
-pub(crate) fn renew_log(path: &Path, node: NodeId, disk: Uuid, vote: &Vote) -> Result<(), LogError> {
+pub(crate) fn renew_log(
+    path: &Path,
+    node: NodeId,
+    disk: Uuid,
+    vote: &Vote,
+) -> Result<(), LogError> {
     let fresh = path.with_extension("new");
-    let replace = |source: io::Error| LogError::Replace { path: path.to_owned(), source: source.into() };
+    let replace = |source: io::Error| LogError::Replace {
+        path: path.to_owned(),
+        source: source.into(),
+    };
     let remove = |path: &Path| match std::fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(replace(error)),
         Ok(()) | Err(_) => Ok(()),
@@ -83,7 +91,10 @@ impl LogStore {
 
     /// Opens a log on a disk that is supplied by a test, without a writer thread. The test calls [`Writer::catch_up`]
     /// to write pending jobs.
-    pub fn open_idle(disk: impl redb::StorageBackend, node: NodeId) -> Result<(Self, Writer), LogError> {
+    pub fn open_idle(
+        disk: impl redb::StorageBackend,
+        node: NodeId,
+    ) -> Result<(Self, Writer), LogError> {
         Self::new(Tables::open_on(disk, node)?, Path::new("disk of a test"))
     }
 
@@ -114,7 +125,10 @@ impl LogStore {
             .name("raft-log".to_owned())
             .spawn(move || writer.run())
             .map_err(|source| LogError::StartWriter { source })?;
-        *self.writer.lock().unwrap_or_else(|poisoned| poisoned.into_inner()) = Some(thread);
+        *self
+            .writer
+            .lock()
+            .unwrap_or_else(|poisoned| poisoned.into_inner()) = Some(thread);
         Ok(self)
     }
 
@@ -162,7 +176,11 @@ impl LogStore {
     /// Writes all pending jobs and waits until the writer thread has ended.
     pub(crate) async fn close(&self) -> Result<(), LogError> {
         let written = self.write(|done| Job::Close { done }).await;
-        let writer = self.writer.lock().unwrap_or_else(|poisoned| poisoned.into_inner()).take();
+        let writer = self
+            .writer
+            .lock()
+            .unwrap_or_else(|poisoned| poisoned.into_inner())
+            .take();
         if let Some(writer) = writer {
             let joined = tokio::task::spawn_blocking(move || writer.join()).await;
             return written.and(joined.ok().and_then(Result::ok).ok_or(LogError::Stopped));
@@ -195,7 +213,10 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, StorageError> {
         let tail = self.tail();
-        Ok(LogState { last_purged_log_id: tail.purged(), last_log_id: tail.last() })
+        Ok(LogState {
+            last_purged_log_id: tail.purged(),
+            last_log_id: tail.last(),
+        })
     }
 
     async fn get_log_reader(&mut self) -> LogReader {
@@ -204,7 +225,9 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), StorageError> {
         let vote = *vote;
-        self.write(|done| Job::Vote { vote, done }).await.map_err(|error| StorageIOError::write_vote(&error))?;
+        self.write(|done| Job::Vote { vote, done })
+            .await
+            .map_err(|error| StorageIOError::write_vote(&error))?;
         self.vote = Some(vote);
         Ok(())
     }
@@ -215,7 +238,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), StorageError> {
         if let Some(log_id) = committed {
-            self.send(Job::Committed(log_id)).map_err(|error| StorageIOError::write(&error))?;
+            self.send(Job::Committed(log_id))
+                .map_err(|error| StorageIOError::write(&error))?;
         }
         self.committed = committed;
         Ok(())
@@ -225,7 +249,11 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         Ok(self.committed)
     }
 
-    async fn append<I>(&mut self, entries: I, flushed: LogFlushed<TypeConfig>) -> Result<(), StorageError>
+    async fn append<I>(
+        &mut self,
+        entries: I,
+        flushed: LogFlushed<TypeConfig>,
+    ) -> Result<(), StorageError>
     where
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
@@ -233,16 +261,21 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let mut encoded = Vec::new();
         let mut format = 0;
         for entry in entries {
-            let checked =
-                entry_format(&entry).map_err(|error| StorageIOError::write_log_entry(entry.log_id, &error))?;
+            let checked = entry_format(&entry)
+                .map_err(|error| StorageIOError::write_log_entry(entry.log_id, &error))?;
             format = format.max(checked);
-            let bytes = encode_entry(&entry).map_err(|error| StorageIOError::write_log_entry(entry.log_id, &error))?;
+            let bytes = encode_entry(&entry)
+                .map_err(|error| StorageIOError::write_log_entry(entry.log_id, &error))?;
             encoded.push((entry.log_id.index, bytes));
             let size = encoded.last().map_or(0, |(_, bytes)| bytes.len());
             self.tail().append(entry, size);
         }
-        self.send(Job::Append { entries: encoded, format, flushed })
-            .map_err(|error| StorageIOError::write_logs(&error))?;
+        self.send(Job::Append {
+            entries: encoded,
+            format,
+            flushed,
+        })
+        .map_err(|error| StorageIOError::write_logs(&error))?;
         Ok(())
     }
 
@@ -272,7 +305,11 @@ impl openraft::RaftLogReader<TypeConfig> for LogStore {
         self.reader.try_get_log_entries(range).await
     }
 
-    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, StorageError> {
+    async fn limited_get_log_entries(
+        &mut self,
+        start: u64,
+        end: u64,
+    ) -> Result<Vec<Entry>, StorageError> {
         self.reader.limited_get_log_entries(start, end).await
     }
 }

@@ -5,7 +5,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 use openraft::EntryPayload;
-use redb::{Database, ReadTransaction, ReadableDatabase, ReadableTable, TableDefinition, TableError, WriteTransaction};
+use redb::{
+    Database, ReadTransaction, ReadableDatabase, ReadableTable, TableDefinition, TableError,
+    WriteTransaction,
+};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tracing::warn;
@@ -81,12 +84,17 @@ impl Tables {
         let mut tables = Self::create(path, |builder| builder.create(path))?;
         let marker = |disk, writes| {
             let opened = WriteMarker::open(path, disk, writes);
-            opened.map_err(|source| LogError::WriteMarker { path: path.to_owned(), source: source.into() })
+            opened.map_err(|source| LogError::WriteMarker {
+                path: path.to_owned(),
+                source: source.into(),
+            })
         };
         if let Some((disk, writes)) = tables.writes()?
             && !marker(disk, writes)?.1
         {
-            return Err(LogError::Reverted { path: path.to_owned() });
+            return Err(LogError::Reverted {
+                path: path.to_owned(),
+            });
         }
         let owner = tables.claim(path, node)?;
         tables.marker = Some(Arc::new(marker(owner.disk, 0)?.0));
@@ -94,7 +102,10 @@ impl Tables {
     }
 
     /// Opens a log on a disk that is supplied by a test and can fail. There is no write marker.
-    pub(super) fn open_on(disk: impl redb::StorageBackend, node: NodeId) -> Result<(Self, LogOwner), LogError> {
+    pub(super) fn open_on(
+        disk: impl redb::StorageBackend,
+        node: NodeId,
+    ) -> Result<(Self, LogOwner), LogError> {
         let path = Path::new("disk of a test");
         let tables = Self::create(path, |builder| builder.create_with_backend(disk))?;
         let owner = tables.claim(path, Some(node))?;
@@ -106,9 +117,19 @@ impl Tables {
         create: impl FnOnce(&redb::Builder) -> Result<Database, redb::DatabaseError>,
     ) -> Result<Self, LogError> {
         // Corruption must be detected before this node votes or becomes the leader.
-        let database = create(Database::builder().set_cache_size(CACHE_BYTES).set_check_integrity_on_open(true))
-            .map_err(|error| LogError::Open { path: path.to_owned(), source: redb::Error::from(error).into() })?;
-        Ok(Self { database, marker: None })
+        let database = create(
+            Database::builder()
+                .set_cache_size(CACHE_BYTES)
+                .set_check_integrity_on_open(true),
+        )
+        .map_err(|error| LogError::Open {
+            path: path.to_owned(),
+            source: redb::Error::from(error).into(),
+        })?;
+        Ok(Self {
+            database,
+            marker: None,
+        })
     }
 
     /// Returns the disk ID and the number of writes; `None` if the log is new.
@@ -118,18 +139,29 @@ impl Tables {
             Err(TableError::TableDoesNotExist(_)) => return Ok(None),
             opened => opened.map_err(LogError::read)?,
         };
-        let Some(disk) = value(&values, DISK)? else { return Ok(None) };
+        let Some(disk) = value(&values, DISK)? else {
+            return Ok(None);
+        };
         Ok(Some((disk, value(&values, WRITES)?.unwrap_or_default())))
     }
 
     pub(super) fn begin(&self) -> Result<Transaction, LogError> {
         let mut changes = self.database.begin_write().map_err(LogError::write)?;
-        changes.set_durability(redb::Durability::Immediate).map_err(LogError::write)?;
-        Ok(Transaction { changes, marker: self.marker.clone() })
+        changes
+            .set_durability(redb::Durability::Immediate)
+            .map_err(LogError::write)?;
+        Ok(Transaction {
+            changes,
+            marker: self.marker.clone(),
+        })
     }
 
     /// Reads consecutive entries with a total size of at most `bytes_max`, but at least one entry.
-    pub(super) fn read(&self, indexes: RangeInclusive<u64>, bytes_max: usize) -> Result<Vec<Entry>, LogError> {
+    pub(super) fn read(
+        &self,
+        indexes: RangeInclusive<u64>,
+        bytes_max: usize,
+    ) -> Result<Vec<Entry>, LogError> {
         let transaction = self.database.begin_read().map_err(LogError::read)?;
         let table = transaction.open_table(ENTRIES).map_err(LogError::read)?;
         let mut entries = Vec::new();
@@ -147,7 +179,12 @@ impl Tables {
 
     /// Creates an empty log with a new disk ID, for a node that starts a new cluster from a snapshot. The term of
     /// `vote` must be higher than all terms before. The marker is created when the log is opened.
-    pub(super) fn create_new(path: &Path, node: NodeId, disk: Uuid, vote: &Vote) -> Result<(), LogError> {
+    pub(super) fn create_new(
+        path: &Path,
+        node: NodeId,
+        disk: Uuid,
+        vote: &Vote,
+    ) -> Result<(), LogError> {
         let tables = Self::create(path, |builder| builder.create(path))?;
         tables.claim(path, Some(node))?;
         let transaction = tables.begin()?;
@@ -169,17 +206,28 @@ impl Tables {
     fn claim(&self, path: &Path, node: Option<NodeId>) -> Result<LogOwner, LogError> {
         let transaction = self.begin()?;
         let owner = {
-            let mut values = transaction.changes.open_table(VALUES).map_err(LogError::write)?;
+            let mut values = transaction
+                .changes
+                .open_table(VALUES)
+                .map_err(LogError::write)?;
             if let Some(format) = value(&values, FORMAT)? {
                 let release: String = value(&values, RELEASE)?.unwrap_or_default();
-                UnknownFormat::check(format, format_args!("release {release}"))
-                    .map_err(|reason| LogError::UnknownFormat { path: path.to_owned(), reason })?;
+                UnknownFormat::check(format, format_args!("release {release}")).map_err(
+                    |reason| LogError::UnknownFormat {
+                        path: path.to_owned(),
+                        reason,
+                    },
+                )?;
             }
             let known = value::<NodeId>(&values, NODE)?;
             if let (Some(found), Some(expected)) = (known, node)
                 && found != expected
             {
-                return Err(LogError::OtherNode { path: path.to_owned(), found, expected });
+                return Err(LogError::OtherNode {
+                    path: path.to_owned(),
+                    found,
+                    expected,
+                });
             }
             let owner = LogOwner {
                 node: known.or(node),
@@ -190,7 +238,10 @@ impl Tables {
             if let Some(node) = owner.node {
                 set(&mut values, NODE, &node)?;
             }
-            transaction.changes.open_table(ENTRIES).map_err(LogError::write)?;
+            transaction
+                .changes
+                .open_table(ENTRIES)
+                .map_err(LogError::write)?;
             owner
         };
         transaction.commit()?;
@@ -198,7 +249,8 @@ impl Tables {
     }
 
     pub(super) fn inspect(&self, path: &Path) -> Result<Found, LogError> {
-        self.try_inspect(path).map_err(LogError::while_opening(path))
+        self.try_inspect(path)
+            .map_err(LogError::while_opening(path))
     }
 
     fn try_inspect(&self, path: &Path) -> Result<Found, LogError> {
@@ -215,7 +267,11 @@ impl Tables {
     }
 }
 
-fn inspect_entries(path: &Path, transaction: &ReadTransaction, found: &mut Found) -> Result<(), LogError> {
+fn inspect_entries(
+    path: &Path,
+    transaction: &ReadTransaction,
+    found: &mut Found,
+) -> Result<(), LogError> {
     let table = transaction.open_table(ENTRIES).map_err(LogError::read)?;
     for row in table.iter().map_err(LogError::read)? {
         let (index, value) = row.map_err(LogError::read)?;
@@ -223,7 +279,10 @@ fn inspect_entries(path: &Path, transaction: &ReadTransaction, found: &mut Found
         if let Some((previous, _)) = found.sizes.last()
             && index != previous + 1
         {
-            return Err(LogError::Hole { path: path.to_owned(), missing: previous + 1 });
+            return Err(LogError::Hole {
+                path: path.to_owned(),
+                missing: previous + 1,
+            });
         }
         found.sizes.push((index, value.value().len()));
     }
@@ -249,19 +308,25 @@ impl Transaction {
         }
         let mut table = self.changes.open_table(ENTRIES).map_err(LogError::write)?;
         for (index, bytes) in entries {
-            table.insert(index, bytes.as_slice()).map_err(LogError::write)?;
+            table
+                .insert(index, bytes.as_slice())
+                .map_err(LogError::write)?;
         }
         Ok(())
     }
 
     pub(super) fn remove_from(&self, first: u64) -> Result<(), LogError> {
         let mut table = self.changes.open_table(ENTRIES).map_err(LogError::write)?;
-        table.retain_in(first.., |_, _| false).map_err(LogError::write)
+        table
+            .retain_in(first.., |_, _| false)
+            .map_err(LogError::write)
     }
 
     pub(super) fn purge(&self, through: &LogId) -> Result<(), LogError> {
         let mut table = self.changes.open_table(ENTRIES).map_err(LogError::write)?;
-        table.retain_in(..=through.index, |_, _| false).map_err(LogError::write)?;
+        table
+            .retain_in(..=through.index, |_, _| false)
+            .map_err(LogError::write)?;
         self.set(PURGED, through)
     }
 
@@ -289,14 +354,19 @@ impl Transaction {
     }
 
     fn set(&self, name: &str, to: &impl Serialize) -> Result<(), LogError> {
-        let mut table = self.changes.open_table(VALUES).map_err(|error: TableError| LogError::write(error))?;
+        let mut table = self
+            .changes
+            .open_table(VALUES)
+            .map_err(|error: TableError| LogError::write(error))?;
         set(&mut table, name, to)
     }
 }
 
 /// Returns the format of the command in an entry, if this release can decode it.
 pub(super) fn entry_format(entry: &Entry) -> Result<u32, UnknownFormat> {
-    let EntryPayload::Normal(encoded) = &entry.payload else { return Ok(0) };
+    let EntryPayload::Normal(encoded) = &entry.payload else {
+        return Ok(0);
+    };
     encoded.check().map(|()| encoded.format())
 }
 
@@ -324,7 +394,11 @@ fn checksum(key: &[u8], bytes: &[u8]) -> [u8; CHECKSUM_BYTES] {
     hasher.finalize().to_be_bytes()
 }
 
-fn decode<T: DeserializeOwned>(key: &[u8], bytes: &[u8], what: impl Fn() -> String) -> Result<T, LogError> {
+fn decode<T: DeserializeOwned>(
+    key: &[u8],
+    bytes: &[u8],
+    what: impl Fn() -> String,
+) -> Result<T, LogError> {
     match bytes.split_last_chunk() {
         Some((body, found)) if *found == checksum(key, body) => {
             postcard::from_bytes(body).map_err(LogError::decode(what()))
@@ -337,8 +411,13 @@ fn value<T: DeserializeOwned>(
     table: &impl ReadableTable<&'static str, &'static [u8]>,
     name: &str,
 ) -> Result<Option<T>, LogError> {
-    let Some(bytes) = table.get(name).map_err(LogError::read)? else { return Ok(None) };
-    decode(name.as_bytes(), bytes.value(), || format!("`{name}` in the log")).map(Some)
+    let Some(bytes) = table.get(name).map_err(LogError::read)? else {
+        return Ok(None);
+    };
+    decode(name.as_bytes(), bytes.value(), || {
+        format!("`{name}` in the log")
+    })
+    .map(Some)
 }
 
 fn set(
@@ -347,7 +426,9 @@ fn set(
     to: &impl Serialize,
 ) -> Result<(), LogError> {
     let bytes = postcard::to_stdvec(to).map_err(LogError::decode(name))?;
-    table.insert(name, with_checksum(name.as_bytes(), bytes).as_slice()).map_err(LogError::write)?;
+    table
+        .insert(name, with_checksum(name.as_bytes(), bytes).as_slice())
+        .map_err(LogError::write)?;
     Ok(())
 }
 
@@ -360,13 +441,20 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("log.redb");
         let (tables, _) = Tables::open(&path, Some(1)).unwrap();
-        for (format, is_known) in [(codec::FORMAT, true), (codec::FORMAT + 1, false), (codec::FORMAT, false)] {
+        for (format, is_known) in [
+            (codec::FORMAT, true),
+            (codec::FORMAT + 1, false),
+            (codec::FORMAT, false),
+        ] {
             let transaction = tables.begin().unwrap();
             transaction.append(&[], format).unwrap();
             transaction.commit().unwrap();
             match tables.claim(&path, Some(1)) {
                 Ok(_) => assert!(is_known, "format {format}"),
-                Err(error) => assert!(!is_known && error.to_string().contains("; install release "), "{error}"),
+                Err(error) => assert!(
+                    !is_known && error.to_string().contains("; install release "),
+                    "{error}"
+                ),
             }
         }
     }

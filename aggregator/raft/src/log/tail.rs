@@ -33,11 +33,23 @@ pub(super) struct Tail {
 
 impl Tail {
     pub(super) fn new(found: &Found) -> Self {
-        let first_index = found.sizes.first().map_or_else(|| next_index(found.purged), |(index, _)| *index);
-        let mut tail = Self { first_index, purged: found.purged, ..Self::default() };
-        tail.sizes.extend(found.sizes.iter().map(|(_, bytes)| *bytes));
+        let first_index = found
+            .sizes
+            .first()
+            .map_or_else(|| next_index(found.purged), |(index, _)| *index);
+        let mut tail = Self {
+            first_index,
+            purged: found.purged,
+            ..Self::default()
+        };
+        tail.sizes
+            .extend(found.sizes.iter().map(|(_, bytes)| *bytes));
         tail.sizes_bytes = tail.sizes.iter().map(|bytes| *bytes as u64).sum();
-        tail.last = found.last.as_ref().map(|entry| entry.log_id).or(found.purged);
+        tail.last = found
+            .last
+            .as_ref()
+            .map(|entry| entry.log_id)
+            .or(found.purged);
         tail.durable_through = tail.last.map_or(0, |last| last.index);
         tail
     }
@@ -92,7 +104,11 @@ impl Tail {
 
     /// Removes the entries up to and including `through`.
     pub(super) fn purge(&mut self, through: LogId) {
-        while self.cached.first_key_value().is_some_and(|(index, _)| *index <= through.index) {
+        while self
+            .cached
+            .first_key_value()
+            .is_some_and(|(index, _)| *index <= through.index)
+        {
             self.evict_first_cached();
         }
         while self.first_index <= through.index {
@@ -177,8 +193,12 @@ mod tests {
 
     #[test]
     fn steps_of_a_purge_are_limited_by_entries_and_bytes() {
-        let tail =
-            |bytes| Tail::new(&Found { sizes: (101..500).map(|index| (index, bytes)).collect(), ..Found::default() });
+        let tail = |bytes| {
+            Tail::new(&Found {
+                sizes: (101..500).map(|index| (index, bytes)).collect(),
+                ..Found::default()
+            })
+        };
         assert_eq!(tail(100).purge_points(0, 400), [228, 356, 400]);
         assert_eq!(tail(512 << 10).purge_points(0, 108), [104, 108]);
     }

@@ -24,14 +24,30 @@ impl WriteMarker {
     /// latest version of the log that the marker belongs to. A new or invalid marker proves nothing.
     pub(super) fn open(log: &Path, disk: Uuid, writes: u64) -> io::Result<(Self, bool)> {
         let path = path_of(log);
-        let file = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path)?;
+        let file = OpenOptions::new()
+            .read(true)
+            .write(true)
+            .create(true)
+            .truncate(false)
+            .open(path)?;
         let mut found = [0; MARKER_BYTES];
         // A new marker is empty.
         let is_read = file.read_exact_at(&mut found, 0).is_ok();
-        let number = u64::from_be_bytes(*found[16..].first_chunk().expect("a mark is longer than a number"));
-        let marked = Uuid::from_bytes(*found.first_chunk().expect("a marker is longer than a disk ID"));
+        let number = u64::from_be_bytes(
+            *found[16..]
+                .first_chunk()
+                .expect("a mark is longer than a number"),
+        );
+        let marked = Uuid::from_bytes(
+            *found
+                .first_chunk()
+                .expect("a marker is longer than a disk ID"),
+        );
         let is_valid = is_read && found == encode(marked, number);
-        Ok((Self { file, disk }, !is_valid || (marked == disk && number <= writes)))
+        Ok((
+            Self { file, disk },
+            !is_valid || (marked == disk && number <= writes),
+        ))
     }
 
     /// Records that the write with this number is durable. After a power failure the marker may be older than the log,

@@ -7,8 +7,9 @@ use std::time::Duration;
 use crate::protocol::peer_info::FsyncTimes;
 
 /// Upper bounds of the histogram buckets, from a fast NVMe disk to a disk so slow that elections fail.
-pub const WRITE_BUCKETS_SECONDS: [f64; 12] =
-    [0.0005, 0.001, 0.002, 0.004, 0.008, 0.016, 0.032, 0.064, 0.128, 0.256, 0.512, 1.024];
+pub const WRITE_BUCKETS_SECONDS: [f64; 12] = [
+    0.0005, 0.001, 0.002, 0.004, 0.008, 0.016, 0.032, 0.064, 0.128, 0.256, 0.512, 1.024,
+];
 
 /// Number of recent writes from which the quantiles are computed.
 const RECENT_MAX: usize = 1024;
@@ -34,7 +35,10 @@ pub(crate) struct WriteRecorder(Mutex<(WriteStats, VecDeque<Duration>)>);
 
 impl WriteRecorder {
     pub(super) fn count(&self, took: Duration) {
-        let mut counted = self.0.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
+        let mut counted = self
+            .0
+            .lock()
+            .unwrap_or_else(|poisoned| poisoned.into_inner());
         let (stats, recent) = &mut *counted;
         stats.writes += 1;
         stats.seconds_total += took.as_secs_f64();
@@ -48,10 +52,16 @@ impl WriteRecorder {
     }
 
     pub(crate) fn stats(&self) -> WriteStats {
-        let (stats, recent) = self.0.lock().unwrap_or_else(|poisoned| poisoned.into_inner()).clone();
+        let (stats, recent) = self
+            .0
+            .lock()
+            .unwrap_or_else(|poisoned| poisoned.into_inner())
+            .clone();
         let mut recent = Vec::from(recent);
         recent.sort_unstable();
-        let quantile = |percent: usize| recent.get((recent.len() * percent / 100).min(recent.len().saturating_sub(1)));
+        let quantile = |percent: usize| {
+            recent.get((recent.len() * percent / 100).min(recent.len().saturating_sub(1)))
+        };
         let [p50, p99] = [50, 99].map(|percent| quantile(percent).copied().unwrap_or_default());
         WriteStats { p50, p99, ..stats }
     }
@@ -59,8 +69,13 @@ impl WriteRecorder {
 
 impl From<&WriteStats> for FsyncTimes {
     fn from(stats: &WriteStats) -> Self {
-        let micros = |time: std::time::Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
-        Self { writes: stats.writes, p50_us: micros(stats.p50), p99_us: micros(stats.p99) }
+        let micros =
+            |time: std::time::Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
+        Self {
+            writes: stats.writes,
+            p50_us: micros(stats.p50),
+            p99_us: micros(stats.p99),
+        }
     }
 }
 
@@ -75,7 +90,13 @@ mod tests {
         (0..2_000).for_each(|_| writes.count(Duration::from_secs(2)));
         (1..=1024).for_each(|number| writes.count(Duration::from_micros(number)));
         let stats = writes.stats();
-        assert_eq!((stats.p50, stats.p99), (Duration::from_micros(513), Duration::from_micros(1014)));
-        assert_eq!((stats.writes, stats.at_most[0], stats.at_most[11]), (3_024, 500, 1_024));
+        assert_eq!(
+            (stats.p50, stats.p99),
+            (Duration::from_micros(513), Duration::from_micros(1014))
+        );
+        assert_eq!(
+            (stats.writes, stats.at_most[0], stats.at_most[11]),
+            (3_024, 500, 1_024)
+        );
     }
 }

@@ -24,7 +24,11 @@ const JOBS_PER_TRANSACTION_MAX: usize = 256;
 /// A job for the log writer.
 pub(super) enum Job {
     /// Append encoded entries. `format` is the newest format among them, and `flushed` receives the result.
-    Append { entries: Vec<(u64, Vec<u8>)>, format: u32, flushed: LogFlushed<TypeConfig> },
+    Append {
+        entries: Vec<(u64, Vec<u8>)>,
+        format: u32,
+        flushed: LogFlushed<TypeConfig>,
+    },
     /// Remove the entries from `first` on.
     Truncate { first: u64, done: Done },
     /// Remove the entries up to and including `through`.
@@ -69,7 +73,15 @@ impl Writer {
         jobs: Receiver<Job>,
         writes: Arc<WriteRecorder>,
     ) -> Self {
-        Self { path: path.to_owned(), tables, tail, jobs, writes, committed: None, works: true }
+        Self {
+            path: path.to_owned(),
+            tables,
+            tail,
+            jobs,
+            writes,
+            committed: None,
+            works: true,
+        }
     }
 
     /// Writes jobs until [`Job::Close`] arrives or the store is dropped.
@@ -91,7 +103,8 @@ impl Writer {
 
     /// Writes `first` and the jobs queued after it. Returns whether one of them was [`Job::Close`].
     fn round(&mut self, first: Job) -> bool {
-        let jobs = std::iter::once(first).chain(self.jobs.try_iter().take(JOBS_PER_TRANSACTION_MAX - 1));
+        let jobs =
+            std::iter::once(first).chain(self.jobs.try_iter().take(JOBS_PER_TRANSACTION_MAX - 1));
         let jobs = jobs.collect::<Vec<_>>();
         let (pending, result) = self.write(jobs);
         self.works &= result.is_ok();
@@ -105,7 +118,11 @@ impl Writer {
         let mut pending = PendingReplies::default();
         // After a failed fsync the kernel may have dropped the dirty pages, so a second fsync that succeeds proves
         // nothing.
-        let mut result = if self.works { Ok(()) } else { Err(LogError::Stopped) };
+        let mut result = if self.works {
+            Ok(())
+        } else {
+            Err(LogError::Stopped)
+        };
         for job in jobs {
             if result.is_ok() {
                 result = self.put(&job, &mut transaction);
@@ -134,7 +151,9 @@ impl Writer {
             None => transaction.insert(self.tables.begin()?),
         };
         match job {
-            Job::Append { entries, format, .. } => transaction.append(entries, *format),
+            Job::Append {
+                entries, format, ..
+            } => transaction.append(entries, *format),
             Job::Truncate { first, .. } => transaction.remove_from(*first),
             Job::Purge { through, .. } => transaction.purge(through),
             Job::Vote { vote, .. } => transaction.set_vote(vote),
@@ -148,11 +167,17 @@ impl Writer {
             lock(&self.tail).set_durable(through);
         }
         for (flushed, _) in pending.appends {
-            let result = result.as_ref().copied().map_err(|error| std::io::Error::other(error.to_string()));
+            let result = result
+                .as_ref()
+                .copied()
+                .map_err(|error| std::io::Error::other(error.to_string()));
             flushed.log_io_completed(result);
         }
         for done in pending.done {
-            let result = result.as_ref().copied().map_err(|error| LogError::Failed(error.to_string()));
+            let result = result
+                .as_ref()
+                .copied()
+                .map_err(|error| LogError::Failed(error.to_string()));
             // Sending fails only if the caller no longer waits for the result.
             drop(done.send(result));
         }
@@ -162,10 +187,15 @@ impl Writer {
 impl PendingReplies {
     fn add(&mut self, job: Job) {
         match job {
-            Job::Append { entries, flushed, .. } => {
-                self.appends.push((flushed, entries.last().map(|(index, _)| *index)));
+            Job::Append {
+                entries, flushed, ..
+            } => {
+                self.appends
+                    .push((flushed, entries.last().map(|(index, _)| *index)));
             }
-            Job::Truncate { done, .. } | Job::Purge { done, .. } | Job::Vote { done, .. } => self.done.push(done),
+            Job::Truncate { done, .. } | Job::Purge { done, .. } | Job::Vote { done, .. } => {
+                self.done.push(done)
+            }
             Job::Close { done } => {
                 self.done.push(done);
                 self.is_last = true;
@@ -181,7 +211,9 @@ fn finish(
     committed: &mut Option<LogId>,
     writes: &WriteRecorder,
 ) -> Result<(), LogError> {
-    let Some(transaction) = transaction else { return Ok(()) };
+    let Some(transaction) = transaction else {
+        return Ok(());
+    };
     if let Some(log_id) = committed.take() {
         transaction.set_committed(&log_id)?;
     }

@@ -15,7 +15,8 @@ use crate::transport::probe::{RESPONSE_TIMEOUT, others, probe_peers, probe_peers
 use openraft::ChangeMembers;
 use openraft::error::{ChangeMembershipError, ClientWriteError, RaftError};
 use tiercel_state::{
-    Author, AuthorKind, Change, Command, MembershipChange, MembershipError, PendingPolicy, Reply, UserAction,
+    Author, AuthorKind, Change, Command, MembershipChange, MembershipError, PendingPolicy, Reply,
+    UserAction,
 };
 use tracing::{info, warn};
 use uuid::Uuid;
@@ -34,14 +35,26 @@ pub(crate) type Written = Result<(), RaftError<NodeId, ClientWriteError<NodeId, 
 impl Cluster {
     /// Applies the operation if this node is the leader, otherwise forwards it to the leader. Retries during elections,
     /// for up to [`OPERATION_TIMEOUT`].
-    pub async fn operate(&self, by: &Author, operation: Operation) -> Result<Outcome, OperationError> {
+    pub async fn operate(
+        &self,
+        by: &Author,
+        operation: Operation,
+    ) -> Result<Outcome, OperationError> {
         let since = Instant::now();
         loop {
             let done = match self.leads() {
                 Ok(_) => self.perform(by, operation.clone()).await,
-                Err(ProposeError::NotLeader { leader: Some(leader) }) => {
-                    let request = OperateRequest { by: by.clone(), operation: operation.clone() };
-                    self.inner.peers.operate(leader, &request, OPERATION_TIMEOUT).await
+                Err(ProposeError::NotLeader {
+                    leader: Some(leader),
+                }) => {
+                    let request = OperateRequest {
+                        by: by.clone(),
+                        operation: operation.clone(),
+                    };
+                    self.inner
+                        .peers
+                        .operate(leader, &request, OPERATION_TIMEOUT)
+                        .await
                 }
                 Err(error) => Err(error.into()),
             };
@@ -55,31 +68,51 @@ impl Cluster {
     }
 
     /// Applies the operation. This node must be the leader.
-    pub(crate) async fn perform(&self, by: &Author, operation: Operation) -> Result<Outcome, OperationError> {
+    pub(crate) async fn perform(
+        &self,
+        by: &Author,
+        operation: Operation,
+    ) -> Result<Outcome, OperationError> {
         let Ok(_one_at_a_time) = self.inner.changes.try_lock() else {
-            return Err(OperationError::Unavailable { reason: "another membership change is in progress".to_owned() });
+            return Err(OperationError::Unavailable {
+                reason: "another membership change is in progress".to_owned(),
+            });
         };
         self.leads()?;
         match operation {
             Operation::Add { name, raft, ingest } => self.add_member(by, name, raft, ingest).await,
-            Operation::Join { node, token, name, disk } => self.admit_member(node, token, name, disk).await,
+            Operation::Join {
+                node,
+                token,
+                name,
+                disk,
+            } => self.admit_member(node, token, name, disk).await,
             Operation::Promote { node, force } => self.promote(by, node, force).await,
             Operation::Remove { node, force } => self.remove(by, node, force).await,
             Operation::Replace { old, new, force } => self.replace(by, old, new, force).await,
             Operation::Transfer { to } => self.transfer(by, to).await,
             Operation::FinalizeUpgrade => self.finalize_upgrade(by).await,
-            Operation::ChangeAddresses { node, raft, ingest, force } => {
-                self.change_address(by, node, raft, ingest, force).await
-            }
+            Operation::ChangeAddresses {
+                node,
+                raft,
+                ingest,
+                force,
+            } => self.change_address(by, node, raft, ingest, force).await,
             Operation::DecideHeld { policy } => {
-                let decided = self.administer(by, MembershipChange::DecideHeld { policy }).await?;
+                let decided = self
+                    .administer(by, MembershipChange::DecideHeld { policy })
+                    .await?;
                 let fate = match policy {
                     PendingPolicy::Hold => "stay held",
                     PendingPolicy::Send => "are sent now, marked as possible duplicates",
                     PendingPolicy::Discard => "are discarded",
                 };
                 let message = format!("{decided} held notifications {fate}");
-                Ok(Outcome { message, node: None, token: None })
+                Ok(Outcome {
+                    message,
+                    node: None,
+                    token: None,
+                })
             }
         }
     }
@@ -92,12 +125,22 @@ impl Cluster {
         ingest: String,
     ) -> Result<Outcome, OperationError> {
         let status = self.status();
-        if let Some(member) = status.members.iter().find(|known| known.member.raft == raft || known.member.name == name)
+        if let Some(member) = status
+            .members
+            .iter()
+            .find(|known| known.member.raft == raft || known.member.name == name)
         {
             let reason = format!("node {} already has this name or address", member.node);
-            return Err(OperationError::rejected(reason, "each member needs its own certificate and address"));
+            return Err(OperationError::rejected(
+                reason,
+                "each member needs its own certificate and address",
+            ));
         }
-        let through = status.members.into_iter().map(|known| known.member.raft).collect();
+        let through = status
+            .members
+            .into_iter()
+            .map(|known| known.member.raft)
+            .collect();
         let mut token = JoinToken::new(through);
         let change = MembershipChange::Add {
             name: name.as_str().into(),
@@ -111,7 +154,11 @@ impl Cluster {
              `tiercelctl cluster promote {}`",
             token.node, token.node
         );
-        Ok(Outcome { message, node: Some(token.node), token: Some(token) })
+        Ok(Outcome {
+            message,
+            node: Some(token.node),
+            token: Some(token),
+        })
     }
 
     async fn admit_member(
@@ -121,33 +168,72 @@ impl Cluster {
         name: String,
         disk: Uuid,
     ) -> Result<Outcome, OperationError> {
-        let admitted =
-            Outcome { message: format!("node {node} ({name}) joined as a learner"), node: Some(node), token: None };
-        if self.status().members.iter().any(|known| known.node == node && known.member.disk == disk) {
+        let admitted = Outcome {
+            message: format!("node {node} ({name}) joined as a learner"),
+            node: Some(node),
+            token: None,
+        };
+        if self
+            .status()
+            .members
+            .iter()
+            .any(|known| known.node == node && known.member.disk == disk)
+        {
             return Ok(admitted);
         }
         let joining_member = self.read(|state| state.membership().joining_member(node).cloned());
         let joining_member = joining_member.ok_or(MembershipError::Unknown)?;
-        let change = MembershipChange::Join { node, token, name: name.as_str().into(), disk };
-        self.administer(&Author::new(AuthorKind::Member, name.as_str()), change).await?;
-        let member = Member { name, disk, ..Member::at(&*joining_member.raft, &*joining_member.ingest) };
+        let change = MembershipChange::Join {
+            node,
+            token,
+            name: name.as_str().into(),
+            disk,
+        };
+        self.administer(&Author::new(AuthorKind::Member, name.as_str()), change)
+            .await?;
+        let member = Member {
+            name,
+            disk,
+            ..Member::at(&*joining_member.raft, &*joining_member.ingest)
+        };
         let added = self.inner.raft.add_learner(node, member, false).await;
         written(added.map(drop))?;
         info!(node, "learner joined");
         Ok(admitted)
     }
 
-    async fn promote(&self, by: &Author, node: NodeId, force: bool) -> Result<Outcome, OperationError> {
+    async fn promote(
+        &self,
+        by: &Author,
+        node: NodeId,
+        force: bool,
+    ) -> Result<Outcome, OperationError> {
         let before = self.voters();
         self.check_candidate(node, &before)?;
         let mut after = before.clone();
         after.insert(node);
-        self.change_voters(by, Change::new("promote member", node, "", ""), &before, after, force).await.map(|voters| {
-            Outcome { message: format!("node {node} is a voter; {voters}"), node: Some(node), token: None }
+        self.change_voters(
+            by,
+            Change::new("promote member", node, "", ""),
+            &before,
+            after,
+            force,
+        )
+        .await
+        .map(|voters| Outcome {
+            message: format!("node {node} is a voter; {voters}"),
+            node: Some(node),
+            token: None,
         })
     }
 
-    async fn replace(&self, by: &Author, old: NodeId, new: NodeId, force: bool) -> Result<Outcome, OperationError> {
+    async fn replace(
+        &self,
+        by: &Author,
+        old: NodeId,
+        new: NodeId,
+        force: bool,
+    ) -> Result<Outcome, OperationError> {
         let before = self.voters();
         if !before.contains(&old) {
             return Err(OperationError::rejected(
@@ -169,19 +255,35 @@ impl Cluster {
         let mut after = before.clone();
         after.remove(&old);
         after.insert(new);
-        self.change_voters(by, Change::new("replace member", self.label(old), "", ""), &before, after, force).await.map(
-            |voters| Outcome {
-                message: format!("node {new} replaced node {old} as voter; {voters}"),
-                node: Some(new),
-                token: None,
-            },
+        self.change_voters(
+            by,
+            Change::new("replace member", self.label(old), "", ""),
+            &before,
+            after,
+            force,
         )
+        .await
+        .map(|voters| Outcome {
+            message: format!("node {new} replaced node {old} as voter; {voters}"),
+            node: Some(new),
+            token: None,
+        })
     }
 
-    async fn remove(&self, by: &Author, node: NodeId, force: bool) -> Result<Outcome, OperationError> {
-        let outcome = |message| Outcome { message, node: Some(node), token: None };
+    async fn remove(
+        &self,
+        by: &Author,
+        node: NodeId,
+        force: bool,
+    ) -> Result<Outcome, OperationError> {
+        let outcome = |message| Outcome {
+            message,
+            node: Some(node),
+            token: None,
+        };
         if self.read(|state| state.membership().joining_member(node).is_some()) {
-            self.administer(by, MembershipChange::CancelJoin { node }).await?;
+            self.administer(by, MembershipChange::CancelJoin { node })
+                .await?;
             return Ok(outcome(format!("cancelled the join token of node {node}")));
         }
         let before = self.voters();
@@ -190,7 +292,10 @@ impl Cluster {
                 return Err(unknown_node(node));
             }
             let change = Change::new("remove member", self.label(node), "learner", "");
-            written(self.change_members(ChangeMembers::RemoveNodes([node].into())).await)?;
+            written(
+                self.change_members(ChangeMembers::RemoveNodes([node].into()))
+                    .await,
+            )?;
             self.record(by, change).await;
             return Ok(outcome(format!("removed learner {node}")));
         }
@@ -206,27 +311,52 @@ impl Cluster {
         let mut after = before.clone();
         after.remove(&node);
         let voters = self
-            .change_voters(by, Change::new("remove member", self.label(node), "", ""), &before, after, force)
+            .change_voters(
+                by,
+                Change::new("remove member", self.label(node), "", ""),
+                &before,
+                after,
+                force,
+            )
             .await?;
         Ok(outcome(format!("removed node {node}; {voters}")))
     }
 
     /// Transfers leadership before this node is removed or becomes unreachable. Always returns an error, so that
     /// [`operate`](Self::operate) retries the operation at the new leader.
-    pub(crate) async fn step_aside(&self, by: &Author, going: Option<NodeId>) -> Result<(), OperationError> {
-        info!(?going, "transferring leadership before this node is removed");
+    pub(crate) async fn step_aside(
+        &self,
+        by: &Author,
+        going: Option<NodeId>,
+    ) -> Result<(), OperationError> {
+        info!(
+            ?going,
+            "transferring leadership before this node is removed"
+        );
         self.transfer(by, None).await?;
-        Err(OperationError::Unavailable { reason: "the leader changed".to_owned() })
+        Err(OperationError::Unavailable {
+            reason: "the leader changed".to_owned(),
+        })
     }
 
     /// Returns an error unless the node is a learner that has caught up with the log.
-    fn check_candidate(&self, node: NodeId, voters: &BTreeSet<NodeId>) -> Result<(), OperationError> {
+    fn check_candidate(
+        &self,
+        node: NodeId,
+        voters: &BTreeSet<NodeId>,
+    ) -> Result<(), OperationError> {
         if voters.contains(&node) {
-            return Err(OperationError::rejected(format!("node {node} is already a voter"), "no action is needed"));
+            return Err(OperationError::rejected(
+                format!("node {node} is already a voter"),
+                "no action is needed",
+            ));
         }
         if self.read(|state| state.membership().joining_member(node).is_some()) {
             let hint = "start it with its join token first";
-            return Err(OperationError::rejected(format!("node {node} has not joined yet"), hint));
+            return Err(OperationError::rejected(
+                format!("node {node} has not joined yet"),
+                hint,
+            ));
         }
         let status = self.status();
         let Some(candidate) = status.members.iter().find(|known| known.node == node) else {
@@ -253,55 +383,118 @@ impl Cluster {
         after: BTreeSet<NodeId>,
         force: bool,
     ) -> Result<String, OperationError> {
-        let (peers, members) = (&self.inner.peers, others(&self.inner.raft, self.node()).await);
-        let request = PeerInfoRequest { with_history: true, ..peers.peer_info_request() };
+        let (peers, members) = (
+            &self.inner.peers,
+            others(&self.inner.raft, self.node()).await,
+        );
+        let request = PeerInfoRequest {
+            with_history: true,
+            ..peers.peer_info_request()
+        };
         let statuses = probe_peers_with(peers, members, &request, RESPONSE_TIMEOUT).await;
-        let alive = statuses.iter().filter(|(_, status)| status.takes_part()).map(|(node, _)| *node);
+        let alive = statuses
+            .iter()
+            .filter(|(_, status)| status.takes_part())
+            .map(|(node, _)| *node);
         let alive = alive.chain([self.node()]).collect();
         let objection = quorum::objection(&after, &alive);
         if let Some(objection) = objection.as_ref().filter(|_| !force) {
             let hint = "restart the voters that do not respond first; --force skips this check and may cost the cluster its quorum";
             return Err(OperationError::rejected(objection, hint));
         }
-        let gaps = statuses.into_iter().filter_map(|(node, it)| Some((node, it.response.ok()?.missing_alerts)));
-        let gaps = gaps.chain([(self.node(), Some(self.inner.state.sink.missing()))]).collect();
+        let gaps = statuses
+            .into_iter()
+            .filter_map(|(node, it)| Some((node, it.response.ok()?.missing_alerts)));
+        let gaps = gaps
+            .chain([(self.node(), Some(self.inner.state.sink.missing()))])
+            .collect();
         if !force && would_lose_alerts(&gaps, before, &after) {
             let reason = "its history has alerts that no remaining voter has copied yet";
             let hint = "retry when `tiercelctl cluster doctor` has no warning; --force may lose alerts of the history";
             return Err(OperationError::rejected(reason, hint));
         }
         let strength = quorum::strength(after.len());
-        let described = format!("{:?}{}", after, if objection.is_some() { ", forced without a quorum" } else { "" });
-        written(self.change_members(ChangeMembers::ReplaceAllVoters(after)).await)?;
+        let described = format!(
+            "{:?}{}",
+            after,
+            if objection.is_some() {
+                ", forced without a quorum"
+            } else {
+                ""
+            }
+        );
+        written(
+            self.change_members(ChangeMembers::ReplaceAllVoters(after))
+                .await,
+        )?;
         let before = format!("voters {before:?}");
         let after = format!("voters {described}");
-        self.record(by, Change { before: before.into(), after: after.into(), ..change }).await;
+        self.record(
+            by,
+            Change {
+                before: before.into(),
+                after: after.into(),
+                ..change
+            },
+        )
+        .await;
         Ok(strength)
     }
 
     /// Returns ID and name of a member for the audit log, which outlasts it.
     fn label(&self, node: NodeId) -> String {
-        let member = self.status().members.into_iter().find(|known| known.node == node);
-        format!("{node} ({})", member.map(|known| known.member.name).unwrap_or_default())
+        let member = self
+            .status()
+            .members
+            .into_iter()
+            .find(|known| known.node == node);
+        format!(
+            "{node} ({})",
+            member.map(|known| known.member.name).unwrap_or_default()
+        )
     }
 
     pub(crate) async fn change_members(&self, change: ChangeMembers<NodeId, Member>) -> Written {
-        self.inner.raft.change_membership(change, false).await.map(drop)
+        self.inner
+            .raft
+            .change_membership(change, false)
+            .await
+            .map(drop)
     }
 
     fn voters(&self) -> BTreeSet<NodeId> {
-        self.status().members.iter().filter(|known| known.is_voter).map(|known| known.node).collect()
+        self.status()
+            .members
+            .iter()
+            .filter(|known| known.is_voter)
+            .map(|known| known.node)
+            .collect()
     }
 
     /// Returns the other members that respond and are not quarantined.
     pub(crate) async fn alive(&self) -> BTreeSet<NodeId> {
         let members = others(&self.inner.raft, self.node()).await;
         let response = probe_peers(&self.inner.peers, members).await;
-        response.into_iter().filter(|(_, peer_status)| peer_status.takes_part()).map(|(node, _)| node).collect()
+        response
+            .into_iter()
+            .filter(|(_, peer_status)| peer_status.takes_part())
+            .map(|(node, _)| node)
+            .collect()
     }
 
-    pub(crate) async fn administer(&self, by: &Author, change: MembershipChange) -> Result<NodeId, OperationError> {
-        match self.propose(Command::ChangeMembership { at: self.now(), author: by.clone(), change }).await? {
+    pub(crate) async fn administer(
+        &self,
+        by: &Author,
+        change: MembershipChange,
+    ) -> Result<NodeId, OperationError> {
+        match self
+            .propose(Command::ChangeMembership {
+                at: self.now(),
+                author: by.clone(),
+                change,
+            })
+            .await?
+        {
             (_, Reply::MembershipChanged(result)) => Ok(result?),
             (_, Reply::Admitted(_) | Reply::Claimed(_) | Reply::Done | Reply::UserAction(_)) => {
                 Err(OperationError::Unknown)
@@ -312,7 +505,10 @@ impl Cluster {
     /// Adds a change to the audit log. The change has already been applied, so a failure is only logged.
     pub(crate) async fn record(&self, by: &Author, change: Change) {
         info!(%by, action = &*change.action, object = &*change.object, after = &*change.after, "cluster changed");
-        if let Err(error) = self.apply_user_action_as_leader(by.clone(), UserAction::Record(change)).await {
+        if let Err(error) = self
+            .apply_user_action_as_leader(by.clone(), UserAction::Record(change))
+            .await
+        {
             warn!(%error, "failed to add a change to the audit log");
         }
     }
@@ -326,12 +522,20 @@ fn would_lose_alerts(
     after: &BTreeSet<NodeId>,
 ) -> bool {
     let has = |node: &NodeId, alert: u64, if_untold: bool| {
-        gaps.get(node).is_some_and(|it| it.as_ref().map_or(if_untold, |it| !it.iter().any(|gap| gap.contains(&alert))))
+        gaps.get(node).is_some_and(|it| {
+            it.as_ref()
+                .map_or(if_untold, |it| !it.iter().any(|gap| gap.contains(&alert)))
+        })
     };
     // The answer can only change where a gap begins or ends.
-    gaps.values().flatten().flatten().flat_map(|gap| [gap.start, gap.end]).any(|alert| {
-        before.difference(after).any(|node| has(node, alert, true)) && !after.iter().any(|node| has(node, alert, false))
-    })
+    gaps.values()
+        .flatten()
+        .flatten()
+        .flat_map(|gap| [gap.start, gap.end])
+        .any(|alert| {
+            before.difference(after).any(|node| has(node, alert, true))
+                && !after.iter().any(|node| has(node, alert, false))
+        })
 }
 
 pub(crate) fn unknown_node(node: NodeId) -> OperationError {
@@ -344,11 +548,16 @@ pub(crate) fn unknown_node(node: NodeId) -> OperationError {
 pub(crate) fn written(result: Written) -> Result<(), OperationError> {
     match result {
         Ok(()) => Ok(()),
-        Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(ChangeMembershipError::InProgress(_)))) => {
-            Err(OperationError::Unavailable { reason: "another membership change is in progress".to_owned() })
-        }
+        Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(
+            ChangeMembershipError::InProgress(_),
+        ))) => Err(OperationError::Unavailable {
+            reason: "another membership change is in progress".to_owned(),
+        }),
         Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(error))) => {
-            Err(OperationError::rejected(error.to_string(), "`tiercelctl cluster status` lists the members"))
+            Err(OperationError::rejected(
+                error.to_string(),
+                "`tiercelctl cluster status` lists the members",
+            ))
         }
         Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_)) | RaftError::Fatal(_)) => {
             Err(OperationError::Unknown)
@@ -362,9 +571,17 @@ mod tests {
 
     /// Node 3 is removed. A node is described by its only gap, or as `old` or `down`.
     fn loses(nodes: [&str; 3]) -> bool {
-        let gap = |text: &str| text.split_once("..").map(|(start, end)| start.parse().unwrap()..end.parse().unwrap());
+        let gap = |text: &str| {
+            text.split_once("..")
+                .map(|(start, end)| start.parse().unwrap()..end.parse().unwrap())
+        };
         let running = (1..).zip(nodes).filter(|(_, text)| *text != "down");
-        let gaps = running.map(|(node, text)| (node, (text != "old").then(|| gap(text).into_iter().collect())));
+        let gaps = running.map(|(node, text)| {
+            (
+                node,
+                (text != "old").then(|| gap(text).into_iter().collect()),
+            )
+        });
         would_lose_alerts(&gaps.collect(), &[1, 2, 3].into(), &[1, 2].into())
     }
 
@@ -383,6 +600,9 @@ mod tests {
         assert!(loses(["1..41", "down", ""]));
         assert!(loses(["1..41", "1..41", "old"]));
         assert!(!loses(["", "old", "old"]));
-        assert!(!loses(["1..41", "1..41", "down"]), "a failed member must be replaced");
+        assert!(
+            !loses(["1..41", "1..41", "down"]),
+            "a failed member must be replaced"
+        );
     }
 }

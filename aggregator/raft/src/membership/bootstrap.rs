@@ -66,7 +66,11 @@ impl Bootstrap {
                 }
                 Decision::Wait(obstacles) => {
                     if round % ROUNDS_PER_WARNING == ROUNDS_PER_WARNING - 1 {
-                        warn!(node = own, "the cluster has not formed: {}", obstacles.join("; "));
+                        warn!(
+                            node = own,
+                            "the cluster has not formed: {}",
+                            obstacles.join("; ")
+                        );
                     }
                 }
                 Decision::GiveUp(reason) => return fail(&self.failure, &Failure::removed(reason)),
@@ -81,7 +85,11 @@ impl Bootstrap {
     async fn initialize(&self, members: BTreeMap<NodeId, Member>) {
         let count = members.len();
         match self.raft.initialize(members).await {
-            Ok(()) => info!(node = self.peers.local_node.node, members = count, "bootstrapped the cluster"),
+            Ok(()) => info!(
+                node = self.peers.local_node.node,
+                members = count,
+                "bootstrapped the cluster"
+            ),
             // Another node may have initialized the cluster first, or this node is stopping. The error contains the
             // cause.
             Err(error) => error!(%error, "failed to bootstrap the cluster"),
@@ -108,10 +116,19 @@ pub(crate) fn decide(
             return Decision::GiveUp(objection);
         }
         if peer_info.has_members {
-            obstacles.push(format!("node {node} is a member already, and its leader has not contacted node {own} yet"));
+            obstacles.push(format!(
+                "node {node} is a member already, and its leader has not contacted node {own} yet"
+            ));
         } else if let Some(member) = founders.get(node) {
             let PeerInfo { name, disk, .. } = peer_info.clone();
-            members.insert(*node, Member { name, disk, ..member.clone() });
+            members.insert(
+                *node,
+                Member {
+                    name,
+                    disk,
+                    ..member.clone()
+                },
+            );
         }
     }
     // Only the node with the lowest ID initializes the log, so that exactly one cluster is created.
@@ -120,17 +137,25 @@ pub(crate) fn decide(
         return Decision::Bootstrap(members);
     }
     if obstacles.is_empty() {
-        obstacles
-            .push(format!("node {first} has not bootstrapped it; `cluster.bootstrap` must be true on node {first}"));
+        obstacles.push(format!(
+            "node {first} has not bootstrapped it; `cluster.bootstrap` must be true on node {first}"
+        ));
     }
     Decision::Wait(obstacles)
 }
 
-fn objection(own: NodeId, node: NodeId, founders: &BTreeMap<NodeId, Member>, peer_info: &PeerInfo) -> Option<String> {
+fn objection(
+    own: NodeId,
+    node: NodeId,
+    founders: &BTreeMap<NodeId, Member>,
+    peer_info: &PeerInfo,
+) -> Option<String> {
     let address = founders.get(&node).map_or("", |member| &member.raft);
     if peer_info.node != node {
         let found = peer_info.node;
-        return Some(format!("node {found} responds at {address}, but cluster.members lists it as node {node}"));
+        return Some(format!(
+            "node {found} responds at {address}, but cluster.members lists it as node {node}"
+        ));
     }
     if peer_info.has_members {
         return match peer_info.membership_status {
@@ -139,12 +164,15 @@ fn objection(own: NodeId, node: NodeId, founders: &BTreeMap<NodeId, Member>, pee
                 "node {node} at {address} belongs to a cluster without node {own}; add this node with \
                  `tiercelctl cluster add`"
             )),
-            MembershipStatus::OtherDisk | MembershipStatus::Departed | MembershipStatus::Superseded => {
-                peer_info.membership_status.objection(own)
-            }
+            MembershipStatus::OtherDisk
+            | MembershipStatus::Departed
+            | MembershipStatus::Superseded => peer_info.membership_status.objection(own),
         };
     }
-    let ours: BTreeMap<NodeId, String> = founders.iter().map(|(id, member)| (*id, member.raft.clone())).collect();
+    let ours: BTreeMap<NodeId, String> = founders
+        .iter()
+        .map(|(id, member)| (*id, member.raft.clone()))
+        .collect();
     (peer_info.founders != ours).then(|| {
         format!(
             "cluster.members differ: node {node} has {:?}, this node has {ours:?}; they must be the same on all nodes",
@@ -161,26 +189,50 @@ mod tests {
     use super::*;
 
     fn founders() -> BTreeMap<NodeId, Member> {
-        (1..=3).map(|id| (id, Member::at(format!("{id}:5051"), format!("{id}:5050")))).collect()
+        (1..=3)
+            .map(|id| (id, Member::at(format!("{id}:5051"), format!("{id}:5050"))))
+            .collect()
     }
 
     fn new_node(node: NodeId) -> PeerInfo {
-        let founders = founders().iter().map(|(id, member)| (*id, member.raft.clone())).collect();
-        let text = format!(r#"{{"node": {node}, "name": "node-{node}", "disk": "{}"}}"#, Uuid::from_u128(node.into()));
-        PeerInfo { founders, ..serde_json::from_str(&text).unwrap() }
+        let founders = founders()
+            .iter()
+            .map(|(id, member)| (*id, member.raft.clone()))
+            .collect();
+        let text = format!(
+            r#"{{"node": {node}, "name": "node-{node}", "disk": "{}"}}"#,
+            Uuid::from_u128(node.into())
+        );
+        PeerInfo {
+            founders,
+            ..serde_json::from_str(&text).unwrap()
+        }
     }
 
     fn response(answers: impl IntoIterator<Item = PeerInfo>) -> BTreeMap<NodeId, PeerStatus> {
         let silent = Err(WireError::new(ErrorCode::Timeout, "silent"));
-        let silent = PeerStatus { response: silent, round_trip: Duration::ZERO, clock_skew_ms: 0 };
+        let silent = PeerStatus {
+            response: silent,
+            round_trip: Duration::ZERO,
+            clock_skew_ms: 0,
+        };
         let mut all: BTreeMap<_, _> = (1..=3).map(|id| (id, silent.clone())).collect();
         for answer in answers {
-            all.insert(answer.node, PeerStatus { response: Ok(answer), ..silent.clone() });
+            all.insert(
+                answer.node,
+                PeerStatus {
+                    response: Ok(answer),
+                    ..silent.clone()
+                },
+            );
         }
         all
     }
 
-    fn without(own: NodeId, mut response: BTreeMap<NodeId, PeerStatus>) -> BTreeMap<NodeId, PeerStatus> {
+    fn without(
+        own: NodeId,
+        mut response: BTreeMap<NodeId, PeerStatus>,
+    ) -> BTreeMap<NodeId, PeerStatus> {
         response.remove(&own);
         response
     }
@@ -191,24 +243,35 @@ mod tests {
         let expected = Decision::Wait(vec!["node 3 (3:5051) was not reached: silent".to_owned()]);
         assert_eq!(decide(1, &founders(), true, &one_is_missing), expected);
         let all = response([new_node(1), new_node(2), new_node(3)]);
-        let Decision::Bootstrap(members) = decide(1, &founders(), true, &without(1, all.clone())) else {
+        let Decision::Bootstrap(members) = decide(1, &founders(), true, &without(1, all.clone()))
+        else {
             panic!("all have met")
         };
         assert_eq!(members[&3].disk, Uuid::from_u128(3));
         assert_eq!(members[&3].name, "node-3");
         for (own, may_bootstrap) in [(2, true), (1, false)] {
-            let Decision::Wait(obstacles) = decide(own, &founders(), may_bootstrap, &without(own, all.clone())) else {
+            let Decision::Wait(obstacles) =
+                decide(own, &founders(), may_bootstrap, &without(own, all.clone()))
+            else {
                 panic!("only node 1 may bootstrap, and only if it is configured")
             };
-            assert!(obstacles[0].starts_with("node 1 has not bootstrapped it; "), "{obstacles:?}");
+            assert!(
+                obstacles[0].starts_with("node 1 has not bootstrapped it; "),
+                "{obstacles:?}"
+            );
         }
     }
 
     #[test]
     fn node_that_lost_its_disk_is_detected_by_any_member() {
-        let knows_better =
-            PeerInfo { has_members: true, membership_status: MembershipStatus::OtherDisk, ..new_node(3) };
-        let Decision::GiveUp(reason) = decide(1, &founders(), true, &without(1, response([knows_better]))) else {
+        let knows_better = PeerInfo {
+            has_members: true,
+            membership_status: MembershipStatus::OtherDisk,
+            ..new_node(3)
+        };
+        let Decision::GiveUp(reason) =
+            decide(1, &founders(), true, &without(1, response([knows_better])))
+        else {
             panic!("rejected")
         };
         assert!(reason.starts_with("node 1 lost its disk"), "{reason}");
@@ -218,9 +281,13 @@ mod tests {
     fn lists_that_differ_form_nothing() {
         let mut other = new_node(2);
         other.founders.remove(&3);
-        let Decision::GiveUp(reason) = decide(1, &founders(), true, &without(1, response([other]))) else {
+        let Decision::GiveUp(reason) = decide(1, &founders(), true, &without(1, response([other])))
+        else {
             panic!("rejected")
         };
-        assert!(reason.contains("cluster.members differ: node 2 has"), "{reason}");
+        assert!(
+            reason.contains("cluster.members differ: node 2 has"),
+            "{reason}"
+        );
     }
 }

@@ -35,22 +35,48 @@ impl Cluster {
         force: bool,
     ) -> Result<Outcome, OperationError> {
         let members = self.status().members;
-        let Some(known) = members.iter().find(|known| known.node == node) else { return Err(unknown_node(node)) };
-        let outcome = |message| Ok(Outcome { message, node: Some(node), token: None });
+        let Some(known) = members.iter().find(|known| known.node == node) else {
+            return Err(unknown_node(node));
+        };
+        let outcome = |message| {
+            Ok(Outcome {
+                message,
+                node: Some(node),
+                token: None,
+            })
+        };
         if known.member.raft == raft && known.member.ingest == ingest {
-            return outcome(format!("node {node} already has the addresses {raft} (raft) and {ingest} (ingest)"));
+            return outcome(format!(
+                "node {node} already has the addresses {raft} (raft) and {ingest} (ingest)"
+            ));
         }
         let taken = |other: &Member| other.raft == raft || other.ingest == ingest;
-        if let Some(other) = members.iter().find(|other| other.node != node && taken(&other.member)) {
-            let reason = format!("node {} ({}) already has this address", other.node, other.member.name);
-            return Err(OperationError::rejected(reason, "each member needs its own addresses"));
+        if let Some(other) = members
+            .iter()
+            .find(|other| other.node != node && taken(&other.member))
+        {
+            let reason = format!(
+                "node {} ({}) already has this address",
+                other.node, other.member.name
+            );
+            return Err(OperationError::rejected(
+                reason,
+                "each member needs its own addresses",
+            ));
         }
         let responder = self.find_responder(node, &known.member, &raft).await;
         if let Responder::Another(other) = responder {
             let reason = format!("node {other} responds at {raft}, not node {node}");
-            return Err(OperationError::rejected(reason, "check the address, and that data_dir belongs to node.id"));
+            return Err(OperationError::rejected(
+                reason,
+                "check the address, and that data_dir belongs to node.id",
+            ));
         }
-        let voters: BTreeSet<NodeId> = members.iter().filter(|known| known.is_voter).map(|known| known.node).collect();
+        let voters: BTreeSet<NodeId> = members
+            .iter()
+            .filter(|known| known.is_voter)
+            .map(|known| known.node)
+            .collect();
         // The other members could not reach a leader that does not respond at its new address, so another voter must
         // lead first. A single voter remains the leader.
         if node == self.node() && voters.len() > 1 && responder == Responder::NoResponse {
@@ -67,23 +93,38 @@ impl Cluster {
                 "start the node at its new address, or restart the voters that do not respond; --force skips this check",
             ));
         }
-        let member = Member { raft: raft.clone(), ingest: ingest.clone(), ..known.member.clone() };
-        written(self.change_members(ChangeMembers::SetNodes([(node, member)].into())).await)?;
+        let member = Member {
+            raft: raft.clone(),
+            ingest: ingest.clone(),
+            ..known.member.clone()
+        };
+        written(
+            self.change_members(ChangeMembers::SetNodes([(node, member)].into()))
+                .await,
+        )?;
         let before = format!("{}, {} for agents", known.member.raft, known.member.ingest);
         let after = format!("{raft}, {ingest} for agents");
-        self.record(by, Change::new("update addresses", node, before, after)).await;
+        self.record(by, Change::new("update addresses", node, before, after))
+            .await;
         let next = match responder {
             Responder::Itself => "it responds there",
             Responder::NoResponse | Responder::Another(_) => {
                 "it does not respond there yet: start it with this address"
             }
         };
-        outcome(format!("node {node} has the addresses {raft} (raft) and {ingest} (ingest); {next}"))
+        outcome(format!(
+            "node {node} has the addresses {raft} (raft) and {ingest} (ingest); {next}"
+        ))
     }
 
     async fn find_responder(&self, node: NodeId, member: &Member, address: &str) -> Responder {
         let request = self.inner.peers.peer_info_request();
-        match self.inner.peers.probe(address, &request, RESPONSE_TIMEOUT).await {
+        match self
+            .inner
+            .peers
+            .probe(address, &request, RESPONSE_TIMEOUT)
+            .await
+        {
             Ok((found, _)) if found.node == node && found.disk == member.disk => Responder::Itself,
             Ok((found, _)) => Responder::Another(found.node),
             Err(_) => Responder::NoResponse,

@@ -11,28 +11,50 @@ impl Cluster {
     pub(crate) async fn finalize_upgrade(&self, by: &Author) -> Result<Outcome, OperationError> {
         let rejected = |reason: String| OperationError::Rejected {
             reason,
-            hint: "upgrade or remove it first; `tiercelctl cluster doctor` shows the versions".to_owned(),
+            hint: "upgrade or remove it first; `tiercelctl cluster doctor` shows the versions"
+                .to_owned(),
         };
         let before = self.read(|state| state.format());
         let mut versions = vec![(FORMAT, self.node(), RELEASE.to_owned())];
-        for (node, peer_status) in probe_peers(&self.inner.peers, others(&self.inner.raft, self.node()).await).await {
+        for (node, peer_status) in probe_peers(
+            &self.inner.peers,
+            others(&self.inner.raft, self.node()).await,
+        )
+        .await
+        {
             let response = peer_status.response;
-            let response =
-                response.map_err(|error| rejected(format!("node {node} does not respond: {}", error.message)))?;
+            let response = response.map_err(|error| {
+                rejected(format!("node {node} does not respond: {}", error.message))
+            })?;
             versions.push((response.format, node, response.version));
         }
         versions.sort();
         let newest = versions.last().map_or(before, |(format, ..)| *format);
         let (format, node, version) = versions.swap_remove(0);
         if format <= before && newest > before {
-            return Err(rejected(format!("node {node} runs an older release: {version}")));
+            return Err(rejected(format!(
+                "node {node} runs an older release: {version}"
+            )));
         }
         if format <= before {
-            let message = format!("nothing to finalize: the cluster uses format {before}, the newest of its release");
-            return Ok(Outcome { message, node: None, token: None });
+            let message = format!(
+                "nothing to finalize: the cluster uses format {before}, the newest of its release"
+            );
+            return Ok(Outcome {
+                message,
+                node: None,
+                token: None,
+            });
         }
-        self.administer(by, MembershipChange::RaiseFormat { format }).await?;
-        let message = format!("upgrade finalized: the cluster uses format {format}; members cannot be downgraded");
-        Ok(Outcome { message, node: None, token: None })
+        self.administer(by, MembershipChange::RaiseFormat { format })
+            .await?;
+        let message = format!(
+            "upgrade finalized: the cluster uses format {format}; members cannot be downgraded"
+        );
+        Ok(Outcome {
+            message,
+            node: None,
+            token: None,
+        })
     }
 }

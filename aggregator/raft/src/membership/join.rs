@@ -40,12 +40,20 @@ pub enum JoinError {
 pub fn owner_of(data: &Path) -> Result<Option<LogOwner>, LogError> {
     check_log_exists(data)?;
     let path = data.join(LOG_FILE);
-    if path.exists() { log_owner(&path).map(Some) } else { Ok(None) }
+    if path.exists() {
+        log_owner(&path).map(Some)
+    } else {
+        Ok(None)
+    }
 }
 
 /// Joins the cluster with this data directory and returns the node ID. If the node is already a member, the join token
 /// is ignored.
-pub async fn join(data: &Path, token: &JoinToken, credentials: &Credentials) -> Result<NodeId, JoinError> {
+pub async fn join(
+    data: &Path,
+    token: &JoinToken,
+    credentials: &Credentials,
+) -> Result<NodeId, JoinError> {
     std::fs::create_dir_all(data).map_err(JoinError::Folder)?;
     let path = data.join(LOG_FILE);
     let LogOwner { node, disk, .. } = log_owner(&path)?;
@@ -53,19 +61,33 @@ pub async fn join(data: &Path, token: &JoinToken, credentials: &Credentials) -> 
         info!(node, "this node is already a member, join token ignored");
         return Ok(node);
     }
-    let request = JoinRequest { node: token.node, token: token.digest(), disk };
+    let request = JoinRequest {
+        node: token.node,
+        token: token.digest(),
+        disk,
+    };
     let outcome = ask(token, &request, &ClientTls::new(credentials)).await?;
-    info!(node = token.node, outcome = outcome.message, "joined the cluster");
+    info!(
+        node = token.node,
+        outcome = outcome.message,
+        "joined the cluster"
+    );
     assign_log(&path, token.node)?;
     Ok(token.node)
 }
 
-async fn ask(token: &JoinToken, request: &JoinRequest, tls: &ClientTls) -> Result<Outcome, JoinError> {
+async fn ask(
+    token: &JoinToken,
+    request: &JoinRequest,
+    tls: &ClientTls,
+) -> Result<Outcome, JoinError> {
     let mut last = "the join token contains no addresses".to_owned();
     for _ in 0..ROUNDS_MAX {
         for address in &token.through {
             let answer = match (client(tls, address), encode(request)) {
-                (Ok(mut client), Ok(body)) => call(OPERATION_TIMEOUT, body, |request| client.join(request)).await,
+                (Ok(mut client), Ok(body)) => {
+                    call(OPERATION_TIMEOUT, body, |request| client.join(request)).await
+                }
                 (Err(error), _) => return Err(JoinError::Unreachable(error.to_string())),
                 (_, Err(error)) => Err(error),
             };
@@ -74,10 +96,16 @@ async fn ask(token: &JoinToken, request: &JoinRequest, tls: &ClientTls) -> Resul
                 Ok(Err(OperationError::Rejected { reason, hint })) => {
                     return Err(JoinError::Rejected(format!("{reason}; {hint}")));
                 }
-                Ok(Err(error @ (OperationError::Unavailable { .. } | OperationError::Unknown))) => error.to_string(),
+                Ok(Err(error @ (OperationError::Unavailable { .. } | OperationError::Unknown))) => {
+                    error.to_string()
+                }
                 Err(error) => error.to_string(),
             };
-            warn!(address, error = last, "failed to join through this member, trying the next one");
+            warn!(
+                address,
+                error = last,
+                "failed to join through this member, trying the next one"
+            );
         }
         tokio::time::sleep(ROUND_PAUSE).await;
     }

@@ -30,27 +30,55 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 impl Cluster {
     /// Transfers leadership, if this node is the leader and there are other voters.
     pub async fn resign(&self) {
-        let others_vote = self.status().members.iter().any(|known| known.is_voter && known.node != self.node());
+        let others_vote = self
+            .status()
+            .members
+            .iter()
+            .any(|known| known.is_voter && known.node != self.node());
         if self.leads().is_err() || !others_vote {
             return;
         }
-        match self.perform(&Author::new(AuthorKind::Member, &*self.inner.name), Operation::Transfer { to: None }).await
+        match self
+            .perform(
+                &Author::new(AuthorKind::Member, &*self.inner.name),
+                Operation::Transfer { to: None },
+            )
+            .await
         {
             Ok(outcome) => info!(outcome = outcome.message, "leadership transferred"),
-            Err(error) => warn!(%error, "failed to transfer leadership, the other voters will elect a leader"),
+            Err(error) => {
+                warn!(%error, "failed to transfer leadership, the other voters will elect a leader")
+            }
         }
     }
 
-    pub(crate) async fn transfer(&self, by: &Author, to: Option<NodeId>) -> Result<Outcome, OperationError> {
+    pub(crate) async fn transfer(
+        &self,
+        by: &Author,
+        to: Option<NodeId>,
+    ) -> Result<Outcome, OperationError> {
         let target = self.target(to).await?;
         if target == self.node() {
             let message = format!("node {target} is already the leader");
-            return Ok(Outcome { message, node: Some(target), token: None });
+            return Ok(Outcome {
+                message,
+                node: Some(target),
+                token: None,
+            });
         }
         self.outlast_own_lease().await;
         let before = self.node();
         // The audit log entry must be written before the transfer, because this node is not the leader afterwards.
-        self.record(by, Change::new("transfer leadership", target, format!("node {before} leads"), "")).await;
+        self.record(
+            by,
+            Change::new(
+                "transfer leadership",
+                target,
+                format!("node {before} leads"),
+                "",
+            ),
+        )
+        .await;
         let since = Instant::now();
         self.inner.resigning.store(true, Ordering::Relaxed);
         let result = self.transfer_to(target).await;
@@ -58,9 +86,15 @@ impl Cluster {
         self.inner.resigning.store(false, Ordering::Relaxed);
         // Another follower than the target may have won the election.
         let leader = result?;
-        let message =
-            format!("leadership transferred from node {before} to node {leader} in {} ms", since.elapsed().as_millis());
-        Ok(Outcome { message, node: Some(leader), token: None })
+        let message = format!(
+            "leadership transferred from node {before} to node {leader} in {} ms",
+            since.elapsed().as_millis()
+        );
+        Ok(Outcome {
+            message,
+            node: Some(leader),
+            token: None,
+        })
     }
 
     /// Returns the requested voter or, if none was requested, the reachable voter with the highest match index.
@@ -70,18 +104,30 @@ impl Cluster {
         let voters = status.members.iter().filter(|known| known.is_voter);
         let target = match to {
             Some(node) => voters.clone().find(|known| known.node == node),
-            None => voters.clone().filter(|known| alive.contains(&known.node)).max_by_key(|known| known.match_index),
+            None => voters
+                .clone()
+                .filter(|known| alive.contains(&known.node))
+                .max_by_key(|known| known.match_index),
         };
-        target.map(|target| target.node).ok_or_else(|| OperationError::Rejected {
-            reason: to
-                .map_or_else(|| "no other voter responds".to_owned(), |node| format!("node {node} is not a voter")),
-            hint: "`tiercelctl cluster status` lists the voters".to_owned(),
-        })
+        target
+            .map(|target| target.node)
+            .ok_or_else(|| OperationError::Rejected {
+                reason: to.map_or_else(
+                    || "no other voter responds".to_owned(),
+                    |node| format!("node {node} is not a voter"),
+                ),
+                hint: "`tiercelctl cluster status` lists the voters".to_owned(),
+            })
     }
 
     /// Waits until this leader would vote for another node, which it does not for one lease after its election.
     async fn outlast_own_lease(&self) {
-        if let Ok(Some(elected_at)) = self.inner.raft.with_raft_state(|state| state.vote_last_modified()).await {
+        if let Ok(Some(elected_at)) = self
+            .inner
+            .raft
+            .with_raft_state(|state| state.vote_last_modified())
+            .await
+        {
             tokio::time::sleep_until(elected_at + self.inner.quorum_contact_max).await;
         }
     }
@@ -90,29 +136,58 @@ impl Cluster {
     async fn transfer_to(&self, target: NodeId) -> Result<NodeId, OperationError> {
         let rejected = |what: &str| OperationError::Rejected {
             reason: format!("node {target} {what}, this node remains the leader"),
-            hint: "choose another voter, or check this one with `tiercelctl cluster doctor`".to_owned(),
+            hint: "choose another voter, or check this one with `tiercelctl cluster doctor`"
+                .to_owned(),
         };
-        let target_member = self.status().members.into_iter().find(|known| known.node == target);
-        let target_member = target_member.ok_or_else(|| rejected("is not a member"))?.member;
+        let target_member = self
+            .status()
+            .members
+            .into_iter()
+            .find(|known| known.node == target);
+        let target_member = target_member
+            .ok_or_else(|| rejected("is not a member"))?
+            .member;
         // Proposals that were just accepted are on their way to the log.
         tokio::time::sleep(POLL_INTERVAL).await;
         self.wait(CATCH_UP_TIMEOUT, || {
             let status = self.status();
             let last = self.inner.log.last_index();
             status.applied_index == last
-                && status.members.iter().any(|known| known.node == target && known.match_index == last)
+                && status
+                    .members
+                    .iter()
+                    .any(|known| known.node == target && known.match_index == last)
         })
         .await
         .ok_or_else(|| rejected("did not catch up with the log"))?;
         self.inner.raft.runtime_config().heartbeat(false);
-        if majority(self.status().members.iter().filter(|known| known.is_voter).count()) > 2 {
+        if majority(
+            self.status()
+                .members
+                .iter()
+                .filter(|known| known.is_voter)
+                .count(),
+        ) > 2
+        {
             tokio::time::sleep(self.inner.quorum_contact_max + POLL_INTERVAL).await;
         }
         for _ in 0..ELECTIONS_MAX {
-            if let Err(error) = self.inner.peers.request_election(target, &target_member, ELECTION_TIMEOUT).await {
+            if let Err(error) = self
+                .inner
+                .peers
+                .request_election(target, &target_member, ELECTION_TIMEOUT)
+                .await
+            {
                 warn!(%error, target, "failed to request an election, retrying");
             }
-            let next = || self.inner.raft.metrics().borrow().current_leader.filter(|leader| *leader != self.node());
+            let next = || {
+                self.inner
+                    .raft
+                    .metrics()
+                    .borrow()
+                    .current_leader
+                    .filter(|leader| *leader != self.node())
+            };
             self.wait(ELECTION_TIMEOUT, || next().is_some()).await;
             if let Some(leader) = next() {
                 return Ok(leader);

@@ -25,7 +25,11 @@ pub struct JoinToken {
 
 impl JoinToken {
     pub(crate) fn new(through: Vec<String>) -> Self {
-        Self { node: 0, secret: *Uuid::new_v4().as_bytes(), through }
+        Self {
+            node: 0,
+            secret: *Uuid::new_v4().as_bytes(),
+            through,
+        }
     }
 
     /// Returns the SHA-256 of the secret. The cluster stores only this digest.
@@ -37,7 +41,10 @@ impl JoinToken {
 
 impl fmt::Debug for JoinToken {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.debug_struct("JoinToken").field("node", &self.node).finish_non_exhaustive()
+        formatter
+            .debug_struct("JoinToken")
+            .field("node", &self.node)
+            .finish_non_exhaustive()
     }
 }
 
@@ -58,7 +65,9 @@ impl FromStr for JoinToken {
 
     fn from_str(text: &str) -> Result<Self, JoinTokenError> {
         let encoded = text.trim().strip_prefix(PREFIX).ok_or(JoinTokenError)?;
-        let bytes = URL_SAFE_NO_PAD.decode(encoded).map_err(|_| JoinTokenError)?;
+        let bytes = URL_SAFE_NO_PAD
+            .decode(encoded)
+            .map_err(|_| JoinTokenError)?;
         postcard::from_bytes(&bytes).map_err(|_| JoinTokenError)
     }
 }
@@ -77,11 +86,20 @@ mod tests {
 
     #[test]
     fn token_is_one_word_and_is_not_shown_by_accident() {
-        let token = JoinToken { node: 4, ..JoinToken::new(vec!["one:5051".to_owned()]) };
+        let token = JoinToken {
+            node: 4,
+            ..JoinToken::new(vec!["one:5051".to_owned()])
+        };
         let text = token.to_string();
-        assert!(text.starts_with("tiercel-join-") && !text.contains(char::is_whitespace), "{text}");
+        assert!(
+            text.starts_with("tiercel-join-") && !text.contains(char::is_whitespace),
+            "{text}"
+        );
         assert_eq!(format!(" {text}\n").parse(), Ok(token.clone()));
         assert_eq!(format!("{token:?}"), "JoinToken { node: 4, .. }");
-        assert_eq!("tiercel-join-nonsense!".parse::<JoinToken>(), Err(JoinTokenError));
+        assert_eq!(
+            "tiercel-join-nonsense!".parse::<JoinToken>(),
+            Err(JoinTokenError)
+        );
     }
 }

@@ -117,17 +117,25 @@ pub enum OperationError {
 
 impl OperationError {
     pub(crate) fn rejected(reason: impl Into<String>, hint: impl Into<String>) -> Self {
-        Self::Rejected { reason: reason.into(), hint: hint.into() }
+        Self::Rejected {
+            reason: reason.into(),
+            hint: hint.into(),
+        }
     }
 
     pub(crate) fn unreachable(error: impl std::fmt::Display) -> Self {
-        Self::Unavailable { reason: format!("failed to reach the leader: {error}") }
+        Self::Unavailable {
+            reason: format!("failed to reach the leader: {error}"),
+        }
     }
 }
 
 impl From<MembershipError> for OperationError {
     fn from(error: MembershipError) -> Self {
-        Self::rejected(error.to_string(), "`tiercelctl cluster status` lists members and joining nodes")
+        Self::rejected(
+            error.to_string(),
+            "`tiercelctl cluster status` lists members and joining nodes",
+        )
     }
 }
 
@@ -138,7 +146,9 @@ impl From<ProposeError> for OperationError {
             ProposeError::NotLeader { .. }
             | ProposeError::NoQuorum { .. }
             | ProposeError::Busy
-            | ProposeError::Stopping => Self::Unavailable { reason: error.to_string() },
+            | ProposeError::Stopping => Self::Unavailable {
+                reason: error.to_string(),
+            },
         }
     }
 }

@@ -209,9 +209,14 @@ impl PeerInfo {
 }
 
 fn encode(message: &impl Serialize) -> Bytes {
-    serde_json::to_vec(message).expect("plain values have a JSON form").into()
+    serde_json::to_vec(message)
+        .expect("plain values have a JSON form")
+        .into()
 }
 
 fn malformed(error: serde_json::Error) -> WireError {
-    WireError::new(ErrorCode::InvalidRequest, format!("failed to decode peer info: {error}"))
+    WireError::new(
+        ErrorCode::InvalidRequest,
+        format!("failed to decode peer info: {error}"),
+    )
 }

@@ -42,7 +42,11 @@ impl SnapshotFile {
         let mut buffer = vec![0; bytes_max];
         let mut filled = 0;
         while filled < bytes_max {
-            match self.0.file.read_at(&mut buffer[filled..], offset + filled as u64)? {
+            match self
+                .0
+                .file
+                .read_at(&mut buffer[filled..], offset + filled as u64)?
+            {
                 0 => break,
                 read => filled += read,
             }
@@ -62,12 +66,20 @@ impl SnapshotFile {
 
     /// Creates the file for a snapshot that a peer sends.
     pub(crate) fn receive(path: &Path) -> io::Result<Self> {
-        let file = File::options().create_new(true).read(true).append(true).open(path)?;
+        let file = File::options()
+            .create_new(true)
+            .read(true)
+            .append(true)
+            .open(path)?;
         Ok(Self::new(file, path, true))
     }
 
     fn new(file: File, path: &Path, is_temporary: bool) -> Self {
-        Self(Arc::new(OpenFile { file, path: path.to_owned(), is_temporary }))
+        Self(Arc::new(OpenFile {
+            file,
+            path: path.to_owned(),
+            is_temporary,
+        }))
     }
 
     pub(crate) fn path(&self) -> &Path {

@@ -38,7 +38,11 @@ pub struct Member {
 impl Member {
     /// Creates a member with these addresses, without name and disk.
     pub fn at(raft: impl Into<String>, ingest: impl Into<String>) -> Self {
-        Self { raft: raft.into(), ingest: ingest.into(), ..Self::default() }
+        Self {
+            raft: raft.into(),
+            ingest: ingest.into(),
+            ..Self::default()
+        }
     }
 }
 
@@ -47,12 +51,20 @@ pub fn check_address(text: &str) -> Result<(), String> {
     let is_address = text.rsplit_once(':').is_some_and(|(host, port)| {
         !host.is_empty() && !host.contains(char::is_whitespace) && port.parse::<u16>().is_ok()
     });
-    if is_address { Ok(()) } else { Err(format!("expected host:port, found `{text}`")) }
+    if is_address {
+        Ok(())
+    } else {
+        Err(format!("expected host:port, found `{text}`"))
+    }
 }
 
 impl fmt::Display for Member {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "{} raft {} ingest {}", self.name, self.raft, self.ingest)
+        write!(
+            formatter,
+            "{} raft {} ingest {}",
+            self.name, self.raft, self.ingest
+        )
     }
 }
 

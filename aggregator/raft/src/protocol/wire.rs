@@ -28,14 +28,21 @@ pub(crate) struct SnapshotHeader {
 /// Encodes a command for the log of a cluster that uses this format.
 pub(crate) fn encode_command(format: u32, command: &Command) -> Result<Encoded, WireError> {
     // The entry that raises the format is the first one in the new format, so that a downgraded member cannot apply it.
-    let format = if let Command::ChangeMembership { change: MembershipChange::RaiseFormat { format }, .. } = command {
+    let format = if let Command::ChangeMembership {
+        change: MembershipChange::RaiseFormat { format },
+        ..
+    } = command
+    {
         *format
     } else {
         format
     };
     let encoded = Encoded::new(format, command).map_err(invalid)?;
     if encoded.bytes().len() > COMMAND_BYTES_MAX {
-        let text = format!("command has {} bytes, members accept {COMMAND_BYTES_MAX}", encoded.bytes().len());
+        let text = format!(
+            "command has {} bytes, members accept {COMMAND_BYTES_MAX}",
+            encoded.bytes().len()
+        );
         return Err(WireError::new(ErrorCode::InvalidRequest, text));
     }
     Ok(encoded)
@@ -48,12 +55,21 @@ pub(crate) fn invalid(error: CodecError) -> WireError {
 pub(crate) fn encode(message: &impl Serialize) -> Result<Bytes, WireError> {
     postcard::to_stdvec(message)
         .map(Bytes::from)
-        .map_err(|error| WireError::new(ErrorCode::Internal, format!("failed to encode message: {error}")))
+        .map_err(|error| {
+            WireError::new(
+                ErrorCode::Internal,
+                format!("failed to encode message: {error}"),
+            )
+        })
 }
 
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, WireError> {
-    postcard::from_bytes(bytes)
-        .map_err(|error| WireError::new(ErrorCode::InvalidRequest, format!("failed to decode message: {error}")))
+    postcard::from_bytes(bytes).map_err(|error| {
+        WireError::new(
+            ErrorCode::InvalidRequest,
+            format!("failed to decode message: {error}"),
+        )
+    })
 }
 
 #[cfg(test)]
@@ -66,9 +82,25 @@ mod tests {
     fn command_that_no_peer_could_receive_is_not_replicable() {
         let command = |error_bytes: usize| {
             let error = "x".repeat(error_bytes).into();
-            let result = AttemptResult::Retry { due: UnixMillis(1), may_have_arrived: false, error };
-            let completions = vec![Completion { id: NotificationId(1), attempt: 1, result }];
-            Command::Complete { at: UnixMillis(1), owner: Owner { term: 1, node: 1, run: 1 }, completions }
+            let result = AttemptResult::Retry {
+                due: UnixMillis(1),
+                may_have_arrived: false,
+                error,
+            };
+            let completions = vec![Completion {
+                id: NotificationId(1),
+                attempt: 1,
+                result,
+            }];
+            Command::Complete {
+                at: UnixMillis(1),
+                owner: Owner {
+                    term: 1,
+                    node: 1,
+                    run: 1,
+                },
+                completions,
+            }
         };
         assert!(encode_command(FORMAT, &command(COMMAND_BYTES_MAX - 64)).is_ok());
         assert!(encode_command(FORMAT, &command(COMMAND_BYTES_MAX)).is_err());

@@ -58,15 +58,20 @@ impl Cluster {
     pub async fn backup(&self) -> Result<Vec<u8>, OperationError> {
         let state = self.inner.peers.local_node.state.clone();
         let made = tokio::task::spawn_blocking(move || write(&state.contents())).await;
-        let failed =
-            |reason: String| OperationError::Unavailable { reason: format!("failed to create backup: {reason}") };
-        made.map_err(|error| failed(error.to_string()))?.map_err(|error| failed(error.to_string()))
+        let failed = |reason: String| OperationError::Unavailable {
+            reason: format!("failed to create backup: {reason}"),
+        };
+        made.map_err(|error| failed(error.to_string()))?
+            .map_err(|error| failed(error.to_string()))
     }
 }
 
 /// Reads and checks a whole backup in the same way as a restore.
 pub fn verify_backup(path: &Path) -> Result<Manifest, BackupError> {
-    let file = std::fs::read(path).map_err(|source| BackupError::Io { path: path.to_owned(), source })?;
+    let file = std::fs::read(path).map_err(|source| BackupError::Io {
+        path: path.to_owned(),
+        source,
+    })?;
     read(path, &file).map(|(manifest, _)| manifest)
 }
 
@@ -75,7 +80,10 @@ fn write(contents: &Contents) -> Result<Vec<u8>, SnapshotError> {
     let manifest = Manifest {
         kind: KIND.to_owned(),
         cluster: contents.state.cluster_id(),
-        last_log: contents.meta.last_log_id.map(|id| (id.leader_id.term, id.index)),
+        last_log: contents
+            .meta
+            .last_log_id
+            .map(|id| (id.leader_id.term, id.index)),
         made_at: wall_clock(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         bytes: snapshot.len() as u64,
@@ -89,18 +97,26 @@ fn write(contents: &Contents) -> Result<Vec<u8>, SnapshotError> {
 
 /// Checks the manifest and the SHA-256 of a backup, and decodes its snapshot.
 pub(crate) fn read(path: &Path, file: &[u8]) -> Result<(Manifest, Contents), BackupError> {
-    let end = file.iter().position(|byte| *byte == b'\n').ok_or(BackupError::Damaged("not a backup file"))?;
+    let end = file
+        .iter()
+        .position(|byte| *byte == b'\n')
+        .ok_or(BackupError::Damaged("not a backup file"))?;
     let line = &file[..end];
     let snapshot = &file[end + 1..];
-    let manifest: Manifest = serde_json::from_slice(line).map_err(|_| BackupError::Damaged("not a backup file"))?;
+    let manifest: Manifest =
+        serde_json::from_slice(line).map_err(|_| BackupError::Damaged("not a backup file"))?;
     if manifest.kind != KIND {
         return Err(BackupError::Damaged("not a backup file"));
     }
     if manifest.bytes != snapshot.len() as u64 {
-        return Err(BackupError::Damaged("incomplete: the length differs from the manifest"));
+        return Err(BackupError::Damaged(
+            "incomplete: the length differs from the manifest",
+        ));
     }
     if manifest.sha256 != sha256(snapshot) {
-        return Err(BackupError::Damaged("damaged: the SHA-256 differs from the manifest"));
+        return Err(BackupError::Damaged(
+            "damaged: the SHA-256 differs from the manifest",
+        ));
     }
     Ok((manifest, snapshot::decode(path, snapshot)?))
 }
@@ -116,11 +132,17 @@ mod tests {
 
     #[test]
     fn backup_is_read_back_whole_or_not_at_all() {
-        let contents = Contents { meta: crate::protocol::types::SnapshotMeta::default(), state: State::default() };
+        let contents = Contents {
+            meta: crate::protocol::types::SnapshotMeta::default(),
+            state: State::default(),
+        };
         let file = write(&contents).unwrap();
         let path = Path::new("backup");
         let (manifest, _) = read(path, &file).unwrap();
-        assert_eq!((manifest.kind.as_str(), manifest.cluster), ("tiercel-backup", None));
+        assert_eq!(
+            (manifest.kind.as_str(), manifest.cluster),
+            ("tiercel-backup", None)
+        );
         let fault = |file: &[u8]| read(path, file).unwrap_err().to_string();
         assert!(fault(&file[..file.len() - 1]).starts_with("incomplete"));
         let mut flipped = file.clone();

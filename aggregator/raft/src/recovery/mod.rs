@@ -107,7 +107,10 @@ pub enum RestoreError {
         reason: String,
     },
     /// The old cluster has a quorum with this node.
-    #[error("the cluster still has a quorum with this node and {}: start this node with `run`", names(others))]
+    #[error(
+        "the cluster still has a quorum with this node and {}: start this node with `run`",
+        names(others)
+    )]
     Alive {
         /// The other voters that respond.
         others: BTreeMap<NodeId, Member>,
@@ -133,22 +136,42 @@ pub enum RestoreError {
 
 /// Creates a new cluster of one node from a backup. `pending` decides about the notifications that were pending at the
 /// time of the backup, because most of them have been delivered since.
-#[expect(clippy::result_large_err, reason = "it is made once, and the process ends with it")]
-pub fn restore(options: &RestoreOptions, file: &Path, pending: PendingPolicy) -> Result<RestoreSummary, RestoreError> {
+#[expect(
+    clippy::result_large_err,
+    reason = "it is made once, and the process ends with it"
+)]
+pub fn restore(
+    options: &RestoreOptions,
+    file: &Path,
+    pending: PendingPolicy,
+) -> Result<RestoreSummary, RestoreError> {
     if data_directory::is_used(&options.data) {
-        return Err(RestoreError::NotEmpty { path: options.data.clone() });
+        return Err(RestoreError::NotEmpty {
+            path: options.data.clone(),
+        });
     }
-    let bytes = std::fs::read(file).map_err(|source| RestoreError::Read { path: file.to_owned(), source })?;
+    let bytes = std::fs::read(file).map_err(|source| RestoreError::Read {
+        path: file.to_owned(),
+        source,
+    })?;
     let backup = backup::read(file, &bytes);
-    let (_, mut contents) = backup.map_err(|source| RestoreError::Backup { path: file.to_owned(), source })?;
+    let (_, mut contents) = backup.map_err(|source| RestoreError::Backup {
+        path: file.to_owned(),
+        source,
+    })?;
     let decided = contents.state.decide_pending(pending);
     let snapshots = SnapshotFolder::open(&options.data.join(SNAPSHOTS))?;
     let summary = begin(options, &snapshots, contents, "restore")?;
-    Ok(RestoreSummary { pending: decided, ..summary })
+    Ok(RestoreSummary {
+        pending: decided,
+        ..summary
+    })
 }
 
 fn names(members: &BTreeMap<NodeId, Member>) -> String {
-    let names = members.iter().map(|(node, member)| format!("node {node} ({} at {})", member.name, member.raft));
+    let names = members
+        .iter()
+        .map(|(node, member)| format!("node {node} ({} at {})", member.name, member.raft));
     names.collect::<Vec<_>>().join(", ")
 }
 
@@ -169,7 +192,9 @@ pub async fn recover(
     credentials: &Credentials,
     sink: Arc<dyn AlertSink>,
 ) -> Result<RestoreSummary, RestoreError> {
-    let empty = || RestoreError::Empty { path: options.data.clone() };
+    let empty = || RestoreError::Empty {
+        path: options.data.clone(),
+    };
     if !data_directory::is_used(&options.data) {
         return Err(empty());
     }
@@ -179,7 +204,10 @@ pub async fn recover(
     let snapshots = SnapshotFolder::open(&options.data.join(SNAPSHOTS))?;
     let mut machine = StateMachine::open(snapshots.clone(), sink.clone())?;
     if let Some(reason) = machine.shared().divergence.quarantine_reason() {
-        return Err(RestoreError::Quarantined { path: options.data.clone(), reason: reason.to_owned() });
+        return Err(RestoreError::Quarantined {
+            path: options.data.clone(),
+            reason: reason.to_owned(),
+        });
     }
     let (applied, membership) = machine.applied_state().await?;
     if losses.log {
@@ -187,24 +215,58 @@ pub async fn recover(
         // The lost log contained the ID of a node that has joined, so the node is found by its name. A node that is not in
         // the snapshot gets a new ID: with that of another member, this one would not be checked.
         let members = membership.membership();
-        let own = members.nodes().find(|(_, member)| member.name == options.member.name);
-        let unused = members.nodes().map(|(node, _)| node + 1).max().unwrap_or(options.node);
+        let own = members
+            .nodes()
+            .find(|(_, member)| member.name == options.member.name);
+        let unused = members
+            .nodes()
+            .map(|(node, _)| node + 1)
+            .max()
+            .unwrap_or(options.node);
         let (node, disk) = own.map_or((unused, Uuid::nil()), |(node, member)| (*node, member.disk));
-        let local_node = LocalNode { node, disk, state: machine.shared() };
-        check_others(&Peers::new(local_node, ClientTls::new(credentials)), members, &losses.members).await?;
-        let options = RestoreOptions { node, ..options.clone() };
+        let local_node = LocalNode {
+            node,
+            disk,
+            state: machine.shared(),
+        };
+        check_others(
+            &Peers::new(local_node, ClientTls::new(credentials)),
+            members,
+            &losses.members,
+        )
+        .await?;
+        let options = RestoreOptions {
+            node,
+            ..options.clone()
+        };
         return begin(&options, &snapshots, machine.shared().contents(), "recover");
     }
     let mut log = LogStore::open(&options.data.join(LOG_FILE), options.node)?;
     data_directory::check_no_gap(&log, applied, &snapshots)?;
-    let local_node = LocalNode { node: options.node, disk: log.disk(), state: machine.shared() };
+    let local_node = LocalNode {
+        node: options.node,
+        disk: log.disk(),
+        state: machine.shared(),
+    };
     let peers = Peers::new(local_node, ClientTls::new(credentials));
-    let members = StorageHelper::new(&mut log, &mut machine).get_membership().await?;
+    let members = StorageHelper::new(&mut log, &mut machine)
+        .get_membership()
+        .await?;
     check_others(&peers, members.effective().membership(), &losses.members).await?;
-    let end = log.get_log_state().await?.last_log_id.map_or(0, |last| last.index + 1);
-    let mut next = machine.applied_state().await?.0.map_or(0, |last| last.index + 1);
+    let end = log
+        .get_log_state()
+        .await?
+        .last_log_id
+        .map_or(0, |last| last.index + 1);
+    let mut next = machine
+        .applied_state()
+        .await?
+        .0
+        .map_or(0, |last| last.index + 1);
     while next < end {
-        let entries = log.try_get_log_entries(next..end.min(next + ENTRIES_AT_A_TIME)).await?;
+        let entries = log
+            .try_get_log_entries(next..end.min(next + ENTRIES_AT_A_TIME))
+            .await?;
         next = entries.last().map_or(end, |last| last.log_id.index + 1);
         machine.apply(entries).await?;
     }
@@ -225,38 +287,73 @@ async fn check_others(
 ) -> Result<(), RestoreError> {
     let LocalNode { node, .. } = peers.local_node;
     let voters: BTreeSet<NodeId> = membership.voter_ids().collect();
-    let mut others: BTreeMap<NodeId, Member> = membership.nodes().map(|(id, member)| (*id, member.clone())).collect();
+    let mut others: BTreeMap<NodeId, Member> = membership
+        .nodes()
+        .map(|(id, member)| (*id, member.clone()))
+        .collect();
     others.retain(|id, _| *id != node && voters.contains(id));
     let response = probe_peers(peers, others.clone()).await;
     // A peer that reports this node as a member belongs to the same cluster.
     let knows_us = |it: &PeerStatus| {
-        it.response.as_ref().is_ok_and(|response| response.membership_status == MembershipStatus::Member)
+        it.response
+            .as_ref()
+            .is_ok_and(|response| response.membership_status == MembershipStatus::Member)
     };
-    let is_alive = |id: &NodeId| response.get(id).is_some_and(|it| it.takes_part() && knows_us(it));
+    let is_alive = |id: &NodeId| {
+        response
+            .get(id)
+            .is_some_and(|it| it.takes_part() && knows_us(it))
+    };
     let alive = others.keys().filter(|id| is_alive(id)).count();
     if alive > 0 && alive + 1 >= majority(voters.len()) {
         others.retain(|id, _| is_alive(id));
         return Err(RestoreError::Alive { others });
     }
     others.retain(|id, _| !without.contains(id));
-    if others.is_empty() { Ok(()) } else { Err(RestoreError::Unconfirmed { others }) }
+    if others.is_empty() {
+        Ok(())
+    } else {
+        Err(RestoreError::Unconfirmed { others })
+    }
 }
 
-#[expect(clippy::result_large_err, reason = "it is made once, and the process ends with it")]
+#[expect(
+    clippy::result_large_err,
+    reason = "it is made once, and the process ends with it"
+)]
 fn begin(
     options: &RestoreOptions,
     snapshots: &SnapshotFolder,
     mut contents: Contents,
     action: &'static str,
 ) -> Result<RestoreSummary, RestoreError> {
-    let RestoreOptions { data, node, member, author } = options;
-    let new_cluster =
-        NewCluster { cluster: Uuid::new_v4(), node: *node, at: wall_clock(), author: author.clone(), action };
+    let RestoreOptions {
+        data,
+        node,
+        member,
+        author,
+    } = options;
+    let new_cluster = NewCluster {
+        cluster: Uuid::new_v4(),
+        node: *node,
+        at: wall_clock(),
+        author: author.clone(),
+        action,
+    };
     contents.state.start_new_cluster(&new_cluster);
     let disk = Uuid::new_v4();
     let last = contents.meta.last_log_id;
-    let members = [(*node, Member { disk, ..member.clone() })];
-    let membership = openraft::Membership::new(vec![[*node].into()], std::collections::BTreeMap::from(members));
+    let members = [(
+        *node,
+        Member {
+            disk,
+            ..member.clone()
+        },
+    )];
+    let membership = openraft::Membership::new(
+        vec![[*node].into()],
+        std::collections::BTreeMap::from(members),
+    );
     contents.meta.last_membership = Membership::new(last, membership);
     snapshots.store(&contents)?;
     let vote = Vote::new(last.map_or(0, |last| last.leader_id.term) + 1, *node);

@@ -14,7 +14,9 @@ use tokio::sync::watch;
 
 use crate::blocking::blocking;
 use crate::protocol::snapshot_file::SnapshotFile;
-use crate::protocol::types::{Entry, LogId, Membership, Snapshot, SnapshotMeta, StorageError, TypeConfig};
+use crate::protocol::types::{
+    Entry, LogId, Membership, Snapshot, SnapshotMeta, StorageError, TypeConfig,
+};
 use crate::state_machine::snapshot::{Contents, SnapshotError, SnapshotFolder, name_of};
 use crate::state_machine::state_checksum::{DivergenceMonitor, is_checksum_due};
 
@@ -49,7 +51,9 @@ pub struct SharedState {
 
 impl SharedState {
     pub fn read(&self) -> RwLockReadGuard<'_, Applied> {
-        self.applied.read().unwrap_or_else(|poisoned| poisoned.into_inner())
+        self.applied
+            .read()
+            .unwrap_or_else(|poisoned| poisoned.into_inner())
     }
 
     /// Returns a consistent copy of the applied state, with the metadata for a snapshot.
@@ -60,7 +64,10 @@ impl SharedState {
             last_membership: applied.membership.clone(),
             snapshot_id: name_of(applied.last),
         };
-        Contents { meta, state: applied.state.clone() }
+        Contents {
+            meta,
+            state: applied.state.clone(),
+        }
     }
 
     pub(crate) fn notifications_pending(&self) -> watch::Receiver<u64> {
@@ -76,14 +83,23 @@ impl SharedState {
     }
 
     fn update_versions(&self) {
-        let version = self.read().state.config().current().map_or(0, |version| version.number);
-        self.config_version.send_if_modified(|known| std::mem::replace(known, version) != version);
+        let version = self
+            .read()
+            .state
+            .config()
+            .current()
+            .map_or(0, |version| version.number);
+        self.config_version
+            .send_if_modified(|known| std::mem::replace(known, version) != version);
         let version = self.read().state.revocations().version();
-        self.revocations_version.send_if_modified(|known| std::mem::replace(known, version) != version);
+        self.revocations_version
+            .send_if_modified(|known| std::mem::replace(known, version) != version);
     }
 
     fn write(&self) -> RwLockWriteGuard<'_, Applied> {
-        self.applied.write().unwrap_or_else(|poisoned| poisoned.into_inner())
+        self.applied
+            .write()
+            .unwrap_or_else(|poisoned| poisoned.into_inner())
     }
 }
 
@@ -101,10 +117,23 @@ pub struct StateMachine {
 
 impl StateMachine {
     /// Restores the state from the newest snapshot, if there is one.
-    pub fn open(snapshots: SnapshotFolder, sink: Arc<dyn AlertSink>) -> Result<Self, SnapshotError> {
+    pub fn open(
+        snapshots: SnapshotFolder,
+        sink: Arc<dyn AlertSink>,
+    ) -> Result<Self, SnapshotError> {
         let (applied, current) = match snapshots.load()? {
-            Some((contents, file)) => (Applied::from(&contents.meta, contents.state), Some((contents.meta, file))),
-            None => (Applied { state: State::default(), last: None, membership: Membership::default() }, None),
+            Some((contents, file)) => (
+                Applied::from(&contents.meta, contents.state),
+                Some((contents.meta, file)),
+            ),
+            None => (
+                Applied {
+                    state: State::default(),
+                    last: None,
+                    membership: Membership::default(),
+                },
+                None,
+            ),
         };
         sink.skip_to(latest(&applied.state, applied.last));
         let shared = SharedState {
@@ -116,7 +145,12 @@ impl StateMachine {
             divergence: snapshots.divergence()?,
         };
         let current = Arc::new(RwLock::new(current));
-        Ok(Self { shared, snapshots, current, checksum_interval: Duration::MAX })
+        Ok(Self {
+            shared,
+            snapshots,
+            current,
+            checksum_interval: Duration::MAX,
+        })
     }
 
     /// Sets the interval between state checksums, measured by the log's clock.
@@ -136,18 +170,24 @@ impl StateMachine {
     )]
     fn apply_one(&self, entry: Entry) -> Result<(Reply, Vec<Record>, bool), StorageError> {
         let command = match &entry.payload {
-            EntryPayload::Normal(encoded) => {
-                Some(encoded.decode::<Command>().map_err(|error| StorageIOError::apply(entry.log_id, &error))?)
-            }
+            EntryPayload::Normal(encoded) => Some(
+                encoded
+                    .decode::<Command>()
+                    .map_err(|error| StorageIOError::apply(entry.log_id, &error))?,
+            ),
             EntryPayload::Blank | EntryPayload::Membership(_) => None,
         };
         let mut applied = self.shared.write();
         applied.last = Some(entry.log_id);
         if let EntryPayload::Membership(membership) = entry.payload {
-            applied.state.set_members(membership.nodes().map(|(node, _)| *node).collect());
+            applied
+                .state
+                .set_members(membership.nodes().map(|(node, _)| *node).collect());
             applied.membership = Membership::new(Some(entry.log_id), membership);
         }
-        let Some(command) = command else { return Ok((Reply::Done, Vec::new(), false)) };
+        let Some(command) = command else {
+            return Ok((Reply::Done, Vec::new(), false));
+        };
         let before = applied.state.now();
         let result = applied.state.apply(command);
         let is_due = is_checksum_due(before, applied.state.now(), self.checksum_interval);
@@ -170,13 +210,19 @@ impl StateMachine {
 
 impl Applied {
     fn from(meta: &SnapshotMeta, state: State) -> Self {
-        Self { state, last: meta.last_log_id, membership: meta.last_membership.clone() }
+        Self {
+            state,
+            last: meta.last_log_id,
+            membership: meta.last_membership.clone(),
+        }
     }
 }
 
 /// Returns a position after all alerts up to the entry `last`, and before all later ones.
 pub(crate) fn latest(state: &State, last: Option<LogId>) -> ArchiveCursor {
-    let Some(last) = last else { return ArchiveCursor::default() };
+    let Some(last) = last else {
+        return ArchiveCursor::default();
+    };
     ArchiveCursor {
         received_at: state.now(),
         log_index: last.index,
@@ -214,7 +260,9 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         }
         self.shared.update_versions();
         if has_pending {
-            self.shared.notifications_pending.send_modify(|changes| *changes += 1);
+            self.shared
+                .notifications_pending
+                .send_modify(|changes| *changes += 1);
         }
         Ok(replies)
     }
@@ -229,11 +277,18 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 
     async fn begin_receiving_snapshot(&mut self) -> Result<Box<SnapshotFile>, StorageError> {
-        let file = self.snapshots.receive().map_err(|error| StorageIOError::write_snapshot(None, described(&error)))?;
+        let file = self
+            .snapshots
+            .receive()
+            .map_err(|error| StorageIOError::write_snapshot(None, described(&error)))?;
         Ok(Box::new(file))
     }
 
-    async fn install_snapshot(&mut self, meta: &SnapshotMeta, file: Box<SnapshotFile>) -> Result<(), StorageError> {
+    async fn install_snapshot(
+        &mut self,
+        meta: &SnapshotMeta,
+        file: Box<SnapshotFile>,
+    ) -> Result<(), StorageError> {
         let (snapshots, sink) = (self.snapshots.clone(), self.shared.sink.clone());
         let install = move || {
             // If this fails, other members have the alerts.
@@ -241,20 +296,31 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             snapshots.install(&file)
         };
         let installed = on_disk(install).await;
-        let (contents, file) =
-            installed.map_err(|error| StorageIOError::write_snapshot(Some(meta.signature()), described(&error)))?;
+        let (contents, file) = installed.map_err(|error| {
+            StorageIOError::write_snapshot(Some(meta.signature()), described(&error))
+        })?;
         let applied = Applied::from(meta, contents.state);
-        self.shared.sink.skip_to(latest(&applied.state, applied.last));
+        self.shared
+            .sink
+            .skip_to(latest(&applied.state, applied.last));
         *self.shared.write() = applied;
         replace_if_newer(&self.current, meta, &file);
         self.shared.update_versions();
-        self.shared.notifications_pending.send_modify(|changes| *changes += 1);
+        self.shared
+            .notifications_pending
+            .send_modify(|changes| *changes += 1);
         Ok(())
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, StorageError> {
-        let current = self.current.read().unwrap_or_else(|poisoned| poisoned.into_inner());
-        Ok(current.as_ref().map(|(meta, file)| Snapshot { meta: meta.clone(), snapshot: Box::new(file.clone()) }))
+        let current = self
+            .current
+            .read()
+            .unwrap_or_else(|poisoned| poisoned.into_inner());
+        Ok(current.as_ref().map(|(meta, file)| Snapshot {
+            meta: meta.clone(),
+            snapshot: Box::new(file.clone()),
+        }))
     }
 }
 
@@ -277,10 +343,14 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
             tokio::time::sleep(FLUSH_RETRY_PAUSE).await;
         }
         let stored = on_disk(move || snapshots.store(&contents));
-        let file =
-            stored.await.map_err(|error| StorageIOError::write_snapshot(Some(meta.signature()), described(&error)))?;
+        let file = stored.await.map_err(|error| {
+            StorageIOError::write_snapshot(Some(meta.signature()), described(&error))
+        })?;
         replace_if_newer(&self.current, &meta, &file);
-        Ok(Snapshot { meta, snapshot: Box::new(file) })
+        Ok(Snapshot {
+            meta,
+            snapshot: Box::new(file),
+        })
     }
 }
 
@@ -290,8 +360,13 @@ fn described(error: &SnapshotError) -> AnyError {
 }
 
 fn replace_if_newer(current: &RwLock<Current>, meta: &SnapshotMeta, file: &SnapshotFile) {
-    let mut current = current.write().unwrap_or_else(|poisoned| poisoned.into_inner());
-    if current.as_ref().is_none_or(|(known, _)| known.last_log_id <= meta.last_log_id) {
+    let mut current = current
+        .write()
+        .unwrap_or_else(|poisoned| poisoned.into_inner());
+    if current
+        .as_ref()
+        .is_none_or(|(known, _)| known.last_log_id <= meta.last_log_id)
+    {
         *current = Some((meta.clone(), file.clone()));
     }
 }

@@ -94,7 +94,9 @@ impl SnapshotFolder {
     /// Opens or creates the directory, and removes the files of interrupted writes.
     pub fn open(path: &Path) -> Result<Self, SnapshotError> {
         fs::create_dir_all(path).map_err(failed("create", path))?;
-        let folder = Self { path: path.to_owned() };
+        let folder = Self {
+            path: path.to_owned(),
+        };
         for leftover in folder.files_with(TEMPORARY_EXTENSION)? {
             fs::remove_file(&leftover).map_err(failed("remove", &leftover))?;
         }
@@ -108,16 +110,20 @@ impl SnapshotFolder {
         for path in self.files_with(EXTENSION)? {
             let file = open(&path)?;
             let contents = read(&file).map_err(|error| match error {
-                SnapshotError::Damaged { path, fault } => {
-                    SnapshotError::Damaged { path, fault: format!("{fault}; {NEXT_STEP}") }
-                }
+                SnapshotError::Damaged { path, fault } => SnapshotError::Damaged {
+                    path,
+                    fault: format!("{fault}; {NEXT_STEP}"),
+                },
                 SnapshotError::Io { .. }
                 | SnapshotError::UnknownFormat { .. }
                 | SnapshotError::Lost { .. }
                 | SnapshotError::OtherNode { .. }
                 | SnapshotError::Encode { .. } => error,
             })?;
-            if newest.as_ref().is_none_or(|(known, _)| known.meta.last_log_id < contents.meta.last_log_id) {
+            if newest
+                .as_ref()
+                .is_none_or(|(known, _)| known.meta.last_log_id < contents.meta.last_log_id)
+            {
                 newest = Some((contents, file));
             }
         }
@@ -132,13 +138,21 @@ impl SnapshotFolder {
         let temporary = self.path.join(format!("{name}.{TEMPORARY_EXTENSION}"));
         let target = self.path.join(format!("{name}.{EXTENSION}"));
         let mut file = PacedFile::create(&temporary).map_err(failed("create", &temporary))?;
-        let written = file.write_all(&head).and_then(|()| file.write_all(state.bytes()));
-        written.and_then(|()| file.sync_all()).map_err(failed("write", &temporary))?;
+        let written = file
+            .write_all(&head)
+            .and_then(|()| file.write_all(state.bytes()));
+        written
+            .and_then(|()| file.sync_all())
+            .map_err(failed("write", &temporary))?;
         fs::rename(&temporary, &target).map_err(failed("rename", &temporary))?;
         self.sync()?;
         // A newer snapshot may have been received from a peer while this one was built; it must be kept.
         let index = index_of(&target);
-        for older in self.files_with(EXTENSION)?.into_iter().filter(|path| index_of(path) < index) {
+        for older in self
+            .files_with(EXTENSION)?
+            .into_iter()
+            .filter(|path| index_of(path) < index)
+        {
             fs::remove_file(&older).map_err(failed("remove", &older))?;
         }
         open(&target)
@@ -146,12 +160,17 @@ impl SnapshotFolder {
 
     /// Creates an empty file for a snapshot that a peer sends.
     pub(crate) fn receive(&self) -> Result<SnapshotFile, SnapshotError> {
-        let path = self.path.join(format!("{}.{TEMPORARY_EXTENSION}", uuid::Uuid::new_v4()));
+        let path = self
+            .path
+            .join(format!("{}.{TEMPORARY_EXTENSION}", uuid::Uuid::new_v4()));
         SnapshotFile::receive(&path).map_err(failed("create", &path))
     }
 
     /// Verifies a received snapshot and stores it in this directory.
-    pub(crate) fn install(&self, received: &SnapshotFile) -> Result<(Contents, SnapshotFile), SnapshotError> {
+    pub(crate) fn install(
+        &self,
+        received: &SnapshotFile,
+    ) -> Result<(Contents, SnapshotFile), SnapshotError> {
         let contents = read(received)?;
         let file = self.store(&contents)?;
         Ok((contents, file))
@@ -159,7 +178,8 @@ impl SnapshotFolder {
 
     /// Opens the monitor for the state of this replica, whose quarantine file is in this directory.
     pub(crate) fn divergence(&self) -> Result<DivergenceMonitor, SnapshotError> {
-        DivergenceMonitor::open(&self.path).map_err(failed("read the quarantine file in", &self.path))
+        DivergenceMonitor::open(&self.path)
+            .map_err(failed("read the quarantine file in", &self.path))
     }
 
     /// Returns the path of the directory.
@@ -181,20 +201,29 @@ impl SnapshotFolder {
 
     /// Makes a rename durable.
     fn sync(&self) -> Result<(), SnapshotError> {
-        File::open(&self.path).and_then(|folder| folder.sync_all()).map_err(failed("sync", &self.path))
+        File::open(&self.path)
+            .and_then(|folder| folder.sync_all())
+            .map_err(failed("sync", &self.path))
     }
 }
 
 /// Returns the path of any snapshot in the directory, which may not exist.
 pub(crate) fn any_in(folder: &Path) -> Option<PathBuf> {
-    let paths = fs::read_dir(folder).ok()?.filter_map(|entry| Some(entry.ok()?.path()));
-    paths.into_iter().find(|path| path.extension().is_some_and(|found| found == EXTENSION))
+    let paths = fs::read_dir(folder)
+        .ok()?
+        .filter_map(|entry| Some(entry.ok()?.path()));
+    paths
+        .into_iter()
+        .find(|path| path.extension().is_some_and(|found| found == EXTENSION))
 }
 
 /// Returns the name of a snapshot from the term and index of its last entry, so that snapshots of the same state have
 /// the same name on all nodes.
 pub(crate) fn name_of(last: Option<LogId>) -> String {
-    last.map_or_else(|| "empty".to_owned(), |last| format!("{}-{}", last.leader_id.term, last.index))
+    last.map_or_else(
+        || "empty".to_owned(),
+        |last| format!("{}-{}", last.leader_id.term, last.index),
+    )
 }
 
 /// Returns the last log index in a snapshot, from its name `<term>-<index>`.
@@ -216,7 +245,8 @@ fn encode_parts(contents: &Contents) -> Result<(Vec<u8>, Encoded), SnapshotError
     let failed = |source| SnapshotError::Encode { source };
     let state = Encoded::new(contents.state.format(), &contents.state).map_err(failed)?;
     let mut bytes = [&MAGIC[..], &[0; 4], &state.format().to_be_bytes()].concat();
-    bytes = postcard::to_extend(&(RELEASE, &contents.meta), bytes).map_err(|error| failed(error.into()))?;
+    bytes = postcard::to_extend(&(RELEASE, &contents.meta), bytes)
+        .map_err(|error| failed(error.into()))?;
     let mut checksum = crc32fast::Hasher::new();
     checksum.update(&bytes[HEADER_BYTES..]);
     checksum.update(state.bytes());
@@ -228,15 +258,21 @@ fn read(snapshot: &SnapshotFile) -> Result<Contents, SnapshotError> {
     let path = snapshot.path();
     // A separate file handle has its own read position, which other readers do not move.
     let mut bytes = Vec::new();
-    File::open(path).and_then(|mut file| file.read_to_end(&mut bytes)).map_err(failed("read", path))?;
+    File::open(path)
+        .and_then(|mut file| file.read_to_end(&mut bytes))
+        .map_err(failed("read", path))?;
     decode(path, &bytes)
 }
 
 /// Decodes the output of [`encode`]. `path` is only used in errors.
 pub(crate) fn decode(path: &Path, bytes: &[u8]) -> Result<Contents, SnapshotError> {
-    let damaged = |fault: String| SnapshotError::Damaged { path: path.to_owned(), fault };
-    let (header, payload) =
-        bytes.split_at_checked(HEADER_BYTES).ok_or_else(|| damaged("truncated header".to_owned()))?;
+    let damaged = |fault: String| SnapshotError::Damaged {
+        path: path.to_owned(),
+        fault,
+    };
+    let (header, payload) = bytes
+        .split_at_checked(HEADER_BYTES)
+        .ok_or_else(|| damaged("truncated header".to_owned()))?;
     if header[..8] != MAGIC {
         return Err(damaged("not a snapshot".to_owned()));
     }
@@ -244,11 +280,17 @@ pub(crate) fn decode(path: &Path, bytes: &[u8]) -> Result<Contents, SnapshotErro
         return Err(damaged("checksum mismatch".to_owned()));
     }
     let decoded = |error: postcard::Error| damaged(error.to_string());
-    let (format, rest) = payload.split_first_chunk().ok_or_else(|| damaged("truncated header".to_owned()))?;
+    let (format, rest) = payload
+        .split_first_chunk()
+        .ok_or_else(|| damaged("truncated header".to_owned()))?;
     let format = u32::from_be_bytes(*format);
     let (release, rest): (&str, _) = postcard::take_from_bytes(rest).map_err(decoded)?;
-    UnknownFormat::check(format, format_args!("release {release}"))
-        .map_err(|reason| SnapshotError::UnknownFormat { path: path.to_owned(), reason })?;
+    UnknownFormat::check(format, format_args!("release {release}")).map_err(|reason| {
+        SnapshotError::UnknownFormat {
+            path: path.to_owned(),
+            reason,
+        }
+    })?;
     let (meta, state) = postcard::take_from_bytes(rest).map_err(decoded)?;
     let state = State::from_format(format, state).map_err(|error| damaged(error.to_string()))?;
     Ok(Contents { meta, state })
@@ -256,7 +298,11 @@ pub(crate) fn decode(path: &Path, bytes: &[u8]) -> Result<Contents, SnapshotErro
 
 fn failed(operation: &'static str, path: &Path) -> impl FnOnce(io::Error) -> SnapshotError {
     let path = path.to_owned();
-    move |source| SnapshotError::Io { operation, path, source: source.into() }
+    move |source| SnapshotError::Io {
+        operation,
+        path,
+        source: source.into(),
+    }
 }
 
 #[cfg(test)]
@@ -265,8 +311,15 @@ mod tests {
 
     fn contents(index: u64) -> Contents {
         let log_id = openraft::LogId::new(openraft::CommittedLeaderId::new(3, 1), index);
-        let meta = SnapshotMeta { last_log_id: Some(log_id), snapshot_id: format!("3-{index}"), ..Default::default() };
-        Contents { meta, state: State::default() }
+        let meta = SnapshotMeta {
+            last_log_id: Some(log_id),
+            snapshot_id: format!("3-{index}"),
+            ..Default::default()
+        };
+        Contents {
+            meta,
+            state: State::default(),
+        }
     }
 
     #[test]
@@ -323,6 +376,9 @@ mod tests {
         newer[HEADER_BYTES + 3] = 99;
         let checksum = crc32fast::hash(&newer[HEADER_BYTES..]).to_be_bytes();
         newer[HEADER_BYTES - 4..HEADER_BYTES].copy_from_slice(&checksum);
-        check(&newer, &format!("install release {RELEASE} or a newer release"));
+        check(
+            &newer,
+            &format!("install release {RELEASE} or a newer release"),
+        );
     }
 }

@@ -46,7 +46,12 @@ impl DivergenceMonitor {
             Err(error) if error.kind() == io::ErrorKind::NotFound => OnceLock::new(),
             Err(error) => return Err(error),
         };
-        Ok(Self { mark, reason: Arc::new(reason), checksums: Arc::default(), is_reading: Arc::default() })
+        Ok(Self {
+            mark,
+            reason: Arc::new(reason),
+            checksums: Arc::default(),
+            is_reading: Arc::default(),
+        })
     }
 
     /// Returns why this node is quarantined, if it is.
@@ -68,7 +73,12 @@ impl DivergenceMonitor {
 
     /// Returns the latest checksums, the oldest first.
     pub(crate) fn checksums(&self) -> Vec<StateChecksum> {
-        self.checksums.lock().unwrap_or_else(|poisoned| poisoned.into_inner()).iter().cloned().collect()
+        self.checksums
+            .lock()
+            .unwrap_or_else(|poisoned| poisoned.into_inner())
+            .iter()
+            .cloned()
+            .collect()
     }
 
     /// Computes the checksum of a state in the background. Skips it if the previous computation is still running.
@@ -89,7 +99,10 @@ impl DivergenceMonitor {
     }
 
     fn remember(&self, checksum: StateChecksum) {
-        let mut known = self.checksums.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
+        let mut known = self
+            .checksums
+            .lock()
+            .unwrap_or_else(|poisoned| poisoned.into_inner());
         known.push_back(checksum);
         while known.len() > CHECKSUMS_KEPT {
             known.pop_front();
@@ -99,7 +112,9 @@ impl DivergenceMonitor {
 
 /// Returns whether the log's clock has entered another interval.
 pub(crate) fn is_checksum_due(before: UnixMillis, now: UnixMillis, interval: Duration) -> bool {
-    let interval_ms = u64::try_from(interval.as_millis()).unwrap_or(u64::MAX).max(1);
+    let interval_ms = u64::try_from(interval.as_millis())
+        .unwrap_or(u64::MAX)
+        .max(1);
     before.0 / interval_ms != now.0 / interval_ms
 }
 
@@ -114,13 +129,16 @@ fn write_durably(path: &Path, text: &str) -> io::Result<()> {
     let mut file = File::create(path)?;
     file.write_all(text.as_bytes())?;
     file.sync_all()?;
-    path.parent().map_or(Ok(()), |folder| File::open(folder)?.sync_all())
+    path.parent()
+        .map_or(Ok(()), |folder| File::open(folder)?.sync_all())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tiercel_state::{Admission, Batch, Command, Item, Origin, Policy, Sender, StoredAlert, Target};
+    use tiercel_state::{
+        Admission, Batch, Command, Item, Origin, Policy, Sender, StoredAlert, Target,
+    };
 
     #[test]
     fn checksum_is_of_everything_and_due_once_in_each_interval() {
@@ -129,8 +147,18 @@ mod tests {
         assert_eq!(empty, checksum(&State::default()).unwrap());
         state.apply(Command::Tick { at: UnixMillis(1) });
         assert_ne!(empty, checksum(&state).unwrap());
-        let due = |before, now| is_checksum_due(UnixMillis(before), UnixMillis(now), Duration::from_secs(1));
-        assert_eq!([due(10, 999), due(999, 1_000), due(1_000, 1_999), due(1_000, 9_000)], [false, true, false, true]);
+        let due = |before, now| {
+            is_checksum_due(UnixMillis(before), UnixMillis(now), Duration::from_secs(1))
+        };
+        assert_eq!(
+            [
+                due(10, 999),
+                due(999, 1_000),
+                due(1_000, 1_999),
+                due(1_000, 9_000)
+            ],
+            [false, true, false, true]
+        );
     }
 
     #[test]
@@ -153,22 +181,45 @@ mod tests {
                 processes: Vec::new().into(),
             })
         });
-        let policy =
-            Policy { dedup_window_ms: 300_000, rule_rate_per_minute: 60, rule_burst: 2, summary_interval_ms: 60_000 };
-        let batches = vec![Batch { origin: Origin::Direct, items: alerts.collect() }];
-        state.apply(Command::Admit(Admission { received_at: UnixMillis(1), policy, batches }));
-        let (sound, bytes) = (checksum(&state).unwrap(), postcard::to_stdvec(&state).unwrap());
+        let policy = Policy {
+            dedup_window_ms: 300_000,
+            rule_rate_per_minute: 60,
+            rule_burst: 2,
+            summary_interval_ms: 60_000,
+        };
+        let batches = vec![Batch {
+            origin: Origin::Direct,
+            items: alerts.collect(),
+        }];
+        state.apply(Command::Admit(Admission {
+            received_at: UnixMillis(1),
+            policy,
+            batches,
+        }));
+        let (sound, bytes) = (
+            checksum(&state).unwrap(),
+            postcard::to_stdvec(&state).unwrap(),
+        );
         let mut found = 0;
         for bit in 0..bytes.len() * 8 {
             let mut flipped = bytes.clone();
             flipped[bit / 8] ^= 1 << (bit % 8);
             // Others would not be a state at all.
             if let Ok(state) = postcard::from_bytes::<State>(&flipped) {
-                assert_ne!(checksum(&state).ok(), Some(sound.clone()), "bit {bit} of {}", bytes.len() * 8);
+                assert_ne!(
+                    checksum(&state).ok(),
+                    Some(sound.clone()),
+                    "bit {bit} of {}",
+                    bytes.len() * 8
+                );
                 found += 1;
             }
         }
-        assert!(found > bytes.len(), "only {found} bits of {} bytes were looked at", bytes.len());
+        assert!(
+            found > bytes.len(),
+            "only {found} bits of {} bytes were looked at",
+            bytes.len()
+        );
     }
 
     #[test]
@@ -179,6 +230,11 @@ mod tests {
         divergence.quarantine("it differs");
         divergence.quarantine("another reason");
         assert_eq!(divergence.quarantine_reason(), Some("it differs"));
-        assert_eq!(DivergenceMonitor::open(folder.path()).unwrap().quarantine_reason(), Some("it differs"));
+        assert_eq!(
+            DivergenceMonitor::open(folder.path())
+                .unwrap()
+                .quarantine_reason(),
+            Some("it differs")
+        );
     }
 }

@@ -26,13 +26,22 @@ struct Stopped {
 }
 
 async fn stopped_node(term: u64) -> Stopped {
-    let node = Stopped { data: tempfile::tempdir().unwrap(), early: tempfile::tempdir().unwrap() };
+    let node = Stopped {
+        data: tempfile::tempdir().unwrap(),
+        early: tempfile::tempdir().unwrap(),
+    };
     let data = node.data.path();
     for entries in [1..=5, 6..=20] {
         copy(data, node.early.path(), "");
         let mut log = LogStore::open(&data.join("log.redb"), 1).unwrap();
         let is_complete = *entries.end() == 20;
-        log.blocking_append(entries.map(|index| blank_ent(term, 1, index)).collect::<Vec<_>>()).await.unwrap();
+        log.blocking_append(
+            entries
+                .map(|index| blank_ent(term, 1, index))
+                .collect::<Vec<_>>(),
+        )
+        .await
+        .unwrap();
         write_snapshot(data, &log, term, if is_complete { 12 } else { 3 });
         if is_complete {
             log.purge(log_id(term, 1, 10)).await.unwrap();
@@ -44,16 +53,35 @@ async fn stopped_node(term: u64) -> Stopped {
 
 fn write_snapshot(data: &Path, log: &LogStore, term: u64, index: u64) {
     let last = Some(log_id(term, 1, index));
-    let nodes = BTreeMap::from([(1, Member { disk: log.disk(), ..Member::default() })]);
+    let nodes = BTreeMap::from([(
+        1,
+        Member {
+            disk: log.disk(),
+            ..Member::default()
+        },
+    )]);
     let membership = Membership::new(last, openraft::Membership::new(vec![[1].into()], nodes));
-    let meta = SnapshotMeta { last_log_id: last, last_membership: membership, ..SnapshotMeta::default() };
-    SnapshotFolder::open(&data.join(SNAPSHOTS)).unwrap().store(&Contents { meta, state: State::default() }).unwrap();
+    let meta = SnapshotMeta {
+        last_log_id: last,
+        last_membership: membership,
+        ..SnapshotMeta::default()
+    };
+    SnapshotFolder::open(&data.join(SNAPSHOTS))
+        .unwrap()
+        .store(&Contents {
+            meta,
+            state: State::default(),
+        })
+        .unwrap();
 }
 
 /// Copies the files whose path starts with `prefix`, and removes those that `to` has in addition.
 fn copy(from: &Path, to: &Path, prefix: &str) {
     remove(to, prefix);
-    for file in files(from).into_iter().filter(|file| file.starts_with(prefix)) {
+    for file in files(from)
+        .into_iter()
+        .filter(|file| file.starts_with(prefix))
+    {
         fs::create_dir_all(to.join(&file).parent().unwrap()).unwrap();
         fs::copy(from.join(&file), to.join(&file)).unwrap();
     }
@@ -68,16 +96,25 @@ fn remove(data: &Path, prefix: &str) {
 
 fn truncate(data: &Path, prefix: &str, length: impl Fn(u64) -> u64) {
     for file in files(data).iter().filter(|file| file.starts_with(prefix)) {
-        let file = fs::File::options().write(true).open(data.join(file)).unwrap();
-        file.set_len(length(file.metadata().unwrap().len())).unwrap();
+        let file = fs::File::options()
+            .write(true)
+            .open(data.join(file))
+            .unwrap();
+        file.set_len(length(file.metadata().unwrap().len()))
+            .unwrap();
     }
 }
 
 fn files(folder: &Path) -> Vec<String> {
     let in_folder = |name: &str| {
-        let entries = fs::read_dir(folder.join(name)).into_iter().flatten().map(|entry| entry.unwrap());
+        let entries = fs::read_dir(folder.join(name))
+            .into_iter()
+            .flatten()
+            .map(|entry| entry.unwrap());
         let files = entries.filter(|entry| entry.file_type().unwrap().is_file());
-        files.map(|file| format!("{name}{}", file.file_name().to_str().unwrap())).collect::<Vec<_>>()
+        files
+            .map(|file| format!("{name}{}", file.file_name().to_str().unwrap()))
+            .collect::<Vec<_>>()
     };
     [in_folder(""), in_folder("snapshots/")].concat()
 }
@@ -111,23 +148,91 @@ async fn node_starts_only_if_its_files_are_complete_and_belong_together() {
     let mixed = "belong to different nodes or clusters; ";
     let table: [(&str, Damage, &str); 18] = [
         ("nothing", |_, _, _| {}, starts),
-        ("all files are missing", |data, _, _| remove(data, ""), starts),
-        ("marker is missing", |data, _, _| remove(data, "log.mark"), starts),
-        ("marker is empty", |data, _, _| truncate(data, "log.mark", |_| 0), starts),
-        ("log is missing", |data, _, _| remove(data, "log.redb"), lost),
-        ("log is empty", |data, _, _| truncate(data, "log.redb", |_| 0), lost),
-        ("only the snapshot is left", |data, _, _| remove(data, "log"), lost),
-        ("log is truncated", |data, _, _| truncate(data, "log.redb", |length| length / 2), damaged),
-        ("log has only its header", |data, _, _| truncate(data, "log.redb", |_| 100), damaged),
-        ("log is from a backup", |data, early, _| copy(early, data, "log.redb"), older),
-        ("log and marker are from a backup", |data, early, _| copy(early, data, "log"), older),
-        ("log is that of another node", |data, _, other| copy(other, data, "log.redb"), older),
-        ("log and marker are those of another node", |data, _, other| copy(other, data, "log"), mixed),
-        ("snapshot is missing", |data, _, _| remove(data, "snapshots"), no_snapshot),
-        ("snapshot is from a backup", |data, early, _| copy(early, data, "snapshots"), no_snapshot),
-        ("snapshot is that of another cluster", |data, _, other| copy(other, data, "snapshots"), mixed),
-        ("snapshot is empty", |data, _, _| truncate(data, "snapshots", |_| 0), "truncated header; replace this node"),
-        ("snapshot is truncated", |data, _, _| truncate(data, "snapshots", |length| length - 1), "checksum mismatch; "),
+        (
+            "all files are missing",
+            |data, _, _| remove(data, ""),
+            starts,
+        ),
+        (
+            "marker is missing",
+            |data, _, _| remove(data, "log.mark"),
+            starts,
+        ),
+        (
+            "marker is empty",
+            |data, _, _| truncate(data, "log.mark", |_| 0),
+            starts,
+        ),
+        (
+            "log is missing",
+            |data, _, _| remove(data, "log.redb"),
+            lost,
+        ),
+        (
+            "log is empty",
+            |data, _, _| truncate(data, "log.redb", |_| 0),
+            lost,
+        ),
+        (
+            "only the snapshot is left",
+            |data, _, _| remove(data, "log"),
+            lost,
+        ),
+        (
+            "log is truncated",
+            |data, _, _| truncate(data, "log.redb", |length| length / 2),
+            damaged,
+        ),
+        (
+            "log has only its header",
+            |data, _, _| truncate(data, "log.redb", |_| 100),
+            damaged,
+        ),
+        (
+            "log is from a backup",
+            |data, early, _| copy(early, data, "log.redb"),
+            older,
+        ),
+        (
+            "log and marker are from a backup",
+            |data, early, _| copy(early, data, "log"),
+            older,
+        ),
+        (
+            "log is that of another node",
+            |data, _, other| copy(other, data, "log.redb"),
+            older,
+        ),
+        (
+            "log and marker are those of another node",
+            |data, _, other| copy(other, data, "log"),
+            mixed,
+        ),
+        (
+            "snapshot is missing",
+            |data, _, _| remove(data, "snapshots"),
+            no_snapshot,
+        ),
+        (
+            "snapshot is from a backup",
+            |data, early, _| copy(early, data, "snapshots"),
+            no_snapshot,
+        ),
+        (
+            "snapshot is that of another cluster",
+            |data, _, other| copy(other, data, "snapshots"),
+            mixed,
+        ),
+        (
+            "snapshot is empty",
+            |data, _, _| truncate(data, "snapshots", |_| 0),
+            "truncated header; replace this node",
+        ),
+        (
+            "snapshot is truncated",
+            |data, _, _| truncate(data, "snapshots", |length| length - 1),
+            "checksum mismatch; ",
+        ),
     ];
     let (node, other) = (stopped_node(2).await, stopped_node(3).await);
     for (what, damage, expected) in table {
@@ -139,8 +244,14 @@ async fn node_starts_only_if_its_files_are_complete_and_belong_together() {
             match start(data.path()).await {
                 None => assert_eq!(expected, starts, "{what}"),
                 Some(error) => {
-                    assert!(expected != starts && error.contains(expected), "{what}: {error}");
-                    assert!(error.contains(data.path().to_str().unwrap()), "{what}: {error}");
+                    assert!(
+                        expected != starts && error.contains(expected),
+                        "{what}: {error}"
+                    );
+                    assert!(
+                        error.contains(data.path().to_str().unwrap()),
+                        "{what}: {error}"
+                    );
                 }
             }
         }

@@ -74,7 +74,9 @@ impl History {
                 Act::Vote(vote)
             }
             _ => {
-                let entries: Vec<_> = (0..random.random_range(1..6)).map(|_| self.entry(random)).collect();
+                let entries: Vec<_> = (0..random.random_range(1..6))
+                    .map(|_| self.entry(random))
+                    .collect();
                 self.entries.extend(entries.iter().cloned());
                 Act::Append(entries)
             }
@@ -86,12 +88,26 @@ impl History {
 
     fn entry(&mut self, random: &mut StdRng) -> Entry {
         let reason = "x".repeat(random.random_range(0..9_000)).into();
-        let batches = vec![Batch { origin: Origin::Direct, items: vec![Item::Invalid { reason }] }];
-        let policy = Policy { dedup_window_ms: 1, rule_rate_per_minute: 1, rule_burst: 1, summary_interval_ms: 1 };
-        let admission = Admission { received_at: UnixMillis(random.random()), policy, batches };
+        let batches = vec![Batch {
+            origin: Origin::Direct,
+            items: vec![Item::Invalid { reason }],
+        }];
+        let policy = Policy {
+            dedup_window_ms: 1,
+            rule_rate_per_minute: 1,
+            rule_burst: 1,
+            summary_interval_ms: 1,
+        };
+        let admission = Admission {
+            received_at: UnixMillis(random.random()),
+            policy,
+            batches,
+        };
         let entry = Entry {
             log_id: log_id(self.term, 1, self.next),
-            payload: openraft::EntryPayload::Normal(Encoded::new(FORMAT, &Command::Admit(admission)).unwrap()),
+            payload: openraft::EntryPayload::Normal(
+                Encoded::new(FORMAT, &Command::Admit(admission)).unwrap(),
+            ),
         };
         self.next += 1;
         entry
@@ -127,13 +143,21 @@ async fn check(seed: u64) -> bool {
     let disk = Disk::default();
     let log = LogStore::open_on(disk.clone(), 1).unwrap();
     disk.fail_after(random.random_range(0..OPERATIONS_MAX));
-    let mut history = History { next: 1, term: 1, ..History::default() };
+    let mut history = History {
+        next: 1,
+        term: 1,
+        ..History::default()
+    };
     history.versions.push(Contents::default());
     let mut acknowledged = 0;
     for _ in 0..STEPS {
         // The log store may write concurrent operations in one transaction.
-        let acts: Vec<_> = (0..random.random_range(1..4)).map(|_| history.next_act(random)).collect();
-        let done = futures::future::join_all(acts.into_iter().map(|act| carry_out(log.clone(), act))).await;
+        let acts: Vec<_> = (0..random.random_range(1..4))
+            .map(|_| history.next_act(random))
+            .collect();
+        let done =
+            futures::future::join_all(acts.into_iter().map(|act| carry_out(log.clone(), act)))
+                .await;
         acknowledged += done.iter().take_while(|done| **done).count();
         if done.contains(&false) {
             break;
@@ -152,14 +176,25 @@ async fn check(seed: u64) -> bool {
         found.entries.len(),
         found.vote,
         found.purged,
-        match history.versions.iter().position(|version| *version == found) {
+        match history
+            .versions
+            .iter()
+            .position(|version| *version == found)
+        {
             Some(version) => format!("that is how it was after {version}"),
             None => "it never was like that".to_owned(),
         }
     );
     // The log must accept new entries after the restart.
-    let next = log.get_log_state().await.unwrap().last_log_id.map_or(1, |last| last.index + 1);
-    log.blocking_append([openraft::testing::blank_ent(99, 1, next)]).await.unwrap();
+    let next = log
+        .get_log_state()
+        .await
+        .unwrap()
+        .last_log_id
+        .map_or(1, |last| last.index + 1);
+    log.blocking_append([openraft::testing::blank_ent(99, 1, next)])
+        .await
+        .unwrap();
     log.close().await.unwrap();
     was_cut
 }
@@ -171,12 +206,21 @@ async fn log_keeps_what_it_acknowledged_before_a_power_cut() {
         cuts += u64::from(check(seed).await);
     }
     println!("{cuts} of {CUTS} power cuts came while something was written");
-    assert!(cuts > CUTS / 2, "{cuts} cuts came before the end of their history");
+    assert!(
+        cuts > CUTS / 2,
+        "{cuts} cuts came before the end of their history"
+    );
 }
 
 fn snapshot(index: u64) -> snapshot::Contents {
-    let meta = SnapshotMeta { last_log_id: Some(log_id(3, 1, index)), ..SnapshotMeta::default() };
-    snapshot::Contents { meta, state: State::default() }
+    let meta = SnapshotMeta {
+        last_log_id: Some(log_id(3, 1, index)),
+        ..SnapshotMeta::default()
+    };
+    snapshot::Contents {
+        meta,
+        state: State::default(),
+    }
 }
 
 #[test]
@@ -190,15 +234,29 @@ fn newest_finished_snapshot_survives_a_power_cut_at_every_moment() {
             finished.push((steps(), Some(index)));
         }
     });
-    assert!(journal.steps() >= 3 * 5, "create, write, sync, rename and sync the folder; saw {} steps", journal.steps());
+    assert!(
+        journal.steps() >= 3 * 5,
+        "create, write, sync, rename and sync the folder; saw {} steps",
+        journal.steps()
+    );
     let random = &mut StdRng::seed_from_u64(1);
     for steps in (0..=journal.steps()).flat_map(|steps| [steps; 20]) {
         let left = tempfile::tempdir().unwrap();
         journal.replay(steps, left.path(), random).unwrap();
         let snapshots = SnapshotFolder::open(left.path()).unwrap();
-        let loaded = snapshots.load().unwrap_or_else(|error| panic!("after {steps} steps: {error}"));
-        let found = loaded.and_then(|(contents, _)| contents.meta.last_log_id).map(|id| id.index);
-        let safe = finished.iter().rfind(|(at, _)| *at <= steps).and_then(|(_, index)| *index);
-        assert!(found >= safe, "after {steps} steps snapshot {safe:?} was finished, and {found:?} is there");
+        let loaded = snapshots
+            .load()
+            .unwrap_or_else(|error| panic!("after {steps} steps: {error}"));
+        let found = loaded
+            .and_then(|(contents, _)| contents.meta.last_log_id)
+            .map(|id| id.index);
+        let safe = finished
+            .iter()
+            .rfind(|(at, _)| *at <= steps)
+            .and_then(|(_, index)| *index);
+        assert!(
+            found >= safe,
+            "after {steps} steps snapshot {safe:?} was finished, and {found:?} is there"
+        );
     }
 }

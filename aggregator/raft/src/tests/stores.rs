@@ -58,7 +58,10 @@ async fn entries_after_the_end_of_a_truncated_log_are_absent() {
     log.blocking_append(blanks(1..=20)).await.unwrap();
     log.truncate(log_id(2, 1, 16)).await.unwrap();
     for (start, expected) in [(15, &[15][..]), (16, &[]), (18, &[])] {
-        assert_eq!(indexes(&log.limited_get_log_entries(start, 21).await.unwrap()), expected);
+        assert_eq!(
+            indexes(&log.limited_get_log_entries(start, 21).await.unwrap()),
+            expected
+        );
     }
 }
 
@@ -70,7 +73,10 @@ async fn append_to_a_peer_never_skips_purged_entries() {
     log.blocking_append(blanks(1..=7)).await.unwrap();
     log.purge(log_id(2, 1, 5)).await.unwrap();
     for (start, expected) in [(1, &[][..]), (5, &[]), (6, &[6, 7])] {
-        assert_eq!(indexes(&log.limited_get_log_entries(start, 8).await.unwrap()), expected);
+        assert_eq!(
+            indexes(&log.limited_get_log_entries(start, 8).await.unwrap()),
+            expected
+        );
     }
 }
 
@@ -100,7 +106,10 @@ async fn log_is_the_same_after_a_restart() {
     // The older entries come from the file, the others from memory.
     let entries = log.try_get_log_entries(..).await.unwrap();
     assert_eq!(indexes(&entries), (6..=18).collect::<Vec<_>>());
-    assert_eq!(indexes(&log.try_get_log_entries(14..17).await.unwrap()), [14, 15, 16]);
+    assert_eq!(
+        indexes(&log.try_get_log_entries(14..17).await.unwrap()),
+        [14, 15, 16]
+    );
 }
 
 #[tokio::test]
@@ -109,7 +118,10 @@ async fn log_of_another_node_is_rejected() {
     let path = folder.path().join("log.redb");
     LogStore::open(&path, 1).unwrap().close().await.unwrap();
     let error = LogStore::open(&path, 2).unwrap_err().to_string();
-    assert!(error.ends_with("set node.id to 1, or data_dir to the directory of node 2"), "{error}");
+    assert!(
+        error.ends_with("set node.id to 1, or data_dir to the directory of node 2"),
+        "{error}"
+    );
 }
 
 #[tokio::test]
@@ -122,15 +134,24 @@ async fn append_to_a_peer_is_bounded_by_bytes_and_never_empty() {
         let nodes = (0..100_000).collect();
         membership_ent(2, 1, index, vec![nodes])
     };
-    log.blocking_append((1..=6).map(large).collect::<Vec<_>>()).await.unwrap();
+    log.blocking_append((1..=6).map(large).collect::<Vec<_>>())
+        .await
+        .unwrap();
     let read = log.limited_get_log_entries(1, 7).await.unwrap();
     assert!((1..6).contains(&read.len()), "{} entries", read.len());
     assert_eq!(read[0].log_id.index, 1);
     log.close().await.unwrap();
     drop(log);
     let mut log = LogStore::open(&path, 1).unwrap();
-    assert_eq!(indexes(&log.limited_get_log_entries(1, 7).await.unwrap()), indexes(&read), "from the file");
-    assert_eq!(indexes(&log.limited_get_log_entries(6, 7).await.unwrap()), [6]);
+    assert_eq!(
+        indexes(&log.limited_get_log_entries(1, 7).await.unwrap()),
+        indexes(&read),
+        "from the file"
+    );
+    assert_eq!(
+        indexes(&log.limited_get_log_entries(6, 7).await.unwrap()),
+        [6]
+    );
 }
 
 #[tokio::test]
@@ -152,28 +173,42 @@ async fn state_is_the_same_after_a_restart_from_its_snapshot() {
     let mut machine = open_machine(folder.path());
     let tick = |index, at| Entry {
         log_id: log_id(1, 1, index),
-        payload: openraft::EntryPayload::Normal(Encoded::new(FORMAT, &Command::Tick { at: UnixMillis(at) }).unwrap()),
+        payload: openraft::EntryPayload::Normal(
+            Encoded::new(FORMAT, &Command::Tick { at: UnixMillis(at) }).unwrap(),
+        ),
     };
-    machine.apply([membership_ent(1, 1, 1, vec![[1, 2].into()]), tick(2, 500)]).await.unwrap();
+    machine
+        .apply([membership_ent(1, 1, 1, vec![[1, 2].into()]), tick(2, 500)])
+        .await
+        .unwrap();
     let mut builder = machine.get_snapshot_builder().await;
     machine.apply([tick(3, 900)]).await.unwrap();
     builder.build_snapshot().await.unwrap();
 
     let mut restarted = open_machine(folder.path());
     let (last, membership) = restarted.applied_state().await.unwrap();
-    assert_eq!(last, Some(log_id(1, 1, 2)), "the snapshot is of the moment at which it was begun");
+    assert_eq!(
+        last,
+        Some(log_id(1, 1, 2)),
+        "the snapshot is of the moment at which it was begun"
+    );
     assert_eq!(membership.voter_ids().collect::<Vec<_>>(), [1, 2]);
     assert_eq!(restarted.shared().read().state.now(), UnixMillis(500));
     restarted.apply([tick(3, 900)]).await.unwrap();
-    let [restarted, original] = [restarted, machine].map(|it| postcard::to_stdvec(&it.shared().read().state).unwrap());
+    let [restarted, original] =
+        [restarted, machine].map(|it| postcard::to_stdvec(&it.shared().read().state).unwrap());
     assert_eq!(restarted, original);
 }
 
 /// Returns the vote and the entries that a node reads at start, or the error.
 async fn read_log(path: &Path) -> Result<(Option<Vote>, Vec<Entry>), String> {
-    let mut log = LogStore::open(path, 1).map_err(|error| tiercel_proto::error::Chain(&error).to_string())?;
+    let mut log =
+        LogStore::open(path, 1).map_err(|error| tiercel_proto::error::Chain(&error).to_string())?;
     let vote = log.read_vote().await.map_err(|error| error.to_string())?;
-    let entries = log.try_get_log_entries(..).await.map_err(|error| error.to_string())?;
+    let entries = log
+        .try_get_log_entries(..)
+        .await
+        .map_err(|error| error.to_string())?;
     log.close().await.map_err(|error| error.to_string())?;
     Ok((vote, entries))
 }
@@ -181,7 +216,10 @@ async fn read_log(path: &Path) -> Result<(Option<Vote>, Vec<Entry>), String> {
 #[tokio::test]
 async fn log_with_a_flipped_bit_or_without_its_end_is_rejected_or_whole() {
     let folder = tempfile::tempdir().unwrap();
-    let (path, damaged) = (folder.path().join("log.redb"), folder.path().join("damaged.redb"));
+    let (path, damaged) = (
+        folder.path().join("log.redb"),
+        folder.path().join("damaged.redb"),
+    );
     let mut log = LogStore::open(&path, 1).unwrap();
     log.save_vote(&Vote::new_committed(3, 1)).await.unwrap();
     for index in 1..=40 {
@@ -207,6 +245,10 @@ async fn log_with_a_flipped_bit_or_without_its_end_is_rejected_or_whole() {
     for length in [bytes.len() / 2, bytes.len() - 4096, 100] {
         std::fs::write(&damaged, &bytes[..length]).unwrap();
         let read = read_log(&damaged).await;
-        assert!(read.as_ref().map_or(true, |read| *read == written), "{length} of {} bytes: {read:?}", bytes.len());
+        assert!(
+            read.as_ref().map_or(true, |read| *read == written),
+            "{length} of {} bytes: {read:?}",
+            bytes.len()
+        );
     }
 }

@@ -22,7 +22,11 @@ pub(crate) struct AppendLimit {
 
 impl AppendLimit {
     pub(crate) fn new() -> Self {
-        Self { entries_max: APPEND_ENTRIES_MAX, under_way: 0, timed_out: 0 }
+        Self {
+            entries_max: APPEND_ENTRIES_MAX,
+            under_way: 0,
+            timed_out: 0,
+        }
     }
 
     /// Starts an append. The error contains the number of entries to send instead.
@@ -61,9 +65,20 @@ mod tests {
     #[test]
     fn peer_that_is_too_slow_gets_less_until_it_can_take_it_and_more_again_later() {
         let mut append_limit = AppendLimit::new();
-        assert_eq!([append_limit.begin(64), append_limit.begin(64)], [Ok(()); 2], "once is no sign");
+        assert_eq!(
+            [append_limit.begin(64), append_limit.begin(64)],
+            [Ok(()); 2],
+            "once is no sign"
+        );
         assert_eq!(append_limit.begin(64), Err(32), "neither was ever answered");
-        assert_eq!([append_limit.begin(32), append_limit.begin(32), append_limit.begin(32)], [Ok(()), Ok(()), Err(16)]);
+        assert_eq!(
+            [
+                append_limit.begin(32),
+                append_limit.begin(32),
+                append_limit.begin(32)
+            ],
+            [Ok(()), Ok(()), Err(16)]
+        );
         assert_eq!(append_limit.begin(16), Ok(()));
         append_limit.succeed();
         assert_eq!(append_limit.begin(64), Err(32));

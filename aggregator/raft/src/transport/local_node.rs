@@ -39,26 +39,46 @@ impl LocalNode {
     }
 
     /// Encodes a message for a peer.
-    pub(crate) fn seal(&self, to: NodeId, member: &Member, message: &impl Serialize) -> Result<Bytes, WireError> {
+    pub(crate) fn seal(
+        &self,
+        to: NodeId,
+        member: &Member,
+        message: &impl Serialize,
+    ) -> Result<Bytes, WireError> {
         self.check_quarantine()?;
-        encode(&Addressed { cluster: self.cluster(), to, disk: member.disk, message })
+        encode(&Addressed {
+            cluster: self.cluster(),
+            to,
+            disk: member.disk,
+            message,
+        })
     }
 
     /// Decodes a message, and rejects it if it is for another node, disk or cluster.
     pub(crate) fn open<T: DeserializeOwned>(&self, bytes: &[u8]) -> Result<T, WireError> {
         self.check_quarantine()?;
-        let Addressed { cluster, to, disk, message } = decode(bytes)?;
+        let Addressed {
+            cluster,
+            to,
+            disk,
+            message,
+        } = decode(bytes)?;
         let rejected = |text: String| Err(WireError::new(ErrorCode::InvalidRequest, text));
         if to != self.node {
-            return rejected(format!("message is for node {to}, this is node {}", self.node));
+            return rejected(format!(
+                "message is for node {to}, this is node {}",
+                self.node
+            ));
         }
         if disk != self.disk {
-            return rejected(format!("message is for an earlier data directory of node {to}"));
+            return rejected(format!(
+                "message is for an earlier data directory of node {to}"
+            ));
         }
         match (cluster, self.cluster()) {
-            (Some(theirs), Some(ours)) if theirs != ours => {
-                rejected(format!("message is for cluster {theirs}, this is a node of cluster {ours}"))
-            }
+            (Some(theirs), Some(ours)) if theirs != ours => rejected(format!(
+                "message is for cluster {theirs}, this is a node of cluster {ours}"
+            )),
             (Some(_) | None, Some(_) | None) => Ok(message),
         }
     }
@@ -69,7 +89,12 @@ impl LocalNode {
     }
 
     /// Encodes a message whose type may change in the next release, in the format of the cluster.
-    pub(crate) fn seal_stored(&self, to: NodeId, member: &Member, value: &impl Stored) -> Result<Bytes, WireError> {
+    pub(crate) fn seal_stored(
+        &self,
+        to: NodeId,
+        member: &Member,
+        value: &impl Stored,
+    ) -> Result<Bytes, WireError> {
         let format = self.state.read().state.format();
         self.seal(to, member, &Encoded::new(format, value).map_err(invalid)?)
     }
@@ -83,9 +108,15 @@ impl LocalNode {
     /// lead or follow.
     fn check_quarantine(&self) -> Result<(), WireError> {
         let quarantined = |_| {
-            let text = format!("node {} is quarantined; `tiercelctl cluster doctor` shows the reason", self.node);
+            let text = format!(
+                "node {} is quarantined; `tiercelctl cluster doctor` shows the reason",
+                self.node
+            );
             Err(WireError::new(ErrorCode::Unavailable, text))
         };
-        self.state.divergence.quarantine_reason().map_or(Ok(()), quarantined)
+        self.state
+            .divergence
+            .quarantine_reason()
+            .map_or(Ok(()), quarantined)
     }
 }

@@ -5,10 +5,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use openraft::error::{
-    Fatal, NetworkError, PayloadTooLarge, RPCError, RemoteError, ReplicationClosed, StreamingError, Unreachable,
+    Fatal, NetworkError, PayloadTooLarge, RPCError, RemoteError, ReplicationClosed, StreamingError,
+    Unreachable,
 };
 use openraft::network::{Backoff, RPCOption, RPCTypes, RaftNetwork, RaftNetworkFactory};
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse};
+use openraft::raft::{
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse,
+};
 use openraft::{OptionalSend, StorageIOError};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -90,7 +93,9 @@ impl Connection {
                 self.note(None);
                 let result: Result<T, RaftError> =
                     decode(&body).map_err(|error| RPCError::Network(NetworkError::new(&error)))?;
-                result.map_err(|error| RemoteError::new_with_node(self.target, self.member.clone(), error).into())
+                result.map_err(|error| {
+                    RemoteError::new_with_node(self.target, self.member.clone(), error).into()
+                })
             }
             Ok(Err(error)) => Err(self.lost(error)),
             Err(_) => Err(RPCError::Timeout(openraft::error::Timeout {
@@ -108,13 +113,16 @@ impl Connection {
     async fn send(&self, call: Call, body: Bytes) -> Result<Bytes, WireError> {
         // With an invalid address, the peer counts as unreachable and this node continues.
         let client = self.peers.shared_client(&self.member.raft, self.traffic);
-        let mut client = client.map_err(|error| WireError::new(ErrorCode::Unavailable, error.to_string()))?;
+        let mut client =
+            client.map_err(|error| WireError::new(ErrorCode::Unavailable, error.to_string()))?;
         let request = v1::RaftRequest { body };
         let response = match call {
             Call::AppendEntries => client.append_entries(request).await,
             Call::Vote => client.vote(request).await,
         };
-        response.map(|response| response.into_inner().body).map_err(|status| WireError::from(&status))
+        response
+            .map(|response| response.into_inner().body)
+            .map_err(|status| WireError::from(&status))
     }
 
     /// Records a failed call. The returned error makes openraft pause before it contacts the peer again.
@@ -127,7 +135,10 @@ impl Connection {
     fn note(&mut self, error: Option<&WireError>) {
         let peer = self.target;
         let address = &self.member.raft;
-        match (std::mem::replace(&mut self.is_reachable, error.is_none()), error) {
+        match (
+            std::mem::replace(&mut self.is_reachable, error.is_none()),
+            error,
+        ) {
             (false, Some(error)) => debug!(%error, peer, address, "peer is still unreachable"),
             (true, Some(error)) => warn!(%error, peer, address, "peer unreachable"),
             (false, None) => info!(peer, address, "peer reachable again"),
@@ -144,7 +155,9 @@ impl RaftNetwork<TypeConfig> for Connection {
     ) -> Result<AppendEntriesResponse<NodeId>, RpcError> {
         self.append_limit
             .begin(request.entries.len() as u64)
-            .map_err(|entries| RPCError::PayloadTooLarge(PayloadTooLarge::new_entries_hint(entries)))?;
+            .map_err(|entries| {
+                RPCError::PayloadTooLarge(PayloadTooLarge::new_entries_hint(entries))
+            })?;
         if !request.entries.is_empty() {
             self.traffic = Traffic::Entries;
         }
@@ -194,15 +207,24 @@ impl Connection {
         vote: Vote,
         snapshot: Snapshot,
     ) -> Result<SnapshotResponse<NodeId>, StreamingError<TypeConfig, Fatal<NodeId>>> {
-        let Snapshot { meta, snapshot: file } = snapshot;
+        let Snapshot {
+            meta,
+            snapshot: file,
+        } = snapshot;
         info!(peer = self.target, snapshot = %meta.snapshot_id, "sending snapshot");
-        let header = SnapshotHeader { vote, meta: meta.clone() };
-        let header = self.peers.local_node.seal(self.target, &self.member, &header).map_err(unreachable)?;
-        // Snapshots use a separate connection, so that they do not delay heartbeats.
-        let mut client = self
+        let header = SnapshotHeader {
+            vote,
+            meta: meta.clone(),
+        };
+        let header = self
             .peers
-            .client(&self.member)
-            .map_err(|error| unreachable(WireError::new(ErrorCode::Unavailable, error.to_string())))?;
+            .local_node
+            .seal(self.target, &self.member, &header)
+            .map_err(unreachable)?;
+        // Snapshots use a separate connection, so that they do not delay heartbeats.
+        let mut client = self.peers.client(&self.member).map_err(|error| {
+            unreachable(WireError::new(ErrorCode::Unavailable, error.to_string()))
+        })?;
         let (sender, chunks) = mpsc::channel(SNAPSHOT_CHUNKS_AHEAD);
         let reading = tokio::task::spawn_blocking(move || read_chunks(&file, header, &sender));
         let response = client.install_snapshot(ReceiverStream::new(chunks)).await;
@@ -211,15 +233,25 @@ impl Connection {
                 StorageIOError::read_snapshot(Some(meta.signature()), &error).into(),
             ));
         }
-        let body = response.map_err(|status| unreachable(WireError::from(&status)))?.into_inner().body;
-        let result: Result<SnapshotResponse<NodeId>, Fatal<NodeId>> = decode(&body).map_err(unreachable)?;
-        result.map_err(|error| RemoteError::new_with_node(self.target, self.member.clone(), error).into())
+        let body = response
+            .map_err(|status| unreachable(WireError::from(&status)))?
+            .into_inner()
+            .body;
+        let result: Result<SnapshotResponse<NodeId>, Fatal<NodeId>> =
+            decode(&body).map_err(unreachable)?;
+        result.map_err(|error| {
+            RemoteError::new_with_node(self.target, self.member.clone(), error).into()
+        })
     }
 }
 
 /// Reads a snapshot into the stream. Stops without an error if the stream is closed, because the response contains the
 /// cause.
-fn read_chunks(file: &SnapshotFile, header: Bytes, chunks: &mpsc::Sender<v1::SnapshotChunk>) -> std::io::Result<()> {
+fn read_chunks(
+    file: &SnapshotFile,
+    header: Bytes,
+    chunks: &mpsc::Sender<v1::SnapshotChunk>,
+) -> std::io::Result<()> {
     let length = file.len()?;
     let mut header = header;
     let mut offset = 0;
@@ -229,7 +261,10 @@ fn read_chunks(file: &SnapshotFile, header: Bytes, chunks: &mpsc::Sender<v1::Sna
             return Err(std::io::Error::from(std::io::ErrorKind::UnexpectedEof));
         }
         offset += data.len() as u64;
-        let chunk = v1::SnapshotChunk { header: std::mem::take(&mut header), data };
+        let chunk = v1::SnapshotChunk {
+            header: std::mem::take(&mut header),
+            data,
+        };
         if chunks.blocking_send(chunk).is_err() {
             break;
         }

@@ -50,7 +50,11 @@ pub struct Peers {
 impl Peers {
     /// Creates a client without any connections.
     pub fn new(local_node: LocalNode, tls: ClientTls) -> Self {
-        Self { local_node, tls, clients: Arc::default() }
+        Self {
+            local_node,
+            tls,
+            clients: Arc::default(),
+        }
     }
 
     /// Creates a separate connection, which is opened at the first request.
@@ -89,13 +93,18 @@ impl Peers {
         deadline: Duration,
     ) -> Result<(), ProposeError> {
         let (id, member) = leader;
-        let Ok(body) = self.local_node.seal_stored(id, &member, &heartbeats.to_vec()) else {
+        let Ok(body) = self
+            .local_node
+            .seal_stored(id, &member, &heartbeats.to_vec())
+        else {
             return Err(ProposeError::Busy);
         };
         let Ok(mut client) = self.shared_client(&member.raft, Traffic::Other) else {
             return Err(ProposeError::NotLeader { leader: None });
         };
-        call(deadline, body, |request| client.report_heartbeats(request)).await.unwrap_or(Err(ProposeError::Unknown))
+        call(deadline, body, |request| client.report_heartbeats(request))
+            .await
+            .unwrap_or(Err(ProposeError::Unknown))
     }
 
     /// Forwards a user action to the leader, which responds with the log index after the action is committed and
@@ -107,7 +116,9 @@ impl Peers {
         deadline: Duration,
     ) -> Result<(u64, Result<(), UserActionError>), ProposeError> {
         let (id, member) = leader;
-        let Ok(body) = self.local_node.seal_stored(id, &member, action) else { return Err(ProposeError::Busy) };
+        let Ok(body) = self.local_node.seal_stored(id, &member, action) else {
+            return Err(ProposeError::Busy);
+        };
         let Ok(mut client) = self.shared_client(&member.raft, Traffic::Other) else {
             return Err(ProposeError::NotLeader { leader: None });
         };
@@ -128,11 +139,18 @@ impl Peers {
         deadline: Duration,
     ) -> Result<Outcome, OperationError> {
         let (id, member) = leader;
-        let body = self.local_node.seal(id, &member, request).map_err(OperationError::unreachable)?;
-        let mut client = self.shared_client(&member.raft, Traffic::Other).map_err(OperationError::unreachable)?;
+        let body = self
+            .local_node
+            .seal(id, &member, request)
+            .map_err(OperationError::unreachable)?;
+        let mut client = self
+            .shared_client(&member.raft, Traffic::Other)
+            .map_err(OperationError::unreachable)?;
         match call(deadline, body, |request| client.change_membership(request)).await {
             Ok(answer) => answer,
-            Err(error) if matches!(error.code, ErrorCode::InvalidRequest | ErrorCode::Forbidden) => {
+            Err(error)
+                if matches!(error.code, ErrorCode::InvalidRequest | ErrorCode::Forbidden) =>
+            {
                 Err(OperationError::unreachable(error))
             }
             Err(_) => Err(OperationError::Unknown),
@@ -141,11 +159,22 @@ impl Peers {
 
     /// Requests the read index from the leader. A read is up to date after this node has applied the log up to that
     /// index.
-    pub(crate) async fn read_index(&self, leader: (NodeId, Member), deadline: Duration) -> Result<u64, OperationError> {
+    pub(crate) async fn read_index(
+        &self,
+        leader: (NodeId, Member),
+        deadline: Duration,
+    ) -> Result<u64, OperationError> {
         let (id, member) = leader;
-        let body = self.local_node.seal(id, &member, &()).map_err(OperationError::unreachable)?;
-        let mut client = self.shared_client(&member.raft, Traffic::Other).map_err(OperationError::unreachable)?;
-        call(deadline, body, |request| client.read_index(request)).await.map_err(OperationError::unreachable)?
+        let body = self
+            .local_node
+            .seal(id, &member, &())
+            .map_err(OperationError::unreachable)?;
+        let mut client = self
+            .shared_client(&member.raft, Traffic::Other)
+            .map_err(OperationError::unreachable)?;
+        call(deadline, body, |request| client.read_index(request))
+            .await
+            .map_err(OperationError::unreachable)?
     }
 
     /// Requests an election from a follower, without waiting for its election timeout.
@@ -156,7 +185,9 @@ impl Peers {
         deadline: Duration,
     ) -> Result<(), WireError> {
         let body = self.local_node.seal(node, member, &())?;
-        let mut client = self.shared_client(&member.raft, Traffic::Other).map_err(unavailable)?;
+        let mut client = self
+            .shared_client(&member.raft, Traffic::Other)
+            .map_err(unavailable)?;
         call(deadline, body, |request| client.timeout_now(request)).await
     }
 
@@ -167,8 +198,13 @@ impl Peers {
         request: Bytes,
     ) -> Result<Result<Bytes, String>, WireError> {
         let body = self.local_node.seal(node, member, &request)?;
-        let mut client = self.shared_client(&member.raft, Traffic::History).map_err(unavailable)?;
-        call(HISTORY_TIMEOUT, body, |request| client.read_history(request)).await
+        let mut client = self
+            .shared_client(&member.raft, Traffic::History)
+            .map_err(unavailable)?;
+        call(HISTORY_TIMEOUT, body, |request| {
+            client.read_history(request)
+        })
+        .await
     }
 
     /// Requests the status of the node at this address, and measures the round-trip time.
@@ -178,16 +214,27 @@ impl Peers {
         request: &PeerInfoRequest,
         deadline: Duration,
     ) -> Result<(PeerInfo, Duration), WireError> {
-        let mut client = self.shared_client(address, Traffic::Other).map_err(unavailable)?;
+        let mut client = self
+            .shared_client(address, Traffic::Other)
+            .map_err(unavailable)?;
         let asked_at = Instant::now();
-        let mut request = Request::new(v1::RaftRequest { body: request.encode() });
+        let mut request = Request::new(v1::RaftRequest {
+            body: request.encode(),
+        });
         request.set_timeout(deadline);
         let answer = in_time(deadline, client.peer_info(request)).await?;
         Ok((PeerInfo::decode(&answer.body)?, asked_at.elapsed()))
     }
 
-    pub(crate) fn shared_client(&self, address: &str, traffic: Traffic) -> Result<RaftClient<Channel>, ConnectError> {
-        let mut clients = self.clients.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
+    pub(crate) fn shared_client(
+        &self,
+        address: &str,
+        traffic: Traffic,
+    ) -> Result<RaftClient<Channel>, ConnectError> {
+        let mut clients = self
+            .clients
+            .lock()
+            .unwrap_or_else(|poisoned| poisoned.into_inner());
         let key = (address.to_owned(), traffic);
         if let Some(client) = clients.get(&key) {
             return Ok(client.clone());
@@ -228,7 +275,10 @@ async fn in_time(
     match tokio::time::timeout(deadline, answer).await {
         Ok(Ok(response)) => Ok(response.into_inner()),
         Ok(Err(status)) => Err(WireError::from(&status)),
-        Err(_) => Err(WireError::new(ErrorCode::Timeout, "peer did not respond in time")),
+        Err(_) => Err(WireError::new(
+            ErrorCode::Timeout,
+            "peer did not respond in time",
+        )),
     }
 }
 

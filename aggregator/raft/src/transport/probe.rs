@@ -30,13 +30,17 @@ impl PeerStatus {
     pub(crate) fn failure(&self, node: NodeId, address: &str) -> Option<String> {
         let message = &self.response.as_ref().err()?.message;
         // The transport puts its own words and the address before the cause.
-        let cause = message.rsplit_once(&format!("{address}: ")).map_or(message.as_str(), |(_, cause)| cause);
+        let cause = message
+            .rsplit_once(&format!("{address}: "))
+            .map_or(message.as_str(), |(_, cause)| cause);
         Some(format!("node {node} ({address}) was not reached: {cause}"))
     }
 
     /// Returns whether the member responds and is not quarantined.
     pub(crate) fn takes_part(&self) -> bool {
-        self.response.as_ref().is_ok_and(|peer_info| peer_info.quarantine.is_none())
+        self.response
+            .as_ref()
+            .is_ok_and(|peer_info| peer_info.quarantine.is_none())
     }
 }
 
@@ -47,7 +51,9 @@ pub(crate) type PeerStatuses = Arc<Mutex<BTreeMap<NodeId, PeerStatus>>>;
 pub(crate) async fn others(raft: &Raft, node: NodeId) -> BTreeMap<NodeId, Member> {
     let members = raft.with_raft_state(|state| {
         let members = state.membership_state.effective().nodes();
-        members.map(|(id, member)| (*id, member.clone())).collect::<BTreeMap<_, _>>()
+        members
+            .map(|(id, member)| (*id, member.clone()))
+            .collect::<BTreeMap<_, _>>()
     });
     let mut members = members.await.unwrap_or_default();
     members.remove(&node);
@@ -55,14 +61,22 @@ pub(crate) async fn others(raft: &Raft, node: NodeId) -> BTreeMap<NodeId, Member
 }
 
 /// Probes all these members at the same time.
-pub(crate) async fn probe_peers(peers: &Peers, members: BTreeMap<NodeId, Member>) -> BTreeMap<NodeId, PeerStatus> {
+pub(crate) async fn probe_peers(
+    peers: &Peers,
+    members: BTreeMap<NodeId, Member>,
+) -> BTreeMap<NodeId, PeerStatus> {
     probe_peers_with(peers, members, &peers.peer_info_request(), RESPONSE_TIMEOUT).await
 }
 
 impl Peers {
     pub(crate) fn peer_info_request(&self) -> PeerInfoRequest {
         let local = &self.local_node;
-        PeerInfoRequest { node: local.node, disk: local.disk, cluster: local.cluster(), with_history: false }
+        PeerInfoRequest {
+            node: local.node,
+            disk: local.disk,
+            cluster: local.cluster(),
+            with_history: false,
+        }
     }
 }
 
@@ -79,10 +93,19 @@ pub(crate) async fn probe_peers_with(
         let peer_status = match answer {
             Ok((peer_info, round_trip)) => {
                 let half_ms = u64::try_from(round_trip.as_millis() / 2).unwrap_or_default();
-                let clock_skew_ms = peer_info.time.plus_ms(half_ms).0.cast_signed() - now.0.cast_signed();
-                PeerStatus { response: Ok(peer_info), round_trip, clock_skew_ms }
+                let clock_skew_ms =
+                    peer_info.time.plus_ms(half_ms).0.cast_signed() - now.0.cast_signed();
+                PeerStatus {
+                    response: Ok(peer_info),
+                    round_trip,
+                    clock_skew_ms,
+                }
             }
-            Err(error) => PeerStatus { response: Err(error), round_trip: timeout, clock_skew_ms: 0 },
+            Err(error) => PeerStatus {
+                response: Err(error),
+                round_trip: timeout,
+                clock_skew_ms: 0,
+            },
         };
         (node, peer_status)
     }))

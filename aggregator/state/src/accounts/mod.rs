@@ -55,13 +55,20 @@ impl Access {
             (scope, "") | ("", scope) => scope.into(),
             (left, right) => format!("({left}) and ({right})").into(),
         };
-        Self { role: self.role.min(other.role), scope }
+        Self {
+            role: self.role.min(other.role),
+            scope,
+        }
     }
 }
 
 impl fmt::Display for Access {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let all = if self.scope.is_empty() { "all alerts" } else { &*self.scope };
+        let all = if self.scope.is_empty() {
+            "all alerts"
+        } else {
+            &*self.scope
+        };
         write!(formatter, "{}: {all}", self.role)
     }
 }
@@ -96,7 +103,11 @@ pub struct OidcIdentity {
 
 impl fmt::Display for OidcIdentity {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "subject {:?} of {} with name {:?}", &*self.subject, self.issuer, &*self.name)
+        write!(
+            formatter,
+            "subject {:?} of {} with name {:?}",
+            &*self.subject, self.issuer, &*self.name
+        )
     }
 }
 
@@ -151,7 +162,9 @@ struct Session {
 
 impl Session {
     fn ends_at(&self) -> UnixMillis {
-        self.last_used_at.plus_ms(SESSION_IDLE_MS).min(self.created_at.plus_ms(SESSION_AGE_MAX_MS))
+        self.last_used_at
+            .plus_ms(SESSION_IDLE_MS)
+            .min(self.created_at.plus_ms(SESSION_AGE_MAX_MS))
     }
 }
 
@@ -169,21 +182,37 @@ pub struct Authenticated {
 impl User {
     fn new(access: Access, login: LoginMethod, now: UnixMillis) -> Self {
         let (tokens, sessions) = Default::default();
-        Self { access, login, is_disabled: false, created_at: now, last_used_at: None, tokens, sessions }
+        Self {
+            access,
+            login,
+            is_disabled: false,
+            created_at: now,
+            last_used_at: None,
+            tokens,
+            sessions,
+        }
     }
 
     pub fn oidc(&self) -> Option<&OidcIdentity> {
-        if let LoginMethod::Oidc(identity) = &self.login { Some(identity) } else { None }
+        if let LoginMethod::Oidc(identity) = &self.login {
+            Some(identity)
+        } else {
+            None
+        }
     }
 
     /// Whether this is the account of a person at a provider.
     pub fn is(&self, person: &OidcIdentity) -> bool {
-        self.oidc().is_some_and(|own| own.issuer == person.issuer && own.subject == person.subject)
+        self.oidc()
+            .is_some_and(|own| own.issuer == person.issuer && own.subject == person.subject)
     }
 
     /// Returns the number of sessions that have not ended.
     pub fn sessions_len(&self, now: UnixMillis) -> usize {
-        self.sessions.values().filter(|session| now < session.ends_at()).count()
+        self.sessions
+            .values()
+            .filter(|session| now < session.ends_at())
+            .count()
     }
 
     /// Returns the permissions of the session or token with this secret.
@@ -191,24 +220,51 @@ impl User {
         if self.is_disabled || self.login == LoginMethod::OidcByName {
             return None;
         }
-        let is_use_due = |last: Option<UnixMillis>| last.is_none_or(|last| now.since_ms(last) >= USE_INTERVAL_MS);
-        if let Some(session) = self.sessions.get(secret).filter(|session| now < session.ends_at()) {
+        let is_use_due = |last: Option<UnixMillis>| {
+            last.is_none_or(|last| now.since_ms(last) >= USE_INTERVAL_MS)
+        };
+        if let Some(session) = self
+            .sessions
+            .get(secret)
+            .filter(|session| now < session.ends_at())
+        {
             let is_use_due = is_use_due(Some(session.last_used_at));
-            return Some(Authenticated { token: None, access: self.access.clone(), is_use_due });
+            return Some(Authenticated {
+                token: None,
+                access: self.access.clone(),
+                is_use_due,
+            });
         }
-        let (name, token) = self.tokens.iter().find(|(_, token)| token.hash == *secret && now < token.expires_at)?;
+        let (name, token) = self
+            .tokens
+            .iter()
+            .find(|(_, token)| token.hash == *secret && now < token.expires_at)?;
         let access = self.access.and(&token.access);
-        Some(Authenticated { token: Some(name.clone()), access, is_use_due: is_use_due(token.last_used_at) })
+        Some(Authenticated {
+            token: Some(name.clone()),
+            access,
+            is_use_due: is_use_due(token.last_used_at),
+        })
     }
 
     /// Ends the sessions. Tokens lose what the user loses, and do not get it back.
     fn set_access(&mut self, access: Access, is_old: bool) {
         self.sessions.clear();
         if !is_old {
-            let scope = if access.scope == self.access.scope { "".into() } else { self.access.scope.clone() };
-            let earlier = Access { role: self.access.role, scope };
-            self.tokens.values_mut().for_each(|token| token.access = earlier.and(&token.access));
-            self.tokens.retain(|_, token| token.access.scope.len() <= TOKEN_SCOPE_BYTES_MAX);
+            let scope = if access.scope == self.access.scope {
+                "".into()
+            } else {
+                self.access.scope.clone()
+            };
+            let earlier = Access {
+                role: self.access.role,
+                scope,
+            };
+            self.tokens
+                .values_mut()
+                .for_each(|token| token.access = earlier.and(&token.access));
+            self.tokens
+                .retain(|_, token| token.access.scope.len() <= TOKEN_SCOPE_BYTES_MAX);
         }
         self.access = access;
     }
@@ -216,10 +272,20 @@ impl User {
     fn add_session(&mut self, secret: SecretHash, now: UnixMillis) {
         self.sessions.retain(|_, session| now < session.ends_at());
         if self.sessions.len() >= SESSIONS_PER_USER_MAX {
-            let oldest = self.sessions.iter().min_by_key(|(_, session)| session.last_used_at).map(|(hash, _)| *hash);
+            let oldest = self
+                .sessions
+                .iter()
+                .min_by_key(|(_, session)| session.last_used_at)
+                .map(|(hash, _)| *hash);
             oldest.and_then(|hash| self.sessions.remove(&hash));
         }
-        self.sessions.insert(secret, Session { created_at: now, last_used_at: now });
+        self.sessions.insert(
+            secret,
+            Session {
+                created_at: now,
+                last_used_at: now,
+            },
+        );
         self.last_used_at = Some(now);
     }
 
@@ -282,7 +348,11 @@ pub enum AccountChange {
         session: SecretHash,
     },
     /// The login with OpenID Connect of format 2.
-    LogInByName { user: Text, access: Access, session: SecretHash },
+    LogInByName {
+        user: Text,
+        access: Access,
+        session: SecretHash,
+    },
     /// Ends one or all sessions.
     LogOut {
         user: Text,
@@ -347,12 +417,23 @@ impl Accounts {
                 if self.0.values().any(can_log_in) {
                     return Err(UserActionError::Exists);
                 }
-                let access = Access { role: ClientRole::Admin, scope: Text::default() };
+                let access = Access {
+                    role: ClientRole::Admin,
+                    scope: Text::default(),
+                };
                 self.0.remove(&user);
                 self.add(user, User::new(access, login, now))?
             }
-            AccountChange::AddUser { user, access, login } => self.add(user, User::new(access, login, now))?,
-            AccountChange::UpdateUser { user, access, is_disabled } => {
+            AccountChange::AddUser {
+                user,
+                access,
+                login,
+            } => self.add(user, User::new(access, login, now))?,
+            AccountChange::UpdateUser {
+                user,
+                access,
+                is_disabled,
+            } => {
                 let known = self.find(&user)?;
                 let before = known.to_string();
                 known.set_access(access, is_old);
@@ -363,9 +444,14 @@ impl Accounts {
                 let removed = self.0.remove(&user).ok_or(UserActionError::Unknown)?;
                 Change::new("delete user", user, removed, "")
             }
-            AccountChange::SetLogin { user, proved, login } => {
+            AccountChange::SetLogin {
+                user,
+                proved,
+                login,
+            } => {
                 let known = self.find(&user)?;
-                if !is_old && matches!(known.login, LoginMethod::Oidc(_) | LoginMethod::OidcByName) {
+                if !is_old && matches!(known.login, LoginMethod::Oidc(_) | LoginMethod::OidcByName)
+                {
                     return Err(UserActionError::UsesOidc);
                 }
                 if proved.is_some_and(|proved| proved != known.login || known.is_disabled) {
@@ -375,7 +461,11 @@ impl Accounts {
                 known.sessions.clear();
                 Change::new("change password", user, before.name(), known.login.name())
             }
-            AccountChange::LogIn { user, proved, session } => {
+            AccountChange::LogIn {
+                user,
+                proved,
+                session,
+            } => {
                 let known = self.find(&user)?;
                 if proved != known.login || known.is_disabled {
                     return Err(UserActionError::Outdated);
@@ -383,16 +473,41 @@ impl Accounts {
                 known.add_session(session, now);
                 Change::new("log in", user, "", "")
             }
-            AccountChange::LogInByName { user, access, session } => {
-                let known = self.log_in_with_oidc(&user, LoginMethod::OidcByName, access, session, now)?;
+            AccountChange::LogInByName {
+                user,
+                access,
+                session,
+            } => {
+                let known =
+                    self.log_in_with_oidc(&user, LoginMethod::OidcByName, access, session, now)?;
                 Change::new("log in", user, "", &known.access)
             }
-            AccountChange::LogInWithOidc { user, identity, access, session } => {
-                if self.0.iter().any(|(name, known)| known.is(&identity) && *name != user) {
+            AccountChange::LogInWithOidc {
+                user,
+                identity,
+                access,
+                session,
+            } => {
+                if self
+                    .0
+                    .iter()
+                    .any(|(name, known)| known.is(&identity) && *name != user)
+                {
                     return Err(UserActionError::Outdated);
                 }
-                let known = self.log_in_with_oidc(&user, LoginMethod::Oidc(identity.clone()), access, session, now)?;
-                Change::new("log in", user, "", format_args!("{identity}; {}", known.access))
+                let known = self.log_in_with_oidc(
+                    &user,
+                    LoginMethod::Oidc(identity.clone()),
+                    access,
+                    session,
+                    now,
+                )?;
+                Change::new(
+                    "log in",
+                    user,
+                    "",
+                    format_args!("{identity}; {}", known.access),
+                )
             }
             AccountChange::LogOut { user, session } => {
                 let known = self.find(&user)?;
@@ -414,13 +529,34 @@ impl Accounts {
                 if tokens.len() >= TOKENS_PER_USER_MAX {
                     return Err(UserActionError::TooMany);
                 }
-                let change = Change::new("create token", format_args!("{user}/{name}"), "", &token.access);
-                tokens.insert(name, ApiToken { created_at: now, last_used_at: None, ..token });
+                let change = Change::new(
+                    "create token",
+                    format_args!("{user}/{name}"),
+                    "",
+                    &token.access,
+                );
+                tokens.insert(
+                    name,
+                    ApiToken {
+                        created_at: now,
+                        last_used_at: None,
+                        ..token
+                    },
+                );
                 change
             }
             AccountChange::RemoveToken { user, name } => {
-                let removed = self.find(&user)?.tokens.remove(&name).ok_or(UserActionError::Unknown)?;
-                Change::new("revoke token", format_args!("{user}/{name}"), removed.access, "")
+                let removed = self
+                    .find(&user)?
+                    .tokens
+                    .remove(&name)
+                    .ok_or(UserActionError::Unknown)?;
+                Change::new(
+                    "revoke token",
+                    format_args!("{user}/{name}"),
+                    removed.access,
+                    "",
+                )
             }
             AccountChange::Use { user, secret } => {
                 self.find(&user)?.record_use(&secret, now);
@@ -460,7 +596,11 @@ impl Accounts {
             self.add(user.clone(), User::new(access.clone(), login.clone(), now))?;
         }
         let known = self.find(user)?;
-        let is_same = if let LoginMethod::Oidc(identity) = &login { known.is(identity) } else { known.login == login };
+        let is_same = if let LoginMethod::Oidc(identity) = &login {
+            known.is(identity)
+        } else {
+            known.login == login
+        };
         if !is_same || known.is_disabled {
             return Err(UserActionError::Outdated);
         }
@@ -492,7 +632,10 @@ mod tests {
     fn accounts() -> Accounts {
         let mut accounts = Accounts::default();
         let user = Text::from("ada");
-        let access = |role, scope: &str| Access { role, scope: scope.into() };
+        let access = |role, scope: &str| Access {
+            role,
+            scope: scope.into(),
+        };
         let token = ApiToken {
             hash: [2; 32],
             access: access(ClientRole::Analyst, "hostname = web-1"),
@@ -503,11 +646,22 @@ mod tests {
         let changes = [
             AccountChange::AddUser {
                 user: user.clone(),
-                access: access(ClientRole::Analyst, "k8s.ns.name = shop or k8s.ns.name = pay"),
+                access: access(
+                    ClientRole::Analyst,
+                    "k8s.ns.name = shop or k8s.ns.name = pay",
+                ),
                 login: password("first"),
             },
-            AccountChange::LogIn { user: user.clone(), proved: password("first"), session: SECRET },
-            AccountChange::AddToken { user, name: "ci".into(), token },
+            AccountChange::LogIn {
+                user: user.clone(),
+                proved: password("first"),
+                session: SECRET,
+            },
+            AccountChange::AddToken {
+                user,
+                name: "ci".into(),
+                token,
+            },
         ];
         for change in changes {
             accounts.apply(change, NOW, ACCOUNTS_FORMAT).unwrap();
@@ -520,33 +674,80 @@ mod tests {
         let user = Text::from("ada");
         let access = Access::default();
         for change in [
-            AccountChange::UpdateUser { user: user.clone(), access, is_disabled: false },
-            AccountChange::SetLogin { user: user.clone(), proved: None, login: password("second") },
-            AccountChange::LogOut { user: user.clone(), session: Some(SECRET) },
-            AccountChange::LogOut { user: user.clone(), session: None },
+            AccountChange::UpdateUser {
+                user: user.clone(),
+                access,
+                is_disabled: false,
+            },
+            AccountChange::SetLogin {
+                user: user.clone(),
+                proved: None,
+                login: password("second"),
+            },
+            AccountChange::LogOut {
+                user: user.clone(),
+                session: Some(SECRET),
+            },
+            AccountChange::LogOut {
+                user: user.clone(),
+                session: None,
+            },
         ] {
             let mut accounts = accounts();
-            assert!(accounts.get("ada").unwrap().authenticate(&SECRET, NOW).is_some());
-            accounts.apply(change.clone(), NOW, ACCOUNTS_FORMAT).unwrap();
+            assert!(
+                accounts
+                    .get("ada")
+                    .unwrap()
+                    .authenticate(&SECRET, NOW)
+                    .is_some()
+            );
+            accounts
+                .apply(change.clone(), NOW, ACCOUNTS_FORMAT)
+                .unwrap();
             let user = accounts.get("ada").unwrap();
             assert_eq!(user.authenticate(&SECRET, NOW), None, "{change:?}");
-            assert!(user.authenticate(&[2; 32], NOW).is_some(), "tokens stay valid: {change:?}");
+            assert!(
+                user.authenticate(&[2; 32], NOW).is_some(),
+                "tokens stay valid: {change:?}"
+            );
         }
         let mut accounts = accounts();
-        let disable = AccountChange::UpdateUser { user, access: Access::default(), is_disabled: true };
+        let disable = AccountChange::UpdateUser {
+            user,
+            access: Access::default(),
+            is_disabled: true,
+        };
         accounts.apply(disable, NOW, ACCOUNTS_FORMAT).unwrap();
-        assert_eq!(accounts.get("ada").unwrap().authenticate(&[2; 32], NOW), None);
+        assert_eq!(
+            accounts.get("ada").unwrap().authenticate(&[2; 32], NOW),
+            None
+        );
     }
 
     #[test]
     fn session_expires_without_use_and_after_a_week() {
         let mut accounts = accounts();
-        let is_valid = |accounts: &Accounts, at| accounts.get("ada").unwrap().authenticate(&SECRET, at).is_some();
+        let is_valid = |accounts: &Accounts, at| {
+            accounts
+                .get("ada")
+                .unwrap()
+                .authenticate(&SECRET, at)
+                .is_some()
+        };
         assert!(!is_valid(&accounts, NOW.plus_ms(SESSION_IDLE_MS)));
         let mut now = NOW;
         while now.since_ms(NOW) < SESSION_AGE_MAX_MS {
             assert!(is_valid(&accounts, now));
-            accounts.apply(AccountChange::Use { user: "ada".into(), secret: SECRET }, now, ACCOUNTS_FORMAT).unwrap();
+            accounts
+                .apply(
+                    AccountChange::Use {
+                        user: "ada".into(),
+                        secret: SECRET,
+                    },
+                    now,
+                    ACCOUNTS_FORMAT,
+                )
+                .unwrap();
             now = now.plus_ms(SESSION_IDLE_MS / 2);
         }
         assert!(!is_valid(&accounts, now));
@@ -557,39 +758,69 @@ mod tests {
         let user = accounts().get("ada").unwrap().clone();
         let token = user.authenticate(&[2; 32], NOW).unwrap();
         assert_eq!(token.access.role, ClientRole::Analyst);
-        assert_eq!(&*token.access.scope, "(k8s.ns.name = shop or k8s.ns.name = pay) and (hostname = web-1)");
-        assert_eq!(user.authenticate(&[2; 32], NOW.plus_ms(1_000)), None, "expired");
+        assert_eq!(
+            &*token.access.scope,
+            "(k8s.ns.name = shop or k8s.ns.name = pay) and (hostname = web-1)"
+        );
+        assert_eq!(
+            user.authenticate(&[2; 32], NOW.plus_ms(1_000)),
+            None,
+            "expired"
+        );
     }
 
     #[test]
     fn token_never_gains_rights() {
         let mut accounts = accounts();
         let mut set = |role, scope: &str| {
-            let access = Access { role, scope: scope.into() };
+            let access = Access {
+                role,
+                scope: scope.into(),
+            };
             accounts
                 .apply(
-                    AccountChange::UpdateUser { user: "ada".into(), access, is_disabled: false },
+                    AccountChange::UpdateUser {
+                        user: "ada".into(),
+                        access,
+                        is_disabled: false,
+                    },
                     NOW,
                     ACCOUNTS_FORMAT,
                 )
                 .unwrap();
-            accounts.get("ada").unwrap().authenticate(&[2; 32], NOW).map(|token| token.access.to_string())
+            accounts
+                .get("ada")
+                .unwrap()
+                .authenticate(&[2; 32], NOW)
+                .map(|token| token.access.to_string())
         };
         let first = "(k8s.ns.name = shop or k8s.ns.name = pay) and (hostname = web-1)";
-        assert_eq!(set(ClientRole::Admin, "").unwrap(), format!("analyst: {first}"));
-        for (role, scope) in
-            [(ClientRole::Viewer, "rule = a"), (ClientRole::Admin, "rule = a"), (ClientRole::Admin, "")]
-        {
-            assert_eq!(set(role, scope).unwrap(), format!("viewer: (rule = a) and ({first})"));
+        assert_eq!(
+            set(ClientRole::Admin, "").unwrap(),
+            format!("analyst: {first}")
+        );
+        for (role, scope) in [
+            (ClientRole::Viewer, "rule = a"),
+            (ClientRole::Admin, "rule = a"),
+            (ClientRole::Admin, ""),
+        ] {
+            assert_eq!(
+                set(role, scope).unwrap(),
+                format!("viewer: (rule = a) and ({first})")
+            );
         }
-        let revoked = (0..300).position(|number| set(ClientRole::Admin, &format!("rule = {number}")).is_none());
+        let revoked = (0..300)
+            .position(|number| set(ClientRole::Admin, &format!("rule = {number}")).is_none());
         assert!(revoked > Some(200), "{revoked:?}");
     }
 
     #[test]
     fn account_that_was_identified_by_its_name_has_no_access() {
         let user = accounts().get("ada").unwrap().clone();
-        let by_name = User { login: LoginMethod::OidcByName, ..user.clone() };
+        let by_name = User {
+            login: LoginMethod::OidcByName,
+            ..user.clone()
+        };
         for secret in [SECRET, [2; 32]] {
             assert!(user.authenticate(&secret, NOW).is_some());
             assert_eq!(by_name.authenticate(&secret, NOW), None);
@@ -599,30 +830,56 @@ mod tests {
     #[test]
     fn proof_of_a_changed_password_is_rejected() {
         let mut accounts = accounts();
-        let change = AccountChange::SetLogin { user: "ada".into(), proved: None, login: password("second") };
+        let change = AccountChange::SetLogin {
+            user: "ada".into(),
+            proved: None,
+            login: password("second"),
+        };
         accounts.apply(change, NOW, ACCOUNTS_FORMAT).unwrap();
-        let log_in = AccountChange::LogIn { user: "ada".into(), proved: password("first"), session: SECRET };
-        assert_eq!(accounts.apply(log_in, NOW, ACCOUNTS_FORMAT), Err(UserActionError::Outdated));
+        let log_in = AccountChange::LogIn {
+            user: "ada".into(),
+            proved: password("first"),
+            session: SECRET,
+        };
+        assert_eq!(
+            accounts.apply(log_in, NOW, ACCOUNTS_FORMAT),
+            Err(UserActionError::Outdated)
+        );
     }
 
     #[test]
     fn issuer_and_subject_have_exactly_one_account() {
         let mut accounts = accounts();
         let mut log_in = |user: &str, issuer: &str, subject: &str| {
-            let identity = OidcIdentity { issuer: issuer.into(), subject: subject.into(), name: "ada".into() };
+            let identity = OidcIdentity {
+                issuer: issuer.into(),
+                subject: subject.into(),
+                name: "ada".into(),
+            };
             let access = Access::default();
             accounts
                 .apply(
-                    AccountChange::LogInWithOidc { user: user.into(), identity, access, session: SECRET },
+                    AccountChange::LogInWithOidc {
+                        user: user.into(),
+                        identity,
+                        access,
+                        session: SECRET,
+                    },
                     NOW,
                     ACCOUNTS_FORMAT,
                 )
                 .is_ok()
         };
-        assert!(!log_in("ada", "one", "1"), "the provider cannot take over a user");
+        assert!(
+            !log_in("ada", "one", "1"),
+            "the provider cannot take over a user"
+        );
         assert!(log_in("ada~1", "one", "1") && log_in("ada~1", "one", "1"));
         assert!(!log_in("ada~1", "one", "2") && !log_in("ada~1", "two", "1"));
-        assert!(!log_in("ada~2", "one", "1"), "two first logins at the same time");
+        assert!(
+            !log_in("ada~2", "one", "1"),
+            "two first logins at the same time"
+        );
         assert!(log_in("ada~2", "two", "1"));
     }
 
@@ -630,12 +887,22 @@ mod tests {
     fn first_user_is_added_only_while_nobody_can_log_in() {
         let add = |expires_at| AccountChange::AddFirstUser {
             user: "admin".into(),
-            login: LoginMethod::Link { hash: SECRET, expires_at },
+            login: LoginMethod::Link {
+                hash: SECRET,
+                expires_at,
+            },
         };
         let mut accounts = Accounts::default();
-        accounts.apply(add(NOW.plus_ms(1)), NOW, ACCOUNTS_FORMAT).unwrap();
-        assert_eq!(accounts.apply(add(NOW.plus_ms(9)), NOW, ACCOUNTS_FORMAT), Err(UserActionError::Exists));
-        accounts.apply(add(NOW.plus_ms(9)), NOW.plus_ms(1), ACCOUNTS_FORMAT).unwrap();
+        accounts
+            .apply(add(NOW.plus_ms(1)), NOW, ACCOUNTS_FORMAT)
+            .unwrap();
+        assert_eq!(
+            accounts.apply(add(NOW.plus_ms(9)), NOW, ACCOUNTS_FORMAT),
+            Err(UserActionError::Exists)
+        );
+        accounts
+            .apply(add(NOW.plus_ms(9)), NOW.plus_ms(1), ACCOUNTS_FORMAT)
+            .unwrap();
         assert_eq!(accounts.iter().count(), 1);
     }
 
@@ -646,6 +913,9 @@ mod tests {
             user.add_session([number; 32], NOW.plus_ms(u64::from(number)));
         }
         assert_eq!(user.sessions_len(NOW), SESSIONS_PER_USER_MAX);
-        assert!(user.authenticate(&[0; 32], NOW).is_none(), "the oldest one ended");
+        assert!(
+            user.authenticate(&[0; 32], NOW).is_none(),
+            "the oldest one ended"
+        );
     }
 }

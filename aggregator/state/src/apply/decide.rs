@@ -14,8 +14,8 @@ use crate::suppress::deduplication::Occurrence;
 use crate::suppress::spreads;
 use crate::triage::incidents::Membership;
 use crate::{
-    AlertOutcome, Effect, Grouping, IncidentLabels, PendingFinding, Policy, RateLimitSummary, Record, SenderKind,
-    State, StoredAlert, Target, UnixMillis, direct_id,
+    AlertOutcome, Effect, Grouping, IncidentLabels, PendingFinding, Policy, RateLimitSummary,
+    Record, SenderKind, State, StoredAlert, Target, UnixMillis, direct_id,
 };
 
 /// How long the samples of a rate-limit summary are kept: it is retried for a day.
@@ -35,31 +35,53 @@ impl State {
     ) {
         let processes = std::mem::take(&mut alert.processes);
         self.counters.accepted += 1;
-        self.counters.inhibition_sources_evicted += self.inhibition_sources.record(id, &alert, self.now);
+        self.counters.inhibition_sources_evicted +=
+            self.inhibition_sources.record(id, &alert, self.now);
         let suppressed = self.suppressed_by(&alert);
-        let record =
-            alert.incident.take().and_then(|labels| self.add_to_record(id, &alert, labels, suppressed.as_ref()));
+        let record = alert
+            .incident
+            .take()
+            .and_then(|labels| self.add_to_record(id, &alert, labels, suppressed.as_ref()));
         let (outcome, seen) = match suppressed {
             // A suppressed alert opens no deduplication window, so it does not suppress later alerts.
             Some(outcome) => (outcome, 1),
             None => self.see(id, &alert, record.as_ref(), policy, effects),
         };
         // Whoever works on the attack has to know that it has spread.
-        if matches!(outcome, AlertOutcome::Acknowledged { .. }) && record.as_ref().is_some_and(|it| it.is_new_place) {
+        if matches!(outcome, AlertOutcome::Acknowledged { .. })
+            && record.as_ref().is_some_and(|it| it.is_new_place)
+        {
             self.gather_further_place(id, &alert, record.as_ref(), false);
         }
-        let is_partial = matches!(outcome, AlertOutcome::Silenced { by, .. } if self.is_for_some_hosts(by));
-        self.counters.tracked_findings_evicted +=
-            self.tracked_findings.count(id, &alert, &outcome, is_partial, (self.now, self.membership.format()));
+        let is_partial =
+            matches!(outcome, AlertOutcome::Silenced { by, .. } if self.is_for_some_hosts(by));
+        self.counters.tracked_findings_evicted += self.tracked_findings.count(
+            id,
+            &alert,
+            &outcome,
+            is_partial,
+            (self.now, self.membership.format()),
+        );
         let number = self.counters.accepted;
         alert.processes = processes;
         let incident = record.map(|record| record.id);
-        effects.push(Effect::Record(Record { id, number, received_at: self.now, alert, outcome, seen, incident }));
+        effects.push(Effect::Record(Record {
+            id,
+            number,
+            received_at: self.now,
+            alert,
+            outcome,
+            seen,
+            incident,
+        }));
     }
 
     pub(super) fn is_for_some_hosts(&self, silence: Uuid) -> bool {
         self.format() >= INCIDENTS_FORMAT
-            && self.silences.get(silence).is_some_and(|it| !it.matchers.include_all_hosts())
+            && self
+                .silences
+                .get(silence)
+                .is_some_and(|it| !it.matchers.include_all_hosts())
     }
 
     fn add_to_record(
@@ -73,22 +95,42 @@ impl State {
             return None;
         }
         if self.incidents.is_full() {
-            self.counters.incidents_evicted += self.incidents.expire(self.now, &self.tracked_findings);
+            self.counters.incidents_evicted +=
+                self.incidents.expire(self.now, &self.tracked_findings);
         }
-        let is_harmless = matches!(suppressed, Some(AlertOutcome::Silenced { .. } | AlertOutcome::Expected { .. }));
+        let is_harmless = matches!(
+            suppressed,
+            Some(AlertOutcome::Silenced { .. } | AlertOutcome::Expected { .. })
+        );
         let counts = alert.priority <= Priority::Notice && !is_harmless;
-        self.incidents.add((id, alert), labels, counts, self.now, &mut self.counters.incidents)
+        self.incidents.add(
+            (id, alert),
+            labels,
+            counts,
+            self.now,
+            &mut self.counters.incidents,
+        )
     }
 
     /// Returns the silence, decision, inhibition or time interval that suppresses the alert.
     fn suppressed_by(&mut self, alert: &StoredAlert) -> Option<AlertOutcome> {
         if let Some(silence) = self.silences.suppress(alert, self.now) {
             self.counters.silenced += 1;
-            return Some(AlertOutcome::Silenced { by: silence.id, author: silence.author.clone() });
+            return Some(AlertOutcome::Silenced {
+                by: silence.id,
+                author: silence.author.clone(),
+            });
         }
-        if let Some(outcome) = self.tracked_findings.suppress(alert, self.now, self.membership.format()) {
+        if let Some(outcome) =
+            self.tracked_findings
+                .suppress(alert, self.now, self.membership.format())
+        {
             let is_expected = matches!(outcome, AlertOutcome::Expected { .. });
-            *if is_expected { &mut self.counters.expected } else { &mut self.counters.acknowledged } += 1;
+            *if is_expected {
+                &mut self.counters.expected
+            } else {
+                &mut self.counters.acknowledged
+            } += 1;
             return Some(outcome);
         }
         if let Some(by) = self.inhibition_sources.source_of(alert, self.now) {
@@ -108,11 +150,17 @@ impl State {
         policy: &Policy,
         effects: &mut Vec<Effect>,
     ) -> (AlertOutcome, u64) {
-        let (occurrence, evicted) = self.findings.see(id, alert, self.now, policy.dedup_window_ms);
+        let (occurrence, evicted) = self
+            .findings
+            .see(id, alert, self.now, policy.dedup_window_ms);
         self.counters.findings_evicted += evicted;
         let (suppressed, seen, targets) = match occurrence {
             Occurrence::First { suppressed } => (suppressed, 1, alert.targets.clone()),
-            Occurrence::Duplicate { of, seen, new_receivers } if new_receivers.is_empty() => {
+            Occurrence::Duplicate {
+                of,
+                seen,
+                new_receivers,
+            } if new_receivers.is_empty() => {
                 self.counters.duplicates += 1;
                 let is_further_node = self.is_from_further_node(id, of, alert);
                 if is_further_node || record.is_some_and(|record| record.is_new_place) {
@@ -120,10 +168,22 @@ impl State {
                 }
                 return (AlertOutcome::Duplicate { of }, seen);
             }
-            Occurrence::Duplicate { seen, new_receivers, .. } => (0, seen, new_receivers.into()),
+            Occurrence::Duplicate {
+                seen,
+                new_receivers,
+                ..
+            } => (0, seen, new_receivers.into()),
         };
-        let alert = StoredAlert { targets, ..alert.clone() };
-        let finding = PendingFinding { alert_id: id, received_at: self.now, suppressed, alert };
+        let alert = StoredAlert {
+            targets,
+            ..alert.clone()
+        };
+        let finding = PendingFinding {
+            alert_id: id,
+            received_at: self.now,
+            suppressed,
+            alert,
+        };
         (self.notify(&finding, record, policy, effects), seen)
     }
 
@@ -133,23 +193,45 @@ impl State {
         id.spool != first.spool
             && alert.sender.kind == SenderKind::Agent
             && self.format() >= FURTHER_NODES_FORMAT
-            && self.producers.owner(first.spool).is_some_and(|owner| *owner != alert.sender.name)
+            && self
+                .producers
+                .owner(first.spool)
+                .is_some_and(|owner| *owner != alert.sender.name)
     }
 
     /// Reports a duplicate from another node or pod: in the thread of its incident, or else only if the node is another one.
-    fn gather_further_place(&mut self, id: AlertId, alert: &StoredAlert, record: Option<&Membership>, is_node: bool) {
-        let node = if alert.sender.kind == SenderKind::Agent { &alert.sender.name } else { &alert.hostname };
+    fn gather_further_place(
+        &mut self,
+        id: AlertId,
+        alert: &StoredAlert,
+        record: Option<&Membership>,
+        is_node: bool,
+    ) {
+        let node = if alert.sender.kind == SenderKind::Agent {
+            &alert.sender.name
+        } else {
+            &alert.hostname
+        };
         for Target { receiver, .. } in alert.targets.iter() {
             let (grouping, resource) = match self.reply_group(receiver, alert, record) {
                 // It may replace the same finding from another place in a waiting reply, so it stands for all of them.
                 Some(replies) => (replies, alert.resource.clone()),
-                None if is_node => {
-                    (spreads::further_node(receiver, alert), format!("{} on {node}", alert.resource).into())
-                }
+                None if is_node => (
+                    spreads::further_node(receiver, alert),
+                    format!("{} on {node}", alert.resource).into(),
+                ),
                 None => continue,
             };
-            let alert = StoredAlert { resource, ..alert.clone() };
-            let finding = PendingFinding { alert_id: id, received_at: self.now, suppressed: 0, alert };
+            let alert = StoredAlert {
+                resource,
+                ..alert.clone()
+            };
+            let finding = PendingFinding {
+                alert_id: id,
+                received_at: self.now,
+                suppressed: 0,
+                alert,
+            };
             if self.groups.gather(receiver, &grouping, finding, self.now) == GroupResult::Taken {
                 self.counters.routed += 1;
                 self.counters.routed_grouped += 1;
@@ -192,7 +274,10 @@ impl State {
                 alone.push(target.receiver.clone());
                 continue;
             };
-            match self.groups.gather(&target.receiver, &grouping, finding.clone(), self.now) {
+            match self
+                .groups
+                .gather(&target.receiver, &grouping, finding.clone(), self.now)
+            {
                 GroupResult::Taken => {
                     self.counters.routed_grouped += 1;
                     notified.push(target.receiver.clone());
@@ -212,14 +297,17 @@ impl State {
             }
         }
         self.send_groups(effects);
-        let is_rate_limited = !alone.is_empty() && !self.notify_alone(&alone, finding, record, policy, effects);
+        let is_rate_limited =
+            !alone.is_empty() && !self.notify_alone(&alone, finding, record, policy, effects);
         if !is_rate_limited {
             notified.extend(alone);
         }
         match (notified.is_empty(), known_in) {
             (false, _) => {
                 self.counters.notified += 1;
-                AlertOutcome::Notified { receivers: notified.into() }
+                AlertOutcome::Notified {
+                    receivers: notified.into(),
+                }
             }
             (true, Some(of)) if !is_rate_limited => {
                 self.counters.duplicates += 1;
@@ -235,7 +323,9 @@ impl State {
     /// Returns the first group that applies: that of the route, of further resources, or of the replies in a thread.
     fn group_of(
         &mut self,
-        Target { receiver, group, .. }: &Target,
+        Target {
+            receiver, group, ..
+        }: &Target,
         alert: &StoredAlert,
         record: Option<&Membership>,
         window_end: UnixMillis,
@@ -245,17 +335,30 @@ impl State {
         let is_over = |first| {
             has_incidents
                 && findings.get(first).is_some_and(|it| it.decision.is_some())
-                && findings.get(alert.fingerprint).is_some_and(|it| it.is_resolved_as_attack())
+                && findings
+                    .get(alert.fingerprint)
+                    .is_some_and(|it| it.is_resolved_as_attack())
         };
-        group.clone().or_else(|| self.spreads.group(receiver, alert, self.now, window_end, is_over)).or_else(|| {
-            let replies = self.reply_group(receiver, alert, record)?;
-            // A rollout with several findings must not begin a thread on the next host either. But no rate limit applies to
-            // replies, and a flood must not evict the spreads of others.
-            if !self.groups.get(replies.key).is_some_and(Group::is_overflowing) {
-                self.counters.findings_evicted += self.spreads.begin(receiver, alert, window_end);
-            }
-            Some(replies)
-        })
+        group
+            .clone()
+            .or_else(|| {
+                self.spreads
+                    .group(receiver, alert, self.now, window_end, is_over)
+            })
+            .or_else(|| {
+                let replies = self.reply_group(receiver, alert, record)?;
+                // A rollout with several findings must not begin a thread on the next host either. But no rate limit applies to
+                // replies, and a flood must not evict the spreads of others.
+                if !self
+                    .groups
+                    .get(replies.key)
+                    .is_some_and(Group::is_overflowing)
+                {
+                    self.counters.findings_evicted +=
+                        self.spreads.begin(receiver, alert, window_end);
+                }
+                Some(replies)
+            })
     }
 
     /// Enqueues a notification about one finding for each receiver. Returns false when the alert is above a rate
@@ -273,20 +376,32 @@ impl State {
         for receiver in receivers {
             if limited.is_some() {
                 self.counters.routed_rate_limited += 1;
-            } else if self.enqueue(receiver, PendingContent::Finding(finding.clone()), effects).is_ok() {
+            } else if self
+                .enqueue(receiver, PendingContent::Finding(finding.clone()), effects)
+                .is_ok()
+            {
                 self.counters.routed_notified += 1;
                 let window_end = self.now.plus_ms(policy.dedup_window_ms);
                 self.counters.findings_evicted += self.spreads.begin(receiver, alert, window_end);
-                if let Some(record) = record.filter(|record| record.labels.receivers.contains(receiver)) {
+                if let Some(record) =
+                    record.filter(|record| record.labels.receivers.contains(receiver))
+                {
                     self.begin_thread(receiver, alert, record.id);
                 }
                 continue;
             } else {
                 self.counters.routed_overflowed += 1;
             }
-            let is_sample =
-                self.rate_limit_summaries.count(receiver, finding, limited.as_ref(), policy.summary_interval_ms);
-            if is_sample && alert.body.len() <= SAMPLE_BYTES_MAX && self.format() >= INCIDENTS_FORMAT {
+            let is_sample = self.rate_limit_summaries.count(
+                receiver,
+                finding,
+                limited.as_ref(),
+                policy.summary_interval_ms,
+            );
+            if is_sample
+                && alert.body.len() <= SAMPLE_BYTES_MAX
+                && self.format() >= INCIDENTS_FORMAT
+            {
                 self.samples.insert(
                     finding.alert_id,
                     self.now.plus_ms(SAMPLES_KEPT_MS),
@@ -300,7 +415,10 @@ impl State {
 
     /// Enqueues the notifications of groups that are due.
     pub(super) fn send_groups(&mut self, effects: &mut Vec<Effect>) {
-        self.groups.due(self.now).into_iter().for_each(|key| self.split_reply(key, effects));
+        self.groups
+            .due(self.now)
+            .into_iter()
+            .for_each(|key| self.split_reply(key, effects));
         let messages = self.groups.finish(self.now);
         self.enqueue_groups(messages, effects);
     }
@@ -333,16 +451,29 @@ impl State {
 
     /// Enqueues a rate-limit summary, or merges it into a pending one: for the same rule, or beyond the limit for
     /// `OTHER_RULES`.
-    pub(super) fn summarise(&mut self, receiver: &Text, summary: RateLimitSummary, effects: &mut Vec<Effect>) {
+    pub(super) fn summarise(
+        &mut self,
+        receiver: &Text,
+        summary: RateLimitSummary,
+        effects: &mut Vec<Effect>,
+    ) {
         let summary = match self.outbox.has_room_for(receiver, &summary.rule) {
             true => summary,
-            false => RateLimitSummary { rule: OTHER_RULES.into(), ..summary },
+            false => RateLimitSummary {
+                rule: OTHER_RULES.into(),
+                ..summary
+            },
         };
         self.enqueue_or_merge(receiver, PendingContent::RateLimitSummary(summary), effects);
     }
 
     /// Enqueues a notification that has a limit of its own, or merges it into a pending one about the same subject.
-    pub(super) fn enqueue_or_merge(&mut self, receiver: &Text, content: PendingContent, effects: &mut Vec<Effect>) {
+    pub(super) fn enqueue_or_merge(
+        &mut self,
+        receiver: &Text,
+        content: PendingContent,
+        effects: &mut Vec<Effect>,
+    ) {
         match self.outbox.coalesce(receiver, content) {
             Ok(()) => self.counters.coalesced += 1,
             Err(content) => self.enqueue_new(receiver, content, effects),
@@ -351,7 +482,10 @@ impl State {
 
     /// Enqueues a notification, or merges it into a pending one about the same subject. Returns the content when too
     /// much is pending for the receiver.
-    #[expect(clippy::result_large_err, reason = "the caller needs the rejected content")]
+    #[expect(
+        clippy::result_large_err,
+        reason = "the caller needs the rejected content"
+    )]
     pub(super) fn enqueue(
         &mut self,
         receiver: &Text,
@@ -363,7 +497,9 @@ impl State {
         }
         match self.outbox.coalesce(receiver, content) {
             Ok(()) => self.counters.coalesced += 1,
-            Err(content) if self.outbox.has_room(receiver) => self.enqueue_new(receiver, content, effects),
+            Err(content) if self.outbox.has_room(receiver) => {
+                self.enqueue_new(receiver, content, effects)
+            }
             Err(content) => return Err(content),
         }
         Ok(())
@@ -373,7 +509,12 @@ impl State {
     pub(super) fn send_watchdog(&mut self, alert: &StoredAlert, effects: &mut Vec<Effect>) {
         let alert_id = direct_id(alert, Sequence(0));
         for target in alert.targets.iter() {
-            let alert = PendingFinding { alert_id, received_at: self.now, suppressed: 0, alert: alert.clone() };
+            let alert = PendingFinding {
+                alert_id,
+                received_at: self.now,
+                suppressed: 0,
+                alert: alert.clone(),
+            };
             // If too much is pending for the receiver, the missing watchdog is the correct signal.
             drop(self.enqueue(&target.receiver, PendingContent::Finding(alert), effects));
         }
@@ -382,6 +523,8 @@ impl State {
     fn enqueue_new(&mut self, receiver: &Text, content: PendingContent, effects: &mut Vec<Effect>) {
         self.counters.notifications += 1;
         self.outbox.enqueue(receiver, content, self.now);
-        effects.push(Effect::NotificationPending { receiver: receiver.clone() });
+        effects.push(Effect::NotificationPending {
+            receiver: receiver.clone(),
+        });
     }
 }

@@ -11,9 +11,9 @@ use crate::delivery::dead_letters::DeadLetter;
 use crate::delivery::groups::GroupContent;
 use crate::delivery::outbox::{DeliveryState, HELD, PendingContent, Row, RowUpdate};
 use crate::{
-    AttemptResult, Completion, Content, DecodeAlertError, Effect, FailureReason, Finding, FindingGroup, FindingSpread,
-    Notification, NotificationId, Owner, PendingFinding, RateLimitSummary, State, StoredAlert, UnixMillis,
-    UserActionError, decode_alert,
+    AttemptResult, Completion, Content, DecodeAlertError, Effect, FailureReason, Finding,
+    FindingGroup, FindingSpread, Notification, NotificationId, Owner, PendingFinding,
+    RateLimitSummary, State, StoredAlert, UnixMillis, UserActionError, decode_alert,
 };
 
 /// Limit for [`State::last_errors`], more than any configuration has receivers. If it is reached, the oldest error is
@@ -104,11 +104,22 @@ impl NotificationState {
 impl NotificationInfo {
     fn of(id: NotificationId, row: &Row, failed: Option<&DeadLetter>) -> Self {
         let (state, at, error) = match (failed, &row.delivery) {
-            (Some(letter), _) => (NotificationState::Failed, letter.at, Some(letter.error.clone())),
-            (None, DeliveryState::Pending { due, error }) => (NotificationState::Pending, *due, error.clone()),
+            (Some(letter), _) => (
+                NotificationState::Failed,
+                letter.at,
+                Some(letter.error.clone()),
+            ),
+            (None, DeliveryState::Pending { due, error }) => {
+                (NotificationState::Pending, *due, error.clone())
+            }
             (None, DeliveryState::Claimed { at, .. }) => (NotificationState::Sending, *at, None),
         };
-        let Row { receiver, created_at, attempts, .. } = row;
+        let Row {
+            receiver,
+            created_at,
+            attempts,
+            ..
+        } = row;
         let receiver = receiver.clone();
         let created_at = *created_at;
         let attempts = *attempts;
@@ -133,14 +144,22 @@ impl State {
     }
 
     /// Builds the message for the claimed attempt.
-    pub fn notification(&self, id: NotificationId) -> Option<Result<Notification, DecodeAlertError>> {
+    pub fn notification(
+        &self,
+        id: NotificationId,
+    ) -> Option<Result<Notification, DecodeAlertError>> {
         let row = self.outbox.get(id)?;
         let incident = self.thread_of(row);
-        let root = incident.as_ref().filter(|thread| thread.is_reply).map(|thread| thread.root);
+        let root = incident
+            .as_ref()
+            .filter(|thread| thread.is_reply)
+            .map(|thread| thread.root);
         let finding = root.or_else(|| Some(row.content.finding()?.alert.fingerprint));
         let earlier = finding.and_then(|fingerprint| self.last_message(fingerprint, &row.receiver));
-        let message = earlier.filter(|message| root.is_none() && self.is_update(&row.content, message));
-        let thread = earlier.filter(|earlier| message.is_none() || self.has_new_status(row, earlier));
+        let message =
+            earlier.filter(|message| root.is_none() && self.is_update(&row.content, message));
+        let thread =
+            earlier.filter(|earlier| message.is_none() || self.has_new_status(row, earlier));
         let content = self.content(row).map(|mut content| {
             if let (Some(message), Content::Finding(finding)) = (message, &mut content) {
                 finding.duplicates = self.alerts_in(message).saturating_sub(1);
@@ -172,12 +191,19 @@ impl State {
 
     /// Iterates over claimed notifications.
     pub fn open_claims(&self) -> impl Iterator<Item = OpenClaim> {
-        self.outbox.claimed().filter_map(|(id, row)| match row.delivery {
-            DeliveryState::Claimed { owner, valid_ms, .. } => {
-                Some(OpenClaim { id, attempt: row.attempts, owner, valid_ms })
-            }
-            DeliveryState::Pending { .. } => None,
-        })
+        self.outbox
+            .claimed()
+            .filter_map(|(id, row)| match row.delivery {
+                DeliveryState::Claimed {
+                    owner, valid_ms, ..
+                } => Some(OpenClaim {
+                    id,
+                    attempt: row.attempts,
+                    owner,
+                    valid_ms,
+                }),
+                DeliveryState::Pending { .. } => None,
+            })
     }
 
     /// Returns the attempts for this receiver that `owner` has claimed.
@@ -191,24 +217,32 @@ impl State {
 
     /// Whether `owner` still holds the claim for this attempt.
     pub fn is_claimed(&self, id: NotificationId, attempt: u32, owner: Owner) -> bool {
-        self.outbox.get(id).is_some_and(|row| row.is_claimed_by(attempt, owner))
+        self.outbox
+            .get(id)
+            .is_some_and(|row| row.is_claimed_by(attempt, owner))
     }
 
     /// Returns the backlog of each receiver, by name.
     pub fn backlogs(&self) -> Vec<Backlog> {
         let mut backlogs: BTreeMap<Text, Backlog> = BTreeMap::new();
         for (_, row) in self.outbox.iter() {
-            let backlog = backlogs.entry(row.receiver.clone()).or_insert_with(|| Backlog {
-                receiver: row.receiver.clone(),
-                pending: 0,
-                sending: 0,
-                oldest_at: row.created_at,
-                next_attempt_at: None,
-            });
+            let backlog = backlogs
+                .entry(row.receiver.clone())
+                .or_insert_with(|| Backlog {
+                    receiver: row.receiver.clone(),
+                    pending: 0,
+                    sending: 0,
+                    oldest_at: row.created_at,
+                    next_attempt_at: None,
+                });
             match &row.delivery {
                 DeliveryState::Pending { due, .. } => {
                     backlog.pending += 1;
-                    let earliest = backlog.next_attempt_at.into_iter().chain((*due != HELD).then_some(*due)).min();
+                    let earliest = backlog
+                        .next_attempt_at
+                        .into_iter()
+                        .chain((*due != HELD).then_some(*due))
+                        .min();
                     backlog.next_attempt_at = earliest;
                 }
                 DeliveryState::Claimed { .. } => backlog.sending += 1,
@@ -234,30 +268,44 @@ impl State {
 
     /// Iterates over undelivered notifications in the order of creation, then over dead letters.
     pub fn notifications(&self) -> impl Iterator<Item = NotificationInfo> {
-        let pending = self.outbox.iter().map(|(id, row)| NotificationInfo::of(*id, row, None));
-        pending.chain(self.dead_letters.iter().map(|(id, letter)| NotificationInfo::of(id, &letter.row, Some(letter))))
+        let pending = self
+            .outbox
+            .iter()
+            .map(|(id, row)| NotificationInfo::of(*id, row, None));
+        pending.chain(
+            self.dead_letters
+                .iter()
+                .map(|(id, letter)| NotificationInfo::of(id, &letter.row, Some(letter))),
+        )
     }
 
     /// Iterates over the findings in pending and failed notifications, each with the receiver.
     pub fn undelivered(&self) -> impl Iterator<Item = (u128, &Text)> {
-        let rows =
-            self.outbox.iter().map(|(_, row)| row).chain(self.dead_letters.iter().map(|(_, letter)| &letter.row));
+        let rows = self
+            .outbox
+            .iter()
+            .map(|(_, row)| row)
+            .chain(self.dead_letters.iter().map(|(_, letter)| &letter.row));
         rows.flat_map(|row| {
             let (finding, group) = match &row.content {
                 PendingContent::Finding(finding) => (Some(finding.alert.fingerprint), None),
                 PendingContent::Group(group) => (None, Some(group)),
-                PendingContent::RateLimitSummary(_) | PendingContent::Update(_) | PendingContent::GroupUpdate(_) => {
-                    (None, None)
-                }
+                PendingContent::RateLimitSummary(_)
+                | PendingContent::Update(_)
+                | PendingContent::GroupUpdate(_) => (None, None),
             };
-            let fingerprints = finding.into_iter().chain(group.into_iter().flat_map(GroupContent::fingerprints));
+            let fingerprints = finding
+                .into_iter()
+                .chain(group.into_iter().flat_map(GroupContent::fingerprints));
             fingerprints.map(|fingerprint| (fingerprint, &row.receiver))
         })
     }
 
     /// Returns the receiver of each dead letter, and when it failed.
     pub fn dead_letter_times(&self) -> impl Iterator<Item = (&Text, UnixMillis)> {
-        self.dead_letters.iter().map(|(_, letter)| (&letter.row.receiver, letter.at))
+        self.dead_letters
+            .iter()
+            .map(|(_, letter)| (&letter.row.receiver, letter.at))
     }
 
     /// Number of dead letters.
@@ -272,12 +320,18 @@ impl State {
 
     /// Cancels pending notifications that are silenced now. Claimed ones may already be on their way.
     pub(super) fn cancel_silenced(&mut self, effects: &mut Vec<Effect>) {
-        let (cancelled, suppressed) =
-            self.groups.cancel(|_, content| content.cancel(&self.silences, &self.tracked_findings, self.now));
+        let (cancelled, suppressed) = self
+            .groups
+            .cancel(|_, content| content.cancel(&self.silences, &self.tracked_findings, self.now));
         self.counters.routed_cancelled += cancelled;
-        suppressed.iter().for_each(|(receiver, fingerprint)| self.findings.unmark_notified(*fingerprint, receiver));
+        suppressed.iter().for_each(|(receiver, fingerprint)| {
+            self.findings.unmark_notified(*fingerprint, receiver)
+        });
         let mut were_counted = cancelled > suppressed.len() as u64;
-        let pending = self.outbox.iter().filter(|(_, row)| !row.is_claimed() && self.is_touched(row));
+        let pending = self
+            .outbox
+            .iter()
+            .filter(|(_, row)| !row.is_claimed() && self.is_touched(row));
         for id in pending.map(|(id, _)| *id).collect::<Vec<_>>() {
             were_counted |= self.apply_silences(id);
         }
@@ -290,9 +344,18 @@ impl State {
     /// Marks findings as not notified after a notification that only counted them was cancelled. It is not stored which ones
     /// it counted, so this includes all findings that the active silences may cover.
     fn unmark_counted(&mut self) {
-        let Self { silences, tracked_findings, findings, groups, now, .. } = self;
+        let Self {
+            silences,
+            tracked_findings,
+            findings,
+            groups,
+            now,
+            ..
+        } = self;
         let is_selected = |fingerprint| {
-            tracked_findings.get(fingerprint).is_none_or(|finding| silences.may_cover_counted(finding, *now))
+            tracked_findings
+                .get(fingerprint)
+                .is_none_or(|finding| silences.may_cover_counted(finding, *now))
         };
         findings.unmark_all(is_selected);
         groups.unmark_all(is_selected);
@@ -301,10 +364,16 @@ impl State {
     /// Whether a silence covers part of the content.
     fn is_touched(&self, row: &Row) -> bool {
         match &row.content {
-            PendingContent::Finding(finding) => self.silences.covers(&finding.alert, &self.tracked_findings, self.now),
-            PendingContent::Group(group) => group.is_touched(&self.silences, &self.tracked_findings, self.now),
+            PendingContent::Finding(finding) => {
+                self.silences
+                    .covers(&finding.alert, &self.tracked_findings, self.now)
+            }
+            PendingContent::Group(group) => {
+                group.is_touched(&self.silences, &self.tracked_findings, self.now)
+            }
             PendingContent::RateLimitSummary(summary) => {
-                self.silences.covers_summary(summary, &self.tracked_findings, self.now)
+                self.silences
+                    .covers_summary(summary, &self.tracked_findings, self.now)
             }
             PendingContent::Update(_) | PendingContent::GroupUpdate(_) => false,
         }
@@ -317,11 +386,22 @@ impl State {
         if let Some(row) = self.outbox.get(id).cloned() {
             self.end_thread(&row);
         }
-        let Self { silences, findings, tracked_findings, groups, counters, outbox, now, .. } = self;
+        let Self {
+            silences,
+            findings,
+            tracked_findings,
+            groups,
+            counters,
+            outbox,
+            now,
+            ..
+        } = self;
         let mut were_counted = false;
         outbox.update(id, |row| {
             match &mut row.content {
-                PendingContent::Finding(finding) => findings.unmark_notified(finding.alert.fingerprint, &row.receiver),
+                PendingContent::Finding(finding) => {
+                    findings.unmark_notified(finding.alert.fingerprint, &row.receiver)
+                }
                 PendingContent::Group(group) => {
                     let omitted = group.omitted;
                     for fingerprint in group.cancel(silences, tracked_findings, *now) {
@@ -344,29 +424,48 @@ impl State {
 
     /// Grants claims for notifications that are still pending. A silence may have started while an earlier attempt was
     /// in progress: silenced notifications are cancelled here instead.
-    pub(super) fn claim(&mut self, owner: Owner, valid_ms: u64, ids: &[NotificationId]) -> Vec<(NotificationId, u32)> {
+    pub(super) fn claim(
+        &mut self,
+        owner: Owner,
+        valid_ms: u64,
+        ids: &[NotificationId],
+    ) -> Vec<(NotificationId, u32)> {
         let mut granted = Vec::with_capacity(ids.len());
         let mut were_counted = false;
         for id in ids {
-            if self.outbox.get(*id).is_some_and(|row| !row.is_claimed() && self.is_touched(row)) {
+            if self
+                .outbox
+                .get(*id)
+                .is_some_and(|row| !row.is_claimed() && self.is_touched(row))
+            {
                 were_counted |= self.apply_silences(*id);
                 if self.outbox.get(*id).is_none() {
                     continue;
                 }
             }
             match self.outbox.get(*id) {
-                Some(row) if !row.is_claimed() && !self.outbox.must_wait(row) => granted.push((*id, row.attempts + 1)),
+                Some(row) if !row.is_claimed() && !self.outbox.must_wait(row) => {
+                    granted.push((*id, row.attempts + 1))
+                }
                 Some(_) | None => {
                     self.counters.stale += 1;
                     continue;
                 }
             }
             let at = self.now;
-            let Self { outbox, delivery_log, .. } = self;
+            let Self {
+                outbox,
+                delivery_log,
+                ..
+            } = self;
             outbox.update(*id, |row| {
                 delivery_log.begin(*id, row, at);
                 row.attempts += 1;
-                row.delivery = DeliveryState::Claimed { owner, at, valid_ms };
+                row.delivery = DeliveryState::Claimed {
+                    owner,
+                    at,
+                    valid_ms,
+                };
                 RowUpdate::Keep
             });
         }
@@ -377,16 +476,23 @@ impl State {
         granted
     }
 
-    pub(super) fn complete(&mut self, owner: Owner, completions: Vec<Completion>, effects: &mut Vec<Effect>) {
+    pub(super) fn complete(
+        &mut self,
+        owner: Owner,
+        completions: Vec<Completion>,
+        effects: &mut Vec<Effect>,
+    ) {
         for completion in completions {
             match self.outbox.get(completion.id) {
                 Some(row) if row.takes(&completion, owner) => {
                     let receiver = row.receiver.clone();
                     let error = match &completion.result {
                         AttemptResult::Delivered { .. } => None,
-                        AttemptResult::Failed { error, .. } | AttemptResult::Retry { error, .. } => Some(error.clone()),
+                        AttemptResult::Failed { error, .. }
+                        | AttemptResult::Retry { error, .. } => Some(error.clone()),
                     };
-                    self.delivery_log.end(completion.id, error.clone(), self.now);
+                    self.delivery_log
+                        .end(completion.id, error.clone(), self.now);
                     if let Some(error) = error {
                         self.record_error(receiver, error);
                     }
@@ -398,10 +504,23 @@ impl State {
     }
 
     fn record_error(&mut self, receiver: Text, error: Text) {
-        let retry_requested_at = self.last_errors.get(&receiver).and_then(|known| known.retry_requested_at);
-        self.last_errors.insert(receiver, LastError { at: self.now, error, retry_requested_at });
+        let retry_requested_at = self
+            .last_errors
+            .get(&receiver)
+            .and_then(|known| known.retry_requested_at);
+        self.last_errors.insert(
+            receiver,
+            LastError {
+                at: self.now,
+                error,
+                retry_requested_at,
+            },
+        );
         if self.last_errors.len() > LAST_ERRORS_MAX {
-            let oldest = self.last_errors.iter().min_by_key(|(_, last_error)| last_error.at);
+            let oldest = self
+                .last_errors
+                .iter()
+                .min_by_key(|(_, last_error)| last_error.at);
             if let Some(receiver) = oldest.map(|(receiver, _)| receiver.clone()) {
                 self.last_errors.remove(&receiver);
             }
@@ -417,11 +536,18 @@ impl State {
                 }
             }
             AttemptResult::Failed { reason, error } => self.fail(id, reason, error),
-            AttemptResult::Retry { due, may_have_arrived, error } => {
+            AttemptResult::Retry {
+                due,
+                may_have_arrived,
+                error,
+            } => {
                 self.counters.retries += 1;
                 self.outbox.update(id, |row| {
                     row.result_unknown |= may_have_arrived;
-                    row.delivery = DeliveryState::Pending { due, error: Some(error) };
+                    row.delivery = DeliveryState::Pending {
+                        due,
+                        error: Some(error),
+                    };
                     RowUpdate::Keep
                 });
             }
@@ -430,19 +556,30 @@ impl State {
 
     /// Moves a notification to the dead letters.
     fn fail(&mut self, id: NotificationId, reason: FailureReason, error: Text) {
-        let Some(mut row) = self.outbox.take(id) else { return };
+        let Some(mut row) = self.outbox.take(id) else {
+            return;
+        };
         self.end_thread(&row);
         // Only a rejection proves that the receiver did not accept the notification.
         row.result_unknown |= reason != FailureReason::Rejected;
         *self.counters.failed.entry(reason).or_default() += 1;
-        let letter = DeadLetter { row, reason, error, at: self.now };
+        let letter = DeadLetter {
+            row,
+            reason,
+            error,
+            at: self.now,
+        };
         self.counters.dead_letters_evicted += self.dead_letters.keep(id, letter);
     }
 
     /// Fails notifications with an unknown result whose receivers use at-most-once delivery.
     pub(super) fn fail_claims(&mut self, attempts: &[(NotificationId, u32)]) {
         for (id, attempt) in attempts {
-            if self.outbox.get(*id).is_some_and(|row| row.is_claimed() && row.attempts == *attempt) {
+            if self
+                .outbox
+                .get(*id)
+                .is_some_and(|row| row.is_claimed() && row.attempts == *attempt)
+            {
                 self.counters.result_unknown += 1;
                 self.delivery_log.end(*id, Some(NO_RESULT.into()), self.now);
                 self.fail(*id, FailureReason::ResultUnknown, NO_RESULT.into());
@@ -453,23 +590,45 @@ impl State {
     }
 
     /// Enqueues dead letters again, with their original IDs.
-    pub(super) fn resend(&mut self, ids: &[NotificationId], effects: &mut Vec<Effect>) -> Result<(), UserActionError> {
+    pub(super) fn resend(
+        &mut self,
+        ids: &[NotificationId],
+        effects: &mut Vec<Effect>,
+    ) -> Result<(), UserActionError> {
         let mut resent = 0;
         for id in ids {
-            let Some(row) = self.dead_letters.take(*id) else { continue };
-            effects.push(Effect::NotificationPending { receiver: row.receiver.clone() });
+            let Some(row) = self.dead_letters.take(*id) else {
+                continue;
+            };
+            effects.push(Effect::NotificationPending {
+                receiver: row.receiver.clone(),
+            });
             self.outbox.put_back(*id, row, self.now);
             resent += 1;
         }
         self.counters.resent += resent;
-        if resent == 0 { Err(UserActionError::Unknown) } else { Ok(()) }
+        if resent == 0 {
+            Err(UserActionError::Unknown)
+        } else {
+            Ok(())
+        }
     }
 
     /// Makes the pending notifications of a receiver due immediately, except held ones, and returns their number.
-    pub(super) fn retry_now(&mut self, receiver: &Text, effects: &mut Vec<Effect>) -> Result<usize, UserActionError> {
+    pub(super) fn retry_now(
+        &mut self,
+        receiver: &Text,
+        effects: &mut Vec<Effect>,
+    ) -> Result<usize, UserActionError> {
         let now = self.now;
-        let is_pending = |row: &Row| row.receiver == *receiver && !row.is_claimed() && !row.is_held();
-        let ids: Vec<_> = self.outbox.iter().filter(|(_, row)| is_pending(row)).map(|(id, _)| *id).collect();
+        let is_pending =
+            |row: &Row| row.receiver == *receiver && !row.is_claimed() && !row.is_held();
+        let ids: Vec<_> = self
+            .outbox
+            .iter()
+            .filter(|(_, row)| is_pending(row))
+            .map(|(id, _)| *id)
+            .collect();
         for id in &ids {
             self.outbox.update(*id, |row| {
                 if let DeliveryState::Pending { due, .. } = &mut row.delivery {
@@ -484,7 +643,9 @@ impl State {
         if let Some(last_error) = self.last_errors.get_mut(receiver) {
             last_error.retry_requested_at = Some(now);
         }
-        effects.push(Effect::NotificationPending { receiver: receiver.clone() });
+        effects.push(Effect::NotificationPending {
+            receiver: receiver.clone(),
+        });
         Ok(ids.len())
     }
 
@@ -494,11 +655,16 @@ impl State {
             match self.outbox.get(*id) {
                 Some(row) if row.is_claimed() && row.attempts == *attempt => {
                     self.counters.result_unknown += 1;
-                    effects.push(Effect::NotificationPending { receiver: row.receiver.clone() });
+                    effects.push(Effect::NotificationPending {
+                        receiver: row.receiver.clone(),
+                    });
                     self.delivery_log.end(*id, Some(NO_RESULT.into()), now);
                     self.outbox.update(*id, |row| {
                         row.result_unknown = true;
-                        row.delivery = DeliveryState::Pending { due: now, error: None };
+                        row.delivery = DeliveryState::Pending {
+                            due: now,
+                            error: None,
+                        };
                         RowUpdate::Keep
                     });
                 }
@@ -513,10 +679,17 @@ impl State {
                 Content::Finding(self.finding(finding)?)
             }
             PendingContent::RateLimitSummary(summary) => {
-                let samples = summary.samples.iter().filter_map(|id| self.samples.get(*id, self.now));
-                let examples =
-                    samples.map(|body| Ok(decode_alert(body)?.activity())).collect::<Result<_, DecodeAlertError>>()?;
-                Content::RateLimitSummary(RateLimitSummary { examples, ..summary.clone() })
+                let samples = summary
+                    .samples
+                    .iter()
+                    .filter_map(|id| self.samples.get(*id, self.now));
+                let examples = samples
+                    .map(|body| Ok(decode_alert(body)?.activity()))
+                    .collect::<Result<_, DecodeAlertError>>()?;
+                Content::RateLimitSummary(RateLimitSummary {
+                    examples,
+                    ..summary.clone()
+                })
             }
             // A group with a single finding is sent like a finding without a group.
             PendingContent::Group(group) => match row.content.finding() {
@@ -544,18 +717,26 @@ impl State {
     fn spreads(&self, group: &GroupContent) -> Result<Vec<FindingSpread>, DecodeAlertError> {
         let mut others: BTreeMap<u128, FindingSpread> = BTreeMap::new();
         for other in group.others.values() {
-            let spread = others.entry(other.spread_key).or_insert_with(|| FindingSpread {
-                rule: other.rule.clone(),
-                priority: other.priority,
-                resources: BTreeMap::new(),
-                example: None,
-            });
+            let spread = others
+                .entry(other.spread_key)
+                .or_insert_with(|| FindingSpread {
+                    rule: other.rule.clone(),
+                    priority: other.priority,
+                    resources: BTreeMap::new(),
+                    example: None,
+                });
             spread.priority = spread.priority.min(other.priority);
             *spread.resources.entry(other.resource.clone()).or_default() += 1;
         }
         let mut spreads = Vec::with_capacity(group.findings.len() + others.len());
         for finding in &group.findings {
-            let StoredAlert { rule, priority, resource, spread_key, .. } = &finding.alert;
+            let StoredAlert {
+                rule,
+                priority,
+                resource,
+                spread_key,
+                ..
+            } = &finding.alert;
             let mut spread = others.remove(spread_key).unwrap_or_else(|| FindingSpread {
                 rule: rule.clone(),
                 priority: *priority,
@@ -574,13 +755,21 @@ impl State {
     }
 
     fn finding(&self, content: &PendingFinding) -> Result<Finding, DecodeAlertError> {
-        let PendingFinding { alert_id, received_at, suppressed, alert } = content;
+        let PendingFinding {
+            alert_id,
+            received_at,
+            suppressed,
+            alert,
+        } = content;
         Ok(Finding {
             alert_id: *alert_id,
             fingerprint: alert.fingerprint(),
             resource: alert.resource.clone(),
             received_at: *received_at,
-            last_at: self.tracked_findings.get(alert.fingerprint).map_or(*received_at, |tracked| tracked.last_at),
+            last_at: self
+                .tracked_findings
+                .get(alert.fingerprint)
+                .map_or(*received_at, |tracked| tracked.last_at),
             duplicates: self.findings.duplicates_since(alert.fingerprint, *alert_id),
             suppressed_before: *suppressed,
             sender: alert.sender.clone(),

@@ -71,17 +71,28 @@ pub(crate) enum Subject {
 impl LoggedNotification {
     fn of(row: &Row) -> Self {
         let (until, subject) = match &row.content {
-            PendingContent::Finding(finding) | PendingContent::Update(finding) => {
-                (finding.received_at, Subject::Findings(vec![finding.alert.fingerprint]))
+            PendingContent::Finding(finding) | PendingContent::Update(finding) => (
+                finding.received_at,
+                Subject::Findings(vec![finding.alert.fingerprint]),
+            ),
+            PendingContent::Group(group) | PendingContent::GroupUpdate(group) => (
+                group.until,
+                Subject::Findings(group.fingerprints().take(FINDINGS_MAX).collect()),
+            ),
+            PendingContent::RateLimitSummary(summary) => {
+                (summary.until, Subject::Rule(summary.rule.clone()))
             }
-            PendingContent::Group(group) | PendingContent::GroupUpdate(group) => {
-                (group.until, Subject::Findings(group.fingerprints().take(FINDINGS_MAX).collect()))
-            }
-            PendingContent::RateLimitSummary(summary) => (summary.until, Subject::Rule(summary.rule.clone())),
         };
         let receiver = row.receiver.clone();
         let created_at = row.created_at;
-        Self { receiver, about: row.content.about().into(), created_at, attempts: VecDeque::new(), until, subject }
+        Self {
+            receiver,
+            about: row.content.about().into(),
+            created_at,
+            attempts: VecDeque::new(),
+            until,
+            subject,
+        }
     }
 
     /// Whether it reports the finding with an alert received at this time or later.
@@ -97,22 +108,38 @@ impl LoggedNotification {
 impl DeliveryLog {
     /// Adds a notification before an attempt, or updates its content.
     pub(super) fn begin(&mut self, id: NotificationId, row: &Row, now: UnixMillis) {
-        let attempts = self.by_id.get_mut(id).map(|known| std::mem::take(&mut known.attempts)).unwrap_or_default();
-        let mut notification = LoggedNotification { attempts, ..LoggedNotification::of(row) };
+        let attempts = self
+            .by_id
+            .get_mut(id)
+            .map(|known| std::mem::take(&mut known.attempts))
+            .unwrap_or_default();
+        let mut notification = LoggedNotification {
+            attempts,
+            ..LoggedNotification::of(row)
+        };
         if notification.attempts.len() >= ATTEMPTS_MAX {
             notification.attempts.pop_front();
         }
-        notification.attempts.push_back(Attempt { started_at: now, result: None });
+        notification.attempts.push_back(Attempt {
+            started_at: now,
+            result: None,
+        });
         self.by_id.insert(id, notification);
         while self.by_id.len() > NOTIFICATIONS_MAX {
-            let Some(oldest) = self.by_id.first() else { break };
+            let Some(oldest) = self.by_id.first() else {
+                break;
+            };
             self.by_id.remove(oldest);
         }
     }
 
     /// Records the result of the current attempt.
     pub(super) fn end(&mut self, id: NotificationId, error: Option<Text>, now: UnixMillis) {
-        if let Some(attempt) = self.by_id.get_mut(id).and_then(|notification| notification.attempts.back_mut()) {
+        if let Some(attempt) = self
+            .by_id
+            .get_mut(id)
+            .and_then(|notification| notification.attempts.back_mut())
+        {
             attempt.result = Some((now, error));
         }
     }
@@ -123,27 +150,55 @@ impl State {
     pub fn deliveries(&self, now: UnixMillis) -> BTreeMap<Text, Deliveries> {
         let mut delivered: BTreeMap<Text, (Deliveries, Vec<u64>)> = BTreeMap::new();
         for (_, notification) in self.delivery_log.by_id.iter() {
-            let Some(Attempt { result: Some((at, None)), .. }) = notification.attempts.back() else { continue };
+            let Some(Attempt {
+                result: Some((at, None)),
+                ..
+            }) = notification.attempts.back()
+            else {
+                continue;
+            };
             let age = usize::try_from(now.since_ms(*at) / HOUR_MS).unwrap_or(HOURS);
-            let Some(hour) = (HOURS - 1).checked_sub(age) else { continue };
-            let (deliveries, latencies) = delivered.entry(notification.receiver.clone()).or_default();
+            let Some(hour) = (HOURS - 1).checked_sub(age) else {
+                continue;
+            };
+            let (deliveries, latencies) =
+                delivered.entry(notification.receiver.clone()).or_default();
             deliveries.trend[hour] += 1;
             latencies.push(at.since_ms(notification.created_at));
         }
-        let with_latency = |(receiver, (deliveries, mut latencies)): (Text, (Deliveries, Vec<u64>))| {
-            latencies.sort_unstable();
-            let latency_p99_ms = latencies[(latencies.len() * 99 / 100).min(latencies.len() - 1)];
-            (receiver, Deliveries { latency_p99_ms, ..deliveries })
-        };
+        let with_latency =
+            |(receiver, (deliveries, mut latencies)): (Text, (Deliveries, Vec<u64>))| {
+                latencies.sort_unstable();
+                let latency_p99_ms =
+                    latencies[(latencies.len() * 99 / 100).min(latencies.len() - 1)];
+                (
+                    receiver,
+                    Deliveries {
+                        latency_p99_ms,
+                        ..deliveries
+                    },
+                )
+            };
         delivered.into_iter().map(with_latency).collect()
     }
 
     /// Returns receiver and time of the delivered notifications about the findings of an incident, the oldest first.
-    pub fn deliveries_about(&self, incident: &Incident) -> impl Iterator<Item = (&Text, UnixMillis)> {
+    pub fn deliveries_about(
+        &self,
+        incident: &Incident,
+    ) -> impl Iterator<Item = (&Text, UnixMillis)> {
         self.delivery_log.by_id.iter().filter_map(|(_, it)| {
-            let Some(Attempt { result: Some((at, None)), .. }) = it.attempts.back() else { return None };
-            let is_about = |finding: &IncidentFinding| it.covers("", finding.fingerprint, finding.first_at);
-            let is_named = matches!(it.subject, Subject::Findings(_)) && it.until < incident.ends_at();
+            let Some(Attempt {
+                result: Some((at, None)),
+                ..
+            }) = it.attempts.back()
+            else {
+                return None;
+            };
+            let is_about =
+                |finding: &IncidentFinding| it.covers("", finding.fingerprint, finding.first_at);
+            let is_named =
+                matches!(it.subject, Subject::Findings(_)) && it.until < incident.ends_at();
             (is_named && incident.findings.iter().any(is_about)).then_some((&it.receiver, *at))
         })
     }
@@ -156,14 +211,24 @@ impl State {
         fingerprint: u128,
         received_at: UnixMillis,
     ) -> Vec<(NotificationId, LoggedNotification)> {
-        let logged = self.delivery_log.by_id.iter().filter(|(_, it)| it.covers(rule, fingerprint, received_at));
+        let logged = self
+            .delivery_log
+            .by_id
+            .iter()
+            .filter(|(_, it)| it.covers(rule, fingerprint, received_at));
         let logged = logged.map(|(id, notification)| (*id, notification.clone()));
         let is_unsent = |id: NotificationId| self.delivery_log.by_id.get(id).is_none();
-        let unsent = self.outbox.iter().filter(|(id, row)| row.content.covers(rule, fingerprint) && is_unsent(**id));
+        let unsent = self
+            .outbox
+            .iter()
+            .filter(|(id, row)| row.content.covers(rule, fingerprint) && is_unsent(**id));
         let unsent = unsent.map(|(id, row)| (*id, LoggedNotification::of(row)));
         let mut found: Vec<(NotificationId, LoggedNotification)> = Vec::new();
         for (id, notification) in logged.chain(unsent) {
-            if !found.iter().any(|(_, known)| known.receiver == notification.receiver) {
+            if !found
+                .iter()
+                .any(|(_, known)| known.receiver == notification.receiver)
+            {
                 found.push((id, notification));
             }
         }

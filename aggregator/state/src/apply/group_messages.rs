@@ -46,9 +46,16 @@ impl GroupMessages {
     /// Returns how many messages were evicted.
     fn make_room(&mut self) -> u64 {
         let mut evicted = 0;
-        while self.0.len() > MESSAGES_MAX || self.0.values().map(|it| it.content.bytes()).sum::<usize>() > BYTES_MAX {
-            let oldest = self.0.iter().min_by_key(|(_, it)| (it.progress != GroupProgress::Resolved, it.sent_at));
-            oldest.map(|(key, _)| key.clone()).and_then(|key| self.0.remove(&key));
+        while self.0.len() > MESSAGES_MAX
+            || self.0.values().map(|it| it.content.bytes()).sum::<usize>() > BYTES_MAX
+        {
+            let oldest = self
+                .0
+                .iter()
+                .min_by_key(|(_, it)| (it.progress != GroupProgress::Resolved, it.sent_at));
+            oldest
+                .map(|(key, _)| key.clone())
+                .and_then(|key| self.0.remove(&key));
             evicted += 1;
         }
         evicted
@@ -57,8 +64,12 @@ impl GroupMessages {
 
 /// Returns the key by which receivers connect the notifications of a group.
 pub(super) fn message_key(group: &GroupContent) -> u128 {
-    let mut name: Vec<u8> =
-        group.fingerprints().collect::<BTreeSet<_>>().into_iter().flat_map(u128::to_be_bytes).collect();
+    let mut name: Vec<u8> = group
+        .fingerprints()
+        .collect::<BTreeSet<_>>()
+        .into_iter()
+        .flat_map(u128::to_be_bytes)
+        .collect();
     name.extend(group.priority.name().bytes());
     // Findings that are only counted may be new.
     if group.omitted > 0 {
@@ -71,11 +82,17 @@ impl State {
     /// Returns the fingerprints of the findings in a message about a group, as long as it can be updated.
     pub fn findings_in_message(&self, receiver: &str, key: u128) -> Vec<u128> {
         let message = self.group_messages.0.get(&(key, receiver.into()));
-        message.into_iter().flat_map(|message| message.content.fingerprints()).collect()
+        message
+            .into_iter()
+            .flat_map(|message| message.content.fingerprints())
+            .collect()
     }
 
     pub(super) fn group_reference(&self, receiver: &Text, update: &GroupContent) -> Option<Text> {
-        self.group_messages.0.get(&(update.key, receiver.clone())).map(|message| message.reference.clone())
+        self.group_messages
+            .0
+            .get(&(update.key, receiver.clone()))
+            .map(|message| message.reference.clone())
     }
 
     /// Keeps a delivered message. If people have decided while it was pending, the receiver gets that too.
@@ -89,12 +106,20 @@ impl State {
         if self.format() < GROUP_MESSAGES_FORMAT {
             return;
         }
-        let is_decided = |fingerprint: &u128| self.decision(*fingerprint).is_some_and(|it| it.since() >= group.since);
+        let is_decided = |fingerprint: &u128| {
+            self.decision(*fingerprint)
+                .is_some_and(|it| it.since() >= group.since)
+        };
         let decided = group.fingerprints().find(is_decided);
         let key = (message_key(&group), receiver);
         let mut content = group;
         content.key = key.0;
-        let message = GroupMessage { reference, content, sent_at: self.now, progress: GroupProgress::Open };
+        let message = GroupMessage {
+            reference,
+            content,
+            sent_at: self.now,
+            progress: GroupProgress::Open,
+        };
         self.group_messages.0.insert(key, message);
         self.counters.messages_evicted += self.group_messages.make_room();
         if let Some(fingerprint) = decided {
@@ -104,10 +129,24 @@ impl State {
 
     /// Sends the status of the messages with this finding, if it has changed.
     pub(super) fn update_group_messages(&mut self, fingerprint: u128, effects: &mut Vec<Effect>) {
-        let messages = self.group_messages.0.iter().filter(|(_, message)| message.content.contains(fingerprint));
-        let current = messages.map(|(key, message)| (key.clone(), self.progress_of(message.content.fingerprints()).0));
+        let messages = self
+            .group_messages
+            .0
+            .iter()
+            .filter(|(_, message)| message.content.contains(fingerprint));
+        let current = messages.map(|(key, message)| {
+            (
+                key.clone(),
+                self.progress_of(message.content.fingerprints()).0,
+            )
+        });
         for (key, progress) in current.collect::<Vec<_>>() {
-            let Some(message) = self.group_messages.0.get_mut(&key).filter(|it| it.progress != progress) else {
+            let Some(message) = self
+                .group_messages
+                .0
+                .get_mut(&key)
+                .filter(|it| it.progress != progress)
+            else {
                 continue;
             };
             message.progress = progress;
@@ -117,11 +156,18 @@ impl State {
     }
 
     pub(super) fn group_status(&self, group: &GroupContent) -> NotificationEvent {
-        self.progress_of(group.fingerprints()).1.map_or(NotificationEvent::Open, |fingerprint| self.status(fingerprint))
+        self.progress_of(group.fingerprints())
+            .1
+            .map_or(NotificationEvent::Open, |fingerprint| {
+                self.status(fingerprint)
+            })
     }
 
     /// Also returns the finding with this progress. Findings that have expired do not count.
-    pub(super) fn progress_of(&self, findings: impl Iterator<Item = u128>) -> (GroupProgress, Option<u128>) {
+    pub(super) fn progress_of(
+        &self,
+        findings: impl Iterator<Item = u128>,
+    ) -> (GroupProgress, Option<u128>) {
         let mut least = None;
         for fingerprint in findings.filter(|it| self.tracked_findings.get(*it).is_some()) {
             let progress = match self.decision(fingerprint) {
@@ -129,7 +175,10 @@ impl State {
                 Some(Decision::Acknowledged(_)) => GroupProgress::Acknowledged,
                 Some(Decision::Resolved(_)) => GroupProgress::Resolved,
             };
-            least = least.into_iter().chain([(progress, Some(fingerprint))]).min();
+            least = least
+                .into_iter()
+                .chain([(progress, Some(fingerprint))])
+                .min();
         }
         least.unwrap_or((GroupProgress::Open, None))
     }

@@ -51,9 +51,10 @@ use crate::triage::incidents::Incidents;
 use crate::triage::notes::Notes;
 use crate::triage::views::Views;
 use crate::{
-    Admission, AgentToken, AgentUpdates, Applied, Archives, Batch, BatchReply, Command, ConfigVersions, Counters,
-    Effect, Exception, FindingStatus, Incident, IncidentFinding, Item, LinkKey, Note, Origin, Policy, Reply,
-    Revocations, RuleSets, Silence, SilenceState, StoredAlert, TrackedFinding, UnixMillis, User, View,
+    Admission, AgentToken, AgentUpdates, Applied, Archives, Batch, BatchReply, Command,
+    ConfigVersions, Counters, Effect, Exception, FindingStatus, Incident, IncidentFinding, Item,
+    LinkKey, Note, Origin, Policy, Reply, Revocations, RuleSets, Silence, SilenceState,
+    StoredAlert, TrackedFinding, UnixMillis, User, View,
 };
 
 /// Spool ID of alerts without sequence numbers.
@@ -132,7 +133,11 @@ impl State {
     pub fn apply(&mut self, command: Command) -> Applied {
         let mut effects = Vec::new();
         let reply = match command {
-            Command::InitCluster { cluster_id, format, link_key } => {
+            Command::InitCluster {
+                cluster_id,
+                format,
+                link_key,
+            } => {
                 if self.cluster_id.is_none() {
                     self.cluster_id = Some(cluster_id);
                     self.link_key = Some(link_key);
@@ -141,16 +146,29 @@ impl State {
                 Reply::Done
             }
             Command::Admit(admission) => Reply::Admitted(self.admit(admission, &mut effects)),
-            Command::Claim { at, owner, valid_ms, ids } => {
+            Command::Claim {
+                at,
+                owner,
+                valid_ms,
+                ids,
+            } => {
                 self.advance_time(at, &mut effects);
                 Reply::Claimed(self.claim(owner, valid_ms, &ids))
             }
-            Command::Complete { at, owner, completions } => {
+            Command::Complete {
+                at,
+                owner,
+                completions,
+            } => {
                 self.advance_time(at, &mut effects);
                 self.complete(owner, completions, &mut effects);
                 Reply::Done
             }
-            Command::ExpireClaims { at, attempts, failed } => {
+            Command::ExpireClaims {
+                at,
+                attempts,
+                failed,
+            } => {
                 self.advance_time(at, &mut effects);
                 self.revoke(&attempts, &mut effects);
                 self.fail_claims(&failed);
@@ -212,7 +230,11 @@ impl State {
     }
 
     pub(super) fn record_change(&mut self, author: Author, change: Change) {
-        self.audit_log.record(AuditEntry { at: self.now, author, change });
+        self.audit_log.record(AuditEntry {
+            at: self.now,
+            author,
+            change,
+        });
     }
 
     /// Members, join tokens and the audit log.
@@ -234,11 +256,18 @@ impl State {
     /// messages are sent. Otherwise, findings expire with the next command, because nothing waits for that.
     pub fn next_due(&self) -> UnixMillis {
         let expire_at = self.expired_at.plus_ms(EXPIRE_INTERVAL_MS);
-        let counted = self.findings.next_end().filter(|_| self.sent_messages.iter().next().is_some());
-        [self.rate_limit_summaries.next_due(), self.groups.next_due(), counted]
-            .into_iter()
-            .flatten()
-            .fold(expire_at, UnixMillis::min)
+        let counted = self
+            .findings
+            .next_end()
+            .filter(|_| self.sent_messages.iter().next().is_some());
+        [
+            self.rate_limit_summaries.next_due(),
+            self.groups.next_due(),
+            counted,
+        ]
+        .into_iter()
+        .flatten()
+        .fold(expire_at, UnixMillis::min)
     }
 
     /// Number of known spools.
@@ -262,12 +291,19 @@ impl State {
 
     /// Returns the status of a finding at this time. Those with a low priority have none until a person decides.
     pub fn status_of(&self, finding: &TrackedFinding, now: UnixMillis) -> Option<FindingStatus> {
-        finding.status(|silence| self.silences.get(silence).is_some_and(|it| it.state(now) == SilenceState::Active))
+        finding.status(|silence| {
+            self.silences
+                .get(silence)
+                .is_some_and(|it| it.state(now) == SilenceState::Active)
+        })
     }
 
     /// Returns the number of findings with each status.
     pub fn findings_by_status(&self, now: UnixMillis) -> [(FindingStatus, usize); 4] {
-        count_statuses(self.tracked_findings().filter_map(|(_, finding)| self.status_of(finding, now)))
+        count_statuses(
+            self.tracked_findings()
+                .filter_map(|(_, finding)| self.status_of(finding, now)),
+        )
     }
 
     /// The incidents, in no useful order. Clones are cheap.
@@ -282,20 +318,40 @@ impl State {
 
     /// Returns the status of an incident with these findings: the least advanced one among them. A notice has none of its own,
     /// and opens the incident only if it is new since the last decision, or has returned after an attack.
-    pub fn status_of_incident(&self, findings: &[IncidentFinding], now: UnixMillis) -> FindingStatus {
-        let tracked = || findings.iter().filter_map(|it| Some((it, self.tracked_findings.get(it.fingerprint)?)));
-        let decided_at = tracked().filter_map(|(_, finding)| Some(finding.decision.as_ref()?.since())).max();
+    pub fn status_of_incident(
+        &self,
+        findings: &[IncidentFinding],
+        now: UnixMillis,
+    ) -> FindingStatus {
+        let tracked = || {
+            findings
+                .iter()
+                .filter_map(|it| Some((it, self.tracked_findings.get(it.fingerprint)?)))
+        };
+        let decided_at = tracked()
+            .filter_map(|(_, finding)| Some(finding.decision.as_ref()?.since()))
+            .max();
         let was_attack = tracked().any(|(_, finding)| finding.is_resolved_as_attack());
         let statuses = tracked().filter_map(|(it, finding)| {
-            let is_new = decided_at.is_some_and(|at| at < if was_attack { finding.last_at } else { it.first_at });
-            self.status_of(finding, now).or(is_new.then_some(FindingStatus::Open))
+            let is_new = decided_at.is_some_and(|at| {
+                at < if was_attack {
+                    finding.last_at
+                } else {
+                    it.first_at
+                }
+            });
+            self.status_of(finding, now)
+                .or(is_new.then_some(FindingStatus::Open))
         });
         statuses.min().unwrap_or(FindingStatus::Resolved)
     }
 
     /// Returns the number of incidents with each status.
     pub fn incidents_by_status(&self, now: UnixMillis) -> [(FindingStatus, usize); 4] {
-        count_statuses(self.incidents().map(|incident| self.status_of_incident(&incident.findings, now)))
+        count_statuses(
+            self.incidents()
+                .map(|incident| self.status_of_incident(&incident.findings, now)),
+        )
     }
 
     /// Proposed and accepted exceptions by ID.
@@ -376,16 +432,35 @@ impl State {
     /// is counted by its silence. Always 0.
     pub fn imbalance(&self) -> u64 {
         let sums = self.counters();
-        let open: u64 = self.open_summaries().map(|summary| summary.summary.alerts).sum();
+        let open: u64 = self
+            .open_summaries()
+            .map(|summary| summary.summary.alerts)
+            .sum();
         let pending = self.outbox_len() as u64;
-        let suppressed = sums.silenced + sums.acknowledged + sums.expected + sums.inhibited + sums.muted;
+        let suppressed =
+            sums.silenced + sums.acknowledged + sums.expected + sums.inhibited + sums.muted;
         let alone = sums.routed_notified + sums.routed_rate_limited + sums.routed_overflowed;
         [
-            (sums.accepted, sums.duplicates + sums.no_route + sums.notified + sums.rate_limited + suppressed),
-            (sums.routed, alone + sums.routed_grouped + sums.routed_known + sums.routed_without_quorum),
-            (sums.routed_grouped, sums.routed_gathered + sums.routed_cancelled + self.groups.gathered()),
-            (sums.routed_rate_limited + sums.routed_overflowed, sums.routed_summarised + open),
-            (sums.notifications + sums.resent, sums.delivered + sums.failed_total() + sums.cancelled + pending),
+            (
+                sums.accepted,
+                sums.duplicates + sums.no_route + sums.notified + sums.rate_limited + suppressed,
+            ),
+            (
+                sums.routed,
+                alone + sums.routed_grouped + sums.routed_known + sums.routed_without_quorum,
+            ),
+            (
+                sums.routed_grouped,
+                sums.routed_gathered + sums.routed_cancelled + self.groups.gathered(),
+            ),
+            (
+                sums.routed_rate_limited + sums.routed_overflowed,
+                sums.routed_summarised + open,
+            ),
+            (
+                sums.notifications + sums.resent,
+                sums.delivered + sums.failed_total() + sums.cancelled + pending,
+            ),
             (sums.silenced, self.silences.alerts()),
         ]
         .into_iter()
@@ -394,7 +469,9 @@ impl State {
     }
 
     pub(super) fn open_summaries(&self) -> impl Iterator<Item = &OpenSummary> {
-        self.rate_limit_summaries.iter().map(|(_, open_summary)| open_summary)
+        self.rate_limit_summaries
+            .iter()
+            .map(|(_, open_summary)| open_summary)
     }
 
     /// Advances the time and applies everything that is due.
@@ -418,7 +495,8 @@ impl State {
             for fingerprint in self.tracked_findings.expire(self.now) {
                 self.status_changed(fingerprint, effects);
             }
-            self.counters.incidents_evicted += self.incidents.expire(self.now, &self.tracked_findings);
+            self.counters.incidents_evicted +=
+                self.incidents.expire(self.now, &self.tracked_findings);
             self.expire_threads();
             // A reply that they have waited for may have failed.
             self.close_threads(effects);
@@ -443,29 +521,61 @@ impl State {
     }
 
     fn admit(&mut self, admission: Admission, effects: &mut Vec<Effect>) -> Vec<BatchReply> {
-        let Admission { received_at, policy, batches } = admission;
+        let Admission {
+            received_at,
+            policy,
+            batches,
+        } = admission;
         self.advance_time(received_at, effects);
-        batches.into_iter().map(|batch| self.admit_batch(batch, &policy, effects)).collect()
+        batches
+            .into_iter()
+            .map(|batch| self.admit_batch(batch, &policy, effects))
+            .collect()
     }
 
-    fn admit_batch(&mut self, batch: Batch, policy: &Policy, effects: &mut Vec<Effect>) -> BatchReply {
+    fn admit_batch(
+        &mut self,
+        batch: Batch,
+        policy: &Policy,
+        effects: &mut Vec<Effect>,
+    ) -> BatchReply {
         match batch.origin {
-            Origin::Spool { node, spool, generation, lane, first } => {
-                match self.producers.counted(&node, spool, (generation, lane), first, self.now) {
+            Origin::Spool {
+                node,
+                spool,
+                generation,
+                lane,
+                first,
+            } => {
+                match self
+                    .producers
+                    .counted(&node, spool, (generation, lane), first, self.now)
+                {
                     Ok(counted) => {
-                        let lane = SpoolLane { spool, generation, lane };
-                        let through = self.take_spooled(lane, first, counted, batch.items, policy, effects);
+                        let lane = SpoolLane {
+                            spool,
+                            generation,
+                            lane,
+                        };
+                        let through =
+                            self.take_spooled(lane, first, counted, batch.items, policy, effects);
                         let key = (generation, lane.lane);
-                        self.counters.producers_expired +=
-                            self.producers.count(&node, lane.spool, key, through, self.now);
+                        self.counters.producers_expired += self
+                            .producers
+                            .count(&node, lane.spool, key, through, self.now);
                         BatchReply::Accepted { through }
                     }
                     Err(error) => self.reject(error),
                 }
             }
             Origin::Direct => {
-                batch.items.into_iter().for_each(|item| self.take_direct(item, policy, effects));
-                BatchReply::Accepted { through: Sequence(self.direct_through) }
+                batch
+                    .items
+                    .into_iter()
+                    .for_each(|item| self.take_direct(item, policy, effects));
+                BatchReply::Accepted {
+                    through: Sequence(self.direct_through),
+                }
             }
         }
     }
@@ -542,7 +652,10 @@ impl State {
 fn count_statuses(statuses: impl Iterator<Item = FindingStatus>) -> [(FindingStatus, usize); 4] {
     let mut counts = FindingStatus::ALL.map(|status| (status, 0));
     for status in statuses {
-        counts.iter_mut().filter(|(known, _)| *known == status).for_each(|(_, count)| *count += 1);
+        counts
+            .iter_mut()
+            .filter(|(known, _)| *known == status)
+            .for_each(|(_, count)| *count += 1);
     }
     counts
 }
@@ -557,14 +670,24 @@ struct SpoolLane {
 
 impl SpoolLane {
     fn id(self, sequence: Sequence) -> AlertId {
-        AlertId { spool: self.spool, generation: self.generation, lane: self.lane, sequence }
+        AlertId {
+            spool: self.spool,
+            generation: self.generation,
+            lane: self.lane,
+            sequence,
+        }
     }
 }
 
 /// The ID of an alert without a sequence number; 0 is used before a number is assigned and for alerts of the cluster
 /// itself.
 pub fn direct_id(alert: &StoredAlert, sequence: Sequence) -> AlertId {
-    AlertId { spool: DIRECT_SPOOL, generation: Generation(0), lane: Lane::of(alert.priority), sequence }
+    AlertId {
+        spool: DIRECT_SPOOL,
+        generation: Generation(0),
+        lane: Lane::of(alert.priority),
+        sequence,
+    }
 }
 
 /// The part of an item above `counted`. A skipped range may cover alerts that are stored, but whose ack was lost.
@@ -572,7 +695,10 @@ fn above(item: Item, first: Sequence, counted: Sequence) -> Item {
     match item {
         Item::Skip { count, reason } => {
             let known = counted.plus(1).0.saturating_sub(first.0);
-            Item::Skip { count: count - known, reason }
+            Item::Skip {
+                count: count - known,
+                reason,
+            }
         }
         Item::Alert(_) | Item::Invalid { .. } => item,
     }

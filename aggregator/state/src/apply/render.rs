@@ -11,12 +11,15 @@ impl State {
     /// Renders the whole state in a fixed order.
     pub(crate) fn render(&self) -> String {
         let mut text = String::new();
-        self.write(&mut text).expect("writing to a string does not fail");
+        self.write(&mut text)
+            .expect("writing to a string does not fail");
         text
     }
 
     fn write(&self, text: &mut String) -> fmt::Result {
-        let cluster = self.cluster_id.map_or_else(|| "-".to_owned(), |id| id.to_string());
+        let cluster = self
+            .cluster_id
+            .map_or_else(|| "-".to_owned(), |id| id.to_string());
         writeln!(text, "cluster {cluster} at {}", self.now)?;
         self.write_producers(text)?;
         for (fingerprint, window) in self.findings.iter() {
@@ -44,40 +47,63 @@ impl State {
             let from = silence.starts_at;
             let until = silence.ends_at;
             let alerts = silence.alerts;
-            writeln!(text, "silence {id} {state} [{matchers}] {from} to {until}: {alerts} alerts")?;
+            writeln!(
+                text,
+                "silence {id} {state} [{matchers}] {from} to {until}: {alerts} alerts"
+            )?;
         }
         self.write_decisions(text)?;
         for (name, user) in self.users() {
             let login = user.login.name();
             let sessions = user.sessions_len(self.now);
             let tokens = user.tokens.len();
-            writeln!(text, "user {name} {user}, login {login}, {sessions} sessions, {tokens} tokens")?;
+            writeln!(
+                text,
+                "user {name} {user}, login {login}, {sessions} sessions, {tokens} tokens"
+            )?;
         }
         for (name, agent) in self.agents.iter() {
             let state = agent.state.name();
             let last_heartbeat_at = agent.last_heartbeat_at;
             let version = &agent.report.version;
             let notified = if agent.is_notified { ", notified" } else { "" };
-            writeln!(text, "agent {name} {state}, last heartbeat at {last_heartbeat_at}{notified}, version {version}")?;
+            writeln!(
+                text,
+                "agent {name} {state}, last heartbeat at {last_heartbeat_at}{notified}, version {version}"
+            )?;
         }
         for (name, archive) in self.archives.iter() {
             let number = archive.cursor.number;
             let archived = archive.archived;
             let rejected = archive.rejected;
             let missed = archive.missed;
-            writeln!(text, "archive {name} at {number}: {archived} archived, {rejected} rejected, {missed} missed")?;
+            writeln!(
+                text,
+                "archive {name} at {number}: {archived} archived, {rejected} rejected, {missed} missed"
+            )?;
         }
         for rollout in self.rule_bundles.iter() {
-            writeln!(text, "rule bundle {} [{}] {:?}", rollout.bundle.version, rollout.bundle.selector, rollout.stage)?;
+            writeln!(
+                text,
+                "rule bundle {} [{}] {:?}",
+                rollout.bundle.version, rollout.bundle.selector, rollout.stage
+            )?;
         }
         for (agent, report) in self.rule_bundles.reports(&self.agents) {
             writeln!(text, "agent {agent} {report:?}")?;
         }
         for version in self.config.iter() {
-            writeln!(text, "config version {} {:x} by {}", version.number, version.digest, version.author)?;
+            writeln!(
+                text,
+                "config version {} {:x} by {}",
+                version.number, version.digest, version.author
+            )?;
         }
         for (receiver, reference, fingerprint) in self.sent_messages.iter() {
-            writeln!(text, "message `{reference}` to {receiver} about finding {fingerprint:x}")?;
+            writeln!(
+                text,
+                "message `{reference}` to {receiver} about finding {fingerprint:x}"
+            )?;
         }
         self.write_outbox(text)?;
         for (id, dead_letter) in self.dead_letters.iter() {
@@ -91,7 +117,11 @@ impl State {
             )?;
         }
         for (receiver, last_error) in self.last_errors() {
-            writeln!(text, "last error of {receiver} at {}: {}", last_error.at, last_error.error)?;
+            writeln!(
+                text,
+                "last error of {receiver} at {}: {}",
+                last_error.at, last_error.error
+            )?;
         }
         self.write_counters(text)
     }
@@ -103,10 +133,18 @@ impl State {
                     let owner = &it.owner;
                     let ends_at = it.ends_at();
                     let alerts = it.alerts;
-                    writeln!(text, "finding {fingerprint:x} acknowledged by {owner} until {ends_at}: {alerts} alerts")?;
+                    writeln!(
+                        text,
+                        "finding {fingerprint:x} acknowledged by {owner} until {ends_at}: {alerts} alerts"
+                    )?;
                 }
                 Some(Decision::Resolved(it)) => {
-                    writeln!(text, "finding {fingerprint:x} resolved by {}: {}", it.owner, it.classification.name())?;
+                    writeln!(
+                        text,
+                        "finding {fingerprint:x} resolved by {}: {}",
+                        it.owner,
+                        it.classification.name()
+                    )?;
                 }
                 None => {}
             }
@@ -116,11 +154,17 @@ impl State {
         }
         for group in self.groups.iter() {
             let state = if group.is_resting { "idle" } else { "open" };
-            let gathered = group.gathered.as_ref().map_or(0, |content| content.findings_len());
+            let gathered = group
+                .gathered
+                .as_ref()
+                .map_or(0, |content| content.findings_len());
             let receiver = &group.receiver;
             let labels = group.labels();
             let due = group.due;
-            writeln!(text, "group {labels} for {receiver} {state} until {due}: {gathered} findings")?;
+            writeln!(
+                text,
+                "group {labels} for {receiver} {state} until {due}: {gathered} findings"
+            )?;
         }
         Ok(())
     }
@@ -129,7 +173,11 @@ impl State {
         for (spool, known) in self.producers.iter() {
             for ((generation, lane), counted) in &known.lanes {
                 let (node, Counted { through, .. }) = (&known.owner, counted);
-                writeln!(text, "producer {spool}/{generation}/{} {node} through {through}", lane.number())?;
+                writeln!(
+                    text,
+                    "producer {spool}/{generation}/{} {node} through {through}",
+                    lane.number()
+                )?;
             }
         }
         if self.direct_through > 0 {
@@ -141,7 +189,12 @@ impl State {
     fn write_outbox(&self, text: &mut String) -> fmt::Result {
         for (id, row) in self.outbox.iter() {
             match &row.content {
-                PendingContent::Finding(PendingFinding { alert_id, suppressed, alert, .. }) => {
+                PendingContent::Finding(PendingFinding {
+                    alert_id,
+                    suppressed,
+                    alert,
+                    ..
+                }) => {
                     write!(
                         text,
                         "notification {id} to {}: {} {alert_id} suppressed {suppressed}",
@@ -151,18 +204,36 @@ impl State {
                 PendingContent::RateLimitSummary(_)
                 | PendingContent::Group(_)
                 | PendingContent::Update(_)
-                | PendingContent::GroupUpdate(_) => {
-                    write!(text, "notification {id} to {}: {}", row.receiver, row.content.about())?
-                }
+                | PendingContent::GroupUpdate(_) => write!(
+                    text,
+                    "notification {id} to {}: {}",
+                    row.receiver,
+                    row.content.about()
+                )?,
             }
-            let result_unknown = if row.result_unknown { ", possible duplicate" } else { "" };
+            let result_unknown = if row.result_unknown {
+                ", possible duplicate"
+            } else {
+                ""
+            };
             match &row.delivery {
                 DeliveryState::Pending { due, error } => {
-                    let error = error.as_deref().map(|error| format!(" after {error}")).unwrap_or_default();
-                    writeln!(text, ", due at {due}{error}, {} attempts{result_unknown}", row.attempts)?;
+                    let error = error
+                        .as_deref()
+                        .map(|error| format!(" after {error}"))
+                        .unwrap_or_default();
+                    writeln!(
+                        text,
+                        ", due at {due}{error}, {} attempts{result_unknown}",
+                        row.attempts
+                    )?;
                 }
                 DeliveryState::Claimed { owner, at, .. } => {
-                    writeln!(text, ", attempt {} claimed at {at} by {owner}{result_unknown}", row.attempts)?;
+                    writeln!(
+                        text,
+                        ", attempt {} claimed at {at} by {owner}{result_unknown}",
+                        row.attempts
+                    )?;
                 }
             }
         }
@@ -175,7 +246,10 @@ impl State {
             ("accepted", counters.accepted),
             ("retransmitted", counters.retransmitted),
             ("invalid", counters.invalid),
-            ("acked by previous cluster", counters.acked_by_previous_cluster),
+            (
+                "acked by previous cluster",
+                counters.acked_by_previous_cluster,
+            ),
             ("gaps", counters.gaps),
             ("conflicts", counters.conflicts),
             ("producers rejected", counters.producers_rejected),
@@ -190,8 +264,14 @@ impl State {
             ("muted", counters.muted),
             ("expected", counters.expected),
             ("findings evicted", counters.findings_evicted),
-            ("tracked findings evicted", counters.tracked_findings_evicted),
-            ("inhibition sources evicted", counters.inhibition_sources_evicted),
+            (
+                "tracked findings evicted",
+                counters.tracked_findings_evicted,
+            ),
+            (
+                "inhibition sources evicted",
+                counters.inhibition_sources_evicted,
+            ),
             ("routed", counters.routed),
             ("routed notified", counters.routed_notified),
             ("routed rate limited", counters.routed_rate_limited),

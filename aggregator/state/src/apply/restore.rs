@@ -5,8 +5,8 @@ use uuid::Uuid;
 use crate::delivery::outbox::{DeliveryState, HELD, RowUpdate};
 use crate::fleet::agent_tokens::AgentTokens;
 use crate::{
-    Author, Change, Effect, FailureReason, MembershipChange, MembershipError, NotificationId, PendingPolicy, State,
-    UnixMillis,
+    Author, Change, Effect, FailureReason, MembershipChange, MembershipError, NotificationId,
+    PendingPolicy, State, UnixMillis,
 };
 
 /// Parameters of the new cluster.
@@ -34,7 +34,13 @@ impl State {
                 RowUpdate::Keep
             });
         }
-        let NewCluster { cluster, node, at, author, action } = new_cluster;
+        let NewCluster {
+            cluster,
+            node,
+            at,
+            author,
+            action,
+        } = new_cluster;
         let ancestor = self.cluster_id.replace(*cluster);
         self.membership.start_new_cluster(ancestor, *node);
         self.now = self.now.max(*at);
@@ -43,7 +49,10 @@ impl State {
         self.agent_tokens = AgentTokens::default();
         let before = ancestor.map_or_else(String::new, |id| id.to_string());
         let after = format!("{cluster}, node {node} alone");
-        self.record_change(author.clone(), Change::new(action, "cluster", before, after));
+        self.record_change(
+            author.clone(),
+            Change::new(action, "cluster", before, after),
+        );
     }
 
     /// Decides about all pending notifications, including open groups and summaries, and returns their number.
@@ -71,7 +80,10 @@ impl State {
         let ids = held.map(|(id, _)| *id).collect();
         let decided = self.decide(ids, policy);
         effects.extend(
-            self.pending_receivers().map(|receiver| Effect::NotificationPending { receiver: receiver.clone() }),
+            self.pending_receivers()
+                .map(|receiver| Effect::NotificationPending {
+                    receiver: receiver.clone(),
+                }),
         );
         let change = Change::new("decide held notifications", decided, "held", policy.name());
         self.record_change(author, change);
@@ -89,7 +101,9 @@ impl State {
         for id in &ids {
             self.outbox.update(*id, |row| {
                 let (due, error) = match policy {
-                    PendingPolicy::Hold => (HELD, Some("held since the cluster was restored".into())),
+                    PendingPolicy::Hold => {
+                        (HELD, Some("held since the cluster was restored".into()))
+                    }
                     PendingPolicy::Send => (now, None),
                     PendingPolicy::Discard => {
                         *counters.failed.entry(FailureReason::Restored).or_default() += 1;

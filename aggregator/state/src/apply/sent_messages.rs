@@ -6,7 +6,9 @@ use serde::{Deserialize, Serialize};
 use tiercel_alert::{Priority, Text};
 
 use crate::delivery::outbox::{DeliveryState, PendingContent, Row};
-use crate::{Decision, Effect, NotificationEvent, NotificationId, PendingFinding, State, UnixMillis};
+use crate::{
+    Decision, Effect, NotificationEvent, NotificationId, PendingFinding, State, UnixMillis,
+};
 
 /// Limit for messages: enough for weeks of a team that reads each of them. Beyond it the oldest one is evicted, and is not
 /// updated any more.
@@ -53,8 +55,12 @@ impl SentMessages {
         self.by_id.insert(message.id, key.clone());
         self.by_finding.insert(key, message);
         let mut evicted = 0;
-        while self.by_finding.len() > MESSAGES_MAX || (self.bytes > BYTES_MAX && self.by_finding.len() > 1) {
-            let Some((_, oldest)) = self.by_id.pop_first() else { break };
+        while self.by_finding.len() > MESSAGES_MAX
+            || (self.bytes > BYTES_MAX && self.by_finding.len() > 1)
+        {
+            let Some((_, oldest)) = self.by_id.pop_first() else {
+                break;
+            };
             self.remove(&oldest);
             evicted += 1;
         }
@@ -70,11 +76,15 @@ impl SentMessages {
 
     fn about(&self, fingerprint: u128) -> impl Iterator<Item = (&Text, &SentMessage)> {
         let messages = self.by_finding.range((fingerprint, Text::default())..);
-        messages.take_while(move |((found, _), _)| *found == fingerprint).map(|((_, receiver), it)| (receiver, it))
+        messages
+            .take_while(move |((found, _), _)| *found == fingerprint)
+            .map(|((_, receiver), it)| (receiver, it))
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = (&Text, &Text, u128)> {
-        self.by_finding.iter().map(|((fingerprint, receiver), message)| (receiver, &message.reference, *fingerprint))
+        self.by_finding
+            .iter()
+            .map(|((fingerprint, receiver), message)| (receiver, &message.reference, *fingerprint))
     }
 }
 
@@ -96,8 +106,13 @@ impl State {
     }
 
     pub(super) fn close_thread(&mut self, root: u128, receiver: Text, effects: &mut Vec<Effect>) {
-        if self.last_message(root, &receiver).is_some_and(|message| !message.is_closed)
-            && matches!(self.message_decision(root, &receiver), Some(Decision::Resolved(_)))
+        if self
+            .last_message(root, &receiver)
+            .is_some_and(|message| !message.is_closed)
+            && matches!(
+                self.message_decision(root, &receiver),
+                Some(Decision::Resolved(_))
+            )
         {
             self.update_message(root, receiver, effects);
         }
@@ -105,20 +120,40 @@ impl State {
 
     /// Sends the number of alerts of a finding that has repeated since its last notification.
     pub(super) fn alerts_counted(&mut self, fingerprint: u128, effects: &mut Vec<Effect>) {
-        self.update_messages(fingerprint, |message| !message.reference.is_empty(), effects);
+        self.update_messages(
+            fingerprint,
+            |message| !message.reference.is_empty(),
+            effects,
+        );
     }
 
-    fn update_messages(&mut self, fingerprint: u128, is_selected: fn(&SentMessage) -> bool, effects: &mut Vec<Effect>) {
-        let selected = self.sent_messages.about(fingerprint).filter(|(_, message)| is_selected(message));
-        for receiver in selected.map(|(receiver, _)| receiver.clone()).collect::<Vec<_>>() {
+    fn update_messages(
+        &mut self,
+        fingerprint: u128,
+        is_selected: fn(&SentMessage) -> bool,
+        effects: &mut Vec<Effect>,
+    ) {
+        let selected = self
+            .sent_messages
+            .about(fingerprint)
+            .filter(|(_, message)| is_selected(message));
+        for receiver in selected
+            .map(|(receiver, _)| receiver.clone())
+            .collect::<Vec<_>>()
+        {
             self.update_message(fingerprint, receiver, effects);
         }
     }
 
     fn update_message(&mut self, fingerprint: u128, receiver: Text, effects: &mut Vec<Effect>) {
-        let is_closed = matches!(self.message_decision(fingerprint, &receiver), Some(Decision::Resolved(_)));
+        let is_closed = matches!(
+            self.message_decision(fingerprint, &receiver),
+            Some(Decision::Resolved(_))
+        );
         let key = (fingerprint, receiver);
-        let Some(message) = self.sent_messages.by_finding.get_mut(&key) else { return };
+        let Some(message) = self.sent_messages.by_finding.get_mut(&key) else {
+            return;
+        };
         message.is_closed = is_closed;
         let update = PendingContent::Update(message.finding.clone());
         self.enqueue_or_merge(&key.1, update, effects);
@@ -126,7 +161,13 @@ impl State {
 
     /// Keeps the reference to a delivered message. If the status changed while the notification was pending, the receiver
     /// gets the new one.
-    pub(super) fn message_sent(&mut self, id: NotificationId, row: Row, reference: Text, effects: &mut Vec<Effect>) {
+    pub(super) fn message_sent(
+        &mut self,
+        id: NotificationId,
+        row: Row,
+        reference: Text,
+        effects: &mut Vec<Effect>,
+    ) {
         if let Some(thread) = self.thread_of(&row).filter(|thread| thread.is_reply) {
             self.add_replies(thread.root, &row);
             // The reply has triggered the incident of a pager again, or has outdated the status of the first message.
@@ -144,31 +185,61 @@ impl State {
         let fingerprint = finding.alert.fingerprint;
         let received_at = finding.received_at;
         let is_update = matches!(row.content, PendingContent::Update(_));
-        let known = self.sent_messages.remove(&(fingerprint, row.receiver.clone()));
+        let known = self
+            .sent_messages
+            .remove(&(fingerprint, row.receiver.clone()));
         let known = known.filter(|known| known.reference == reference);
         // The notification was a reply to the message, which has to show the new status too.
-        let is_reply = |known: &SentMessage| !reference.is_empty() && !self.is_update(&row.content, known);
+        let is_reply =
+            |known: &SentMessage| !reference.is_empty() && !self.is_update(&row.content, known);
         let is_reply = known.as_ref().is_some_and(is_reply);
-        let outdated = is_reply.then(|| (row.receiver.clone(), PendingContent::Update(finding.clone())));
+        let outdated = is_reply.then(|| {
+            (
+                row.receiver.clone(),
+                PendingContent::Update(finding.clone()),
+            )
+        });
         let message = match known.filter(|known| is_update || !known.is_closed) {
             Some(known) => {
                 let sent_at = if is_reply { self.now } else { known.sent_at };
                 let status_at = match row.delivery {
                     DeliveryState::Claimed { at, .. } if is_update => at,
-                    DeliveryState::Claimed { .. } | DeliveryState::Pending { .. } => known.status_at,
+                    DeliveryState::Claimed { .. } | DeliveryState::Pending { .. } => {
+                        known.status_at
+                    }
                 };
-                SentMessage { finding, id, sent_at, status_at, ..known }
+                SentMessage {
+                    finding,
+                    id,
+                    sent_at,
+                    status_at,
+                    ..known
+                }
             }
             None => {
-                let alerts = 1 + self.findings.duplicates_since(fingerprint, finding.alert_id);
+                let alerts = 1 + self
+                    .findings
+                    .duplicates_since(fingerprint, finding.alert_id);
                 let earlier_alerts = self.alerts_of(fingerprint).saturating_sub(alerts);
                 let sent_at = self.now;
                 let status_at = received_at;
-                SentMessage { reference, finding, sent_at, earlier_alerts, status_at, is_closed: false, id }
+                SentMessage {
+                    reference,
+                    finding,
+                    sent_at,
+                    earlier_alerts,
+                    status_at,
+                    is_closed: false,
+                    id,
+                }
             }
         };
         self.counters.messages_evicted += self.sent_messages.record(row.receiver, message);
-        if !is_update && self.decision(fingerprint).is_some_and(|decision| decision.since() >= received_at) {
+        if !is_update
+            && self
+                .decision(fingerprint)
+                .is_some_and(|decision| decision.since() >= received_at)
+        {
             self.status_changed(fingerprint, effects);
         } else if let Some((receiver, update)) = outdated {
             self.enqueue_or_merge(&receiver, update, effects);
@@ -177,7 +248,9 @@ impl State {
 
     /// Returns the last message to the receiver about the finding.
     pub(super) fn last_message(&self, fingerprint: u128, receiver: &Text) -> Option<&SentMessage> {
-        self.sent_messages.by_finding.get(&(fingerprint, receiver.clone()))
+        self.sent_messages
+            .by_finding
+            .get(&(fingerprint, receiver.clone()))
     }
 
     /// Whether a notification updates the last message. Otherwise it is a new one, which people notice.
@@ -195,16 +268,20 @@ impl State {
     /// Whether an update contains a decision that people have to notice.
     pub(super) fn has_new_status(&self, row: &Row, message: &SentMessage) -> bool {
         let decision = self.message_decision(message.finding.alert.fingerprint, &row.receiver);
-        matches!(row.content, PendingContent::Update(_)) && decision.is_some_and(|it| it.since() > message.status_at)
+        matches!(row.content, PendingContent::Update(_))
+            && decision.is_some_and(|it| it.since() > message.status_at)
     }
 
     /// Number of alerts that an updated message reports.
     pub(super) fn alerts_in(&self, message: &SentMessage) -> u64 {
-        self.alerts_of(message.finding.alert.fingerprint).saturating_sub(message.earlier_alerts)
+        self.alerts_of(message.finding.alert.fingerprint)
+            .saturating_sub(message.earlier_alerts)
     }
 
     fn alerts_of(&self, fingerprint: u128) -> u64 {
-        self.tracked_findings.get(fingerprint).map_or(0, |tracked| tracked.alerts)
+        self.tracked_findings
+            .get(fingerprint)
+            .map_or(0, |tracked| tracked.alerts)
     }
 
     /// Returns the reason for a notification. An update contains the status at the time of the attempt.
@@ -214,9 +291,9 @@ impl State {
                 event_of(self.message_decision(finding.alert.fingerprint, &row.receiver))
             }
             PendingContent::GroupUpdate(group) => self.group_status(group),
-            PendingContent::Finding(_) | PendingContent::Group(_) | PendingContent::RateLimitSummary(_) => {
-                NotificationEvent::Alert
-            }
+            PendingContent::Finding(_)
+            | PendingContent::Group(_)
+            | PendingContent::RateLimitSummary(_) => NotificationEvent::Alert,
         }
     }
 
@@ -227,8 +304,11 @@ impl State {
     /// Returns the least advanced decision about the finding of a message and those of its replies. Notices need none: a message
     /// that began with one is resolved with its incident. A message is not resolved while a finding waits for the next reply.
     fn message_decision(&self, fingerprint: u128, receiver: &str) -> Option<&Decision> {
-        let needs_decision =
-            |reply: &u128| self.tracked_findings.get(*reply).is_some_and(|it| it.priority <= Priority::Warning);
+        let needs_decision = |reply: &u128| {
+            self.tracked_findings
+                .get(*reply)
+                .is_some_and(|it| it.priority <= Priority::Warning)
+        };
         let own = self.decision(fingerprint);
         if own.is_none() && self.tracked_findings.get(fingerprint).is_some() {
             return if needs_decision(&fingerprint) {
@@ -238,22 +318,33 @@ impl State {
             };
         }
         let is_acknowledged = matches!(own, Some(Decision::Acknowledged(_)));
-        let waiting = self.waiting_replies_to(fingerprint, receiver).filter(|_| !is_acknowledged);
+        let waiting = self
+            .waiting_replies_to(fingerprint, receiver)
+            .filter(|_| !is_acknowledged);
         let replies = self.replies_to(fingerprint, receiver).chain(waiting);
-        self.decision(self.progress_of(replies.filter(needs_decision).chain([fingerprint])).1?)
+        self.decision(
+            self.progress_of(replies.filter(needs_decision).chain([fingerprint]))
+                .1?,
+        )
     }
 
     pub(super) fn decision(&self, fingerprint: u128) -> Option<&Decision> {
-        self.tracked_findings.get(fingerprint)?.decision_at(self.now)
+        self.tracked_findings
+            .get(fingerprint)?
+            .decision_at(self.now)
     }
 }
 
 fn event_of(decision: Option<&Decision>) -> NotificationEvent {
     match decision {
-        Some(Decision::Acknowledged(it)) => {
-            NotificationEvent::Acknowledged { by: it.owner.clone(), note: it.note.clone() }
-        }
-        Some(Decision::Resolved(it)) => NotificationEvent::Resolved { by: it.owner.clone(), note: it.note.clone() },
+        Some(Decision::Acknowledged(it)) => NotificationEvent::Acknowledged {
+            by: it.owner.clone(),
+            note: it.note.clone(),
+        },
+        Some(Decision::Resolved(it)) => NotificationEvent::Resolved {
+            by: it.owner.clone(),
+            note: it.note.clone(),
+        },
         None => NotificationEvent::Open,
     }
 }

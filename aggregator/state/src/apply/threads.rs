@@ -17,7 +17,9 @@ use crate::delivery::groups::{Group, GroupContent};
 use crate::delivery::outbox::{PendingContent, Row};
 use crate::routing::route::hash;
 use crate::triage::incidents::{LENGTH_MS_MAX, Membership};
-use crate::{Content, Decision, Effect, FindingStatus, Grouping, IncidentThread, State, StoredAlert};
+use crate::{
+    Content, Decision, Effect, FindingStatus, Grouping, IncidentThread, State, StoredAlert,
+};
 
 /// Delay of the first reply: most attacks are scripts that take a few seconds.
 const WAIT_MS: u64 = 30_000;
@@ -81,7 +83,10 @@ impl State {
             // A pager stays silent for what is acknowledged, and that may be noise which shares its host with an attack.
             Some(Decision::Acknowledged(_)) => {
                 (alert.priority == latest.priority && self.decision(alert.fingerprint).is_none())
-                    || self.tracked_findings.get(alert.fingerprint).is_some_and(|it| it.is_resolved_as_attack())
+                    || self
+                        .tracked_findings
+                        .get(alert.fingerprint)
+                        .is_some_and(|it| it.is_resolved_as_attack())
             }
             None => false,
         };
@@ -111,34 +116,73 @@ impl State {
         let (root, now) = (alert.fingerprint, self.now);
         let Threads { by_root, latest } = &mut self.threads;
         // For a pager, the root is the key of the incident, so earlier replies still belong to it.
-        let replies = by_root.remove(root_key(root, receiver)).map(|thread| thread.replies).unwrap_or_default();
-        let thread = Thread { root, receiver: receiver.clone(), incident, replies };
-        self.counters.messages_evicted +=
-            by_root.insert(root_key(root, receiver), now.plus_ms(KEPT_MS), thread, THREADS_MAX);
+        let replies = by_root
+            .remove(root_key(root, receiver))
+            .map(|thread| thread.replies)
+            .unwrap_or_default();
+        let thread = Thread {
+            root,
+            receiver: receiver.clone(),
+            incident,
+            replies,
+        };
+        self.counters.messages_evicted += by_root.insert(
+            root_key(root, receiver),
+            now.plus_ms(KEPT_MS),
+            thread,
+            THREADS_MAX,
+        );
         let key = group_key(incident, receiver);
         let earlier = latest.get(key, now).filter(|earlier| earlier.root == root);
-        let priority = earlier.map_or(alert.priority, |earlier| earlier.priority.min(alert.priority));
+        let priority = earlier.map_or(alert.priority, |earlier| {
+            earlier.priority.min(alert.priority)
+        });
         // The last reply can wait for its receiver as long as the record has run.
-        latest.insert(key, now.plus_ms(2 * LENGTH_MS_MAX), Latest { root, incident, priority }, THREADS_MAX);
+        latest.insert(
+            key,
+            now.plus_ms(2 * LENGTH_MS_MAX),
+            Latest {
+                root,
+                incident,
+                priority,
+            },
+            THREADS_MAX,
+        );
     }
 
     /// Ends the thread of a notification that was cancelled or has failed: replies would have no message to belong to.
     pub(super) fn end_thread(&mut self, row: &Row) {
-        let PendingContent::Finding(finding) = &row.content else { return };
+        let PendingContent::Finding(finding) = &row.content else {
+            return;
+        };
         let root = finding.alert.fingerprint;
-        let Some(thread) = self.thread(root, &row.receiver) else { return };
+        let Some(thread) = self.thread(root, &row.receiver) else {
+            return;
+        };
         let key = group_key(thread.incident, &row.receiver);
-        if self.threads.latest.get(key, self.now).is_some_and(|latest| latest.root == root) {
+        if self
+            .threads
+            .latest
+            .get(key, self.now)
+            .is_some_and(|latest| latest.root == root)
+        {
             self.threads.latest.remove(key);
         }
     }
 
     /// Takes resolved findings out of the groups of receivers with threads, where they would wake somebody. Programs still get them.
     pub(super) fn cancel_resolved(&mut self, fingerprints: &[u128]) {
-        let receivers = BTreeSet::from_iter(self.threads.by_root.iter().map(|(_, _, thread)| &thread.receiver));
+        let receivers = BTreeSet::from_iter(
+            self.threads
+                .by_root
+                .iter()
+                .map(|(_, _, thread)| &thread.receiver),
+        );
         let fingerprints = BTreeSet::from_iter(fingerprints);
         let (cancelled, _) = self.groups.cancel(|receiver, content| {
-            content.remove(|fingerprint| fingerprints.contains(&fingerprint) && receivers.contains(receiver))
+            content.remove(|fingerprint| {
+                fingerprints.contains(&fingerprint) && receivers.contains(receiver)
+            })
         });
         self.counters.routed_cancelled += cancelled;
     }
@@ -146,19 +190,45 @@ impl State {
     /// If somebody has decided about the root while an equally severe finding was waiting, that leaves the reply and begins
     /// another thread, as if it had come after the decision.
     pub(super) fn split_reply(&mut self, key: u128, effects: &mut Vec<Effect>) {
-        let latest = self.threads.latest.get(key, self.now).filter(|it| self.decision(it.root).is_some());
-        let Some(latest) = latest.copied() else { return };
-        let Some(Group { receiver, gathered: Some(reply), .. }) = self.groups.get(key) else { return };
-        let is_urgent = |fingerprint, priority| priority <= latest.priority && self.decision(fingerprint).is_none();
+        let latest = self
+            .threads
+            .latest
+            .get(key, self.now)
+            .filter(|it| self.decision(it.root).is_some());
+        let Some(latest) = latest.copied() else {
+            return;
+        };
+        let Some(Group {
+            receiver,
+            gathered: Some(reply),
+            ..
+        }) = self.groups.get(key)
+        else {
+            return;
+        };
+        let is_urgent = |fingerprint, priority| {
+            priority <= latest.priority && self.decision(fingerprint).is_none()
+        };
         let receiver = receiver.clone();
-        if let Some(root) = reply.findings.iter().find(|it| is_urgent(it.alert.fingerprint, it.alert.priority)).cloned()
+        if let Some(root) = reply
+            .findings
+            .iter()
+            .find(|it| is_urgent(it.alert.fingerprint, it.alert.priority))
+            .cloned()
         {
-            if self.enqueue(&receiver, PendingContent::Finding(root.clone()), effects).is_ok() {
+            if self
+                .enqueue(&receiver, PendingContent::Finding(root.clone()), effects)
+                .is_ok()
+            {
                 self.counters.routed_gathered += 1;
                 self.groups.split(key, root.alert.fingerprint, self.now);
                 self.begin_thread(&receiver, &root.alert, latest.incident);
             }
-        } else if reply.others.iter().any(|(fingerprint, other)| is_urgent(*fingerprint, other.priority)) {
+        } else if reply
+            .others
+            .iter()
+            .any(|(fingerprint, other)| is_urgent(*fingerprint, other.priority))
+        {
             // Without its alert it cannot be a root, so the whole reply becomes a message of its own.
             self.threads.latest.remove(key);
         }
@@ -168,12 +238,14 @@ impl State {
     /// Describes the thread that a notification begins, updates or replies to.
     pub(super) fn thread_of(&self, row: &Row) -> Option<IncidentThread> {
         let (root, id, reply_priority) = match &row.content {
-            PendingContent::Group(group) => {
-                self.threads.latest.get(group.key, self.now).map(|it| (it.root, it.incident, Some(it.priority)))?
-            }
-            PendingContent::Finding(finding) | PendingContent::Update(finding) => {
-                self.thread(finding.alert.fingerprint, &row.receiver).map(|it| (it.root, it.incident, None))?
-            }
+            PendingContent::Group(group) => self
+                .threads
+                .latest
+                .get(group.key, self.now)
+                .map(|it| (it.root, it.incident, Some(it.priority)))?,
+            PendingContent::Finding(finding) | PendingContent::Update(finding) => self
+                .thread(finding.alert.fingerprint, &row.receiver)
+                .map(|it| (it.root, it.incident, None))?,
             PendingContent::RateLimitSummary(_) | PendingContent::GroupUpdate(_) => return None,
         };
         let subject = reply_priority.zip(self.tracked_findings.get(root).map(|it| it.rule.clone()));
@@ -196,43 +268,88 @@ impl State {
 
     /// Adds the findings of a delivered reply to its thread.
     pub(super) fn add_replies(&mut self, root: u128, row: &Row) {
-        let thread = self.threads.by_root.get_mut(root_key(root, &row.receiver), self.now);
-        if let (Some(Thread { replies, .. }), PendingContent::Group(group)) = (thread, &row.content) {
-            let new = Vec::from_iter(group.fingerprints().filter(|it| *it != root && !replies.contains(it)));
-            replies.extend(new.into_iter().take(REPLIES_MAX.saturating_sub(replies.len())));
+        let thread = self
+            .threads
+            .by_root
+            .get_mut(root_key(root, &row.receiver), self.now);
+        if let (Some(Thread { replies, .. }), PendingContent::Group(group)) = (thread, &row.content)
+        {
+            let new = Vec::from_iter(
+                group
+                    .fingerprints()
+                    .filter(|it| *it != root && !replies.contains(it)),
+            );
+            replies.extend(
+                new.into_iter()
+                    .take(REPLIES_MAX.saturating_sub(replies.len())),
+            );
         }
     }
 
     /// Returns the findings in the replies to a message.
     pub fn replies_to(&self, root: u128, receiver: &str) -> impl Iterator<Item = u128> {
-        self.thread(root, receiver).into_iter().flat_map(|thread| thread.replies.iter().copied())
+        self.thread(root, receiver)
+            .into_iter()
+            .flat_map(|thread| thread.replies.iter().copied())
     }
 
     /// Returns the findings in the undelivered replies to a message.
-    pub(super) fn waiting_replies_to(&self, root: u128, receiver: &str) -> impl Iterator<Item = u128> {
-        let key = self.thread(root, receiver).map(|thread| group_key(thread.incident, receiver));
-        let key = key.filter(|key| self.threads.latest.get(*key, self.now).is_some_and(|it| it.root == root));
+    pub(super) fn waiting_replies_to(
+        &self,
+        root: u128,
+        receiver: &str,
+    ) -> impl Iterator<Item = u128> {
+        let key = self
+            .thread(root, receiver)
+            .map(|thread| group_key(thread.incident, receiver));
+        let key = key.filter(|key| {
+            self.threads
+                .latest
+                .get(*key, self.now)
+                .is_some_and(|it| it.root == root)
+        });
         let gathered = key.and_then(|key| self.groups.get(key)?.gathered.as_ref());
-        key.into_iter().flat_map(|key| self.outbox.of_group(key)).chain(gathered).flat_map(GroupContent::fingerprints)
+        key.into_iter()
+            .flat_map(|key| self.outbox.of_group(key))
+            .chain(gathered)
+            .flat_map(GroupContent::fingerprints)
     }
 
     /// Returns the last decision about the incident of a thread, if that has resolved it after the latest alert of the root.
     pub(super) fn resolution_of_incident(&self, root: u128, receiver: &str) -> Option<&Decision> {
-        let record = self.incidents.get(self.thread(root, receiver)?.incident).filter(|it| it.is_incident())?;
-        let last = record.findings.iter().filter_map(|it| self.decision(it.fingerprint)).max_by_key(|it| it.since())?;
-        let is_resolved = self.status_of_incident(&record.findings, self.now) == FindingStatus::Resolved;
+        let record = self
+            .incidents
+            .get(self.thread(root, receiver)?.incident)
+            .filter(|it| it.is_incident())?;
+        let last = record
+            .findings
+            .iter()
+            .filter_map(|it| self.decision(it.fingerprint))
+            .max_by_key(|it| it.since())?;
+        let is_resolved =
+            self.status_of_incident(&record.findings, self.now) == FindingStatus::Resolved;
         (is_resolved && self.tracked_findings.get(root)?.last_at <= last.since()).then_some(last)
     }
 
     /// Returns root and receiver of each thread.
     pub(super) fn all_threads(&self) -> Vec<(u128, Text)> {
-        self.threads.by_root.iter().map(|(_, _, thread)| (thread.root, thread.receiver.clone())).collect()
+        self.threads
+            .by_root
+            .iter()
+            .map(|(_, _, thread)| (thread.root, thread.receiver.clone()))
+            .collect()
     }
 
     /// Returns root and receiver of the threads with a reply about the finding.
     pub(super) fn threads_with(&self, fingerprint: u128) -> Vec<(u128, Text)> {
-        let threads = self.threads.by_root.iter().filter(|(_, _, thread)| thread.replies.contains(&fingerprint));
-        threads.map(|(_, _, thread)| (thread.root, thread.receiver.clone())).collect()
+        let threads = self
+            .threads
+            .by_root
+            .iter()
+            .filter(|(_, _, thread)| thread.replies.contains(&fingerprint));
+        threads
+            .map(|(_, _, thread)| (thread.root, thread.receiver.clone()))
+            .collect()
     }
 
     pub(super) fn expire_threads(&mut self) {

@@ -5,8 +5,8 @@ use tiercel_tls::Role;
 
 use crate::format::{ACCOUNTS_FORMAT, RETURNING_ATTACKS_FORMAT};
 use crate::{
-    AccountChange, Author, Change, Classification, Effect, NewRevocation, NewStatus, Note, Revocation, Silence, State,
-    UserAction, UserActionError, View,
+    AccountChange, Author, Change, Classification, Effect, NewRevocation, NewStatus, Note,
+    Revocation, Silence, State, UserAction, UserActionError, View,
 };
 
 impl State {
@@ -23,44 +23,79 @@ impl State {
                 self.silences.expire(now);
                 let id = silence.id;
                 let before = self.silences.get(id).map(Silence::describe);
-                let action = if before.is_some() { "update silence" } else { "create silence" };
-                let silence = Silence { author: author.to_string().into(), updated_at: now, alerts: 0, ..silence };
+                let action = if before.is_some() {
+                    "update silence"
+                } else {
+                    "create silence"
+                };
+                let silence = Silence {
+                    author: author.to_string().into(),
+                    updated_at: now,
+                    alerts: 0,
+                    ..silence
+                };
                 self.silences.set(silence, now)?;
                 self.cancel_silenced(effects);
                 // A silence without a start time starts now, so its duration is known only after it was set.
                 let after = self.silences.get(id).map(Silence::describe);
-                Change::new(action, id, before.unwrap_or_default(), after.unwrap_or_default())
+                Change::new(
+                    action,
+                    id,
+                    before.unwrap_or_default(),
+                    after.unwrap_or_default(),
+                )
             }
             UserAction::ExpireSilence { id } => {
                 let before = self.silences.get(id).map(Silence::describe);
                 self.silences.end(id, now)?;
                 Change::new("expire silence", id, before.unwrap_or_default(), "")
             }
-            UserAction::SilenceFindings { silence, mut fingerprints } => {
+            UserAction::SilenceFindings {
+                silence,
+                mut fingerprints,
+            } => {
                 if self.is_for_some_hosts(silence) {
-                    fingerprints.retain(|fingerprint| !self.tracked_findings.is_on_several_hosts(*fingerprint));
+                    fingerprints.retain(|fingerprint| {
+                        !self.tracked_findings.is_on_several_hosts(*fingerprint)
+                    });
                 }
                 self.tracked_findings.silence(silence, &fingerprints);
                 // The silence has an entry in the audit log.
                 return Ok(());
             }
-            UserAction::SetStatus { fingerprints, status } => {
-                self.set_status(&fingerprints, &status, &author, effects)?
-            }
+            UserAction::SetStatus {
+                fingerprints,
+                status,
+            } => self.set_status(&fingerprints, &status, &author, effects)?,
             UserAction::AddNote(note) => {
                 let change = Change::new("add note", &note.subject, "", &note.text);
-                self.notes.add(Note { author: author.to_string().into(), at: now, ..note });
+                self.notes.add(Note {
+                    author: author.to_string().into(),
+                    at: now,
+                    ..note
+                });
                 change
             }
             UserAction::SaveView(view) => {
-                let view = View { owner: author.to_string().into(), ..view };
+                let view = View {
+                    owner: author.to_string().into(),
+                    ..view
+                };
                 let name = view.name.clone();
                 let url = view.url.clone();
                 let before = self.views.save(view)?;
-                Change::new("save view", name, before.map_or_else(Text::default, |view| view.url), url)
+                Change::new(
+                    "save view",
+                    name,
+                    before.map_or_else(Text::default, |view| view.url),
+                    url,
+                )
             }
             UserAction::RemoveView { name } => {
-                let view = self.views.remove(author.to_string().into(), name).ok_or(UserActionError::Unknown)?;
+                let view = self
+                    .views
+                    .remove(author.to_string().into(), name)
+                    .ok_or(UserActionError::Unknown)?;
                 Change::new("remove view", view.name, view.url, "")
             }
             UserAction::Resend { ids } => {
@@ -70,7 +105,12 @@ impl State {
             }
             UserAction::RetryNow { receiver } => {
                 let pending = self.retry_now(&receiver, effects)?;
-                Change::new("retry notifications", receiver, format_args!("{pending} pending"), "")
+                Change::new(
+                    "retry notifications",
+                    receiver,
+                    format_args!("{pending} pending"),
+                    "",
+                )
             }
             UserAction::RemoveAgent { agent } => {
                 self.agents.remove(&agent).ok_or(UserActionError::Unknown)?;
@@ -80,32 +120,62 @@ impl State {
                 Some(change) => change,
                 None => return Ok(()),
             },
-            UserAction::StoreRules(rule_set) => return self.rule_sets.store(rule_set, &self.agents),
+            UserAction::StoreRules(rule_set) => {
+                return self.rule_sets.store(rule_set, &self.agents);
+            }
             UserAction::ChangeAccount(change) => {
-                let removed = if let AccountChange::RemoveUser { user } = &change { Some(user.clone()) } else { None };
+                let removed = if let AccountChange::RemoveUser { user } = &change {
+                    Some(user.clone())
+                } else {
+                    None
+                };
                 let format = self.format();
-                let Some(change) = self.accounts.apply(change, now, format)? else { return Ok(()) };
+                let Some(change) = self.accounts.apply(change, now, format)? else {
+                    return Ok(());
+                };
                 if let Some(user) = removed.filter(|_| format >= ACCOUNTS_FORMAT) {
                     self.views.remove_user(&user);
                 }
                 change
             }
             UserAction::ChangeAgentToken(change) => self.agent_tokens.apply(change, now)?,
-            UserAction::Revoke(NewRevocation { role, name, reason, shared_token }) => {
-                let tokens =
-                    self.agent_tokens.iter().map(|(_, token)| token.hash).filter(|_| role == Role::Agent).collect();
+            UserAction::Revoke(NewRevocation {
+                role,
+                name,
+                reason,
+                shared_token,
+            }) => {
+                let tokens = self
+                    .agent_tokens
+                    .iter()
+                    .map(|(_, token)| token.hash)
+                    .filter(|_| role == Role::Agent)
+                    .collect();
                 self.revocations.add(
                     role,
                     name,
-                    Revocation { at: now, author: author.clone(), reason, tokens, shared_token },
+                    Revocation {
+                        at: now,
+                        author: author.clone(),
+                        reason,
+                        tokens,
+                        shared_token,
+                    },
                 )?
             }
-            UserAction::ChangeException { id, change } => self.exceptions.apply(id, change, &author, now)?,
+            UserAction::ChangeException { id, change } => {
+                self.exceptions.apply(id, change, &author, now)?
+            }
             UserAction::Record(change) => change,
-            UserAction::ChangeBundles(change) => match self.rule_bundles.apply(change, &author, &self.agents, now)? {
-                Some(change) => change,
-                None => return Ok(()),
-            },
+            UserAction::ChangeBundles(change) => {
+                match self
+                    .rule_bundles
+                    .apply(change, &author, &self.agents, now)?
+                {
+                    Some(change) => change,
+                    None => return Ok(()),
+                }
+            }
         };
         self.record_change(author, change);
         Ok(())
@@ -119,11 +189,22 @@ impl State {
         effects: &mut Vec<Effect>,
     ) -> Result<Change, UserActionError> {
         let owner = author.to_string().into();
-        let is_attack = matches!(status, NewStatus::Resolved { classification: Classification::TruePositive, .. });
+        let is_attack = matches!(
+            status,
+            NewStatus::Resolved {
+                classification: Classification::TruePositive,
+                ..
+            }
+        );
         let mut changed = Vec::new();
         let mut subjects = Vec::new();
         for fingerprint in fingerprints {
-            let Some(before) = self.tracked_findings.set(*fingerprint, status, &owner, self.now) else { continue };
+            let Some(before) = self
+                .tracked_findings
+                .set(*fingerprint, status, &owner, self.now)
+            else {
+                continue;
+            };
             if matches!(status, NewStatus::Acknowledged { .. })
                 || (is_attack && self.format() >= RETURNING_ATTACKS_FORMAT)
             {
@@ -143,13 +224,23 @@ impl State {
         let (action, note) = match status {
             NewStatus::Open => ("reopen findings", String::new()),
             NewStatus::Acknowledged { note, .. } => ("acknowledge findings", note.to_string()),
-            NewStatus::Resolved { classification, note } if note.is_empty() => {
-                ("resolve findings", classification.name().to_owned())
-            }
-            NewStatus::Resolved { classification, note } => {
-                ("resolve findings", format!("{}: {note}", classification.name()))
-            }
+            NewStatus::Resolved {
+                classification,
+                note,
+            } if note.is_empty() => ("resolve findings", classification.name().to_owned()),
+            NewStatus::Resolved {
+                classification,
+                note,
+            } => (
+                "resolve findings",
+                format!("{}: {note}", classification.name()),
+            ),
         };
-        Ok(Change::new(action, changed.join(", "), subjects.join(", "), note))
+        Ok(Change::new(
+            action,
+            changed.join(", "),
+            subjects.join(", "),
+            note,
+        ))
     }
 }

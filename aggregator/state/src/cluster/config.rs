@@ -79,11 +79,19 @@ impl ConfigVersions {
     /// A file is outdated if its member was off, or was not updated yet, while the configuration changed: the first file
     /// of a new member, and a file with an earlier version. An earlier version counts as a change only if the file had the
     /// current one before.
-    pub(crate) fn apply(&mut self, new: NewConfig, author: &Author, at: UnixMillis) -> Option<Change> {
+    pub(crate) fn apply(
+        &mut self,
+        new: NewConfig,
+        author: &Author,
+        at: UnixMillis,
+    ) -> Option<Change> {
         let current = self.current().map(|version| version.digest);
         if let Some(node) = new.file_of {
             let previous = self.files.insert(node, new.digest);
-            let is_earlier = self.versions.iter().any(|version| version.digest == new.digest);
+            let is_earlier = self
+                .versions
+                .iter()
+                .any(|version| version.digest == new.digest);
             if current.is_some() && (previous.is_none() || (is_earlier && previous != current)) {
                 return None;
             }
@@ -92,7 +100,12 @@ impl ConfigVersions {
             return None;
         }
         let before = self.current().map_or(0, |version| version.number);
-        let NewConfig { text, digest, changes, .. } = new;
+        let NewConfig {
+            text,
+            digest,
+            changes,
+            ..
+        } = new;
         let version = ConfigVersion {
             number: before + 1,
             at,
@@ -105,8 +118,17 @@ impl ConfigVersions {
         if self.versions.len() > VERSIONS_MAX {
             self.versions.pop_front();
         }
-        self.versions.iter_mut().rev().skip(TEXTS_MAX).for_each(|version| version.text = None);
-        Some(Change::new("apply configuration", format_args!("version {}", before + 1), "", changes))
+        self.versions
+            .iter_mut()
+            .rev()
+            .skip(TEXTS_MAX)
+            .for_each(|version| version.text = None);
+        Some(Change::new(
+            "apply configuration",
+            format_args!("version {}", before + 1),
+            "",
+            changes,
+        ))
     }
 
     /// Removes the files of nodes that are no longer members.
@@ -125,36 +147,77 @@ mod tests {
     fn check(steps: &[(&str, &str)]) {
         let mut config = ConfigVersions::default();
         for (step, expected) in steps {
-            let (file_of, text) = step.split_once(':').map_or((None, *step), |(node, text)| (node.parse().ok(), text));
-            let digest = text.bytes().fold(0, |digest, byte| digest << 8 | u128::from(byte));
-            config.apply(NewConfig { text: text.into(), digest, changes: "".into(), file_of }, &ada(), UnixMillis(1));
-            let current =
-                config.current().map(|version| format!("{} {}", version.number, version.text.as_ref().unwrap()));
+            let (file_of, text) = step
+                .split_once(':')
+                .map_or((None, *step), |(node, text)| (node.parse().ok(), text));
+            let digest = text
+                .bytes()
+                .fold(0, |digest, byte| digest << 8 | u128::from(byte));
+            config.apply(
+                NewConfig {
+                    text: text.into(),
+                    digest,
+                    changes: "".into(),
+                    file_of,
+                },
+                &ada(),
+                UnixMillis(1),
+            );
+            let current = config
+                .current()
+                .map(|version| format!("{} {}", version.number, version.text.as_ref().unwrap()));
             assert_eq!(current.as_deref(), Some(*expected), "{step}");
         }
     }
 
     #[test]
     fn files_that_are_changed_one_after_another_are_one_change() {
-        check(&[("1:a", "1 a"), ("2:a", "1 a"), ("3:a", "1 a"), ("2:b", "2 b"), ("3:b", "2 b"), ("1:b", "2 b")]);
+        check(&[
+            ("1:a", "1 a"),
+            ("2:a", "1 a"),
+            ("3:a", "1 a"),
+            ("2:b", "2 b"),
+            ("3:b", "2 b"),
+            ("1:b", "2 b"),
+        ]);
     }
 
     #[test]
     fn earlier_content_is_applied_if_a_current_file_was_changed_back() {
-        check(&[("1:a", "1 a"), ("2:a", "1 a"), ("1:b", "2 b"), ("2:b", "2 b"), ("2:a", "3 a"), ("1:a", "3 a")]);
+        check(&[
+            ("1:a", "1 a"),
+            ("2:a", "1 a"),
+            ("1:b", "2 b"),
+            ("2:b", "2 b"),
+            ("2:a", "3 a"),
+            ("1:a", "3 a"),
+        ]);
     }
 
     #[test]
     fn outdated_files_change_nothing() {
         // Node 2 was off for two changes, and gets the first of them late. Node 3 is new.
-        check(&[("1:a", "1 a"), ("2:a", "1 a"), ("1:b", "2 b"), ("1:c", "3 c"), ("2:b", "3 c"), ("3:x", "3 c")]);
+        check(&[
+            ("1:a", "1 a"),
+            ("2:a", "1 a"),
+            ("1:b", "2 b"),
+            ("1:c", "3 c"),
+            ("2:b", "3 c"),
+            ("3:x", "3 c"),
+        ]);
         // Their next change counts.
         check(&[("1:a", "1 a"), ("3:x", "1 a"), ("3:y", "2 y")]);
     }
 
     #[test]
     fn users_can_apply_every_content() {
-        check(&[("1:a", "1 a"), ("b", "2 b"), ("b", "2 b"), ("a", "3 a"), ("1:a", "3 a")]);
+        check(&[
+            ("1:a", "1 a"),
+            ("b", "2 b"),
+            ("b", "2 b"),
+            ("a", "3 a"),
+            ("1:a", "3 a"),
+        ]);
     }
 
     #[test]
@@ -162,13 +225,28 @@ mod tests {
         let mut config = ConfigVersions::default();
         for digest in 0..200 {
             config.apply(
-                NewConfig { text: "".into(), digest, changes: "".into(), file_of: None },
+                NewConfig {
+                    text: "".into(),
+                    digest,
+                    changes: "".into(),
+                    file_of: None,
+                },
                 &ada(),
                 UnixMillis(1),
             );
         }
         assert_eq!(config.iter().count(), VERSIONS_MAX);
-        assert_eq!(config.iter().filter(|version| version.text.is_some()).count(), TEXTS_MAX);
-        assert!(config.current().is_some_and(|version| version.number == 200 && version.text.is_some()));
+        assert_eq!(
+            config
+                .iter()
+                .filter(|version| version.text.is_some())
+                .count(),
+            TEXTS_MAX
+        );
+        assert!(
+            config
+                .current()
+                .is_some_and(|version| version.number == 200 && version.text.is_some())
+        );
     }
 }

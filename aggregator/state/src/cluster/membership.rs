@@ -91,21 +91,27 @@ pub enum MembershipError {
     )]
     TooMany,
     /// The join token does not exist.
-    #[error("the join token is unknown, expired or revoked; create one with `tiercelctl cluster add`")]
+    #[error(
+        "the join token is unknown, expired or revoked; create one with `tiercelctl cluster add`"
+    )]
     Unknown,
     /// The token does not fit.
     #[error("the token is wrong")]
     WrongToken,
     #[error("the token was made for a node with another name in its certificate")]
     WrongName,
-    #[error("the token was used by another node, or by this one before it lost its disk: make a new one")]
+    #[error(
+        "the token was used by another node, or by this one before it lost its disk: make a new one"
+    )]
     Used,
 }
 
 impl Membership {
     /// Nodes that have a join token and have not joined yet, by ID.
     pub fn joining(&self) -> impl Iterator<Item = (u64, &JoiningMember)> {
-        self.joining.iter().map(|(node, joining_member)| (*node, joining_member))
+        self.joining
+            .iter()
+            .map(|(node, joining_member)| (*node, joining_member))
     }
 
     /// Returns the node with this ID, if it has a join token.
@@ -130,7 +136,11 @@ impl Membership {
 
     /// The format of stored and sent data.
     pub(crate) fn format(&self) -> u32 {
-        if self.format == 0 { FORMAT } else { self.format }
+        if self.format == 0 {
+            FORMAT
+        } else {
+            self.format
+        }
     }
 
     pub(crate) fn set_format(&mut self, format: u32) {
@@ -142,7 +152,9 @@ impl Membership {
         while self.departed.len() > DEPARTED_MAX {
             self.departed.pop_first();
         }
-        self.last_node = self.last_node.max(members.last().copied().unwrap_or_default());
+        self.last_node = self
+            .last_node
+            .max(members.last().copied().unwrap_or_default());
         self.joining.retain(|node, _| !members.contains(node));
         self.members = members;
     }
@@ -160,20 +172,49 @@ impl Membership {
         at: UnixMillis,
         change: MembershipChange,
     ) -> Result<(u64, Option<Change>), MembershipError> {
-        self.joining.retain(|_, joining_member| at.since_ms(joining_member.at) < JOIN_TOKEN_VALID_MS);
+        self.joining
+            .retain(|_, joining_member| at.since_ms(joining_member.at) < JOIN_TOKEN_VALID_MS);
         match change {
-            MembershipChange::Add { name, raft, ingest, token } => {
+            MembershipChange::Add {
+                name,
+                raft,
+                ingest,
+                token,
+            } => {
                 if self.joining.len() >= JOINING_MAX {
                     return Err(MembershipError::TooMany);
                 }
                 self.last_node += 1;
                 let node = self.last_node;
-                let change = Change::new("add member", node, "", format_args!("{name} at {raft}, {ingest} for agents"));
-                self.joining.insert(node, JoiningMember { name, raft, ingest, token, disk: None, at });
+                let change = Change::new(
+                    "add member",
+                    node,
+                    "",
+                    format_args!("{name} at {raft}, {ingest} for agents"),
+                );
+                self.joining.insert(
+                    node,
+                    JoiningMember {
+                        name,
+                        raft,
+                        ingest,
+                        token,
+                        disk: None,
+                        at,
+                    },
+                );
                 Ok((node, Some(change)))
             }
-            MembershipChange::Join { node, token, name, disk } => {
-                let joining_member = self.joining.get_mut(&node).ok_or(MembershipError::Unknown)?;
+            MembershipChange::Join {
+                node,
+                token,
+                name,
+                disk,
+            } => {
+                let joining_member = self
+                    .joining
+                    .get_mut(&node)
+                    .ok_or(MembershipError::Unknown)?;
                 if joining_member.token != token {
                     return Err(MembershipError::WrongToken);
                 }
@@ -215,7 +256,12 @@ mod tests {
 
     fn add(membership: &mut Membership, at: u64) -> u64 {
         let (raft, ingest) = ("four:5051".into(), "four:5050".into());
-        let change = MembershipChange::Add { name: "four".into(), raft, ingest, token: [7; 32] };
+        let change = MembershipChange::Add {
+            name: "four".into(),
+            raft,
+            ingest,
+            token: [7; 32],
+        };
         membership.apply(UnixMillis(at), change).unwrap().0
     }
 
@@ -227,9 +273,15 @@ mod tests {
         name: &str,
         disk: u128,
     ) -> Result<(u64, bool), MembershipError> {
-        let change =
-            MembershipChange::Join { node, token: [token; 32], name: name.into(), disk: Uuid::from_u128(disk) };
-        membership.apply(UnixMillis(at), change).map(|(node, change)| (node, change.is_some()))
+        let change = MembershipChange::Join {
+            node,
+            token: [token; 32],
+            name: name.into(),
+            disk: Uuid::from_u128(disk),
+        };
+        membership
+            .apply(UnixMillis(at), change)
+            .map(|(node, change)| (node, change.is_some()))
     }
 
     #[test]
@@ -237,7 +289,9 @@ mod tests {
         let mut membership = Membership::default();
         membership.set_members([1, 2, 3].into());
         assert_eq!(add(&mut membership, 0), 4);
-        membership.apply(UnixMillis(0), MembershipChange::CancelJoin { node: 4 }).unwrap();
+        membership
+            .apply(UnixMillis(0), MembershipChange::CancelJoin { node: 4 })
+            .unwrap();
         assert_eq!(add(&mut membership, 0), 5, "IDs are not reused");
         membership.set_members([1, 2, 3, 5].into());
         membership.set_members([1, 2, 3].into());
@@ -249,13 +303,32 @@ mod tests {
     fn token_lets_one_disk_of_one_name_in_for_a_day() {
         let mut membership = Membership::default();
         let node = add(&mut membership, 0);
-        assert_eq!(welcome(&mut membership, 0, node, 8, "four", 1), Err(MembershipError::WrongToken));
-        assert_eq!(welcome(&mut membership, 0, node, 7, "five", 1), Err(MembershipError::WrongName));
-        assert_eq!(welcome(&mut membership, 0, node, 7, "four", 1), Ok((node, true)));
-        assert_eq!(welcome(&mut membership, 0, node, 7, "four", 1), Ok((node, false)), "the answer may have been lost");
-        assert_eq!(welcome(&mut membership, 0, node, 7, "four", 2), Err(MembershipError::Used));
+        assert_eq!(
+            welcome(&mut membership, 0, node, 8, "four", 1),
+            Err(MembershipError::WrongToken)
+        );
+        assert_eq!(
+            welcome(&mut membership, 0, node, 7, "five", 1),
+            Err(MembershipError::WrongName)
+        );
+        assert_eq!(
+            welcome(&mut membership, 0, node, 7, "four", 1),
+            Ok((node, true))
+        );
+        assert_eq!(
+            welcome(&mut membership, 0, node, 7, "four", 1),
+            Ok((node, false)),
+            "the answer may have been lost"
+        );
+        assert_eq!(
+            welcome(&mut membership, 0, node, 7, "four", 2),
+            Err(MembershipError::Used)
+        );
         let late = add(&mut membership, HOUR_MS);
-        assert_eq!(welcome(&mut membership, 25 * HOUR_MS, late, 7, "four", 3), Err(MembershipError::Unknown));
+        assert_eq!(
+            welcome(&mut membership, 25 * HOUR_MS, late, 7, "four", 3),
+            Err(MembershipError::Unknown)
+        );
     }
 
     #[test]
@@ -264,8 +337,15 @@ mod tests {
         for _ in 0..JOINING_MAX {
             add(&mut membership, 0);
         }
-        let change =
-            MembershipChange::Add { name: "x".into(), raft: "x:1".into(), ingest: "x:2".into(), token: [0; 32] };
-        assert_eq!(membership.apply(UnixMillis(0), change), Err(MembershipError::TooMany));
+        let change = MembershipChange::Add {
+            name: "x".into(),
+            raft: "x:1".into(),
+            ingest: "x:2".into(),
+            token: [0; 32],
+        };
+        assert_eq!(
+            membership.apply(UnixMillis(0), change),
+            Err(MembershipError::TooMany)
+        );
     }
 }

@@ -32,13 +32,15 @@ use tiercel_proto::AlertId;
 use super::apply::group_messages::GroupMessages;
 use super::apply::threads::Threads;
 use super::collections::expiring::Expiring;
-use super::format::{ACCOUNTS_FORMAT, AGENT_HEALTH_FORMAT, GROUP_MESSAGES_FORMAT, INCIDENTS_FORMAT};
+use super::format::{
+    ACCOUNTS_FORMAT, AGENT_HEALTH_FORMAT, GROUP_MESSAGES_FORMAT, INCIDENTS_FORMAT,
+};
 pub use super::format::{FORMAT, REVOCATIONS_FORMAT};
 use super::triage::exceptions::Exceptions;
 use super::triage::incidents::Incidents;
 use super::{
-    AccountChange, AgentChange, AgentReport, Author, Batch, Command, HeartbeatReport, IncidentLabels, Item, Recurrence,
-    Revocations, State, UserAction,
+    AccountChange, AgentChange, AgentReport, Author, Batch, Command, HeartbeatReport,
+    IncidentLabels, Item, Recurrence, Revocations, State, UserAction,
 };
 
 /// The oldest format that is read.
@@ -63,7 +65,9 @@ pub trait Stored: Serialize + DeserializeOwned {
 type AgentHealth = Vec<Vec<Component>>;
 
 fn set_health<'a>(reports: impl Iterator<Item = &'a mut AgentReport>, health: AgentHealth) {
-    reports.zip(health).for_each(|(report, components)| report.components = components);
+    reports
+        .zip(health)
+        .for_each(|(report, components)| report.components = components);
 }
 
 /// Format 3 is the state of format 2, followed by the other fields.
@@ -76,7 +80,14 @@ struct StateV3 {
 }
 
 impl From<StateV3> for State {
-    fn from(StateV3 { mut state, group_messages, agent_health, revocations }: StateV3) -> Self {
+    fn from(
+        StateV3 {
+            mut state,
+            group_messages,
+            agent_health,
+            revocations,
+        }: StateV3,
+    ) -> Self {
         (state.group_messages, state.revocations) = (group_messages, revocations);
         set_health(state.agents.reports_mut(), agent_health);
         state
@@ -100,28 +111,68 @@ struct StateV4 {
 
 impl From<StateV4> for State {
     fn from(stored: StateV4) -> Self {
-        let StateV4 { state, incidents, threads, exceptions, samples, counters, spread_keys, recurrences } = stored;
+        let StateV4 {
+            state,
+            incidents,
+            threads,
+            exceptions,
+            samples,
+            counters,
+            spread_keys,
+            recurrences,
+        } = stored;
         let mut state = Self::from(state);
-        (state.incidents, state.threads, state.exceptions, state.samples) = (incidents, threads, exceptions, samples);
-        [state.counters.expected, state.counters.incidents, state.counters.incidents_evicted] = counters;
+        (
+            state.incidents,
+            state.threads,
+            state.exceptions,
+            state.samples,
+        ) = (incidents, threads, exceptions, samples);
+        [
+            state.counters.expected,
+            state.counters.incidents,
+            state.counters.incidents_evicted,
+        ] = counters;
         state.tracked_findings.set_spread_keys(spread_keys);
-        state.silences.iter_mut().zip(recurrences).for_each(|(silence, recurrence)| silence.recurrence = recurrence);
+        state
+            .silences
+            .iter_mut()
+            .zip(recurrences)
+            .for_each(|(silence, recurrence)| silence.recurrence = recurrence);
         state
     }
 }
 
 impl Stored for State {
     fn to_format(&self, format: u32) -> Result<Vec<u8>, CodecError> {
-        let health = Vec::from_iter(self.agents.iter().map(|(_, agent)| &agent.report.components));
+        let health = Vec::from_iter(
+            self.agents
+                .iter()
+                .map(|(_, agent)| &agent.report.components),
+        );
         let bytes = match format {
             ..GROUP_MESSAGES_FORMAT => postcard::to_stdvec(self)?,
             _ => postcard::to_stdvec(&(self, &self.group_messages, health, &self.revocations))?,
         };
-        let counters = [self.counters.expected, self.counters.incidents, self.counters.incidents_evicted];
-        let spread_keys = Vec::from_iter(self.tracked_findings().map(|(_, finding)| finding.spread_key));
+        let counters = [
+            self.counters.expected,
+            self.counters.incidents,
+            self.counters.incidents_evicted,
+        ];
+        let spread_keys = Vec::from_iter(
+            self.tracked_findings()
+                .map(|(_, finding)| finding.spread_key),
+        );
         let recurrences = Vec::from_iter(self.silences().map(|silence| silence.recurrence));
-        let rest =
-            (&self.incidents, &self.threads, &self.exceptions, &self.samples, counters, spread_keys, recurrences);
+        let rest = (
+            &self.incidents,
+            &self.threads,
+            &self.exceptions,
+            &self.samples,
+            counters,
+            spread_keys,
+            recurrences,
+        );
         append_v4(bytes, &rest, format)
     }
 
@@ -136,22 +187,42 @@ impl Stored for State {
 
 /// Adds what follows a value since format 4.
 fn append_v4(bytes: Vec<u8>, rest: &impl Serialize, format: u32) -> Result<Vec<u8>, CodecError> {
-    Ok(if format < INCIDENTS_FORMAT { bytes } else { postcard::to_extend(rest, bytes)? })
+    Ok(if format < INCIDENTS_FORMAT {
+        bytes
+    } else {
+        postcard::to_extend(rest, bytes)?
+    })
 }
 
 /// Reads it.
 fn read_v4<T: DeserializeOwned + Default>(rest: &[u8], format: u32) -> Result<T, CodecError> {
-    Ok(if format < INCIDENTS_FORMAT { T::default() } else { postcard::from_bytes(rest)? })
+    Ok(if format < INCIDENTS_FORMAT {
+        T::default()
+    } else {
+        postcard::from_bytes(rest)?
+    })
 }
 
 /// Since format 4, the labels of each item follow the batches.
 fn labels_of(batches: &[Batch]) -> Vec<Option<&Arc<IncidentLabels>>> {
     let items = batches.iter().flat_map(|batch| &batch.items);
-    items.map(|item| if let Item::Alert(alert) = item { alert.incident.as_ref() } else { None }).collect()
+    items
+        .map(|item| {
+            if let Item::Alert(alert) = item {
+                alert.incident.as_ref()
+            } else {
+                None
+            }
+        })
+        .collect()
 }
 
 fn set_labels(batches: &mut [Batch], labels: Vec<Option<Arc<IncidentLabels>>>) {
-    for (item, labels) in batches.iter_mut().flat_map(|batch| &mut batch.items).zip(labels) {
+    for (item, labels) in batches
+        .iter_mut()
+        .flat_map(|batch| &mut batch.items)
+        .zip(labels)
+    {
         if let Item::Alert(alert) = item {
             alert.incident = labels;
         }
@@ -174,15 +245,28 @@ impl Stored for Vec<HeartbeatReport> {
     fn to_format(&self, format: u32) -> Result<Vec<u8>, CodecError> {
         let bytes = with_health(self, self.iter().map(|heartbeat| &heartbeat.report), format)?;
         let addresses = Vec::from_iter(self.iter().map(|heartbeat| heartbeat.address));
-        Ok(if format < REVOCATIONS_FORMAT { bytes } else { postcard::to_extend(&addresses, bytes)? })
+        Ok(if format < REVOCATIONS_FORMAT {
+            bytes
+        } else {
+            postcard::to_extend(&addresses, bytes)?
+        })
     }
 
     fn from_format(format: u32, bytes: &[u8]) -> Result<Self, CodecError> {
         let (mut heartbeats, rest): (Self, _) = postcard::take_from_bytes(bytes)?;
-        let (health, addresses): (_, Vec<_>) =
-            if format < REVOCATIONS_FORMAT { Default::default() } else { postcard::from_bytes(rest)? };
-        set_health(heartbeats.iter_mut().map(|heartbeat| &mut heartbeat.report), health);
-        heartbeats.iter_mut().zip(addresses).for_each(|(heartbeat, address)| heartbeat.address = address);
+        let (health, addresses): (_, Vec<_>) = if format < REVOCATIONS_FORMAT {
+            Default::default()
+        } else {
+            postcard::from_bytes(rest)?
+        };
+        set_health(
+            heartbeats.iter_mut().map(|heartbeat| &mut heartbeat.report),
+            health,
+        );
+        heartbeats
+            .iter_mut()
+            .zip(addresses)
+            .for_each(|(heartbeat, address)| heartbeat.address = address);
         Ok(heartbeats)
     }
 }
@@ -193,27 +277,43 @@ impl Stored for Command {
             return with_action(self, action, format);
         }
         if let Self::Admit(admission) = self {
-            return append_v4(postcard::to_stdvec(self)?, &labels_of(&admission.batches), format);
+            return append_v4(
+                postcard::to_stdvec(self)?,
+                &labels_of(&admission.batches),
+                format,
+            );
         }
-        let Self::UpdateAgents(agents) = self else { return Ok(postcard::to_stdvec(self)?) };
-        let reports = agents.updates.iter().filter_map(|update| match &update.change {
-            AgentChange::Heartbeat(report) => Some(report),
-            AgentChange::Stopped | AgentChange::Missed { .. } => None,
-        });
+        let Self::UpdateAgents(agents) = self else {
+            return Ok(postcard::to_stdvec(self)?);
+        };
+        let reports = agents
+            .updates
+            .iter()
+            .filter_map(|update| match &update.change {
+                AgentChange::Heartbeat(report) => Some(report),
+                AgentChange::Stopped | AgentChange::Missed { .. } => None,
+            });
         with_health(self, reports, format)
     }
 
     fn from_format(format: u32, bytes: &[u8]) -> Result<Self, CodecError> {
         let (mut command, rest) = postcard::take_from_bytes(bytes)?;
         if let Self::UpdateAgents(agents) = &mut command {
-            let reports = agents.updates.iter_mut().filter_map(|update| match &mut update.change {
-                AgentChange::Heartbeat(report) => Some(report),
-                AgentChange::Stopped | AgentChange::Missed { .. } => None,
-            });
+            let reports = agents
+                .updates
+                .iter_mut()
+                .filter_map(|update| match &mut update.change {
+                    AgentChange::Heartbeat(report) => Some(report),
+                    AgentChange::Stopped | AgentChange::Missed { .. } => None,
+                });
             set_health(reports, read_health(rest, format)?);
         } else if let Self::Admit(admission) = &mut command {
             set_labels(&mut admission.batches, read_v4(rest, format)?);
-        } else if let Self::UserAction { action: UserAction::SetSilence(silence), .. } = &mut command {
+        } else if let Self::UserAction {
+            action: UserAction::SetSilence(silence),
+            ..
+        } = &mut command
+        {
             silence.recurrence = read_v4(rest, format)?;
         }
         Ok(command)
@@ -227,12 +327,19 @@ fn with_health<'a>(
 ) -> Result<Vec<u8>, CodecError> {
     Ok(match format {
         ..AGENT_HEALTH_FORMAT => postcard::to_stdvec(value)?,
-        _ => postcard::to_stdvec(&(value, Vec::from_iter(reports.map(|report| &report.components))))?,
+        _ => postcard::to_stdvec(&(
+            value,
+            Vec::from_iter(reports.map(|report| &report.components)),
+        ))?,
     })
 }
 
 fn read_health(bytes: &[u8], format: u32) -> Result<AgentHealth, CodecError> {
-    Ok(if format < AGENT_HEALTH_FORMAT { AgentHealth::new() } else { postcard::from_bytes(bytes)? })
+    Ok(if format < AGENT_HEALTH_FORMAT {
+        AgentHealth::new()
+    } else {
+        postcard::from_bytes(bytes)?
+    })
 }
 
 impl Stored for (Author, UserAction) {
@@ -250,8 +357,15 @@ impl Stored for (Author, UserAction) {
 }
 
 /// Encodes a value that contains the action. Returns an error if the format does not have the action.
-fn with_action(value: &impl Serialize, action: &UserAction, format: u32) -> Result<Vec<u8>, CodecError> {
-    #[expect(clippy::wildcard_enum_match_arm, reason = "every format has the others")]
+fn with_action(
+    value: &impl Serialize,
+    action: &UserAction,
+    format: u32,
+) -> Result<Vec<u8>, CodecError> {
+    #[expect(
+        clippy::wildcard_enum_match_arm,
+        reason = "every format has the others"
+    )]
     let since = match action {
         UserAction::ChangeAccount(AccountChange::LogInWithOidc { .. }) => ACCOUNTS_FORMAT,
         UserAction::Revoke(_) => REVOCATIONS_FORMAT,
@@ -263,7 +377,11 @@ fn with_action(value: &impl Serialize, action: &UserAction, format: u32) -> Resu
         return Err(CodecError::NotFinalized(format));
     }
     let bytes = postcard::to_stdvec(value)?;
-    if let UserAction::SetSilence(silence) = action { append_v4(bytes, &silence.recurrence, format) } else { Ok(bytes) }
+    if let UserAction::SetSilence(silence) = action {
+        append_v4(bytes, &silence.recurrence, format)
+    } else {
+        Ok(bytes)
+    }
 }
 
 /// A value that cannot be turned into bytes or back.
@@ -277,7 +395,9 @@ pub enum CodecError {
     )]
     SkippedRelease(u32),
     /// Members of the previous release could not apply the command.
-    #[error("the cluster has format {0}, which lacks this command; run `tiercelctl cluster finalize-upgrade` first")]
+    #[error(
+        "the cluster has format {0}, which lacks this command; run `tiercelctl cluster finalize-upgrade` first"
+    )]
     NotFinalized(u32),
     /// The value or its bytes are damaged.
     #[error(transparent)]
@@ -291,7 +411,9 @@ pub enum UnknownFormat {
         "it has format {found}, but this release ({RELEASE}) reads formats up to {FORMAT}; install {release} or a newer release"
     )]
     Newer { found: u32, release: String },
-    #[error("it has format {0}, which only early development builds wrote; start with an empty `data_dir`")]
+    #[error(
+        "it has format {0}, which only early development builds wrote; start with an empty `data_dir`"
+    )]
     Unreleased(u32),
 }
 
@@ -301,7 +423,10 @@ impl UnknownFormat {
         match found {
             ..FIRST_FORMAT => Err(Self::Unreleased(found)),
             FIRST_FORMAT..=FORMAT => Ok(()),
-            _ => Err(Self::Newer { found, release: release.to_string() }),
+            _ => Err(Self::Newer {
+                found,
+                release: release.to_string(),
+            }),
         }
     }
 }
@@ -316,12 +441,18 @@ pub struct Encoded {
 impl Encoded {
     /// Encodes a value in that format.
     pub fn new<T: Stored>(format: u32, value: &T) -> Result<Self, CodecError> {
-        let encoded = Self { format, bytes: Bytes::new() };
+        let encoded = Self {
+            format,
+            bytes: Bytes::new(),
+        };
         encoded.check()?;
         if format + 1 < FORMAT {
             return Err(CodecError::SkippedRelease(format));
         }
-        Ok(Self { bytes: value.to_format(format)?.into(), ..encoded })
+        Ok(Self {
+            bytes: value.to_format(format)?.into(),
+            ..encoded
+        })
     }
 
     pub fn decode<T: Stored>(&self) -> Result<T, CodecError> {
@@ -346,7 +477,12 @@ impl Encoded {
 
 impl fmt::Display for Encoded {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "{} bytes in format {}", self.bytes.len(), self.format)
+        write!(
+            formatter,
+            "{} bytes in format {}",
+            self.bytes.len(),
+            self.format
+        )
     }
 }
 

@@ -43,12 +43,17 @@ fn advice() -> String {
 }
 
 fn samples() -> TracerConfig {
-    TracerConfig::default().default_borrowed_bytes_value(&[0; 16]).default_string_value("rule=x".to_owned())
+    TracerConfig::default()
+        .default_borrowed_bytes_value(&[0; 16])
+        .default_string_value("rule=x".to_owned())
 }
 
 /// One value of each variant of an enum.
 fn variants<T: DeserializeOwned>() -> Vec<T> {
-    Tracer::new(samples()).trace_type(&Samples::new()).unwrap().1
+    Tracer::new(samples())
+        .trace_type(&Samples::new())
+        .unwrap()
+        .1
 }
 
 /// Commands that fill every collection of the state, then one of each variant.
@@ -75,46 +80,140 @@ fn commands() -> Vec<Command> {
         11 sent 11/1 G1
         11 admit web-1 1 14 ssh/a@pager ssh/b@pager
         11 resolve b benign";
-    let lines = script.lines().map(str::trim).filter(|line| !line.is_empty());
+    let lines = script
+        .lines()
+        .map(str::trim)
+        .filter(|line| !line.is_empty());
     let scripted = lines.map(|line| {
         let words: Vec<_> = line.split_whitespace().collect();
-        command(UnixMillis(words[0].parse::<u64>().unwrap() * 1000), words[1], &words[2..])
+        command(
+            UnixMillis(words[0].parse::<u64>().unwrap() * 1000),
+            words[1],
+            &words[2..],
+        )
     });
     let at = UnixMillis(8_000);
-    let through = ArchiveCursor { received_at: at, log_index: 1, offset: 2, number: 3 };
-    let batch = ArchivedBatch { receiver: "audit".into(), after: None, through, archived: 2, rejected: 1 };
-    let changes = variants().into_iter().map(|change| Command::ChangeMembership { at, author: ada(), change });
+    let through = ArchiveCursor {
+        received_at: at,
+        log_index: 1,
+        offset: 2,
+        number: 3,
+    };
+    let batch = ArchivedBatch {
+        receiver: "audit".into(),
+        after: None,
+        through,
+        archived: 2,
+        rejected: 1,
+    };
+    let changes = variants()
+        .into_iter()
+        .map(|change| Command::ChangeMembership {
+            at,
+            author: ada(),
+            change,
+        });
     let accounts = variants().into_iter().map(UserAction::ChangeAccount);
     let agent_tokens = variants().into_iter().map(UserAction::ChangeAgentToken);
     let bundles = variants().into_iter().map(UserAction::ChangeBundles);
-    let accounts =
-        accounts.chain(agent_tokens).chain(bundles).map(|action| Command::UserAction { at, author: ada(), action });
-    let actions = variants().into_iter().map(|action| Command::UserAction { at, author: ada(), action });
+    let accounts = accounts
+        .chain(agent_tokens)
+        .chain(bundles)
+        .map(|action| Command::UserAction {
+            at,
+            author: ada(),
+            action,
+        });
+    let actions = variants().into_iter().map(|action| Command::UserAction {
+        at,
+        author: ada(),
+        action,
+    });
     let archived = Command::AdvanceArchive { at, batch };
-    let config = NewConfig { text: "route: {}".into(), digest: 1, changes: "route".into(), file_of: Some(1) };
-    let configured = Command::UserAction { at, author: ada(), action: UserAction::ApplyConfig(config) };
-    let token = AgentToken { hash: [1; 32], expires_at: UnixMillis(u64::MAX), uses: 2 };
-    let token = UserAction::ChangeAgentToken(AgentTokenChange::Create { id: "1a2b3c4d".into(), token });
-    let token = Command::UserAction { at, author: ada(), action: token };
+    let config = NewConfig {
+        text: "route: {}".into(),
+        digest: 1,
+        changes: "route".into(),
+        file_of: Some(1),
+    };
+    let configured = Command::UserAction {
+        at,
+        author: ada(),
+        action: UserAction::ApplyConfig(config),
+    };
+    let token = AgentToken {
+        hash: [1; 32],
+        expires_at: UnixMillis(u64::MAX),
+        uses: 2,
+    };
+    let token = UserAction::ChangeAgentToken(AgentTokenChange::Create {
+        id: "1a2b3c4d".into(),
+        token,
+    });
+    let token = Command::UserAction {
+        at,
+        author: ada(),
+        action: token,
+    };
     let mut unhealthy = command(UnixMillis(12_000), "heartbeat", &["web-3"]);
     if let Command::UpdateAgents(agents) = &mut unhealthy
         && let AgentChange::Heartbeat(report) = &mut agents.updates[0].change
     {
         let state = tiercel_health::State::Failed;
-        report.components.push(Component { name: "detect".into(), state, reason: "stalled".into(), since_ms: 9 });
+        report.components.push(Component {
+            name: "detect".into(),
+            state,
+            reason: "stalled".into(),
+            since_ms: 9,
+        });
     }
-    let mut nightly = command(UnixMillis(12_000), "silence", &["2", "20", "900", "rule=backup"]);
-    if let Command::UserAction { action: UserAction::SetSilence(silence), .. } = &mut nightly {
-        silence.recurrence = Some(Recurrence { every_ms: 100_000.try_into().unwrap(), duration_ms: 9 });
+    let mut nightly = command(
+        UnixMillis(12_000),
+        "silence",
+        &["2", "20", "900", "rule=backup"],
+    );
+    if let Command::UserAction {
+        action: UserAction::SetSilence(silence),
+        ..
+    } = &mut nightly
+    {
+        silence.recurrence = Some(Recurrence {
+            every_ms: 100_000.try_into().unwrap(),
+            duration_ms: 9,
+        });
     }
-    let fields = vec![ExceptionField { name: "fd.name".into(), operator: "=".into(), value: "/a".into() }];
+    let fields = vec![ExceptionField {
+        name: "fd.name".into(),
+        operator: "=".into(),
+        value: "/a".into(),
+    }];
     let [rule, reason, author] = ["shell", "normal", ""].map(Into::into);
-    let exception =
-        Exception { rule, is_correlation: false, fields, reason, author, proposed_at: at, accepted_by: None };
-    let action = UserAction::ChangeException { id: "e".into(), change: ExceptionChange::Propose(exception) };
-    let proposed = Command::UserAction { at, author: ada(), action };
+    let exception = Exception {
+        rule,
+        is_correlation: false,
+        fields,
+        reason,
+        author,
+        proposed_at: at,
+        accepted_by: None,
+    };
+    let action = UserAction::ChangeException {
+        id: "e".into(),
+        change: ExceptionChange::Propose(exception),
+    };
+    let proposed = Command::UserAction {
+        at,
+        author: ada(),
+        action,
+    };
     let others = [archived, configured, token, unhealthy, nightly, proposed].into_iter();
-    scripted.chain(others).chain(changes).chain(accounts).chain(actions).chain(variants()).collect()
+    scripted
+        .chain(others)
+        .chain(changes)
+        .chain(accounts)
+        .chain(actions)
+        .chain(variants())
+        .collect()
 }
 
 fn state() -> State {
@@ -123,9 +222,19 @@ fn state() -> State {
 
 fn replay(format: u32, commands: impl IntoIterator<Item = Command>) -> State {
     let mut state = State::default();
-    state.apply(Command::InitCluster { cluster_id: Uuid::from_u128(1), format, link_key: LinkKey([7; 32]) });
+    state.apply(Command::InitCluster {
+        cluster_id: Uuid::from_u128(1),
+        format,
+        link_key: LinkKey([7; 32]),
+    });
     let cluster = Uuid::from_u128(2);
-    state.start_new_cluster(&NewCluster { cluster, node: 1, at: UnixMillis(1), author: ada(), action: "restore" });
+    state.start_new_cluster(&NewCluster {
+        cluster,
+        node: 1,
+        at: UnixMillis(1),
+        author: ada(),
+        action: "restore",
+    });
     state.set_members([1, 2, 3].into());
     state.set_members([1, 2].into());
     for command in commands {
@@ -140,11 +249,19 @@ fn every_format_is_read() {
         let encoded = stored(format, "state", || state().to_format(FORMAT).unwrap());
         let mut text = State::from_format(format, &encoded).unwrap().render();
         let encoded = stored(format, "commands", || {
-            let encoded: Vec<_> = commands().iter().map(|command| command.to_format(FORMAT).unwrap()).collect();
+            let encoded: Vec<_> = commands()
+                .iter()
+                .map(|command| command.to_format(FORMAT).unwrap())
+                .collect();
             postcard::to_stdvec(&encoded).unwrap()
         });
         for command in postcard::from_bytes::<Vec<Vec<u8>>>(&encoded).unwrap() {
-            writeln!(text, "{:?}", Command::from_format(format, &command).unwrap()).unwrap();
+            writeln!(
+                text,
+                "{:?}",
+                Command::from_format(format, &command).unwrap()
+            )
+            .unwrap();
         }
         stored(format, "expected.txt", || text.clone().into_bytes());
         expect_test::expect_file![file(format, "expected.txt")].assert_eq(&text);
@@ -156,9 +273,24 @@ fn every_format_is_read() {
 fn format_is_written_as_by_the_release_that_introduced_it() {
     for format in FIRST_FORMAT.max(FORMAT - 1)..=FORMAT {
         let state = fs::read(file(format, "state")).unwrap();
-        assert_eq!(State::from_format(format, &state).unwrap().to_format(format).unwrap(), state);
-        for command in postcard::from_bytes::<Vec<Vec<u8>>>(&fs::read(file(format, "commands")).unwrap()).unwrap() {
-            assert_eq!(Command::from_format(format, &command).unwrap().to_format(format).unwrap(), command);
+        assert_eq!(
+            State::from_format(format, &state)
+                .unwrap()
+                .to_format(format)
+                .unwrap(),
+            state
+        );
+        for command in
+            postcard::from_bytes::<Vec<Vec<u8>>>(&fs::read(file(format, "commands")).unwrap())
+                .unwrap()
+        {
+            assert_eq!(
+                Command::from_format(format, &command)
+                    .unwrap()
+                    .to_format(format)
+                    .unwrap(),
+                command
+            );
         }
     }
 }
@@ -167,15 +299,27 @@ fn format_is_written_as_by_the_release_that_introduced_it() {
 #[test]
 fn commands_of_each_format_lead_to_its_state() {
     for format in FIRST_FORMAT..=FORMAT {
-        let commands: Vec<Vec<u8>> = postcard::from_bytes(&fs::read(file(format, "commands")).unwrap()).unwrap();
-        let state = replay(format, commands.iter().map(|bytes| Command::from_format(format, bytes).unwrap()));
-        assert!(state.to_format(format).unwrap() == fs::read(file(format, "state")).unwrap(), "format {format}");
+        let commands: Vec<Vec<u8>> =
+            postcard::from_bytes(&fs::read(file(format, "commands")).unwrap()).unwrap();
+        let state = replay(
+            format,
+            commands
+                .iter()
+                .map(|bytes| Command::from_format(format, bytes).unwrap()),
+        );
+        assert!(
+            state.to_format(format).unwrap() == fs::read(file(format, "state")).unwrap(),
+            "format {format}"
+        );
     }
 }
 
 #[test]
 fn accounts_change_as_before_until_the_upgrade_is_finalized() {
-    let access = |role| Access { role, scope: "".into() };
+    let access = |role| Access {
+        role,
+        scope: "".into(),
+    };
     let user = || "ada".into();
     let token = ApiToken {
         hash: [1; 32],
@@ -184,29 +328,64 @@ fn accounts_change_as_before_until_the_upgrade_is_finalized() {
         expires_at: UnixMillis(u64::MAX),
         last_used_at: None,
     };
-    let command =
-        |change| Command::UserAction { at: UnixMillis(0), author: ada(), action: UserAction::ChangeAccount(change) };
-    let set_role = |role| AccountChange::UpdateUser { user: user(), access: access(role), is_disabled: false };
+    let command = |change| Command::UserAction {
+        at: UnixMillis(0),
+        author: ada(),
+        action: UserAction::ChangeAccount(change),
+    };
+    let set_role = |role| AccountChange::UpdateUser {
+        user: user(),
+        access: access(role),
+        is_disabled: false,
+    };
     let changes = [
-        AccountChange::AddUser { user: user(), access: access(ClientRole::Viewer), login: LoginMethod::None },
-        AccountChange::AddToken { user: user(), name: "ci".into(), token },
+        AccountChange::AddUser {
+            user: user(),
+            access: access(ClientRole::Viewer),
+            login: LoginMethod::None,
+        },
+        AccountChange::AddToken {
+            user: user(),
+            name: "ci".into(),
+            token,
+        },
         set_role(ClientRole::Analyst),
     ];
     let mut state = replay(2, changes.map(command));
-    let role =
-        |state: &State| state.users().next().unwrap().1.authenticate(&[1; 32], UnixMillis(0)).unwrap().access.role;
+    let role = |state: &State| {
+        state
+            .users()
+            .next()
+            .unwrap()
+            .1
+            .authenticate(&[1; 32], UnixMillis(0))
+            .unwrap()
+            .access
+            .role
+    };
     assert_eq!(role(&state), ClientRole::Analyst);
-    let identity = OidcIdentity { issuer: "a".into(), subject: "b".into(), name: "c".into() };
+    let identity = OidcIdentity {
+        issuer: "a".into(),
+        subject: "b".into(),
+        name: "c".into(),
+    };
     let log_in = command(AccountChange::LogInWithOidc {
         user: "c~1".into(),
         identity,
         access: Access::default(),
         session: [2; 32],
     });
-    assert!(matches!(log_in.to_format(2), Err(CodecError::NotFinalized(2))));
+    assert!(matches!(
+        log_in.to_format(2),
+        Err(CodecError::NotFinalized(2))
+    ));
 
     let change = MembershipChange::RaiseFormat { format: 3 };
-    state.apply(Command::ChangeMembership { at: UnixMillis(0), author: ada(), change });
+    state.apply(Command::ChangeMembership {
+        at: UnixMillis(0),
+        author: ada(),
+        change,
+    });
     state.apply(command(set_role(ClientRole::Admin)));
     assert_eq!(role(&state), ClientRole::Analyst);
 }
@@ -224,19 +403,35 @@ fn upgrade_keeps_the_state_and_starts_incidents_when_it_is_finalized() {
     state.apply(Command::from_format(3, &attack(20_000).to_format(3).unwrap()).unwrap());
     upgraded.apply(attack(20_000));
     assert!(upgraded.to_format(3).unwrap() == state.to_format(3).unwrap());
-    assert_eq!((upgraded.incidents().count(), upgraded.counters().notifications - before), (0, 2));
+    assert_eq!(
+        (
+            upgraded.incidents().count(),
+            upgraded.counters().notifications - before
+        ),
+        (0, 2)
+    );
 
     let change = MembershipChange::RaiseFormat { format: 4 };
-    upgraded.apply(Command::ChangeMembership { at: UnixMillis(0), author: ada(), change });
+    upgraded.apply(Command::ChangeMembership {
+        at: UnixMillis(0),
+        author: ada(),
+        change,
+    });
     upgraded.apply(attack(21_000));
     assert_eq!(upgraded.incidents().count(), 1);
 }
 
 #[test]
 fn format_before_the_first_release_is_rejected() {
-    let encoded = Encoded { format: 1, bytes: state().to_format(FORMAT).unwrap().into() };
+    let encoded = Encoded {
+        format: 1,
+        bytes: state().to_format(FORMAT).unwrap().into(),
+    };
     let error = encoded.decode::<State>().unwrap_err().to_string();
-    assert!(error.contains("format 1, which only early development builds wrote"), "{error}");
+    assert!(
+        error.contains("format 1, which only early development builds wrote"),
+        "{error}"
+    );
 }
 
 /// Describes the bytes of each stored type: names, order and types of its fields and variants.
@@ -286,7 +481,9 @@ fn types() -> String {
         IncidentLabels
     );
     let registry = tracer.registry().expect("every enum is in the lists above");
-    registry.iter().fold(String::new(), |text, (name, format)| format!("{text}{name}: {format:?}\n"))
+    registry.iter().fold(String::new(), |text, (name, format)| {
+        format!("{text}{name}: {format:?}\n")
+    })
 }
 
 #[test]
@@ -294,7 +491,10 @@ fn stored_types_change_only_with_the_format() {
     let types = types();
     let known = stored(FORMAT, "types.txt", || types.clone().into_bytes());
     let known = String::from_utf8(known).unwrap();
-    let changed: Vec<_> = types.lines().filter(|line| !known.lines().any(|known| known == *line)).collect();
+    let changed: Vec<_> = types
+        .lines()
+        .filter(|line| !known.lines().any(|known| known == *line))
+        .collect();
     assert!(
         types == known,
         "stored types have changed, so data of format {FORMAT} is lost; {}\n{changed:#?}",
@@ -306,6 +506,12 @@ fn stored_types_change_only_with_the_format() {
 fn sample_fills_every_collection() {
     let text = format!("{:#?}", state());
     // Fields of the state are indented by 4, their own collections by 8.
-    let is_empty = |line: &&str| (line.ends_with("{},") || line.ends_with("[],")) && line.find(|c| c != ' ') <= Some(8);
-    assert_eq!(text.lines().filter(is_empty).collect::<Vec<_>>(), [""; 0], "fill them in `commands`");
+    let is_empty = |line: &&str| {
+        (line.ends_with("{},") || line.ends_with("[],")) && line.find(|c| c != ' ') <= Some(8)
+    };
+    assert_eq!(
+        text.lines().filter(is_empty).collect::<Vec<_>>(),
+        [""; 0],
+        "fill them in `commands`"
+    );
 }

@@ -23,7 +23,10 @@ pub(crate) struct Expiring<K: Ord, V> {
 
 impl<K: Ord + Copy, V> From<BTreeMap<K, (UnixMillis, V)>> for Expiring<K, V> {
     fn from(by_key: BTreeMap<K, (UnixMillis, V)>) -> Self {
-        let by_end = by_key.iter().map(|(key, (ends_at, _))| (*ends_at, *key)).collect();
+        let by_end = by_key
+            .iter()
+            .map(|(key, (ends_at, _))| (*ends_at, *key))
+            .collect();
         Self { by_key, by_end }
     }
 }
@@ -36,17 +39,28 @@ impl<K: Ord, V> From<Expiring<K, V>> for BTreeMap<K, (UnixMillis, V)> {
 
 impl<K: Ord, V> Default for Expiring<K, V> {
     fn default() -> Self {
-        Self { by_key: BTreeMap::new(), by_end: BTreeSet::new() }
+        Self {
+            by_key: BTreeMap::new(),
+            by_end: BTreeSet::new(),
+        }
     }
 }
 
 impl<K: Ord + Copy, V> Expiring<K, V> {
     /// Inserts an entry and returns how many others were evicted for it.
-    pub(crate) fn insert(&mut self, key: K, ends_at: UnixMillis, value: V, entries_max: usize) -> u64 {
+    pub(crate) fn insert(
+        &mut self,
+        key: K,
+        ends_at: UnixMillis,
+        value: V,
+        entries_max: usize,
+    ) -> u64 {
         self.remove(key);
         let mut evicted = 0;
         while self.by_key.len() >= entries_max {
-            let Some((_, first)) = self.by_end.pop_first() else { break };
+            let Some((_, first)) = self.by_end.pop_first() else {
+                break;
+            };
             self.by_key.remove(&first);
             evicted += 1;
         }
@@ -57,12 +71,18 @@ impl<K: Ord + Copy, V> Expiring<K, V> {
 
     /// Returns the value unless it has expired.
     pub(crate) fn get(&self, key: K, now: UnixMillis) -> Option<&V> {
-        self.by_key.get(&key).filter(|(ends_at, _)| now < *ends_at).map(|(_, value)| value)
+        self.by_key
+            .get(&key)
+            .filter(|(ends_at, _)| now < *ends_at)
+            .map(|(_, value)| value)
     }
 
     /// Returns the value for modification unless it has expired.
     pub(crate) fn get_mut(&mut self, key: K, now: UnixMillis) -> Option<&mut V> {
-        self.by_key.get_mut(&key).filter(|(ends_at, _)| now < *ends_at).map(|(_, value)| value)
+        self.by_key
+            .get_mut(&key)
+            .filter(|(ends_at, _)| now < *ends_at)
+            .map(|(_, value)| value)
     }
 
     /// Removes an entry and returns its value, even if it has expired.
@@ -88,6 +108,8 @@ impl<K: Ord + Copy, V> Expiring<K, V> {
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&K, UnixMillis, &V)> {
-        self.by_key.iter().map(|(key, (ends_at, value))| (key, *ends_at, value))
+        self.by_key
+            .iter()
+            .map(|(key, (ends_at, value))| (key, *ends_at, value))
     }
 }

@@ -32,7 +32,10 @@ struct Part<K, V> {
 
 impl<K, V> Default for PersistentMap<K, V> {
     fn default() -> Self {
-        Self { parts: VecDeque::new(), len: 0 }
+        Self {
+            parts: VecDeque::new(),
+            len: 0,
+        }
     }
 }
 
@@ -43,7 +46,10 @@ impl<K: Ord + Copy, V: Clone> PersistentMap<K, V> {
 
     pub(crate) fn get(&self, key: K) -> Option<&V> {
         let (_, part) = self.parts.get(self.part_index(key))?;
-        part.keys.binary_search(&key).ok().map(|at| &part.values[at])
+        part.keys
+            .binary_search(&key)
+            .ok()
+            .map(|at| &part.values[at])
     }
 
     pub(crate) fn get_mut(&mut self, key: K) -> Option<&mut V> {
@@ -61,7 +67,13 @@ impl<K: Ord + Copy, V: Clone> PersistentMap<K, V> {
     pub(crate) fn insert(&mut self, key: K, value: V) {
         let index = self.part_index(key);
         let Some((low, part)) = self.parts.get_mut(index) else {
-            self.parts.push_back((key, Arc::new(Part { keys: vec![key], values: vec![value] })));
+            self.parts.push_back((
+                key,
+                Arc::new(Part {
+                    keys: vec![key],
+                    values: vec![value],
+                }),
+            ));
             self.len = 1;
             return;
         };
@@ -72,7 +84,8 @@ impl<K: Ord + Copy, V: Clone> PersistentMap<K, V> {
             Err(at) => {
                 self.len += 1;
                 if let Some(upper) = part.insert(at, key, value) {
-                    self.parts.insert(index + 1, (upper.keys[0], Arc::new(upper)));
+                    self.parts
+                        .insert(index + 1, (upper.keys[0], Arc::new(upper)));
                 }
             }
         }
@@ -93,12 +106,16 @@ impl<K: Ord + Copy, V: Clone> PersistentMap<K, V> {
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&K, &V)> {
-        self.parts.iter().flat_map(|(_, part)| part.keys.iter().zip(&part.values))
+        self.parts
+            .iter()
+            .flat_map(|(_, part)| part.keys.iter().zip(&part.values))
     }
 
     /// Index of the part that contains the key or would contain it.
     fn part_index(&self, key: K) -> usize {
-        self.parts.partition_point(|(low, _)| *low <= key).saturating_sub(1)
+        self.parts
+            .partition_point(|(low, _)| *low <= key)
+            .saturating_sub(1)
     }
 }
 
@@ -116,7 +133,10 @@ impl<K: Copy, V> Part<K, V> {
         }
         // Split at the end for ascending keys, so that they leave full parts behind.
         let middle = if at == PART_MAX { at } else { PART_MAX / 2 };
-        let upper = Self { keys: self.keys.split_off(middle), values: self.values.split_off(middle) };
+        let upper = Self {
+            keys: self.keys.split_off(middle),
+            values: self.values.split_off(middle),
+        };
         self.fit();
         Some(upper)
     }
@@ -139,7 +159,9 @@ impl<K: Copy, V> Part<K, V> {
 impl<K: Ord + Copy, V: Clone> FromIterator<(K, V)> for PersistentMap<K, V> {
     fn from_iter<I: IntoIterator<Item = (K, V)>>(entries: I) -> Self {
         let mut map = Self::default();
-        entries.into_iter().for_each(|(key, value)| map.insert(key, value));
+        entries
+            .into_iter()
+            .for_each(|(key, value)| map.insert(key, value));
         map
     }
 }
@@ -147,12 +169,15 @@ impl<K: Ord + Copy, V: Clone> FromIterator<(K, V)> for PersistentMap<K, V> {
 impl<K: Ord + Copy + Serialize, V: Clone + Serialize> Serialize for PersistentMap<K, V> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut map = serializer.serialize_map(Some(self.len))?;
-        self.iter().try_for_each(|(key, value)| map.serialize_entry(key, value))?;
+        self.iter()
+            .try_for_each(|(key, value)| map.serialize_entry(key, value))?;
         map.end()
     }
 }
 
-impl<'de, K: Ord + Copy + Deserialize<'de>, V: Clone + Deserialize<'de>> Deserialize<'de> for PersistentMap<K, V> {
+impl<'de, K: Ord + Copy + Deserialize<'de>, V: Clone + Deserialize<'de>> Deserialize<'de>
+    for PersistentMap<K, V>
+{
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         deserializer.deserialize_map(Entries(PhantomData))
     }
@@ -160,7 +185,9 @@ impl<'de, K: Ord + Copy + Deserialize<'de>, V: Clone + Deserialize<'de>> Deseria
 
 struct Entries<K, V>(PhantomData<(K, V)>);
 
-impl<'de, K: Ord + Copy + Deserialize<'de>, V: Clone + Deserialize<'de>> Visitor<'de> for Entries<K, V> {
+impl<'de, K: Ord + Copy + Deserialize<'de>, V: Clone + Deserialize<'de>> Visitor<'de>
+    for Entries<K, V>
+{
     type Value = PersistentMap<K, V>;
 
     fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -234,7 +261,11 @@ mod tests {
         let copy = map.clone();
         map.insert(77, 1);
         map.remove(5_000);
-        let own = map.parts.iter().zip(&copy.parts).filter(|((_, part), (_, copied))| !Arc::ptr_eq(part, copied));
+        let own = map
+            .parts
+            .iter()
+            .zip(&copy.parts)
+            .filter(|((_, part), (_, copied))| !Arc::ptr_eq(part, copied));
         assert_eq!((own.count(), map.parts.len()), (2, 79));
         assert_eq!((copy.get(77), copy.get(5_000)), (Some(&0), Some(&0)));
     }

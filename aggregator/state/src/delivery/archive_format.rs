@@ -43,7 +43,10 @@ impl ArchiveAlert {
             log_offset: self.log_offset,
             duplicates: self.seen.saturating_sub(1),
             outcome: self.outcome.clone(),
-            sender: ArchivedSender { kind: self.sender.kind.name().to_owned(), name: self.sender.name.clone() },
+            sender: ArchivedSender {
+                kind: self.sender.kind.name().to_owned(),
+                name: self.sender.name.clone(),
+            },
             processes: self.alert.processes.clone(),
         };
         self.alert.to_json_with(&envelope)
@@ -52,10 +55,20 @@ impl ArchiveAlert {
     /// Parses the result of [`Self::to_json`].
     pub fn from_json(text: &str) -> anyhow::Result<Self> {
         let document: Value = serde_json::from_str(text)?;
-        let envelope = ArchiveEnvelope::deserialize(&document["tiercel"]).context("invalid object `tiercel`")?;
-        let received_at = envelope.received_at.parse::<jiff::Timestamp>()?.as_millisecond();
-        let kinds = [SenderKind::Agent, SenderKind::HttpInput, SenderKind::Cluster];
-        let kind = kinds.into_iter().find(|kind| kind.name() == envelope.sender.kind);
+        let envelope = ArchiveEnvelope::deserialize(&document["tiercel"])
+            .context("invalid object `tiercel`")?;
+        let received_at = envelope
+            .received_at
+            .parse::<jiff::Timestamp>()?
+            .as_millisecond();
+        let kinds = [
+            SenderKind::Agent,
+            SenderKind::HttpInput,
+            SenderKind::Cluster,
+        ];
+        let kind = kinds
+            .into_iter()
+            .find(|kind| kind.name() == envelope.sender.kind);
         Ok(Self {
             alert_id: envelope.alert_id.parse()?,
             received_at: UnixMillis(u64::try_from(received_at)?),
@@ -65,8 +78,15 @@ impl ArchiveAlert {
             incident: envelope.incident.map(|id| id.parse()).transpose()?,
             seen: envelope.duplicates + 1,
             outcome: envelope.outcome,
-            sender: Sender { kind: kind.ok_or_else(|| anyhow!("unknown kind of sender"))?, name: envelope.sender.name },
-            alert: Alert { processes: envelope.processes, ..Alert::from_falco_value(&document)? }.into(),
+            sender: Sender {
+                kind: kind.ok_or_else(|| anyhow!("unknown kind of sender"))?,
+                name: envelope.sender.name,
+            },
+            alert: Alert {
+                processes: envelope.processes,
+                ..Alert::from_falco_value(&document)?
+            }
+            .into(),
         })
     }
 }

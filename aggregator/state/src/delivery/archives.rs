@@ -81,15 +81,23 @@ impl Archives {
     /// Advances an archive. A batch that was read from another cursor is ignored: another leader has already sent it.
     pub(crate) fn advance(&mut self, batch: ArchivedBatch) {
         let before = self.0.get(&batch.receiver).copied();
-        if before.map(|progress| progress.cursor) != batch.after || batch.after >= Some(batch.through) {
+        if before.map(|progress| progress.cursor) != batch.after
+            || batch.after >= Some(batch.through)
+        {
             return;
         }
-        let furthest_behind = self.0.iter().min_by_key(|(_, progress)| progress.cursor).map(|(name, _)| name.clone());
+        let furthest_behind = self
+            .0
+            .iter()
+            .min_by_key(|(_, progress)| progress.cursor)
+            .map(|(name, _)| name.clone());
         if before.is_none() && self.0.len() >= ARCHIVES_MAX {
             furthest_behind.and_then(|name| self.0.remove(&name));
         }
         let processed = batch.archived + batch.rejected;
-        let expected = batch.after.map_or(processed, |after| batch.through.number.saturating_sub(after.number));
+        let expected = batch.after.map_or(processed, |after| {
+            batch.through.number.saturating_sub(after.number)
+        });
         let progress = self.0.entry(batch.receiver).or_default();
         progress.cursor = batch.through;
         progress.archived += batch.archived;
@@ -110,12 +118,23 @@ mod tests {
     use super::*;
 
     fn cursor(number: u64) -> ArchiveCursor {
-        ArchiveCursor { received_at: UnixMillis(number), log_index: number, offset: 0, number }
+        ArchiveCursor {
+            received_at: UnixMillis(number),
+            log_index: number,
+            offset: 0,
+            number,
+        }
     }
 
     fn batch(after: Option<u64>, through: u64, archived: u64) -> ArchivedBatch {
         let (after, through) = (after.map(cursor), cursor(through));
-        ArchivedBatch { receiver: "audit".into(), after, through, archived, rejected: 0 }
+        ArchivedBatch {
+            receiver: "audit".into(),
+            after,
+            through,
+            archived,
+            rejected: 0,
+        }
     }
 
     #[test]
@@ -129,7 +148,10 @@ mod tests {
         // Alerts 21 to 27 were removed from the history.
         archives.advance(batch(Some(20), 30, 3));
         let progress = archives.get("audit").unwrap();
-        assert_eq!((progress.archived, progress.missed, progress.cursor), (17, 7, cursor(30)));
+        assert_eq!(
+            (progress.archived, progress.missed, progress.cursor),
+            (17, 7, cursor(30))
+        );
         assert_eq!(progress.lag(42), 12);
     }
 
@@ -137,7 +159,10 @@ mod tests {
     fn archive_that_is_furthest_behind_makes_room() {
         let mut archives = Archives::default();
         for number in 1..=300 {
-            archives.advance(ArchivedBatch { receiver: format!("{number}").into(), ..batch(None, number, 1) });
+            archives.advance(ArchivedBatch {
+                receiver: format!("{number}").into(),
+                ..batch(None, number, 1)
+            });
         }
         assert_eq!(archives.iter().count(), ARCHIVES_MAX);
         assert!(archives.get("1").is_none() && archives.get("300").is_some());

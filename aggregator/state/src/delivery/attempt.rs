@@ -74,7 +74,12 @@ pub enum FailureReason {
 }
 
 impl FailureReason {
-    pub const ALL: [Self; 4] = [Self::Rejected, Self::Expired, Self::Restored, Self::ResultUnknown];
+    pub const ALL: [Self; 4] = [
+        Self::Rejected,
+        Self::Expired,
+        Self::Restored,
+        Self::ResultUnknown,
+    ];
 
     /// Name in logs and metrics.
     pub fn name(self) -> &'static str {

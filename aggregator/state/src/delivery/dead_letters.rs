@@ -36,7 +36,9 @@ impl DeadLetters {
         self.by_id.insert(id, letter);
         let mut evicted = 0;
         while self.by_id.len() > LETTERS_MAX || (self.bytes > BYTES_MAX && self.by_id.len() > 1) {
-            let Some((_, oldest)) = self.by_id.pop_first() else { break };
+            let Some((_, oldest)) = self.by_id.pop_first() else {
+                break;
+            };
             self.bytes -= oldest.row.content.bytes();
             evicted += 1;
         }

@@ -85,7 +85,10 @@ pub(crate) struct GroupContent {
 
 /// Findings by fingerprint, and their size: each alert of a group needs it. Serialised without the size.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(from = "BTreeMap<u128, OtherFinding>", into = "BTreeMap<u128, OtherFinding>")]
+#[serde(
+    from = "BTreeMap<u128, OtherFinding>",
+    into = "BTreeMap<u128, OtherFinding>"
+)]
 pub(crate) struct Others {
     by_fingerprint: BTreeMap<u128, OtherFinding>,
     bytes: usize,
@@ -130,20 +133,42 @@ impl Groups {
             self.by_key.insert(key, Group::new(receiver, grouping, now));
             self.by_due.insert((now, key));
         }
-        let Some(group) = self.by_key.get_mut(&key) else { return GroupResult::Full };
+        let Some(group) = self.by_key.get_mut(&key) else {
+            return GroupResult::Full;
+        };
         // The timers of the route may have changed.
         group.grouping = grouping.clone();
         let fingerprint = finding.alert.fingerprint;
         let priority = finding.alert.priority;
-        if let Some(notified) = group.notified.get_mut(fingerprint, now).filter(|known| priority >= known.priority) {
+        if let Some(notified) = group
+            .notified
+            .get_mut(fingerprint, now)
+            .filter(|known| priority >= known.priority)
+        {
             notified.suppressed += 1 + finding.suppressed;
-            return GroupResult::Known { in_alert: notified.in_alert };
+            return GroupResult::Known {
+                in_alert: notified.in_alert,
+            };
         }
-        finding.suppressed += group.notified.remove(fingerprint).map_or(0, |notified| notified.suppressed);
-        let notified = Notified { in_alert: finding.alert_id, priority, suppressed: 0 };
-        group.notified.insert(fingerprint, now.plus_ms(grouping.repeat_interval_ms), notified, NOTIFIED_PER_GROUP_MAX);
+        finding.suppressed += group
+            .notified
+            .remove(fingerprint)
+            .map_or(0, |notified| notified.suppressed);
+        let notified = Notified {
+            in_alert: finding.alert_id,
+            priority,
+            suppressed: 0,
+        };
+        group.notified.insert(
+            fingerprint,
+            now.plus_ms(grouping.repeat_interval_ms),
+            notified,
+            NOTIFIED_PER_GROUP_MAX,
+        );
         let has_room = self.gathered_bytes < GATHERED_BYTES_MAX;
-        let content = group.gathered.get_or_insert_with(|| GroupContent::begin(&group.grouping, &finding));
+        let content = group
+            .gathered
+            .get_or_insert_with(|| GroupContent::begin(&group.grouping, &finding));
         let bytes = content.bytes();
         let is_new = content.add(finding, has_room);
         self.gathered_bytes = self.gathered_bytes + content.bytes() - bytes;
@@ -163,8 +188,12 @@ impl Groups {
     pub(crate) fn finish(&mut self, now: UnixMillis) -> Vec<(Text, GroupContent)> {
         let mut messages = Vec::new();
         while self.by_due.first().is_some_and(|(due, _)| *due <= now) {
-            let Some((_, key)) = self.by_due.pop_first() else { break };
-            let Some(mut group) = self.by_key.remove(&key) else { continue };
+            let Some((_, key)) = self.by_due.pop_first() else {
+                break;
+            };
+            let Some(mut group) = self.by_key.remove(&key) else {
+                continue;
+            };
             if let Some(content) = group.gathered.take() {
                 self.gathered_bytes -= content.bytes();
                 messages.push((group.receiver.clone(), content));
@@ -172,7 +201,9 @@ impl Groups {
             } else {
                 // The group stays idle until the last repeat interval has passed.
                 group.notified.expire(now);
-                let Some(kept_until) = group.notified.last_end() else { continue };
+                let Some(kept_until) = group.notified.last_end() else {
+                    continue;
+                };
                 group.is_resting = true;
                 group.due = kept_until;
             }
@@ -186,7 +217,9 @@ impl Groups {
     pub(crate) fn take_gathered(&mut self) -> Vec<(Text, GroupContent)> {
         self.gathered_bytes = 0;
         let groups = self.by_key.values_mut();
-        groups.filter_map(|group| Some((group.receiver.clone(), group.gathered.take()?))).collect()
+        groups
+            .filter_map(|group| Some((group.receiver.clone(), group.gathered.take()?)))
+            .collect()
     }
 
     /// Lets `remove` take findings out of what each group has gathered. Returns their number, and the affected pairs of receiver
@@ -198,7 +231,9 @@ impl Groups {
         let mut cancelled = 0;
         let mut suppressed = Vec::new();
         for group in self.by_key.values_mut() {
-            let Some(content) = &mut group.gathered else { continue };
+            let Some(content) = &mut group.gathered else {
+                continue;
+            };
             let findings = content.findings_len();
             let bytes = content.bytes();
             for fingerprint in remove(&group.receiver, content) {
@@ -224,7 +259,11 @@ impl Groups {
     /// Marks the selected findings as not notified.
     pub(crate) fn unmark_all(&mut self, is_selected: impl Fn(u128) -> bool) {
         for group in self.by_key.values_mut() {
-            let selected = group.notified.iter().map(|(fingerprint, _, _)| *fingerprint).filter(|it| is_selected(*it));
+            let selected = group
+                .notified
+                .iter()
+                .map(|(fingerprint, _, _)| *fingerprint)
+                .filter(|it| is_selected(*it));
             for fingerprint in selected.collect::<Vec<_>>() {
                 group.notified.remove(fingerprint);
             }
@@ -246,30 +285,55 @@ impl Groups {
     pub(crate) fn known_until(&self, receiver: &Text, fingerprint: u128) -> Option<UnixMillis> {
         let groups = self.iter().filter(|group| group.receiver == *receiver);
         let mut findings = groups.flat_map(|group| group.notified.iter());
-        findings.find(|(known, _, _)| **known == fingerprint).map(|(_, ends_at, _)| ends_at)
+        findings
+            .find(|(known, _, _)| **known == fingerprint)
+            .map(|(_, ends_at, _)| ends_at)
     }
 
     /// When the receiver is notified about a finding that a group has gathered since `before`.
-    pub(crate) fn due_for(&self, receiver: &Text, fingerprint: u128, before: &Self) -> Option<UnixMillis> {
-        let gathered = |group: &Group| group.gathered.as_ref().is_some_and(|content| content.contains(fingerprint));
-        let groups = self.by_key.iter().filter(|(_, group)| group.receiver == *receiver && gathered(group));
+    pub(crate) fn due_for(
+        &self,
+        receiver: &Text,
+        fingerprint: u128,
+        before: &Self,
+    ) -> Option<UnixMillis> {
+        let gathered = |group: &Group| {
+            group
+                .gathered
+                .as_ref()
+                .is_some_and(|content| content.contains(fingerprint))
+        };
+        let groups = self
+            .by_key
+            .iter()
+            .filter(|(_, group)| group.receiver == *receiver && gathered(group));
         let mut changed = groups.filter(|(key, group)| before.by_key.get(*key) != Some(*group));
         changed.next().map(|(_, group)| group.due)
     }
 
     /// Returns the keys of the groups that are due.
     pub(crate) fn due(&self, now: UnixMillis) -> Vec<u128> {
-        self.by_due.iter().take_while(|(due, _)| *due <= now).map(|(_, key)| *key).collect()
+        self.by_due
+            .iter()
+            .take_while(|(due, _)| *due <= now)
+            .map(|(_, key)| *key)
+            .collect()
     }
 
     /// Takes a finding out of a group because it is sent alone. The others wait again, so that they arrive after it.
     pub(crate) fn split(&mut self, key: u128, fingerprint: u128, now: UnixMillis) {
-        let Some(group) = self.by_key.get_mut(&key) else { return };
-        let Some(content) = &mut group.gathered else { return };
+        let Some(group) = self.by_key.get_mut(&key) else {
+            return;
+        };
+        let Some(content) = &mut group.gathered else {
+            return;
+        };
         self.gathered_bytes -= content.bytes();
         content.remove(|it| it == fingerprint);
         self.gathered_bytes += content.bytes();
-        group.gathered.take_if(|content| content.findings_len() == 0);
+        group
+            .gathered
+            .take_if(|content| content.findings_len() == 0);
         self.by_due.remove(&(group.due, key));
         group.due = now.plus_ms(group.grouping.wait_ms);
         self.by_due.insert((group.due, key));
@@ -284,7 +348,10 @@ impl Groups {
     }
 
     pub(crate) fn gathered(&self) -> u64 {
-        self.iter().filter_map(|group| group.gathered.as_ref()).map(GroupContent::findings_len).sum()
+        self.iter()
+            .filter_map(|group| group.gathered.as_ref())
+            .map(GroupContent::findings_len)
+            .sum()
     }
 }
 
@@ -293,12 +360,21 @@ impl Group {
     fn new(receiver: &Text, grouping: &Arc<Grouping>, now: UnixMillis) -> Self {
         let receiver = receiver.clone();
         let grouping = grouping.clone();
-        Self { receiver, grouping, due: now, is_resting: true, gathered: None, notified: Expiring::default() }
+        Self {
+            receiver,
+            grouping,
+            due: now,
+            is_resting: true,
+            gathered: None,
+            notified: Expiring::default(),
+        }
     }
 
     /// Whether its next notification has more findings than it can list.
     pub(crate) fn is_overflowing(&self) -> bool {
-        self.gathered.as_ref().is_some_and(|content| content.omitted > 0)
+        self.gathered
+            .as_ref()
+            .is_some_and(|content| content.omitted > 0)
     }
 
     #[cfg(test)]
@@ -308,7 +384,11 @@ impl Group {
 }
 
 pub(crate) fn labels_text(labels: &[(Text, Text)]) -> String {
-    labels.iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join(" ")
+    labels
+        .iter()
+        .map(|(name, value)| format!("{name}={value}"))
+        .collect::<Vec<_>>()
+        .join(" ")
 }
 
 impl GroupContent {
@@ -328,20 +408,38 @@ impl GroupContent {
 
     /// Adds a finding, or renews it. Returns whether it is new.
     fn add(&mut self, finding: PendingFinding, has_room: bool) -> bool {
-        let StoredAlert { fingerprint, spread_key, priority, .. } = finding.alert;
+        let StoredAlert {
+            fingerprint,
+            spread_key,
+            priority,
+            ..
+        } = finding.alert;
         self.priority = self.priority.min(priority);
         self.until = self.until.max(finding.received_at);
-        if let Some(known) = self.findings.iter_mut().find(|known| known.alert.fingerprint == fingerprint) {
+        if let Some(known) = self
+            .findings
+            .iter_mut()
+            .find(|known| known.alert.fingerprint == fingerprint)
+        {
             known.renew(finding);
             return false;
         }
-        if self.others.get(&fingerprint).is_some_and(|known| known.priority < priority) {
+        if self
+            .others
+            .get(&fingerprint)
+            .is_some_and(|known| known.priority < priority)
+        {
             return false;
         }
         let is_new = self.others.remove(fingerprint).is_none();
         // A notification must show at least one finding.
-        let has_slot = self.findings.is_empty() || (has_room && self.findings.len() < FINDINGS_PER_MESSAGE_MAX);
-        let other = match self.findings.iter_mut().find(|known| known.alert.spread_key == spread_key) {
+        let has_slot = self.findings.is_empty()
+            || (has_room && self.findings.len() < FINDINGS_PER_MESSAGE_MAX);
+        let other = match self
+            .findings
+            .iter_mut()
+            .find(|known| known.alert.spread_key == spread_key)
+        {
             // The alert with the highest priority is shown.
             Some(known) if priority < known.alert.priority => std::mem::replace(known, finding),
             Some(_) => finding,
@@ -349,20 +447,31 @@ impl GroupContent {
                 self.findings.push(finding);
                 return is_new;
             }
-            None => match self.findings.iter_mut().max_by_key(|known| known.alert.priority) {
-                Some(least) if has_room && priority < least.alert.priority => std::mem::replace(least, finding),
+            None => match self
+                .findings
+                .iter_mut()
+                .max_by_key(|known| known.alert.priority)
+            {
+                Some(least) if has_room && priority < least.alert.priority => {
+                    std::mem::replace(least, finding)
+                }
                 Some(_) | None => finding,
             },
         };
-        self.add_other(other.alert.fingerprint, OtherFinding::from(other.alert), has_room);
+        self.add_other(
+            other.alert.fingerprint,
+            OtherFinding::from(other.alert),
+            has_room,
+        );
         is_new
     }
 
     fn add_other(&mut self, fingerprint: u128, other: OtherFinding, has_room: bool) {
         const HALF: usize = OTHERS_PER_MESSAGE_MAX / 2;
         const THREE_QUARTERS: usize = HALF + HALF / 2;
-        let is_listed =
-            |same: fn(&OtherFinding, &OtherFinding) -> bool| self.others.values().any(|it| same(it, &other));
+        let is_listed = |same: fn(&OtherFinding, &OtherFinding) -> bool| {
+            self.others.values().any(|it| same(it, &other))
+        };
         let has_slot = match self.others.len() {
             OTHERS_PER_MESSAGE_MAX.. => false,
             THREE_QUARTERS.. => !is_listed(|left, right| left.hostname == right.hostname),
@@ -373,7 +482,8 @@ impl GroupContent {
             self.others.insert(fingerprint, other);
         } else {
             self.omitted += 1;
-            self.omitted_kinds.add((other.rule, other.hostname, other.priority));
+            self.omitted_kinds
+                .add((other.rule, other.hostname, other.priority));
         }
     }
 
@@ -381,16 +491,24 @@ impl GroupContent {
     pub(crate) fn merge(&mut self, later: Self) {
         self.omitted += later.omitted;
         self.omitted_kinds.are_more |= later.omitted_kinds.are_more;
-        later.omitted_kinds.known.into_iter().for_each(|kind| self.omitted_kinds.add(kind));
+        later
+            .omitted_kinds
+            .known
+            .into_iter()
+            .for_each(|kind| self.omitted_kinds.add(kind));
         for finding in later.findings {
             self.add(finding, true);
         }
         for (fingerprint, other) in later.others.by_fingerprint {
-            let shown = self.findings.iter().find(|known| known.alert.fingerprint == fingerprint);
+            let shown = self
+                .findings
+                .iter()
+                .find(|known| known.alert.fingerprint == fingerprint);
             let known = shown.map(|shown| shown.alert.priority);
             let known = known.or_else(|| self.others.get(&fingerprint).map(|known| known.priority));
             if known.is_none_or(|priority| other.priority < priority) {
-                self.findings.retain(|known| known.alert.fingerprint != fingerprint);
+                self.findings
+                    .retain(|known| known.alert.fingerprint != fingerprint);
                 self.others.remove(fingerprint);
                 self.add_other(fingerprint, other, true);
             }
@@ -401,15 +519,32 @@ impl GroupContent {
 
     /// Removes silenced findings and returns their fingerprints. Findings that are only counted are removed when none
     /// is left and silences cover all their kinds.
-    pub(crate) fn cancel(&mut self, silences: &Silences, known: &TrackedFindings, now: UnixMillis) -> Vec<u128> {
-        let cancelled = self.findings.extract_if(.., |finding| silences.covers(&finding.alert, known, now));
-        let mut fingerprints: Vec<u128> = cancelled.map(|finding| finding.alert.fingerprint).collect();
-        fingerprints
-            .extend(self.others.remove_if(|fingerprint, it| silences.covers_other(fingerprint, it, known, now)));
-        let Kinds { known: kinds, are_more } = &self.omitted_kinds;
+    pub(crate) fn cancel(
+        &mut self,
+        silences: &Silences,
+        known: &TrackedFindings,
+        now: UnixMillis,
+    ) -> Vec<u128> {
+        let cancelled = self
+            .findings
+            .extract_if(.., |finding| silences.covers(&finding.alert, known, now));
+        let mut fingerprints: Vec<u128> =
+            cancelled.map(|finding| finding.alert.fingerprint).collect();
+        fingerprints.extend(
+            self.others
+                .remove_if(|fingerprint, it| silences.covers_other(fingerprint, it, known, now)),
+        );
+        let Kinds {
+            known: kinds,
+            are_more,
+        } = &self.omitted_kinds;
         let is_empty = self.findings.is_empty() && self.others.is_empty();
         let is_covered = |(rule, hostname, priority): &(Text, Text, Priority)| {
-            silences.covers_kind((rule, hostname, *priority), || known.are_on_several_hosts(rule, self.since), now)
+            silences.covers_kind(
+                (rule, hostname, *priority),
+                || known.are_on_several_hosts(rule, self.since),
+                now,
+            )
         };
         if is_empty && !are_more && kinds.iter().all(is_covered) {
             self.omitted = 0;
@@ -419,26 +554,50 @@ impl GroupContent {
 
     /// Removes the selected findings, and returns their fingerprints.
     pub(crate) fn remove(&mut self, is_selected: impl Fn(u128) -> bool) -> Vec<u128> {
-        let shown = self.findings.extract_if(.., |finding| is_selected(finding.alert.fingerprint));
-        let others = self.others.remove_if(|fingerprint, _| is_selected(fingerprint));
-        shown.map(|finding| finding.alert.fingerprint).chain(others).collect()
+        let shown = self
+            .findings
+            .extract_if(.., |finding| is_selected(finding.alert.fingerprint));
+        let others = self
+            .others
+            .remove_if(|fingerprint, _| is_selected(fingerprint));
+        shown
+            .map(|finding| finding.alert.fingerprint)
+            .chain(others)
+            .collect()
     }
 
     /// Whether a silence covers part of the content, or may cover it.
-    pub(crate) fn is_touched(&self, silences: &Silences, known: &TrackedFindings, now: UnixMillis) -> bool {
+    pub(crate) fn is_touched(
+        &self,
+        silences: &Silences,
+        known: &TrackedFindings,
+        now: UnixMillis,
+    ) -> bool {
         self.findings.is_empty()
-            || self.findings.iter().any(|finding| silences.covers(&finding.alert, known, now))
-            || self.others.iter().any(|(fingerprint, it)| silences.covers_other(*fingerprint, it, known, now))
+            || self
+                .findings
+                .iter()
+                .any(|finding| silences.covers(&finding.alert, known, now))
+            || self
+                .others
+                .iter()
+                .any(|(fingerprint, it)| silences.covers_other(*fingerprint, it, known, now))
     }
 
     pub(crate) fn contains(&self, fingerprint: u128) -> bool {
         self.others.contains_key(&fingerprint)
-            || self.findings.iter().any(|finding| finding.alert.fingerprint == fingerprint)
+            || self
+                .findings
+                .iter()
+                .any(|finding| finding.alert.fingerprint == fingerprint)
     }
 
     /// Returns the findings, except for those that are only counted.
     pub(crate) fn fingerprints(&self) -> impl Iterator<Item = u128> {
-        self.findings.iter().map(|finding| finding.alert.fingerprint).chain(self.others.keys().copied())
+        self.findings
+            .iter()
+            .map(|finding| finding.alert.fingerprint)
+            .chain(self.others.keys().copied())
     }
 
     pub(crate) fn findings_len(&self) -> u64 {
@@ -446,13 +605,21 @@ impl GroupContent {
     }
 
     pub(crate) fn bytes(&self) -> usize {
-        self.findings.iter().map(|finding| finding.alert.body.len()).sum::<usize>() + self.others.bytes
+        self.findings
+            .iter()
+            .map(|finding| finding.alert.body.len())
+            .sum::<usize>()
+            + self.others.bytes
     }
 
     /// The common rule of all shown findings, if there is one.
     pub(crate) fn rule(&self) -> Option<&Text> {
         let others = self.others.values().map(|other| &other.rule);
-        let mut rules = self.findings.iter().map(|finding| &finding.alert.rule).chain(others);
+        let mut rules = self
+            .findings
+            .iter()
+            .map(|finding| &finding.alert.rule)
+            .chain(others);
         let first = rules.next()?;
         rules.all(|rule| rule == first).then_some(first)
     }
@@ -472,17 +639,27 @@ impl GroupContent {
 impl Others {
     fn insert(&mut self, fingerprint: u128, other: OtherFinding) {
         self.bytes += other.bytes();
-        self.bytes -= self.by_fingerprint.insert(fingerprint, other).map_or(0, |replaced| replaced.bytes());
+        self.bytes -= self
+            .by_fingerprint
+            .insert(fingerprint, other)
+            .map_or(0, |replaced| replaced.bytes());
     }
 
     fn remove(&mut self, fingerprint: u128) -> Option<OtherFinding> {
-        self.by_fingerprint.remove(&fingerprint).inspect(|removed| self.bytes -= removed.bytes())
+        self.by_fingerprint
+            .remove(&fingerprint)
+            .inspect(|removed| self.bytes -= removed.bytes())
     }
 
     /// Removes the selected findings, and returns their fingerprints.
     fn remove_if(&mut self, is_selected: impl Fn(u128, &OtherFinding) -> bool) -> Vec<u128> {
-        let removed = self.by_fingerprint.extract_if(.., |fingerprint, other| is_selected(*fingerprint, other));
-        removed.inspect(|(_, other)| self.bytes -= other.bytes()).map(|(fingerprint, _)| fingerprint).collect()
+        let removed = self
+            .by_fingerprint
+            .extract_if(.., |fingerprint, other| is_selected(*fingerprint, other));
+        removed
+            .inspect(|(_, other)| self.bytes -= other.bytes())
+            .map(|(fingerprint, _)| fingerprint)
+            .collect()
     }
 }
 
@@ -496,7 +673,10 @@ impl Deref for Others {
 
 impl From<BTreeMap<u128, OtherFinding>> for Others {
     fn from(by_fingerprint: BTreeMap<u128, OtherFinding>) -> Self {
-        Self { bytes: by_fingerprint.values().map(OtherFinding::bytes).sum(), by_fingerprint }
+        Self {
+            bytes: by_fingerprint.values().map(OtherFinding::bytes).sum(),
+            by_fingerprint,
+        }
     }
 }
 
@@ -514,8 +694,21 @@ impl OtherFinding {
 
 impl From<StoredAlert> for OtherFinding {
     fn from(alert: StoredAlert) -> Self {
-        let StoredAlert { spread_key, rule, priority, hostname, resource, .. } = alert;
-        Self { spread_key, rule, priority, hostname, resource }
+        let StoredAlert {
+            spread_key,
+            rule,
+            priority,
+            hostname,
+            resource,
+            ..
+        } = alert;
+        Self {
+            spread_key,
+            rule,
+            priority,
+            hostname,
+            resource,
+        }
     }
 }
 

@@ -94,8 +94,15 @@ enum Topic {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum DeliveryState {
-    Pending { due: UnixMillis, error: Option<Text> },
-    Claimed { owner: Owner, at: UnixMillis, valid_ms: u64 },
+    Pending {
+        due: UnixMillis,
+        error: Option<Text>,
+    },
+    Claimed {
+        owner: Owner,
+        at: UnixMillis,
+        valid_ms: u64,
+    },
 }
 
 impl PendingContent {
@@ -112,8 +119,14 @@ impl PendingContent {
         match self {
             Self::Finding(finding) => finding.alert.rule.to_string(),
             Self::Update(finding) => format!("{}, update", finding.alert.rule),
-            Self::RateLimitSummary(summary) => format!("{} rate-limited, {} alerts", summary.rule, summary.alerts),
-            Self::Group(group) => format!("group {}, {} findings", labels_text(&group.labels), group.findings_len()),
+            Self::RateLimitSummary(summary) => {
+                format!("{} rate-limited, {} alerts", summary.rule, summary.alerts)
+            }
+            Self::Group(group) => format!(
+                "group {}, {} findings",
+                labels_text(&group.labels),
+                group.findings_len()
+            ),
             Self::GroupUpdate(group) => format!("group {}, update", labels_text(&group.labels)),
         }
     }
@@ -121,7 +134,9 @@ impl PendingContent {
     /// Whether it reports the finding of an alert.
     pub(crate) fn covers(&self, rule: &str, fingerprint: u128) -> bool {
         match self {
-            Self::Finding(finding) | Self::Update(finding) => finding.alert.fingerprint == fingerprint,
+            Self::Finding(finding) | Self::Update(finding) => {
+                finding.alert.fingerprint == fingerprint
+            }
             Self::RateLimitSummary(summary) => summarises(&summary.rule, rule),
             Self::Group(group) | Self::GroupUpdate(group) => group.contains(fingerprint),
         }
@@ -129,7 +144,9 @@ impl PendingContent {
 
     fn topic(&self) -> Topic {
         match self {
-            Self::Finding(finding) | Self::Update(finding) => Topic::Finding(finding.alert.fingerprint),
+            Self::Finding(finding) | Self::Update(finding) => {
+                Topic::Finding(finding.alert.fingerprint)
+            }
             Self::RateLimitSummary(summary) => Topic::RateLimitSummary(summary.rule.clone()),
             Self::Group(group) | Self::GroupUpdate(group) => Topic::Group(group.key),
         }
@@ -148,14 +165,20 @@ impl PendingContent {
     fn merge(&mut self, later: Self) {
         match (self, later) {
             (Self::Finding(pending), Self::Finding(later)) => pending.renew(later),
-            (Self::RateLimitSummary(pending), Self::RateLimitSummary(later)) => pending.merge(later),
+            (Self::RateLimitSummary(pending), Self::RateLimitSummary(later)) => {
+                pending.merge(later)
+            }
             (Self::Group(pending), Self::Group(later)) => pending.merge(later),
             // An attempt reads the current status.
             (Self::Finding(_) | Self::Update(_), Self::Update(_)) => {}
             (pending @ Self::Update(_), later @ Self::Finding(_))
             | (pending @ Self::GroupUpdate(_), later @ Self::GroupUpdate(_)) => *pending = later,
             (
-                Self::Finding(_) | Self::Update(_) | Self::RateLimitSummary(_) | Self::Group(_) | Self::GroupUpdate(_),
+                Self::Finding(_)
+                | Self::Update(_)
+                | Self::RateLimitSummary(_)
+                | Self::Group(_)
+                | Self::GroupUpdate(_),
                 _,
             ) => {
                 unreachable!("a topic has one kind of content")
@@ -179,34 +202,68 @@ impl PendingContent {
 impl Outbox {
     /// Whether another finding can be enqueued for the receiver.
     pub(crate) fn has_room(&self, receiver: &Text) -> bool {
-        self.has_bytes(receiver) && self.loads.get(receiver).is_none_or(|load| load.rows < ROWS_PER_RECEIVER_MAX)
+        self.has_bytes(receiver)
+            && self
+                .loads
+                .get(receiver)
+                .is_none_or(|load| load.rows < ROWS_PER_RECEIVER_MAX)
     }
 
     /// Whether pending content for the receiver can grow.
     pub(crate) fn has_bytes(&self, receiver: &Text) -> bool {
-        self.loads.get(receiver).is_none_or(|load| load.bytes < BYTES_PER_RECEIVER_MAX)
+        self.loads
+            .get(receiver)
+            .is_none_or(|load| load.bytes < BYTES_PER_RECEIVER_MAX)
     }
 
     /// Whether a rate-limit summary of the rule can be enqueued or merged.
     pub(crate) fn has_room_for(&self, receiver: &Text, rule: &Text) -> bool {
-        newest(&self.mergeable, receiver, Topic::RateLimitSummary(rule.clone())).is_some()
-            || self.loads.get(receiver).is_none_or(|load| load.summaries < SUMMARIES_PER_RECEIVER_MAX)
+        newest(
+            &self.mergeable,
+            receiver,
+            Topic::RateLimitSummary(rule.clone()),
+        )
+        .is_some()
+            || self
+                .loads
+                .get(receiver)
+                .is_none_or(|load| load.summaries < SUMMARIES_PER_RECEIVER_MAX)
     }
 
     /// Adds a notification that is due immediately.
     pub(crate) fn enqueue(&mut self, receiver: &Text, content: PendingContent, now: UnixMillis) {
         self.last_id.0 += 1;
-        let delivery = DeliveryState::Pending { due: now, error: None };
-        let row =
-            Row { receiver: receiver.clone(), created_at: now, content, delivery, attempts: 0, result_unknown: false };
+        let delivery = DeliveryState::Pending {
+            due: now,
+            error: None,
+        };
+        let row = Row {
+            receiver: receiver.clone(),
+            created_at: now,
+            content,
+            delivery,
+            attempts: 0,
+            result_unknown: false,
+        };
         self.insert(self.last_id, row);
     }
 
     /// Merges content into the pending notification about the same topic, or returns it if there is none.
-    #[expect(clippy::result_large_err, reason = "the caller needs the rejected content")]
-    pub(crate) fn coalesce(&mut self, receiver: &Text, content: PendingContent) -> Result<(), PendingContent> {
-        let Some(id) = newest(&self.mergeable, receiver, content.topic()) else { return Err(content) };
-        let Some(mut row) = self.remove(id) else { return Err(content) };
+    #[expect(
+        clippy::result_large_err,
+        reason = "the caller needs the rejected content"
+    )]
+    pub(crate) fn coalesce(
+        &mut self,
+        receiver: &Text,
+        content: PendingContent,
+    ) -> Result<(), PendingContent> {
+        let Some(id) = newest(&self.mergeable, receiver, content.topic()) else {
+            return Err(content);
+        };
+        let Some(mut row) = self.remove(id) else {
+            return Err(content);
+        };
         row.content.merge(content);
         self.insert(id, row);
         Ok(())
@@ -219,8 +276,18 @@ impl Outbox {
 
     /// Adds a dead letter again, due immediately.
     pub(crate) fn put_back(&mut self, id: NotificationId, row: Row, now: UnixMillis) {
-        let delivery = DeliveryState::Pending { due: now, error: None };
-        self.insert(id, Row { delivery, created_at: now, ..row });
+        let delivery = DeliveryState::Pending {
+            due: now,
+            error: None,
+        };
+        self.insert(
+            id,
+            Row {
+                delivery,
+                created_at: now,
+                ..row
+            },
+        );
     }
 
     pub(crate) fn get(&self, id: NotificationId) -> Option<&Row> {
@@ -228,8 +295,14 @@ impl Outbox {
     }
 
     /// Modifies a row and updates the indexes. `change` returns whether the row is kept.
-    pub(crate) fn update(&mut self, id: NotificationId, change: impl FnOnce(&mut Row) -> RowUpdate) {
-        let Some(mut row) = self.remove(id) else { return };
+    pub(crate) fn update(
+        &mut self,
+        id: NotificationId,
+        change: impl FnOnce(&mut Row) -> RowUpdate,
+    ) {
+        let Some(mut row) = self.remove(id) else {
+            return;
+        };
         match change(&mut row) {
             RowUpdate::Keep => self.insert(id, row),
             RowUpdate::Remove => {}
@@ -237,7 +310,11 @@ impl Outbox {
     }
 
     /// Pending rows of the receiver that are due, the most severe first.
-    pub(crate) fn due<'a>(&'a self, receiver: &'a Text, now: UnixMillis) -> impl Iterator<Item = NotificationId> + 'a {
+    pub(crate) fn due<'a>(
+        &'a self,
+        receiver: &'a Text,
+        now: UnixMillis,
+    ) -> impl Iterator<Item = NotificationId> + 'a {
         let due = Priority::ALL.into_iter().flat_map(move |priority| {
             let from = (receiver.clone(), priority, UnixMillis(0), NotificationId(0));
             let to = (receiver.clone(), priority, now, NotificationId(u64::MAX));
@@ -248,21 +325,30 @@ impl Outbox {
 
     /// Whether the receiver is being sent another notification about the same topic. Only a higher priority does not wait.
     pub(crate) fn must_wait(&self, row: &Row) -> bool {
-        let sending = newest(&self.claimed_topics, &row.receiver, row.content.topic()).and_then(|id| self.get(id));
+        let sending = newest(&self.claimed_topics, &row.receiver, row.content.topic())
+            .and_then(|id| self.get(id));
         sending.is_some_and(|sending| row.content.priority() >= sending.content.priority())
     }
 
     /// The undelivered notifications of a group.
     pub(crate) fn of_group(&self, key: u128) -> impl Iterator<Item = &GroupContent> {
-        let ids = self.of_groups.range((key, NotificationId(0))..=(key, NotificationId(u64::MAX)));
-        ids.filter_map(
-            |(_, id)| if let PendingContent::Group(group) = &self.get(*id)?.content { Some(group) } else { None },
-        )
+        let ids = self
+            .of_groups
+            .range((key, NotificationId(0))..=(key, NotificationId(u64::MAX)));
+        ids.filter_map(|(_, id)| {
+            if let PendingContent::Group(group) = &self.get(*id)?.content {
+                Some(group)
+            } else {
+                None
+            }
+        })
     }
 
     /// Rows with an attempt in progress.
     pub(crate) fn claimed(&self) -> impl Iterator<Item = (NotificationId, &Row)> {
-        self.claimed.iter().filter_map(|id| self.rows.get(id).map(|row| (*id, row)))
+        self.claimed
+            .iter()
+            .filter_map(|id| self.rows.get(id).map(|row| (*id, row)))
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&NotificationId, &Row)> {
@@ -284,16 +370,19 @@ impl Outbox {
         load.summaries += row.content.summaries();
         match row.delivery {
             DeliveryState::Pending { due, .. } => {
-                self.pending.insert((row.receiver.clone(), row.content.priority(), due, id));
+                self.pending
+                    .insert((row.receiver.clone(), row.content.priority(), due, id));
                 // A notification that may have been delivered keeps its content, because receivers detect duplicates by
                 // ID. Held notifications wait for an operator, and new alerts must not wait with them.
                 if !row.result_unknown && due != HELD {
-                    self.mergeable.insert((row.receiver.clone(), row.content.topic(), id));
+                    self.mergeable
+                        .insert((row.receiver.clone(), row.content.topic(), id));
                 }
             }
             DeliveryState::Claimed { .. } => {
                 self.claimed.insert(id);
-                self.claimed_topics.insert((row.receiver.clone(), row.content.topic(), id));
+                self.claimed_topics
+                    .insert((row.receiver.clone(), row.content.topic(), id));
             }
         }
         if let PendingContent::Group(group) = &row.content {
@@ -309,12 +398,15 @@ impl Outbox {
         }
         match row.delivery {
             DeliveryState::Pending { due, .. } => {
-                self.pending.remove(&(row.receiver.clone(), row.content.priority(), due, id));
-                self.mergeable.remove(&(row.receiver.clone(), row.content.topic(), id));
+                self.pending
+                    .remove(&(row.receiver.clone(), row.content.priority(), due, id));
+                self.mergeable
+                    .remove(&(row.receiver.clone(), row.content.topic(), id));
             }
             DeliveryState::Claimed { .. } => {
                 self.claimed.remove(&id);
-                self.claimed_topics.remove(&(row.receiver.clone(), row.content.topic(), id));
+                self.claimed_topics
+                    .remove(&(row.receiver.clone(), row.content.topic(), id));
             }
         }
         if let Some(load) = self.loads.get_mut(&row.receiver) {
@@ -330,7 +422,11 @@ impl Outbox {
 }
 
 /// The newest row of the receiver about the topic in an index.
-fn newest(index: &BTreeSet<(Text, Topic, NotificationId)>, receiver: &Text, topic: Topic) -> Option<NotificationId> {
+fn newest(
+    index: &BTreeSet<(Text, Topic, NotificationId)>,
+    receiver: &Text,
+    topic: Topic,
+) -> Option<NotificationId> {
     let to = (receiver.clone(), topic, NotificationId(u64::MAX));
     let (found, about, id) = index.range(..=&to).next_back()?;
     (*found == to.0 && *about == to.1).then_some(*id)
@@ -345,7 +441,10 @@ pub(crate) enum RowUpdate {
 
 impl From<Rows> for Outbox {
     fn from(stored: Rows) -> Self {
-        let mut outbox = Self { last_id: stored.last_id, ..Self::default() };
+        let mut outbox = Self {
+            last_id: stored.last_id,
+            ..Self::default()
+        };
         for (id, row) in stored.rows {
             outbox.insert(id, row);
         }

@@ -50,7 +50,11 @@ impl AgentTokens {
     }
 
     /// Applies a change and describes it for the audit log.
-    pub(crate) fn apply(&mut self, change: AgentTokenChange, now: UnixMillis) -> Result<Change, UserActionError> {
+    pub(crate) fn apply(
+        &mut self,
+        change: AgentTokenChange,
+        now: UnixMillis,
+    ) -> Result<Change, UserActionError> {
         self.0.retain(|_, token| now < token.expires_at);
         match change {
             AgentTokenChange::Create { id, token } => {
@@ -84,12 +88,39 @@ mod tests {
     #[test]
     fn token_admits_as_many_agents_as_it_has_uses_until_it_expires() {
         let now = UnixMillis(1_000);
-        let token = AgentToken { hash: [1; 32], expires_at: now.plus_ms(10), uses: 2 };
+        let token = AgentToken {
+            hash: [1; 32],
+            expires_at: now.plus_ms(10),
+            uses: 2,
+        };
         let mut tokens = AgentTokens::default();
-        tokens.apply(AgentTokenChange::Create { id: "a".into(), token: token.clone() }, now).unwrap();
-        tokens.apply(AgentTokenChange::Create { id: "b".into(), token }, now).unwrap();
-        let mut join =
-            |id: &str, now| tokens.apply(AgentTokenChange::Use { id: id.into(), agent: "web-1".into() }, now);
+        tokens
+            .apply(
+                AgentTokenChange::Create {
+                    id: "a".into(),
+                    token: token.clone(),
+                },
+                now,
+            )
+            .unwrap();
+        tokens
+            .apply(
+                AgentTokenChange::Create {
+                    id: "b".into(),
+                    token,
+                },
+                now,
+            )
+            .unwrap();
+        let mut join = |id: &str, now| {
+            tokens.apply(
+                AgentTokenChange::Use {
+                    id: id.into(),
+                    agent: "web-1".into(),
+                },
+                now,
+            )
+        };
         assert!(join("a", now).is_ok() && join("a", now).is_ok());
         assert_eq!(join("a", now), Err(UserActionError::Unknown));
         assert!(join("b", now).is_ok());

@@ -117,7 +117,8 @@ impl Agent {
             return self.rates;
         }
         // Both counters restart from 0 with the agent.
-        let rate = |old: u64, new: u64| Some(new.checked_sub(old)?.saturating_mul(1000) / elapsed_ms);
+        let rate =
+            |old: u64, new: u64| Some(new.checked_sub(old)?.saturating_mul(1000) / elapsed_ms);
         let events = rate(self.report.events, report.events)?;
         let dropped = rate(self.report.dropped, report.dropped)?;
         (self.state == AgentState::Connected).then_some(EventRates { events, dropped })
@@ -207,7 +208,12 @@ impl Agents {
 
     /// Applies a change and returns the alert to raise. Applying a change again has no effect.
     pub(crate) fn apply(&mut self, update: AgentUpdate) -> Option<StoredAlert> {
-        let AgentUpdate { agent: name, last_heartbeat_at, change, alert } = update;
+        let AgentUpdate {
+            agent: name,
+            last_heartbeat_at,
+            change,
+            alert,
+        } = update;
         let is_full = self.are_full();
         let known = self.by_name.get_mut(&name);
         match (change, known) {
@@ -215,7 +221,13 @@ impl Agents {
                 let was_notified = agent.is_notified;
                 let last_heartbeat_at = last_heartbeat_at.max(agent.last_heartbeat_at);
                 let rates = agent.rates_until(&report, last_heartbeat_at);
-                *agent = Agent { state: AgentState::Connected, last_heartbeat_at, is_notified: false, report, rates };
+                *agent = Agent {
+                    state: AgentState::Connected,
+                    last_heartbeat_at,
+                    is_notified: false,
+                    report,
+                    rates,
+                };
                 alert.filter(|_| was_notified)
             }
             (AgentChange::Heartbeat(_), None) if is_full => {
@@ -224,7 +236,13 @@ impl Agents {
             }
             (AgentChange::Heartbeat(report), None) => {
                 let state = AgentState::Connected;
-                let agent = Agent { state, last_heartbeat_at, is_notified: false, report, rates: None };
+                let agent = Agent {
+                    state,
+                    last_heartbeat_at,
+                    is_notified: false,
+                    report,
+                    rates: None,
+                };
                 self.by_name.insert(name, agent);
                 None
             }
@@ -233,7 +251,9 @@ impl Agents {
                 agent.last_heartbeat_at = last_heartbeat_at.max(agent.last_heartbeat_at);
                 None
             }
-            (AgentChange::Missed { was }, Some(agent)) if agent.state == was && !agent.is_notified => {
+            (AgentChange::Missed { was }, Some(agent))
+                if agent.state == was && !agent.is_notified =>
+            {
                 if was == AgentState::Connected {
                     agent.state = AgentState::Offline;
                 }
@@ -256,19 +276,42 @@ mod tests {
             state,
             last_heartbeat_at: UnixMillis(10_000),
             is_notified: false,
-            report: AgentReport { events: 1_000, dropped: 10, ..AgentReport::default() },
+            report: AgentReport {
+                events: 1_000,
+                dropped: 10,
+                ..AgentReport::default()
+            },
             rates,
         };
         let check = |agent: &Agent, events: u64, at: u64, expected: Option<(u64, u64)>| {
-            let report = AgentReport { events, dropped: 30, ..AgentReport::default() };
+            let report = AgentReport {
+                events,
+                dropped: 30,
+                ..AgentReport::default()
+            };
             let rates = agent.rates_until(&report, UnixMillis(at));
-            assert_eq!(rates.map(|rates| (rates.events, rates.dropped)), expected, "{events} at {at}");
+            assert_eq!(
+                rates.map(|rates| (rates.events, rates.dropped)),
+                expected,
+                "{events} at {at}"
+            );
         };
         let connected = agent(AgentState::Connected, None);
         check(&connected, 5_000, 20_000, Some((400, 2)));
         check(&connected, 5_000, 10_000, None);
         check(&connected, 999, 20_000, None);
         check(&agent(AgentState::Stopped, None), 5_000, 20_000, None);
-        check(&agent(AgentState::Connected, Some(EventRates { events: 7, dropped: 0 })), 5_000, 10_000, Some((7, 0)));
+        check(
+            &agent(
+                AgentState::Connected,
+                Some(EventRates {
+                    events: 7,
+                    dropped: 0,
+                }),
+            ),
+            5_000,
+            10_000,
+            Some((7, 0)),
+        );
     }
 }

@@ -88,11 +88,14 @@ impl Producers {
         if known.is_none() && self.spools.len() >= SPOOLS_MAX {
             return Err(BatchError::Full);
         }
-        let through = known.and_then(|spool| spool.lanes.get(&key)).map_or(Sequence(0), |counted| counted.through);
+        let through = known
+            .and_then(|spool| spool.lanes.get(&key))
+            .map_or(Sequence(0), |counted| counted.through);
         let expected = through.plus(1);
         let foreign = known.filter(|spool| spool.owner != *node);
-        if foreign.is_some_and(|spool| first != expected || now.since_ms(spool.last_accepted_at) < TAKEOVER_SILENCE_MS)
-        {
+        if foreign.is_some_and(|spool| {
+            first != expected || now.since_ms(spool.last_accepted_at) < TAKEOVER_SILENCE_MS
+        }) {
             return Err(BatchError::Conflict);
         }
         if (known.is_none() || foreign.is_some()) && self.is_crowded(node) {
@@ -116,7 +119,11 @@ impl Producers {
         let owned = &mut self.owned;
         let spool = self.spools.entry(spool).or_insert_with(|| {
             *owned.entry(node.clone()).or_default() += 1;
-            Spool { owner: node.clone(), last_accepted_at: at, lanes: BTreeMap::new() }
+            Spool {
+                owner: node.clone(),
+                last_accepted_at: at,
+                lanes: BTreeMap::new(),
+            }
         });
         if spool.owner != *node {
             disown(owned, &spool.owner);
@@ -133,11 +140,18 @@ impl Producers {
         let before = self.lanes_len();
         let owned = &mut self.owned;
         let is_full = |spools: usize| spools >= SPOOLS_PER_NODE_MAX;
-        let crowded: BTreeSet<Text> =
-            owned.iter().filter(|(_, spools)| is_full(**spools)).map(|(node, _)| node.clone()).collect();
+        let crowded: BTreeSet<Text> = owned
+            .iter()
+            .filter(|(_, spools)| is_full(**spools))
+            .map(|(node, _)| node.clone())
+            .collect();
         self.spools.retain(|_, spool| {
             spool.expire_old_generations(now);
-            let silence_max = if crowded.contains(&spool.owner) { CROWDED_SILENCE_MS } else { SPOOL_SILENCE_MS };
+            let silence_max = if crowded.contains(&spool.owner) {
+                CROWDED_SILENCE_MS
+            } else {
+                SPOOL_SILENCE_MS
+            };
             let stays = now.since_ms(spool.last_accepted_at) < silence_max;
             if !stays {
                 disown(owned, &spool.owner);
@@ -161,7 +175,9 @@ impl Producers {
     }
 
     fn is_crowded(&self, node: &Text) -> bool {
-        self.owned.get(node).is_some_and(|spools| *spools >= SPOOLS_PER_NODE_MAX)
+        self.owned
+            .get(node)
+            .is_some_and(|spools| *spools >= SPOOLS_PER_NODE_MAX)
     }
 
     fn lanes_len(&self) -> usize {
@@ -186,18 +202,32 @@ impl Spool {
             return 0;
         }
         let others = self.lanes.iter().filter(|(key, _)| **key != moved);
-        let Some(oldest) = others.min_by_key(|(key, lane)| (lane.at, **key)).map(|(key, _)| *key) else { return 0 };
+        let Some(oldest) = others
+            .min_by_key(|(key, lane)| (lane.at, **key))
+            .map(|(key, _)| *key)
+        else {
+            return 0;
+        };
         self.lanes.remove(&oldest);
         1
     }
 
     fn expire_old_generations(&mut self, now: UnixMillis) {
-        let mut generations: Vec<_> = self.lanes.keys().map(|(generation, _)| *generation).collect();
+        let mut generations: Vec<_> = self
+            .lanes
+            .keys()
+            .map(|(generation, _)| *generation)
+            .collect();
         generations.dedup();
-        let Some(oldest_kept) = generations.iter().rev().nth(GENERATIONS_KEPT - 1).copied() else { return };
+        let Some(oldest_kept) = generations.iter().rev().nth(GENERATIONS_KEPT - 1).copied() else {
+            return;
+        };
         let old: Vec<_> = self
             .lanes
-            .range((Bound::Unbounded, Bound::Excluded((oldest_kept, Lane::Critical))))
+            .range((
+                Bound::Unbounded,
+                Bound::Excluded((oldest_kept, Lane::Critical)),
+            ))
             .filter(|(_, lane)| now.since_ms(lane.at) >= OLD_GENERATION_SILENCE_MS)
             .map(|(key, _)| *key)
             .collect();

@@ -39,7 +39,11 @@ pub struct Revocation {
 impl Revocation {
     /// Returns whether a token is known to be newer, and so cannot have been stolen with the key.
     pub fn admits(&self, token: &SecretHash, is_shared: bool) -> bool {
-        if is_shared { self.shared_token.is_some_and(|then| then != *token) } else { !self.tokens.contains(token) }
+        if is_shared {
+            self.shared_token.is_some_and(|then| then != *token)
+        } else {
+            !self.tokens.contains(token)
+        }
     }
 
     fn quota(&self) -> Option<&Text> {
@@ -65,7 +69,8 @@ impl Revocations {
 
     /// Returns whether a certificate is revoked. `not_before` is the start of its validity.
     pub fn contains(&self, identity: &Identity, not_before: SystemTime) -> bool {
-        self.get(identity.role(), identity.name()).is_some_and(|it| UnixMillis::from(not_before) <= it.at)
+        self.get(identity.role(), identity.name())
+            .is_some_and(|it| UnixMillis::from(not_before) <= it.at)
     }
 
     /// Increases with each change.
@@ -73,10 +78,20 @@ impl Revocations {
         self.version
     }
 
-    pub(crate) fn add(&mut self, role: Role, name: Text, mut new: Revocation) -> Result<Change, UserActionError> {
+    pub(crate) fn add(
+        &mut self,
+        role: Role,
+        name: Text,
+        mut new: Revocation,
+    ) -> Result<Change, UserActionError> {
         let change = Change::new(&format!("revoke {role}"), &name, "", &new.reason);
         let key = (role, name);
-        if self.all.iter().filter(|(other, it)| **other != key && it.quota() == new.quota()).count() >= REVOCATIONS_MAX
+        if self
+            .all
+            .iter()
+            .filter(|(other, it)| **other != key && it.quota() == new.quota())
+            .count()
+            >= REVOCATIONS_MAX
         {
             return Err(UserActionError::TooMany);
         }
@@ -98,26 +113,53 @@ mod tests {
 
     fn by(kind: AuthorKind, name: &str) -> Revocation {
         let (author, tokens) = (Author::new(kind, name), [[1; 32]].into());
-        Revocation { at: UnixMillis(5_500), author, reason: Text::default(), tokens, shared_token: None }
+        Revocation {
+            at: UnixMillis(5_500),
+            author,
+            reason: Text::default(),
+            tokens,
+            shared_token: None,
+        }
     }
 
     #[test]
     fn thief_can_neither_fill_the_list_for_others_nor_move_the_time() {
         let mut revocations = Revocations::default();
-        let filled =
-            (0..REVOCATIONS_MAX).map(|number| ((Role::Agent, number.to_string().into()), by(AuthorKind::User, "a")));
+        let filled = (0..REVOCATIONS_MAX).map(|number| {
+            (
+                (Role::Agent, number.to_string().into()),
+                by(AuthorKind::User, "a"),
+            )
+        });
         revocations.all.extend(filled);
-        let mut revoke = |revocation| revocations.add(Role::Client, "eve".into(), revocation).map(drop);
-        assert_eq!(revoke(by(AuthorKind::User, "b")), Err(UserActionError::TooMany));
+        let mut revoke = |revocation| {
+            revocations
+                .add(Role::Client, "eve".into(), revocation)
+                .map(drop)
+        };
+        assert_eq!(
+            revoke(by(AuthorKind::User, "b")),
+            Err(UserActionError::TooMany)
+        );
         (0..10).for_each(|_| revoke(by(AuthorKind::Certificate, "ada")).unwrap());
-        assert_eq!(revocations.get(Role::Client, "eve").unwrap().at, UnixMillis(6_500));
+        assert_eq!(
+            revocations.get(Role::Client, "eve").unwrap().at,
+            UnixMillis(6_500)
+        );
     }
 
     #[test]
     fn only_tokens_that_are_known_to_be_newer_admit_the_name() {
         let unknown = by(AuthorKind::User, "a");
-        assert!(!unknown.admits(&[1; 32], false) && unknown.admits(&[2; 32], false) && !unknown.admits(&[2; 32], true));
-        let known = Revocation { shared_token: Some([2; 32]), ..unknown };
+        assert!(
+            !unknown.admits(&[1; 32], false)
+                && unknown.admits(&[2; 32], false)
+                && !unknown.admits(&[2; 32], true)
+        );
+        let known = Revocation {
+            shared_token: Some([2; 32]),
+            ..unknown
+        };
         assert!(!known.admits(&[2; 32], true) && known.admits(&[3; 32], true));
     }
 
@@ -129,12 +171,21 @@ mod tests {
             let not_before = SystemTime::UNIX_EPOCH + Duration::from_secs(seconds);
             revocations.contains(&Identity::new("a", role, name).unwrap(), not_before)
         };
-        revocations.add(Role::Agent, "web".into(), revocation.clone()).unwrap();
-        let cases =
-            [(Role::Agent, "web", 5), (Role::Agent, "web", 6), (Role::Client, "web", 5), (Role::Agent, "db", 5)];
-        let found = cases.map(|(role, name, seconds)| is_revoked(&revocations, role, name, seconds));
+        revocations
+            .add(Role::Agent, "web".into(), revocation.clone())
+            .unwrap();
+        let cases = [
+            (Role::Agent, "web", 5),
+            (Role::Agent, "web", 6),
+            (Role::Client, "web", 5),
+            (Role::Agent, "db", 5),
+        ];
+        let found =
+            cases.map(|(role, name, seconds)| is_revoked(&revocations, role, name, seconds));
         assert_eq!(found, [true, false, false, false]);
-        revocations.add(Role::Agent, "web".into(), revocation).unwrap();
+        revocations
+            .add(Role::Agent, "web".into(), revocation)
+            .unwrap();
         assert!(is_revoked(&revocations, Role::Agent, "web", 6));
     }
 }

@@ -30,7 +30,11 @@ impl RuleSets {
     }
 
     /// Stores the rules of an agent. If the limit is reached, the oldest ones that no agent uses are evicted.
-    pub(crate) fn store(&mut self, rule_set: RuleSet, agents: &Agents) -> Result<(), UserActionError> {
+    pub(crate) fn store(
+        &mut self,
+        rule_set: RuleSet,
+        agents: &Agents,
+    ) -> Result<(), UserActionError> {
         if self.get(&rule_set.sha256).is_some() {
             return Ok(());
         }
@@ -39,8 +43,15 @@ impl RuleSets {
         }
         let sets = &mut self.0;
         if sets.len() >= RULE_SETS_MAX {
-            let is_used = |set: &RuleSet| agents.iter().any(|(_, agent)| agent.report.rules_sha256 == set.sha256);
-            let unused = sets.iter().position(|set| !is_used(set)).ok_or(UserActionError::TooMany)?;
+            let is_used = |set: &RuleSet| {
+                agents
+                    .iter()
+                    .any(|(_, agent)| agent.report.rules_sha256 == set.sha256)
+            };
+            let unused = sets
+                .iter()
+                .position(|set| !is_used(set))
+                .ok_or(UserActionError::TooMany)?;
             sets.remove(unused);
         }
         sets.push(rule_set);
@@ -58,21 +69,39 @@ mod tests {
     fn unused_rule_sets_are_evicted_first() {
         let mut state = State::default();
         let store = |state: &mut State, sha256: String, bytes: usize| {
-            let rule_set = RuleSet { sha256: sha256.into(), description: vec![0; bytes].into() };
+            let rule_set = RuleSet {
+                sha256: sha256.into(),
+                description: vec![0; bytes].into(),
+            };
             let action = UserAction::StoreRules(rule_set);
-            let Reply::UserAction(result) =
-                state.apply(Command::UserAction { at: UnixMillis(1), author: ada(), action }).reply
+            let Reply::UserAction(result) = state
+                .apply(Command::UserAction {
+                    at: UnixMillis(1),
+                    author: ada(),
+                    action,
+                })
+                .reply
             else {
                 panic!("another reply");
             };
             result
         };
-        assert_eq!(store(&mut state, "large".to_owned(), RULES_BYTES_MAX + 1), Err(UserActionError::TooMany));
+        assert_eq!(
+            store(&mut state, "large".to_owned(), RULES_BYTES_MAX + 1),
+            Err(UserActionError::TooMany)
+        );
         (0..RULE_SETS_MAX).for_each(|number| store(&mut state, number.to_string(), 1).unwrap());
         state.apply(command(UnixMillis(2), "heartbeat", &["web-1"]));
-        let used = state.agents().get("web-1").unwrap().report.rules_sha256.clone();
+        let used = state
+            .agents()
+            .get("web-1")
+            .unwrap()
+            .report
+            .rules_sha256
+            .clone();
         store(&mut state, used.to_string(), 1).unwrap();
-        (0..2 * RULE_SETS_MAX).for_each(|number| store(&mut state, format!("new {number}"), 1).unwrap());
+        (0..2 * RULE_SETS_MAX)
+            .for_each(|number| store(&mut state, format!("new {number}"), 1).unwrap());
         assert_eq!(state.rule_sets().0.len(), RULE_SETS_MAX);
         assert!(state.rule_sets().get(&used).is_some() && state.rule_sets().get("0").is_none());
         assert_eq!(state.audit_log().count(), 0);

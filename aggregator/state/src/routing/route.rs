@@ -105,7 +105,11 @@ impl Route {
                 with_incidents.extend(route.incidents.then(|| route.receiver.clone()));
             }
         });
-        Targets { muted_by: muted_by.filter(|_| receivers.is_empty()), receivers, with_incidents }
+        Targets {
+            muted_by: muted_by.filter(|_| receivers.is_empty()),
+            receivers,
+            with_incidents,
+        }
     }
 
     /// Returns this route and all routes below it, with the conditions of the routes from the root to each. Those below a
@@ -113,7 +117,9 @@ impl Route {
     pub fn all(&self) -> Vec<(Vec<String>, &Self)> {
         let path = vec![self.conditions()];
         let below = self.children.iter().flat_map(Self::all);
-        let mut all: Vec<_> = below.map(|(rest, route)| ([&*path, &*rest].concat(), route)).collect();
+        let mut all: Vec<_> = below
+            .map(|(rest, route)| ([&*path, &*rest].concat(), route))
+            .collect();
         all.push((path, self));
         all
     }
@@ -155,9 +161,15 @@ impl Route {
     ) -> bool {
         let path = [parents, &[self.conditions()]].concat();
         let index = results.len();
-        let mismatch = self.mismatch(alert).map(|condition| RouteResult::NotMatched(condition.to_string()));
+        let mismatch = self
+            .mismatch(alert)
+            .map(|condition| RouteResult::NotMatched(condition.to_string()));
         let is_match = mismatch.is_none();
-        results.push((path.clone(), self.receiver.clone(), mismatch.unwrap_or(RouteResult::ChildMatched)));
+        results.push((
+            path.clone(),
+            self.receiver.clone(),
+            mismatch.unwrap_or(RouteResult::ChildMatched),
+        ));
         if !is_match {
             return false;
         }
@@ -184,32 +196,61 @@ impl Route {
     /// Returns the first matcher or the condition that does not match.
     fn mismatch(&self, alert: &Alert) -> Option<&dyn fmt::Display> {
         let matcher = self.matchers.iter().find(|matcher| !matcher.matches(alert));
-        let condition = || self.condition.as_deref().filter(|condition| !condition.holds(alert));
-        matcher.map(|it| it as &dyn fmt::Display).or_else(|| condition().map(|it| it as &dyn fmt::Display))
+        let condition = || {
+            self.condition
+                .as_deref()
+                .filter(|condition| !condition.holds(alert))
+        };
+        matcher
+            .map(|it| it as &dyn fmt::Display)
+            .or_else(|| condition().map(|it| it as &dyn fmt::Display))
     }
 
     /// Returns the time interval that mutes the route: one that contains the time, or the first active one if none does.
     fn muted_by(&self, now: UnixMillis) -> Option<&Text> {
-        let mute = self.mute_time_intervals.iter().find(|interval| interval.contains(now));
-        let is_active = self.active_time_intervals.iter().any(|interval| interval.contains(now));
+        let mute = self
+            .mute_time_intervals
+            .iter()
+            .find(|interval| interval.contains(now));
+        let is_active = self
+            .active_time_intervals
+            .iter()
+            .any(|interval| interval.contains(now));
         let inactive = self.active_time_intervals.first().filter(|_| !is_active);
         mute.or(inactive).map(|interval| &interval.name)
     }
 
     fn target(&self, alert: &Alert) -> Target {
-        let group = self.group_by.as_ref().map(|group_by| Arc::new(self.grouping(group_by, alert)));
-        Target { receiver: self.receiver.clone(), group, already_notified: false }
+        let group = self
+            .group_by
+            .as_ref()
+            .map(|group_by| Arc::new(self.grouping(group_by, alert)));
+        Target {
+            receiver: self.receiver.clone(),
+            group,
+            already_notified: false,
+        }
     }
 
     fn grouping(&self, group_by: &GroupBy, alert: &Alert) -> Grouping {
-        let labels: Vec<(Text, Text)> = group_by.labels.iter().map(|name| (name.clone(), label(alert, name))).collect();
+        let labels: Vec<(Text, Text)> = group_by
+            .labels
+            .iter()
+            .map(|name| (name.clone(), label(alert, name)))
+            .collect();
         let conditions = self.conditions();
-        let texts = labels.iter().flat_map(|(name, value)| [name, value]).map(AsRef::as_ref);
+        let texts = labels
+            .iter()
+            .flat_map(|(name, value)| [name, value])
+            .map(AsRef::as_ref);
         let key = key([&*self.receiver, &conditions].into_iter().chain(texts));
         let shown = |text: Text| text[..text.floor_char_boundary(LABEL_BYTES_MAX)].into();
         Grouping {
             key,
-            labels: labels.into_iter().map(|(name, value)| (name, shown(value))).collect(),
+            labels: labels
+                .into_iter()
+                .map(|(name, value)| (name, shown(value)))
+                .collect(),
             wait_ms: group_by.wait_ms,
             interval_ms: group_by.interval_ms,
             repeat_interval_ms: group_by.repeat_interval_ms,
@@ -218,7 +259,10 @@ impl Route {
 
     fn conditions(&self) -> String {
         let matchers = self.matchers.iter().map(ToString::to_string);
-        matchers.chain(self.condition.iter().map(ToString::to_string)).collect::<Vec<_>>().join(", ")
+        matchers
+            .chain(self.condition.iter().map(ToString::to_string))
+            .collect::<Vec<_>>()
+            .join(", ")
     }
 }
 
@@ -245,14 +289,28 @@ impl InhibitRule {
         if !is_source && !is_target {
             return None;
         }
-        let conditions = self.source.iter().chain(&self.target).map(ToString::to_string);
-        let values: Vec<String> = self.equal.iter().map(|name| label(alert, name).to_string()).collect();
+        let conditions = self
+            .source
+            .iter()
+            .chain(&self.target)
+            .map(ToString::to_string);
+        let values: Vec<String> = self
+            .equal
+            .iter()
+            .map(|name| label(alert, name).to_string())
+            .collect();
         if !self.equal_if_missing && values.iter().any(String::is_empty) {
             return None;
         }
         let texts: Vec<String> = conditions.chain(values).collect();
-        let key = key([sender.name()].into_iter().chain(texts.iter().map(String::as_str)));
-        Some(Inhibition { key, source_for_ms: is_source.then_some(self.for_ms), is_target })
+        let key = key([sender.name()]
+            .into_iter()
+            .chain(texts.iter().map(String::as_str)));
+        Some(Inhibition {
+            key,
+            source_for_ms: is_source.then_some(self.for_ms),
+            is_target,
+        })
     }
 }
 
@@ -288,7 +346,10 @@ pub(crate) fn key<'a>(texts: impl IntoIterator<Item = &'a str>) -> u128 {
 pub(crate) fn hash(namespace: u128, write: impl FnOnce(&mut Sha1)) -> u128 {
     let mut hasher = Sha1::new_with_prefix(namespace.to_be_bytes());
     write(&mut hasher);
-    let bytes = *hasher.finalize().first_chunk().expect("the hash has 20 bytes");
+    let bytes = *hasher
+        .finalize()
+        .first_chunk()
+        .expect("the hash has 20 bytes");
     uuid::Builder::from_sha1_bytes(bytes).into_uuid().as_u128()
 }
 
@@ -301,9 +362,21 @@ mod tests {
 
     const NOW: UnixMillis = UnixMillis(0);
 
-    fn route(matchers: &[&str], receiver: &str, continue_matching: bool, children: Vec<Route>) -> Route {
-        let matchers = matchers.iter().map(|text| Matcher::parse(text).unwrap()).collect();
-        Route { matchers, continue_matching, ..Route::root(receiver.into(), children) }
+    fn route(
+        matchers: &[&str],
+        receiver: &str,
+        continue_matching: bool,
+        children: Vec<Route>,
+    ) -> Route {
+        let matchers = matchers
+            .iter()
+            .map(|text| Matcher::parse(text).unwrap())
+            .collect();
+        Route {
+            matchers,
+            continue_matching,
+            ..Route::root(receiver.into(), children)
+        }
     }
 
     fn alert(rule: &str, priority: Priority, hostname: &str) -> Alert {
@@ -332,8 +405,16 @@ mod tests {
                 route(&["rule = Noise"], "never evaluated", false, Vec::new()),
             ],
         );
-        let targets = root.targets(&alert(rule, priority, hostname), NOW).receivers;
-        assert_eq!(targets.iter().map(|target| &*target.receiver).collect::<Vec<_>>(), expected);
+        let targets = root
+            .targets(&alert(rule, priority, hostname), NOW)
+            .receivers;
+        assert_eq!(
+            targets
+                .iter()
+                .map(|target| &*target.receiver)
+                .collect::<Vec<_>>(),
+            expected
+        );
     }
 
     #[test]
@@ -350,48 +431,97 @@ mod tests {
 
     #[test]
     fn root_receives_alerts_without_matching_route() {
-        let root = Route::root("default".into(), vec![route(&["rule = X"], "x", true, Vec::new())]);
-        assert_eq!(root.targets(&alert("Y", Priority::Debug, "h"), NOW).receivers, [Target::alone("default")]);
+        let root = Route::root(
+            "default".into(),
+            vec![route(&["rule = X"], "x", true, Vec::new())],
+        );
+        assert_eq!(
+            root.targets(&alert("Y", Priority::Debug, "h"), NOW)
+                .receivers,
+            [Target::alone("default")]
+        );
     }
 
     #[test]
     fn receiver_of_two_routes_is_notified_once() {
-        let both = vec![route(&[], "audit", true, Vec::new()), route(&[], "audit", true, Vec::new())];
+        let both = vec![
+            route(&[], "audit", true, Vec::new()),
+            route(&[], "audit", true, Vec::new()),
+        ];
         let root = Route::root("default".into(), both);
-        assert_eq!(root.targets(&alert("Y", Priority::Debug, "h"), NOW).receivers, [Target::alone("audit")]);
+        assert_eq!(
+            root.targets(&alert("Y", Priority::Debug, "h"), NOW)
+                .receivers,
+            [Target::alone("audit")]
+        );
     }
 
     #[test]
     fn findings_with_equal_labels_share_a_group() {
         let labels = vec!["rule".into(), "fd.name".into()];
-        let group_by = Some(GroupBy { labels, wait_ms: 0, interval_ms: 1, repeat_interval_ms: 2 });
-        let root = Route { group_by, ..Route::root("default".into(), Vec::new()) };
+        let group_by = Some(GroupBy {
+            labels,
+            wait_ms: 0,
+            interval_ms: 1,
+            repeat_interval_ms: 2,
+        });
+        let root = Route {
+            group_by,
+            ..Route::root("default".into(), Vec::new())
+        };
         let group = |rule, hostname| {
-            root.targets(&alert(rule, Priority::Error, hostname), NOW).receivers.remove(0).group.unwrap()
+            root.targets(&alert(rule, Priority::Error, hostname), NOW)
+                .receivers
+                .remove(0)
+                .group
+                .unwrap()
         };
         assert_eq!(group("A", "web-1"), group("A", "web-2"));
         assert_ne!(group("A", "web-1").key, group("B", "web-1").key);
-        assert_eq!(group("A", "h").labels, [("rule".into(), "A".into()), ("fd.name".into(), "".into())]);
+        assert_eq!(
+            group("A", "h").labels,
+            [("rule".into(), "A".into()), ("fd.name".into(), "".into())]
+        );
     }
 
     #[test]
     fn explanation_has_a_reason_for_each_route() {
         let condition = SearchCondition::parse("proc.name = sh").unwrap();
-        let night = Arc::new(TimeInterval { name: "night".into(), periods: vec![Period::always()] });
-        let never = Arc::new(TimeInterval { name: "never".into(), periods: Vec::new() });
+        let night = Arc::new(TimeInterval {
+            name: "night".into(),
+            periods: vec![Period::always()],
+        });
+        let never = Arc::new(TimeInterval {
+            name: "never".into(),
+            periods: Vec::new(),
+        });
         let database = route(&["hostname =~ db.*"], "databases", false, Vec::new());
         let root = Route::root(
             "default".into(),
             vec![
-                Route { mute_time_intervals: vec![never.clone(), night], ..route(&[], "chat", true, Vec::new()) },
-                Route { condition: Some(Arc::new(condition)), ..route(&["rule = A"], "shells", false, Vec::new()) },
-                route(&["rule = A", "priority <= error"], "pager", false, vec![database]),
+                Route {
+                    mute_time_intervals: vec![never.clone(), night],
+                    ..route(&[], "chat", true, Vec::new())
+                },
+                Route {
+                    condition: Some(Arc::new(condition)),
+                    ..route(&["rule = A"], "shells", false, Vec::new())
+                },
+                route(
+                    &["rule = A", "priority <= error"],
+                    "pager",
+                    false,
+                    vec![database],
+                ),
                 route(&[], "rest", false, Vec::new()),
             ],
         );
         let alert = alert("A", Priority::Error, "web");
         let results = root.explain(&alert, NOW);
-        let results: Vec<_> = results.iter().map(|(path, to, result)| format!("{to} {path:?} {result:?}")).collect();
+        let results: Vec<_> = results
+            .iter()
+            .map(|(path, to, result)| format!("{to} {path:?} {result:?}"))
+            .collect();
         expect_test::expect![[r#"
             default [""] ChildMatched
             chat ["", ""] Muted("night")
@@ -399,18 +529,45 @@ mod tests {
             pager ["", "rule = A, priority <= error"] Selected(Target { receiver: "pager", group: None, already_notified: false })
             databases ["", "rule = A, priority <= error", "hostname =~ db.*"] NotMatched("hostname =~ db.*")
             rest ["", ""] NotReached"#]].assert_eq(&results.join("\n"));
-        let all: Vec<_> =
-            root.all().into_iter().map(|(path, route)| format!("{} {}", route.receiver, path.len())).collect();
-        assert_eq!(all, ["chat 2", "shells 2", "databases 3", "pager 2", "rest 2", "default 1"]);
+        let all: Vec<_> = root
+            .all()
+            .into_iter()
+            .map(|(path, route)| format!("{} {}", route.receiver, path.len()))
+            .collect();
+        assert_eq!(
+            all,
+            [
+                "chat 2",
+                "shells 2",
+                "databases 3",
+                "pager 2",
+                "rest 2",
+                "default 1"
+            ]
+        );
         assert_eq!(
             root.targets(&alert, NOW),
-            Targets { with_incidents: Vec::new(), receivers: vec![Target::alone("pager")], muted_by: None }
+            Targets {
+                with_incidents: Vec::new(),
+                receivers: vec![Target::alone("pager")],
+                muted_by: None
+            }
         );
-        let inactive = Route { active_time_intervals: vec![never], ..root };
-        let inactive = Route { children: Vec::new(), ..inactive };
+        let inactive = Route {
+            active_time_intervals: vec![never],
+            ..root
+        };
+        let inactive = Route {
+            children: Vec::new(),
+            ..inactive
+        };
         assert_eq!(
             inactive.targets(&alert, NOW),
-            Targets { with_incidents: Vec::new(), receivers: Vec::new(), muted_by: Some("never".into()) }
+            Targets {
+                with_incidents: Vec::new(),
+                receivers: Vec::new(),
+                muted_by: Some("never".into())
+            }
         );
     }
 
@@ -424,11 +581,16 @@ mod tests {
             equal_if_missing: false,
             for_ms: 5,
         };
-        let by = |sender, rule_name, hostname| rule.evaluate(&alert(rule_name, Priority::Error, hostname), sender);
+        let by = |sender, rule_name, hostname| {
+            rule.evaluate(&alert(rule_name, Priority::Error, hostname), sender)
+        };
         let evaluate = |rule_name, hostname| by(SenderKind::Agent, rule_name, hostname);
         let (source, target) = (evaluate("A", "h").unwrap(), evaluate("B", "h").unwrap());
         assert_eq!((source.source_for_ms, source.is_target), (Some(5), true));
-        assert_eq!((target.source_for_ms, target.is_target, target.key), (None, true, source.key));
+        assert_eq!(
+            (target.source_for_ms, target.is_target, target.key),
+            (None, true, source.key)
+        );
         assert_ne!(evaluate("B", "other").unwrap().key, source.key);
         assert_ne!(by(SenderKind::HttpInput, "A", "h").unwrap().key, target.key);
         assert_eq!(evaluate("C", "h"), None);
@@ -438,27 +600,47 @@ mod tests {
     fn keys_are_those_that_earlier_releases_have_stored() {
         let namespace = uuid::Uuid::from_u128(7 << 100);
         let expected = uuid::Uuid::new_v5(&namespace, b"pager").as_u128();
-        assert_eq!(hash(namespace.as_u128(), |hasher| hasher.update("pager")), expected);
+        assert_eq!(
+            hash(namespace.as_u128(), |hasher| hasher.update("pager")),
+            expected
+        );
         assert_eq!(
             key(["a", ""]),
-            uuid::Uuid::new_v5(&uuid::Uuid::nil(), b"\0\0\0\0\0\0\0\x01a\0\0\0\0\0\0\0\0").as_u128()
+            uuid::Uuid::new_v5(&uuid::Uuid::nil(), b"\0\0\0\0\0\0\0\x01a\0\0\0\0\0\0\0\0")
+                .as_u128()
         );
     }
 
     #[test]
     fn label_that_both_alerts_lack_connects_them_only_if_configured() {
         let matchers = |text: &str| vec![Matcher::parse(text).unwrap()];
-        let missing =
-            [None, Some(FieldValue::Missing), Some(FieldValue::Text("".into())), Some(FieldValue::Text("<NA>".into()))];
+        let missing = [
+            None,
+            Some(FieldValue::Missing),
+            Some(FieldValue::Text("".into())),
+            Some(FieldValue::Text("<NA>".into())),
+        ];
         for label in ["k8s.pod.name", "container.id", "tags", "hostname"] {
             for value in &missing {
-                let fields = value.iter().map(|value| (label.into(), value.clone())).collect();
-                let without = Alert { fields, ..alert("A", Priority::Error, "") };
+                let fields = value
+                    .iter()
+                    .map(|value| (label.into(), value.clone()))
+                    .collect();
+                let without = Alert {
+                    fields,
+                    ..alert("A", Priority::Error, "")
+                };
                 let evaluate = |equal_if_missing| {
                     let (source, target) = (matchers("rule = A"), matchers("priority <= error"));
                     let equal = vec!["rule".into(), label.into()];
-                    InhibitRule { source, target, equal, equal_if_missing, for_ms: 5 }
-                        .evaluate(&without, SenderKind::Agent)
+                    InhibitRule {
+                        source,
+                        target,
+                        equal,
+                        equal_if_missing,
+                        for_ms: 5,
+                    }
+                    .evaluate(&without, SenderKind::Agent)
                 };
                 assert_eq!(evaluate(false), None, "{label} {value:?}");
                 assert!(evaluate(true).is_some(), "{label} {value:?}");

@@ -34,9 +34,13 @@ pub struct Period {
 
 impl TimeInterval {
     pub fn contains(&self, time: UnixMillis) -> bool {
-        let time = i64::try_from(time.0).ok().and_then(|time| Timestamp::from_millisecond(time).ok());
+        let time = i64::try_from(time.0)
+            .ok()
+            .and_then(|time| Timestamp::from_millisecond(time).ok());
         time.is_some_and(|time| {
-            self.periods.iter().any(|it| it.contains(&time.to_zoned_datetime(it.time_zone.clone())))
+            self.periods
+                .iter()
+                .any(|it| it.contains(&time.to_zoned_datetime(it.time_zone.clone())))
         })
     }
 }
@@ -62,11 +66,21 @@ impl Period {
         let day = i16::from(time.day());
         let length = i16::from(time.days_in_month());
         // Clamped, so that `1:31` contains all days of each month.
-        let from_start = |day: i16| if day < 0 { (length + 1 + day).max(1) } else { day };
-        let contains_day =
-            |days: &RangeInclusive<i16>| (from_start(*days.start())..=from_start(*days.end())).contains(&day);
+        let from_start = |day: i16| {
+            if day < 0 {
+                (length + 1 + day).max(1)
+            } else {
+                day
+            }
+        };
+        let contains_day = |days: &RangeInclusive<i16>| {
+            (from_start(*days.start())..=from_start(*days.end())).contains(&day)
+        };
         (self.times.is_empty() || self.times.iter().any(|range| range.contains(&minute)))
-            && is_in(&self.weekdays, i16::from(time.weekday().to_sunday_zero_offset()))
+            && is_in(
+                &self.weekdays,
+                i16::from(time.weekday().to_sunday_zero_offset()),
+            )
             && (self.days_of_month.is_empty() || self.days_of_month.iter().any(contains_day))
             && is_in(&self.months, i16::from(time.month()))
             && is_in(&self.years, time.year())
@@ -78,14 +92,30 @@ mod tests {
     use super::*;
 
     #[test]
-    #[expect(clippy::single_range_in_vec_init, reason = "a list of ranges with one element")]
+    #[expect(
+        clippy::single_range_in_vec_init,
+        reason = "a list of ranges with one element"
+    )]
     fn period_contains_times_of_its_time_zone() {
         let all = Period::always();
         let berlin = TimeZone::get("Europe/Berlin").unwrap();
-        let office = Period { times: vec![540..1020], weekdays: vec![1..=5], time_zone: berlin, ..all.clone() };
-        let month_end = Period { days_of_month: vec![-3..=-1], months: vec![2..=2], ..all.clone() };
-        let new_year =
-            Period { days_of_month: vec![1..=1], months: vec![1..=1], years: vec![2026..=2027], ..all.clone() };
+        let office = Period {
+            times: vec![540..1020],
+            weekdays: vec![1..=5],
+            time_zone: berlin,
+            ..all.clone()
+        };
+        let month_end = Period {
+            days_of_month: vec![-3..=-1],
+            months: vec![2..=2],
+            ..all.clone()
+        };
+        let new_year = Period {
+            days_of_month: vec![1..=1],
+            months: vec![1..=1],
+            years: vec![2026..=2027],
+            ..all.clone()
+        };
         for (period, time, expected) in [
             (&all, "2026-01-01T00:00Z", true),
             // Monday in winter and in summer.
@@ -101,7 +131,10 @@ mod tests {
             (&new_year, "2027-01-01T23:59Z", true),
             (&new_year, "2028-01-01T00:00Z", false),
         ] {
-            let interval = TimeInterval { name: "x".into(), periods: vec![period.clone()] };
+            let interval = TimeInterval {
+                name: "x".into(),
+                periods: vec![period.clone()],
+            };
             let at: Timestamp = time.parse().unwrap();
             let at = UnixMillis(u64::try_from(at.as_millisecond()).unwrap());
             assert_eq!(interval.contains(at), expected, "{time} {period:?}");

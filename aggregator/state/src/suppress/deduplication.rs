@@ -53,7 +53,11 @@ pub(crate) enum Occurrence {
     First { suppressed: u64 },
     /// The alert falls into the window opened by `of`. `new_receivers` have not been notified yet, or only about alerts
     /// with lower priorities.
-    Duplicate { of: AlertId, seen: u64, new_receivers: Vec<Target> },
+    Duplicate {
+        of: AlertId,
+        seen: u64,
+        new_receivers: Vec<Target>,
+    },
 }
 
 impl Findings {
@@ -80,10 +84,19 @@ impl Findings {
                 if !new_receivers.is_empty() {
                     window.priority = alert.priority;
                 }
-                (Occurrence::Duplicate { of: window.first_alert, seen: window.duplicates + 1, new_receivers }, 0)
+                (
+                    Occurrence::Duplicate {
+                        of: window.first_alert,
+                        seen: window.duplicates + 1,
+                        new_receivers,
+                    },
+                    0,
+                )
             }
             Some(_) | None => {
-                let suppressed = self.remove(fingerprint).map_or(0, |window| window.duplicates);
+                let suppressed = self
+                    .remove(fingerprint)
+                    .map_or(0, |window| window.duplicates);
                 let evicted = self.make_room();
                 let notified = self.receiver_sets.of(targets);
                 let ends_at = now.plus_ms(window_ms);
@@ -91,7 +104,14 @@ impl Findings {
                 let priority = alert.priority;
                 let first_alert = id;
                 let duplicates = 0;
-                let window = Window { first_alert, notified, priority, duplicates, ends_at, kept_until };
+                let window = Window {
+                    first_alert,
+                    notified,
+                    priority,
+                    duplicates,
+                    ends_at,
+                    kept_until,
+                };
                 self.by_fingerprint.insert(fingerprint, window);
                 self.by_end.insert((kept_until, fingerprint), ());
                 (Occurrence::First { suppressed }, evicted)
@@ -109,7 +129,9 @@ impl Findings {
 
     /// When the deduplication window ends.
     pub(crate) fn window_end(&self, fingerprint: u128) -> Option<UnixMillis> {
-        self.by_fingerprint.get(fingerprint).map(|window| window.ends_at)
+        self.by_fingerprint
+            .get(fingerprint)
+            .map(|window| window.ends_at)
     }
 
     /// Marks the receiver as not notified, because the notification was cancelled.
@@ -122,7 +144,11 @@ impl Findings {
     /// Marks the selected findings as not notified, for all receivers.
     pub(crate) fn unmark_all(&mut self, is_selected: impl Fn(u128) -> bool) {
         let nobody = self.receiver_sets.of(&[]);
-        let selected = self.by_fingerprint.iter().map(|(fingerprint, _)| *fingerprint).filter(|it| is_selected(*it));
+        let selected = self
+            .by_fingerprint
+            .iter()
+            .map(|(fingerprint, _)| *fingerprint)
+            .filter(|it| is_selected(*it));
         for fingerprint in selected.collect::<Vec<_>>() {
             if let Some(window) = self.by_fingerprint.get_mut(fingerprint) {
                 window.notified = nobody;
@@ -147,7 +173,10 @@ impl Findings {
             if kept_until > now {
                 break;
             }
-            if self.remove(fingerprint).is_some_and(|window| window.duplicates > 0) {
+            if self
+                .remove(fingerprint)
+                .is_some_and(|window| window.duplicates > 0)
+            {
                 repeated.push(fingerprint);
             }
         }
@@ -168,7 +197,9 @@ impl Findings {
     fn make_room(&mut self) -> u64 {
         let mut evicted = 0;
         while self.by_fingerprint.len() >= FINDINGS_MAX {
-            let Some((_, fingerprint)) = self.by_end.first() else { break };
+            let Some((_, fingerprint)) = self.by_end.first() else {
+                break;
+            };
             self.remove(fingerprint);
             evicted += 1;
         }
@@ -177,15 +208,36 @@ impl Findings {
 }
 
 impl From<Windows> for Findings {
-    fn from(Windows { by_fingerprint, receiver_sets }: Windows) -> Self {
-        let mut ends: Vec<_> = by_fingerprint.iter().map(|(key, window)| (window.kept_until, *key)).collect();
+    fn from(
+        Windows {
+            by_fingerprint,
+            receiver_sets,
+        }: Windows,
+    ) -> Self {
+        let mut ends: Vec<_> = by_fingerprint
+            .iter()
+            .map(|(key, window)| (window.kept_until, *key))
+            .collect();
         ends.sort_unstable();
-        Self { by_fingerprint, receiver_sets, by_end: ends.into_iter().map(|end| (end, ())).collect() }
+        Self {
+            by_fingerprint,
+            receiver_sets,
+            by_end: ends.into_iter().map(|end| (end, ())).collect(),
+        }
     }
 }
 
 impl From<Findings> for Windows {
-    fn from(Findings { by_fingerprint, receiver_sets, .. }: Findings) -> Self {
-        Self { by_fingerprint, receiver_sets }
+    fn from(
+        Findings {
+            by_fingerprint,
+            receiver_sets,
+            ..
+        }: Findings,
+    ) -> Self {
+        Self {
+            by_fingerprint,
+            receiver_sets,
+        }
     }
 }

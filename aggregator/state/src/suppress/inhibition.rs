@@ -31,7 +31,9 @@ impl InhibitionSources {
         for inhibition in alert.inhibitions.iter() {
             if let Some(for_ms) = inhibition.source_for_ms {
                 let key = (inhibition.key, inhibition.is_both());
-                evicted += self.sources.insert(key, now.plus_ms(for_ms), id, SOURCES_MAX);
+                evicted += self
+                    .sources
+                    .insert(key, now.plus_ms(for_ms), id, SOURCES_MAX);
             }
         }
         evicted
@@ -39,12 +41,19 @@ impl InhibitionSources {
 
     /// Returns the active source that inhibits the alert.
     pub(crate) fn source_of(&self, alert: &StoredAlert, now: UnixMillis) -> Option<AlertId> {
-        alert.inhibitions.iter().filter(|inhibition| inhibition.is_target).find_map(|inhibition| {
-            let pure = self.sources.get((inhibition.key, false), now);
-            let source =
-                pure.or_else(|| self.sources.get((inhibition.key, true), now).filter(|_| !inhibition.is_both()));
-            source.copied()
-        })
+        alert
+            .inhibitions
+            .iter()
+            .filter(|inhibition| inhibition.is_target)
+            .find_map(|inhibition| {
+                let pure = self.sources.get((inhibition.key, false), now);
+                let source = pure.or_else(|| {
+                    self.sources
+                        .get((inhibition.key, true), now)
+                        .filter(|_| !inhibition.is_both())
+                });
+                source.copied()
+            })
     }
 
     pub(crate) fn expire(&mut self, now: UnixMillis) {
@@ -53,6 +62,8 @@ impl InhibitionSources {
 
     #[cfg(test)]
     pub(crate) fn iter(&self) -> impl Iterator<Item = (u128, UnixMillis, AlertId)> {
-        self.sources.iter().map(|((key, _), ends_at, id)| (*key, ends_at, *id))
+        self.sources
+            .iter()
+            .map(|((key, _), ends_at, id)| (*key, ends_at, *id))
     }
 }

@@ -46,7 +46,12 @@ impl RateLimitSummaries {
     ) -> bool {
         let alert = &finding.alert;
         let now = finding.received_at;
-        let mut key = (limited.map_or(&alert.rule, |limited| &limited.summary_rule).clone(), receiver.clone());
+        let mut key = (
+            limited
+                .map_or(&alert.rule, |limited| &limited.summary_rule)
+                .clone(),
+            receiver.clone(),
+        );
         if self.open.len() >= SUMMARIES_MAX && !self.open.contains_key(&key) {
             key.0 = OTHER_RULES.into();
         }
@@ -54,18 +59,29 @@ impl RateLimitSummaries {
         let open_summary = self.open.entry(key).or_insert_with_key(|(rule, receiver)| {
             let ends_at = now.plus_ms(interval_ms);
             by_end.insert((ends_at, rule.clone(), receiver.clone()));
-            OpenSummary { summary: RateLimitSummary::begin(rule, alert.priority, now), ends_at }
+            OpenSummary {
+                summary: RateLimitSummary::begin(rule, alert.priority, now),
+                ends_at,
+            }
         });
         let is_notified = limited.is_some_and(|limited| limited.is_notified);
-        open_summary.summary.add(alert, finding.alert_id, now, is_notified);
+        open_summary
+            .summary
+            .add(alert, finding.alert_id, now, is_notified);
         open_summary.summary.samples.last() == Some(&finding.alert_id)
     }
 
     /// Returns the summaries whose interval has ended, with their receivers.
     pub(crate) fn finish(&mut self, now: UnixMillis) -> Vec<(Text, RateLimitSummary)> {
         let mut finished = Vec::new();
-        while self.by_end.first().is_some_and(|(ends_at, _, _)| *ends_at <= now) {
-            let Some((_, rule, receiver)) = self.by_end.pop_first() else { break };
+        while self
+            .by_end
+            .first()
+            .is_some_and(|(ends_at, _, _)| *ends_at <= now)
+        {
+            let Some((_, rule, receiver)) = self.by_end.pop_first() else {
+                break;
+            };
             if let Some(open_summary) = self.open.remove(&(rule, receiver.clone())) {
                 finished.push((receiver, open_summary.summary));
             }
@@ -98,11 +114,23 @@ impl RateLimitSummary {
         }
     }
 
-    pub(crate) fn add(&mut self, alert: &StoredAlert, id: AlertId, now: UnixMillis, is_notified: bool) {
+    pub(crate) fn add(
+        &mut self,
+        alert: &StoredAlert,
+        id: AlertId,
+        now: UnixMillis,
+        is_notified: bool,
+    ) {
         self.priority = self.priority.min(alert.priority);
         self.until = now;
         self.alerts += 1;
-        self.count_host((alert.originator(), alert.hostname.clone()), HostAlerts { alerts: 1, is_notified });
+        self.count_host(
+            (alert.originator(), alert.hostname.clone()),
+            HostAlerts {
+                alerts: 1,
+                is_notified,
+            },
+        );
         if self.samples.len() < SAMPLES_MAX {
             self.samples.push(id);
         }
@@ -129,7 +157,11 @@ impl RateLimitSummary {
 
     fn count_host(&mut self, host: (Sender, Text), later: HostAlerts) {
         let first_of_sender = (host.0.clone(), Text::default());
-        let is_first = self.hosts.range(first_of_sender..).next().is_none_or(|((sender, _), _)| *sender != host.0);
+        let is_first = self
+            .hosts
+            .range(first_of_sender..)
+            .next()
+            .is_none_or(|((sender, _), _)| *sender != host.0);
         let hosts_max = if is_first { HOSTS_MAX } else { HOSTS_MAX / 2 };
         if self.hosts.len() >= hosts_max && !self.hosts.contains_key(&host) {
             self.alerts_of_other_hosts += later.alerts;

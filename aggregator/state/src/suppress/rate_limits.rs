@@ -57,7 +57,12 @@ pub(crate) struct RateLimited {
 
 impl RateLimits {
     /// Takes the tokens for a notification about the alert, if there are enough.
-    pub(crate) fn take(&mut self, alert: &StoredAlert, now: UnixMillis, policy: &Policy) -> Result<(), RateLimited> {
+    pub(crate) fn take(
+        &mut self,
+        alert: &StoredAlert,
+        now: UnixMillis,
+        policy: &Policy,
+    ) -> Result<(), RateLimited> {
         // Tokens are measured by the time in which a bucket regains them.
         let token = 60_000_000_u64.div_ceil(u64::from(policy.rule_rate_per_minute.max(1)));
         let size = token * u64::from(policy.rule_burst);
@@ -72,31 +77,64 @@ impl RateLimits {
         let resource = key([&*alert.rule, kind, name, &*alert.resource]);
         let is_critical = alert.priority <= Priority::Critical;
 
-        let all_rules = ((key(["", kind, name]), Pool::Limit), token / RULES_PER_SENDER);
-        let recent = ((resource, if is_critical { Pool::RecentCritical } else { Pool::Recent }), size);
+        let all_rules = (
+            (key(["", kind, name]), Pool::Limit),
+            token / RULES_PER_SENDER,
+        );
+        let recent = (
+            (
+                resource,
+                if is_critical {
+                    Pool::RecentCritical
+                } else {
+                    Pool::Recent
+                },
+            ),
+            size,
+        );
         let limit = [
             ((rule, Pool::Limit), token),
             ((sender, Pool::Limit), size.min(token * SENDER_PRICE)),
             ((resource, Pool::Limit), size.min(token * RESOURCE_PRICE)),
             all_rules,
         ];
-        let reserve = [((rule, Pool::Reserve), token), ((sender, Pool::Reserve), size), recent, all_rules];
+        let reserve = [
+            ((rule, Pool::Reserve), token),
+            ((sender, Pool::Reserve), size),
+            recent,
+            all_rules,
+        ];
 
         // The bucket after the notification, unless it has too few tokens.
         let pay = |(bucket, price): ((u128, Pool), u64)| {
             // A bucket that needs longer than an empty one is from an earlier, lower limit.
-            let full_at = self.full_at.get(bucket, now).filter(|full_at| **full_at <= empty);
+            let full_at = self
+                .full_at
+                .get(bucket, now)
+                .filter(|full_at| **full_at <= empty);
             let full_at = full_at.map_or(now_us, |full_at| now_us.max(*full_at));
             let full_at = full_at.saturating_add(price);
             (full_at <= empty).then_some((bucket, full_at))
         };
         let pay_all = |prices: [_; 4]| prices.into_iter().map(pay).collect::<Option<Vec<_>>>();
         let Some(paid) = pay_all(limit).or_else(|| pay_all(reserve)) else {
-            let summary_rule = if pay(all_rules).is_some() { alert.rule.clone() } else { OTHER_RULES.into() };
-            return Err(RateLimited { summary_rule, is_notified: pay(recent).is_none() });
+            let summary_rule = if pay(all_rules).is_some() {
+                alert.rule.clone()
+            } else {
+                OTHER_RULES.into()
+            };
+            return Err(RateLimited {
+                summary_rule,
+                is_notified: pay(recent).is_none(),
+            });
         };
         for (bucket, full_at) in paid.into_iter().chain([(recent.0, empty)]) {
-            self.full_at.insert(bucket, UnixMillis(full_at.div_ceil(1_000)), full_at, BUCKETS_MAX);
+            self.full_at.insert(
+                bucket,
+                UnixMillis(full_at.div_ceil(1_000)),
+                full_at,
+                BUCKETS_MAX,
+            );
         }
         Ok(())
     }
@@ -122,7 +160,12 @@ mod tests {
     use crate::{Sender, SenderKind};
 
     fn policy(rate: u32, burst: u32) -> Policy {
-        Policy { dedup_window_ms: 0, rule_rate_per_minute: rate, rule_burst: burst, summary_interval_ms: 60_000 }
+        Policy {
+            dedup_window_ms: 0,
+            rule_rate_per_minute: rate,
+            rule_burst: burst,
+            summary_interval_ms: 60_000,
+        }
     }
 
     proptest! {
@@ -183,15 +226,26 @@ mod tests {
     }
 
     /// Takes tokens until there are none, and returns how many there were.
-    fn exhaust(rate_limits: &mut RateLimits, policy: &Policy, alert: impl Fn(u32) -> StoredAlert) -> u32 {
-        let taken = (0..2_000).filter(|number| rate_limits.take(&alert(*number), UnixMillis(0), policy).is_ok());
+    fn exhaust(
+        rate_limits: &mut RateLimits,
+        policy: &Policy,
+        alert: impl Fn(u32) -> StoredAlert,
+    ) -> u32 {
+        let taken = (0..2_000).filter(|number| {
+            rate_limits
+                .take(&alert(*number), UnixMillis(0), policy)
+                .is_ok()
+        });
         taken.count().try_into().unwrap()
     }
 
     #[test]
     fn noisy_resource_does_not_hide_others_of_its_sender() {
         let (mut rate_limits, policy) = (RateLimits::default(), policy(60, 60));
-        let of = |resource: &str| StoredAlert { resource: resource.into(), ..alert_from("web-1", "r") };
+        let of = |resource: &str| StoredAlert {
+            resource: resource.into(),
+            ..alert_from("web-1", "r")
+        };
         assert_eq!(exhaust(&mut rate_limits, &policy, |_| of("shop")), 15);
         assert_eq!(exhaust(&mut rate_limits, &policy, |_| of("blog")), 15);
         // The share of the sender is used up. The reserve has a notification for a resource without one.
@@ -202,40 +256,86 @@ mod tests {
     #[test]
     fn critical_alert_is_notified_after_many_less_severe_ones() {
         let (mut rate_limits, policy) = (RateLimits::default(), policy(60, 60));
-        assert_eq!(exhaust(&mut rate_limits, &policy, |_| alert_from("web-1", "r")), 15);
-        let critical = || StoredAlert { priority: Priority::Critical, ..alert_from("web-1", "r") };
+        assert_eq!(
+            exhaust(&mut rate_limits, &policy, |_| alert_from("web-1", "r")),
+            15
+        );
+        let critical = || StoredAlert {
+            priority: Priority::Critical,
+            ..alert_from("web-1", "r")
+        };
         assert_eq!(exhaust(&mut rate_limits, &policy, |_| critical()), 1);
     }
 
     #[test]
     fn clients_of_the_http_input_do_not_limit_agents() {
         let (mut rate_limits, policy) = (RateLimits::default(), policy(60, 60));
-        let sender = |number: u32| Sender { kind: SenderKind::HttpInput, name: format!("fd00::{number:x}").into() };
-        let posted = |number| StoredAlert { sender: sender(number), ..alert_from("db-1", "r") };
+        let sender = |number: u32| Sender {
+            kind: SenderKind::HttpInput,
+            name: format!("fd00::{number:x}").into(),
+        };
+        let posted = |number| StoredAlert {
+            sender: sender(number),
+            ..alert_from("db-1", "r")
+        };
         assert_eq!(exhaust(&mut rate_limits, &policy, posted), 120);
-        assert_eq!(exhaust(&mut rate_limits, &policy, |_| alert_from("db-1", "r")), 15);
+        assert_eq!(
+            exhaust(&mut rate_limits, &policy, |_| alert_from("db-1", "r")),
+            15
+        );
     }
 
     #[test]
     fn invented_rules_are_limited_together() {
         let (mut rate_limits, policy) = (RateLimits::default(), policy(60, 60));
-        assert_eq!(exhaust(&mut rate_limits, &policy, |number| alert_from("web-1", &format!("r{number}"))), 600);
-        let limited = rate_limits.take(&alert_from("web-1", "new"), UnixMillis(0), &policy).unwrap_err();
-        assert_eq!(limited, RateLimited { summary_rule: OTHER_RULES.into(), is_notified: false });
-        assert_eq!(rate_limits.take(&alert_from("web-2", "new"), UnixMillis(0), &policy), Ok(()));
+        assert_eq!(
+            exhaust(&mut rate_limits, &policy, |number| alert_from(
+                "web-1",
+                &format!("r{number}")
+            )),
+            600
+        );
+        let limited = rate_limits
+            .take(&alert_from("web-1", "new"), UnixMillis(0), &policy)
+            .unwrap_err();
+        assert_eq!(
+            limited,
+            RateLimited {
+                summary_rule: OTHER_RULES.into(),
+                is_notified: false
+            }
+        );
+        assert_eq!(
+            rate_limits.take(&alert_from("web-2", "new"), UnixMillis(0), &policy),
+            Ok(())
+        );
     }
 
     #[test]
     fn raised_limit_applies_at_once() {
         let mut rate_limits = RateLimits::default();
-        exhaust(&mut rate_limits, &policy(1, 60), |_| alert_from("web-1", "r"));
-        assert!(rate_limits.take(&alert_from("web-1", "r"), UnixMillis(1_000), &policy(60, 60)).is_ok());
+        exhaust(&mut rate_limits, &policy(1, 60), |_| {
+            alert_from("web-1", "r")
+        });
+        assert!(
+            rate_limits
+                .take(
+                    &alert_from("web-1", "r"),
+                    UnixMillis(1_000),
+                    &policy(60, 60)
+                )
+                .is_ok()
+        );
     }
 
     #[test]
     fn full_buckets_are_removed() {
         let (mut rate_limits, policy) = (RateLimits::default(), policy(60, 4));
-        assert!(rate_limits.take(&alert_from("web-1", "r"), UnixMillis(0), &policy).is_ok());
+        assert!(
+            rate_limits
+                .take(&alert_from("web-1", "r"), UnixMillis(0), &policy)
+                .is_ok()
+        );
         assert_eq!(rate_limits.len(), 5);
         rate_limits.expire(UnixMillis(3_999));
         assert_eq!(rate_limits.len(), 2);

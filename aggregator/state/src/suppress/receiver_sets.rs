@@ -29,13 +29,21 @@ impl ReceiverSets {
 
     /// Returns the targets whose receivers are not in the set.
     pub(crate) fn missing(&self, set: ReceiverSet, targets: &[Target]) -> Vec<Target> {
-        let Some(known) = self.0.get(usize::from(set.0)) else { return Vec::new() };
-        targets.iter().filter(|target| !known.contains(&target.receiver)).cloned().collect()
+        let Some(known) = self.0.get(usize::from(set.0)) else {
+            return Vec::new();
+        };
+        targets
+            .iter()
+            .filter(|target| !known.contains(&target.receiver))
+            .cloned()
+            .collect()
     }
 
     /// Returns the set extended by the receivers of `targets`, none of which is in it.
     pub(crate) fn with(&mut self, set: ReceiverSet, targets: &[Target]) -> ReceiverSet {
-        let Some(known) = self.0.get(usize::from(set.0)) else { return set };
+        let Some(known) = self.0.get(usize::from(set.0)) else {
+            return set;
+        };
         let added = targets.iter().map(|target| &target.receiver);
         let receivers: Vec<Text> = known.iter().chain(added).cloned().collect();
         self.find(receivers.iter())
@@ -43,14 +51,19 @@ impl ReceiverSets {
 
     /// Returns the set without `receiver`.
     pub(crate) fn without(&mut self, set: ReceiverSet, receiver: &Text) -> ReceiverSet {
-        let Some(known) = self.0.get(usize::from(set.0)) else { return set };
+        let Some(known) = self.0.get(usize::from(set.0)) else {
+            return set;
+        };
         let receivers: Vec<Text> = known.iter().filter(|it| *it != receiver).cloned().collect();
         self.find(receivers.iter())
     }
 
     /// Returns the index of the set, and adds the set if the limit permits.
     fn find<'a>(&mut self, receivers: impl Iterator<Item = &'a Text> + Clone) -> ReceiverSet {
-        let known = self.0.iter().position(|known| known.iter().eq(receivers.clone()));
+        let known = self
+            .0
+            .iter()
+            .position(|known| known.iter().eq(receivers.clone()));
         let index = known.unwrap_or(self.0.len());
         if index >= RECEIVER_SETS_MAX {
             return ReceiverSet::ALL;

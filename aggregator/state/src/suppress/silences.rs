@@ -88,7 +88,9 @@ impl Silence {
         if now >= self.ends_at {
             SilenceState::Expired
         } else if now >= self.starts_at
-            && self.recurrence.is_none_or(|it| now.since_ms(self.began_at(now)) < it.duration_ms)
+            && self
+                .recurrence
+                .is_none_or(|it| now.since_ms(self.began_at(now)) < it.duration_ms)
         {
             SilenceState::Active
         } else {
@@ -99,16 +101,28 @@ impl Silence {
     /// Returns the start of its latest period, or its start time.
     fn began_at(&self, now: UnixMillis) -> UnixMillis {
         let passed = now.since_ms(self.starts_at);
-        self.starts_at.plus_ms(self.recurrence.map_or(0, |it| passed - passed % it.every_ms))
+        self.starts_at.plus_ms(
+            self.recurrence
+                .map_or(0, |it| passed - passed % it.every_ms),
+        )
     }
 
     /// Describes it for the audit log.
     pub(crate) fn describe(&self) -> String {
         let minutes = self.ends_at.since_ms(self.starts_at).div_ceil(60_000);
-        let periods = self
-            .recurrence
-            .map(|it| format!(", {} min of every {}", it.duration_ms / 60_000, it.every_ms.get() / 60_000));
-        format!("{} for {minutes} min{}: {}", self.matchers, periods.unwrap_or_default(), self.comment)
+        let periods = self.recurrence.map(|it| {
+            format!(
+                ", {} min of every {}",
+                it.duration_ms / 60_000,
+                it.every_ms.get() / 60_000
+            )
+        });
+        format!(
+            "{} for {minutes} min{}: {}",
+            self.matchers,
+            periods.unwrap_or_default(),
+            self.comment
+        )
     }
 
     /// Whether the silence covers all alerts of the summary. If it tests details that the summary does not contain, it may
@@ -117,7 +131,13 @@ impl Silence {
         let is_complete = summary.alerts_of_other_hosts == 0;
         self.matchers.iter().all(|matcher| match matcher.parts().0 {
             "rule" => &*summary.rule != OTHER_RULES && matcher.accepts(&summary.rule),
-            "hostname" => is_complete && summary.hosts.keys().all(|(_, hostname)| matcher.accepts(hostname)),
+            "hostname" => {
+                is_complete
+                    && summary
+                        .hosts
+                        .keys()
+                        .all(|(_, hostname)| matcher.accepts(hostname))
+            }
             _ => false,
         })
     }
@@ -127,7 +147,10 @@ impl Silence {
         self.matchers.iter().all(|matcher| match matcher.parts().0 {
             "rule" => matcher.accepts(&finding.rule),
             // Only the first hosts are known.
-            "hostname" => finding.hostnames.len() > 1 || finding.hostnames.iter().all(|it| matcher.accepts(it)),
+            "hostname" => {
+                finding.hostnames.len() > 1
+                    || finding.hostnames.iter().all(|it| matcher.accepts(it))
+            }
             "priority" => true,
             _ => false,
         })
@@ -141,7 +164,10 @@ impl Silence {
 
     /// Whether the silence covers every alert with this rule, host name and priority.
     fn covers_kind(&self, rule: &str, hostname: &str, priority: Priority) -> bool {
-        self.matchers.0.iter().all(|matcher| matcher.matches_head(rule, hostname, priority) == Some(true))
+        self.matchers
+            .0
+            .iter()
+            .all(|matcher| matcher.matches_head(rule, hostname, priority) == Some(true))
     }
 }
 
@@ -165,13 +191,18 @@ impl Matchers {
                 None => rest.push(matcher),
             }
         }
-        rest.is_empty() || alert.decode().is_ok_and(|alert| rest.iter().all(|matcher| matcher.matches(&alert)))
+        rest.is_empty()
+            || alert
+                .decode()
+                .is_ok_and(|alert| rest.iter().all(|matcher| matcher.matches(&alert)))
     }
 
     /// Whether the matchers test only what the alerts of a finding have in common on all hosts.
     pub(crate) fn include_all_hosts(&self) -> bool {
         const COMMON: [&str; 5] = ["rule", "priority", "source", "tags", "k8s.ns.name"];
-        self.0.iter().all(|matcher| COMMON.contains(&matcher.parts().0))
+        self.0
+            .iter()
+            .all(|matcher| COMMON.contains(&matcher.parts().0))
     }
 
     /// Whether the matchers select specific alerts. Without matchers, or with negations only, they would match nearly
@@ -183,7 +214,10 @@ impl Matchers {
 
 impl PartialEq for Matchers {
     fn eq(&self, other: &Self) -> bool {
-        self.0.iter().map(Matcher::parts).eq(other.0.iter().map(Matcher::parts))
+        self.0
+            .iter()
+            .map(Matcher::parts)
+            .eq(other.0.iter().map(Matcher::parts))
     }
 }
 
@@ -200,7 +234,11 @@ impl TryFrom<Vec<String>> for Matchers {
     type Error = MatcherError;
 
     fn try_from(texts: Vec<String>) -> Result<Self, MatcherError> {
-        texts.iter().map(|text| Matcher::parse(text)).collect::<Result<_, _>>().map(Self)
+        texts
+            .iter()
+            .map(|text| Matcher::parse(text))
+            .collect::<Result<_, _>>()
+            .map(Self)
     }
 }
 
@@ -221,22 +259,41 @@ pub(crate) struct Silences {
 impl Silences {
     /// Adds a silence, or updates the one with the same ID. Suppressed alerts stay counted by their silence, so an
     /// expired silence and the matchers of a silence cannot be changed.
-    pub(crate) fn set(&mut self, mut silence: Silence, now: UnixMillis) -> Result<(), UserActionError> {
+    pub(crate) fn set(
+        &mut self,
+        mut silence: Silence,
+        now: UnixMillis,
+    ) -> Result<(), UserActionError> {
         // The start time of a recurring silence says at which time of the day its periods begin.
         let keeps_start = silence.recurrence.is_some() && silence.starts_at > UnixMillis(0);
-        silence.starts_at = if keeps_start { silence.starts_at } else { silence.starts_at.max(now) };
+        silence.starts_at = if keeps_start {
+            silence.starts_at
+        } else {
+            silence.starts_at.max(now)
+        };
         if silence.ends_at <= silence.starts_at.max(now) {
             return Err(UserActionError::EndsTooEarly);
         }
-        let is_full = self.by_id.values().filter(|it| it.state(now) != SilenceState::Expired).count() >= SILENCES_MAX;
+        let is_full = self
+            .by_id
+            .values()
+            .filter(|it| it.state(now) != SilenceState::Expired)
+            .count()
+            >= SILENCES_MAX;
         match self.by_id.get_mut(&silence.id) {
-            Some(known) if known.state(now) == SilenceState::Expired || known.matchers != silence.matchers => {
+            Some(known)
+                if known.state(now) == SilenceState::Expired
+                    || known.matchers != silence.matchers =>
+            {
                 return Err(UserActionError::Unchangeable);
             }
             Some(known) => {
                 // An active silence keeps its start time.
-                silence.starts_at =
-                    if known.starts_at <= now && !keeps_start { known.starts_at } else { silence.starts_at };
+                silence.starts_at = if known.starts_at <= now && !keeps_start {
+                    known.starts_at
+                } else {
+                    silence.starts_at
+                };
                 silence.alerts = known.alerts;
                 *known = silence;
             }
@@ -266,16 +323,25 @@ impl Silences {
 
     /// Returns the active silence that suppresses the alert, and counts the alert.
     pub(crate) fn suppress(&mut self, alert: &StoredAlert, now: UnixMillis) -> Option<&Silence> {
-        let silence = self.by_id.values_mut().find(|silence| silence.covers(alert, now))?;
+        let silence = self
+            .by_id
+            .values_mut()
+            .find(|silence| silence.covers(alert, now))?;
         silence.alerts += 1;
         Some(silence)
     }
 
     /// Whether an active silence matches the latest alert of a pending finding. If several hosts have the finding, a
     /// silence for one of them does not cover it.
-    pub(crate) fn covers(&self, alert: &StoredAlert, findings: &TrackedFindings, now: UnixMillis) -> bool {
+    pub(crate) fn covers(
+        &self,
+        alert: &StoredAlert,
+        findings: &TrackedFindings,
+        now: UnixMillis,
+    ) -> bool {
         let is_on_several_hosts = findings.is_on_several_hosts(alert.fingerprint);
-        self.active(now).any(|it| it.covers_hosts(|| is_on_several_hosts) && it.matchers.hold(alert))
+        self.active(now)
+            .any(|it| it.covers_hosts(|| is_on_several_hosts) && it.matchers.hold(alert))
     }
 
     /// The same for a finding of which a group keeps no alert.
@@ -286,8 +352,17 @@ impl Silences {
         findings: &TrackedFindings,
         now: UnixMillis,
     ) -> bool {
-        let OtherFinding { rule, hostname, priority, .. } = other;
-        self.covers_kind((rule, hostname, *priority), || findings.is_on_several_hosts(fingerprint), now)
+        let OtherFinding {
+            rule,
+            hostname,
+            priority,
+            ..
+        } = other;
+        self.covers_kind(
+            (rule, hostname, *priority),
+            || findings.is_on_several_hosts(fingerprint),
+            now,
+        )
     }
 
     /// Whether an active silence covers all alerts of the summary.
@@ -298,12 +373,14 @@ impl Silences {
         now: UnixMillis,
     ) -> bool {
         let are_on_several_hosts = || findings.are_on_several_hosts(&summary.rule, summary.since);
-        self.active(now).any(|it| it.covers_summary(summary) && it.covers_hosts(are_on_several_hosts))
+        self.active(now)
+            .any(|it| it.covers_summary(summary) && it.covers_hosts(are_on_several_hosts))
     }
 
     /// Whether an active silence may cover an alert of the finding that a notification only counted.
     pub(crate) fn may_cover_counted(&self, finding: &TrackedFinding, now: UnixMillis) -> bool {
-        self.active(now).any(|silence| silence.may_cover_counted(finding))
+        self.active(now)
+            .any(|silence| silence.may_cover_counted(finding))
     }
 
     /// Whether an active silence covers every alert with this rule, host name and priority.
@@ -313,16 +390,23 @@ impl Silences {
         is_on_several_hosts: impl Fn() -> bool,
         now: UnixMillis,
     ) -> bool {
-        self.active(now).any(|it| it.covers_kind(rule, hostname, priority) && it.covers_hosts(&is_on_several_hosts))
+        self.active(now).any(|it| {
+            it.covers_kind(rule, hostname, priority) && it.covers_hosts(&is_on_several_hosts)
+        })
     }
 
     fn active(&self, now: UnixMillis) -> impl Iterator<Item = &Silence> {
-        self.by_id.values().filter(move |silence| silence.state(now) == SilenceState::Active)
+        self.by_id
+            .values()
+            .filter(move |silence| silence.state(now) == SilenceState::Active)
     }
 
     /// Whether a silence started after `before` and not later than `now`.
     pub(crate) fn any_began(&self, before: UnixMillis, now: UnixMillis) -> bool {
-        self.by_id.values().map(|silence| silence.began_at(now)).any(|began_at| before < began_at && began_at <= now)
+        self.by_id
+            .values()
+            .map(|silence| silence.began_at(now))
+            .any(|began_at| before < began_at && began_at <= now)
     }
 
     pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Silence> {
@@ -331,8 +415,12 @@ impl Silences {
 
     /// Removes silences that expired long ago, and the oldest beyond the limit.
     pub(crate) fn expire(&mut self, now: UnixMillis) {
-        let mut over: Vec<(UnixMillis, Uuid)> =
-            self.by_id.values().filter(|silence| silence.ends_at <= now).map(|it| (it.ends_at, it.id)).collect();
+        let mut over: Vec<(UnixMillis, Uuid)> = self
+            .by_id
+            .values()
+            .filter(|silence| silence.ends_at <= now)
+            .map(|it| (it.ends_at, it.id))
+            .collect();
         over.sort_unstable();
         let beyond_bound = over.len().saturating_sub(OVER_MAX);
         for (rank, (ended_at, id)) in over.into_iter().enumerate() {
@@ -346,7 +434,12 @@ impl Silences {
 
     /// Alerts suppressed by all silences, including removed ones.
     pub(crate) fn alerts(&self) -> u64 {
-        self.expired_alerts + self.by_id.values().map(|silence| silence.alerts).sum::<u64>()
+        self.expired_alerts
+            + self
+                .by_id
+                .values()
+                .map(|silence| silence.alerts)
+                .sum::<u64>()
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Silence> {

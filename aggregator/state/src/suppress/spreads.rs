@@ -40,9 +40,18 @@ struct Spread {
 
 impl Spreads {
     /// Stores that the receiver is notified about the finding, and returns how many other entries were evicted.
-    pub(crate) fn begin(&mut self, receiver: &Text, alert: &StoredAlert, ends_at: UnixMillis) -> u64 {
-        let spread = Spread { first: alert.fingerprint, priority: alert.priority };
-        self.by_group.insert(group_key(receiver, alert), ends_at, spread, SPREADS_MAX)
+    pub(crate) fn begin(
+        &mut self,
+        receiver: &Text,
+        alert: &StoredAlert,
+        ends_at: UnixMillis,
+    ) -> u64 {
+        let spread = Spread {
+            first: alert.fingerprint,
+            priority: alert.priority,
+        };
+        self.by_group
+            .insert(group_key(receiver, alert), ends_at, spread, SPREADS_MAX)
     }
 
     /// Returns the group of the alert if the receiver was notified about the same on another resource, with at least the
@@ -58,13 +67,22 @@ impl Spreads {
     ) -> Option<Arc<Grouping>> {
         let key = group_key(receiver, alert);
         let spread = *self.by_group.get(key, now)?;
-        if spread.first == alert.fingerprint || alert.priority < spread.priority || is_over(spread.first) {
+        if spread.first == alert.fingerprint
+            || alert.priority < spread.priority
+            || is_over(spread.first)
+        {
             return None;
         }
         self.by_group.insert(key, ends_at, spread, SPREADS_MAX);
         let labels = vec![("rule".into(), alert.rule.clone())];
         // The deduplication window already limits repetitions.
-        Some(Arc::new(Grouping { key, labels, wait_ms: WAIT_MS, interval_ms: INTERVAL_MS, repeat_interval_ms: 0 }))
+        Some(Arc::new(Grouping {
+            key,
+            labels,
+            wait_ms: WAIT_MS,
+            interval_ms: INTERVAL_MS,
+            repeat_interval_ms: 0,
+        }))
     }
 
     pub(crate) fn expire(&mut self, now: UnixMillis) {
@@ -84,5 +102,7 @@ pub(crate) fn further_node(receiver: &Text, alert: &StoredAlert) -> Arc<Grouping
 }
 
 fn group_key(receiver: &Text, alert: &StoredAlert) -> u128 {
-    hash(alert.spread_key, |hasher| hasher.update(receiver.as_bytes()))
+    hash(alert.spread_key, |hasher| {
+        hasher.update(receiver.as_bytes())
+    })
 }

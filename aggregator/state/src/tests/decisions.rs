@@ -349,7 +349,10 @@ fn next_summary_is_merged_into_a_pending_one() {
 fn noisy_node_does_not_hide_findings_of_others() {
     let mut state = State::default();
     let mut outcomes = |at_ms: u64, node: &str, rule: &str| {
-        let batch = Batch { origin: Origin::Direct, items: vec![Item::Alert(alert_from(node, rule))] };
+        let batch = Batch {
+            origin: Origin::Direct,
+            items: vec![Item::Alert(alert_from(node, rule))],
+        };
         let applied = state.apply(admit(UnixMillis(at_ms), vec![batch]));
         assert_eq!(state.imbalance(), 0);
         let notified = |effect: &Effect| matches!(effect, Effect::NotificationPending { .. });
@@ -359,7 +362,10 @@ fn noisy_node_does_not_hide_findings_of_others() {
         outcomes(number * 20, "web-1", &format!("critical-{number}"));
     }
     for node in ["db-1", "db-2", "build-7"] {
-        assert!(outcomes(59_990, node, &format!("critical-{node}")), "{node}");
+        assert!(
+            outcomes(59_990, node, &format!("critical-{node}")),
+            "{node}"
+        );
     }
 }
 
@@ -571,15 +577,29 @@ fn attempts_after_an_unknown_result_are_possible_duplicates() {
     let mut state = State::default();
     state.apply(command(UnixMillis(0), "admit", &["web-1", "1", "1", "a"]));
     let mut marks = Vec::new();
-    for (attempt, end) in [("1/1", "failed"), ("1/2", "timeout"), ("1/3", "failed"), ("1/4", "delivered")] {
+    for (attempt, end) in [
+        ("1/1", "failed"),
+        ("1/2", "timeout"),
+        ("1/3", "failed"),
+        ("1/4", "delivered"),
+    ] {
         let at = state.now().plus_ms(10_000);
         state.apply(command(at, "claim", &["1"]));
-        marks.push(state.notification(NotificationId(1)).unwrap().unwrap().possible_duplicate);
+        marks.push(
+            state
+                .notification(NotificationId(1))
+                .unwrap()
+                .unwrap()
+                .possible_duplicate,
+        );
         state.apply(command(at, end, &[attempt]));
         assert_eq!(state.imbalance(), 0);
     }
     assert_eq!(marks, [false, false, true, true]);
-    assert_eq!((state.counters().delivered, state.counters().retries), (1, 3));
+    assert_eq!(
+        (state.counters().delivered, state.counters().retries),
+        (1, 3)
+    );
 }
 
 #[test]
@@ -621,7 +641,11 @@ fn late_delivery_result_prevents_a_duplicate() {
 #[test]
 fn most_severe_notification_is_due_first() {
     let mut state = State::default();
-    state.apply(command(UnixMillis(0), "admit", &["web-1", "1", "1", "a", "b", "critical"]));
+    state.apply(command(
+        UnixMillis(0),
+        "admit",
+        &["web-1", "1", "1", "a", "b", "critical"],
+    ));
     let due = state.due(&"hook".into(), UnixMillis(0), 2);
     assert_eq!(due, [NotificationId(3), NotificationId(1)]);
 }
@@ -629,14 +653,28 @@ fn most_severe_notification_is_due_first() {
 #[test]
 fn full_outbox_summarises_further_alerts() {
     let mut state = State::default();
-    let policy = Policy { rule_burst: 1_000_000, ..POLICY };
+    let policy = Policy {
+        rule_burst: 1_000_000,
+        ..POLICY
+    };
     let total = crate::delivery::outbox::ROWS_PER_RECEIVER_MAX as u64 + 10;
-    let items = (0..total).map(|number| item(&format!("a-{number}"))).collect();
-    let batch = Batch { items, ..batch(&["web-1", "1", "1"]) };
-    state.apply(Command::Admit(Admission { received_at: UnixMillis(0), policy, batches: vec![batch] }));
+    let items = (0..total)
+        .map(|number| item(&format!("a-{number}")))
+        .collect();
+    let batch = Batch {
+        items,
+        ..batch(&["web-1", "1", "1"])
+    };
+    state.apply(Command::Admit(Admission {
+        received_at: UnixMillis(0),
+        policy,
+        batches: vec![batch],
+    }));
     assert_eq!(state.counters().routed_overflowed, 10);
     assert_eq!(state.imbalance(), 0);
-    state.apply(Command::Tick { at: UnixMillis(60_000) });
+    state.apply(Command::Tick {
+        at: UnixMillis(60_000),
+    });
     assert_eq!(state.counters().routed_summarised, 10);
     assert_eq!(state.outbox_len() as u64, total - 10 + 1);
     assert_eq!(state.imbalance(), 0);
@@ -646,22 +684,39 @@ fn full_outbox_summarises_further_alerts() {
 fn notification_is_the_same_on_every_attempt_and_member() {
     let mut state = State::default();
     let cluster_id = "8d9c4b1e-44a2-4b5c-9f0e-0123456789ab".parse().unwrap();
-    state.apply(Command::InitCluster { cluster_id, format: 2, link_key: LinkKey([7; 32]) });
-    state.apply(command(UnixMillis(0), "admit", &["web-1", "1", "1", "shell"]));
+    state.apply(Command::InitCluster {
+        cluster_id,
+        format: 2,
+        link_key: LinkKey([7; 32]),
+    });
+    state.apply(command(
+        UnixMillis(0),
+        "admit",
+        &["web-1", "1", "1", "shell"],
+    ));
     state.apply(command(UnixMillis(1_000), "claim", &["1"]));
     let first = state.notification(NotificationId(1)).unwrap().unwrap();
     let mut copy = restored(&state);
     for state in [&mut state, &mut copy] {
         state.apply(command(UnixMillis(9_000), "expire-claim", &["1/1"]));
-        state.apply(command(UnixMillis(9_000), "admit", &["web-2", "1", "1", "shell"]));
+        state.apply(command(
+            UnixMillis(9_000),
+            "admit",
+            &["web-2", "1", "1", "shell"],
+        ));
         state.apply(command(UnixMillis(9_000), "claim", &["1"]));
     }
     let again = copy.notification(NotificationId(1)).unwrap().unwrap();
-    assert_eq!(state.notification(NotificationId(1)).unwrap().unwrap(), again);
+    assert_eq!(
+        state.notification(NotificationId(1)).unwrap().unwrap(),
+        again
+    );
     assert_eq!(first.key, again.key);
     assert_eq!((first.attempt, first.possible_duplicate), (1, false));
     assert_eq!((again.attempt, again.possible_duplicate), (2, true));
-    let Content::Finding(finding) = again.content else { panic!("a finding") };
+    let Content::Finding(finding) = again.content else {
+        panic!("a finding")
+    };
     assert_eq!((finding.duplicates, &*finding.alert.rule), (1, "shell"));
 }
 
@@ -671,17 +726,43 @@ fn lanes_of_a_spool_are_limited_and_the_least_active_is_evicted() {
     let mut output = String::new();
     let lanes = u64::try_from(crate::fleet::producers::LANES_PER_SPOOL_MAX).unwrap();
     for generation in 1..=lanes {
-        run(&mut state, &format!("{generation}s admit web-1 {generation} 1 bad"), &mut output);
+        run(
+            &mut state,
+            &format!("{generation}s admit web-1 {generation} 1 bad"),
+            &mut output,
+        );
     }
     assert_eq!(state.counters().producers_expired, 0);
-    run(&mut state, &format!("{}s admit web-1 1 2 bad", lanes + 1), &mut output);
-    run(&mut state, &format!("{}s admit web-1 {} 1 bad", lanes + 2, lanes + 1), &mut output);
+    run(
+        &mut state,
+        &format!("{}s admit web-1 1 2 bad", lanes + 1),
+        &mut output,
+    );
+    run(
+        &mut state,
+        &format!("{}s admit web-1 {} 1 bad", lanes + 2, lanes + 1),
+        &mut output,
+    );
     assert_eq!(state.counters().producers_expired, 1);
-    assert_eq!(state.render().matches("\nproducer ").count(), crate::fleet::producers::LANES_PER_SPOOL_MAX);
+    assert_eq!(
+        state.render().matches("\nproducer ").count(),
+        crate::fleet::producers::LANES_PER_SPOOL_MAX
+    );
     output.clear();
-    run(&mut state, &format!("{}s admit web-1 1 3 bad", lanes + 2), &mut output);
-    run(&mut state, &format!("{}s admit web-1 2 2 bad", lanes + 2), &mut output);
-    assert!(output.contains("Accepted { through: Sequence(3) }"), "{output}");
+    run(
+        &mut state,
+        &format!("{}s admit web-1 1 3 bad", lanes + 2),
+        &mut output,
+    );
+    run(
+        &mut state,
+        &format!("{}s admit web-1 2 2 bad", lanes + 2),
+        &mut output,
+    );
+    assert!(
+        output.contains("Accepted { through: Sequence(3) }"),
+        "{output}"
+    );
     assert!(output.contains("Gap { expected: Sequence(1) }"), "{output}");
 }
 
@@ -690,7 +771,11 @@ fn spools_of_an_agent_are_limited() {
     let mut state = State::default();
     let mut output = String::new();
     for spool in 1..=crate::fleet::producers::SPOOLS_PER_NODE_MAX {
-        run(&mut state, &format!("1s admit web-1=s{spool} 1 1 bad"), &mut output);
+        run(
+            &mut state,
+            &format!("1s admit web-1=s{spool} 1 1 bad"),
+            &mut output,
+        );
     }
     assert!(!output.contains("Full"), "{output}");
     run(&mut state, "2s admit web-1=more 1 1 bad", &mut output);
@@ -715,8 +800,16 @@ fn summaries_beyond_the_limit_share_one_notification() {
     for rule in 0..rules {
         // Three trigger notifications, the fourth is rate-limited.
         let node = format!("web-{rule}");
-        let items = (1..=4).map(|number| Item::Alert(alert_from(&node, &format!("r{rule}-{number}")))).collect();
-        state.apply(admit(UnixMillis(1_000), vec![Batch { origin: Origin::Direct, items }]));
+        let items = (1..=4)
+            .map(|number| Item::Alert(alert_from(&node, &format!("r{rule}-{number}"))))
+            .collect();
+        state.apply(admit(
+            UnixMillis(1_000),
+            vec![Batch {
+                origin: Origin::Direct,
+                items,
+            }],
+        ));
     }
     run(&mut state, "100s tick", &mut output);
     let summaries: Vec<_> = state

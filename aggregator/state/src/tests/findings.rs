@@ -135,19 +135,42 @@ fn expected_finding_reopens_when_it_is_worse_but_not_when_it_is_more_frequent() 
 fn findings_without_need_for_attention_are_evicted_first() {
     let mut findings = crate::triage::findings::TrackedFindings::default();
     let outcome = AlertOutcome::NoRoute;
-    let count = |findings: &mut crate::triage::findings::TrackedFindings, fingerprint: u128, priority| {
-        let alert = StoredAlert { fingerprint, priority, ..alert("a", "none") };
-        findings.count(direct_id(&alert, Sequence(0)), &alert, &outcome, false, (UnixMillis(1_000), 3))
-    };
+    let count =
+        |findings: &mut crate::triage::findings::TrackedFindings, fingerprint: u128, priority| {
+            let alert = StoredAlert {
+                fingerprint,
+                priority,
+                ..alert("a", "none")
+            };
+            findings.count(
+                direct_id(&alert, Sequence(0)),
+                &alert,
+                &outcome,
+                false,
+                (UnixMillis(1_000), 3),
+            )
+        };
     for number in 0..100_000 {
-        let priority = if number % 10 == 0 { Priority::Notice } else { Priority::Error };
+        let priority = if number % 10 == 0 {
+            Priority::Notice
+        } else {
+            Priority::Error
+        };
         assert_eq!(count(&mut findings, number, priority), 0);
     }
     assert_eq!(count(&mut findings, 100_000, Priority::Critical), 6_250);
-    let left = findings.iter().filter(|(_, finding)| finding.priority == Priority::Notice);
+    let left = findings
+        .iter()
+        .filter(|(_, finding)| finding.priority == Priority::Notice);
     assert_eq!((left.count(), findings.iter().count()), (3_750, 93_751));
     assert!(findings.changed_after(1).is_none(), "too many changes");
-    assert_eq!(findings.changed_after(findings.last_change() - 1).unwrap().collect::<Vec<_>>(), [100_000]);
+    assert_eq!(
+        findings
+            .changed_after(findings.last_change() - 1)
+            .unwrap()
+            .collect::<Vec<_>>(),
+        [100_000]
+    );
 }
 
 #[test]
@@ -159,18 +182,33 @@ fn notifications_about_an_alert_are_found_with_their_attempts() {
         20s claim 1
         21s delivered 1/2
         400s direct a@hook,mail";
-    script.lines().for_each(|line| run(&mut state, line.trim(), &mut String::new()));
+    script
+        .lines()
+        .for_each(|line| run(&mut state, line.trim(), &mut String::new()));
     let about = |at| {
         let found = state.notifications_about("a", fingerprint("a"), UnixMillis(at));
         let line = |(id, it): &(NotificationId, LoggedNotification)| {
-            let results =
-                it.attempts.iter().map(|it| it.result.as_ref().map(|(_, error)| error.as_deref().unwrap_or("ok")));
+            let results = it.attempts.iter().map(|it| {
+                it.result
+                    .as_ref()
+                    .map(|(_, error)| error.as_deref().unwrap_or("ok"))
+            });
             format!("{id} to {}: {:?}", it.receiver, results.collect::<Vec<_>>())
         };
         found.iter().map(line).collect::<Vec<_>>()
     };
-    assert_eq!(about(0), [r#"1 to hook: [Some("no route to host"), Some("ok")]"#, "2 to mail: []"]);
-    assert_eq!(about(400_000), ["2 to mail: []", "4 to hook: []"], "the pending one to mail was updated");
+    assert_eq!(
+        about(0),
+        [
+            r#"1 to hook: [Some("no route to host"), Some("ok")]"#,
+            "2 to mail: []"
+        ]
+    );
+    assert_eq!(
+        about(400_000),
+        ["2 to mail: []", "4 to hook: []"],
+        "the pending one to mail was updated"
+    );
 }
 
 #[test]
@@ -178,23 +216,50 @@ fn views_belong_to_their_owner() {
     let mut state = State::default();
     let mut act = |name: &str, action| {
         let author = Author::new(AuthorKind::Certificate, name);
-        let Reply::UserAction(result) = state.apply(Command::UserAction { at: UnixMillis(0), author, action }).reply
+        let Reply::UserAction(result) = state
+            .apply(Command::UserAction {
+                at: UnixMillis(0),
+                author,
+                action,
+            })
+            .reply
         else {
             panic!("another reply")
         };
         result
     };
     let view = |name: String| {
-        UserAction::SaveView(View { name: name.into(), owner: "eve".into(), url: "/".into(), is_shared: true })
+        UserAction::SaveView(View {
+            name: name.into(),
+            owner: "eve".into(),
+            url: "/".into(),
+            is_shared: true,
+        })
     };
     for number in 0..100 {
         assert_eq!(act("ada", view(number.to_string())), Ok(()));
     }
-    assert_eq!(act("ada", view("one more".to_owned())), Err(UserActionError::TooMany));
+    assert_eq!(
+        act("ada", view("one more".to_owned())),
+        Err(UserActionError::TooMany)
+    );
     assert_eq!(act("bob", view("7".to_owned())), Ok(()));
-    assert_eq!(act("bob", UserAction::RemoveView { name: "8".into() }), Err(UserActionError::Unknown));
-    assert_eq!(act("ada", UserAction::RemoveView { name: "7".into() }), Ok(()));
-    assert_eq!(state.views().filter(|view| *view.name == *"7").map(|view| &*view.owner).collect::<Vec<_>>(), ["bob"]);
+    assert_eq!(
+        act("bob", UserAction::RemoveView { name: "8".into() }),
+        Err(UserActionError::Unknown)
+    );
+    assert_eq!(
+        act("ada", UserAction::RemoveView { name: "7".into() }),
+        Ok(())
+    );
+    assert_eq!(
+        state
+            .views()
+            .filter(|view| *view.name == *"7")
+            .map(|view| &*view.owner)
+            .collect::<Vec<_>>(),
+        ["bob"]
+    );
 }
 
 #[test]
@@ -205,23 +270,49 @@ fn attack_that_returns_is_open_and_notified_at_once() {
         (2, "true_positive", (FindingStatus::Resolved, 1)),
     ] {
         let mut state = State::default();
-        state.apply(Command::InitCluster { cluster_id: uuid::Uuid::from_u128(1), format, link_key: LinkKey([7; 32]) });
-        for line in ["0s admit web-1 1 1 a", &format!("1s resolve a {classification}"), "2s admit web-1 1 2 a"] {
+        state.apply(Command::InitCluster {
+            cluster_id: uuid::Uuid::from_u128(1),
+            format,
+            link_key: LinkKey([7; 32]),
+        });
+        for line in [
+            "0s admit web-1 1 1 a",
+            &format!("1s resolve a {classification}"),
+            "2s admit web-1 1 2 a",
+        ] {
             run(&mut state, line, &mut String::new());
         }
-        let status = state.status_of(state.tracked_finding(fingerprint("a")).unwrap(), state.now()).unwrap();
-        assert_eq!((status, state.counters().notified), expected, "{format} {classification}");
+        let status = state
+            .status_of(
+                state.tracked_finding(fingerprint("a")).unwrap(),
+                state.now(),
+            )
+            .unwrap();
+        assert_eq!(
+            (status, state.counters().notified),
+            expected,
+            "{format} {classification}"
+        );
     }
 }
 
 #[test]
 fn notification_is_undelivered_until_a_receiver_has_accepted_it() {
     let mut state = State::default();
-    let lines =
-        ["0s admit web-1 1 1 a", "1s claim 1", "2s rejected 1/1", "3s resend 1", "4s claim 1", "5s delivered 1/2"];
+    let lines = [
+        "0s admit web-1 1 1 a",
+        "1s claim 1",
+        "2s rejected 1/1",
+        "3s resend 1",
+        "4s claim 1",
+        "5s delivered 1/2",
+    ];
     let undelivered = lines.map(|line| {
         run(&mut state, line, &mut String::new());
-        state.undelivered().filter(|(found, receiver)| *found == fingerprint("a") && &***receiver == "hook").count()
+        state
+            .undelivered()
+            .filter(|(found, receiver)| *found == fingerprint("a") && &***receiver == "hook")
+            .count()
     });
     assert_eq!(undelivered, [1, 1, 1, 1, 1, 0]);
 }

@@ -201,13 +201,25 @@ fn notification_shows_the_first_findings_and_counts_the_rest() {
     let mut state = State::default();
     let names: Vec<String> = (0..25).map(|number| format!("a-{number}@chat")).collect();
     let mut output = String::new();
-    run(&mut state, &format!("0s direct {}", names.join(" ")), &mut output);
+    run(
+        &mut state,
+        &format!("0s direct {}", names.join(" ")),
+        &mut output,
+    );
     run(&mut state, "10s tick", &mut output);
     run(&mut state, "10s claim 1", &mut output);
-    let Content::Group(group) = state.notification(NotificationId(1)).unwrap().unwrap().content else {
+    let Content::Group(group) = state
+        .notification(NotificationId(1))
+        .unwrap()
+        .unwrap()
+        .content
+    else {
         panic!("a group")
     };
-    assert_eq!((group.spreads.len(), group.findings_len(), group.rule()), (25, 25, "a"));
+    assert_eq!(
+        (group.spreads.len(), group.findings_len(), group.rule()),
+        (25, 25, "a")
+    );
     assert_eq!(state.imbalance(), 0);
 }
 
@@ -215,16 +227,37 @@ fn notification_shows_the_first_findings_and_counts_the_rest() {
 fn noisy_host_does_not_hide_others_in_a_group() {
     let mut state = State::default();
     let mut output = String::new();
-    let noise: Vec<String> = (0..1_500).map(|number| format!("a-{number}@chat")).collect();
-    run(&mut state, &format!("0s direct {} shell+pay-1@chat critical+db-1@chat", noise.join(" ")), &mut output);
+    let noise: Vec<String> = (0..1_500)
+        .map(|number| format!("a-{number}@chat"))
+        .collect();
+    run(
+        &mut state,
+        &format!(
+            "0s direct {} shell+pay-1@chat critical+db-1@chat",
+            noise.join(" ")
+        ),
+        &mut output,
+    );
     run(&mut state, "10s tick", &mut output);
     run(&mut state, "10s claim 1", &mut output);
-    let Content::Group(group) = state.notification(NotificationId(1)).unwrap().unwrap().content else {
+    let Content::Group(group) = state
+        .notification(NotificationId(1))
+        .unwrap()
+        .unwrap()
+        .content
+    else {
         panic!("a group")
     };
     assert!(group.omitted > 0);
-    assert_eq!((&*group.spreads[0].rule, group.spreads[0].example.is_some()), ("critical", true));
-    let resources: Vec<&str> = group.resources().into_iter().map(|resource| &**resource).collect();
+    assert_eq!(
+        (&*group.spreads[0].rule, group.spreads[0].example.is_some()),
+        ("critical", true)
+    );
+    let resources: Vec<&str> = group
+        .resources()
+        .into_iter()
+        .map(|resource| &**resource)
+        .collect();
     assert_eq!(resources, ["db-1", "pay-1", "web-1"]);
     assert_eq!(state.imbalance(), 0);
 }
@@ -381,21 +414,39 @@ fn rollout_to_a_thousand_nodes_triggers_three_notifications() {
     let mut state = State::default();
     let mut output = String::new();
     for second in 0..200 {
-        let names: Vec<String> = (0..5).map(|node| format!("shell+node-{}", second * 5 + node)).collect();
-        run(&mut state, &format!("{second}s direct {}", names.join(" ")), &mut output);
+        let names: Vec<String> = (0..5)
+            .map(|node| format!("shell+node-{}", second * 5 + node))
+            .collect();
+        run(
+            &mut state,
+            &format!("{second}s direct {}", names.join(" ")),
+            &mut output,
+        );
         let due = state.due(&"hook".into(), state.now(), 9);
         let ids: Vec<String> = due.iter().map(ToString::to_string).collect();
-        run(&mut state, &format!("{second}s claim {}", ids.join(" ")), &mut output);
+        run(
+            &mut state,
+            &format!("{second}s claim {}", ids.join(" ")),
+            &mut output,
+        );
         assert_eq!(state.imbalance(), 0);
     }
     run(&mut state, "400s tick", &mut output);
     assert_eq!(state.counters().notifications, 3);
     let mut resources = std::collections::BTreeSet::new();
     for id in 1..=3 {
-        match state.notification(NotificationId(id)).unwrap().unwrap().content {
+        match state
+            .notification(NotificationId(id))
+            .unwrap()
+            .unwrap()
+            .content
+        {
             Content::Finding(finding) => resources.extend([finding.resource]),
             Content::Group(group) => {
-                assert_eq!((group.rule(), group.spreads.len(), group.omitted), ("shell", 1, 0));
+                assert_eq!(
+                    (group.rule(), group.spreads.len(), group.omitted),
+                    ("shell", 1, 0)
+                );
                 resources.extend(group.resources().into_iter().cloned());
             }
             Content::RateLimitSummary(_) => panic!("a rollout is no storm"),
@@ -424,8 +475,15 @@ fn pending_finding_keeps_its_highest_priority() {
         ],
     ] {
         let mut state = State::default();
-        commands.iter().for_each(|command| run(&mut state, command, &mut String::new()));
-        let Content::Group(group) = state.notification(NotificationId(1)).unwrap().unwrap().content else {
+        commands
+            .iter()
+            .for_each(|command| run(&mut state, command, &mut String::new()));
+        let Content::Group(group) = state
+            .notification(NotificationId(1))
+            .unwrap()
+            .unwrap()
+            .content
+        else {
             panic!("{}", state.render());
         };
         assert_eq!(group.spreads.len(), 1);

@@ -7,7 +7,11 @@ use crate::triage::incidents::LENGTH_MS_MAX;
 
 fn new_state() -> State {
     let mut state = State::default();
-    state.apply(Command::InitCluster { cluster_id: uuid::Uuid::nil(), format: FORMAT, link_key: LinkKey([0; 32]) });
+    state.apply(Command::InitCluster {
+        cluster_id: uuid::Uuid::nil(),
+        format: FORMAT,
+        link_key: LinkKey([0; 32]),
+    });
     state
 }
 
@@ -16,7 +20,11 @@ fn new_state() -> State {
 #[track_caller]
 fn check(script: &str, expected: Expect) {
     let (mut state, mut output) = (new_state(), String::new());
-    for line in script.lines().map(str::trim).filter(|line| !line.is_empty()) {
+    for line in script
+        .lines()
+        .map(str::trim)
+        .filter(|line| !line.is_empty())
+    {
         let words: Vec<_> = line.trim_end_matches('!').split_whitespace().collect();
         let at = UnixMillis(words[0].trim_end_matches('s').parse::<u64>().unwrap() * 1000);
         if words[1] == "incidents" {
@@ -35,17 +43,29 @@ fn check(script: &str, expected: Expect) {
             continue;
         }
         state.apply(
-            Command::from_format(FORMAT, &command(at, words[1], &words[2..]).to_format(FORMAT).unwrap()).unwrap(),
+            Command::from_format(
+                FORMAT,
+                &command(at, words[1], &words[2..])
+                    .to_format(FORMAT)
+                    .unwrap(),
+            )
+            .unwrap(),
         );
         state = restored(&state);
-        let next =
-            |state: &State| state.notifications().find(|it| it.state == NotificationState::Pending).map(|it| it.id);
+        let next = |state: &State| {
+            state
+                .notifications()
+                .find(|it| it.state == NotificationState::Pending)
+                .map(|it| it.id)
+        };
         while let Some(id) = next(&state).filter(|_| !line.ends_with('!')) {
             state.apply(command(at, "claim", &[&id.to_string()]));
             let notification = state.notification(id).unwrap().unwrap();
             writeln!(output, "{} {}", words[0], describe(&notification)).unwrap();
             // An updated message keeps its reference.
-            let reference = notification.reference.unwrap_or_else(|| format!("m{id}").into());
+            let reference = notification
+                .reference
+                .unwrap_or_else(|| format!("m{id}").into());
             state.apply(command(at, "sent", &[&format!("{id}/1"), &reference]));
         }
         assert_eq!(state.imbalance(), 0, "after `{line}`");
@@ -60,9 +80,21 @@ fn describe(notification: &Notification) -> String {
         Content::RateLimitSummary(summary) => format!("summary {:?}", summary.examples),
     };
     let kind = match (&notification.event, &notification.incident) {
-        (NotificationEvent::Alert, Some(IncidentThread { is_reply: true, root, .. })) => {
-            let root = String::from_utf8_lossy(&root.to_be_bytes()).trim_start_matches('\0').to_owned();
-            format!("reply to {root} ({})", notification.thread.as_deref().unwrap_or("no message"))
+        (
+            NotificationEvent::Alert,
+            Some(IncidentThread {
+                is_reply: true,
+                root,
+                ..
+            }),
+        ) => {
+            let root = String::from_utf8_lossy(&root.to_be_bytes())
+                .trim_start_matches('\0')
+                .to_owned();
+            format!(
+                "reply to {root} ({})",
+                notification.thread.as_deref().unwrap_or("no message")
+            )
         }
         (NotificationEvent::Alert, _) if notification.reference.is_none() => "message".to_owned(),
         (event, _) => format!("update {}", format!("{event:?}").split(' ').next().unwrap()),
@@ -127,7 +159,13 @@ fn programs_get_each_finding_and_replies_come_every_five_minutes() {
 fn rollout_is_grouped_by_rule_and_begins_no_thread_on_each_host() {
     let host = |name: &str| session(name, &format!("a+{name} b+{name}"));
     check(
-        &format!("0s direct {} {} {} {}\n30s tick", host("h1"), host("h2"), host("h3"), host("h4")),
+        &format!(
+            "0s direct {} {} {} {}\n30s tick",
+            host("h1"),
+            host("h2"),
+            host("h3"),
+            host("h4")
+        ),
         expect![[r#"
             0s pager: message: a+h1 on h1
             30s pager: message: a
@@ -283,9 +321,17 @@ fn message_stays_open_while_its_reply_is_retried() {
 #[test]
 fn open_finding_beyond_those_that_a_reply_shows_wakes_somebody_too() {
     let decided = "a b c d e f g h i j k l m n o p q r s t u";
-    let decisions = Vec::from_iter(decided.split(' ').map(|rule| format!("1s acknowledge {rule} 600"))).join("\n");
+    let decisions = Vec::from_iter(
+        decided
+            .split(' ')
+            .map(|rule| format!("1s acknowledge {rule} 600")),
+    )
+    .join("\n");
     check(
-        &format!("0s direct {} s/v@pager\n{decisions}\n30s tick", session("s", decided)),
+        &format!(
+            "0s direct {} s/v@pager\n{decisions}\n30s tick",
+            session("s", decided)
+        ),
         expect![[r#"
             0s pager: message: a on web-1
             1s pager: update Acknowledged: a on web-1
@@ -299,11 +345,27 @@ fn flood_in_one_thread_does_not_evict_what_spreads_elsewhere() {
     let mut state = new_state();
     state.apply(command(UnixMillis(0), "direct", &["h1/a+h1@pager"]));
     let flooded = alert("s/x", "pager");
-    let items =
-        (1 << 64..).take(70_000).map(|key| StoredAlert { fingerprint: key, spread_key: key, ..flooded.clone() });
-    state.apply(admit(UnixMillis(1), vec![Batch { origin: Origin::Direct, items: items.map(Item::Alert).collect() }]));
+    let items = (1 << 64..).take(70_000).map(|key| StoredAlert {
+        fingerprint: key,
+        spread_key: key,
+        ..flooded.clone()
+    });
+    state.apply(admit(
+        UnixMillis(1),
+        vec![Batch {
+            origin: Origin::Direct,
+            items: items.map(Item::Alert).collect(),
+        }],
+    ));
     state.apply(command(UnixMillis(2), "direct", &["h2/a+h2@pager"]));
-    assert_eq!((state.outbox_len(), state.counters().findings_evicted, state.imbalance()), (2, 0, 0));
+    assert_eq!(
+        (
+            state.outbox_len(),
+            state.counters().findings_evicted,
+            state.imbalance()
+        ),
+        (2, 0, 0)
+    );
 }
 
 #[test]
@@ -314,15 +376,32 @@ fn message_whose_own_finding_was_evicted_is_resolved_with_its_replies() {
         state.apply(command(UnixMillis(seconds * 1000), words[0], &words[1..]));
     };
     run(&mut state, 0, "direct s/a@pager s/b@pager");
-    for line in ["claim 1 2", "sent 1/1 m", "sent 2/1 m", "resolve a benign", "claim 3", "sent 3/1 m"] {
+    for line in [
+        "claim 1 2",
+        "sent 1/1 m",
+        "sent 2/1 m",
+        "resolve a benign",
+        "claim 3",
+        "sent 3/1 m",
+    ] {
         run(&mut state, 30, line);
     }
     let noise = alert("n_", "none");
-    let items = (1 << 64..)
-        .take(100_000)
-        .map(|fingerprint| Item::Alert(StoredAlert { fingerprint, priority: Priority::Warning, ..noise.clone() }));
+    let items = (1 << 64..).take(100_000).map(|fingerprint| {
+        Item::Alert(StoredAlert {
+            fingerprint,
+            priority: Priority::Warning,
+            ..noise.clone()
+        })
+    });
     run(&mut state, 31, "direct s/b^@none");
-    state.apply(admit(UnixMillis(32_000), vec![Batch { origin: Origin::Direct, items: items.collect() }]));
+    state.apply(admit(
+        UnixMillis(32_000),
+        vec![Batch {
+            origin: Origin::Direct,
+            items: items.collect(),
+        }],
+    ));
     assert!(state.tracked_finding(fingerprint("a")).is_none());
     run(&mut state, 33, "resolve b true_positive");
     assert_eq!(
@@ -433,14 +512,33 @@ fn attack_returns_even_with_a_notice() {
 fn silence_for_one_host_does_not_hide_the_findings_of_another() {
     let mut state = new_state();
     let at = UnixMillis(0);
-    state.apply(command(at, "direct", &["s/a@none", "s/a+=web-2@none", "s/b+=web-2@none"]));
+    state.apply(command(
+        at,
+        "direct",
+        &["s/a@none", "s/a+=web-2@none", "s/b+=web-2@none"],
+    ));
     state.apply(command(at, "silence", &["1", "0", "99", "hostname=web-2"]));
     let silence = state.silences().next().unwrap().id;
-    let action = UserAction::SilenceFindings { silence, fingerprints: ["a", "b"].map(fingerprint).into() };
+    let action = UserAction::SilenceFindings {
+        silence,
+        fingerprints: ["a", "b"].map(fingerprint).into(),
+    };
     let alerts = command(at, "direct", &["s/a+=web-2@none", "s/b+=web-2@none"]);
-    for command in [Command::UserAction { at, author: ada(), action }, alerts] {
+    for command in [
+        Command::UserAction {
+            at,
+            author: ada(),
+            action,
+        },
+        alerts,
+    ] {
         state.apply(command);
-        let status = |name| state.status_of(state.tracked_finding(fingerprint(name)).unwrap(), at).unwrap().name();
+        let status = |name| {
+            state
+                .status_of(state.tracked_finding(fingerprint(name)).unwrap(), at)
+                .unwrap()
+                .name()
+        };
         assert_eq!(["a", "b"].map(status), ["open", "silenced"]);
     }
 }
@@ -545,7 +643,11 @@ fn record_ends_an_hour_after_its_last_alert_or_a_day_after_its_first() {
     assert_eq!((hourly, add(7_199_999 + LENGTH_MS_MAX)), (Some(2), 3));
     state.apply(command(UnixMillis(33 * LENGTH_MS_MAX), "tick", &[]));
     assert_eq!(
-        (state.incidents.iter().count(), state.counters().incidents, state.counters().incidents_evicted),
+        (
+            state.incidents.iter().count(),
+            state.counters().incidents,
+            state.counters().incidents_evicted
+        ),
         (0, 3, 0)
     );
 }
@@ -553,11 +655,27 @@ fn record_ends_an_hour_after_its_last_alert_or_a_day_after_its_first() {
 #[test]
 fn incident_keeps_its_most_severe_findings() {
     let mut state = new_state();
-    let rules = (0..70).map(|number| format!("s/r{number}_@none")).chain(["s/last@none".to_owned()]);
-    state.apply(command(UnixMillis(0), "direct", &Vec::from_iter(Vec::from_iter(rules).iter().map(String::as_str))));
+    let rules = (0..70)
+        .map(|number| format!("s/r{number}_@none"))
+        .chain(["s/last@none".to_owned()]);
+    state.apply(command(
+        UnixMillis(0),
+        "direct",
+        &Vec::from_iter(Vec::from_iter(rules).iter().map(String::as_str)),
+    ));
     let incident = state.incidents().next().unwrap();
-    assert_eq!((incident.findings.len(), incident.has_more_findings, incident.alerts), (64, true, 71));
-    assert_eq!([0, 63].map(|index| incident.findings[index].fingerprint), ["r0", "last"].map(fingerprint));
+    assert_eq!(
+        (
+            incident.findings.len(),
+            incident.has_more_findings,
+            incident.alerts
+        ),
+        (64, true, 71)
+    );
+    assert_eq!(
+        [0, 63].map(|index| incident.findings[index].fingerprint),
+        ["r0", "last"].map(fingerprint)
+    );
 }
 
 #[test]
@@ -568,37 +686,89 @@ fn sender_that_floods_scopes_loses_its_own_records() {
     let items = (0..70_000).map(|key| {
         let mut labels = IncidentLabels::clone(flooded.incident.as_ref().unwrap());
         labels.scope.key = key;
-        Item::Alert(StoredAlert { incident: Some(labels.into()), ..flooded.clone() })
+        Item::Alert(StoredAlert {
+            incident: Some(labels.into()),
+            ..flooded.clone()
+        })
     });
-    state.apply(admit(UnixMillis(1), vec![Batch { origin: Origin::Direct, items: items.collect() }]));
+    state.apply(admit(
+        UnixMillis(1),
+        vec![Batch {
+            origin: Origin::Direct,
+            items: items.collect(),
+        }],
+    ));
     state.apply(command(UnixMillis(2), "direct", &["quiet/b+db-1@none"]));
-    assert_eq!(Vec::from_iter(state.incidents().map(|it| &*it.name)), ["quiet"]);
-    assert_eq!(state.incidents.iter().count() as u64 + state.counters().incidents_evicted, 70_001);
+    assert_eq!(
+        Vec::from_iter(state.incidents().map(|it| &*it.name)),
+        ["quiet"]
+    );
+    assert_eq!(
+        state.incidents.iter().count() as u64 + state.counters().incidents_evicted,
+        70_001
+    );
     assert!(state.incidents.iter().count() <= 65_536);
 }
 
 #[test]
 fn recurring_silence_is_active_only_in_its_periods() {
     let mut state = new_state();
-    let recurrence = Some(Recurrence { every_ms: 100_000.try_into().unwrap(), duration_ms: 10_000 });
-    let action = UserAction::SetSilence(Silence { recurrence, ..silence(&["1", "5", "300", "rule=a"]) });
-    let set = Command::UserAction { at: UnixMillis(50_000), author: ada(), action };
-    assert!(matches!(set.to_format(3), Err(codec::CodecError::NotFinalized(3))));
+    let recurrence = Some(Recurrence {
+        every_ms: 100_000.try_into().unwrap(),
+        duration_ms: 10_000,
+    });
+    let action = UserAction::SetSilence(Silence {
+        recurrence,
+        ..silence(&["1", "5", "300", "rule=a"])
+    });
+    let set = Command::UserAction {
+        at: UnixMillis(50_000),
+        author: ada(),
+        action,
+    };
+    assert!(matches!(
+        set.to_format(3),
+        Err(codec::CodecError::NotFinalized(3))
+    ));
     state.apply(Command::from_format(FORMAT, &set.to_format(FORMAT).unwrap()).unwrap());
     let state = restored(&state);
-    let states =
-        [104, 105, 114, 115, 205, 305].map(|at| state.silences().next().unwrap().state(UnixMillis(at * 1000)).name());
-    assert_eq!(states, ["pending", "active", "active", "pending", "active", "expired"]);
+    let states = [104, 105, 114, 115, 205, 305].map(|at| {
+        state
+            .silences()
+            .next()
+            .unwrap()
+            .state(UnixMillis(at * 1000))
+            .name()
+    });
+    assert_eq!(
+        states,
+        [
+            "pending", "active", "active", "pending", "active", "expired"
+        ]
+    );
 }
 
 #[test]
 fn reply_has_the_priority_of_its_thread() {
     let mut state = new_state();
-    state.apply(command(UnixMillis(0), "direct", &["s/a^@pager", "s/b_@pager", "s/c_@pager"]));
+    state.apply(command(
+        UnixMillis(0),
+        "direct",
+        &["s/a^@pager", "s/b_@pager", "s/c_@pager"],
+    ));
     state.apply(command(UnixMillis(30_000), "tick", &[]));
-    let content = |id| state.notification(NotificationId(id)).unwrap().unwrap().content;
+    let content = |id| {
+        state
+            .notification(NotificationId(id))
+            .unwrap()
+            .unwrap()
+            .content
+    };
     let (Content::Finding(root), Content::Group(reply)) = (content(1), content(2)) else {
         panic!("{}", state.render())
     };
-    assert_eq!((reply.priority, reply.spreads[0].priority), (root.alert.priority, Priority::Notice));
+    assert_eq!(
+        (reply.priority, reply.spreads[0].priority),
+        (root.alert.priority, Priority::Notice)
+    );
 }

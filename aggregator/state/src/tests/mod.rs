@@ -24,9 +24,17 @@ use super::*;
 use crate::codec::{FORMAT, Stored as _};
 
 /// A single resource, which gets a quarter of the limit, can trigger three notifications at once.
-const POLICY: Policy =
-    Policy { dedup_window_ms: 300_000, rule_rate_per_minute: 60, rule_burst: 12, summary_interval_ms: 60_000 };
-const LEADER: Owner = Owner { term: 1, node: 1, run: 7 };
+const POLICY: Policy = Policy {
+    dedup_window_ms: 300_000,
+    rule_rate_per_minute: 60,
+    rule_burst: 12,
+    summary_interval_ms: 60_000,
+};
+const LEADER: Owner = Owner {
+    term: 1,
+    node: 1,
+    run: 7,
+};
 const CLAIM_VALID_MS: u64 = 8_000;
 
 /// Runs a script with one command per line: a time in seconds, then `admit NODE GENERATION FIRST ITEM...` where an item
@@ -42,7 +50,11 @@ const CLAIM_VALID_MS: u64 = 8_000;
 fn check(script: &str, expected: Expect) {
     let mut state = State::default();
     let mut output = String::new();
-    for line in script.lines().map(str::trim).filter(|line| !line.is_empty()) {
+    for line in script
+        .lines()
+        .map(str::trim)
+        .filter(|line| !line.is_empty())
+    {
         run(&mut state, line, &mut output);
         assert_eq!(state.imbalance(), 0, "after `{line}`:\n{}", state.render());
     }
@@ -51,7 +63,16 @@ fn check(script: &str, expected: Expect) {
 
 fn run(state: &mut State, line: &str, output: &mut String) {
     let mut words = line.split_whitespace();
-    let at = UnixMillis(words.next().unwrap().strip_suffix('s').unwrap().parse::<u64>().unwrap() * 1000);
+    let at = UnixMillis(
+        words
+            .next()
+            .unwrap()
+            .strip_suffix('s')
+            .unwrap()
+            .parse::<u64>()
+            .unwrap()
+            * 1000,
+    );
     let verb = words.next().unwrap();
     let rest: Vec<&str> = words.collect();
     if verb == "show" {
@@ -60,8 +81,15 @@ fn run(state: &mut State, line: &str, output: &mut String) {
     }
     if verb == "findings" {
         for (_, finding) in state.tracked_findings() {
-            let status = state.status_of(finding, at).map_or("-", FindingStatus::name);
-            writeln!(output, "{} on {}: {status}, {} alerts", finding.rule, finding.resource, finding.alerts).unwrap();
+            let status = state
+                .status_of(finding, at)
+                .map_or("-", FindingStatus::name);
+            writeln!(
+                output,
+                "{} on {}: {status}, {} alerts",
+                finding.rule, finding.resource, finding.alerts
+            )
+            .unwrap();
         }
         return;
     }
@@ -76,84 +104,191 @@ pub(crate) fn ada() -> Author {
 
 pub(crate) fn command(at: UnixMillis, verb: &str, rest: &[&str]) -> Command {
     let completion = |result: AttemptResult| {
-        let completions = rest.iter().map(|text| attempt(text)).map(|(id, attempt)| Completion {
-            id,
-            attempt,
-            result: result.clone(),
-        });
-        Command::Complete { at, owner: LEADER, completions: completions.collect() }
+        let completions = rest
+            .iter()
+            .map(|text| attempt(text))
+            .map(|(id, attempt)| Completion {
+                id,
+                attempt,
+                result: result.clone(),
+            });
+        Command::Complete {
+            at,
+            owner: LEADER,
+            completions: completions.collect(),
+        }
     };
     match verb {
         "admit" => admit(at, vec![batch(rest)]),
-        "direct" => admit(at, vec![Batch { origin: Origin::Direct, items: items(rest) }]),
+        "direct" => admit(
+            at,
+            vec![Batch {
+                origin: Origin::Direct,
+                items: items(rest),
+            }],
+        ),
         "claim" => {
-            let ids = rest.iter().map(|id| NotificationId(id.parse().unwrap())).collect();
-            Command::Claim { at, owner: LEADER, valid_ms: CLAIM_VALID_MS, ids }
+            let ids = rest
+                .iter()
+                .map(|id| NotificationId(id.parse().unwrap()))
+                .collect();
+            Command::Claim {
+                at,
+                owner: LEADER,
+                valid_ms: CLAIM_VALID_MS,
+                ids,
+            }
         }
         "delivered" => completion(AttemptResult::Delivered { reference: None }),
         "sent" => {
             let (id, attempt) = attempt(rest[0]);
-            let result = AttemptResult::Delivered { reference: Some(rest[1].into()) };
-            Command::Complete { at, owner: LEADER, completions: vec![Completion { id, attempt, result }] }
+            let result = AttemptResult::Delivered {
+                reference: Some(rest[1].into()),
+            };
+            Command::Complete {
+                at,
+                owner: LEADER,
+                completions: vec![Completion {
+                    id,
+                    attempt,
+                    result,
+                }],
+            }
         }
         "failed" => completion(retry(at, false, "no route to host")),
         "timeout" => completion(retry(at, true, "timed out")),
-        "rejected" => completion(AttemptResult::Failed { reason: FailureReason::Rejected, error: "404".into() }),
-        "expire-claim" => {
-            Command::ExpireClaims { at, attempts: rest.iter().map(|text| attempt(text)).collect(), failed: Vec::new() }
-        }
-        "fail-claim" => {
-            Command::ExpireClaims { at, attempts: Vec::new(), failed: rest.iter().map(|text| attempt(text)).collect() }
-        }
+        "rejected" => completion(AttemptResult::Failed {
+            reason: FailureReason::Rejected,
+            error: "404".into(),
+        }),
+        "expire-claim" => Command::ExpireClaims {
+            at,
+            attempts: rest.iter().map(|text| attempt(text)).collect(),
+            failed: Vec::new(),
+        },
+        "fail-claim" => Command::ExpireClaims {
+            at,
+            attempts: Vec::new(),
+            failed: rest.iter().map(|text| attempt(text)).collect(),
+        },
         "resend" => {
-            let ids = rest.iter().map(|id| NotificationId(id.parse().unwrap())).collect();
-            Command::UserAction { at, author: ada(), action: UserAction::Resend { ids } }
+            let ids = rest
+                .iter()
+                .map(|id| NotificationId(id.parse().unwrap()))
+                .collect();
+            Command::UserAction {
+                at,
+                author: ada(),
+                action: UserAction::Resend { ids },
+            }
         }
-        "retry" => Command::UserAction { at, author: ada(), action: UserAction::RetryNow { receiver: rest[0].into() } },
+        "retry" => Command::UserAction {
+            at,
+            author: ada(),
+            action: UserAction::RetryNow {
+                receiver: rest[0].into(),
+            },
+        },
         "acknowledge" => {
             let idle_timeout_ms = rest[1].parse::<u64>().unwrap() * 1000;
-            set_status(at, rest[0], NewStatus::Acknowledged { note: "mine".into(), idle_timeout_ms })
+            set_status(
+                at,
+                rest[0],
+                NewStatus::Acknowledged {
+                    note: "mine".into(),
+                    idle_timeout_ms,
+                },
+            )
         }
         "resolve" => {
-            let classification = Classification::ALL.into_iter().find(|it| it.name() == rest[1]).unwrap();
-            set_status(at, rest[0], NewStatus::Resolved { classification, note: "known".into() })
+            let classification = Classification::ALL
+                .into_iter()
+                .find(|it| it.name() == rest[1])
+                .unwrap();
+            set_status(
+                at,
+                rest[0],
+                NewStatus::Resolved {
+                    classification,
+                    note: "known".into(),
+                },
+            )
         }
         "reopen" => set_status(at, rest[0], NewStatus::Open),
         "hide" => {
             let (silence, fingerprints) = (silence_id(rest[0]), vec![fingerprint(rest[1])]);
-            Command::UserAction { at, author: ada(), action: UserAction::SilenceFindings { silence, fingerprints } }
+            Command::UserAction {
+                at,
+                author: ada(),
+                action: UserAction::SilenceFindings {
+                    silence,
+                    fingerprints,
+                },
+            }
         }
         "tick" => Command::Tick { at },
-        "silence" => Command::UserAction { at, author: ada(), action: UserAction::SetSilence(silence(rest)) },
-        "expire-silence" => {
-            Command::UserAction { at, author: ada(), action: UserAction::ExpireSilence { id: silence_id(rest[0]) } }
-        }
+        "silence" => Command::UserAction {
+            at,
+            author: ada(),
+            action: UserAction::SetSilence(silence(rest)),
+        },
+        "expire-silence" => Command::UserAction {
+            at,
+            author: ada(),
+            action: UserAction::ExpireSilence {
+                id: silence_id(rest[0]),
+            },
+        },
         "heartbeat" => update_agents(
             at,
             rest[0],
-            AgentChange::Heartbeat(AgentReport { version: "1".into(), ..AgentReport::default() }),
+            AgentChange::Heartbeat(AgentReport {
+                version: "1".into(),
+                ..AgentReport::default()
+            }),
             "online",
         ),
         "stopped" => update_agents(at, rest[0], AgentChange::Stopped, "unused"),
         "missed" => {
-            let was = AgentState::ALL.into_iter().find(|state| state.name() == rest[1]).unwrap();
+            let was = AgentState::ALL
+                .into_iter()
+                .find(|state| state.name() == rest[1])
+                .unwrap();
             update_agents(at, rest[0], AgentChange::Missed { was }, "offline")
         }
-        "watchdog" => Command::SendWatchdog { at, alert: alert("watchdog", rest[0]) },
-        "remove-agent" => {
-            Command::UserAction { at, author: ada(), action: UserAction::RemoveAgent { agent: rest[0].into() } }
-        }
+        "watchdog" => Command::SendWatchdog {
+            at,
+            alert: alert("watchdog", rest[0]),
+        },
+        "remove-agent" => Command::UserAction {
+            at,
+            author: ada(),
+            action: UserAction::RemoveAgent {
+                agent: rest[0].into(),
+            },
+        },
         other => panic!("unknown verb {other}"),
     }
 }
 
 fn update_agents(at: UnixMillis, agent: &str, change: AgentChange, rule: &str) -> Command {
-    let update = AgentUpdate { agent: agent.into(), last_heartbeat_at: at, change, alert: Some(alert(rule, "hook")) };
-    Command::UpdateAgents(AgentUpdates { at, policy: POLICY, updates: vec![update] })
+    let update = AgentUpdate {
+        agent: agent.into(),
+        last_heartbeat_at: at,
+        change,
+        alert: Some(alert(rule, "hook")),
+    };
+    Command::UpdateAgents(AgentUpdates {
+        at,
+        policy: POLICY,
+        updates: vec![update],
+    })
 }
 
 fn silence(words: &[&str]) -> Silence {
-    let [number, from, until, matchers @ ..] = words else { panic!("silence NUMBER FROM UNTIL MATCHER...") };
+    let [number, from, until, matchers @ ..] = words else {
+        panic!("silence NUMBER FROM UNTIL MATCHER...")
+    };
     let seconds = |text: &str| UnixMillis(text.parse::<u64>().unwrap() * 1000);
     Silence {
         id: silence_id(number),
@@ -169,12 +304,20 @@ fn silence(words: &[&str]) -> Silence {
 }
 
 fn set_status(at: UnixMillis, rule: &str, status: NewStatus) -> Command {
-    let action = UserAction::SetStatus { fingerprints: vec![fingerprint(rule)], status };
-    Command::UserAction { at, author: ada(), action }
+    let action = UserAction::SetStatus {
+        fingerprints: vec![fingerprint(rule)],
+        status,
+    };
+    Command::UserAction {
+        at,
+        author: ada(),
+        action,
+    }
 }
 
 fn fingerprint(rule: &str) -> u128 {
-    rule.bytes().fold(0, |sum, byte| (sum << 8) | u128::from(byte))
+    rule.bytes()
+        .fold(0, |sum, byte| (sum << 8) | u128::from(byte))
 }
 
 fn silence_id(number: &str) -> uuid::Uuid {
@@ -182,15 +325,25 @@ fn silence_id(number: &str) -> uuid::Uuid {
 }
 
 fn retry(at: UnixMillis, may_have_arrived: bool, error: &str) -> AttemptResult {
-    AttemptResult::Retry { due: at.plus_ms(10_000), may_have_arrived, error: error.into() }
+    AttemptResult::Retry {
+        due: at.plus_ms(10_000),
+        may_have_arrived,
+        error: error.into(),
+    }
 }
 
 fn admit(received_at: UnixMillis, batches: Vec<Batch>) -> Command {
-    Command::Admit(Admission { received_at, policy: POLICY, batches })
+    Command::Admit(Admission {
+        received_at,
+        policy: POLICY,
+        batches,
+    })
 }
 
 fn batch(words: &[&str]) -> Batch {
-    let [node, generation, first, rest @ ..] = words else { panic!("admit NODE GENERATION FIRST ITEM...") };
+    let [node, generation, first, rest @ ..] = words else {
+        panic!("admit NODE GENERATION FIRST ITEM...")
+    };
     // `web-1=a` is agent web-1 with spool a; plain `web-1` has a spool with its own name.
     let (node, spool) = node.split_once('=').unwrap_or((node, node));
     let mut id = [0; 16];
@@ -202,7 +355,10 @@ fn batch(words: &[&str]) -> Batch {
         lane: Lane::Important,
         first: Sequence(first.parse().unwrap()),
     };
-    Batch { origin, items: items(rest) }
+    Batch {
+        origin,
+        items: items(rest),
+    }
 }
 
 fn items(words: &[&str]) -> Vec<Item> {
@@ -211,9 +367,14 @@ fn items(words: &[&str]) -> Vec<Item> {
 
 fn item(word: &str) -> Item {
     match word.split_once(':') {
-        Some(("skip", count)) => Item::Skip { count: count.parse().unwrap(), reason: "spool full".into() },
+        Some(("skip", count)) => Item::Skip {
+            count: count.parse().unwrap(),
+            reason: "spool full".into(),
+        },
         Some(_) => panic!("unknown item {word}"),
-        None if word == "bad" => Item::Invalid { reason: "alert names no rule".into() },
+        None if word == "bad" => Item::Invalid {
+            reason: "alert names no rule".into(),
+        },
         None => {
             let (rule, receivers) = word.split_once('@').unwrap_or((word, "hook"));
             Item::Alert(alert(rule, receivers))
@@ -224,16 +385,24 @@ fn item(word: &str) -> Item {
 /// An alert whose fingerprint is derived from `rule` and the host name after `+`. A final `^` makes it critical, a final `_` a
 /// notice. With `SCOPE/` before it, it has a scope, and the receiver `pager` gets incidents.
 fn alert(rule: &str, receivers: &str) -> StoredAlert {
-    let (scope, rule) = rule.split_once('/').map_or((None, rule), |(scope, rule)| (Some(scope), rule));
+    let (scope, rule) = rule
+        .split_once('/')
+        .map_or((None, rule), |(scope, rule)| (Some(scope), rule));
     let incident = scope.map(|name| IncidentLabels {
-        scope: Scope { key: fingerprint(name), name: name.into(), pod: "".into() },
+        scope: Scope {
+            key: fingerprint(name),
+            name: name.into(),
+            pod: "".into(),
+        },
         tactics: Tactics::default(),
         receivers: vec!["pager".into()],
     });
     let finding = rule.trim_end_matches(['^', '_']);
     let (spread, hostname) = finding.split_once('+').unwrap_or((finding, "web-1"));
     // `shell+=web-2` is the same finding as `shell`, from a replica of its workload.
-    let (finding, hostname) = hostname.strip_prefix('=').map_or((finding, hostname), |hostname| (spread, hostname));
+    let (finding, hostname) = hostname
+        .strip_prefix('=')
+        .map_or((finding, hostname), |hostname| (spread, hostname));
     let alert = Alert {
         time: Timestamp(0),
         rule: rule.into(),
@@ -257,12 +426,19 @@ fn alert(rule: &str, receivers: &str) -> StoredAlert {
         rule: name.into(),
         priority: alert.priority,
         hostname: alert.hostname.clone(),
-        sender: Sender { kind: SenderKind::Agent, name: alert.hostname.clone() },
+        sender: Sender {
+            kind: SenderKind::Agent,
+            name: alert.hostname.clone(),
+        },
         resource: alert.hostname.clone(),
         fingerprint: fingerprint(finding),
         spread_key: fingerprint(spread),
         incident: incident.map(Arc::new),
-        targets: receivers.split(',').filter(|name| !["none", "muted"].contains(name)).map(target).collect(),
+        targets: receivers
+            .split(',')
+            .filter(|name| !["none", "muted"].contains(name))
+            .map(target)
+            .collect(),
         muted_by: (receivers == "muted").then(|| "night".into()),
         inhibitions: inhibitions(name).into(),
         body: Bytes::from(v1::Alert::from(&alert).encode_to_vec()),
@@ -272,8 +448,16 @@ fn alert(rule: &str, receivers: &str) -> StoredAlert {
 
 /// An alert of an agent about its own node.
 pub(crate) fn alert_from(node: &str, rule: &str) -> StoredAlert {
-    let sender = Sender { kind: SenderKind::Agent, name: node.into() };
-    StoredAlert { hostname: node.into(), sender, resource: node.into(), ..alert(rule, "hook") }
+    let sender = Sender {
+        kind: SenderKind::Agent,
+        name: node.into(),
+    };
+    StoredAlert {
+        hostname: node.into(),
+        sender,
+        resource: node.into(),
+        ..alert(rule, "hook")
+    }
 }
 
 /// A receiver with `!` was already notified by a member without quorum.
@@ -282,7 +466,10 @@ pub(crate) fn alert_from(node: &str, rule: &str) -> StoredAlert {
 /// ten minutes; `desk` is the same without `group_wait`. All other receivers get each finding separately.
 fn target(receiver: &str) -> Target {
     if let Some(receiver) = receiver.strip_suffix('!') {
-        return Target { already_notified: true, ..target(receiver) };
+        return Target {
+            already_notified: true,
+            ..target(receiver)
+        };
     }
     let wait_ms = match receiver {
         "chat" => 10_000,
@@ -291,13 +478,29 @@ fn target(receiver: &str) -> Target {
     };
     let key = if receiver == "chat" { 1 } else { 2 };
     let labels = vec![("source".into(), "syscall".into())];
-    let group = Grouping { key, labels, wait_ms, interval_ms: 60_000, repeat_interval_ms: 600_000 };
-    Target { receiver: receiver.into(), group: Some(Arc::new(group)), already_notified: false }
+    let group = Grouping {
+        key,
+        labels,
+        wait_ms,
+        interval_ms: 60_000,
+        repeat_interval_ms: 600_000,
+    };
+    Target {
+        receiver: receiver.into(),
+        group: Some(Arc::new(group)),
+        already_notified: false,
+    }
 }
 
 /// `cause` inhibits `effect` for a minute; `both` matches both sides.
 fn inhibitions(rule: &str) -> Vec<Inhibition> {
-    let inhibition = |source_for_ms, is_target| vec![Inhibition { key: 7, source_for_ms, is_target }];
+    let inhibition = |source_for_ms, is_target| {
+        vec![Inhibition {
+            key: 7,
+            source_for_ms,
+            is_target,
+        }]
+    };
     match rule {
         "cause" => inhibition(Some(60_000), false),
         "effect" => inhibition(None, true),
@@ -308,7 +511,10 @@ fn inhibitions(rule: &str) -> Vec<Inhibition> {
 
 fn attempt(text: &str) -> (NotificationId, u32) {
     let (id, attempt) = text.split_once('/').unwrap();
-    (NotificationId(id.parse().unwrap()), attempt.parse().unwrap())
+    (
+        NotificationId(id.parse().unwrap()),
+        attempt.parse().unwrap(),
+    )
 }
 
 fn describe(applied: &Applied, output: &mut String) {
@@ -319,7 +525,10 @@ fn describe(applied: &Applied, output: &mut String) {
             }
         }
         Reply::Claimed(granted) => {
-            let granted = granted.iter().map(|(id, attempt)| format!("{id}/{attempt}")).collect::<Vec<_>>();
+            let granted = granted
+                .iter()
+                .map(|(id, attempt)| format!("{id}/{attempt}"))
+                .collect::<Vec<_>>();
             writeln!(output, "  granted [{}]", granted.join(" ")).unwrap();
         }
         Reply::Done | Reply::UserAction(Ok(())) => {}
@@ -330,8 +539,12 @@ fn describe(applied: &Applied, output: &mut String) {
         match effect {
             Effect::Record(record) => {
                 let outcome = match &record.outcome {
-                    AlertOutcome::Notified { receivers } => format!("notified {}", receivers.join(" ")),
-                    AlertOutcome::Duplicate { of } => format!("duplicate of {}, seen {}", of.sequence, record.seen),
+                    AlertOutcome::Notified { receivers } => {
+                        format!("notified {}", receivers.join(" "))
+                    }
+                    AlertOutcome::Duplicate { of } => {
+                        format!("duplicate of {}, seen {}", of.sequence, record.seen)
+                    }
                     AlertOutcome::RateLimited => "rate limited".to_owned(),
                     AlertOutcome::NoRoute => "no route".to_owned(),
                     AlertOutcome::Acknowledged { by } => format!("acknowledged by {by}"),
@@ -340,9 +553,16 @@ fn describe(applied: &Applied, output: &mut String) {
                     AlertOutcome::Expected { by } => format!("expected by {by}"),
                     AlertOutcome::Muted { by } => format!("muted by {by}"),
                 };
-                writeln!(output, "  {} {} {outcome}", record.id.sequence, record.alert.rule).unwrap();
+                writeln!(
+                    output,
+                    "  {} {} {outcome}",
+                    record.id.sequence, record.alert.rule
+                )
+                .unwrap();
             }
-            Effect::NotificationPending { receiver } => writeln!(output, "  enqueued for {receiver}").unwrap(),
+            Effect::NotificationPending { receiver } => {
+                writeln!(output, "  enqueued for {receiver}").unwrap()
+            }
         }
     }
 }

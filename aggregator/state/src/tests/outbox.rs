@@ -79,10 +79,19 @@ fn one_notification_per_finding_is_pending_while_a_receiver_is_down() {
 #[test]
 fn requested_retry_does_not_wait_and_deliveries_are_counted() {
     let (mut state, mut output) = (State::default(), String::new());
-    for line in ["0s admit web-1 1 1 a", "1s claim 1", "1s failed 1/1", "2s retry hook", "2s retry pager"] {
+    for line in [
+        "0s admit web-1 1 1 a",
+        "1s claim 1",
+        "1s failed 1/1",
+        "2s retry hook",
+        "2s retry pager",
+    ] {
         run(&mut state, line, &mut output);
     }
-    assert!(output.ends_with("2s retry pager\n  rejected: not found: no object with this name or ID\n"), "{output}");
+    assert!(
+        output.ends_with("2s retry pager\n  rejected: not found: no object with this name or ID\n"),
+        "{output}"
+    );
     let now = UnixMillis(2_000);
     assert_eq!(state.backlogs()[0].next_attempt_at, Some(now));
     assert_eq!(state.last_errors()["hook"].retry_requested_at, Some(now));
@@ -90,7 +99,10 @@ fn requested_retry_does_not_wait_and_deliveries_are_counted() {
         run(&mut state, line, &mut output);
     }
     let deliveries = &state.deliveries(UnixMillis(3_700_000))["hook"];
-    assert_eq!((deliveries.trend[22], deliveries.latency_p99_ms), (1, 5_000));
+    assert_eq!(
+        (deliveries.trend[22], deliveries.latency_p99_ms),
+        (1, 5_000)
+    );
 }
 
 /// Regression test: the notification that later alerts are merged into once depended on data that a snapshot does not
@@ -99,7 +111,12 @@ fn requested_retry_does_not_wait_and_deliveries_are_counted() {
 fn restored_replica_merges_into_the_same_notification() {
     let (mut leader, mut output) = (State::default(), String::new());
     // The first notification fails when a second one about the same finding is already pending.
-    for line in ["0s admit web-1 1 1 a", "1s claim 1", "301s admit web-1 1 2 a", "302s failed 1/1"] {
+    for line in [
+        "0s admit web-1 1 1 a",
+        "1s claim 1",
+        "301s admit web-1 1 2 a",
+        "302s failed 1/1",
+    ] {
         run(&mut leader, line, &mut output);
     }
     let mut follower = restored(&leader);
@@ -255,11 +272,29 @@ fn dead_letters_are_limited() {
     let mut output = String::new();
     let total = crate::delivery::dead_letters::LETTERS_MAX + 3;
     for number in 1..=total {
-        run(&mut state, &format!("{number}s direct a{number}"), &mut output);
-        run(&mut state, &format!("{number}s claim {number}"), &mut output);
-        run(&mut state, &format!("{number}s rejected {number}/1"), &mut output);
+        run(
+            &mut state,
+            &format!("{number}s direct a{number}"),
+            &mut output,
+        );
+        run(
+            &mut state,
+            &format!("{number}s claim {number}"),
+            &mut output,
+        );
+        run(
+            &mut state,
+            &format!("{number}s rejected {number}/1"),
+            &mut output,
+        );
     }
-    assert_eq!((state.dead_letters_len(), state.counters().dead_letters_evicted), (total - 3, 3));
+    assert_eq!(
+        (
+            state.dead_letters_len(),
+            state.counters().dead_letters_evicted
+        ),
+        (total - 3, 3)
+    );
     assert_eq!(state.imbalance(), 0);
 }
 
@@ -269,9 +304,15 @@ fn pending_bytes_of_a_receiver_are_limited() {
     let mut admit = |at: u64, body: usize| {
         let items = (0..100).map(|number| {
             let body = Bytes::from(vec![0; body]);
-            Item::Alert(StoredAlert { body, ..alert(&format!("r{number}-1"), "hook") })
+            Item::Alert(StoredAlert {
+                body,
+                ..alert(&format!("r{number}-1"), "hook")
+            })
         });
-        let batch = Batch { origin: Origin::Direct, items: items.collect() };
+        let batch = Batch {
+            origin: Origin::Direct,
+            items: items.collect(),
+        };
         state.apply(super::admit(UnixMillis(at), vec![batch]));
         let (_, load) = state.outbox.loads().next().unwrap();
         (load.rows, load.bytes)
@@ -282,7 +323,10 @@ fn pending_bytes_of_a_receiver_are_limited() {
     let (_, bytes) = admit(400_000, 1 << 20);
     assert!((bound..bound + (1 << 20)).contains(&bytes), "{bytes} bytes");
     assert_eq!(state.imbalance(), 0);
-    let open: u64 = state.open_summaries().map(|summary| summary.summary.alerts).sum();
+    let open: u64 = state
+        .open_summaries()
+        .map(|summary| summary.summary.alerts)
+        .sum();
     assert_eq!(open, 100 - 64);
 }
 
@@ -295,21 +339,48 @@ fn pending_notifications_of_previous_cluster_are_possible_duplicates() {
         author: ada(),
         action: "recover",
     };
-    for policy in [None, Some(PendingPolicy::Hold), Some(PendingPolicy::Send), Some(PendingPolicy::Discard)] {
+    for policy in [
+        None,
+        Some(PendingPolicy::Hold),
+        Some(PendingPolicy::Send),
+        Some(PendingPolicy::Discard),
+    ] {
         let mut state = State::default();
         let mut output = String::new();
         // One is pending, one is in a group, and the last of four is rate-limited.
-        run(&mut state, "0s direct a b@chat s-1 s-2 s-3 s-4", &mut output);
+        run(
+            &mut state,
+            "0s direct a b@chat s-1 s-2 s-3 s-4",
+            &mut output,
+        );
         let decided = policy.map(|policy| state.decide_pending(policy));
         state.start_new_cluster(&new_cluster);
         run(&mut state, "100s tick", &mut output);
         assert_eq!(state.imbalance(), 0);
         let rows: Vec<_> = state.outbox.iter().map(|(_, row)| row).collect();
-        assert!(rows.iter().all(|row| row.result_unknown), "{}", state.render());
+        assert!(
+            rows.iter().all(|row| row.result_unknown),
+            "{}",
+            state.render()
+        );
         assert_eq!(
             rows.iter().filter(|row| row.is_held()).count(),
-            if policy == Some(PendingPolicy::Hold) { 6 } else { 0 }
+            if policy == Some(PendingPolicy::Hold) {
+                6
+            } else {
+                0
+            }
         );
-        assert_eq!((rows.len(), decided.unwrap_or(6)), (if policy == Some(PendingPolicy::Discard) { 0 } else { 6 }, 6));
+        assert_eq!(
+            (rows.len(), decided.unwrap_or(6)),
+            (
+                if policy == Some(PendingPolicy::Discard) {
+                    0
+                } else {
+                    6
+                },
+                6
+            )
+        );
     }
 }

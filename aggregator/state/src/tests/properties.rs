@@ -11,16 +11,47 @@ use crate::delivery::outbox::PendingContent;
 /// at random.
 #[derive(Debug, Clone)]
 enum Step {
-    Send { node: usize, back: u64, items: Vec<String> },
-    Direct { items: Vec<String> },
-    Claim { first: u64, count: u64 },
-    Complete { id: u64, attempt: u32, verb: &'static str },
-    ExpireClaims { id: u64, attempt: u32 },
-    Silence { number: u64, from: u64, length: u64, matcher: String },
-    ExpireSilence { number: u64 },
-    Acknowledge { rule: String, idle_timeout: u64 },
-    Reopen { rule: String },
-    Resend { first: u64, count: u64 },
+    Send {
+        node: usize,
+        back: u64,
+        items: Vec<String>,
+    },
+    Direct {
+        items: Vec<String>,
+    },
+    Claim {
+        first: u64,
+        count: u64,
+    },
+    Complete {
+        id: u64,
+        attempt: u32,
+        verb: &'static str,
+    },
+    ExpireClaims {
+        id: u64,
+        attempt: u32,
+    },
+    Silence {
+        number: u64,
+        from: u64,
+        length: u64,
+        matcher: String,
+    },
+    ExpireSilence {
+        number: u64,
+    },
+    Acknowledge {
+        rule: String,
+        idle_timeout: u64,
+    },
+    Reopen {
+        rule: String,
+    },
+    Resend {
+        first: u64,
+        count: u64,
+    },
     Tick,
 }
 
@@ -38,8 +69,19 @@ fn steps() -> impl Strategy<Value = Vec<(u64, Step)>> {
         1 => Just("bad".to_owned()),
     ];
     let items = || prop::collection::vec(word.clone(), 1..12);
-    let verbs = prop::sample::select(vec!["delivered", "failed", "timeout", "rejected", "fail-claim"]);
-    let matchers = prop::sample::select(vec!["rule=r0", "rule=~r[12]", "output=r1-4", "priority<=warning"]);
+    let verbs = prop::sample::select(vec![
+        "delivered",
+        "failed",
+        "timeout",
+        "rejected",
+        "fail-claim",
+    ]);
+    let matchers = prop::sample::select(vec![
+        "rule=r0",
+        "rule=~r[12]",
+        "output=r1-4",
+        "priority<=warning",
+    ]);
     let matchers = matchers.prop_map(str::to_owned);
     let step = prop_oneof![
         6 => (0_usize..3, 0_u64..6, items()).prop_map(|(node, back, items)| Step::Send { node, back, items }),
@@ -71,31 +113,66 @@ fn commands(steps: &[(u64, Step)]) -> (Vec<Command>, u64, u64) {
                 let sent = sent.entry(*node).or_default();
                 let from = sent.len().saturating_sub(usize::try_from(*back).unwrap());
                 sent.extend(items.iter().cloned());
-                let first = 1 + sent[..from].iter().map(|word| item(word).sequences()).sum::<u64>();
+                let first = 1 + sent[..from]
+                    .iter()
+                    .map(|word| item(word).sequences())
+                    .sum::<u64>();
                 let header = [format!("web-{node}"), "1".to_owned(), first.to_string()];
-                let words: Vec<&str> = header.iter().chain(&sent[from..]).map(String::as_str).collect();
+                let words: Vec<&str> = header
+                    .iter()
+                    .chain(&sent[from..])
+                    .map(String::as_str)
+                    .collect();
                 command(now, "admit", &words)
             }
             Step::Direct { items } => {
                 direct.extend(items.iter().cloned());
-                command(now, "direct", &items.iter().map(String::as_str).collect::<Vec<_>>())
+                command(
+                    now,
+                    "direct",
+                    &items.iter().map(String::as_str).collect::<Vec<_>>(),
+                )
             }
             Step::Claim { first, count } => {
                 let ids: Vec<String> = (*first..first + count).map(|id| id.to_string()).collect();
-                command(now, "claim", &ids.iter().map(String::as_str).collect::<Vec<_>>())
+                command(
+                    now,
+                    "claim",
+                    &ids.iter().map(String::as_str).collect::<Vec<_>>(),
+                )
             }
             Step::Complete { id, attempt, verb } => command(now, verb, &[&text(id, attempt)]),
-            Step::ExpireClaims { id, attempt } => command(now, "expire-claim", &[&text(id, attempt)]),
-            Step::Silence { number, from, length, matcher } => {
-                let words = [number.to_string(), from.to_string(), (from + length).to_string(), matcher.clone()];
+            Step::ExpireClaims { id, attempt } => {
+                command(now, "expire-claim", &[&text(id, attempt)])
+            }
+            Step::Silence {
+                number,
+                from,
+                length,
+                matcher,
+            } => {
+                let words = [
+                    number.to_string(),
+                    from.to_string(),
+                    (from + length).to_string(),
+                    matcher.clone(),
+                ];
                 command(now, "silence", &words.each_ref().map(String::as_str))
             }
-            Step::ExpireSilence { number } => command(now, "expire-silence", &[&number.to_string()]),
-            Step::Acknowledge { rule, idle_timeout } => command(now, "acknowledge", &[rule, &idle_timeout.to_string()]),
+            Step::ExpireSilence { number } => {
+                command(now, "expire-silence", &[&number.to_string()])
+            }
+            Step::Acknowledge { rule, idle_timeout } => {
+                command(now, "acknowledge", &[rule, &idle_timeout.to_string()])
+            }
             Step::Reopen { rule } => command(now, "reopen", &[rule]),
             Step::Resend { first, count } => {
                 let ids: Vec<String> = (*first..first + count).map(|id| id.to_string()).collect();
-                command(now, "resend", &ids.iter().map(String::as_str).collect::<Vec<_>>())
+                command(
+                    now,
+                    "resend",
+                    &ids.iter().map(String::as_str).collect::<Vec<_>>(),
+                )
             }
             Step::Tick => command(now, "tick", &[]),
         });

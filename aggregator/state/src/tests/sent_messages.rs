@@ -6,21 +6,49 @@ use super::*;
 #[track_caller]
 fn check(script: &str, expected: &str) {
     let (mut leader, mut output) = (State::default(), String::new());
-    for line in script.lines().map(str::trim).filter(|line| !line.is_empty()) {
+    for line in script
+        .lines()
+        .map(str::trim)
+        .filter(|line| !line.is_empty())
+    {
         run(&mut leader, line, &mut output);
-        assert_eq!(leader.imbalance(), 0, "after `{line}`:\n{}", leader.render());
+        assert_eq!(
+            leader.imbalance(),
+            0,
+            "after `{line}`:\n{}",
+            leader.render()
+        );
         // The leader fails after each command, and a member that was restored from a snapshot takes over.
         leader = restored(&leader);
     }
     let receiver = "hook".into();
     let due = leader.due(&receiver, leader.now(), 10);
-    let notifications = due.iter().map(|id| leader.notification(*id).unwrap().unwrap());
+    let notifications = due
+        .iter()
+        .map(|id| leader.notification(*id).unwrap().unwrap());
     let described = notifications.map(|it| {
-        let Content::Finding(finding) = &it.content else { panic!("{it:?}") };
-        let thread = it.thread.as_deref().map(|thread| format!(" in {thread}")).unwrap_or_default();
-        format!("{} {:?} {:?} x{}{thread}", it.id, it.event, it.reference.as_deref(), 1 + finding.duplicates)
+        let Content::Finding(finding) = &it.content else {
+            panic!("{it:?}")
+        };
+        let thread = it
+            .thread
+            .as_deref()
+            .map(|thread| format!(" in {thread}"))
+            .unwrap_or_default();
+        format!(
+            "{} {:?} {:?} x{}{thread}",
+            it.id,
+            it.event,
+            it.reference.as_deref(),
+            1 + finding.duplicates
+        )
     });
-    assert_eq!(described.collect::<Vec<_>>().join("\n"), expected, "\n{output}\n{}", leader.render());
+    assert_eq!(
+        described.collect::<Vec<_>>().join("\n"),
+        expected,
+        "\n{output}\n{}",
+        leader.render()
+    );
 }
 
 #[test]
@@ -28,15 +56,33 @@ fn repeated_finding_updates_its_message() {
     let first = "0s admit web-1 1 1 a
         1s claim 1
         2s sent 1/1 C1";
-    check(&format!("{first}\n301s admit web-1 1 2 a"), "2 Alert Some(\"C1\") x2");
-    check(&format!("{first}\n301s admit web-1 1 2 b"), "2 Alert None x1");
-    check(&format!("{first}\n301s admit web-1 1 2 a^"), "2 Alert None x1 in C1");
-    check(&format!("{first}\n90000s admit web-1 1 2 a"), "2 Alert None x1 in C1");
+    check(
+        &format!("{first}\n301s admit web-1 1 2 a"),
+        "2 Alert Some(\"C1\") x2",
+    );
+    check(
+        &format!("{first}\n301s admit web-1 1 2 b"),
+        "2 Alert None x1",
+    );
+    check(
+        &format!("{first}\n301s admit web-1 1 2 a^"),
+        "2 Alert None x1 in C1",
+    );
+    check(
+        &format!("{first}\n90000s admit web-1 1 2 a"),
+        "2 Alert None x1 in C1",
+    );
     // After a reply, the first message is updated too.
-    check(&format!("{first}\n301s admit web-1 1 2 a^\n302s claim 2\n303s sent 2/1 C1"), "3 Open Some(\"C1\") x2");
+    check(
+        &format!("{first}\n301s admit web-1 1 2 a^\n302s claim 2\n303s sent 2/1 C1"),
+        "3 Open Some(\"C1\") x2",
+    );
     // The second alert is only counted, and the message is updated when the count is complete.
     check(&format!("{first}\n3s admit web-1 1 2 a\n599s tick"), "");
-    check(&format!("{first}\n3s admit web-1 1 2 a\n600s tick"), "2 Open Some(\"C1\") x2");
+    check(
+        &format!("{first}\n3s admit web-1 1 2 a\n600s tick"),
+        "2 Open Some(\"C1\") x2",
+    );
 }
 
 #[test]
@@ -44,32 +90,58 @@ fn status_is_sent_to_receivers_that_can_update_their_message() {
     let acknowledged = "Acknowledged { by: \"ada\", note: \"mine\" }";
     let first = "0s admit web-1 1 1 a
         1s claim 1";
-    check(&format!("{first}\n2s delivered 1/1\n3s acknowledge a 600"), "");
+    check(
+        &format!("{first}\n2s delivered 1/1\n3s acknowledge a 600"),
+        "",
+    );
     let sent = format!("{first}\n2s sent 1/1 C1\n3s acknowledge a 600");
     check(&sent, &format!("2 {acknowledged} Some(\"C1\") x1 in C1"));
     // An update that is still pending contains the latest status.
     check(&format!("{sent}\n4s reopen a"), "2 Open Some(\"C1\") x1");
     // It expires when the finding was inactive for ten minutes, which is noticed once an hour.
-    check(&format!("{sent}\n4s claim 2\n5s sent 2/1 C1\n3601s tick"), "3 Open Some(\"C1\") x1");
+    check(
+        &format!("{sent}\n4s claim 2\n5s sent 2/1 C1\n3601s tick"),
+        "3 Open Some(\"C1\") x1",
+    );
     let resolved = format!("{sent}\n4s resolve a benign");
-    check(&resolved, "2 Resolved { by: \"ada\", note: \"known\" } Some(\"C1\") x1 in C1");
-    check(&format!("{resolved}\n5s claim 2\n6s sent 2/1 C1\n7s admit web-1 1 2 a"), "");
+    check(
+        &resolved,
+        "2 Resolved { by: \"ada\", note: \"known\" } Some(\"C1\") x1 in C1",
+    );
+    check(
+        &format!("{resolved}\n5s claim 2\n6s sent 2/1 C1\n7s admit web-1 1 2 a"),
+        "",
+    );
     // An attack gets a new message when it recurs.
-    let recurred = format!("{sent}\n4s resolve a true_positive\n5s claim 2\n6s sent 2/1 C1\n7s admit web-1 1 2 a");
+    let recurred = format!(
+        "{sent}\n4s resolve a true_positive\n5s claim 2\n6s sent 2/1 C1\n7s admit web-1 1 2 a"
+    );
     check(&recurred, "3 Alert None x1 in C1");
     // People have noticed it, so the thread gets no second reply when the first message is updated.
-    check(&format!("{recurred}\n8s claim 3\n9s sent 3/1 C1"), "4 Open Some(\"C1\") x1");
+    check(
+        &format!("{recurred}\n8s claim 3\n9s sent 3/1 C1"),
+        "4 Open Some(\"C1\") x1",
+    );
     // The next one waits until the first is delivered, so that they arrive in order.
     let sending = format!("{sent}\n4s claim 2\n5s reopen a");
     check(&sending, "");
-    check(&format!("{sending}\n6s sent 2/1 C1"), "3 Open Some(\"C1\") x1");
+    check(
+        &format!("{sending}\n6s sent 2/1 C1"),
+        "3 Open Some(\"C1\") x1",
+    );
 }
 
 #[test]
 fn status_that_changed_before_the_delivery_follows_it() {
     let acknowledged = "Acknowledged { by: \"ada\", note: \"mine\" } Some(\"C1\") x1 in C1";
-    check("0s admit web-1 1 1 a\n1s acknowledge a 600\n2s claim 1\n3s sent 1/1 C1", &format!("2 {acknowledged}"));
-    check("0s admit web-1 1 1 a\n1s claim 1\n2s acknowledge a 600\n3s sent 1/1 C1", &format!("2 {acknowledged}"));
+    check(
+        "0s admit web-1 1 1 a\n1s acknowledge a 600\n2s claim 1\n3s sent 1/1 C1",
+        &format!("2 {acknowledged}"),
+    );
+    check(
+        "0s admit web-1 1 1 a\n1s claim 1\n2s acknowledge a 600\n3s sent 1/1 C1",
+        &format!("2 {acknowledged}"),
+    );
     // An alert with a higher priority triggers a notification, and must not be acknowledged automatically.
     check(
         "0s admit web-1 1 1 a\n1s claim 1\n2s acknowledge a 600\n3s sent 1/1 C1\n4s admit web-1 1 2 a^\n5s claim 2\n6s sent 2/1 C2",
@@ -91,19 +163,36 @@ fn group_events(script: &str) -> String {
         run(&mut state, line, &mut String::new());
         let at = line.split(' ').next().unwrap();
         while let Some(id) = state.due(&"chat".into(), state.now(), 1).pop() {
-            let Notification { content: Content::Group(group), event, reference, .. } =
-                state.notification(id).unwrap().unwrap()
+            let Notification {
+                content: Content::Group(group),
+                event,
+                reference,
+                ..
+            } = state.notification(id).unwrap().unwrap()
             else {
                 panic!("{}", state.render())
             };
-            assert_eq!(reference.as_deref(), (event != NotificationEvent::Alert).then_some("G"));
+            assert_eq!(
+                reference.as_deref(),
+                (event != NotificationEvent::Alert).then_some("G")
+            );
             keys.extend((!keys.contains(&group.key)).then_some(group.key));
             let key = ["X", "Y", "Z"][keys.iter().position(|key| *key == group.key).unwrap()];
-            events.push(format!("{at} {} {key}", format!("{event:?}").split(' ').next().unwrap()));
+            events.push(format!(
+                "{at} {} {key}",
+                format!("{event:?}").split(' ').next().unwrap()
+            ));
             run(&mut state, &format!("{at} claim {id}"), &mut String::new());
-            run(&mut state, &format!("{at} sent {id}/1 G"), &mut String::new());
+            run(
+                &mut state,
+                &format!("{at} sent {id}/1 G"),
+                &mut String::new(),
+            );
             let findings = state.findings_in_message("chat", group.key);
-            assert!(findings.len() > 1 && findings == group.fingerprints, "{findings:?}");
+            assert!(
+                findings.len() > 1 && findings == group.fingerprints,
+                "{findings:?}"
+            );
         }
         assert_eq!(state.imbalance(), 0, "after `{line}`");
         state = restored(&state);
@@ -116,8 +205,14 @@ fn incident_of_a_group_ends_with_its_last_finding_and_hides_no_later_one() {
     let first = "0s direct a@chat b@chat; 10s tick";
     for (script, expected) in [
         ("11s resolve a benign", ""),
-        ("11s resolve a benign; 12s resolve b true_positive", "; 12s Resolved X"),
-        ("11s acknowledge a 600; 12s resolve b benign; 13s reopen a", "; 12s Acknowledged X; 13s Open X"),
+        (
+            "11s resolve a benign; 12s resolve b true_positive",
+            "; 12s Resolved X",
+        ),
+        (
+            "11s acknowledge a 600; 12s resolve b benign; 13s reopen a",
+            "; 12s Acknowledged X; 13s Open X",
+        ),
         (
             "20s direct c@chat d@chat; 70s tick; 71s resolve c benign; 72s resolve d benign",
             "; 70s Alert Y; 72s Resolved Y",
@@ -142,6 +237,10 @@ fn incident_of_a_group_ends_with_its_last_finding_and_hides_no_later_one() {
             "; 12s Resolved X; 70s Alert X; 72s Resolved X",
         ),
     ] {
-        assert_eq!(group_events(&format!("{first}; {script}")), format!("10s Alert X{expected}"), "{script}");
+        assert_eq!(
+            group_events(&format!("{first}; {script}")),
+            format!("10s Alert X{expected}"),
+            "{script}"
+        );
     }
 }

@@ -239,16 +239,34 @@ fn silences_are_limited_and_expired_ones_are_removed() {
     let mut output = String::new();
     let bound = crate::suppress::silences::SILENCES_MAX;
     for number in 0..bound {
-        run(&mut state, &format!("0s silence {number} 0 60 rule=r{number}"), &mut output);
+        run(
+            &mut state,
+            &format!("0s silence {number} 0 60 rule=r{number}"),
+            &mut output,
+        );
     }
     assert!(!output.contains("rejected"), "{output}");
     run(&mut state, "0s silence 999999 0 60 rule=a", &mut output);
-    assert!(output.ends_with("rejected: limit reached; remove or expire some first\n"), "{output}");
+    assert!(
+        output.ends_with("rejected: limit reached; remove or expire some first\n"),
+        "{output}"
+    );
     run(&mut state, "1s direct r7", &mut output);
     run(&mut state, "60s silence 999999 0 120 rule=a", &mut output);
     assert_eq!(state.silences().count(), bound + 1);
-    run(&mut state, &format!("{}s tick", 5 * 24 * 3_600 + 60), &mut output);
-    assert_eq!((state.silences().count(), state.counters().silenced, state.imbalance()), (1, 1, 0));
+    run(
+        &mut state,
+        &format!("{}s tick", 5 * 24 * 3_600 + 60),
+        &mut output,
+    );
+    assert_eq!(
+        (
+            state.silences().count(),
+            state.counters().silenced,
+            state.imbalance()
+        ),
+        (1, 1, 0)
+    );
 }
 
 #[test]
@@ -284,33 +302,81 @@ fn cancelled_findings_trigger_notifications_after_the_silence() {
 
 #[test]
 fn silence_for_one_host_keeps_a_finding_that_others_have() {
-    for (matcher, left) in [("hostname=web-1", 1), ("hostname=~web-.*", 1), ("rule=a", 0)] {
+    for (matcher, left) in [
+        ("hostname=web-1", 1),
+        ("hostname=~web-.*", 1),
+        ("rule=a", 0),
+    ] {
         // The later alert opens a new deduplication window.
         for (second, seconds) in [("web-1", 1), ("web-1", 700), ("web-2", 1), ("web-2", 700)] {
             let mut state = State::default();
             for (hostname, at) in [("web-1", 0), (second, seconds)] {
-                let items = vec![Item::Alert(StoredAlert { hostname: hostname.into(), ..alert("a", "hook") })];
-                state.apply(admit(UnixMillis(at * 1_000), vec![Batch { origin: Origin::Direct, items }]));
+                let items = vec![Item::Alert(StoredAlert {
+                    hostname: hostname.into(),
+                    ..alert("a", "hook")
+                })];
+                state.apply(admit(
+                    UnixMillis(at * 1_000),
+                    vec![Batch {
+                        origin: Origin::Direct,
+                        items,
+                    }],
+                ));
             }
-            run(&mut state, &format!("701s silence 1 0 800 {matcher}"), &mut String::new());
+            run(
+                &mut state,
+                &format!("701s silence 1 0 800 {matcher}"),
+                &mut String::new(),
+            );
             let left = if second == "web-1" { 0 } else { left };
-            assert_eq!(state.outbox_len(), left, "{matcher}, then {second} at {seconds}:\n{}", state.render());
+            assert_eq!(
+                state.outbox_len(),
+                left,
+                "{matcher}, then {second} at {seconds}:\n{}",
+                state.render()
+            );
         }
     }
 }
 
 #[test]
 fn silence_of_shown_findings_keeps_other_counted_ones() {
-    for (rest, silenced, left) in [("loud-21@chat", "rule=loud", 0), ("quiet@chat", "rule=loud", 1)] {
+    for (rest, silenced, left) in [
+        ("loud-21@chat", "rule=loud", 0),
+        ("quiet@chat", "rule=loud", 1),
+    ] {
         for silenced_at in ["5s", "11s"] {
             let mut state = State::default();
             let mut output = String::new();
-            let loud: Vec<String> = (1..=20).map(|number| format!("loud-{number}@chat")).collect();
-            run(&mut state, &format!("0s direct {} {rest}", loud.join(" ")), &mut output);
-            run(&mut state, if silenced_at == "5s" { "4s tick" } else { "10s tick" }, &mut output);
-            run(&mut state, &format!("{silenced_at} silence 1 0 100 {silenced}"), &mut output);
+            let loud: Vec<String> = (1..=20)
+                .map(|number| format!("loud-{number}@chat"))
+                .collect();
+            run(
+                &mut state,
+                &format!("0s direct {} {rest}", loud.join(" ")),
+                &mut output,
+            );
+            run(
+                &mut state,
+                if silenced_at == "5s" {
+                    "4s tick"
+                } else {
+                    "10s tick"
+                },
+                &mut output,
+            );
+            run(
+                &mut state,
+                &format!("{silenced_at} silence 1 0 100 {silenced}"),
+                &mut output,
+            );
             run(&mut state, "12s tick", &mut output);
-            assert_eq!(state.outbox_len(), left, "{rest} at {silenced_at}:\n{}", state.render());
+            assert_eq!(
+                state.outbox_len(),
+                left,
+                "{rest} at {silenced_at}:\n{}",
+                state.render()
+            );
             assert_eq!(state.imbalance(), 0);
         }
     }
@@ -319,7 +385,9 @@ fn silence_of_shown_findings_keeps_other_counted_ones() {
 /// Runs the commands, and returns whether the alert is notified after them.
 fn is_notified(commands: &[String], alert: &str) -> bool {
     let mut state = State::default();
-    commands.iter().for_each(|command| run(&mut state, command, &mut String::new()));
+    commands
+        .iter()
+        .for_each(|command| run(&mut state, command, &mut String::new()));
     let mut output = String::new();
     run(&mut state, alert, &mut output);
     assert_eq!(state.imbalance(), 0);
@@ -358,7 +426,9 @@ fn findings_in_a_cancelled_summary_are_notified_after_the_silence() {
 
 #[test]
 fn findings_only_counted_in_a_cancelled_group_are_notified_after_the_silence() {
-    let loud: Vec<String> = (1..=600).map(|number| format!("loud-{number}@chat")).collect();
+    let loud: Vec<String> = (1..=600)
+        .map(|number| format!("loud-{number}@chat"))
+        .collect();
     for cancelled_at in ["5s", "11s"] {
         let commands = [
             format!("0s direct {}", loud.join(" ")),
@@ -366,7 +436,10 @@ fn findings_only_counted_in_a_cancelled_group_are_notified_after_the_silence() {
             format!("{cancelled_at} silence 1 0 100 rule=loud"),
         ];
         for alert in ["loud-1", "loud-300", "loud-600"] {
-            assert!(is_notified(&commands, &format!("101s direct {alert}@chat")), "{alert} at {cancelled_at}");
+            assert!(
+                is_notified(&commands, &format!("101s direct {alert}@chat")),
+                "{alert} at {cancelled_at}"
+            );
         }
     }
 }
@@ -379,22 +452,52 @@ fn author_is_the_one_who_sent_the_request() {
         UserAction::SetSilence(silence(&["1", "0", "60", "rule = a"])),
         UserAction::SetStatus {
             fingerprints: vec![fingerprint("a")],
-            status: NewStatus::Acknowledged { note: "mine".into(), idle_timeout_ms: 1 },
+            status: NewStatus::Acknowledged {
+                note: "mine".into(),
+                idle_timeout_ms: 1,
+            },
         },
     ] {
-        state.apply(Command::UserAction { at: UnixMillis(0), author: ada(), action });
+        state.apply(Command::UserAction {
+            at: UnixMillis(0),
+            author: ada(),
+            action,
+        });
     }
     assert_eq!(&*state.silences().next().unwrap().author, "ada");
-    assert_eq!(&*state.tracked_finding(fingerprint("a")).unwrap().acknowledgement(UnixMillis(0)).unwrap().owner, "ada");
-    let entries: Vec<_> = state.audit_log().map(|entry| (&*entry.change.action, entry.author.to_string())).collect();
-    assert_eq!(entries, [("acknowledge findings", "ada".to_owned()), ("create silence", "ada".to_owned())]);
+    assert_eq!(
+        &*state
+            .tracked_finding(fingerprint("a"))
+            .unwrap()
+            .acknowledgement(UnixMillis(0))
+            .unwrap()
+            .owner,
+        "ada"
+    );
+    let entries: Vec<_> = state
+        .audit_log()
+        .map(|entry| (&*entry.change.action, entry.author.to_string()))
+        .collect();
+    assert_eq!(
+        entries,
+        [
+            ("acknowledge findings", "ada".to_owned()),
+            ("create silence", "ada".to_owned())
+        ]
+    );
 }
 
 #[test]
 fn silence_for_one_host_keeps_counted_findings_that_have_duplicates_on_another() {
     let rate_limited = "burst-1 burst-2 burst-3 burst-4".to_owned();
-    let omitted = (1..=600).map(|number| format!("loud-{number}@chat")).collect::<Vec<_>>().join(" ");
-    for (alerts, duplicate) in [(rate_limited, "burst-4+=web-2"), (omitted, "loud-600+=web-2@chat")] {
+    let omitted = (1..=600)
+        .map(|number| format!("loud-{number}@chat"))
+        .collect::<Vec<_>>()
+        .join(" ");
+    for (alerts, duplicate) in [
+        (rate_limited, "burst-4+=web-2"),
+        (omitted, "loud-600+=web-2@chat"),
+    ] {
         for (duplicate, pending) in [("", 0), (duplicate, 1)] {
             let mut state = State::default();
             let admit = format!("0s admit web-1 1 1 {alerts} {duplicate}");

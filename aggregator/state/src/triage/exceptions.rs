@@ -35,7 +35,10 @@ pub struct ExceptionField {
 impl Exception {
     /// Returns the condition that the fields stand for, in rules and in searches.
     pub fn condition(&self) -> String {
-        let tests = self.fields.iter().map(|it| format!("{} {} {}", it.name, it.operator, quote(&it.value)));
+        let tests = self
+            .fields
+            .iter()
+            .map(|it| format!("{} {} {}", it.name, it.operator, quote(&it.value)));
         tests.collect::<Vec<_>>().join(" and ")
     }
 }
@@ -62,19 +65,39 @@ impl Exceptions {
     ) -> Result<Change, UserActionError> {
         let author: Text = author.to_string().into();
         let (action, exception) = match change {
-            ExceptionChange::Propose(_) if self.0.contains_key(&id) => return Err(UserActionError::Exists),
-            ExceptionChange::Propose(_) if self.0.len() >= EXCEPTIONS_MAX => return Err(UserActionError::TooMany),
+            ExceptionChange::Propose(_) if self.0.contains_key(&id) => {
+                return Err(UserActionError::Exists);
+            }
+            ExceptionChange::Propose(_) if self.0.len() >= EXCEPTIONS_MAX => {
+                return Err(UserActionError::TooMany);
+            }
             ExceptionChange::Propose(exception) => {
-                let exception = Exception { author, proposed_at: now, accepted_by: None, ..exception };
-                ("propose exception", self.0.entry(id.clone()).or_insert(exception).clone())
+                let exception = Exception {
+                    author,
+                    proposed_at: now,
+                    accepted_by: None,
+                    ..exception
+                };
+                (
+                    "propose exception",
+                    self.0.entry(id.clone()).or_insert(exception).clone(),
+                )
             }
             ExceptionChange::Accept => {
                 let exception = self.0.get_mut(&id).ok_or(UserActionError::Unknown)?;
                 exception.accepted_by = Some(author);
                 ("accept exception", exception.clone())
             }
-            ExceptionChange::Remove => ("remove exception", self.0.remove(&id).ok_or(UserActionError::Unknown)?),
+            ExceptionChange::Remove => (
+                "remove exception",
+                self.0.remove(&id).ok_or(UserActionError::Unknown)?,
+            ),
         };
-        Ok(Change::new(action, id, "", format_args!("{}: {}", exception.rule, exception.condition())))
+        Ok(Change::new(
+            action,
+            id,
+            "",
+            format_args!("{}: {}", exception.rule, exception.condition()),
+        ))
     }
 }

@@ -84,20 +84,36 @@ pub struct AlertCounts {
 impl AlertCounts {
     /// Starts at the time and priority of the first alerts that will be added.
     pub fn new(at: UnixMillis, priority: Priority) -> Self {
-        Self { hostnames: Vec::new(), priority, first_at: at, last_at: at, alerts: 0, trend: [0; TREND_HOURS] }
+        Self {
+            hostnames: Vec::new(),
+            priority,
+            first_at: at,
+            last_at: at,
+            alerts: 0,
+            trend: [0; TREND_HOURS],
+        }
     }
 
     /// Adds alerts from `first_at` to `at`. Within the last day, they must be of one hour.
-    pub fn add(&mut self, alerts: u64, [first_at, at]: [UnixMillis; 2], priority: Priority, hostname: &str) {
+    pub fn add(
+        &mut self,
+        alerts: u64,
+        [first_at, at]: [UnixMillis; 2],
+        priority: Priority,
+        hostname: &str,
+    ) {
         shift(&mut self.trend, self.last_at, at);
         (self.first_at, self.last_at) = (self.first_at.min(first_at), self.last_at.max(at));
-        let hours = usize::try_from(self.last_at.0 / HOUR_MS - at.0 / HOUR_MS).unwrap_or(TREND_HOURS);
+        let hours =
+            usize::try_from(self.last_at.0 / HOUR_MS - at.0 / HOUR_MS).unwrap_or(TREND_HOURS);
         if let Some(count) = self.trend.get_mut(hours) {
             *count = count.saturating_add(u32::try_from(alerts).unwrap_or(u32::MAX));
         }
         self.priority = self.priority.min(priority);
         self.alerts += alerts;
-        if self.hostnames.len() < HOSTNAMES_MAX && !self.hostnames.iter().any(|known| **known == *hostname) {
+        if self.hostnames.len() < HOSTNAMES_MAX
+            && !self.hostnames.iter().any(|known| **known == *hostname)
+        {
             self.hostnames.push(hostname.into());
         }
     }
@@ -182,7 +198,12 @@ pub enum FindingStatus {
 
 impl FindingStatus {
     /// All states.
-    pub const ALL: [Self; 4] = [Self::Open, Self::Acknowledged, Self::Silenced, Self::Resolved];
+    pub const ALL: [Self; 4] = [
+        Self::Open,
+        Self::Acknowledged,
+        Self::Silenced,
+        Self::Resolved,
+    ];
 
     /// Returns the name used in the REST API.
     pub fn name(self) -> &'static str {
@@ -262,8 +283,23 @@ impl TrackedFinding {
 
     /// Returns the finding as if it had only these alerts.
     pub fn with_counts(&self, counts: AlertCounts) -> Self {
-        let AlertCounts { hostnames, priority, first_at, last_at, alerts, trend } = counts;
-        Self { hostnames, priority, first_at, last_at, alerts, trend, ..self.clone() }
+        let AlertCounts {
+            hostnames,
+            priority,
+            first_at,
+            last_at,
+            alerts,
+            trend,
+        } = counts;
+        Self {
+            hostnames,
+            priority,
+            first_at,
+            last_at,
+            alerts,
+            trend,
+            ..self.clone()
+        }
     }
 
     /// Returns the alerts in each of the 24 hours up to `now`, the current hour last.
@@ -292,7 +328,9 @@ impl TrackedFinding {
 
     /// Returns the resolution if it says that the activity is no attack.
     pub fn expectation(&self) -> Option<&Resolution> {
-        let Some(Decision::Resolved(resolution)) = &self.decision else { return None };
+        let Some(Decision::Resolved(resolution)) = &self.decision else {
+            return None;
+        };
         Some(resolution).filter(|it| it.classification != Classification::TruePositive)
     }
 
@@ -326,7 +364,11 @@ impl TrackedFinding {
         self.priority = self.priority.min(alert.priority);
         (self.latest, self.last_at) = (id, now);
         self.alerts += 1;
-        self.spread_key = if format >= INCIDENTS_FORMAT { alert.spread_key } else { 0 };
+        self.spread_key = if format >= INCIDENTS_FORMAT {
+            alert.spread_key
+        } else {
+            0
+        };
         if self.hostnames.len() < HOSTNAMES_MAX && !self.hostnames.contains(&alert.hostname) {
             self.hostnames.push(alert.hostname.clone());
         }
@@ -351,9 +393,11 @@ impl TrackedFinding {
             }
             Some(Decision::Resolved(resolution)) => {
                 // The clean-up has failed.
-                let has_returned =
-                    resolution.classification == Classification::TruePositive && format >= RETURNING_ATTACKS_FORMAT;
-                let is_frequent = || sum(&self.trend) >= resolution.daily_alerts.max(1).saturating_mul(REOPEN_FACTOR);
+                let has_returned = resolution.classification == Classification::TruePositive
+                    && format >= RETURNING_ATTACKS_FORMAT;
+                let is_frequent = || {
+                    sum(&self.trend) >= resolution.daily_alerts.max(1).saturating_mul(REOPEN_FACTOR)
+                };
                 has_returned || is_worse || (format < INCIDENTS_FORMAT && is_frequent())
             }
             None => false,
@@ -361,7 +405,11 @@ impl TrackedFinding {
         if reopens {
             self.decision = None;
         }
-        let silence = if is_partial && self.hostnames.len() > 1 { self.silence } else { silence };
+        let silence = if is_partial && self.hostnames.len() > 1 {
+            self.silence
+        } else {
+            silence
+        };
         let is_changed = reopens || is_worse || self.silence != silence;
         self.silence = silence;
         is_changed
@@ -369,12 +417,15 @@ impl TrackedFinding {
 }
 
 fn sum(trend: &[u32; TREND_HOURS]) -> u32 {
-    trend.iter().fold(0, |sum, alerts| sum.saturating_add(*alerts))
+    trend
+        .iter()
+        .fold(0, |sum, alerts| sum.saturating_add(*alerts))
 }
 
 /// Moves the hours so that the first one is that of `now`.
 fn shift(trend: &mut [u32; TREND_HOURS], last_at: UnixMillis, now: UnixMillis) {
-    let hours = usize::try_from((now.0 / HOUR_MS).saturating_sub(last_at.0 / HOUR_MS)).unwrap_or(TREND_HOURS);
+    let hours = usize::try_from((now.0 / HOUR_MS).saturating_sub(last_at.0 / HOUR_MS))
+        .unwrap_or(TREND_HOURS);
     let hours = hours.min(TREND_HOURS);
     trend.rotate_right(hours);
     trend[..hours].fill(0);
@@ -396,17 +447,22 @@ impl TrackedFindings {
 
     /// Whether several hosts may have the finding, for example because its workload runs on them.
     pub(crate) fn is_on_several_hosts(&self, fingerprint: u128) -> bool {
-        self.get(fingerprint).is_none_or(|finding| finding.hostnames.len() > 1)
+        self.get(fingerprint)
+            .is_none_or(|finding| finding.hostnames.len() > 1)
     }
 
     /// The same for the findings that a notification only counts: those of the rule with alerts since this time. The
     /// notification does not list the hosts of their duplicates.
     pub(crate) fn are_on_several_hosts(&self, rule: &str, since: UnixMillis) -> bool {
-        self.iter().any(|(_, it)| it.hostnames.len() > 1 && it.last_at >= since && summarises(rule, &it.rule))
+        self.iter().any(|(_, it)| {
+            it.hostnames.len() > 1 && it.last_at >= since && summarises(rule, &it.rule)
+        })
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = (u128, &Arc<TrackedFinding>)> {
-        self.by_fingerprint.iter().map(|(fingerprint, finding)| (*fingerprint, finding))
+        self.by_fingerprint
+            .iter()
+            .map(|(fingerprint, finding)| (*fingerprint, finding))
     }
 
     /// Number of the last change.
@@ -416,30 +472,55 @@ impl TrackedFindings {
 
     /// Findings that changed after this change, or `None` if too many did.
     pub(crate) fn changed_after(&self, change: u64) -> Option<impl Iterator<Item = u128>> {
-        let oldest = self.changes.front().map_or(self.last_change + 1, |(number, _)| *number);
-        let later = self.changes.iter().rev().take_while(move |(number, _)| *number > change);
+        let oldest = self
+            .changes
+            .front()
+            .map_or(self.last_change + 1, |(number, _)| *number);
+        let later = self
+            .changes
+            .iter()
+            .rev()
+            .take_while(move |(number, _)| *number > change);
         (oldest <= change.saturating_add(1)).then(|| later.map(|(_, fingerprint)| *fingerprint))
     }
 
     /// Returns the outcome if the finding of the alert is acknowledged, which counts the alert, or resolved as expected. Alerts
     /// with a higher priority than all before are not suppressed.
-    pub(crate) fn suppress(&mut self, alert: &StoredAlert, now: UnixMillis, format: u32) -> Option<AlertOutcome> {
-        let finding = self.by_fingerprint.get_mut(alert.fingerprint).filter(|it| alert.priority >= it.priority)?;
+    pub(crate) fn suppress(
+        &mut self,
+        alert: &StoredAlert,
+        now: UnixMillis,
+        format: u32,
+    ) -> Option<AlertOutcome> {
+        let finding = self
+            .by_fingerprint
+            .get_mut(alert.fingerprint)
+            .filter(|it| alert.priority >= it.priority)?;
         if let Some(resolution) = finding.expectation().filter(|_| format >= INCIDENTS_FORMAT) {
-            return Some(AlertOutcome::Expected { by: resolution.owner.clone() });
+            return Some(AlertOutcome::Expected {
+                by: resolution.owner.clone(),
+            });
         }
         finding.acknowledgement(now)?;
-        let Some(Decision::Acknowledged(acknowledgement)) = &mut Arc::make_mut(finding).decision else { return None };
+        let Some(Decision::Acknowledged(acknowledgement)) = &mut Arc::make_mut(finding).decision
+        else {
+            return None;
+        };
         acknowledgement.last_at = now;
         acknowledgement.alerts += 1;
-        Some(AlertOutcome::Acknowledged { by: acknowledgement.owner.clone() })
+        Some(AlertOutcome::Acknowledged {
+            by: acknowledgement.owner.clone(),
+        })
     }
 
     /// Sets [`TrackedFinding::spread_key`] of all findings, in the order of their fingerprints.
     pub(crate) fn set_spread_keys(&mut self, keys: Vec<u128>) {
         let fingerprints: Vec<u128> = self.iter().map(|(fingerprint, _)| fingerprint).collect();
         for (fingerprint, key) in fingerprints.into_iter().zip(keys) {
-            self.by_fingerprint.get_mut(fingerprint).into_iter().for_each(|it| Arc::make_mut(it).spread_key = key);
+            self.by_fingerprint
+                .get_mut(fingerprint)
+                .into_iter()
+                .for_each(|it| Arc::make_mut(it).spread_key = key);
         }
     }
 
@@ -457,9 +538,13 @@ impl TrackedFindings {
         let is_new = self.by_fingerprint.get(fingerprint).is_none();
         let evicted = if is_new { self.make_room() } else { 0 };
         if is_new {
-            self.by_fingerprint.insert(fingerprint, Arc::new(TrackedFinding::new(id, alert, now)));
+            self.by_fingerprint
+                .insert(fingerprint, Arc::new(TrackedFinding::new(id, alert, now)));
         }
-        let finding = self.by_fingerprint.get_mut(fingerprint).expect("it was inserted");
+        let finding = self
+            .by_fingerprint
+            .get_mut(fingerprint)
+            .expect("it was inserted");
         if Arc::make_mut(finding).count(id, alert, outcome, is_partial, (now, format)) || is_new {
             self.record_change(fingerprint);
         }
@@ -480,7 +565,10 @@ impl TrackedFindings {
         let since = now;
         let decision = match status.clone() {
             NewStatus::Open => None,
-            NewStatus::Acknowledged { note, idle_timeout_ms } => Some(Decision::Acknowledged(Acknowledgement {
+            NewStatus::Acknowledged {
+                note,
+                idle_timeout_ms,
+            } => Some(Decision::Acknowledged(Acknowledgement {
                 owner,
                 note,
                 since,
@@ -488,9 +576,18 @@ impl TrackedFindings {
                 last_at: now,
                 alerts: before.acknowledgement(now).map_or(0, |known| known.alerts),
             })),
-            NewStatus::Resolved { classification, note } => {
+            NewStatus::Resolved {
+                classification,
+                note,
+            } => {
                 let daily_alerts = sum(&before.trend(now));
-                Some(Decision::Resolved(Resolution { owner, note, since, classification, daily_alerts }))
+                Some(Decision::Resolved(Resolution {
+                    owner,
+                    note,
+                    since,
+                    classification,
+                    daily_alerts,
+                }))
             }
         };
         if decision.is_none() && before.decision.is_none() {
@@ -514,12 +611,20 @@ impl TrackedFindings {
     /// Removes findings that have been inactive for long, and acknowledgements that have expired. Returns the findings of
     /// the latter.
     pub(crate) fn expire(&mut self, now: UnixMillis) -> Vec<u128> {
-        let idle = self.iter().filter(|(_, finding)| now.since_ms(finding.last_at) >= IDLE_MAX_MS);
+        let idle = self
+            .iter()
+            .filter(|(_, finding)| now.since_ms(finding.last_at) >= IDLE_MAX_MS);
         for fingerprint in idle.map(|(fingerprint, _)| fingerprint).collect::<Vec<_>>() {
             self.by_fingerprint.remove(fingerprint);
         }
-        let is_over = |finding: &TrackedFinding| finding.decision.is_some() && finding.decision_at(now).is_none();
-        let over: Vec<u128> = self.iter().filter(|(_, it)| is_over(it)).map(|(fingerprint, _)| fingerprint).collect();
+        let is_over = |finding: &TrackedFinding| {
+            finding.decision.is_some() && finding.decision_at(now).is_none()
+        };
+        let over: Vec<u128> = self
+            .iter()
+            .filter(|(_, it)| is_over(it))
+            .map(|(fingerprint, _)| fingerprint)
+            .collect();
         for fingerprint in &over {
             if let Some(finding) = self.by_fingerprint.get_mut(*fingerprint) {
                 Arc::make_mut(finding).decision = None;
@@ -533,7 +638,10 @@ impl TrackedFindings {
         if self.by_fingerprint.len() < FINDINGS_MAX {
             return 0;
         }
-        let mut order: Vec<_> = self.iter().map(|(fingerprint, finding)| finding.eviction_order(fingerprint)).collect();
+        let mut order: Vec<_> = self
+            .iter()
+            .map(|(fingerprint, finding)| finding.eviction_order(fingerprint))
+            .collect();
         order.select_nth_unstable(EVICTED_AT_ONCE);
         for (.., fingerprint) in &order[..EVICTED_AT_ONCE] {
             self.by_fingerprint.remove(*fingerprint);
@@ -554,6 +662,11 @@ impl TrackedFinding {
     /// Findings are evicted in this order.
     fn eviction_order(&self, fingerprint: u128) -> (bool, Reverse<Priority>, UnixMillis, u128) {
         let is_resolved = matches!(self.decision, Some(Decision::Resolved(_)));
-        (!is_resolved && self.priority <= OPEN_PRIORITY, Reverse(self.priority), self.last_at, fingerprint)
+        (
+            !is_resolved && self.priority <= OPEN_PRIORITY,
+            Reverse(self.priority),
+            self.last_at,
+            fingerprint,
+        )
     }
 }

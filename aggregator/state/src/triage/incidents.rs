@@ -82,7 +82,9 @@ impl Incident {
 
     /// Alerts from this time on belong to the next record.
     pub fn ends_at(&self) -> UnixMillis {
-        self.last_at.plus_ms(IDLE_MS).min(self.first_at.plus_ms(LENGTH_MS_MAX))
+        self.last_at
+            .plus_ms(IDLE_MS)
+            .min(self.first_at.plus_ms(LENGTH_MS_MAX))
     }
 
     fn new(id: AlertId, alert: &StoredAlert, labels: &IncidentLabels, now: UnixMillis) -> Self {
@@ -106,24 +108,38 @@ impl Incident {
         self.last_at = now;
         self.priority = self.priority.min(alert.priority);
         self.tactics = self.tactics.union(labels.tactics);
-        self.add_finding(IncidentFinding { fingerprint: alert.fingerprint, priority: alert.priority, first_at: now });
-        let is_known = |(hostname, pod): &(Text, Text)| *hostname == alert.hostname && *pod == labels.scope.pod;
+        self.add_finding(IncidentFinding {
+            fingerprint: alert.fingerprint,
+            priority: alert.priority,
+            first_at: now,
+        });
+        let is_known = |(hostname, pod): &(Text, Text)| {
+            *hostname == alert.hostname && *pod == labels.scope.pod
+        };
         let is_new = self.places.len() < PLACES_MAX && !self.places.iter().any(is_known);
-        self.places.extend(is_new.then(|| (alert.hostname.clone(), labels.scope.pod.clone())));
+        self.places
+            .extend(is_new.then(|| (alert.hostname.clone(), labels.scope.pod.clone())));
         is_new
     }
 
     fn add_finding(&mut self, finding: IncidentFinding) {
-        if let Some(known) = self.findings.iter_mut().find(|known| known.fingerprint == finding.fingerprint) {
+        if let Some(known) = self
+            .findings
+            .iter_mut()
+            .find(|known| known.fingerprint == finding.fingerprint)
+        {
             known.priority = known.priority.min(finding.priority);
             return;
         }
         self.findings.push(finding);
         if self.findings.len() > FINDINGS_MAX {
             // Among equals, the new one stays: it has to open an acknowledged incident again.
-            let least = (0..FINDINGS_MAX).max_by_key(|index| self.findings[*index].priority).unwrap_or_default();
+            let least = (0..FINDINGS_MAX)
+                .max_by_key(|index| self.findings[*index].priority)
+                .unwrap_or_default();
             let is_least = finding.priority > self.findings[least].priority;
-            self.findings.remove(if is_least { FINDINGS_MAX } else { least });
+            self.findings
+                .remove(if is_least { FINDINGS_MAX } else { least });
             self.has_more_findings = true;
         }
     }
@@ -161,12 +177,17 @@ impl Incidents {
     ) -> Option<Membership> {
         let scope = labels.scope.key;
         let running = self.running.get(scope).copied();
-        let id = match running.filter(|id| self.by_id.get(*id).is_some_and(|record| now < record.ends_at())) {
+        let id = match running.filter(|id| {
+            self.by_id
+                .get(*id)
+                .is_some_and(|record| now < record.ends_at())
+        }) {
             Some(running) => running,
             None if counts => {
                 self.end(scope);
                 self.running.insert(scope, id);
-                self.by_id.insert(id, Arc::new(Incident::new(id, alert, &labels, now)));
+                self.by_id
+                    .insert(id, Arc::new(Incident::new(id, alert, &labels, now)));
                 id
             }
             None => return None,
@@ -176,23 +197,44 @@ impl Incidents {
         record.alerts += 1;
         let is_new_place = counts && record.count(alert, &labels, now);
         *incidents_total += u64::from(record.is_incident() && !was_incident);
-        Some(Membership { id, labels, is_new_place })
+        Some(Membership {
+            id,
+            labels,
+            is_new_place,
+        })
     }
 
     /// Ends the records whose time is over, and applies the limits. Returns how many were ended or removed too early.
     pub(crate) fn expire(&mut self, now: UnixMillis, findings: &TrackedFindings) -> u64 {
         let is_full = self.is_full();
-        let records = self.running.iter().filter_map(|(scope, id)| Some((*scope, self.by_id.get(*id)?)));
-        let (over, running): (Vec<_>, Vec<_>) = records.partition(|(_, record)| record.ends_at() <= now);
-        let evicted = if is_full { unfair(running, EVICTED_AT_ONCE.saturating_sub(over.len())) } else { Vec::new() };
-        for scope in over.iter().map(|(scope, _)| *scope).chain(evicted.iter().copied()).collect::<Vec<_>>() {
+        let records = self
+            .running
+            .iter()
+            .filter_map(|(scope, id)| Some((*scope, self.by_id.get(*id)?)));
+        let (over, running): (Vec<_>, Vec<_>) =
+            records.partition(|(_, record)| record.ends_at() <= now);
+        let evicted = if is_full {
+            unfair(running, EVICTED_AT_ONCE.saturating_sub(over.len()))
+        } else {
+            Vec::new()
+        };
+        for scope in over
+            .iter()
+            .map(|(scope, _)| *scope)
+            .chain(evicted.iter().copied())
+            .collect::<Vec<_>>()
+        {
             self.end(scope);
         }
         evicted.len() as u64 + self.remove_ended(now, findings)
     }
 
     fn end(&mut self, scope: u128) {
-        if let Some(id) = self.running.remove(scope).filter(|id| self.get(*id).is_some_and(|it| !it.is_incident())) {
+        if let Some(id) = self
+            .running
+            .remove(scope)
+            .filter(|id| self.get(*id).is_some_and(|it| !it.is_incident()))
+        {
             self.by_id.remove(id);
         }
     }
@@ -202,14 +244,26 @@ impl Incidents {
         let mut running: Vec<AlertId> = self.running.iter().map(|(_, id)| *id).collect();
         running.sort_unstable();
         let needs_attention = |finding: &IncidentFinding| {
-            let tracked = findings.get(finding.fingerprint).filter(|it| it.priority <= Priority::Warning);
+            let tracked = findings
+                .get(finding.fingerprint)
+                .filter(|it| it.priority <= Priority::Warning);
             tracked.is_some_and(|it| !matches!(it.decision, Some(Decision::Resolved(_))))
         };
         let order = |it: &Arc<Incident>| {
             let is_kept = now.since_ms(it.last_at) < KEPT_MS;
-            (is_kept, it.findings.iter().any(needs_attention), Reverse(it.priority), it.last_at, it.id)
+            (
+                is_kept,
+                it.findings.iter().any(needs_attention),
+                Reverse(it.priority),
+                it.last_at,
+                it.id,
+            )
         };
-        let mut ended: Vec<_> = self.iter().filter(|it| running.binary_search(&it.id).is_err()).map(order).collect();
+        let mut ended: Vec<_> = self
+            .iter()
+            .filter(|it| running.binary_search(&it.id).is_err())
+            .map(order)
+            .collect();
         ended.sort_unstable();
         let expired = ended.partition_point(|(is_kept, ..)| !is_kept);
         let removed = expired.max(ended.len().saturating_sub(ENDED_MAX));
@@ -222,10 +276,17 @@ impl Incidents {
 
 /// Returns the scopes of `count` records: each is the oldest one of the sender that has the most.
 fn unfair(mut records: Vec<(u128, &Arc<Incident>)>, count: usize) -> Vec<u128> {
-    records.sort_unstable_by_key(|(scope, record)| (&record.sender, Reverse(record.last_at), *scope));
+    records
+        .sort_unstable_by_key(|(scope, record)| (&record.sender, Reverse(record.last_at), *scope));
     let by_sender = records.chunk_by(|(_, left), (_, right)| left.sender == right.sender);
-    let mut ranked: Vec<_> =
-        by_sender.flat_map(|records| records.iter().map(|(scope, _)| *scope).enumerate()).collect();
+    let mut ranked: Vec<_> = by_sender
+        .flat_map(|records| records.iter().map(|(scope, _)| *scope).enumerate())
+        .collect();
     ranked.sort_unstable();
-    ranked.into_iter().rev().take(count).map(|(_, scope)| scope).collect()
+    ranked
+        .into_iter()
+        .rev()
+        .take(count)
+        .map(|(_, scope)| scope)
+        .collect()
 }

@@ -65,7 +65,10 @@ pub(crate) struct Notes {
 
 impl Notes {
     pub(crate) fn add(&mut self, note: Note) {
-        let number = self.by_number.last_key_value().map_or(1, |(last, _)| last + 1);
+        let number = self
+            .by_number
+            .last_key_value()
+            .map_or(1, |(last, _)| last + 1);
         self.by_number.insert(number, note);
         if self.by_number.len() > NOTES_MAX {
             self.by_number.pop_first();

@@ -54,7 +54,8 @@ impl Views {
     /// Removes the views of a user and of his tokens, which the next user with this name would get.
     pub(crate) fn remove_user(&mut self, user: &str) {
         let tokens = Author::new(AuthorKind::Token, format!("{user}/")).to_string();
-        self.0.retain(|(owner, _), _| **owner != *user && !owner.starts_with(&tokens));
+        self.0
+            .retain(|(owner, _), _| **owner != *user && !owner.starts_with(&tokens));
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &View> {

@@ -15,8 +15,16 @@ use crate::table::Table;
 /// Maximum number of alerts per page.
 const PAGE_ALERTS_MAX: usize = 1000;
 
-const PRIORITIES: [&str; 8] =
-    ["emergency", "alert", "critical", "error", "warning", "notice", "informational", "debug"];
+const PRIORITIES: [&str; 8] = [
+    "emergency",
+    "alert",
+    "critical",
+    "error",
+    "warning",
+    "notice",
+    "informational",
+    "debug",
+];
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum AlertsCommand {
@@ -104,12 +112,23 @@ impl Filters {
             ("since", &self.since),
             ("until", &self.until),
         ];
-        let matchers = self.matchers.iter().map(|matcher| ("match", matcher.clone()));
-        pairs.into_iter().filter_map(|(name, value)| Some((name, value.clone()?))).chain(matchers).collect()
+        let matchers = self
+            .matchers
+            .iter()
+            .map(|matcher| ("match", matcher.clone()));
+        pairs
+            .into_iter()
+            .filter_map(|(name, value)| Some((name, value.clone()?)))
+            .chain(matchers)
+            .collect()
     }
 }
 
-pub(crate) async fn run(client: &Client, command: &AlertsCommand, output: &mut Output) -> anyhow::Result<()> {
+pub(crate) async fn run(
+    client: &Client,
+    command: &AlertsCommand,
+    output: &mut Output,
+) -> anyhow::Result<()> {
     match command {
         AlertsCommand::List(arguments) => list(client, arguments, output).await,
         AlertsCommand::Show { id } => show(client, id, output).await,
@@ -126,7 +145,11 @@ async fn page(
 ) -> Result<Alerts, RequestError> {
     let mut parameters = filters.parameters();
     parameters.push(("limit", limit.clamp(1, PAGE_ALERTS_MAX).to_string()));
-    parameters.extend(position.iter().filter_map(|(name, value)| Some((*name, (*value)?.clone()))));
+    parameters.extend(
+        position
+            .iter()
+            .filter_map(|(name, value)| Some((*name, (*value)?.clone()))),
+    );
     client.get("/api/v1/alerts", &parameters).await
 }
 
@@ -134,7 +157,11 @@ async fn page(
 const HEADING: [&str; 7] = ["ID", "TIME", "PRIORITY", "HOST", "SEEN", "RULE", "OUTPUT"];
 
 /// Lists alerts, newest first, page by page up to the limit.
-async fn list(client: &Client, arguments: &ListArguments, output: &mut Output) -> anyhow::Result<()> {
+async fn list(
+    client: &Client,
+    arguments: &ListArguments,
+    output: &mut Output,
+) -> anyhow::Result<()> {
     let mut left = arguments.limit;
     let mut cursor = None;
     let has_ids = arguments.ids || output.is_wide();
@@ -142,7 +169,13 @@ async fn list(client: &Client, arguments: &ListArguments, output: &mut Output) -
     let mut printed = 0;
     let mut missing = Vec::new();
     while left > 0 {
-        let page = page(client, &arguments.filters, left, &[("cursor", cursor.as_ref())]).await?;
+        let page = page(
+            client,
+            &arguments.filters,
+            left,
+            &[("cursor", cursor.as_ref())],
+        )
+        .await?;
         if cursor.is_none() {
             warn(&page.warnings);
         }
@@ -155,7 +188,12 @@ async fn list(client: &Client, arguments: &ListArguments, output: &mut Output) -
             } else {
                 let cells = cells(alert);
                 let id = has_ids.then_some(&alert.id);
-                table.row(&id.into_iter().chain(&cells).map(String::as_str).collect::<Vec<_>>());
+                table.row(
+                    &id.into_iter()
+                        .chain(&cells)
+                        .map(String::as_str)
+                        .collect::<Vec<_>>(),
+                );
             }
         }
         cursor = page.next_cursor;
@@ -164,10 +202,19 @@ async fn list(client: &Client, arguments: &ListArguments, output: &mut Output) -
         }
     }
     if !output.is_data() {
-        let lines = if printed == 0 { vec!["no alerts".to_owned()] } else { table.lines() };
+        let lines = if printed == 0 {
+            vec!["no alerts".to_owned()]
+        } else {
+            table.lines()
+        };
         lines.iter().try_for_each(|line| output.line(line))?;
     }
-    warn(&missing.iter().map(|missing| format!("the list may be partial: {missing}")).collect::<Vec<_>>());
+    warn(
+        &missing
+            .iter()
+            .map(|missing| format!("the list may be partial: {missing}"))
+            .collect::<Vec<_>>(),
+    );
     Ok(())
 }
 
@@ -188,7 +235,9 @@ async fn show(client: &Client, id: &str, output: &mut Output) -> anyhow::Result<
 
 /// Formats the steps of a correlation as a table.
 fn steps(alert: &Alert) -> Vec<String> {
-    let Some(steps) = alert.output_fields.get(STEPS).and_then(Value::as_array) else { return Vec::new() };
+    let Some(steps) = alert.output_fields.get(STEPS).and_then(Value::as_array) else {
+        return Vec::new();
+    };
     let mut table = Table::new(&["STEP", "TIME", "EVENT"]);
     for (number, step) in (1_usize..).zip(steps.iter().map(text)) {
         let (time, event) = step.split_once(' ').unwrap_or((&step, ""));
@@ -205,11 +254,24 @@ fn process_tree(tree: &ProcessTree) -> Vec<String> {
     let mut table = Table::new(&["", "PID", "USER", "PROCESS"]);
     let mut depths: Vec<usize> = Vec::new();
     for (index, process) in tree.processes.iter().enumerate() {
-        let depth = process.parent.and_then(|parent| depths.get(parent)).map_or(0, |depth| depth + 1);
+        let depth = process
+            .parent
+            .and_then(|parent| depths.get(parent))
+            .map_or(0, |depth| depth + 1);
         depths.push(depth);
         let mut command = format!("{}{}", "  ".repeat(depth), process.command);
-        for ProcessAlert { rule, priority, count, .. } in &process.alerts {
-            let count = if *count > 1 { format!(" x{count}") } else { String::new() };
+        for ProcessAlert {
+            rule,
+            priority,
+            count,
+            ..
+        } in &process.alerts
+        {
+            let count = if *count > 1 {
+                format!(" x{count}")
+            } else {
+                String::new()
+            };
             command.push_str(&format!("  [{priority}: {rule}{count}]"));
         }
         let mark = if tree.alerted == Some(index) { ">" } else { "" };
@@ -243,7 +305,11 @@ fn line(alert: &Alert) -> String {
 /// Returns the output without time and priority, which have their own columns.
 fn message(alert: &Alert) -> String {
     let marker = format!(": {} ", alert.priority);
-    let without = alert.output.split_once(&marker).filter(|(time, _)| !time.contains(' ')).map(|(_, rest)| rest);
+    let without = alert
+        .output
+        .split_once(&marker)
+        .filter(|(time, _)| !time.contains(' '))
+        .map(|(_, rest)| rest);
     without.unwrap_or(&alert.output).to_owned()
 }
 
@@ -261,7 +327,10 @@ fn details(alert: &Alert) -> Vec<String> {
     table.row(&["rule", &alert.rule]);
     table.row(&["priority", &alert.priority]);
     table.row(&["hostname", &alert.hostname]);
-    table.row(&["sender", format!("{} {}", alert.sender.kind, alert.sender.name).trim_end()]);
+    table.row(&[
+        "sender",
+        format!("{} {}", alert.sender.kind, alert.sender.name).trim_end(),
+    ]);
     table.row(&["time", &alert.time]);
     table.row(&["received_at", &alert.received_at]);
     table.row(&["source", &alert.source]);
@@ -270,8 +339,14 @@ fn details(alert: &Alert) -> Vec<String> {
     table.row(&["outcome", &outcome(&alert.outcome)]);
     table.row(&["tags", &alert.tags.join(", ")]);
     table.row(&[""]);
-    let fields: BTreeMap<&String, &Value> = alert.output_fields.iter().filter(|(name, _)| *name != STEPS).collect();
-    fields.into_iter().for_each(|(name, value)| table.row(&[name, &text(value)]));
+    let fields: BTreeMap<&String, &Value> = alert
+        .output_fields
+        .iter()
+        .filter(|(name, _)| *name != STEPS)
+        .collect();
+    fields
+        .into_iter()
+        .for_each(|(name, value)| table.row(&[name, &text(value)]));
     [vec![alert.output.clone()], table.lines()].concat()
 }
 
@@ -309,7 +384,10 @@ mod tests {
 
     #[test]
     fn line_shows_time_host_and_output() {
-        assert_eq!(line(&alert()), "2026-11-23T10:33:53Z  Warning        web-1  Read: Opened \u{1b}[31m (f=/x)");
+        assert_eq!(
+            line(&alert()),
+            "2026-11-23T10:33:53Z  Warning        web-1  Read: Opened \u{1b}[31m (f=/x)"
+        );
     }
 
     #[test]
@@ -341,17 +419,37 @@ mod tests {
     #[test]
     fn details_align_all_fields() {
         let details = details(&alert());
-        assert!(details.contains(&"user.loginuid  1000".to_owned()), "{details:#?}");
-        assert!(details.contains(&"k8s.ns.name    -".to_owned()), "{details:#?}");
-        assert!(details.contains(&"outcome        notified pager, audit".to_owned()), "{details:#?}");
+        assert!(
+            details.contains(&"user.loginuid  1000".to_owned()),
+            "{details:#?}"
+        );
+        assert!(
+            details.contains(&"k8s.ns.name    -".to_owned()),
+            "{details:#?}"
+        );
+        assert!(
+            details.contains(&"outcome        notified pager, audit".to_owned()),
+            "{details:#?}"
+        );
     }
 
     #[test]
     fn filters_become_query_parameters() {
-        let arguments = ["list", "--rule", "Read*", "--priority", "error", "--since", "1h"];
+        let arguments = [
+            "list",
+            "--rule",
+            "Read*",
+            "--priority",
+            "error",
+            "--since",
+            "1h",
+        ];
         let matches = Filters::augment_args(clap::Command::new("list")).get_matches_from(arguments);
         let expected = [("rule", "Read*"), ("priority", "error"), ("since", "1h")];
         let filters = Filters::from_arg_matches(&matches).unwrap();
-        assert_eq!(filters.parameters(), expected.map(|(name, value)| (name, value.to_owned())));
+        assert_eq!(
+            filters.parameters(),
+            expected.map(|(name, value)| (name, value.to_owned()))
+        );
     }
 }

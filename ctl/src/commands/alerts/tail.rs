@@ -28,7 +28,11 @@ pub(crate) struct TailArguments {
 
 /// Prints new alerts until interrupted. If the node is unreachable, polling continues and missed alerts are printed
 /// later.
-pub(super) async fn tail(client: &Client, arguments: &TailArguments, output: &mut Output) -> anyhow::Result<()> {
+pub(super) async fn tail(
+    client: &Client,
+    arguments: &TailArguments,
+    output: &mut Output,
+) -> anyhow::Result<()> {
     let filters = &arguments.filters;
     let first = super::page(client, filters, arguments.lines.max(1), &[]).await?;
     warn(&first.warnings);
@@ -63,8 +67,18 @@ pub(super) async fn tail(client: &Client, arguments: &TailArguments, output: &mu
 
 /// Fetches all alerts newer than `head`, newest first. The new head is that of the first page, because further alerts
 /// may arrive while later pages are read.
-async fn newer(client: &Client, arguments: &TailArguments, head: Option<&String>) -> Result<Alerts, RequestError> {
-    let mut page = super::page(client, &arguments.filters, PAGE_ALERTS_MAX, &[("after", head)]).await?;
+async fn newer(
+    client: &Client,
+    arguments: &TailArguments,
+    head: Option<&String>,
+) -> Result<Alerts, RequestError> {
+    let mut page = super::page(
+        client,
+        &arguments.filters,
+        PAGE_ALERTS_MAX,
+        &[("after", head)],
+    )
+    .await?;
     while let Some(cursor) = page.next_cursor.take() {
         let position = [("after", head), ("cursor", Some(&cursor))];
         let next = super::page(client, &arguments.filters, PAGE_ALERTS_MAX, &position).await?;
@@ -77,7 +91,10 @@ async fn newer(client: &Client, arguments: &TailArguments, head: Option<&String>
 
 /// Warns unless the previous response has said the same.
 fn warn_of_gap(missing: Option<String>, previous: &mut Option<String>) {
-    if let Some(missing) = missing.as_ref().filter(|missing| previous.as_ref() != Some(missing)) {
+    if let Some(missing) = missing
+        .as_ref()
+        .filter(|missing| previous.as_ref() != Some(missing))
+    {
         warn(&[format!("some alerts may not be shown: {missing}")]);
     }
     *previous = missing;
@@ -85,14 +102,18 @@ fn warn_of_gap(missing: Option<String>, previous: &mut Option<String>) {
 
 fn print<'a>(alerts: impl Iterator<Item = &'a Alert>, output: &mut Output) -> anyhow::Result<()> {
     for alert in alerts {
-        if output.is_data() { output.data(alert)? } else { output.line(&super::line(alert))? }
+        if output.is_data() {
+            output.data(alert)?
+        } else {
+            output.line(&super::line(alert))?
+        }
     }
     Ok(())
 }
 
 fn parse_interval(text: &str) -> Result<Duration, String> {
-    let interval =
-        humantime::parse_duration(text).map_err(|error| format!("{error}; expected a duration such as 2s"))?;
+    let interval = humantime::parse_duration(text)
+        .map_err(|error| format!("{error}; expected a duration such as 2s"))?;
     if interval < INTERVAL_MIN {
         return Err(format!("expected at least {INTERVAL_MIN:?}"));
     }

@@ -15,19 +15,35 @@ use crate::output::{Output, text};
 const MANIFEST_BYTES_MAX: usize = 64 << 10;
 
 /// Downloads a backup to a temporary file and renames it after verification, so that `file` is always complete.
-pub(super) async fn fetch(client: &Client, file: &Path, is_stale: bool, output: &mut Output) -> anyhow::Result<()> {
-    ensure!(!file.exists(), "{} exists already; choose another name", file.display());
+pub(super) async fn fetch(
+    client: &Client,
+    file: &Path,
+    is_stale: bool,
+    output: &mut Output,
+) -> anyhow::Result<()> {
+    ensure!(
+        !file.exists(),
+        "{} exists already; choose another name",
+        file.display()
+    );
     let partial = file.with_added_extension("partial");
     let writing = || format!("failed to write {}", partial.display());
     let consistency = is_stale.then(|| ("consistency", "stale".to_owned()));
-    let mut response = client.download("/api/v1/cluster/backup", consistency.as_slice()).await?;
+    let mut response = client
+        .download("/api/v1/cluster/backup", consistency.as_slice())
+        .await?;
     let mut written = File::create(&partial).with_context(writing)?;
-    while let Some(chunk) = response.chunk().await.context("failed to download the backup")? {
+    while let Some(chunk) = response
+        .chunk()
+        .await
+        .context("failed to download the backup")?
+    {
         written.write_all(&chunk).with_context(writing)?;
     }
     written.sync_all().with_context(writing)?;
     check(&partial)?;
-    std::fs::rename(&partial, file).with_context(|| format!("failed to create {}", file.display()))?;
+    std::fs::rename(&partial, file)
+        .with_context(|| format!("failed to create {}", file.display()))?;
     verify(file, output)
 }
 
@@ -35,8 +51,16 @@ pub(super) async fn fetch(client: &Client, file: &Path, is_stale: bool, output: 
 pub(super) fn verify(file: &Path, output: &mut Output) -> anyhow::Result<()> {
     let manifest = check(file)?;
     let text = |_: &Value| {
-        let [cluster, index, bytes] = [&manifest["cluster"], &manifest["last_log"][1], &manifest["bytes"]].map(text);
-        vec![format!("{}: valid backup of cluster {cluster}, log index {index}, {bytes} bytes", file.display())]
+        let [cluster, index, bytes] = [
+            &manifest["cluster"],
+            &manifest["last_log"][1],
+            &manifest["bytes"],
+        ]
+        .map(text);
+        vec![format!(
+            "{}: valid backup of cluster {cluster}, log index {index}, {bytes} bytes",
+            file.display()
+        )]
     };
     output.document(&json!({"file": file, "manifest": manifest}), text)
 }
@@ -46,7 +70,9 @@ fn check(path: &Path) -> anyhow::Result<Value> {
     let reading = || format!("failed to read {name}");
     let mut file = BufReader::new(File::open(path).with_context(reading)?);
     let mut line = Vec::new();
-    io::Read::take(&mut file, MANIFEST_BYTES_MAX as u64).read_until(b'\n', &mut line).with_context(reading)?;
+    io::Read::take(&mut file, MANIFEST_BYTES_MAX as u64)
+        .read_until(b'\n', &mut line)
+        .with_context(reading)?;
     let manifest: Value = serde_json::from_slice(&line).unwrap_or_default();
     if manifest["kind"] != "tiercel-backup" {
         bail!("{name} is not a backup: expected a file created by `tiercelctl cluster backup`");
@@ -54,8 +80,16 @@ fn check(path: &Path) -> anyhow::Result<Value> {
     let mut content = Hasher(Context::new(&SHA256), 0);
     io::copy(&mut file, &mut content).with_context(reading)?;
     let digest = hex::encode(content.0.finish());
-    ensure!(manifest["bytes"] == content.1, "{name} is truncated: {} of {} bytes", content.1, manifest["bytes"]);
-    ensure!(manifest["sha256"] == digest, "{name} is corrupt: SHA-256 checksum does not match");
+    ensure!(
+        manifest["bytes"] == content.1,
+        "{name} is truncated: {} of {} bytes",
+        content.1,
+        manifest["bytes"]
+    );
+    ensure!(
+        manifest["sha256"] == digest,
+        "{name} is corrupt: SHA-256 checksum does not match"
+    );
     Ok(manifest)
 }
 
@@ -92,6 +126,11 @@ mod tests {
         assert!(error("hell").ends_with("is truncated: 4 of 5 bytes"));
         assert!(error("hallo").contains("is corrupt"));
         std::fs::write(&path, "hello").unwrap();
-        assert!(check(&path).unwrap_err().to_string().contains("is not a backup"));
+        assert!(
+            check(&path)
+                .unwrap_err()
+                .to_string()
+                .contains("is not a backup")
+        );
     }
 }

@@ -15,23 +15,49 @@ pub(crate) struct Warnings;
 pub(super) async fn check(client: &Client, output: &mut Output) -> anyhow::Result<()> {
     let report: HealthReport = client.get("/api/v1/cluster/doctor", &[]).await?;
     output.document(&report, details)?;
-    if report.warnings.is_empty() { Ok(()) } else { Err(Warnings.into()) }
+    if report.warnings.is_empty() {
+        Ok(())
+    } else {
+        Err(Warnings.into())
+    }
 }
 
 fn details(report: &HealthReport) -> Vec<String> {
-    let mut table =
-        Table::new(&["NODE", "NAME", "VOTER", "ROUND TRIP", "CLOCK SKEW", "FSYNC P50/P99", "CERTIFICATE", "VERSION"]);
+    let mut table = Table::new(&[
+        "NODE",
+        "NAME",
+        "VOTER",
+        "ROUND TRIP",
+        "CLOCK SKEW",
+        "FSYNC P50/P99",
+        "CERTIFICATE",
+        "VERSION",
+    ]);
     for node in &report.nodes {
-        let milliseconds = |us: Option<u64>| optional(us.map(|us| format!("{}.{} ms", us / 1_000, us / 100 % 10)));
-        let expiration = node.certificate_ends_at.as_deref().and_then(|time| time.split('T').next());
-        let skew = node.reachable.then(|| format!("{:+} ms", node.clock_skew_ms));
+        let milliseconds =
+            |us: Option<u64>| optional(us.map(|us| format!("{}.{} ms", us / 1_000, us / 100 % 10)));
+        let expiration = node
+            .certificate_ends_at
+            .as_deref()
+            .and_then(|time| time.split('T').next());
+        let skew = node
+            .reachable
+            .then(|| format!("{:+} ms", node.clock_skew_ms));
         table.row(&[
             &node.id.to_string(),
             &optional(node.name.as_ref()),
             if node.voter { "yes" } else { "no" },
-            &if node.reachable { milliseconds(Some(node.round_trip_us)) } else { "unreachable".to_owned() },
+            &if node.reachable {
+                milliseconds(Some(node.round_trip_us))
+            } else {
+                "unreachable".to_owned()
+            },
             &optional(skew),
-            &format!("{} / {}", milliseconds(node.log_write_p50_us), milliseconds(node.log_write_p99_us)),
+            &format!(
+                "{} / {}",
+                milliseconds(node.log_write_p50_us),
+                milliseconds(node.log_write_p99_us)
+            ),
             &optional(expiration),
             &optional(node.version.as_ref()),
         ]);
@@ -39,12 +65,20 @@ fn details(report: &HealthReport) -> Vec<String> {
     let mut lines = table.lines();
     lines.push(String::new());
     if report.voters > 0 {
-        lines.push(format!("quorum: {} of {} voters", report.majority, report.voters));
+        lines.push(format!(
+            "quorum: {} of {} voters",
+            report.majority, report.voters
+        ));
     }
     if report.warnings.is_empty() {
         lines.push("no warnings".to_owned());
     }
-    lines.extend(report.warnings.iter().map(|warning| format!("warning: {warning}")));
+    lines.extend(
+        report
+            .warnings
+            .iter()
+            .map(|warning| format!("warning: {warning}")),
+    );
     lines
 }
 
@@ -67,8 +101,20 @@ mod tests {
         }))
         .unwrap();
         let lines = details(&report);
-        assert_eq!(lines[1], "1     one   yes    1.2 ms       -3 ms       0.9 ms / 15.0 ms  2027-01-02   0.1.0");
-        assert_eq!(lines[2], "2     -     yes    unreachable  -           - / -             -            -");
-        assert_eq!(lines[4..], ["quorum: 2 of 2 voters", "warning: node 2 is unreachable: connection refused"]);
+        assert_eq!(
+            lines[1],
+            "1     one   yes    1.2 ms       -3 ms       0.9 ms / 15.0 ms  2027-01-02   0.1.0"
+        );
+        assert_eq!(
+            lines[2],
+            "2     -     yes    unreachable  -           - / -             -            -"
+        );
+        assert_eq!(
+            lines[4..],
+            [
+                "quorum: 2 of 2 voters",
+                "warning: node 2 is unreachable: connection refused"
+            ]
+        );
     }
 }

@@ -34,11 +34,34 @@ fn node(status: &Status) -> Table {
     table.row(&["ROLE", &status.role]);
     table.row(&["LEADER", &optional(status.leader)]);
     table.row(&["TERM", &status.term.to_string()]);
-    table.row(&["APPLIED", &format!("{} of {}", optional(status.applied_index), optional(status.last_log_index))]);
+    table.row(&[
+        "APPLIED",
+        &format!(
+            "{} of {}",
+            optional(status.applied_index),
+            optional(status.last_log_index)
+        ),
+    ]);
     table.row(&["SNAPSHOT", &optional(status.snapshot_index)]);
-    table.row(&["READY", &status.not_ready.as_ref().map_or("yes".to_owned(), |reason| format!("no: {reason}"))]);
-    let missing = if history.missing > 0 { format!("; {} alerts are missing", history.missing) } else { String::new() };
-    table.row(&["HISTORY", &format!("{} alerts, {} bytes{missing}", history.alerts, history.bytes)]);
+    table.row(&[
+        "READY",
+        &status
+            .not_ready
+            .as_ref()
+            .map_or("yes".to_owned(), |reason| format!("no: {reason}")),
+    ]);
+    let missing = if history.missing > 0 {
+        format!("; {} alerts are missing", history.missing)
+    } else {
+        String::new()
+    };
+    table.row(&[
+        "HISTORY",
+        &format!(
+            "{} alerts, {} bytes{missing}",
+            history.alerts, history.bytes
+        ),
+    ]);
     table
 }
 
@@ -50,10 +73,24 @@ fn members(status: &Status) -> Table {
             (false, true) => "follower",
             (false, false) => "learner",
         };
-        table.row(&[&it.id.to_string(), &it.name, role, &optional(it.match_index), &it.raft, &it.ingest]);
+        table.row(&[
+            &it.id.to_string(),
+            &it.name,
+            role,
+            &optional(it.match_index),
+            &it.raft,
+            &it.ingest,
+        ]);
     }
     for it in &status.joining {
-        table.row(&[&it.id.to_string(), &it.name, "joining", "-", &it.raft, &it.ingest]);
+        table.row(&[
+            &it.id.to_string(),
+            &it.name,
+            "joining",
+            "-",
+            &it.raft,
+            &it.ingest,
+        ]);
     }
     table
 }
@@ -63,13 +100,17 @@ fn counters(sums: &Counters) -> Table {
     let mut row = |name: &str, value: u64| table.row(&[name, &value.to_string()]);
     row("accepted", sums.accepted);
     row("  notified", sums.notified);
-    sums.suppressed.iter().for_each(|(reason, count)| row(&format!("  suppressed: {reason}"), *count));
+    sums.suppressed
+        .iter()
+        .for_each(|(reason, count)| row(&format!("  suppressed: {reason}"), *count));
     row("retransmitted", sums.retransmitted);
     row("invalid", sums.invalid);
     if sums.acked_by_previous_cluster > 0 {
         row("acked by previous cluster", sums.acked_by_previous_cluster);
     }
-    sums.dropped.iter().for_each(|(reason, count)| row(&format!("dropped by agents: {reason}"), *count));
+    sums.dropped
+        .iter()
+        .for_each(|(reason, count)| row(&format!("dropped by agents: {reason}"), *count));
     row("notifications: total", sums.notifications.total);
     row("notifications: delivered", sums.notifications.delivered);
     row("notifications: pending", sums.notifications.pending);
@@ -81,7 +122,14 @@ fn counters(sums: &Counters) -> Table {
 fn rejected_alerts(status: &Status) -> Table {
     let mut table = Table::new(&["REJECTED AT", "SENDER", "HOST", "RULE", "ALERTS", "REASON"]);
     for it in &status.rejected_alerts {
-        table.row(&[&it.at, &it.sender, &it.hostname, &it.rule, &it.alerts.to_string(), &it.message]);
+        table.row(&[
+            &it.at,
+            &it.sender,
+            &it.hostname,
+            &it.rule,
+            &it.alerts.to_string(),
+            &it.message,
+        ]);
     }
     table
 }
@@ -121,7 +169,10 @@ mod tests {
             "imbalance                      0",
             "2026-01-05T08:00:00Z  10.0.0.7  web-1  r     1       m",
         ] {
-            assert!(details.lines().any(|found| found == line), "{line}\nis not in\n{details}");
+            assert!(
+                details.lines().any(|found| found == line),
+                "{line}\nis not in\n{details}"
+            );
         }
     }
 }

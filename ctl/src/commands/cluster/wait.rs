@@ -15,7 +15,11 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const LAG_ENTRIES_MAX: u64 = 1_000;
 
 /// Waits until the next member can be stopped. The connected node may be unreachable in the meantime.
-pub(super) async fn wait(client: &Client, timeout: Duration, output: &mut Output) -> anyhow::Result<()> {
+pub(super) async fn wait(
+    client: &Client,
+    timeout: Duration,
+    output: &mut Output,
+) -> anyhow::Result<()> {
     let started_at = Instant::now();
     let mut last_reason = String::new();
     loop {
@@ -28,7 +32,10 @@ pub(super) async fn wait(client: &Client, timeout: Duration, output: &mut Output
             Err(error @ RequestError::Rejected(_)) => return Err(error.into()),
         };
         if started_at.elapsed() >= timeout {
-            bail!("cluster is not ready after {}: {reason}", humantime::format_duration(timeout));
+            bail!(
+                "cluster is not ready after {}: {reason}",
+                humantime::format_duration(timeout)
+            );
         }
         if reason != last_reason {
             message(&format!("waiting: {reason}"));
@@ -39,14 +46,22 @@ pub(super) async fn wait(client: &Client, timeout: Duration, output: &mut Output
 }
 
 async fn fetch(client: &Client) -> Result<(Status, HealthReport), RequestError> {
-    Ok((client.get("/api/v1/status", &[]).await?, client.get("/api/v1/cluster/doctor", &[]).await?))
+    Ok((
+        client.get("/api/v1/status", &[]).await?,
+        client.get("/api/v1/cluster/doctor", &[]).await?,
+    ))
 }
 
 fn not_ready(status: &Status, report: &HealthReport) -> Option<String> {
     if status.leader.is_none() {
         return Some("no leader".to_owned());
     }
-    let newest = report.nodes.iter().filter_map(|node| node.applied_index).max().unwrap_or_default();
+    let newest = report
+        .nodes
+        .iter()
+        .filter_map(|node| node.applied_index)
+        .max()
+        .unwrap_or_default();
     report.nodes.iter().find_map(|node| {
         let lag = newest - node.applied_index.unwrap_or_default();
         if !node.reachable {
@@ -60,9 +75,16 @@ fn not_ready(status: &Status, report: &HealthReport) -> Option<String> {
 }
 
 fn summary(status: &Status) -> String {
-    let names: Vec<&str> = status.members.iter().map(|member| member.name.as_str()).collect();
+    let names: Vec<&str> = status
+        .members
+        .iter()
+        .map(|member| member.name.as_str())
+        .collect();
     let leader = status.leader.unwrap_or_default();
-    format!("all members are reachable and up to date: {}; leader: node {leader}", names.join(", "))
+    format!(
+        "all members are reachable and up to date: {}; leader: node {leader}",
+        names.join(", ")
+    )
 }
 
 #[cfg(test)]
@@ -73,13 +95,32 @@ mod tests {
 
     #[test]
     fn every_member_must_be_reachable_and_up_to_date() {
-        let node =
-            |id, reachable, applied| NodeHealth { id, reachable, applied_index: Some(applied), ..Default::default() };
-        let report = |third| HealthReport { nodes: vec![node(1, true, 5_000), third], ..Default::default() };
-        let leader = Status { leader: Some(1), ..Default::default() };
-        assert_eq!(not_ready(&Status::default(), &report(node(3, true, 5_000))).unwrap(), "no leader");
-        assert_eq!(not_ready(&leader, &report(node(3, false, 0))).unwrap(), "node 3 is unreachable");
-        assert_eq!(not_ready(&leader, &report(node(3, true, 3_999))).unwrap(), "node 3 is 1001 log entries behind");
+        let node = |id, reachable, applied| NodeHealth {
+            id,
+            reachable,
+            applied_index: Some(applied),
+            ..Default::default()
+        };
+        let report = |third| HealthReport {
+            nodes: vec![node(1, true, 5_000), third],
+            ..Default::default()
+        };
+        let leader = Status {
+            leader: Some(1),
+            ..Default::default()
+        };
+        assert_eq!(
+            not_ready(&Status::default(), &report(node(3, true, 5_000))).unwrap(),
+            "no leader"
+        );
+        assert_eq!(
+            not_ready(&leader, &report(node(3, false, 0))).unwrap(),
+            "node 3 is unreachable"
+        );
+        assert_eq!(
+            not_ready(&leader, &report(node(3, true, 3_999))).unwrap(),
+            "node 3 is 1001 log entries behind"
+        );
         assert_eq!(not_ready(&leader, &report(node(3, true, 5_000))), None);
     }
 }

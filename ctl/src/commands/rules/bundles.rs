@@ -11,7 +11,9 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use clap::Args;
 use tiercel_proto::bundle::SigningKey;
 use tiercel_proto::v1::Bundle;
-use tiercel_rest::{Empty, NewRuleBundle, Rollback, RuleBundle, RuleBundleAdded, RuleBundleDiff, RuleBundles};
+use tiercel_rest::{
+    Empty, NewRuleBundle, Rollback, RuleBundle, RuleBundleAdded, RuleBundleDiff, RuleBundles,
+};
 
 use super::sources;
 use super::sources::RegistryArguments;
@@ -40,7 +42,12 @@ pub(crate) struct PushArguments {
     builtin: bool,
 
     /// Private key from `rules keygen`.
-    #[arg(long, env = "TIERCEL_SIGNING_KEY", required_unless_present = "dry_run", value_name = "FILE")]
+    #[arg(
+        long,
+        env = "TIERCEL_SIGNING_KEY",
+        required_unless_present = "dry_run",
+        value_name = "FILE"
+    )]
     signing_key: Option<PathBuf>,
 
     /// Labels of the nodes in the pool, such as `pool=gpu,zone=~eu-.*`. Default: all nodes that are in no other pool.
@@ -82,16 +89,28 @@ pub(crate) struct PushArguments {
 /// Creates a signing key unless the file exists, and prints its public key.
 pub(super) fn keygen(file: &Path, output: &mut Output) -> anyhow::Result<()> {
     if !file.exists() {
-        let created = OpenOptions::new().write(true).create_new(true).mode(0o600).open(file);
-        let written = created.and_then(|mut created| created.write_all(SigningKey::generate_pem().as_bytes()));
+        let created = OpenOptions::new()
+            .write(true)
+            .create_new(true)
+            .mode(0o600)
+            .open(file);
+        let written = created
+            .and_then(|mut created| created.write_all(SigningKey::generate_pem().as_bytes()));
         written.with_context(|| format!("failed to write {}", file.display()))?;
-        message(&format!("created {}; add its public key to `rules.public_keys` of the agents", file.display()));
+        message(&format!(
+            "created {}; add its public key to `rules.public_keys` of the agents",
+            file.display()
+        ));
     }
     output.document(&read_key(file)?.public_key().to_string(), |key| lines(key))
 }
 
 /// Signs the rules of the sources and sends them to the cluster, which validates them.
-pub(super) async fn push(client: &Client, arguments: &PushArguments, output: &mut Output) -> anyhow::Result<()> {
+pub(super) async fn push(
+    client: &Client,
+    arguments: &PushArguments,
+    output: &mut Output,
+) -> anyhow::Result<()> {
     let key = match &arguments.signing_key {
         Some(file) => read_key(file)?,
         // Only for a dry run.
@@ -99,7 +118,11 @@ pub(super) async fn push(client: &Client, arguments: &PushArguments, output: &mu
     };
     let signed = key.sign(Bundle {
         files: sources::read(&arguments.sources, &arguments.registry).await?,
-        version: list(client).await?.first().map_or(0, |latest| latest.version) + 1,
+        version: list(client)
+            .await?
+            .first()
+            .map_or(0, |latest| latest.version)
+            + 1,
         selector: arguments.selector.clone(),
         canary: arguments.canary.clone(),
         builtin: arguments.builtin,
@@ -118,7 +141,15 @@ pub(super) async fn push(client: &Client, arguments: &PushArguments, output: &mu
     warn(&added.warnings);
     output.document(&added, |added| lines(&describe(added, arguments.dry_run)))?;
     if arguments.wait {
-        wait(client, added.version, arguments.trial.saturating_mul(2).saturating_add(WAIT_MARGIN)).await?;
+        wait(
+            client,
+            added.version,
+            arguments
+                .trial
+                .saturating_mul(2)
+                .saturating_add(WAIT_MARGIN),
+        )
+        .await?;
     }
     Ok(())
 }
@@ -127,41 +158,77 @@ pub(super) async fn push(client: &Client, arguments: &PushArguments, output: &mu
 pub(super) async fn status(client: &Client, output: &mut Output) -> anyhow::Result<()> {
     let bundles = list(client).await?;
     output.list(&bundles, table, "no rule bundles")?;
-    for RuleBundle { version, failures, .. } in bundles.iter().filter(|bundle| bundle.state != "withdrawn") {
-        failures.iter().for_each(|(agent, reason)| warn(&[format!("version {version} failed on {agent}: {reason}")]));
+    for RuleBundle {
+        version, failures, ..
+    } in bundles.iter().filter(|bundle| bundle.state != "withdrawn")
+    {
+        failures.iter().for_each(|(agent, reason)| {
+            warn(&[format!("version {version} failed on {agent}: {reason}")])
+        });
     }
     Ok(())
 }
 
 /// Shows what a bundle has changed.
 pub(super) async fn diff(client: &Client, version: u64, output: &mut Output) -> anyhow::Result<()> {
-    let found: RuleBundleDiff = client.get(&format!("{BUNDLES}/{version}/diff"), &[]).await?;
+    let found: RuleBundleDiff = client
+        .get(&format!("{BUNDLES}/{version}/diff"), &[])
+        .await?;
     output.document(&found, |found| lines(&found.diff))
 }
 
 /// Releases a bundle to all nodes of its pool.
-pub(super) async fn release(client: &Client, version: u64, output: &mut Output) -> anyhow::Result<()> {
-    let done: Empty = client.post(&format!("{BUNDLES}/{version}/release"), &Empty {}).await?;
+pub(super) async fn release(
+    client: &Client,
+    version: u64,
+    output: &mut Output,
+) -> anyhow::Result<()> {
+    let done: Empty = client
+        .post(&format!("{BUNDLES}/{version}/release"), &Empty {})
+        .await?;
     output.document(&done, |_| vec![format!("released version {version}")])
 }
 
 /// Withdraws a bundle, or all bundles of its pool.
-pub(super) async fn rollback(client: &Client, version: u64, pool: bool, output: &mut Output) -> anyhow::Result<()> {
-    let done: Empty = client.post(&format!("{BUNDLES}/{version}/rollback"), &Rollback { pool }).await?;
-    let others = if pool { " and all others of its pool" } else { "" };
-    output.document(&done, |_| vec![format!("withdrew version {version}{others}")])
+pub(super) async fn rollback(
+    client: &Client,
+    version: u64,
+    pool: bool,
+    output: &mut Output,
+) -> anyhow::Result<()> {
+    let done: Empty = client
+        .post(&format!("{BUNDLES}/{version}/rollback"), &Rollback { pool })
+        .await?;
+    let others = if pool {
+        " and all others of its pool"
+    } else {
+        ""
+    };
+    output.document(&done, |_| {
+        vec![format!("withdrew version {version}{others}")]
+    })
 }
 
 fn read_key(file: &Path) -> anyhow::Result<SigningKey> {
-    SigningKey::from_pem(&import::read(file)?).with_context(|| format!("invalid signing key {}", file.display()))
+    SigningKey::from_pem(&import::read(file)?)
+        .with_context(|| format!("invalid signing key {}", file.display()))
 }
 
 async fn list(client: &Client) -> Result<Vec<RuleBundle>, RequestError> {
-    client.get(BUNDLES, &[]).await.map(|RuleBundles { bundles }| bundles)
+    client
+        .get(BUNDLES, &[])
+        .await
+        .map(|RuleBundles { bundles }| bundles)
 }
 
 fn describe(added: &RuleBundleAdded, dry_run: bool) -> String {
-    let RuleBundleAdded { version, rules, examples, diff, .. } = added;
+    let RuleBundleAdded {
+        version,
+        rules,
+        examples,
+        diff,
+        ..
+    } = added;
     let checked = format!("enabled rules: {rules}, passed examples: {examples}");
     match dry_run {
         _ if added.unchanged => format!("no changes since version {version}"),
@@ -176,31 +243,86 @@ async fn wait(client: &Client, version: u64, timeout: Duration) -> anyhow::Resul
     let mut shown = String::new();
     while started.elapsed() < timeout {
         tokio::time::sleep(POLL_INTERVAL).await;
-        let bundles = list(client).await.inspect_err(|error| warn(&[error.to_string()])).unwrap_or_default();
-        let Some(bundle) = bundles.into_iter().find(|bundle| bundle.version == version) else { continue };
-        let RuleBundle { state, remark, agents, .. } = &bundle;
-        ensure!(state != "withdrawn", "version {version} was withdrawn: {remark}");
-        ensure!(state != "replaced", "version {version} was replaced by a later one");
+        let bundles = list(client)
+            .await
+            .inspect_err(|error| warn(&[error.to_string()]))
+            .unwrap_or_default();
+        let Some(bundle) = bundles.into_iter().find(|bundle| bundle.version == version) else {
+            continue;
+        };
+        let RuleBundle {
+            state,
+            remark,
+            agents,
+            ..
+        } = &bundle;
+        ensure!(
+            state != "withdrawn",
+            "version {version} was withdrawn: {remark}"
+        );
+        ensure!(
+            state != "replaced",
+            "version {version} was replaced by a later one"
+        );
         let progress = format!("{state} (agents: {agents}) {remark}");
         if progress != shown {
             message(progress.trim_end());
             shown = progress;
         }
         if state == "active" && (*agents > 0 || !bundle.failures.is_empty()) {
-            ensure!(bundle.failures.is_empty(), "version {version} {remark}; `tiercelctl rules status` shows why");
+            ensure!(
+                bundle.failures.is_empty(),
+                "version {version} {remark}; `tiercelctl rules status` shows why"
+            );
             return Ok(());
         }
     }
     let timeout = humantime::format_duration(timeout);
-    bail!("the rollout has not ended after {timeout}; check the labels and `rules.public_keys` of the agents")
+    bail!(
+        "the rollout has not ended after {timeout}; check the labels and `rules.public_keys` of the agents"
+    )
 }
 
 fn table(bundles: &[RuleBundle]) -> Table {
-    let mut table = Table::new(&["VERSION", "POOL", "STATE", "AGENTS", "PUSHED AT", "AUTHOR", "REMARKS"])
-        .with_wide(&["CANARY", "COMMENT"]);
-    for RuleBundle { version, selector, canary, state, remark, at, author, comment, agents, .. } in bundles {
-        let pool = if selector.is_empty() { "default" } else { selector };
-        table.row(&[&version.to_string(), pool, state, &agents.to_string(), at, author, remark, canary, comment]);
+    let mut table = Table::new(&[
+        "VERSION",
+        "POOL",
+        "STATE",
+        "AGENTS",
+        "PUSHED AT",
+        "AUTHOR",
+        "REMARKS",
+    ])
+    .with_wide(&["CANARY", "COMMENT"]);
+    for RuleBundle {
+        version,
+        selector,
+        canary,
+        state,
+        remark,
+        at,
+        author,
+        comment,
+        agents,
+        ..
+    } in bundles
+    {
+        let pool = if selector.is_empty() {
+            "default"
+        } else {
+            selector
+        };
+        table.row(&[
+            &version.to_string(),
+            pool,
+            state,
+            &agents.to_string(),
+            at,
+            author,
+            remark,
+            canary,
+            comment,
+        ]);
     }
     table
 }

@@ -30,18 +30,31 @@ pub(super) async fn run(
     command: Option<&ExceptionsCommand>,
     output: &mut Output,
 ) -> anyhow::Result<()> {
-    let all = async || client.get::<Exceptions>(EXCEPTIONS, &[]).await.map(|it| it.exceptions);
+    let all = async || {
+        client
+            .get::<Exceptions>(EXCEPTIONS, &[])
+            .await
+            .map(|it| it.exceptions)
+    };
     let (changed, text): (Empty, _) = match command {
         Some(ExceptionsCommand::List) => return output.list(&all().await?, table, "no exceptions"),
-        Some(ExceptionsCommand::Accept { id }) => {
-            (client.post(&format!("{EXCEPTIONS}/{}/accept", segment(id)), &Empty {}).await?, format!("accepted {id}"))
-        }
-        Some(ExceptionsCommand::Remove { id }) => {
-            (client.delete(&format!("{EXCEPTIONS}/{}", segment(id)), &[]).await?, format!("removed {id}"))
-        }
+        Some(ExceptionsCommand::Accept { id }) => (
+            client
+                .post(&format!("{EXCEPTIONS}/{}/accept", segment(id)), &Empty {})
+                .await?,
+            format!("accepted {id}"),
+        ),
+        Some(ExceptionsCommand::Remove { id }) => (
+            client
+                .delete(&format!("{EXCEPTIONS}/{}", segment(id)), &[])
+                .await?,
+            format!("removed {id}"),
+        ),
         None => {
-            let (accepted, proposed): (Vec<_>, Vec<_>) =
-                all().await?.into_iter().partition(|it| it.accepted_by.is_some());
+            let (accepted, proposed): (Vec<_>, Vec<_>) = all()
+                .await?
+                .into_iter()
+                .partition(|it| it.accepted_by.is_some());
             if !proposed.is_empty() {
                 message(&format!(
                     "{} proposed, but not accepted: see `tiercelctl rules exceptions list`",
@@ -49,15 +62,17 @@ pub(super) async fn run(
                 ));
             }
             let file: String = accepted.iter().map(|it| it.text.as_str()).collect();
-            return output.document(&accepted, |_| lines(if file.is_empty() { "[]" } else { &file }));
+            return output.document(&accepted, |_| {
+                lines(if file.is_empty() { "[]" } else { &file })
+            });
         }
     };
     output.document(&changed, |_| vec![text.clone()])
 }
 
 fn table(exceptions: &[Exception]) -> Table {
-    let mut table =
-        Table::new(&["ID", "AUTHOR", "ACCEPTED BY", "RULE", "REASON", "CONDITION"]).with_wide(&["PROPOSED"]);
+    let mut table = Table::new(&["ID", "AUTHOR", "ACCEPTED BY", "RULE", "REASON", "CONDITION"])
+        .with_wide(&["PROPOSED"]);
     for it in exceptions {
         table.row(&[
             &it.id,

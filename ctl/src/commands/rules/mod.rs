@@ -61,18 +61,26 @@ pub(crate) enum RulesCommand {
     },
 }
 
-pub(crate) async fn run(connection: &Connection, command: &RulesCommand, output: &mut Output) -> anyhow::Result<()> {
+pub(crate) async fn run(
+    connection: &Connection,
+    command: &RulesCommand,
+    output: &mut Output,
+) -> anyhow::Result<()> {
     let client = || Client::new(connection);
     match command {
         RulesCommand::List => list(&client()?, output).await,
         RulesCommand::Show { name } => show(&client()?, name, output).await,
-        RulesCommand::Exceptions { command } => exceptions::run(&client()?, command.as_ref(), output).await,
+        RulesCommand::Exceptions { command } => {
+            exceptions::run(&client()?, command.as_ref(), output).await
+        }
         RulesCommand::Keygen { file } => bundles::keygen(file, output),
         RulesCommand::Push(arguments) => bundles::push(&client()?, arguments, output).await,
         RulesCommand::Status => bundles::status(&client()?, output).await,
         RulesCommand::Diff { number } => bundles::diff(&client()?, *number, output).await,
         RulesCommand::Release { number } => bundles::release(&client()?, *number, output).await,
-        RulesCommand::Rollback { number, pool } => bundles::rollback(&client()?, *number, *pool, output).await,
+        RulesCommand::Rollback { number, pool } => {
+            bundles::rollback(&client()?, *number, *pool, output).await
+        }
     }
 }
 
@@ -87,22 +95,42 @@ async fn list(client: &Client, output: &mut Output) -> anyhow::Result<()> {
 
 /// Shows a rule with all of its definitions.
 async fn show(client: &Client, name: &str, output: &mut Output) -> anyhow::Result<()> {
-    let rule: RuleDetails = client.get(&format!("{RULES}/{}", segment(name.trim())), &[]).await?;
-    output.document(&rule, |rule| rule.definitions.iter().flat_map(definition).collect())
+    let rule: RuleDetails = client
+        .get(&format!("{RULES}/{}", segment(name.trim())), &[])
+        .await?;
+    output.document(&rule, |rule| {
+        rule.definitions.iter().flat_map(definition).collect()
+    })
 }
 
 fn table(rules: &[Rule]) -> Table {
-    let mut table =
-        Table::new(&["PRIORITY", "AGENTS", "ALERTS", "NAME", "REMARKS"]).with_wide(&["LAST ALERT", "SOURCE", "TAGS"]);
+    let mut table = Table::new(&["PRIORITY", "AGENTS", "ALERTS", "NAME", "REMARKS"]).with_wide(&[
+        "LAST ALERT",
+        "SOURCE",
+        "TAGS",
+    ]);
     for rule in rules {
-        let definitions = (rule.definitions > 1).then(|| format!("{} different definitions", rule.definitions));
-        let remarks: Vec<_> = definitions.into_iter().chain((!rule.enabled).then(|| "disabled".to_owned())).collect();
+        let definitions =
+            (rule.definitions > 1).then(|| format!("{} different definitions", rule.definitions));
+        let remarks: Vec<_> = definitions
+            .into_iter()
+            .chain((!rule.enabled).then(|| "disabled".to_owned()))
+            .collect();
         let agents = rule.agents.to_string();
         let alerts = rule.alerts.to_string();
         let last_alert_at = optional(rule.last_alert_at.as_ref());
         let tags = rule.tags.join(", ");
         let remarks = remarks.join(", ");
-        table.row(&[&rule.priority, &agents, &alerts, &rule.name, &remarks, &last_alert_at, &rule.source, &tags]);
+        table.row(&[
+            &rule.priority,
+            &agents,
+            &alerts,
+            &rule.name,
+            &remarks,
+            &last_alert_at,
+            &rule.source,
+            &tags,
+        ]);
     }
     table
 }
@@ -112,7 +140,11 @@ fn definition(definition: &RuleDefinition) -> Vec<String> {
     let one_line = |text: &str| text.split_whitespace().collect::<Vec<_>>().join(" ");
     let agents = definition.agents.join(", ");
     let more = definition.agents_total - definition.agents.len();
-    let agents = if more == 0 { agents } else { format!("{agents} and {more} more") };
+    let agents = if more == 0 {
+        agents
+    } else {
+        format!("{agents} and {more} more")
+    };
     table.row(&["agents", &agents]);
     table.row(&["file", &format!("{}:{}", definition.file, definition.line)]);
     table.row(&["priority", &definition.priority]);
@@ -139,7 +171,10 @@ mod tests {
     fn list_shows_different_definitions() {
         let rule = json!({"name": "Shell", "priority": "Critical", "agents": 3, "definitions": 2, "alerts": 7});
         let lines = table(&[from_value(rule).unwrap()]).without_wide().lines();
-        assert_eq!(lines[1], "Critical  3       7       Shell  2 different definitions, disabled");
+        assert_eq!(
+            lines[1],
+            "Critical  3       7       Shell  2 different definitions, disabled"
+        );
     }
 
     #[test]
@@ -147,8 +182,17 @@ mod tests {
         let rule = json!({"agents": ["web-1"], "agents_total": 12, "file": "r.yaml", "line": 7,
             "condition": "a\n  and outer", "macros": [{"name": "outer", "condition": "b"}]});
         let lines = definition(&from_value(rule).unwrap());
-        assert!(lines.contains(&"agents       web-1 and 11 more".to_owned()), "{lines:#?}");
-        assert!(lines.contains(&"condition    a and outer".to_owned()), "{lines:#?}");
-        assert!(lines.contains(&"macro        outer: b".to_owned()), "{lines:#?}");
+        assert!(
+            lines.contains(&"agents       web-1 and 11 more".to_owned()),
+            "{lines:#?}"
+        );
+        assert!(
+            lines.contains(&"condition    a and outer".to_owned()),
+            "{lines:#?}"
+        );
+        assert!(
+            lines.contains(&"macro        outer: b".to_owned()),
+            "{lines:#?}"
+        );
     }
 }

@@ -34,7 +34,10 @@ pub(super) struct RegistryArguments {
 type Files = BTreeMap<String, String>;
 
 /// Returns the rule files of the sources, in their order.
-pub(super) async fn read(sources: &[String], registry: &RegistryArguments) -> anyhow::Result<Vec<BundleFile>> {
+pub(super) async fn read(
+    sources: &[String],
+    registry: &RegistryArguments,
+) -> anyhow::Result<Vec<BundleFile>> {
     let mut all = Vec::new();
     for source in sources {
         let path = Path::new(source);
@@ -44,22 +47,46 @@ pub(super) async fn read(sources: &[String], registry: &RegistryArguments) -> an
             Some(reference) => {
                 // The password and the CA are those of another registry.
                 let registry = (!is_official).then_some(registry);
-                pull(&reference, registry).await.with_context(|| format!("failed to pull {source}"))?
+                pull(&reference, registry)
+                    .await
+                    .with_context(|| format!("failed to pull {source}"))?
             }
-            None if path.is_dir() => read_directory(path).with_context(|| format!("failed to read {source}"))?,
+            None if path.is_dir() => {
+                read_directory(path).with_context(|| format!("failed to read {source}"))?
+            }
             None => read_file(path)?,
         };
-        ensure!(!files.is_empty(), "{source} contains no files named *.yaml or *.yml");
-        all.extend(files.into_iter().map(|(name, text)| BundleFile { name, text }));
+        ensure!(
+            !files.is_empty(),
+            "{source} contains no files named *.yaml or *.yml"
+        );
+        all.extend(
+            files
+                .into_iter()
+                .map(|(name, text)| BundleFile { name, text }),
+        );
     }
     Ok(all)
 }
 
-async fn pull(reference: &Reference, arguments: Option<&RegistryArguments>) -> anyhow::Result<Files> {
+async fn pull(
+    reference: &Reference,
+    arguments: Option<&RegistryArguments>,
+) -> anyhow::Result<Files> {
     let mut registry = Registry::default();
-    if let Some(RegistryArguments { registry_user, registry_password_file, registry_ca }) = arguments {
-        let password = registry_password_file.as_deref().map(read_secret).transpose().map_err(anyhow::Error::msg)?;
-        (registry.credentials, registry.ca_file) = (registry_user.clone().zip(password), registry_ca.clone());
+    if let Some(RegistryArguments {
+        registry_user,
+        registry_password_file,
+        registry_ca,
+    }) = arguments
+    {
+        let password = registry_password_file
+            .as_deref()
+            .map(read_secret)
+            .transpose()
+            .map_err(anyhow::Error::msg)?;
+        (registry.credentials, registry.ca_file) =
+            (registry_user.clone().zip(password), registry_ca.clone());
     }
     let artifact = tiercel_oci::pull(reference, &registry).await?;
     message(&format!("pulled {}", artifact.digest));
@@ -92,13 +119,22 @@ fn read_file(path: &Path) -> anyhow::Result<Files> {
     if let [manifest] = &documents[..]
         && manifest.get("kind").and_then(Node::scalar) == Some("ConfigMap")
     {
-        let data = manifest.get("data").map(Node::entries).unwrap_or_default().iter();
-        let files = data.filter_map(|(name, text)| Some((name.scalar()?.to_owned(), text.scalar()?.to_owned())));
+        let data = manifest
+            .get("data")
+            .map(Node::entries)
+            .unwrap_or_default()
+            .iter();
+        let files = data.filter_map(|(name, text)| {
+            Some((name.scalar()?.to_owned(), text.scalar()?.to_owned()))
+        });
         return Ok(files.filter(|(name, _)| is_rule_file(name)).collect());
     }
     // The command before a pipe may have failed.
     ensure!(!text.trim().is_empty(), "{} is empty", path.display());
-    let name = path.file_name().filter(|name| *name != "-").unwrap_or("rules.yaml".as_ref());
+    let name = path
+        .file_name()
+        .filter(|name| *name != "-")
+        .unwrap_or("rules.yaml".as_ref());
     Ok([(name.to_string_lossy().into_owned(), text)].into())
 }
 
@@ -106,7 +142,12 @@ fn read_file(path: &Path) -> anyhow::Result<Files> {
 mod tests {
     #[test]
     fn short_names_have_a_version_and_no_directory() {
-        let sources = ["falco-rules:5", "falco-rules@sha256:1f", "falco-rules", "rules/a:1"];
+        let sources = [
+            "falco-rules:5",
+            "falco-rules@sha256:1f",
+            "falco-rules",
+            "rules/a:1",
+        ];
         assert_eq!(sources.map(super::is_official), [true, true, false, false]);
     }
 }

@@ -34,28 +34,53 @@ pub(crate) fn requirements(expression: &Expression) -> Vec<Requirement<'_>> {
     found
 }
 
-fn collect<'a>(expression: &'a Expression, negated: bool, in_macro: bool, found: &mut Vec<Requirement<'a>>) {
+fn collect<'a>(
+    expression: &'a Expression,
+    negated: bool,
+    in_macro: bool,
+    found: &mut Vec<Requirement<'a>>,
+) {
     match (expression, negated) {
         (Expression::And(parts), false) | (Expression::Or(parts), true) => {
-            parts.iter().for_each(|part| collect(part, negated, in_macro, found));
+            parts
+                .iter()
+                .for_each(|part| collect(part, negated, in_macro, found));
         }
         (Expression::Not(part), _) => collect(part, !negated, in_macro, found),
         (Expression::Expanded(_, body), _) => collect(body, negated, true, found),
-        (Expression::Check(check), _) => found.push(Requirement { check, negated, in_macro }),
+        (Expression::Check(check), _) => found.push(Requirement {
+            check,
+            negated,
+            in_macro,
+        }),
         (Expression::And(_), true) | (Expression::Or(_), false) | (Expression::Macro(..), _) => {}
     }
 }
 
 /// Returns the first contradiction between a new requirement and any other one.
-pub(crate) fn contradiction(known: &[Requirement<'_>], new: &[Requirement<'_>]) -> Option<Contradiction> {
+pub(crate) fn contradiction(
+    known: &[Requirement<'_>],
+    new: &[Requirement<'_>],
+) -> Option<Contradiction> {
     let all: Vec<Prepared<'_>> = new.iter().chain(known).filter_map(Prepared::new).collect();
-    let is_new = |it: &Prepared<'_>| new.iter().any(|new| std::ptr::eq(new.check, it.requirement.check));
-    let excluding = all.iter().filter(|one| !one.constants.is_empty()).find_map(|one| {
-        let other = all.iter().find(|other| (is_new(one) || is_new(other)) && one.excludes(other))?;
-        Some((one, other))
-    });
+    let is_new = |it: &Prepared<'_>| {
+        new.iter()
+            .any(|new| std::ptr::eq(new.check, it.requirement.check))
+    };
+    let excluding = all
+        .iter()
+        .filter(|one| !one.constants.is_empty())
+        .find_map(|one| {
+            let other = all
+                .iter()
+                .find(|other| (is_new(one) || is_new(other)) && one.excludes(other))?;
+            Some((one, other))
+        });
     excluding.map(|(one, other)| {
-        let offset = [other, one].into_iter().find(|it| !it.requirement.in_macro).map(|it| it.requirement.check.offset);
+        let offset = [other, one]
+            .into_iter()
+            .find(|it| !it.requirement.in_macro)
+            .map(|it| it.requirement.check.offset);
         let message = format!("'{one}' and '{other}' exclude each other");
         Contradiction { offset, message }
     })
@@ -73,17 +98,34 @@ struct Prepared<'a> {
 impl<'a> Prepared<'a> {
     fn new(requirement: &Requirement<'a>) -> Option<Self> {
         let predicate = predicate(requirement.check).ok()?;
-        let Source::Field(field) = &predicate.source else { return None };
+        let Source::Field(field) = &predicate.source else {
+            return None;
+        };
         let field = Some(field.clone()).filter(has_one_text)?;
-        let (Test::Compare { operator, modifier: None, right }, predicate::Check::Single(_)) =
-            (&requirement.check.test, &predicate.check)
+        let (
+            Test::Compare {
+                operator,
+                modifier: None,
+                right,
+            },
+            predicate::Check::Single(_),
+        ) = (&requirement.check.test, &predicate.check)
         else {
             return None;
         };
-        let lists_values = matches!(operator, Operator::Equal | Operator::In) && !requirement.negated;
+        let lists_values =
+            matches!(operator, Operator::Equal | Operator::In) && !requirement.negated;
         let literals = if lists_values { right.literals() } else { &[] };
-        let constants = literals.iter().map(|literal| literal.text().into()).collect();
-        Some(Self { requirement: *requirement, field, predicate, constants })
+        let constants = literals
+            .iter()
+            .map(|literal| literal.text().into())
+            .collect();
+        Some(Self {
+            requirement: *requirement,
+            field,
+            predicate,
+            constants,
+        })
     }
 
     /// Returns whether no value can match both requirements.
@@ -108,15 +150,29 @@ impl std::fmt::Display for Prepared<'_> {
 fn has_one_text(field: &FieldRef) -> bool {
     let several = matches!(
         (field.id, &field.argument),
-        (FieldId::ProcAname | FieldId::ProcAexe | FieldId::ProcAexepath | FieldId::ProcAcmdline, Argument::None)
+        (
+            FieldId::ProcAname | FieldId::ProcAexe | FieldId::ProcAexepath | FieldId::ProcAcmdline,
+            Argument::None
+        )
     );
-    !several && !field.id.is_host_name() && !field.is_list() && field.value_type() == Some(FieldType::Text)
+    !several
+        && !field.id.is_host_name()
+        && !field.is_list()
+        && field.value_type() == Some(FieldType::Text)
 }
 
 /// Returns whether the test compares the event type and matches no event type.
 pub(crate) fn matches_no_event_type(check: &Check) -> bool {
-    let Ok(predicate) = predicate(check) else { return false };
-    let Source::Field(FieldRef { id: FieldId::EvtType, .. }) = &predicate.source else { return false };
+    let Ok(predicate) = predicate(check) else {
+        return false;
+    };
+    let Source::Field(FieldRef {
+        id: FieldId::EvtType,
+        ..
+    }) = &predicate.source
+    else {
+        return false;
+    };
     let compares = matches!(predicate.check, predicate::Check::Single(_));
     compares && !EventKind::all().any(|kind| predicate.holds_for(&Value::text(kind.name())))
 }

@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use crate::condition::ast::{Argument, Check, Expression, FieldName, Operand, Operator, Right, Test, Transformer};
+use crate::condition::ast::{
+    Argument, Check, Expression, FieldName, Operand, Operator, Right, Test, Transformer,
+};
 use crate::event::EventKind;
 use crate::field::{FieldId, FieldRef};
 
@@ -25,7 +27,10 @@ pub(crate) enum DependencyTarget {
 
 /// Returns the fields and event types in a condition, in order. Event types that the condition excludes are omitted.
 pub(crate) fn dependencies(expression: &Expression) -> Vec<Dependency> {
-    let mut walk = Walk { macro_name: None, found: Vec::new() };
+    let mut walk = Walk {
+        macro_name: None,
+        found: Vec::new(),
+    };
     walk.expression(expression, false);
     walk.found
 }
@@ -33,22 +38,30 @@ pub(crate) fn dependencies(expression: &Expression) -> Vec<Dependency> {
 /// Returns the host names that a condition compares with fields like `fd.sip.name`.
 pub(crate) fn host_names(expression: &Expression) -> Vec<String> {
     match expression {
-        Expression::And(parts) | Expression::Or(parts) => parts.iter().flat_map(host_names).collect(),
+        Expression::And(parts) | Expression::Or(parts) => {
+            parts.iter().flat_map(host_names).collect()
+        }
         Expression::Not(part) => host_names(part),
         Expression::Expanded(_, body) => host_names(body),
         Expression::Macro(..) => Vec::new(),
         Expression::Check(check) => match (&check.left, &check.test) {
             (Operand::Field(field), Test::Compare { right, .. }) if is_host_name(field) => {
-                let names = right.literals().iter().map(|literal| literal.text().into_owned());
+                let names = right
+                    .literals()
+                    .iter()
+                    .map(|literal| literal.text().into_owned());
                 names.filter(|name| !name.is_empty()).collect()
             }
-            (Operand::Field(_) | Operand::Transformer(_), Test::Compare { .. } | Test::Exists) => Vec::new(),
+            (Operand::Field(_) | Operand::Transformer(_), Test::Compare { .. } | Test::Exists) => {
+                Vec::new()
+            }
         },
     }
 }
 
 fn is_host_name(field: &FieldName) -> bool {
-    FieldRef::find(&field.name, field.argument.as_deref()).is_ok_and(|found| found.id.is_host_name())
+    FieldRef::find(&field.name, field.argument.as_deref())
+        .is_ok_and(|found| found.id.is_host_name())
 }
 
 struct Walk {
@@ -78,7 +91,12 @@ impl Walk {
             Operand::Field(field) => self.field(field),
             Operand::Transformer(transformer) => self.transformer(transformer),
         }
-        let Test::Compare { operator, right, .. } = &check.test else { return };
+        let Test::Compare {
+            operator, right, ..
+        } = &check.test
+        else {
+            return;
+        };
         match right {
             Right::Field(field) => self.field(field),
             Right::Transformer(transformer) => self.transformer(transformer),
@@ -95,7 +113,10 @@ impl Walk {
     }
 
     fn transformer(&mut self, transformer: &Transformer) {
-        transformer.arguments.iter().for_each(|argument| self.argument(argument));
+        transformer
+            .arguments
+            .iter()
+            .for_each(|argument| self.argument(argument));
     }
 
     fn argument(&mut self, argument: &Argument) {
@@ -114,6 +135,10 @@ impl Walk {
     }
 
     fn add(&mut self, offset: usize, target: DependencyTarget) {
-        self.found.push(Dependency { offset, macro_name: self.macro_name.clone(), target });
+        self.found.push(Dependency {
+            offset,
+            macro_name: self.macro_name.clone(),
+            target,
+        });
     }
 }

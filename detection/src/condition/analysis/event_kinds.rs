@@ -1,7 +1,9 @@
 //! The kinds of events that can match a condition. They determine the index of rules and what is captured.
 
 use crate::condition::CompileError;
-use crate::condition::ast::{Argument, Check, Expression, Operand, Operator, Right, Test, Transformer};
+use crate::condition::ast::{
+    Argument, Check, Expression, Operand, Operator, Right, Test, Transformer,
+};
 use crate::event::{EventKind, KindSet};
 
 /// Returns the kinds of events that can match. The result may be too large: it depends only on `evt.type`,
@@ -14,30 +16,43 @@ pub fn required_kinds(expression: &Expression) -> Result<KindSet, CompileError> 
 fn kinds(expression: &Expression, negated: bool) -> Result<KindSet, CompileError> {
     match (expression, negated) {
         (Expression::And(parts), false) | (Expression::Or(parts), true) => {
-            parts.iter().try_fold(KindSet::all(), |set, part| Ok(set.intersection(kinds(part, negated)?)))
+            parts.iter().try_fold(KindSet::all(), |set, part| {
+                Ok(set.intersection(kinds(part, negated)?))
+            })
         }
         (Expression::And(parts), true) | (Expression::Or(parts), false) => {
-            parts.iter().try_fold(KindSet::EMPTY, |set, part| Ok(set.union(kinds(part, negated)?)))
+            parts.iter().try_fold(KindSet::EMPTY, |set, part| {
+                Ok(set.union(kinds(part, negated)?))
+            })
         }
         (Expression::Not(part), _) => kinds(part, !negated),
         (Expression::Macro(..), _) => Ok(KindSet::all()),
-        (Expression::Expanded(name, body), _) => kinds(body, negated).map_err(|error| error.inside(name)),
+        (Expression::Expanded(name, body), _) => {
+            kinds(body, negated).map_err(|error| error.inside(name))
+        }
         (Expression::Check(check), _) => leaf(check, negated),
     }
 }
 
 fn leaf(check: &Check, negated: bool) -> Result<KindSet, CompileError> {
     let field = match &check.left {
-        Operand::Transformer(transformer) if mentions_event_type(transformer) => return Err(not_indexable(check)),
+        Operand::Transformer(transformer) if mentions_event_type(transformer) => {
+            return Err(not_indexable(check));
+        }
         Operand::Transformer(_) => return Ok(KindSet::all()),
         Operand::Field(field) if field.argument.is_some() => return Ok(KindSet::all()),
         Operand::Field(field) => &*field.name,
     };
     let (operator, right) = match &check.test {
-        Test::Compare { operator, right, .. } => (*operator, right),
+        Test::Compare {
+            operator, right, ..
+        } => (*operator, right),
         Test::Exists => return Ok(KindSet::all()),
     };
-    let indexable = matches!(operator, Operator::Equal | Operator::NotEqual | Operator::In);
+    let indexable = matches!(
+        operator,
+        Operator::Equal | Operator::NotEqual | Operator::In
+    );
     match (field, right) {
         ("evt.type", Right::Field(_) | Right::Transformer(_)) => Err(not_indexable(check)),
         ("evt.type" | "syscall.type", Right::Literal(_) | Right::List(_)) if indexable => {
@@ -49,7 +64,10 @@ fn leaf(check: &Check, negated: bool) -> Result<KindSet, CompileError> {
 }
 
 fn not_indexable(check: &Check) -> CompileError {
-    CompileError::new(check.offset, "filter error: 'evt.type' cannot be compared through transformers or with fields")
+    CompileError::new(
+        check.offset,
+        "filter error: 'evt.type' cannot be compared through transformers or with fields",
+    )
 }
 
 fn mentions_event_type(transformer: &Transformer) -> bool {
@@ -65,8 +83,18 @@ fn mentions_event_type(transformer: &Transformer) -> bool {
 }
 
 fn event_types(check: &Check, operator: Operator, right: &Right, negated: bool) -> KindSet {
-    let named: KindSet = right.literals().iter().filter_map(|name| EventKind::from_name(&name.text())).collect();
-    let several = matches!(check.test, Test::Compare { modifier: Some(_), .. });
+    let named: KindSet = right
+        .literals()
+        .iter()
+        .filter_map(|name| EventKind::from_name(&name.text()))
+        .collect();
+    let several = matches!(
+        check.test,
+        Test::Compare {
+            modifier: Some(_),
+            ..
+        }
+    );
     match (several, (operator == Operator::NotEqual) != negated) {
         (false, false) => named,
         (false, true) => named.complement(),
@@ -78,14 +106,19 @@ fn event_types(check: &Check, operator: Operator, right: &Right, negated: bool) 
 
 /// `evt.num` starts at 1, so some comparisons are true for no event or for all events.
 fn constant(operator: Operator, right: &Right, negated: bool) -> KindSet {
-    let numbers: Option<Vec<u64>> = right.literals().iter().map(|literal| literal.text().parse().ok()).collect();
-    let Some(numbers) = numbers else { return KindSet::all() };
+    let numbers: Option<Vec<u64>> = right
+        .literals()
+        .iter()
+        .map(|literal| literal.text().parse().ok())
+        .collect();
+    let Some(numbers) = numbers else {
+        return KindSet::all();
+    };
     let always = match (operator, numbers.as_slice()) {
         (Operator::Equal | Operator::LessEqual, [0]) | (Operator::Less, [0 | 1]) => Some(false),
         (Operator::In, items) if items.iter().all(|number| *number == 0) => Some(false),
-        (Operator::NotEqual | Operator::Greater | Operator::GreaterEqual, [0]) | (Operator::GreaterEqual, [1]) => {
-            Some(true)
-        }
+        (Operator::NotEqual | Operator::Greater | Operator::GreaterEqual, [0])
+        | (Operator::GreaterEqual, [1]) => Some(true),
         _ => None,
     };
     match always {

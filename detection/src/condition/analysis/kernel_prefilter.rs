@@ -9,7 +9,9 @@ use crate::condition::patterns::path_prefix::PrefixSet;
 use crate::condition::predicate::{Check, Predicate, Quantified};
 use crate::condition::program::{Link, Operation, Program};
 use crate::condition::transform::Source;
-use crate::event::flags::{BPF_COMMANDS, CHMOD_MODE, CLONE_FLAGS, FILE_FLAGS, PTRACE_REQUESTS, SOCKET_FAMILIES};
+use crate::event::flags::{
+    BPF_COMMANDS, CHMOD_MODE, CLONE_FLAGS, FILE_FLAGS, PTRACE_REQUESTS, SOCKET_FAMILIES,
+};
 use crate::event::{EventKind, FlagTable, kinds};
 use crate::field::{Argument, FieldId, FieldRef, Value, access, result_text};
 use crate::kernel_filter::{
@@ -23,7 +25,9 @@ const ERRNO_MIN: i64 = -133;
 const LITERAL_BYTES_MIN: usize = 4;
 
 /// Parameters that contain a path.
-const PATH_PARAMETERS: [&str; 8] = ["path", "name", "filename", "pathname", "oldpath", "newpath", "linkpath", "target"];
+const PATH_PARAMETERS: [&str; 8] = [
+    "path", "name", "filename", "pathname", "oldpath", "newpath", "linkpath", "target",
+];
 
 /// Returns terms of which at least one is true for every matching event of the kind.
 pub(crate) fn kernel_prefilter(program: &Program, kind: EventKind, link: Link) -> Terms {
@@ -33,11 +37,15 @@ pub(crate) fn kernel_prefilter(program: &Program, kind: EventKind, link: Link) -
         Operation::Always => Terms::all(),
         Operation::All(..) if negated => {
             let opposites = program.opposites_of_alternatives(link).iter();
-            opposites.fold(Terms::none(), |terms, opposite| terms.or(kernel_prefilter(program, kind, opposite.not())))
+            opposites.fold(Terms::none(), |terms, opposite| {
+                terms.or(kernel_prefilter(program, kind, opposite.not()))
+            })
         }
         Operation::All(..) => {
             let parts = program.conjuncts(&link).iter();
-            parts.fold(Terms::all(), |terms, part| terms.and(&kernel_prefilter(program, kind, *part)))
+            parts.fold(Terms::all(), |terms, part| {
+                terms.and(&kernel_prefilter(program, kind, *part))
+            })
         }
         Operation::Test(test) => of_predicate(kind, program.plan.test(test), negated),
         // Only programs for evaluation contain this operation.
@@ -46,7 +54,9 @@ pub(crate) fn kernel_prefilter(program: &Program, kind: EventKind, link: Link) -
 }
 
 fn of_predicate(kind: EventKind, predicate: &Predicate, negated: bool) -> Terms {
-    let Source::Field(field) = &predicate.source else { return Terms::all() };
+    let Source::Field(field) = &predicate.source else {
+        return Terms::all();
+    };
     let of_one = |quantified: &Quantified| match quantified.every {
         true => Terms::all(),
         false => of_comparison(kind, field, &quantified.comparison, negated),
@@ -54,11 +64,17 @@ fn of_predicate(kind: EventKind, predicate: &Predicate, negated: bool) -> Terms 
     match &predicate.check {
         Check::Single(quantified) => of_one(quantified),
         Check::Each(modifier, list) => match (modifier, negated) {
-            (Modifier::AnyOf | Modifier::OneOf, false) | (Modifier::AllOf, true) if !list.is_empty() => {
-                list.iter().fold(Terms::none(), |terms, quantified| terms.or(of_one(quantified)))
+            (Modifier::AnyOf | Modifier::OneOf, false) | (Modifier::AllOf, true)
+                if !list.is_empty() =>
+            {
+                list.iter().fold(Terms::none(), |terms, quantified| {
+                    terms.or(of_one(quantified))
+                })
             }
             (Modifier::AllOf, false) | (Modifier::AnyOf, true) => {
-                list.iter().fold(Terms::all(), |terms, quantified| terms.and(&of_one(quantified)))
+                list.iter().fold(Terms::all(), |terms, quantified| {
+                    terms.and(&of_one(quantified))
+                })
             }
             (Modifier::AnyOf | Modifier::OneOf | Modifier::AllOf, _) => Terms::all(),
         },
@@ -66,22 +82,47 @@ fn of_predicate(kind: EventKind, predicate: &Predicate, negated: bool) -> Terms 
     }
 }
 
-#[expect(clippy::wildcard_enum_match_arm, reason = "the BPF programs cannot test the other fields")]
-fn of_comparison(kind: EventKind, field: &FieldRef, comparison: &Comparison, negated: bool) -> Terms {
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "the BPF programs cannot test the other fields"
+)]
+fn of_comparison(
+    kind: EventKind,
+    field: &FieldRef,
+    comparison: &Comparison,
+    negated: bool,
+) -> Terms {
     let holds = |value: &Value<'_>| comparison.holds(value) != negated;
     match field.id {
         FieldId::EvtRawres => of_numbers(Quantity::Result, comparison, negated),
-        FieldId::EvtRes => number(Quantity::Result, results(|result| holds(&result_text(result)))),
-        FieldId::EvtFailed => number(Quantity::Result, results(|result| holds(&Value::Bool(result < 0)))),
+        FieldId::EvtRes => number(
+            Quantity::Result,
+            results(|result| holds(&result_text(result))),
+        ),
+        FieldId::EvtFailed => number(
+            Quantity::Result,
+            results(|result| holds(&Value::Bool(result < 0))),
+        ),
         FieldId::FdNum => of_numbers(Quantity::Descriptor, comparison, negated),
-        FieldId::FdType => {
-            number(Quantity::DescriptorKind, places(&DESCRIPTOR_KINDS, |it| holds(&Value::text(it.name()))))
-        }
-        FieldId::FdTypechar => {
-            number(Quantity::DescriptorKind, places(&DESCRIPTOR_KINDS, |it| holds(&Value::text(it.character()))))
-        }
-        FieldId::FdL4proto => number(Quantity::Protocol, places(&PROTOCOLS, |it| holds(&Value::text(it.name())))),
-        FieldId::FdPort | FieldId::FdSport | FieldId::FdCport | FieldId::FdLport | FieldId::FdRport if !negated => {
+        FieldId::FdType => number(
+            Quantity::DescriptorKind,
+            places(&DESCRIPTOR_KINDS, |it| holds(&Value::text(it.name()))),
+        ),
+        FieldId::FdTypechar => number(
+            Quantity::DescriptorKind,
+            places(&DESCRIPTOR_KINDS, |it| holds(&Value::text(it.character()))),
+        ),
+        FieldId::FdL4proto => number(
+            Quantity::Protocol,
+            places(&PROTOCOLS, |it| holds(&Value::text(it.name()))),
+        ),
+        FieldId::FdPort
+        | FieldId::FdSport
+        | FieldId::FdCport
+        | FieldId::FdLport
+        | FieldId::FdRport
+            if !negated =>
+        {
             of_numbers(Quantity::Port, comparison, negated)
         }
         FieldId::FdNameChanged if !negated && !holds(&Value::Bool(false)) => {
@@ -89,12 +130,22 @@ fn of_comparison(kind: EventKind, field: &FieldRef, comparison: &Comparison, neg
         }
         FieldId::UserUid => of_numbers(Quantity::User, comparison, negated),
         // Container metadata is unknown in the kernel, only whether a process is in a container.
-        FieldId::ContainerId if !holds(&Value::text("host")) => number(Quantity::Contained, Ranges::new([(1, 1)])),
-        FieldId::EvtIsOpenRead | FieldId::EvtIsOpenWrite | FieldId::EvtIsOpenExec | FieldId::EvtIsOpenCreate => {
-            of_access(kind, field.id, holds(&Value::Bool(true)), holds(&Value::Bool(false)))
+        FieldId::ContainerId if !holds(&Value::text("host")) => {
+            number(Quantity::Contained, Ranges::new([(1, 1)]))
         }
+        FieldId::EvtIsOpenRead
+        | FieldId::EvtIsOpenWrite
+        | FieldId::EvtIsOpenExec
+        | FieldId::EvtIsOpenCreate => of_access(
+            kind,
+            field.id,
+            holds(&Value::Bool(true)),
+            holds(&Value::Bool(false)),
+        ),
         FieldId::FdName if !negated => of_path(PathSubject::Descriptor, comparison),
-        FieldId::FsPathWritten if !negated && matches!(kind, kinds::OPEN | kinds::OPENAT | kinds::OPENAT2) => {
+        FieldId::FsPathWritten
+            if !negated && matches!(kind, kinds::OPEN | kinds::OPENAT | kinds::OPENAT2) =>
+        {
             of_path(PathSubject::Descriptor, comparison)
         }
         FieldId::FdNameraw if !negated => of_path(PathSubject::Given, comparison),
@@ -107,14 +158,20 @@ fn of_comparison(kind: EventKind, field: &FieldRef, comparison: &Comparison, neg
 }
 
 fn number(quantity: Quantity, ranges: Ranges) -> Terms {
-    if ranges == Ranges::all() { Terms::all() } else { Terms::test(KernelTest::Number(quantity, ranges)) }
+    if ranges == Ranges::all() {
+        Terms::all()
+    } else {
+        Terms::test(KernelTest::Number(quantity, ranges))
+    }
 }
 
 /// Returns the results for which the test is true. All successful results are equivalent. Unknown error numbers always
 /// pass.
 fn results(holds: impl Fn(i64) -> bool) -> Ranges {
     let successes = holds(0).then_some((0, i64::MAX));
-    let failures = (ERRNO_MIN..0).filter(|result| holds(*result)).map(|result| (result, result));
+    let failures = (ERRNO_MIN..0)
+        .filter(|result| holds(*result))
+        .map(|result| (result, result));
     Ranges::new(failures.chain(successes).chain([(i64::MIN, ERRNO_MIN - 1)]))
 }
 
@@ -125,16 +182,24 @@ fn places<T>(items: &[T], holds: impl Fn(&T) -> bool) -> Ranges {
 }
 
 fn of_numbers(quantity: Quantity, comparison: &Comparison, negated: bool) -> Terms {
-    #[expect(clippy::wildcard_enum_match_arm, reason = "the other comparisons are not for integers")]
+    #[expect(
+        clippy::wildcard_enum_match_arm,
+        reason = "the other comparisons are not for integers"
+    )]
     let found = match comparison {
-        Comparison::Signed(relation, constant) => Some((related(*relation, *constant, negated), false)),
-        Comparison::SignedIn(set) => Some((listed(set.iter().copied(), negated), false)),
-        Comparison::Unsigned(relation, constant) => {
-            i64::try_from(*constant).ok().map(|constant| (related(*relation, constant, negated), true))
+        Comparison::Signed(relation, constant) => {
+            Some((related(*relation, *constant, negated), false))
         }
+        Comparison::SignedIn(set) => Some((listed(set.iter().copied(), negated), false)),
+        Comparison::Unsigned(relation, constant) => i64::try_from(*constant)
+            .ok()
+            .map(|constant| (related(*relation, constant, negated), true)),
         Comparison::UnsignedIn(set) => {
-            let numbers: Result<Vec<i64>, _> = set.iter().map(|number| i64::try_from(*number)).collect();
-            numbers.ok().map(|numbers| (listed(numbers.into_iter(), negated), true))
+            let numbers: Result<Vec<i64>, _> =
+                set.iter().map(|number| i64::try_from(*number)).collect();
+            numbers
+                .ok()
+                .map(|numbers| (listed(numbers.into_iter(), negated), true))
         }
         _ => None,
     };
@@ -147,14 +212,22 @@ fn of_numbers(quantity: Quantity, comparison: &Comparison, negated: bool) -> Ter
 }
 
 fn listed(numbers: impl Iterator<Item = i64>, negated: bool) -> Ranges {
-    if negated { Ranges::all_but(numbers) } else { Ranges::new(numbers.map(|number| (number, number))) }
+    if negated {
+        Ranges::all_but(numbers)
+    } else {
+        Ranges::new(numbers.map(|number| (number, number)))
+    }
 }
 
 fn related(relation: Relation, constant: i64, negated: bool) -> Ranges {
     let below = constant.checked_sub(1).map(|last| (i64::MIN, last));
     let above = constant.checked_add(1).map(|first| (first, i64::MAX));
     let equal = Some((constant, constant));
-    let parts = match if negated { relation.opposite() } else { relation } {
+    let parts = match if negated {
+        relation.opposite()
+    } else {
+        relation
+    } {
         Relation::Equal => [equal, None],
         Relation::NotEqual => [below, above],
         Relation::Less => [below, None],
@@ -173,9 +246,24 @@ fn of_access(kind: EventKind, id: FieldId, if_so: bool, if_not: bool) -> Terms {
     if !if_so {
         return Terms::none();
     }
-    let is_open = matches!(kind, kinds::OPEN | kinds::OPENAT | kinds::OPENAT2 | kinds::OPEN_BY_HANDLE_AT);
-    let flags = |any| Terms::test(KernelTest::Bits { parameter: "flags", table: None, any });
-    let mode = || Terms::test(KernelTest::Bits { parameter: "mode", table: None, any: access::MODE_EXECUTE });
+    let is_open = matches!(
+        kind,
+        kinds::OPEN | kinds::OPENAT | kinds::OPENAT2 | kinds::OPEN_BY_HANDLE_AT
+    );
+    let flags = |any| {
+        Terms::test(KernelTest::Bits {
+            parameter: "flags",
+            table: None,
+            any,
+        })
+    };
+    let mode = || {
+        Terms::test(KernelTest::Bits {
+            parameter: "mode",
+            table: None,
+            any: access::MODE_EXECUTE,
+        })
+    };
     match (id, kind) {
         (FieldId::EvtIsOpenExec, kinds::CREAT) => mode(),
         (FieldId::EvtIsOpenExec, kinds::OPEN | kinds::OPENAT | kinds::OPENAT2) => {
@@ -190,7 +278,9 @@ fn of_access(kind: EventKind, id: FieldId, if_so: bool, if_not: bool) -> Terms {
 
 fn paths(subject: PathSubject, patterns: Option<PathPatterns>) -> Terms {
     let small = patterns.filter(PathPatterns::is_small);
-    small.map_or_else(Terms::all, |patterns| Terms::test(KernelTest::Path(subject, patterns)))
+    small.map_or_else(Terms::all, |patterns| {
+        Terms::test(KernelTest::Path(subject, patterns))
+    })
 }
 
 fn text(bytes: &[u8]) -> Option<Text> {
@@ -199,12 +289,19 @@ fn text(bytes: &[u8]) -> Option<Text> {
 
 /// Converts the texts; returns `None` if one is not UTF-8.
 fn texts<'a>(set: impl Iterator<Item = &'a [u8]>) -> Option<Vec<Text>> {
-    set.enumerate().map(|(index, item)| text(item).filter(|_| index < COPIED_ITEMS_MAX)).collect()
+    set.enumerate()
+        .map(|(index, item)| text(item).filter(|_| index < COPIED_ITEMS_MAX))
+        .collect()
 }
 
 fn of_path(subject: PathSubject, comparison: &Comparison) -> Terms {
-    let Comparison::Text(test) = comparison else { return Terms::all() };
-    #[expect(clippy::wildcard_enum_match_arm, reason = "the other tests do not require a certain text")]
+    let Comparison::Text(test) = comparison else {
+        return Terms::all();
+    };
+    #[expect(
+        clippy::wildcard_enum_match_arm,
+        reason = "the other tests do not require a certain text"
+    )]
     let patterns = match test {
         TextTest::Order(Relation::Equal, path) => text(path).map(|it| PathPatterns::exact([it])),
         TextTest::In(set) => texts(set.iter()).map(PathPatterns::exact),
@@ -213,8 +310,14 @@ fn of_path(subject: PathSubject, comparison: &Comparison) -> Terms {
         TextTest::Contains(finder) => text(finder.needle()).map(PathPatterns::part),
         TextTest::Glob(glob) => {
             // The end of a path says more than its start, unless it is very short.
-            let literal = glob.literals().into_iter().max_by_key(|literal| literal.len().min(LITERAL_BYTES_MIN));
-            literal.and_then(|it| text(&it)).filter(|it| it.len() > 1).map(PathPatterns::part)
+            let literal = glob
+                .literals()
+                .into_iter()
+                .max_by_key(|literal| literal.len().min(LITERAL_BYTES_MIN));
+            literal
+                .and_then(|it| text(&it))
+                .filter(|it| it.len() > 1)
+                .map(PathPatterns::part)
         }
         // This test ignores empty components, which given paths may contain.
         TextTest::PathMatch(set) if subject == PathSubject::Descriptor => beginnings(set),
@@ -227,18 +330,30 @@ fn of_path(subject: PathSubject, comparison: &Comparison) -> Terms {
 fn beginnings(set: &PrefixSet) -> Option<PathPatterns> {
     let beginnings = set.literal_beginnings();
     let starts = texts(beginnings.iter().map(Vec::as_slice))?;
-    starts.iter().all(|start| start.len() > 1).then(|| PathPatterns::prefixes(starts))
+    starts
+        .iter()
+        .all(|start| start.len() > 1)
+        .then(|| PathPatterns::prefixes(starts))
 }
 
 /// Returns the terms for `fd.directory`. As in Falco, the directory of names without a slash is the root; these are not
 /// filtered.
 fn of_directory(comparison: &Comparison) -> Terms {
-    let Comparison::Text(test) = comparison else { return Terms::all() };
-    #[expect(clippy::wildcard_enum_match_arm, reason = "the other tests do not require a certain start")]
+    let Comparison::Text(test) = comparison else {
+        return Terms::all();
+    };
+    #[expect(
+        clippy::wildcard_enum_match_arm,
+        reason = "the other tests do not require a certain start"
+    )]
     let patterns = match test {
-        TextTest::Order(Relation::Equal, path) => texts([&**path].into_iter()).and_then(directories),
+        TextTest::Order(Relation::Equal, path) => {
+            texts([&**path].into_iter()).and_then(directories)
+        }
         TextTest::In(set) => texts(set.iter()).and_then(directories),
-        TextTest::StartsWith(start) => text(start).filter(|it| it.len() > 1).map(|it| PathPatterns::prefixes([it])),
+        TextTest::StartsWith(start) => text(start)
+            .filter(|it| it.len() > 1)
+            .map(|it| PathPatterns::prefixes([it])),
         TextTest::PathMatch(set) => beginnings(set),
         _ => None,
     };
@@ -246,18 +361,28 @@ fn of_directory(comparison: &Comparison) -> Terms {
 }
 
 fn directories(directories: Vec<Text>) -> Option<PathPatterns> {
-    let (root, others): (Vec<Text>, Vec<Text>) = directories.into_iter().partition(|it| &**it == "/");
+    let (root, others): (Vec<Text>, Vec<Text>) =
+        directories.into_iter().partition(|it| &**it == "/");
     if others.iter().any(|it| it.is_empty()) {
         return None;
     }
     let others = PathPatterns::prefixes(others);
-    if root.is_empty() { Some(others) } else { others.union(&PathPatterns::top_level()) }
+    if root.is_empty() {
+        Some(others)
+    } else {
+        others.union(&PathPatterns::top_level())
+    }
 }
 
 /// Returns the terms for `fd.filename`: the path must end with the name.
 fn of_file_name(comparison: &Comparison) -> Terms {
-    let Comparison::Text(test) = comparison else { return Terms::all() };
-    #[expect(clippy::wildcard_enum_match_arm, reason = "the other tests do not require a certain end")]
+    let Comparison::Text(test) = comparison else {
+        return Terms::all();
+    };
+    #[expect(
+        clippy::wildcard_enum_match_arm,
+        reason = "the other tests do not require a certain end"
+    )]
     let ends = match test {
         TextTest::Order(Relation::Equal, name) => texts([&**name].into_iter()),
         TextTest::In(set) => texts(set.iter()),
@@ -292,14 +417,28 @@ fn encoding(kind: EventKind, parameter: &str) -> Option<Encoding> {
     })
 }
 
-fn of_argument(kind: EventKind, argument: &Argument, comparison: &Comparison, negated: bool) -> Terms {
-    let Some(name) = schema_parameter(kind, argument) else { return Terms::all() };
-    let Comparison::Text(test) = comparison else { return Terms::all() };
+fn of_argument(
+    kind: EventKind,
+    argument: &Argument,
+    comparison: &Comparison,
+    negated: bool,
+) -> Terms {
+    let Some(name) = schema_parameter(kind, argument) else {
+        return Terms::all();
+    };
+    let Comparison::Text(test) = comparison else {
+        return Terms::all();
+    };
     match encoding(kind, name) {
         Some(Encoding::Bits(table)) if !negated => of_bits(name, table, test),
         Some(Encoding::Bits(_)) => Terms::all(),
-        Some(Encoding::Choice(table)) => number(Quantity::Choice(name, table), choices(table, comparison, negated)),
-        None if PATH_PARAMETERS.contains(&name) && !negated => of_path(PathSubject::Parameter(name), comparison),
+        Some(Encoding::Choice(table)) => number(
+            Quantity::Choice(name, table),
+            choices(table, comparison, negated),
+        ),
+        None if PATH_PARAMETERS.contains(&name) && !negated => {
+            of_path(PathSubject::Parameter(name), comparison)
+        }
         None => Terms::all(),
     }
 }
@@ -314,9 +453,16 @@ fn schema_parameter(kind: EventKind, argument: &Argument) -> Option<&'static str
 
 /// Returns the numbers whose names match, and all numbers without a name.
 fn choices(table: &FlagTable, comparison: &Comparison, negated: bool) -> Ranges {
-    let values = table.rows.iter().filter_map(|(value, _)| i64::try_from(*value).ok());
+    let values = table
+        .rows
+        .iter()
+        .filter_map(|(value, _)| i64::try_from(*value).ok());
     let text = |value: i64| {
-        let names = table.rows.iter().filter(|(row, _)| i64::try_from(*row) == Ok(value)).map(|(_, name)| *name);
+        let names = table
+            .rows
+            .iter()
+            .filter(|(row, _)| i64::try_from(*row) == Ok(value))
+            .map(|(_, name)| *name);
         names.collect::<Vec<_>>().join("|")
     };
     Ranges::all_but(values.filter(|value| comparison.holds(&Value::owned(text(*value))) == negated))
@@ -324,7 +470,10 @@ fn choices(table: &FlagTable, comparison: &Comparison, negated: bool) -> Ranges 
 
 /// Returns a term that requires one of the bits whose names can match.
 fn of_bits(name: &'static str, table: &'static FlagTable, test: &TextTest) -> Terms {
-    #[expect(clippy::wildcard_enum_match_arm, reason = "the other tests do not require a certain flag")]
+    #[expect(
+        clippy::wildcard_enum_match_arm,
+        reason = "the other tests do not require a certain flag"
+    )]
     let needles: Vec<&[u8]> = match test {
         TextTest::Contains(finder) => vec![finder.needle()],
         TextTest::Order(Relation::Equal, names) => vec![names],
@@ -332,22 +481,42 @@ fn of_bits(name: &'static str, table: &'static FlagTable, test: &TextTest) -> Te
         TextTest::StartsWith(names) | TextTest::EndsWith(names) => vec![names],
         _ => return Terms::all(),
     };
-    let masks: Option<Vec<u64>> = needles.into_iter().map(|needle| mask(table, needle)).collect();
-    let Some(masks) = masks else { return Terms::all() };
+    let masks: Option<Vec<u64>> = needles
+        .into_iter()
+        .map(|needle| mask(table, needle))
+        .collect();
+    let Some(masks) = masks else {
+        return Terms::all();
+    };
     let any = masks.into_iter().fold(0, |all, mask| all | mask);
-    Terms::test(KernelTest::Bits { parameter: name, table: Some(table), any })
+    Terms::test(KernelTest::Bits {
+        parameter: name,
+        table: Some(table),
+        any,
+    })
 }
 
 /// Returns the bits whose names contain the text; `None` if the text can also match without them: across two names, in
 /// a number, or in a name without bits.
 fn mask(table: &FlagTable, needle: &[u8]) -> Option<u64> {
     let needle = std::str::from_utf8(needle).ok()?;
-    let spans = needle.is_empty() || needle.contains('|') || needle.bytes().all(|byte| byte.is_ascii_digit());
+    let spans = needle.is_empty()
+        || needle.contains('|')
+        || needle.bytes().all(|byte| byte.is_ascii_digit());
     let mut rows = table.rows.iter().filter(|(_, name)| name.contains(needle));
-    if spans { None } else { rows.try_fold(0, |all, (bits, _)| (*bits != 0).then_some(all | bits)) }
+    if spans {
+        None
+    } else {
+        rows.try_fold(0, |all, (bits, _)| (*bits != 0).then_some(all | bits))
+    }
 }
 
-fn of_raw_argument(kind: EventKind, argument: &Argument, comparison: &Comparison, negated: bool) -> Terms {
+fn of_raw_argument(
+    kind: EventKind,
+    argument: &Argument,
+    comparison: &Comparison,
+    negated: bool,
+) -> Terms {
     match schema_parameter(kind, argument) {
         Some(name) => of_numbers(Quantity::Parameter(name), comparison, negated),
         None => Terms::all(),

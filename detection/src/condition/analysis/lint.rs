@@ -1,7 +1,9 @@
 //! Finds conditions that are valid but probably wrong.
 
 use super::contradiction::matches_no_event_type;
-use crate::condition::ast::{Argument, Check, Expression, Literal, Operand, Operator, Right, Test, Transformer};
+use crate::condition::ast::{
+    Argument, Check, Expression, Literal, Operand, Operator, Right, Test, Transformer,
+};
 use crate::field::{FieldFlags, FieldRef};
 
 /// A part of a condition that is probably wrong.
@@ -32,9 +34,9 @@ pub(crate) fn lint_warnings(expression: &Expression) -> Vec<LintWarning> {
 
 fn expression_warnings(expression: &Expression, found: &mut Vec<LintWarning>) {
     match expression {
-        Expression::And(parts) | Expression::Or(parts) => {
-            parts.iter().for_each(|part| expression_warnings(part, found))
-        }
+        Expression::And(parts) | Expression::Or(parts) => parts
+            .iter()
+            .for_each(|part| expression_warnings(part, found)),
         Expression::Not(part) => expression_warnings(part, found),
         Expression::Macro(..) | Expression::Expanded(..) => {}
         Expression::Check(check) => check_warnings(check, found),
@@ -46,7 +48,12 @@ fn check_warnings(check: &Check, found: &mut Vec<LintWarning>) {
         Operand::Field(field) => deprecated(&field.name, field.offset, found),
         Operand::Transformer(transformer) => deprecated_arguments(transformer, found),
     }
-    let Test::Compare { operator, right, .. } = &check.test else { return };
+    let Test::Compare {
+        operator, right, ..
+    } = &check.test
+    else {
+        return;
+    };
     if let Some(name) = compares_with_missing(&check.left, *operator, right) {
         found.push(LintWarning {
             offset: check.offset,
@@ -58,17 +65,27 @@ fn check_warnings(check: &Check, found: &mut Vec<LintWarning>) {
     }
     match right {
         Right::Literal(literal) => literal_warnings(*operator, literal, found),
-        Right::List(items) => items.iter().for_each(|item| literal_warnings(*operator, item, found)),
+        Right::List(items) => items
+            .iter()
+            .for_each(|item| literal_warnings(*operator, item, found)),
         Right::Field(field) => deprecated(&field.name, field.offset, found),
         Right::Transformer(transformer) => deprecated_arguments(transformer, found),
     }
 }
 
 /// Returns the audit event field that is compared with `<NA>`. In old Falco releases, missing fields had this text.
-fn compares_with_missing<'a>(left: &'a Operand, operator: Operator, right: &Right) -> Option<&'a str> {
+fn compares_with_missing<'a>(
+    left: &'a Operand,
+    operator: Operator,
+    right: &Right,
+) -> Option<&'a str> {
     let equality = matches!(
         operator,
-        Operator::Equal | Operator::NotEqual | Operator::In | Operator::Intersects | Operator::PathMatch
+        Operator::Equal
+            | Operator::NotEqual
+            | Operator::In
+            | Operator::Intersects
+            | Operator::PathMatch
     );
     let is_missing = |literal: &Literal| literal.text() == "<NA>";
     let compares = match right {
@@ -99,10 +116,15 @@ fn is_audit_field(name: &str) -> bool {
 /// Returns the tests of the event type in the text of the condition that match no event type.
 pub(crate) fn impossible_event_types(expression: &Expression) -> Vec<&Check> {
     match expression {
-        Expression::And(parts) | Expression::Or(parts) => parts.iter().flat_map(impossible_event_types).collect(),
+        Expression::And(parts) | Expression::Or(parts) => {
+            parts.iter().flat_map(impossible_event_types).collect()
+        }
         Expression::Not(part) => impossible_event_types(part),
         Expression::Macro(..) | Expression::Expanded(..) => Vec::new(),
-        Expression::Check(check) => Some(&**check).filter(|check| matches_no_event_type(check)).into_iter().collect(),
+        Expression::Check(check) => Some(&**check)
+            .filter(|check| matches_no_event_type(check))
+            .into_iter()
+            .collect(),
     }
 }
 
@@ -117,29 +139,48 @@ fn deprecated_arguments(transformer: &Transformer, found: &mut Vec<LintWarning>)
 }
 
 fn deprecated(name: &str, offset: usize, found: &mut Vec<LintWarning>) {
-    let Ok(field) = FieldRef::find(name, None) else { return };
+    let Ok(field) = FieldRef::find(name, None) else {
+        return;
+    };
     let field = field.field();
     if field.flags.has(FieldFlags::DEPRECATED) {
-        let message = format!("usage of deprecated field '{}' has been detected in the rule condition", field.name);
-        found.push(LintWarning { offset, message, kind: LintWarningKind::DeprecatedField });
+        let message = format!(
+            "usage of deprecated field '{}' has been detected in the rule condition",
+            field.name
+        );
+        found.push(LintWarning {
+            offset,
+            message,
+            kind: LintWarningKind::DeprecatedField,
+        });
     }
 }
 
 fn literal_warnings(operator: Operator, literal: &Literal, found: &mut Vec<LintWarning>) {
     let text = literal.text();
-    let mut warn = |message| found.push(LintWarning { offset: literal.offset, message, kind: LintWarningKind::Other });
+    let mut warn = |message| {
+        found.push(LintWarning {
+            offset: literal.offset,
+            message,
+            kind: LintWarningKind::Other,
+        })
+    };
     if FieldRef::parse(text.trim()).is_ok() {
         warn(format!(
             "'{text}' may be a valid field misused as a const string value; a field on the right side is written val({})",
             text.trim()
         ));
     } else if is_transformed_field(&text) {
-        warn(format!("'{text}' may be a valid field transformer misused as a const string value"));
+        warn(format!(
+            "'{text}' may be a valid field transformer misused as a const string value"
+        ));
     }
     if operator == Operator::Regex
         && let Some(better) = simpler_than_regex(&text)
     {
-        warn(format!("regex '{text}' can be replaced by the faster operator '{better}'"));
+        warn(format!(
+            "regex '{text}' can be replaced by the faster operator '{better}'"
+        ));
     }
 }
 
@@ -150,7 +191,9 @@ fn is_transformed_field(text: &str) -> bool {
         Some((Operand::Transformer(transformer), length)) => {
             length == compact.len()
                 && transformer.arguments.iter().any(|argument| match argument {
-                    Argument::Field(field) => FieldRef::find(&field.name, field.argument.as_deref()).is_ok(),
+                    Argument::Field(field) => {
+                        FieldRef::find(&field.name, field.argument.as_deref()).is_ok()
+                    }
                     Argument::Transformer(_) | Argument::Literal(_) | Argument::List(_) => false,
                 })
         }
@@ -168,7 +211,9 @@ fn simpler_than_regex(pattern: &str) -> Option<&'static str> {
     let inner = end.unwrap_or(rest);
     let open_start = start.is_some() && !pattern.starts_with('^');
     let open_end = end.is_some() && !pattern.ends_with('$');
-    let literal = !inner.contains(['\\', '.', '+', '*', '?', '(', ')', '[', ']', '{', '}', '|', '^', '$']);
+    let literal = !inner.contains([
+        '\\', '.', '+', '*', '?', '(', ')', '[', ']', '{', '}', '|', '^', '$',
+    ]);
     literal.then_some(match (open_start, open_end) {
         (false, false) => "=",
         (false, true) => "startswith",

@@ -27,7 +27,8 @@ pub(crate) struct NecessaryTestsCache(FxHashMap<Link, Option<Rc<NecessaryTests>>
 impl NecessaryTestsCache {
     /// Returns the most selective necessary tests of a condition.
     pub(crate) fn get(&mut self, compiler: &Compiler, link: Link) -> Option<Rc<NecessaryTests>> {
-        self.find(compiler, link).filter(|necessary| necessary.probability <= PROBABILITY_MAX)
+        self.find(compiler, link)
+            .filter(|necessary| necessary.probability <= PROBABILITY_MAX)
     }
 
     fn find(&mut self, compiler: &Compiler, link: Link) -> Option<Rc<NecessaryTests>> {
@@ -39,17 +40,36 @@ impl NecessaryTestsCache {
             (Operation::Test(test), false) => {
                 let test = NecessaryTest(test);
                 let probability = compiler.cost(link).probability;
-                program.patterns(test).map(|_| Rc::new(NecessaryTests { tests: vec![test], probability }))
+                program.patterns(test).map(|_| {
+                    Rc::new(NecessaryTests {
+                        tests: vec![test],
+                        probability,
+                    })
+                })
             }
             (Operation::All(..), false) => {
-                let necessary = program.conjuncts(&link).iter().filter_map(|part| self.find(compiler, *part));
+                let necessary = program
+                    .conjuncts(&link)
+                    .iter()
+                    .filter_map(|part| self.find(compiler, *part));
                 necessary.min_by(|left, right| left.probability.total_cmp(&right.probability))
             }
-            (Operation::All(..), true) => self.union(compiler, program.opposites_of_alternatives(link)),
+            (Operation::All(..), true) => {
+                self.union(compiler, program.opposites_of_alternatives(link))
+            }
             (Operation::Any(first, end), false) => {
-                let tests = program.alternatives[first as usize..end as usize].iter().copied().map(NecessaryTest);
-                let necessary = NecessaryTests { tests: tests.collect(), probability: compiler.cost(link).probability };
-                let usable = necessary.tests.iter().all(|test| program.patterns(*test).is_some());
+                let tests = program.alternatives[first as usize..end as usize]
+                    .iter()
+                    .copied()
+                    .map(NecessaryTest);
+                let necessary = NecessaryTests {
+                    tests: tests.collect(),
+                    probability: compiler.cost(link).probability,
+                };
+                let usable = necessary
+                    .tests
+                    .iter()
+                    .all(|test| program.patterns(*test).is_some());
                 Some(Rc::new(necessary)).filter(|_| usable)
             }
             (Operation::Test(_) | Operation::Any(..), true) | (Operation::Always, _) => None,
@@ -59,11 +79,20 @@ impl NecessaryTestsCache {
     }
 
     fn union(&mut self, compiler: &Compiler, opposites: &[Link]) -> Option<Rc<NecessaryTests>> {
-        let mut all = NecessaryTests { tests: Vec::new(), probability: 0.0 };
+        let mut all = NecessaryTests {
+            tests: Vec::new(),
+            probability: 0.0,
+        };
         for opposite in opposites {
             let necessary = self.find(compiler, opposite.not())?;
-            all.tests
-                .extend(necessary.tests.iter().filter(|test| !all.tests.contains(test)).copied().collect::<Vec<_>>());
+            all.tests.extend(
+                necessary
+                    .tests
+                    .iter()
+                    .filter(|test| !all.tests.contains(test))
+                    .copied()
+                    .collect::<Vec<_>>(),
+            );
             all.probability += necessary.probability;
             if all.tests.len() > TESTS_MAX {
                 return None;

@@ -1,19 +1,26 @@
 //! Rejects fields that the event source of a rule does not have.
 
 use crate::condition::CompileError;
-use crate::condition::ast::{Argument, Check, Expression, FieldName, Operand, Right, Test, Transformer};
+use crate::condition::ast::{
+    Argument, Check, Expression, FieldName, Operand, Right, Test, Transformer,
+};
 use crate::event::EventSource;
 use crate::field::FieldRef;
 
 /// Returns an error if the condition uses a field of another source. As in Falco, such a field does not exist.
-pub(crate) fn reject_unavailable_fields(expression: &Expression, source: EventSource) -> Result<(), CompileError> {
+pub(crate) fn reject_unavailable_fields(
+    expression: &Expression,
+    source: EventSource,
+) -> Result<(), CompileError> {
     match expression {
-        Expression::And(parts) | Expression::Or(parts) => {
-            parts.iter().try_for_each(|part| reject_unavailable_fields(part, source))
-        }
+        Expression::And(parts) | Expression::Or(parts) => parts
+            .iter()
+            .try_for_each(|part| reject_unavailable_fields(part, source)),
         Expression::Not(part) => reject_unavailable_fields(part, source),
         Expression::Macro(..) => Ok(()),
-        Expression::Expanded(name, body) => reject_unavailable_fields(body, source).map_err(|error| error.inside(name)),
+        Expression::Expanded(name, body) => {
+            reject_unavailable_fields(body, source).map_err(|error| error.inside(name))
+        }
         Expression::Check(check) => of_check(check, source),
     }
 }
@@ -24,11 +31,19 @@ fn of_check(check: &Check, source: EventSource) -> Result<(), CompileError> {
         Operand::Transformer(transformer) => of_arguments(&transformer.arguments, source)?,
     }
     match &check.test {
-        Test::Exists | Test::Compare { right: Right::Literal(_) | Right::List(_), .. } => Ok(()),
-        Test::Compare { right: Right::Field(name), .. } => of_field(name, source),
-        Test::Compare { right: Right::Transformer(Transformer { arguments, .. }), .. } => {
-            of_arguments(arguments, source)
-        }
+        Test::Exists
+        | Test::Compare {
+            right: Right::Literal(_) | Right::List(_),
+            ..
+        } => Ok(()),
+        Test::Compare {
+            right: Right::Field(name),
+            ..
+        } => of_field(name, source),
+        Test::Compare {
+            right: Right::Transformer(Transformer { arguments, .. }),
+            ..
+        } => of_arguments(arguments, source),
     }
 }
 
@@ -43,17 +58,25 @@ fn of_arguments(arguments: &[Argument], source: EventSource) -> Result<(), Compi
 
 fn of_field(name: &FieldName, source: EventSource) -> Result<(), CompileError> {
     // Unknown fields are reported later by the compiler, with a suggestion.
-    let Ok(field) = FieldRef::find(&name.name, name.argument.as_deref()) else { return Ok(()) };
+    let Ok(field) = FieldRef::find(&name.name, name.argument.as_deref()) else {
+        return Ok(());
+    };
     match field.id.is_of(source) {
         true => Ok(()),
         false => Err(CompileError {
             hint: Some(unavailable_field_hint(source)),
-            ..CompileError::new(name.offset, format!("filter_check called with nonexistent field {}", name.name))
+            ..CompileError::new(
+                name.offset,
+                format!("filter_check called with nonexistent field {}", name.name),
+            )
         }),
     }
 }
 
 /// Returns the hint for fields of another source.
 pub(crate) fn unavailable_field_hint(source: EventSource) -> String {
-    format!("events of the source '{}' have no such field; is the `source` of the rule right?", source.name())
+    format!(
+        "events of the source '{}' have no such field; is the `source` of the rule right?",
+        source.name()
+    )
 }

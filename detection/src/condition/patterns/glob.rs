@@ -46,8 +46,15 @@ enum Member {
 impl Glob {
     pub(crate) fn new(pattern: impl AsRef<[u8]>, fold_case: bool) -> Self {
         let pattern = pattern.as_ref();
-        let pattern = if fold_case { pattern.to_ascii_lowercase() } else { pattern.to_owned() };
-        Self { shape: shape(tokens(&pattern), fold_case), fold_case }
+        let pattern = if fold_case {
+            pattern.to_ascii_lowercase()
+        } else {
+            pattern.to_owned()
+        };
+        Self {
+            shape: shape(tokens(&pattern), fold_case),
+            fold_case,
+        }
     }
 
     /// Returns whether the pattern contains wildcards.
@@ -59,12 +66,22 @@ impl Glob {
     pub(crate) fn literals(&self) -> Vec<Vec<u8>> {
         match &self.shape {
             Shape::Exact(text) => vec![text.clone()],
-            Shape::Pieces { first, middle, last } => {
+            Shape::Pieces {
+                first,
+                middle,
+                last,
+            } => {
                 let middle = middle.iter().map(|text| text.needle().to_vec());
-                std::iter::once(first.clone()).chain(middle).chain([last.clone()]).collect()
+                std::iter::once(first.clone())
+                    .chain(middle)
+                    .chain([last.clone()])
+                    .collect()
             }
             Shape::General(_) if self.fold_case => Vec::new(),
-            Shape::General(tokens) => tokens.split(|it| !matches!(it, Token::Unit(_))).filter_map(literal).collect(),
+            Shape::General(tokens) => tokens
+                .split(|it| !matches!(it, Token::Unit(_)))
+                .filter_map(literal)
+                .collect(),
         }
     }
 
@@ -74,7 +91,11 @@ impl Glob {
             Shape::Exact(text) => Some(Pattern::Exact(text)),
             Shape::Pieces { first, .. } if first.len() > 1 => Some(Pattern::Prefix(first)),
             Shape::Pieces { middle, last, .. } => {
-                let longest = middle.iter().map(|text| text.needle()).chain([&last[..]]).max_by_key(|text| text.len());
+                let longest = middle
+                    .iter()
+                    .map(|text| text.needle())
+                    .chain([&last[..]])
+                    .max_by_key(|text| text.len());
                 longest.filter(|text| !text.is_empty()).map(Pattern::Within)
             }
             Shape::General(_) => None,
@@ -84,10 +105,22 @@ impl Glob {
     pub(crate) fn is_match(&self, text: &[u8]) -> bool {
         match &self.shape {
             Shape::Exact(bytes) => text == bytes,
-            Shape::Pieces { first, middle, last } => {
+            Shape::Pieces {
+                first,
+                middle,
+                last,
+            } => {
                 // With AVX-512, `memcmp` takes many times as long for the dangling pointer of an empty text.
-                let rest = if first.is_empty() { Some(text) } else { text.strip_prefix(&**first) };
-                let inner = if last.is_empty() { rest } else { rest.and_then(|rest| rest.strip_suffix(&**last)) };
+                let rest = if first.is_empty() {
+                    Some(text)
+                } else {
+                    text.strip_prefix(&**first)
+                };
+                let inner = if last.is_empty() {
+                    rest
+                } else {
+                    rest.and_then(|rest| rest.strip_suffix(&**last))
+                };
                 inner.is_some_and(|inner| in_order(middle, inner))
             }
             Shape::General(tokens) => general(tokens, text, self.fold_case),
@@ -108,9 +141,13 @@ fn in_order(texts: &[memchr::memmem::Finder<'static>], mut rest: &[u8]) -> bool 
 fn literal(tokens: &[Token]) -> Option<Vec<u8>> {
     let mut text = Vec::new();
     for token in tokens {
-        let Token::Unit(unit) = token else { return None };
+        let Token::Unit(unit) = token else {
+            return None;
+        };
         match char::from_u32(*unit) {
-            Some(character) => text.extend_from_slice(character.encode_utf8(&mut [0; 4]).as_bytes()),
+            Some(character) => {
+                text.extend_from_slice(character.encode_utf8(&mut [0; 4]).as_bytes())
+            }
             None => text.push(u8::try_from(unit - BYTES).ok()?),
         }
     }
@@ -118,12 +155,19 @@ fn literal(tokens: &[Token]) -> Option<Vec<u8>> {
 }
 
 fn shape(tokens: Vec<Token>, fold_case: bool) -> Shape {
-    let pieces: Option<Vec<Vec<u8>>> = tokens.split(|token| matches!(token, Token::Many)).map(literal).collect();
+    let pieces: Option<Vec<Vec<u8>>> = tokens
+        .split(|token| matches!(token, Token::Many))
+        .map(literal)
+        .collect();
     match pieces.as_deref() {
         Some([only]) if !fold_case => Shape::Exact(only.clone()),
         Some([first, middle @ .., last]) if !fold_case => {
             let finder = |text: &Vec<u8>| memchr::memmem::Finder::new(text).into_owned();
-            Shape::Pieces { first: first.clone(), middle: middle.iter().map(finder).collect(), last: last.clone() }
+            Shape::Pieces {
+                first: first.clone(),
+                middle: middle.iter().map(finder).collect(),
+                last: last.clone(),
+            }
         }
         Some(_) | None => Shape::General(tokens),
     }
@@ -138,8 +182,15 @@ fn unit(text: &[u8]) -> Option<(Unit, usize)> {
         0xe0..0xf0 => 3,
         _ => 4,
     };
-    let character = text.get(..length).and_then(|it| std::str::from_utf8(it).ok()).and_then(|it| it.chars().next());
-    Some(character.map_or((BYTES + Unit::from(first), 1), |character| (character.into(), length)))
+    let character = text
+        .get(..length)
+        .and_then(|it| std::str::from_utf8(it).ok())
+        .and_then(|it| it.chars().next());
+    Some(
+        character.map_or((BYTES + Unit::from(first), 1), |character| {
+            (character.into(), length)
+        }),
+    )
 }
 
 fn units(mut text: &[u8]) -> Vec<Unit> {
@@ -163,7 +214,13 @@ fn tokens(pattern: &[u8]) -> Vec<Token> {
             Some('\\') => match units.get(at + 1) {
                 Some(escaped) => (Token::Unit(*escaped), 2),
                 // A pattern with a trailing backslash matches nothing.
-                None => (Token::Class { negated: false, members: Vec::new() }, 1),
+                None => (
+                    Token::Class {
+                        negated: false,
+                        members: Vec::new(),
+                    },
+                    1,
+                ),
             },
             Some(_) | None => (Token::Unit(units[at]), 1),
         };
@@ -190,11 +247,22 @@ fn class(units: &[Unit]) -> Option<(Token, usize)> {
             at += length;
             continue;
         }
-        let member = |at: usize| if is(at, '\\') { (units.get(at + 1), at + 2) } else { (units.get(at), at + 1) };
+        let member = |at: usize| {
+            if is(at, '\\') {
+                (units.get(at + 1), at + 2)
+            } else {
+                (units.get(at), at + 1)
+            }
+        };
         let (low, after_low) = member(at);
         let low = *low?;
-        let is_range = is(after_low, '-') && units.get(after_low + 1).is_some() && !is(after_low + 1, ']');
-        let (high, after) = if is_range { member(after_low + 1) } else { (Some(&low), after_low) };
+        let is_range =
+            is(after_low, '-') && units.get(after_low + 1).is_some() && !is(after_low + 1, ']');
+        let (high, after) = if is_range {
+            member(after_low + 1)
+        } else {
+            (Some(&low), after_low)
+        };
         members.push(Member::Range(low, *high?));
         at = after;
     }
@@ -205,7 +273,11 @@ fn class(units: &[Unit]) -> Option<(Token, usize)> {
 fn named(units: &[Unit]) -> Option<(Member, usize)> {
     /// Length of the longest class, including brackets and colons.
     const LENGTH_MAX: usize = 10;
-    let text: String = units.iter().take(LENGTH_MAX).map_while(|unit| char::from_u32(*unit)).collect();
+    let text: String = units
+        .iter()
+        .take(LENGTH_MAX)
+        .map_while(|unit| char::from_u32(*unit))
+        .collect();
     let name = text.strip_prefix("[:")?.split_once(":]")?.0;
     let test: fn(&char) -> bool = match name {
         "alpha" => char::is_ascii_alphabetic,
@@ -246,13 +318,16 @@ fn general(tokens: &[Token], text: &[u8], fold_case: bool) -> bool {
                 token += 1;
                 at += length;
             }
-            _ => match retry.and_then(|(after_star, from)| Some((after_star, from + next(from)?.1))) {
-                Some(later) => {
-                    retry = Some(later);
-                    (token, at) = later;
+            _ => {
+                match retry.and_then(|(after_star, from)| Some((after_star, from + next(from)?.1)))
+                {
+                    Some(later) => {
+                        retry = Some(later);
+                        (token, at) = later;
+                    }
+                    None => return false,
                 }
-                None => return false,
-            },
+            }
         }
     }
 }
@@ -307,7 +382,11 @@ mod tests {
             ("ä*?ü", "äxü", true),
             ("ä*?ü", "äü", false),
         ] {
-            assert_eq!(Glob::new(pattern, false).is_match(text.as_bytes()), expected, "{pattern} {text}");
+            assert_eq!(
+                Glob::new(pattern, false).is_match(text.as_bytes()),
+                expected,
+                "{pattern} {text}"
+            );
         }
         assert!(Glob::new(b"/p\xff*q?", false).is_match(b"/p\xff/q\xfe"));
         assert!(!Glob::new(b"/p\xff*", false).is_match("/p\u{fffd}".as_bytes()));

@@ -26,7 +26,9 @@ struct Node {
 
 impl PrefixSet {
     pub(crate) fn new<'a>(paths: impl IntoIterator<Item = Cow<'a, str>>) -> Self {
-        let mut set = Self { nodes: vec![Node::default()] };
+        let mut set = Self {
+            nodes: vec![Node::default()],
+        };
         paths.into_iter().for_each(|path| set.add(&path));
         set
     }
@@ -46,8 +48,16 @@ impl PrefixSet {
     /// a pattern, or the root.
     pub(crate) fn last_components(&self) -> Option<Vec<&[u8]>> {
         let is_end = |child: &usize| self.nodes[*child].is_end;
-        let ends_with_pattern = self.nodes.iter().flat_map(|node| &node.patterns).any(|(.., child)| is_end(child));
-        let last = self.nodes.iter().flat_map(|node| &node.exact).filter(|(_, child)| is_end(child));
+        let ends_with_pattern = self
+            .nodes
+            .iter()
+            .flat_map(|node| &node.patterns)
+            .any(|(.., child)| is_end(child));
+        let last = self
+            .nodes
+            .iter()
+            .flat_map(|node| &node.exact)
+            .filter(|(_, child)| is_end(child));
         (!is_end(&0) && !ends_with_pattern).then(|| last.map(|(text, _)| &**text).collect())
     }
 
@@ -66,7 +76,8 @@ impl PrefixSet {
             match node.patterns.iter().find(|(text, ..)| **text == *component) {
                 Some((_, _, known)) => *known,
                 None => {
-                    node.patterns.push((component.into(), Glob::new(component, false), new));
+                    node.patterns
+                        .push((component.into(), Glob::new(component, false), new));
                     new
                 }
             }
@@ -84,9 +95,15 @@ impl PrefixSet {
         if node.is_end {
             return true;
         }
-        let Some((component, rest)) = first_component(path) else { return false };
-        node.exact.get(component).is_some_and(|child| self.matches_below(*child, rest))
-            || node.patterns.iter().any(|(_, glob, child)| glob.is_match(component) && self.matches_below(*child, rest))
+        let Some((component, rest)) = first_component(path) else {
+            return false;
+        };
+        node.exact
+            .get(component)
+            .is_some_and(|child| self.matches_below(*child, rest))
+            || node.patterns.iter().any(|(_, glob, child)| {
+                glob.is_match(component) && self.matches_below(*child, rest)
+            })
     }
 
     fn visit_beginnings(&self, at: usize, beginning: &[u8], found: &mut Vec<Vec<u8>>) {
@@ -120,7 +137,12 @@ mod tests {
     #[test]
     fn only_whole_components_match() {
         let system = set(&["/var/run", "/etc/", "/lib", "/usr/local"]);
-        for path in ["/var/run/docker", "/var/run", "/etc/passwd", "/usr/local/lib64"] {
+        for path in [
+            "/var/run/docker",
+            "/var/run",
+            "/etc/passwd",
+            "/usr/local/lib64",
+        ] {
             assert!(system.is_match(path.as_bytes()), "{path}");
         }
         for path in ["/boot", "/var/running", "/var", "/usr", "/library"] {

@@ -20,17 +20,26 @@ pub(crate) struct PatternError {
 
 impl PatternError {
     fn new(message: impl Into<String>) -> Self {
-        Self { message: message.into(), hint: None }
+        Self {
+            message: message.into(),
+            hint: None,
+        }
     }
 
     fn hint(self, hint: &'static str) -> Self {
-        Self { hint: Some(hint), ..self }
+        Self {
+            hint: Some(hint),
+            ..self
+        }
     }
 }
 
 /// Translates a pattern. Errors that both engines detect are left to the `regex` crate.
 pub(crate) fn translate(pattern: &str) -> Result<String, PatternError> {
-    let mut translation = Translation { rest: pattern.chars().peekable(), written: String::new() };
+    let mut translation = Translation {
+        rest: pattern.chars().peekable(),
+        written: String::new(),
+    };
     let mut repeats = false;
     while let Some(next) = translation.rest.next() {
         repeats = translation.token(next, repeats)?;
@@ -73,14 +82,22 @@ impl Translation<'_> {
 
     fn literal(&mut self, character: char) {
         match character.is_control() {
-            true => self.written.push_str(&format!("\\x{{{:x}}}", u32::from(character))),
-            false => self.written.push_str(&regex::escape(character.encode_utf8(&mut [0; 4]))),
+            true => self
+                .written
+                .push_str(&format!("\\x{{{:x}}}", u32::from(character))),
+            false => self
+                .written
+                .push_str(&regex::escape(character.encode_utf8(&mut [0; 4]))),
         }
     }
 
     /// Translates a repetition with numbers, or a literal brace.
     fn braces(&mut self) -> Result<bool, PatternError> {
-        let inner: String = self.rest.clone().take_while(|c| c.is_ascii_digit() || *c == ',').collect();
+        let inner: String = self
+            .rest
+            .clone()
+            .take_while(|c| c.is_ascii_digit() || *c == ',')
+            .collect();
         let closed = self.rest.clone().nth(inner.len()) == Some('}');
         let (low, high) = inner.split_once(',').unwrap_or((&inner, ""));
         if !closed || low.is_empty() || high.contains(',') {
@@ -88,7 +105,11 @@ impl Translation<'_> {
             return Ok(false);
         }
         for number in [low, high].into_iter().filter(|number| !number.is_empty()) {
-            if number.parse::<u32>().ok().is_none_or(|number| number > REPETITIONS_MAX) {
+            if number
+                .parse::<u32>()
+                .ok()
+                .is_none_or(|number| number > REPETITIONS_MAX)
+            {
                 let message = format!("more than {REPETITIONS_MAX} repetitions");
                 return Err(PatternError::new(message));
             }
@@ -100,7 +121,9 @@ impl Translation<'_> {
 
     /// Parses an escape and returns its character.
     fn escape(&mut self) -> Result<char, PatternError> {
-        let Some(next) = self.rest.next() else { return Err(PatternError::new("trailing '\\'")) };
+        let Some(next) = self.rest.next() else {
+            return Err(PatternError::new("trailing '\\'"));
+        };
         Ok(match next {
             'n' => '\n',
             'r' => '\r',
@@ -126,9 +149,12 @@ impl Translation<'_> {
             Some(_) => (self.rest.by_ref().take_while(|c| *c != '}').collect(), 1),
             None => (self.rest.by_ref().take(2).collect(), 2),
         };
-        let is_number = digits.len() >= enough && digits.bytes().all(|digit| digit.is_ascii_hexdigit());
+        let is_number =
+            digits.len() >= enough && digits.bytes().all(|digit| digit.is_ascii_hexdigit());
         let number = u32::from_str_radix(&digits, 16).ok().filter(|_| is_number);
-        number.and_then(char::from_u32).ok_or_else(|| PatternError::new(format!("'\\x{digits}' is not a character")))
+        number
+            .and_then(char::from_u32)
+            .ok_or_else(|| PatternError::new(format!("'\\x{digits}' is not a character")))
     }
 
     /// Parses up to three octal digits. A single digit other than zero would be a backreference.
@@ -136,10 +162,14 @@ impl Translation<'_> {
         let digit = |c: &char| ('0'..='7').contains(c);
         let mut value = first.to_digit(8).unwrap_or_default();
         if first != '0' && !self.rest.peek().is_some_and(digit) {
-            return Err(PatternError::new(format!("'\\{first}' is a backreference, which is not supported")));
+            return Err(PatternError::new(format!(
+                "'\\{first}' is a backreference, which is not supported"
+            )));
         }
         for _ in 0..2 {
-            let Some(next) = self.rest.next_if(digit) else { break };
+            let Some(next) = self.rest.next_if(digit) else {
+                break;
+            };
             value = value * 8 + next.to_digit(8).unwrap_or_default();
         }
         char::from_u32(value).ok_or_else(|| PatternError::new("invalid octal escape"))
@@ -173,7 +203,9 @@ impl Translation<'_> {
     /// Translates a class like `[:alpha:]` after its first bracket.
     fn named_class(&mut self) -> bool {
         let rest: String = self.rest.clone().collect();
-        let Some(length) = rest.strip_prefix(':').and_then(|rest| rest.find(":]")) else { return false };
+        let Some(length) = rest.strip_prefix(':').and_then(|rest| rest.find(":]")) else {
+            return false;
+        };
         let name: String = rest.chars().take(length + 3).collect();
         self.written.push('[');
         self.written.push_str(&name);
@@ -207,7 +239,9 @@ fn alternative_to(escape: char) -> Option<&'static str> {
         'W' => "write '[^0-9A-Za-z_]'",
         's' => "write '[[:space:]]'",
         'S' => "write '[^[:space:]]'",
-        'b' | 'B' | 'A' | 'z' | 'Z' => "the whole text must match; write the surrounding characters",
+        'b' | 'B' | 'A' | 'z' | 'Z' => {
+            "the whole text must match; write the surrounding characters"
+        }
         'p' | 'P' => "write a POSIX class like '[[:alpha:]]' or a character range",
         _ => return None,
     })
@@ -224,7 +258,15 @@ mod tests {
 
     #[test]
     fn common_syntax_is_unchanged() {
-        for pattern in ["/home/.*/dev", "^a+b{2,3}$", "(a|b)*c?", "[[:alpha:]_][^0-9]", "a{2}", "a{2,}", "ä.*"] {
+        for pattern in [
+            "/home/.*/dev",
+            "^a+b{2,3}$",
+            "(a|b)*c?",
+            "[[:alpha:]_][^0-9]",
+            "a{2}",
+            "a{2,}",
+            "ä.*",
+        ] {
             check(pattern, pattern);
         }
     }

@@ -232,7 +232,10 @@ impl Operator {
 
     /// Returns whether the operator requires an order of values.
     pub fn orders(self) -> bool {
-        matches!(self, Self::Less | Self::LessEqual | Self::Greater | Self::GreaterEqual)
+        matches!(
+            self,
+            Self::Less | Self::LessEqual | Self::Greater | Self::GreaterEqual
+        )
     }
 }
 

@@ -1,7 +1,8 @@
 //! The parser for conditions.
 
 use super::ast::{
-    Argument, Check, Expression, FieldName, Function, Literal, Modifier, Operand, Operator, Right, Test, Transformer,
+    Argument, Check, Expression, FieldName, Function, Literal, Modifier, Operand, Operator, Right,
+    Test, Transformer,
 };
 use super::scanner::{Scanner, is_blank};
 use crate::condition::ParseError;
@@ -34,8 +35,11 @@ const WORDS: [(&str, Operator); 10] = [
 ];
 
 /// Operators with a list on the right side. A space after them is optional.
-const LIST_WORDS: [(&str, Operator); 3] =
-    [("intersects", Operator::Intersects), ("in", Operator::In), ("pmatch", Operator::PathMatch)];
+const LIST_WORDS: [(&str, Operator); 3] = [
+    ("intersects", Operator::Intersects),
+    ("in", Operator::In),
+    ("pmatch", Operator::PathMatch),
+];
 
 /// Maximum nesting depth of transformers, as in Falco. Unlike groups, they are parsed, compiled and evaluated
 /// recursively.
@@ -48,7 +52,13 @@ pub fn parse(text: &str, depth_max: usize) -> Result<Expression, ParseError> {
 
 /// Parses the condition of a search.
 pub(crate) fn parse_search(text: &str, depth_max: usize) -> Result<Expression, ParseError> {
-    parse_all(text, Parser { is_search: true, ..Parser::new(text, depth_max) })
+    parse_all(
+        text,
+        Parser {
+            is_search: true,
+            ..Parser::new(text, depth_max)
+        },
+    )
 }
 
 fn parse_all(text: &str, mut parser: Parser<'_>) -> Result<Expression, ParseError> {
@@ -65,8 +75,16 @@ fn parse_all(text: &str, mut parser: Parser<'_>) -> Result<Expression, ParseErro
 /// Returns the last word or symbol of a text.
 fn last_token(text: &str) -> &str {
     let text = text.trim_end();
-    let start = text.rfind(|c: char| c.is_whitespace() || "=<>!(),".contains(c)).map_or(0, |at| at + 1);
-    if start < text.len() { &text[start..] } else { text.char_indices().next_back().map_or("", |(at, _)| &text[at..]) }
+    let start = text
+        .rfind(|c: char| c.is_whitespace() || "=<>!(),".contains(c))
+        .map_or(0, |at| at + 1);
+    if start < text.len() {
+        &text[start..]
+    } else {
+        text.char_indices()
+            .next_back()
+            .map_or("", |(at, _)| &text[at..])
+    }
 }
 
 struct Parser<'a> {
@@ -115,13 +133,22 @@ impl Group {
         match self.parts.len() {
             0 => {}
             1 => self.alternatives.append(&mut self.parts),
-            _ => self.alternatives.push(Expression::And(std::mem::take(&mut self.parts))),
+            _ => self
+                .alternatives
+                .push(Expression::And(std::mem::take(&mut self.parts))),
         }
     }
 
     fn close(mut self) -> Expression {
-        let only = if self.alternatives.len() == 1 { self.alternatives.pop() } else { None };
-        negate(only.unwrap_or(Expression::Or(self.alternatives)), self.negated)
+        let only = if self.alternatives.len() == 1 {
+            self.alternatives.pop()
+        } else {
+            None
+        };
+        negate(
+            only.unwrap_or(Expression::Or(self.alternatives)),
+            self.negated,
+        )
     }
 }
 
@@ -135,7 +162,13 @@ enum Opening {
 
 impl<'a> Parser<'a> {
     fn new(text: &'a str, groups_max: usize) -> Self {
-        Self { scanner: Scanner::new(text), groups: 0, groups_max, transformers: 0, is_search: false }
+        Self {
+            scanner: Scanner::new(text),
+            groups: 0,
+            groups_max,
+            transformers: 0,
+            is_search: false,
+        }
     }
 
     /// Open groups are stored on the heap, so that the nesting depth is not limited by the stack of the thread.
@@ -164,7 +197,9 @@ impl<'a> Parser<'a> {
                     }
                     continue 'part;
                 }
-                let Some(around) = outer.pop() else { return Ok(group.close()) };
+                let Some(around) = outer.pop() else {
+                    return Ok(group.close());
+                };
                 if !self.scanner.token(")") {
                     return Err(self.scanner.error("expected a ')' token"));
                 }
@@ -190,7 +225,9 @@ impl<'a> Parser<'a> {
         }
         match self.scanner.token("(") {
             true => Ok(true),
-            false => Err(self.scanner.error("expected a blank or '(' after 'and', 'or'")),
+            false => Err(self
+                .scanner
+                .error("expected a blank or '(' after 'and', 'or'")),
         }
     }
 
@@ -216,7 +253,11 @@ impl<'a> Parser<'a> {
         if self.scanner.token("(") {
             return Ok(Opening::Group { negated });
         }
-        let check = if self.is_search { self.search_part()? } else { self.check()? };
+        let check = if self.is_search {
+            self.search_part()?
+        } else {
+            self.check()?
+        };
         Ok(Opening::Part(negate(check, negated)))
     }
 
@@ -224,8 +265,14 @@ impl<'a> Parser<'a> {
     fn open(&mut self, negated: bool, is_alternative: bool) -> Result<Group, ParseError> {
         self.groups += 1;
         match self.groups > self.groups_max {
-            true => Err(self.scanner.error(format!("exceeded max depth limit of {}", self.groups_max))),
-            false => Ok(Group { negated, is_alternative, ..Group::default() }),
+            true => Err(self
+                .scanner
+                .error(format!("exceeded max depth limit of {}", self.groups_max))),
+            false => Ok(Group {
+                negated,
+                is_alternative,
+                ..Group::default()
+            }),
         }
     }
 
@@ -236,11 +283,17 @@ impl<'a> Parser<'a> {
             None => self.transformer()?.map(Operand::Transformer),
         };
         if let Some(left) = left {
-            return Ok(Expression::Check(Box::new(Check { offset, left, test: self.condition()? })));
+            return Ok(Expression::Check(Box::new(Check {
+                offset,
+                left,
+                test: self.condition()?,
+            })));
         }
         match self.scanner.identifier() {
             Some(name) => Ok(Expression::Macro(name.to_owned(), offset)),
-            None => Err(self.scanner.error("expected a field, a transformer, a macro or '('")),
+            None => Err(self
+                .scanner
+                .error("expected a field, a transformer, a macro or '('")),
         }
     }
 
@@ -252,26 +305,43 @@ impl<'a> Parser<'a> {
         }
         let left = match self.transformer()? {
             Some(transformer) => Some(Operand::Transformer(transformer)),
-            None => self.field()?.or_else(|| self.unknown_field()).map(Operand::Field),
+            None => self
+                .field()?
+                .or_else(|| self.unknown_field())
+                .map(Operand::Field),
         };
         if let Some(left) = left {
             let may_be_text = matches!(&left, Operand::Field(name) if !is_known(&name.name));
             self.scanner.blank();
             let operator = self.scanner.offset();
             match self.condition() {
-                Err(error) if may_be_text && error.offset == operator => self.scanner.rewind(offset),
-                test => return Ok(Expression::Check(Box::new(Check { offset, left, test: test? }))),
+                Err(error) if may_be_text && error.offset == operator => {
+                    self.scanner.rewind(offset)
+                }
+                test => {
+                    return Ok(Expression::Check(Box::new(Check {
+                        offset,
+                        left,
+                        test: test?,
+                    })));
+                }
             }
         }
         match self.scanner.bare() {
             Some(word) => Ok(contains(offset, word.as_bytes())),
-            None => Err(self.scanner.error("expected a field, a word, a quoted string or '('")),
+            None => Err(self
+                .scanner
+                .error("expected a field, a word, a quoted string or '('")),
         }
     }
 
     fn unknown_field(&mut self) -> Option<FieldName> {
         let offset = self.scanner.offset();
-        Some(FieldName { offset, name: self.scanner.identifier()?.to_owned(), argument: None })
+        Some(FieldName {
+            offset,
+            name: self.scanner.identifier()?.to_owned(),
+            argument: None,
+        })
     }
 
     fn condition(&mut self) -> Result<Test, ParseError> {
@@ -282,7 +352,11 @@ impl<'a> Parser<'a> {
         for (symbol, operator) in SYMBOLS {
             if self.scanner.token(symbol) {
                 let blank = self.scanner.blank();
-                return if operator.orders() { self.number_test(operator) } else { self.text_test(operator, blank) };
+                return if operator.orders() {
+                    self.number_test(operator)
+                } else {
+                    self.text_test(operator, blank)
+                };
             }
         }
         for (word, operator) in LIST_WORDS {
@@ -300,7 +374,9 @@ impl<'a> Parser<'a> {
                 self.scanner.rewind(start);
             }
         }
-        Err(self.scanner.error("expected an operator: = != < <= > >= contains startswith endswith glob in exists ..."))
+        Err(self.scanner.error(
+            "expected an operator: = != < <= > >= contains startswith endswith glob in exists ...",
+        ))
     }
 
     fn number_test(&mut self, operator: Operator) -> Result<Test, ParseError> {
@@ -308,24 +384,45 @@ impl<'a> Parser<'a> {
         let right = match self.right_operand()? {
             Some(right) => right,
             // In searches, priorities have an order.
-            None => match self.scanner.number().or_else(|| if self.is_search { self.scanner.bare() } else { None }) {
-                Some(number) => Right::Literal(Literal { offset, bytes: number.as_bytes().into() }),
+            None => match self.scanner.number().or_else(|| {
+                if self.is_search {
+                    self.scanner.bare()
+                } else {
+                    None
+                }
+            }) {
+                Some(number) => Right::Literal(Literal {
+                    offset,
+                    bytes: number.as_bytes().into(),
+                }),
                 None => return Err(self.scanner.error("expected a number")),
             },
         };
-        Ok(Test::Compare { operator, modifier: None, right })
+        Ok(Test::Compare {
+            operator,
+            modifier: None,
+            right,
+        })
     }
 
     fn text_test(&mut self, operator: Operator, blank_before: bool) -> Result<Test, ParseError> {
         if blank_before && let Some(modifier) = self.modifier() {
             let right = self.list()?;
-            return Ok(Test::Compare { operator, modifier: Some(modifier), right });
+            return Ok(Test::Compare {
+                operator,
+                modifier: Some(modifier),
+                right,
+            });
         }
         let right = match self.right_operand()? {
             Some(right) => right,
             None => Right::Literal(self.literal()?),
         };
-        Ok(Test::Compare { operator, modifier: None, right })
+        Ok(Test::Compare {
+            operator,
+            modifier: None,
+            right,
+        })
     }
 
     fn list_test(&mut self, operator: Operator) -> Result<Test, ParseError> {
@@ -333,7 +430,11 @@ impl<'a> Parser<'a> {
             Some(right) => right,
             None => self.list()?,
         };
-        Ok(Test::Compare { operator, modifier: None, right })
+        Ok(Test::Compare {
+            operator,
+            modifier: None,
+            right,
+        })
     }
 
     /// Parses a modifier. If no list follows, the word is a value.
@@ -358,7 +459,10 @@ impl<'a> Parser<'a> {
     fn list(&mut self) -> Result<Right, ParseError> {
         let offset = self.scanner.offset();
         if let Some(name) = self.scanner.identifier() {
-            return Ok(Right::List(vec![Literal { offset, bytes: name.as_bytes().into() }]));
+            return Ok(Right::List(vec![Literal {
+                offset,
+                bytes: name.as_bytes().into(),
+            }]));
         }
         if !self.scanner.token("(") {
             return Err(self.scanner.error("expected a list: '(' value, ... ')'"));
@@ -384,11 +488,19 @@ impl<'a> Parser<'a> {
     fn literal(&mut self) -> Result<Literal, ParseError> {
         let offset = self.scanner.offset();
         if let Some(bytes) = self.scanner.quoted()? {
-            return Ok(Literal { offset, bytes: bytes.into() });
+            return Ok(Literal {
+                offset,
+                bytes: bytes.into(),
+            });
         }
         match self.scanner.bare() {
-            Some(text) => Ok(Literal { offset, bytes: text.as_bytes().into() }),
-            None => Err(self.scanner.error("expected a value: a quoted string or a bare string")),
+            Some(text) => Ok(Literal {
+                offset,
+                bytes: text.as_bytes().into(),
+            }),
+            None => Err(self
+                .scanner
+                .error("expected a value: a quoted string or a bare string")),
         }
     }
 
@@ -406,7 +518,9 @@ impl<'a> Parser<'a> {
             return Err(self.scanner.error("expected a ')' token"));
         }
         if self.scanner.peek() == Some('[') {
-            return Err(self.scanner.error("filter error: transformer 'val' does not support field arguments"));
+            return Err(self
+                .scanner
+                .error("filter error: transformer 'val' does not support field arguments"));
         }
         Ok(Some(Right::Field(field)))
     }
@@ -416,13 +530,20 @@ impl<'a> Parser<'a> {
         let name = self.scanner.field_name().or_else(|| self.property());
         let Some(name) = name else { return Ok(None) };
         let argument = self.bracketed()?;
-        Ok(Some(FieldName { offset, name: name.to_owned(), argument }))
+        Ok(Some(FieldName {
+            offset,
+            name: name.to_owned(),
+            argument,
+        }))
     }
 
     /// Parses the name of a property of alerts.
     fn property(&mut self) -> Option<&'a str> {
         let offset = self.scanner.offset();
-        let name = self.scanner.identifier().filter(|name| self.is_search && is_property(name));
+        let name = self
+            .scanner
+            .identifier()
+            .filter(|name| self.is_search && is_property(name));
         if name.is_none() {
             self.scanner.rewind(offset);
         }
@@ -438,9 +559,9 @@ impl<'a> Parser<'a> {
             None => match self.scanner.bare_argument() {
                 Some(text) => text.to_owned(),
                 None => {
-                    return Err(self
-                        .scanner
-                        .error("expected a valid field argument: a quoted string or a bare string"));
+                    return Err(self.scanner.error(
+                        "expected a valid field argument: a quoted string or a bare string",
+                    ));
                 }
             },
         };
@@ -453,27 +574,36 @@ impl<'a> Parser<'a> {
     fn transformer(&mut self) -> Result<Option<Transformer>, ParseError> {
         let offset = self.scanner.offset();
         let name = self.scanner.identifier();
-        let function = Function::ALL.into_iter().find(|function| name == Some(function.name()));
+        let function = Function::ALL
+            .into_iter()
+            .find(|function| name == Some(function.name()));
         let Some(function) = function.filter(|_| self.scanner.token("(")) else {
             self.scanner.rewind(offset);
             return Ok(None);
         };
         self.transformers += 1;
         if self.transformers > TRANSFORMERS_MAX {
-            return Err(self.scanner.error(format!("exceeded max depth limit of {TRANSFORMERS_MAX}")));
+            return Err(self
+                .scanner
+                .error(format!("exceeded max depth limit of {TRANSFORMERS_MAX}")));
         }
         let arguments = self.arguments()?;
         self.transformers -= 1;
         let selector = self.selector(function)?;
-        Ok(Some(Transformer { offset, function, arguments, selector }))
+        Ok(Some(Transformer {
+            offset,
+            function,
+            arguments,
+            selector,
+        }))
     }
 
     fn selector(&mut self, function: Function) -> Result<Option<String>, ParseError> {
         if self.scanner.peek() == Some('[') && function != Function::GetOption {
             let name = function.name();
-            return Err(self
-                .scanner
-                .error(format!("filter error: transformer '{name}' does not support field arguments")));
+            return Err(self.scanner.error(format!(
+                "filter error: transformer '{name}' does not support field arguments"
+            )));
         }
         self.bracketed()
     }
@@ -493,7 +623,9 @@ impl<'a> Parser<'a> {
                 return Ok(arguments);
             }
             if !self.scanner.token(",") {
-                return Err(self.scanner.error("expected ',' or ')' in the arguments of a transformer"));
+                return Err(self
+                    .scanner
+                    .error("expected ',' or ')' in the arguments of a transformer"));
             }
         }
     }
@@ -527,17 +659,29 @@ impl<'a> Parser<'a> {
         }
         let offset = self.scanner.offset();
         if let Some(bytes) = self.scanner.quoted()? {
-            return Ok(Argument::Literal(Literal { offset, bytes: bytes.into() }));
+            return Ok(Argument::Literal(Literal {
+                offset,
+                bytes: bytes.into(),
+            }));
         }
         match self.scanner.number_prefix() {
-            Some(number) => Ok(Argument::Literal(Literal { offset, bytes: number.as_bytes().into() })),
-            None => Err(self.scanner.error("expected a field, a transformer, a quoted string or a number")),
+            Some(number) => Ok(Argument::Literal(Literal {
+                offset,
+                bytes: number.as_bytes().into(),
+            })),
+            None => Err(self
+                .scanner
+                .error("expected a field, a transformer, a quoted string or a number")),
         }
     }
 }
 
 fn negate(expression: Expression, negated: bool) -> Expression {
-    if negated { Expression::Not(Box::new(expression)) } else { expression }
+    if negated {
+        Expression::Not(Box::new(expression))
+    } else {
+        expression
+    }
 }
 
 /// Returns whether the text is a valid macro name.
@@ -564,7 +708,11 @@ pub fn parse_operator(text: &str) -> Option<(Operator, Option<Modifier>)> {
     let operator = all.into_iter().find(|(symbol, _)| *symbol == word)?.1;
     let modifier = match words.next() {
         None => None,
-        Some(name) => Some(Modifier::ALL.into_iter().find(|modifier| modifier.name() == name)?),
+        Some(name) => Some(
+            Modifier::ALL
+                .into_iter()
+                .find(|modifier| modifier.name() == name)?,
+        ),
     };
     let plain = operator.takes_list() || operator.orders();
     (words.next().is_none() && !(modifier.is_some() && plain)).then_some((operator, modifier))
@@ -573,6 +721,14 @@ pub fn parse_operator(text: &str) -> Option<(Operator, Option<Modifier>)> {
 /// Returns a test of whether the alert contains a text.
 fn contains(offset: usize, text: &[u8]) -> Expression {
     let argument = Some(String::from_utf8_lossy(text).into_owned());
-    let left = Operand::Field(FieldName { offset, name: FieldId::AlertContains.field().name.to_owned(), argument });
-    Expression::Check(Box::new(Check { offset, left, test: Test::Exists }))
+    let left = Operand::Field(FieldName {
+        offset,
+        name: FieldId::AlertContains.field().name.to_owned(),
+        argument,
+    });
+    Expression::Check(Box::new(Check {
+        offset,
+        left,
+        test: Test::Exists,
+    }))
 }

@@ -2,7 +2,9 @@
 
 use std::fmt::{Display, Formatter, Result};
 
-use super::ast::{Argument, Check, Expression, FieldName, Literal, Operand, Right, Test, Transformer};
+use super::ast::{
+    Argument, Check, Expression, FieldName, Literal, Operand, Right, Test, Transformer,
+};
 
 impl Display for Expression {
     fn fmt(&self, f: &mut Formatter<'_>) -> Result {
@@ -21,7 +23,11 @@ impl Display for Check {
     fn fmt(&self, f: &mut Formatter<'_>) -> Result {
         match &self.test {
             Test::Exists => write!(f, "{} exists", self.left),
-            Test::Compare { operator, modifier, right } => {
+            Test::Compare {
+                operator,
+                modifier,
+                right,
+            } => {
                 write!(f, "{} {}", self.left, operator.text())?;
                 if let Some(modifier) = modifier {
                     write!(f, " {}", modifier.name())?;
@@ -110,7 +116,9 @@ fn separated(f: &mut Formatter<'_>, items: &[impl Display], separator: &str) -> 
 }
 
 fn bracketed(f: &mut Formatter<'_>, argument: Option<&str>) -> Result {
-    let Some(argument) = argument else { return Ok(()) };
+    let Some(argument) = argument else {
+        return Ok(());
+    };
     f.write_str("[")?;
     match argument.is_empty() {
         true => f.write_str("\"\"")?,
@@ -120,7 +128,9 @@ fn bracketed(f: &mut Formatter<'_>, argument: Option<&str>) -> Result {
 }
 
 fn quoted_if_needed(f: &mut Formatter<'_>, text: &str) -> Result {
-    const QUOTED: [char; 10] = [' ', '=', '"', '\'', '\\', '\u{8}', '\u{c}', '\n', '\r', '\t'];
+    const QUOTED: [char; 10] = [
+        ' ', '=', '"', '\'', '\\', '\u{8}', '\u{c}', '\n', '\r', '\t',
+    ];
     match text.contains(QUOTED) || text.contains('\0') || text.is_empty() {
         true => write!(f, "\"{}\"", escape(text)),
         false => f.write_str(text),

@@ -28,7 +28,10 @@ impl<'a> Scanner<'a> {
     }
 
     pub(crate) fn error(&self, message: impl Into<String>) -> ParseError {
-        ParseError { offset: self.at, message: message.into() }
+        ParseError {
+            offset: self.at,
+            message: message.into(),
+        }
     }
 
     fn rest(&self) -> &'a str {
@@ -66,7 +69,11 @@ impl<'a> Scanner<'a> {
         let mut length = identifier_length(rest)?;
         let mut dots = 0;
         // After the first dot, parts may begin with a digit or an underscore (`container.image.x_1`).
-        while let Some(part) = rest[length..].strip_prefix('.').map(part_length).filter(|part| *part > 0) {
+        while let Some(part) = rest[length..]
+            .strip_prefix('.')
+            .map(part_length)
+            .filter(|part| *part > 0)
+        {
             length += 1 + part;
             dots += 1;
         }
@@ -77,7 +84,8 @@ impl<'a> Scanner<'a> {
     pub(crate) fn number(&mut self) -> Option<&'a str> {
         let length = number_length(self.rest())?;
         let next = self.rest()[length..].chars().next();
-        next.is_none_or(|next| is_blank(next) || next == ')').then(|| self.advance(length))
+        next.is_none_or(|next| is_blank(next) || next == ')')
+            .then(|| self.advance(length))
     }
 
     /// Consumes a number before any character.
@@ -92,7 +100,9 @@ impl<'a> Scanner<'a> {
             return Ok(None);
         };
         let inner = &self.rest()[1..];
-        let close = inner.char_indices().find(|(at, next)| *next == quote && !inner[..*at].ends_with('\\'));
+        let close = inner
+            .char_indices()
+            .find(|(at, next)| *next == quote && !inner[..*at].ends_with('\\'));
         let Some((length, _)) = close else {
             return Err(self.error(format!("expected a closing {quote}")));
         };
@@ -129,16 +139,20 @@ pub(crate) fn is_blank(c: char) -> bool {
 }
 
 fn identifier_length(text: &str) -> Option<usize> {
-    text.starts_with(|c: char| c.is_ascii_alphabetic()).then(|| part_length(text))
+    text.starts_with(|c: char| c.is_ascii_alphabetic())
+        .then(|| part_length(text))
 }
 
 fn part_length(text: &str) -> usize {
-    text.find(|c: char| !(c.is_ascii_alphanumeric() || c == '_')).unwrap_or(text.len())
+    text.find(|c: char| !(c.is_ascii_alphanumeric() || c == '_'))
+        .unwrap_or(text.len())
 }
 
 fn number_length(text: &str) -> Option<usize> {
     if let Some(digits) = text.strip_prefix("0x").or_else(|| text.strip_prefix("0X")) {
-        let length = digits.find(|c: char| !c.is_ascii_alphanumeric()).unwrap_or(digits.len());
+        let length = digits
+            .find(|c: char| !c.is_ascii_alphanumeric())
+            .unwrap_or(digits.len());
         return (length > 0).then_some(length + 2);
     }
     let sign = usize::from(text.starts_with(['+', '-']));
@@ -152,7 +166,8 @@ fn number_length(text: &str) -> Option<usize> {
         length += 1;
         length += digits(length);
     }
-    let exponent = text[length..].starts_with(['e', 'E']) && text[length + 1..].starts_with(['+', '-']);
+    let exponent =
+        text[length..].starts_with(['e', 'E']) && text[length + 1..].starts_with(['+', '-']);
     if exponent && digits(length + 2) > 0 {
         length += 2 + digits(length + 2);
     }
@@ -188,7 +203,9 @@ fn unescape(text: &str, quote: char) -> Result<Vec<u8>, String> {
 fn hexadecimal(characters: &mut std::str::Chars<'_>) -> Result<u8, String> {
     let mut digit = || characters.next().and_then(|c| c.to_digit(16));
     match (digit(), digit()) {
-        (Some(high), Some(low)) => Ok(u8::try_from(high * 16 + low).expect("two hexadecimal digits fit a byte")),
+        (Some(high), Some(low)) => {
+            Ok(u8::try_from(high * 16 + low).expect("two hexadecimal digits fit a byte"))
+        }
         _ => Err("invalid escape sequence: '\\x' needs two hexadecimal digits".to_owned()),
     }
 }

@@ -48,7 +48,14 @@ const CLONE: Conversion = &[
     (0x200_0000, 1 << 28),  // CLONE_NEWCGROUP
 ];
 
-const RESOLVE: Conversion = &[(0x8, 1), (0x10, 2), (0x2, 4), (0x4, 8), (0x1, 16), (0x20, 32)];
+const RESOLVE: Conversion = &[
+    (0x8, 1),
+    (0x10, 2),
+    (0x2, 4),
+    (0x4, 8),
+    (0x1, 16),
+    (0x20, 32),
+];
 
 const FCHOWNAT: Conversion = &[(0x100, 1024), (0x1000, 4096)];
 
@@ -124,14 +131,23 @@ const FCNTL: Conversion = &[
 
 /// Converts open flags to Falco's encoding and adds the flags of the kernel: the call created the file, and the file is
 /// in the upper or a lower layer of an overlay.
-pub fn ppm_open_flags(linux_flags: u32, created: bool, upper_layer: bool, lower_layer: bool) -> u64 {
+pub fn ppm_open_flags(
+    linux_flags: u32,
+    created: bool,
+    upper_layer: bool,
+    lower_layer: bool,
+) -> u64 {
     let access = match linux_flags & 0o3 {
         0 => 1,
         1 => 2,
         2 => 3,
         _ => 0,
     };
-    let kernel = [(created, 0x4000), (upper_layer, 0x8000), (lower_layer, 0x1_0000)];
+    let kernel = [
+        (created, 0x4000),
+        (upper_layer, 0x8000),
+        (lower_layer, 0x1_0000),
+    ];
     access | bits(u64::from(linux_flags), OPEN) | chosen(&kernel)
 }
 
@@ -146,8 +162,18 @@ pub fn ppm_creat_flags(upper_layer: bool, lower_layer: bool) -> u64 {
 }
 
 /// Returns the `execve` flags, which describe the executable.
-pub fn ppm_execve_flags(writable: bool, upper_layer: bool, from_memfd: bool, lower_layer: bool) -> u64 {
-    chosen(&[(writable, 1), (upper_layer, 2), (from_memfd, 4), (lower_layer, 8)])
+pub fn ppm_execve_flags(
+    writable: bool,
+    upper_layer: bool,
+    from_memfd: bool,
+    lower_layer: bool,
+) -> u64 {
+    chosen(&[
+        (writable, 1),
+        (upper_layer, 2),
+        (from_memfd, 4),
+        (lower_layer, 8),
+    ])
 }
 
 /// Converts `CLONE_*` flags to Falco's encoding.
@@ -187,15 +213,24 @@ pub fn ppm_same_flags(linux_flags: u64, table: &super::FlagTable) -> u64 {
 }
 
 fn bits(linux: u64, conversion: Conversion) -> u64 {
-    conversion.iter().filter(|(bits, _)| linux & bits == *bits).fold(0, |portable, (_, bit)| portable | bit)
+    conversion
+        .iter()
+        .filter(|(bits, _)| linux & bits == *bits)
+        .fold(0, |portable, (_, bit)| portable | bit)
 }
 
 fn value(linux: u64, conversion: Conversion) -> u64 {
-    conversion.iter().find(|(from, _)| *from == linux).map_or(0, |(_, to)| *to)
+    conversion
+        .iter()
+        .find(|(from, _)| *from == linux)
+        .map_or(0, |(_, to)| *to)
 }
 
 fn chosen(flags: &[(bool, u64)]) -> u64 {
-    flags.iter().filter(|(set, _)| *set).fold(0, |all, (_, bit)| all | bit)
+    flags
+        .iter()
+        .filter(|(set, _)| *set)
+        .fold(0, |all, (_, bit)| all | bit)
 }
 
 #[cfg(test)]
@@ -205,19 +240,30 @@ mod tests {
     #[test]
     fn write_create_truncate_has_falcos_bits() {
         let linux = 0o1 | 0o100 | 0o1000;
-        assert_eq!(ppm_open_flags(linux, true, false, false), 2 | 4 | 0x100 | 0x4000);
+        assert_eq!(
+            ppm_open_flags(linux, true, false, false),
+            2 | 4 | 0x100 | 0x4000
+        );
     }
 
     #[test]
     fn directory_flag_alone_is_not_a_temporary_file() {
         assert_eq!(ppm_open_flags(0o200000, false, false, false), 1 | 0x400);
-        assert_eq!(ppm_open_flags(0o20200002, false, false, true), 3 | 0x400 | 0x2000 | 0x1_0000);
+        assert_eq!(
+            ppm_open_flags(0o20200002, false, false, true),
+            3 | 0x400 | 0x2000 | 0x1_0000
+        );
     }
 
     #[test]
     fn traceme_and_seize_keep_their_names() {
-        let name =
-            |request| PTRACE_REQUESTS.rows.iter().find(|(v, _)| *v == ppm_ptrace_request(request)).map(|row| row.1);
+        let name = |request| {
+            PTRACE_REQUESTS
+                .rows
+                .iter()
+                .find(|(v, _)| *v == ppm_ptrace_request(request))
+                .map(|row| row.1)
+        };
         assert_eq!(name(0), Some("PTRACE_TRACEME"));
         assert_eq!(name(0x4206), Some("PTRACE_SEIZE"));
         assert_eq!(name(999), Some("PTRACE_UNKNOWN"));
@@ -233,7 +279,11 @@ mod tests {
             (FCNTL, FCNTL_COMMANDS),
         ] {
             for (_, portable) in conversion {
-                assert!(table.rows.iter().any(|(value, _)| value == portable), "{} lacks {portable}", table.name);
+                assert!(
+                    table.rows.iter().any(|(value, _)| value == portable),
+                    "{} lacks {portable}",
+                    table.name
+                );
             }
         }
     }

@@ -29,8 +29,10 @@ pub const FILE_FLAGS: &FlagTable = &FlagTable {
 };
 
 /// Overlay flags of `creat`.
-pub const CREAT_FLAGS: &FlagTable =
-    &FlagTable { name: "creat_flags", rows: &[(1, "FD_UPPER_LAYER_CREAT"), (2, "FD_LOWER_LAYER_CREAT")] };
+pub const CREAT_FLAGS: &FlagTable = &FlagTable {
+    name: "creat_flags",
+    rows: &[(1, "FD_UPPER_LAYER_CREAT"), (2, "FD_LOWER_LAYER_CREAT")],
+};
 
 /// Address families.
 pub const SOCKET_FAMILIES: &FlagTable = &FlagTable {
@@ -206,24 +208,40 @@ pub const CLONE_FLAGS: &FlagTable = &FlagTable {
 /// Properties of the executable in `execve`.
 pub const EXECVE_FLAGS: &FlagTable = &FlagTable {
     name: "execve_flags",
-    rows: &[(1, "EXE_WRITABLE"), (2, "EXE_UPPER_LAYER"), (4, "EXE_FROM_MEMFD"), (8, "EXE_LOWER_LAYER")],
+    rows: &[
+        (1, "EXE_WRITABLE"),
+        (2, "EXE_UPPER_LAYER"),
+        (4, "EXE_FROM_MEMFD"),
+        (8, "EXE_LOWER_LAYER"),
+    ],
 };
 
 /// Flags of `execveat`.
-pub const EXECVEAT_FLAGS: &FlagTable =
-    &FlagTable { name: "execveat_flags", rows: &[(1, "AT_EMPTY_PATH"), (2, "AT_SYMLINK_NOFOLLOW")] };
+pub const EXECVEAT_FLAGS: &FlagTable = &FlagTable {
+    name: "execveat_flags",
+    rows: &[(1, "AT_EMPTY_PATH"), (2, "AT_SYMLINK_NOFOLLOW")],
+};
 
 /// Flags of `unlinkat`.
-pub const UNLINKAT_FLAGS: &FlagTable = &FlagTable { name: "unlinkat_flags", rows: &[(512, "AT_REMOVEDIR")] };
+pub const UNLINKAT_FLAGS: &FlagTable = &FlagTable {
+    name: "unlinkat_flags",
+    rows: &[(512, "AT_REMOVEDIR")],
+};
 
 /// Flags of `linkat`.
-pub const LINKAT_FLAGS: &FlagTable =
-    &FlagTable { name: "linkat_flags", rows: &[(1024, "AT_SYMLINK_FOLLOW"), (4096, "AT_EMPTY_PATH")] };
+pub const LINKAT_FLAGS: &FlagTable = &FlagTable {
+    name: "linkat_flags",
+    rows: &[(1024, "AT_SYMLINK_FOLLOW"), (4096, "AT_EMPTY_PATH")],
+};
 
 /// Flags of `renameat2`.
 pub const RENAMEAT2_FLAGS: &FlagTable = &FlagTable {
     name: "renameat2_flags",
-    rows: &[(1, "RENAME_NOREPLACE"), (2, "RENAME_EXCHANGE"), (4, "RENAME_WHITEOUT")],
+    rows: &[
+        (1, "RENAME_NOREPLACE"),
+        (2, "RENAME_EXCHANGE"),
+        (4, "RENAME_WHITEOUT"),
+    ],
 };
 
 /// Resolve flags of `openat2`.
@@ -240,8 +258,10 @@ pub const OPENAT2_FLAGS: &FlagTable = &FlagTable {
 };
 
 /// Flags of `fchownat`.
-pub const FCHOWNAT_FLAGS: &FlagTable =
-    &FlagTable { name: "fchownat_flags", rows: &[(1024, "AT_SYMLINK_NOFOLLOW"), (4096, "AT_EMPTY_PATH")] };
+pub const FCHOWNAT_FLAGS: &FlagTable = &FlagTable {
+    name: "fchownat_flags",
+    rows: &[(1024, "AT_SYMLINK_NOFOLLOW"), (4096, "AT_EMPTY_PATH")],
+};
 
 /// Permission bits.
 pub const CHMOD_MODE: &FlagTable = &FlagTable {
@@ -322,13 +342,19 @@ pub const MOUNT_FLAGS: &FlagTable = &FlagTable {
 };
 
 /// Flags of `umount2`.
-pub const UMOUNT_FLAGS: &FlagTable =
-    &FlagTable { name: "umount_flags", rows: &[(1, "FORCE"), (2, "DETACH"), (4, "EXPIRE"), (8, "NOFOLLOW")] };
+pub const UMOUNT_FLAGS: &FlagTable = &FlagTable {
+    name: "umount_flags",
+    rows: &[(1, "FORCE"), (2, "DETACH"), (4, "EXPIRE"), (8, "NOFOLLOW")],
+};
 
 /// Flags of `memfd_create`.
 pub const MEMFD_CREATE_FLAGS: &FlagTable = &FlagTable {
     name: "memfd_create_flags",
-    rows: &[(1, "MFD_CLOEXEC"), (2, "MFD_ALLOW_SEALING"), (4, "MFD_HUGETLB")],
+    rows: &[
+        (1, "MFD_CLOEXEC"),
+        (2, "MFD_ALLOW_SEALING"),
+        (4, "MFD_HUGETLB"),
+    ],
 };
 
 /// Flags of `finit_module`.
@@ -342,8 +368,10 @@ pub const FINIT_MODULE_FLAGS: &FlagTable = &FlagTable {
 };
 
 /// Flags of `delete_module`.
-pub const DELETE_MODULE_FLAGS: &FlagTable =
-    &FlagTable { name: "delete_module_flags", rows: &[(2, "O_NONBLOCK"), (1, "O_TRUNC")] };
+pub const DELETE_MODULE_FLAGS: &FlagTable = &FlagTable {
+    name: "delete_module_flags",
+    rows: &[(2, "O_NONBLOCK"), (1, "O_TRUNC")],
+};
 
 /// Options of `prctl`.
 pub const PRCTL_OPTIONS: &FlagTable = &FlagTable {
@@ -411,11 +439,16 @@ pub const FCNTL_COMMANDS: &FlagTable = &FlagTable {
 };
 
 /// Flags of `pidfd_open`.
-pub const PIDFD_OPEN_FLAGS: &FlagTable = &FlagTable { name: "pidfd_open_flags", rows: &[(1, "PIDFD_NONBLOCK")] };
+pub const PIDFD_OPEN_FLAGS: &FlagTable = &FlagTable {
+    name: "pidfd_open_flags",
+    rows: &[(1, "PIDFD_NONBLOCK")],
+};
 
 /// Flags of `close_range`.
-pub const CLOSE_RANGE_FLAGS: &FlagTable =
-    &FlagTable { name: "close_range_flags", rows: &[(2, "CLOSE_RANGE_UNSHARE"), (4, "CLOSE_RANGE_CLOEXEC")] };
+pub const CLOSE_RANGE_FLAGS: &FlagTable = &FlagTable {
+    name: "close_range_flags",
+    rows: &[(2, "CLOSE_RANGE_UNSHARE"), (4, "CLOSE_RANGE_CLOEXEC")],
+};
 
 /// Flags of `io_uring_setup`.
 pub const IO_URING_SETUP_FLAGS: &FlagTable = &FlagTable {
@@ -435,12 +468,19 @@ pub const IO_URING_SETUP_FLAGS: &FlagTable = &FlagTable {
 /// The `how` argument of `shutdown`.
 pub const SHUTDOWN_HOW: &FlagTable = &FlagTable {
     name: "shutdown_how",
-    rows: &[(65535, "SHUT_UNKNOWN"), (2, "SHUT_RDWR"), (1, "SHUT_WR"), (0, "SHUT_RD")],
+    rows: &[
+        (65535, "SHUT_UNKNOWN"),
+        (2, "SHUT_RDWR"),
+        (1, "SHUT_WR"),
+        (0, "SHUT_RD"),
+    ],
 };
 
 /// Modes of `access`.
-pub const ACCESS_FLAGS: &FlagTable =
-    &FlagTable { name: "access_flags", rows: &[(0, "F_OK"), (4, "R_OK"), (2, "W_OK"), (1, "X_OK")] };
+pub const ACCESS_FLAGS: &FlagTable = &FlagTable {
+    name: "access_flags",
+    rows: &[(0, "F_OK"), (4, "R_OK"), (2, "W_OK"), (1, "X_OK")],
+};
 
 pub const SIGNALS: &FlagTable = &FlagTable {
     name: "signals",
@@ -482,7 +522,12 @@ pub const SIGNALS: &FlagTable = &FlagTable {
 /// Flags of `splice`, with Linux values.
 pub const SPLICE_FLAGS: &FlagTable = &FlagTable {
     name: "splice_flags",
-    rows: &[(1, "SPLICE_F_MOVE"), (2, "SPLICE_F_NONBLOCK"), (4, "SPLICE_F_MORE"), (8, "SPLICE_F_GIFT")],
+    rows: &[
+        (1, "SPLICE_F_MOVE"),
+        (2, "SPLICE_F_NONBLOCK"),
+        (4, "SPLICE_F_MORE"),
+        (8, "SPLICE_F_GIFT"),
+    ],
 };
 
 /// Commands of `fsconfig`, with Linux values.

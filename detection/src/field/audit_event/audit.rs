@@ -34,10 +34,18 @@ const RESPONSE_NAME: &[&str] = &["responseObject", "metadata", "name"];
 /// Returns the value of a field; `None` if the JSON object is not an audit event.
 pub(super) fn value<'a>(event: &'a Json, field: &FieldRef) -> Option<Value<'a>> {
     event.get("auditID")?;
-    if let Some((list, attribute)) = field.field().name.strip_prefix("ka.req.pod.").and_then(|it| it.split_once('.'))
+    if let Some((list, attribute)) = field
+        .field()
+        .name
+        .strip_prefix("ka.req.pod.")
+        .and_then(|it| it.split_once('.'))
         && list != "volumes"
     {
-        return of_containers(event, items(event, &["requestObject", "spec", list], &field.argument)?, attribute);
+        return of_containers(
+            event,
+            items(event, &["requestObject", "spec", list], &field.argument)?,
+            attribute,
+        );
     }
     match source_of(field.id) {
         One(path) => at(event, path).map(|found| Value::Text(text(found))),
@@ -51,7 +59,11 @@ pub(super) fn value<'a>(event: &'a Json, field: &FieldRef) -> Option<Value<'a>> 
 }
 
 /// Returns an attribute of containers, init containers or ephemeral containers, by the end of the name of its field.
-fn of_containers<'a>(event: &'a Json, containers: std::slice::Iter<'a, Json>, attribute: &str) -> Option<Value<'a>> {
+fn of_containers<'a>(
+    event: &'a Json,
+    containers: std::slice::Iter<'a, Json>,
+    attribute: &str,
+) -> Option<Value<'a>> {
     let path: &[&str] = match attribute {
         "image" => return list(images(containers)?.into_iter()),
         "image.repository" => return list(images(containers)?.into_iter().map(repository)),
@@ -67,10 +79,18 @@ fn of_containers<'a>(event: &'a Json, containers: std::slice::Iter<'a, Json>, at
         "add_capabilities" => &["securityContext", "capabilities", "add"],
         _ => &[attribute],
     };
-    list(containers.filter_map(|container| at(container, path)).flat_map(flat).map(text))
+    list(
+        containers
+            .filter_map(|container| at(container, path))
+            .flat_map(flat)
+            .map(text),
+    )
 }
 
-#[expect(clippy::wildcard_enum_match_arm, reason = "the other fields of the class are calculated")]
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "the other fields of the class are calculated"
+)]
 fn source_of(id: FieldId) -> FieldSource {
     match id {
         FieldId::KaAuditid => One(&["auditID"]),
@@ -81,12 +101,19 @@ fn source_of(id: FieldId) -> FieldSource {
         FieldId::KaSourceips => Each(&["sourceIPs"], &[]),
         FieldId::KaAuthDecision => One(&["annotations", "authorization.k8s.io/decision"]),
         FieldId::KaAuthReason => One(&["annotations", "authorization.k8s.io/reason"]),
-        FieldId::KaAuthOpenshiftDecision => One(&["annotations", "authentication.openshift.io/decision"]),
-        FieldId::KaAuthOpenshiftUsername => One(&["annotations", "authentication.openshift.io/username"]),
-        FieldId::KaValidationsAdmissionPolicyFailure => {
-            One(&["annotations", "validation.policy.admission.k8s.io/validation_failure"])
+        FieldId::KaAuthOpenshiftDecision => {
+            One(&["annotations", "authentication.openshift.io/decision"])
         }
-        FieldId::KaSecurityPodViolations => One(&["annotations", "pod-security.kubernetes.io/audit-violations"]),
+        FieldId::KaAuthOpenshiftUsername => {
+            One(&["annotations", "authentication.openshift.io/username"])
+        }
+        FieldId::KaValidationsAdmissionPolicyFailure => One(&[
+            "annotations",
+            "validation.policy.admission.k8s.io/validation_failure",
+        ]),
+        FieldId::KaSecurityPodViolations => {
+            One(&["annotations", "pod-security.kubernetes.io/audit-violations"])
+        }
         FieldId::KaUserName => One(&["user", "username"]),
         FieldId::KaUserGroups => Items(&["user", "groups"]),
         FieldId::KaImpuserName => One(&["impersonatedUser", "username"]),
@@ -100,12 +127,19 @@ fn source_of(id: FieldId) -> FieldSource {
         FieldId::KaReqPodHostIpc => One(&["requestObject", "spec", "hostIPC"]),
         FieldId::KaReqPodHostNetwork | FieldId::KaReqContainerHostNetwork => One(HOST_NETWORK),
         FieldId::KaReqPodHostPid => One(&["requestObject", "spec", "hostPID"]),
-        FieldId::KaReqPodRunAsUser => One(&["requestObject", "spec", "securityContext", "runAsUser"]),
-        FieldId::KaReqPodRunAsGroup => One(&["requestObject", "spec", "securityContext", "runAsGroup"]),
-        FieldId::KaReqPodFsGroup => One(&["requestObject", "spec", "securityContext", "fsGroup"]),
-        FieldId::KaReqPodSupplementalGroups => {
-            Items(&["requestObject", "spec", "securityContext", "supplementalGroups"])
+        FieldId::KaReqPodRunAsUser => {
+            One(&["requestObject", "spec", "securityContext", "runAsUser"])
         }
+        FieldId::KaReqPodRunAsGroup => {
+            One(&["requestObject", "spec", "securityContext", "runAsGroup"])
+        }
+        FieldId::KaReqPodFsGroup => One(&["requestObject", "spec", "securityContext", "fsGroup"]),
+        FieldId::KaReqPodSupplementalGroups => Items(&[
+            "requestObject",
+            "spec",
+            "securityContext",
+            "supplementalGroups",
+        ]),
         FieldId::KaReqPodVolumesHostpath => Each(VOLUMES, &["hostPath", "path"]),
         FieldId::KaReqPodVolumesFlexvolumeDriver => Each(VOLUMES, &["flexVolume", "driver"]),
         FieldId::KaReqRoleRules => Items(RULES),
@@ -122,25 +156,39 @@ fn source_of(id: FieldId) -> FieldSource {
     }
 }
 
-#[expect(clippy::wildcard_enum_match_arm, reason = "the other fields have a path or are never set")]
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "the other fields have a path or are never set"
+)]
 fn computed<'a>(event: &'a Json, field: &FieldRef) -> Option<Value<'a>> {
     let argument = &field.argument;
     match field.id {
-        FieldId::KaUriParam => query_parameter(event.get("requestURI")?.as_str()?, key(argument)?).map(Value::owned),
+        FieldId::KaUriParam => {
+            query_parameter(event.get("requestURI")?.as_str()?, key(argument)?).map(Value::owned)
+        }
         FieldId::KaTargetPodName => pod_name(event).map(|name| Value::Text(text(name))),
         FieldId::KaReqBindingSubjectHasName => Some(Value::text("true")),
         FieldId::KaReqBindingSubjectsUserNames => list(subjects(event, "User")?.filter_map(name)),
         FieldId::KaReqBindingSubjectsGroupNames => list(subjects(event, "Group")?.filter_map(name)),
-        FieldId::KaReqBindingSubjectsServiceaccountNames => list(subjects(event, "ServiceAccount")?.filter_map(name)),
+        FieldId::KaReqBindingSubjectsServiceaccountNames => {
+            list(subjects(event, "ServiceAccount")?.filter_map(name))
+        }
         FieldId::KaReqBindingSubjectsServiceaccountNsNames => {
             list(subjects(event, "ServiceAccount")?.filter_map(name_in_namespace))
         }
         FieldId::KaReqContainerImage => first_image(event).map(Value::Text),
-        FieldId::KaReqContainerImageRepository => first_image(event).map(|image| Value::Text(repository(image))),
+        FieldId::KaReqContainerImageRepository => {
+            first_image(event).map(|image| Value::Text(repository(image)))
+        }
         FieldId::KaReqContainerPrivileged => any_privileged(event).map(truth),
         FieldId::KaReqPodVolumesVolumeType => {
-            let keys = items(event, VOLUMES, argument)?.filter_map(Json::as_object).flat_map(|volume| volume.keys());
-            list(keys.filter(|key| *key != "name").map(|key| Cow::Borrowed(key.as_str())))
+            let keys = items(event, VOLUMES, argument)?
+                .filter_map(Json::as_object)
+                .flat_map(|volume| volume.keys());
+            list(
+                keys.filter(|key| *key != "name")
+                    .map(|key| Cow::Borrowed(key.as_str())),
+            )
         }
         FieldId::KaReqVolumeHostpath => has_host_path(event, key(argument)?).map(truth),
         _ => None,
@@ -152,7 +200,11 @@ fn at<'a>(value: &'a Json, path: &[&str]) -> Option<&'a Json> {
 }
 
 /// Returns the items of the list at a path, or the item that the argument selects.
-fn items<'a>(event: &'a Json, path: &[&str], argument: &Argument) -> Option<std::slice::Iter<'a, Json>> {
+fn items<'a>(
+    event: &'a Json,
+    path: &[&str],
+    argument: &Argument,
+) -> Option<std::slice::Iter<'a, Json>> {
     let all = at(event, path)?.as_array()?;
     match argument {
         Argument::Index(index) => {
@@ -165,7 +217,10 @@ fn items<'a>(event: &'a Json, path: &[&str], argument: &Argument) -> Option<std:
 
 /// Returns the items of a list, or the value itself.
 fn flat(value: &Json) -> std::slice::Iter<'_, Json> {
-    value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice).iter()
+    value
+        .as_array()
+        .map_or(std::slice::from_ref(value), Vec::as_slice)
+        .iter()
 }
 
 /// As in Falco, an empty list counts as a missing field.
@@ -189,15 +244,23 @@ fn key(argument: &Argument) -> Option<&str> {
 fn query_parameter(uri: &str, wanted: &str) -> Option<String> {
     let query = uri.split_once('?')?.1;
     let query = query.split_once('#').map_or(query, |(query, _)| query);
-    let parameters = query.split('&').map(|pair| pair.split_once('=').unwrap_or((pair, "")));
-    parameters.into_iter().find(|(name, _)| unescaped(name) == wanted).map(|(_, value)| unescaped(value))
+    let parameters = query
+        .split('&')
+        .map(|pair| pair.split_once('=').unwrap_or((pair, "")));
+    parameters
+        .into_iter()
+        .find(|(name, _)| unescaped(name) == wanted)
+        .map(|(_, value)| unescaped(value))
 }
 
 fn unescaped(text: &str) -> String {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text.as_bytes();
     while let Some((first, tail)) = rest.split_first() {
-        let escaped = tail.get(..2).filter(|_| *first == b'%').and_then(|digits| std::str::from_utf8(digits).ok());
+        let escaped = tail
+            .get(..2)
+            .filter(|_| *first == b'%')
+            .and_then(|digits| std::str::from_utf8(digits).ok());
         if let Some(byte) = escaped.and_then(|digits| u8::from_str_radix(digits, 16).ok()) {
             bytes.push(byte);
             rest = &tail[2..];
@@ -218,7 +281,10 @@ fn pod_name(event: &Json) -> Option<&Json> {
 
 fn subjects<'a>(event: &'a Json, kind: &'static str) -> Option<impl Iterator<Item = &'a Json>> {
     let all = at(event, SUBJECTS)?.as_array()?;
-    Some(all.iter().filter(move |subject| subject.get("kind").is_some_and(|it| it == kind)))
+    Some(
+        all.iter()
+            .filter(move |subject| subject.get("kind").is_some_and(|it| it == kind)),
+    )
 }
 
 fn name(object: &Json) -> Option<Cow<'_, str>> {
@@ -231,7 +297,9 @@ fn name_in_namespace(object: &Json) -> Option<Cow<'_, str>> {
 
 /// Returns the images of the containers. As in Falco, a container without an image hides the others.
 fn images(containers: std::slice::Iter<'_, Json>) -> Option<Vec<Cow<'_, str>>> {
-    containers.map(|container| container.get("image").map(text)).collect()
+    containers
+        .map(|container| container.get("image").map(text))
+        .collect()
 }
 
 fn first_image(event: &Json) -> Option<Cow<'_, str>> {
@@ -251,17 +319,29 @@ fn repository(image: Cow<'_, str>) -> Cow<'_, str> {
 
 fn any_privileged(event: &Json) -> Option<bool> {
     let mut containers = items(event, CONTAINERS, &Argument::None)?;
-    Some(containers.any(|container| at(container, &["securityContext", "privileged"]) == Some(&Json::Bool(true))))
+    Some(containers.any(|container| {
+        at(container, &["securityContext", "privileged"]) == Some(&Json::Bool(true))
+    }))
 }
 
 /// With the network of the host, a container port is also the host port.
 fn host_ports(containers: std::slice::Iter<'_, Json>) -> impl Iterator<Item = Cow<'_, str>> {
-    let ports = containers.filter_map(|container| container.get("ports")).flat_map(flat);
-    ports.filter_map(|port| port.get("hostPort").or_else(|| port.get("containerPort")).map(text))
+    let ports = containers
+        .filter_map(|container| container.get("ports"))
+        .flat_map(flat);
+    ports.filter_map(|port| {
+        port.get("hostPort")
+            .or_else(|| port.get("containerPort"))
+            .map(text)
+    })
 }
 
 /// Returns the effective IDs of the containers: set for the container, for the pod, or 0.
-fn effective<'a>(event: &'a Json, containers: std::slice::Iter<'a, Json>, id: &str) -> Option<Value<'a>> {
+fn effective<'a>(
+    event: &'a Json,
+    containers: std::slice::Iter<'a, Json>,
+    id: &str,
+) -> Option<Value<'a>> {
     let of = |object: &'a Json| at(object, &["securityContext", id]).map(text);
     let of_pod = at(event, SPEC).and_then(of).unwrap_or(Cow::Borrowed("0"));
     list(containers.map(|container| of(container).unwrap_or_else(|| of_pod.clone())))

@@ -6,14 +6,18 @@ use super::super::{Argument, FieldId, FieldRef, Value};
 use crate::event::AuditEvent;
 use crate::output_context::{OutputContext, time};
 
-pub(super) fn value<'a>(event: &'a AuditEvent, context: &OutputContext, field: &FieldRef) -> Option<Value<'a>> {
+pub(super) fn value<'a>(
+    event: &'a AuditEvent,
+    context: &OutputContext,
+    field: &FieldRef,
+) -> Option<Value<'a>> {
     Some(match (field.id, &field.argument) {
         (FieldId::JevtValue | FieldId::JsonValue, Argument::Key(pointer)) => {
             Value::Text(super::text(find(&event.value, pointer)?))
         }
-        (FieldId::JevtObj | FieldId::JsonObj, _) => {
-            Value::owned(serde_json::to_string_pretty(&event.value).expect("a JSON value has a text"))
-        }
+        (FieldId::JevtObj | FieldId::JsonObj, _) => Value::owned(
+            serde_json::to_string_pretty(&event.value).expect("a JSON value has a text"),
+        ),
         (FieldId::JevtRawtime | FieldId::JsonRawtime, _) => Value::owned(event.time.0.to_string()),
         (FieldId::JevtTime, _) => Value::owned(time::of_day(event.time, context)),
         (FieldId::JevtTimeIso8601, _) => Value::owned(time::iso8601(event.time)),

@@ -30,7 +30,10 @@ impl<'a> AuditEventView<'a> {
     }
 
     /// `evt.*`.
-    #[expect(clippy::wildcard_enum_match_arm, reason = "the other fields belong to system calls")]
+    #[expect(
+        clippy::wildcard_enum_match_arm,
+        reason = "the other fields belong to system calls"
+    )]
     fn generic(self, id: FieldId) -> Option<Value<'a>> {
         let Self { event, context } = self;
         let time = event.time;
@@ -57,9 +60,10 @@ impl<'a> AuditEventView<'a> {
 impl Fields for AuditEventView<'_> {
     fn value(&self, field: &FieldRef) -> Option<Value<'_>> {
         match field.field().class {
-            Class::Event if field.id == FieldId::Static => {
-                self.context.static_field(field.argument.key()?).map(Value::text)
-            }
+            Class::Event if field.id == FieldId::Static => self
+                .context
+                .static_field(field.argument.key()?)
+                .map(Value::text),
             Class::Event => self.generic(field.id),
             Class::KubernetesAudit => audit::value(&self.event.value, field),
             Class::Json => json::value(self.event, self.context, field),

@@ -41,12 +41,21 @@ fn pod() -> Json {
 /// Checks the values of the fields, one per line.
 #[track_caller]
 fn check(value: Json, fields: &str, expected: Expect) {
-    let event = AuditEvent { number: 7, time: Timestamp(1_772_359_200_500_000_000), value };
+    let event = AuditEvent {
+        number: 7,
+        time: Timestamp(1_772_359_200_500_000_000),
+        value,
+    };
     let context = context();
     let view = AuditEventView::new(&event, &context);
     let lines = fields.split_whitespace().map(|name| {
         let value = view.value(&FieldRef::parse(name).unwrap());
-        format!("{name} {}\n", value.map_or("<NA>".to_owned(), |value| value.to_field_value().to_string()))
+        format!(
+            "{name} {}\n",
+            value.map_or("<NA>".to_owned(), |value| value
+                .to_field_value()
+                .to_string())
+        )
     });
     expected.assert_eq(&lines.collect::<String>());
 }
@@ -165,7 +174,9 @@ fn fields_of_roles_bindings_services_and_config_maps() {
         "#]],
     );
     check(
-        event(json!({"data": {"k": "password=1"}, "spec": {"type": "NodePort", "ports": [{"port": 80}]}})),
+        event(
+            json!({"data": {"k": "password=1"}, "spec": {"type": "NodePort", "ports": [{"port": 80}]}}),
+        ),
         "ka.req.configmap.name ka.req.configmap.obj ka.req.service.type ka.req.service.ports",
         expect![[r#"
             ka.req.configmap.name it

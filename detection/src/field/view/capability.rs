@@ -2,7 +2,11 @@
 
 /// Returns the names of the set bits, separated by spaces.
 pub(super) fn names(set: u64) -> String {
-    let named = NAMES.iter().enumerate().filter(|(bit, _)| set & (1 << bit) != 0).map(|(_, name)| *name);
+    let named = NAMES
+        .iter()
+        .enumerate()
+        .filter(|(bit, _)| set & (1 << bit) != 0)
+        .map(|(_, name)| *name);
     named.collect::<Vec<_>>().join(" ")
 }
 

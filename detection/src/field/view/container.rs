@@ -11,7 +11,10 @@ pub(super) const HOST: &str = "host";
 
 pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'a>> {
     let started = view.event.process.pid_namespace_started_at.0;
-    #[expect(clippy::wildcard_enum_match_arm, reason = "the other fields depend on the container")]
+    #[expect(
+        clippy::wildcard_enum_match_arm,
+        reason = "the other fields depend on the container"
+    )]
     match field.id {
         FieldId::ContainerStartTs if started != 0 => return Some(Value::Unsigned(started)),
         FieldId::ContainerDuration if started != 0 => {
@@ -26,12 +29,16 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
 }
 
 /// Returns Falco's values for processes outside containers.
-#[expect(clippy::wildcard_enum_match_arm, reason = "the other fields are missing on the host")]
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "the other fields are missing on the host"
+)]
 fn host<'a>(id: FieldId) -> Option<Value<'a>> {
     match id {
-        FieldId::ContainerId | FieldId::ContainerFullId | FieldId::ContainerName | FieldId::ContainerType => {
-            Some(Value::text(HOST))
-        }
+        FieldId::ContainerId
+        | FieldId::ContainerFullId
+        | FieldId::ContainerName
+        | FieldId::ContainerType => Some(Value::text(HOST)),
         FieldId::ContainerImage
         | FieldId::ContainerImageRepository
         | FieldId::ContainerImageTag
@@ -54,7 +61,10 @@ fn host<'a>(id: FieldId) -> Option<Value<'a>> {
     }
 }
 
-#[expect(clippy::wildcard_enum_match_arm, reason = "the other fields of the class are never set")]
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "the other fields of the class are never set"
+)]
 fn inside<'a>(container: &'a Container, field: &FieldRef) -> Option<Value<'a>> {
     let text = |text: &'a Option<Text>| text.as_deref().map(Value::text);
     match field.id {
@@ -70,20 +80,32 @@ fn inside<'a>(container: &'a Container, field: &FieldRef) -> Option<Value<'a>> {
         FieldId::ContainerPrivileged => container.privileged.map(Value::Bool),
         FieldId::ContainerIp => text(&container.ip),
         // Empty if the runtime has returned metadata without the value.
-        FieldId::ContainerCniJson | FieldId::K8sPodCniJson => described(container).map(|()| Value::text("")),
-        FieldId::K8sPodIp => text(&container.pod_ip).or_else(|| described(container).map(|()| Value::text(""))),
+        FieldId::ContainerCniJson | FieldId::K8sPodCniJson => {
+            described(container).map(|()| Value::text(""))
+        }
+        FieldId::K8sPodIp => {
+            text(&container.pod_ip).or_else(|| described(container).map(|()| Value::text("")))
+        }
         FieldId::K8sPodFullSandboxId => {
             text(&container.sandbox_id).or_else(|| described(container).map(|()| Value::text("")))
         }
         FieldId::K8sPodSandboxId => {
-            let short = container.sandbox_id.as_deref().map(|id| Value::text(short_id(id)));
+            let short = container
+                .sandbox_id
+                .as_deref()
+                .map(|id| Value::text(short_id(id)));
             short.or_else(|| described(container).map(|()| Value::text("")))
         }
         FieldId::ContainerHostPid => flag(container, container.host_pid),
         FieldId::ContainerHostNetwork => flag(container, container.host_network),
         FieldId::ContainerHostIpc => flag(container, container.host_ipc),
         FieldId::ContainerMounts => {
-            let mounts: Vec<String> = container.mounts.as_deref()?.iter().map(mount_text).collect();
+            let mounts: Vec<String> = container
+                .mounts
+                .as_deref()?
+                .iter()
+                .map(mount_text)
+                .collect();
             Some(Value::owned(mounts.join(",")))
         }
         FieldId::ContainerMount
@@ -113,18 +135,28 @@ fn unless_pending<'a>(container: &Container, text: &'a Text) -> Option<Value<'a>
 
 fn image(container: &Container) -> Option<Value<'_>> {
     let repository = container.image_repository.as_deref()?;
-    Some(match container.image_tag.as_deref().filter(|tag| !tag.is_empty()) {
-        Some(tag) => Value::owned(format!("{repository}:{tag}")),
-        None => Value::text(repository),
-    })
+    Some(
+        match container.image_tag.as_deref().filter(|tag| !tag.is_empty()) {
+            Some(tag) => Value::owned(format!("{repository}:{tag}")),
+            None => Value::text(repository),
+        },
+    )
 }
 
 /// Returns a mount, selected by index or by a pattern for its source (for `.source` by a pattern for its destination).
-#[expect(clippy::wildcard_enum_match_arm, reason = "the function is called only for mount fields")]
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "the function is called only for mount fields"
+)]
 fn mount<'a>(container: &'a Container, field: &FieldRef) -> Option<Value<'a>> {
     let mounts = container.mounts.as_deref()?;
-    let key =
-        |mount: &'a Mount| if field.id == FieldId::ContainerMountSource { &mount.destination } else { &mount.source };
+    let key = |mount: &'a Mount| {
+        if field.id == FieldId::ContainerMountSource {
+            &mount.destination
+        } else {
+            &mount.source
+        }
+    };
     let mount = match &field.argument {
         Argument::Index(index) => mounts.get(usize::try_from(*index).ok()?)?,
         Argument::Pattern(pattern) => mounts.iter().find(|mount| pattern.is_match(key(mount)))?,
@@ -141,24 +173,41 @@ fn mount<'a>(container: &'a Container, field: &FieldRef) -> Option<Value<'a>> {
 }
 
 fn mount_text(mount: &Mount) -> String {
-    let Mount { source, destination, mode, writable, propagation } = mount;
+    let Mount {
+        source,
+        destination,
+        mode,
+        writable,
+        propagation,
+    } = mount;
     format!("{source}:{destination}:{mode}:{writable}:{propagation}")
 }
 
 pub(super) fn label<'a>(labels: &'a [(Text, Text)], argument: &Argument) -> Option<Value<'a>> {
-    let Argument::Key(key) = argument else { return None };
-    labels.iter().find(|(name, _)| name == key).map(|(_, value)| Value::text(value))
+    let Argument::Key(key) = argument else {
+        return None;
+    };
+    labels
+        .iter()
+        .find(|(name, _)| name == key)
+        .map(|(_, value)| Value::text(value))
 }
 
 fn labels<'a>(labels: &[(Text, Text)]) -> Option<Value<'a>> {
-    let labels: Vec<String> = labels.iter().map(|(key, value)| format!("{key}:{value}")).collect();
+    let labels: Vec<String> = labels
+        .iter()
+        .map(|(key, value)| format!("{key}:{value}"))
+        .collect();
     Some(Value::owned(labels.join(",")))
 }
 
 /// Returns the labels of the pod, or those of the container if the pod labels are unknown.
 pub(super) fn pod_labels(container: &Container) -> Option<&[(Text, Text)]> {
     container.pod_name.as_ref()?;
-    container.pod_labels.as_deref().or(container.labels.as_deref())
+    container
+        .pod_labels
+        .as_deref()
+        .or(container.labels.as_deref())
 }
 
 /// Returns `Some` after the runtime has returned the metadata.
@@ -167,7 +216,9 @@ fn described(container: &Container) -> Option<()> {
 }
 
 fn flag<'a>(container: &Container, reported: Option<bool>) -> Option<Value<'a>> {
-    reported.or_else(|| described(container).map(|()| false)).map(Value::Bool)
+    reported
+        .or_else(|| described(container).map(|()| false))
+        .map(Value::Bool)
 }
 
 /// Falco shortens sandbox IDs in the same way as container IDs.

@@ -9,7 +9,10 @@ use crate::event::{Endpoint, EventKind, FdKind, FileDescriptor, L4Protocol, Role
 /// The descriptor that stands for the current directory.
 const AT_FDCWD: i64 = -100;
 
-#[expect(clippy::wildcard_enum_match_arm, reason = "the other fields of the class are never set")]
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "the other fields of the class are never set"
+)]
 pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'a>> {
     let id = field.id;
     match id {
@@ -39,11 +42,17 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
         FieldId::FdL4proto => Value::text(protocol(fd)),
         FieldId::FdSockfamily => Value::text(family(kind)?),
         FieldId::FdIsServer => Value::Bool(fd.socket.as_ref().is_some_and(is_server)),
-        FieldId::FdConnected => Value::Bool(fd.socket.as_ref().is_some_and(|socket| socket.connected)),
+        FieldId::FdConnected => {
+            Value::Bool(fd.socket.as_ref().is_some_and(|socket| socket.connected))
+        }
         FieldId::FdNameChanged => Value::Bool(fd.name_changed),
         FieldId::FdDev => Value::owned(format!("{:X}", fd.device)),
-        FieldId::FdDevMajor => Value::Signed(((fd.device >> 8 & 0xfff) | (fd.device >> 32 & !0xfff)).cast_signed()),
-        FieldId::FdDevMinor => Value::Signed(((fd.device & 0xff) | (fd.device >> 12 & 0xffff_ff00)).cast_signed()),
+        FieldId::FdDevMajor => {
+            Value::Signed(((fd.device >> 8 & 0xfff) | (fd.device >> 32 & !0xfff)).cast_signed())
+        }
+        FieldId::FdDevMinor => {
+            Value::Signed(((fd.device & 0xff) | (fd.device >> 12 & 0xffff_ff00)).cast_signed())
+        }
         FieldId::FdIno => Value::Signed(fd.inode.cast_signed()),
         FieldId::FdIsUpperLayer => Value::Bool(fd.upper_layer),
         FieldId::FdIsLowerLayer => Value::Bool(fd.lower_layer),
@@ -57,7 +66,11 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
 
 /// Returns the number of the descriptor. As in Falco, it is -1 for every failed call.
 pub(super) fn number(fd: &FileDescriptor) -> i64 {
-    if fd.number == AT_FDCWD { fd.number } else { fd.number.max(-1) }
+    if fd.number == AT_FDCWD {
+        fd.number
+    } else {
+        fd.number.max(-1)
+    }
 }
 
 /// Returns the address for comparisons with networks.
@@ -69,7 +82,9 @@ pub(super) fn network<'a>(view: EventView<'a>, id: FieldId) -> Option<Value<'a>>
 /// Returns `0.0.0.0` or `::` for an IP socket that is neither bound nor connected.
 pub(super) fn unspecified_address(view: EventView<'_>) -> Option<IpAddr> {
     let fd = view.event.fd.as_ref()?;
-    fd.socket.as_ref().filter(|socket| socket.local.is_none() && socket.remote.is_none())?;
+    fd.socket
+        .as_ref()
+        .filter(|socket| socket.local.is_none() && socket.remote.is_none())?;
     match fd.kind {
         Some(FdKind::Ipv4) => Some(Ipv4Addr::UNSPECIFIED.into()),
         Some(FdKind::Ipv6) => Some(Ipv6Addr::UNSPECIFIED.into()),
@@ -77,13 +92,18 @@ pub(super) fn unspecified_address(view: EventView<'_>) -> Option<IpAddr> {
     }
 }
 
-#[expect(clippy::wildcard_enum_match_arm, reason = "the caller handles the other fields")]
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "the caller handles the other fields"
+)]
 fn end<'a>(socket: &Socket, id: FieldId) -> Option<Value<'a>> {
     let address = |end: Option<Endpoint>| end.map(|end| Value::Address(end.address));
     let port = |end: Option<Endpoint>| end.map(|end| Value::Unsigned(end.port.into()));
     let service = |end: Option<Endpoint>| end.map(service_name);
     // Local and remote end are only available if the role is known.
-    let known = |end: Option<Endpoint>| end.filter(|_| socket.remote.is_some() && socket.role != Role::Unknown);
+    let known = |end: Option<Endpoint>| {
+        end.filter(|_| socket.remote.is_some() && socket.role != Role::Unknown)
+    };
     match id {
         FieldId::FdCip | FieldId::FdCnet => address(socket.client()),
         FieldId::FdSip | FieldId::FdSnet => address(socket.server()),
@@ -97,7 +117,9 @@ fn end<'a>(socket: &Socket, id: FieldId) -> Option<Value<'a>> {
             (socket.role != Role::Unknown).then(|| Value::text(""))
         }
         // As in Falco, empty for sockets that only listen.
-        FieldId::FdCproto | FieldId::FdSproto if socket.remote.is_none() => socket.server().map(|_| Value::text("")),
+        FieldId::FdCproto | FieldId::FdSproto if socket.remote.is_none() => {
+            socket.server().map(|_| Value::text(""))
+        }
         FieldId::FdCproto => service(socket.client()),
         FieldId::FdSproto => service(socket.server()),
         FieldId::FdLproto => service(known(socket.local)),
@@ -112,7 +134,9 @@ fn service_name<'a>(end: Endpoint) -> Value<'a> {
 }
 
 fn is_server(socket: &Socket) -> bool {
-    socket.server_is_local.unwrap_or(socket.role == Role::Server)
+    socket
+        .server_is_local
+        .unwrap_or(socket.role == Role::Server)
 }
 
 /// Returns the types of all open descriptors without duplicates, or that of one descriptor.
@@ -120,10 +144,14 @@ fn types<'a>(view: EventView<'a>, argument: &Argument) -> Option<Value<'a>> {
     if !view.schema().has_fd {
         return None;
     }
-    let Some(details) = view.details() else { return on_demand::descriptor_kinds(view, argument) };
+    let Some(details) = view.details() else {
+        return on_demand::descriptor_kinds(view, argument);
+    };
     let kinds = details.fd_kinds.iter().map(|kind| Value::text(kind.name()));
     match argument {
-        Argument::None => Some(Value::List(kinds.collect())).filter(|_| !details.fd_kinds.is_empty()),
+        Argument::None => {
+            Some(Value::List(kinds.collect())).filter(|_| !details.fd_kinds.is_empty())
+        }
         Argument::Index(fd) => {
             let (kind, _) = details.standard.get(usize::try_from(*fd).ok()?)?.as_ref()?;
             Some(Value::List(vec![Value::text(kind.name())]))
@@ -179,7 +207,12 @@ fn last_slash(name: &str) -> Option<usize> {
 }
 
 fn in_container<'a>(view: EventView<'_>, text: &str) -> Option<Value<'a>> {
-    let container = view.event.process.container.as_ref().map_or("", |container| &container.id);
+    let container = view
+        .event
+        .process
+        .container
+        .as_ref()
+        .map_or("", |container| &container.id);
     Some(Value::owned(format!("{container}:{text}")))
 }
 
@@ -187,7 +220,10 @@ fn in_container<'a>(view: EventView<'_>, text: &str) -> Option<Value<'a>> {
 pub(super) fn type_character(view: EventView<'_>) -> Option<&'static str> {
     match view.event.fd.as_ref().and_then(|fd| fd.kind) {
         Some(kind) => Some(kind.character()),
-        None => view.schema().has_fd.then(|| expected_character(view.event.kind)),
+        None => view
+            .schema()
+            .has_fd
+            .then(|| expected_character(view.event.kind)),
     }
 }
 
@@ -209,7 +245,10 @@ fn expected_character(kind: EventKind) -> &'static str {
 }
 
 fn protocol(fd: &FileDescriptor) -> &'static str {
-    fd.socket.as_ref().map_or(L4Protocol::Unknown, |socket| socket.protocol).name()
+    fd.socket
+        .as_ref()
+        .map_or(L4Protocol::Unknown, |socket| socket.protocol)
+        .name()
 }
 
 fn family(kind: FdKind) -> Option<&'static str> {

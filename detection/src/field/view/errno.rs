@@ -2,7 +2,10 @@
 
 /// Returns the name of an error number; `None` if it is unknown.
 pub(super) fn name(number: i64) -> Option<&'static str> {
-    NAMES.binary_search_by_key(&number, |row| row.0).ok().map(|row| NAMES[row].1)
+    NAMES
+        .binary_search_by_key(&number, |row| row.0)
+        .ok()
+        .map(|row| NAMES[row].1)
 }
 
 const NAMES: &[(i64, &str)] = &[

@@ -17,14 +17,19 @@ pub(crate) const CREATED: u64 = 0x4000;
 /// Execute permission for any user.
 pub(crate) const MODE_EXECUTE: u64 = 0o111;
 
-#[expect(clippy::wildcard_enum_match_arm, reason = "the other fields of the class are never set")]
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "the other fields of the class are never set"
+)]
 pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'a>> {
     let event = view.event;
     let schema = view.schema();
     let failed = event.result.is_some_and(|result| result < 0);
     Some(match field.id {
         FieldId::EvtNum => Value::Unsigned(event.number),
-        FieldId::EvtTime | FieldId::EvtOutputtime => Value::owned(time::of_day(event.time, view.context)),
+        FieldId::EvtTime | FieldId::EvtOutputtime => {
+            Value::owned(time::of_day(event.time, view.context))
+        }
         FieldId::EvtTimeS => Value::owned(time::of_day_seconds(event.time, view.context)),
         FieldId::EvtTimeIso8601 => Value::owned(time::iso8601(event.time)),
         FieldId::EvtDatetime => Value::owned(time::date(event.time, view.context)),
@@ -39,7 +44,11 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
             Value::Unsigned(unit(since_first_ns(view), field.id))
         }
         FieldId::EvtDeltatime | FieldId::EvtDeltatimeNs | FieldId::EvtDeltatimeS => {
-            let printed_ns = if view.details().is_some() { 0 } else { since_previous_ns(view) };
+            let printed_ns = if view.details().is_some() {
+                0
+            } else {
+                since_previous_ns(view)
+            };
             Value::Unsigned(unit(printed_ns, field.id))
         }
         // The host name of a captured node is unknown.
@@ -58,7 +67,10 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
         FieldId::EvtArgs | FieldId::EvtInfo if schema.is_generic() => Value::text(""),
         FieldId::EvtArgs | FieldId::EvtInfo => Value::owned(render::all(&event.parameters)),
         FieldId::EvtArg => argument_text(view, &field.argument)?,
-        FieldId::EvtRawarg => of_type(render::native(&parameter(view, &field.argument)?.value)?, field.value_type()),
+        FieldId::EvtRawarg => of_type(
+            render::native(&parameter(view, &field.argument)?.value)?,
+            field.value_type(),
+        ),
         FieldId::EvtAbspath => absolute_path(view, &field.argument)?,
         FieldId::EvtBuffer => Value::Bytes(data(view)?.into()),
         FieldId::EvtBuflen => Value::Unsigned(transferred(view)?),
@@ -71,21 +83,31 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
         FieldId::EvtIoDir if schema.reads => Value::text("read"),
         FieldId::EvtIoDir if schema.writes => Value::text("write"),
         FieldId::EvtIsWait => Value::Bool(schema.waits),
-        FieldId::EvtIsSyslog => {
-            Value::Bool(schema.writes && descriptor::name(view).is_some_and(|name| name.contains("/dev/log")))
-        }
+        FieldId::EvtIsSyslog => Value::Bool(
+            schema.writes && descriptor::name(view).is_some_and(|name| name.contains("/dev/log")),
+        ),
         FieldId::EvtCount | FieldId::EvtCountExit => Value::Unsigned(1),
         FieldId::EvtCountError => Value::Unsigned(u64::from(failed)),
-        FieldId::EvtCountErrorFile => Value::Unsigned(u64::from(failed && schema.category == "file")),
-        FieldId::EvtCountErrorNet => Value::Unsigned(u64::from(failed && schema.category == "net")),
-        FieldId::EvtCountErrorMemory => Value::Unsigned(u64::from(failed && schema.category == "memory")),
-        FieldId::EvtCountErrorOther => {
-            Value::Unsigned(u64::from(failed && !matches!(schema.category, "file" | "net" | "memory")))
+        FieldId::EvtCountErrorFile => {
+            Value::Unsigned(u64::from(failed && schema.category == "file"))
         }
-        FieldId::EvtIsOpenRead => Value::Bool(open_flags(view).is_some_and(|flags| flags & READ != 0)),
-        FieldId::EvtIsOpenWrite => Value::Bool(open_flags(view).is_some_and(|flags| flags & WRITE != 0)),
+        FieldId::EvtCountErrorNet => Value::Unsigned(u64::from(failed && schema.category == "net")),
+        FieldId::EvtCountErrorMemory => {
+            Value::Unsigned(u64::from(failed && schema.category == "memory"))
+        }
+        FieldId::EvtCountErrorOther => Value::Unsigned(u64::from(
+            failed && !matches!(schema.category, "file" | "net" | "memory"),
+        )),
+        FieldId::EvtIsOpenRead => {
+            Value::Bool(open_flags(view).is_some_and(|flags| flags & READ != 0))
+        }
+        FieldId::EvtIsOpenWrite => {
+            Value::Bool(open_flags(view).is_some_and(|flags| flags & WRITE != 0))
+        }
         FieldId::EvtIsOpenExec => Value::Bool(makes_executable(view)),
-        FieldId::EvtIsOpenCreate => Value::Bool(open_flags(view).is_some_and(|flags| creates(flags, failed))),
+        FieldId::EvtIsOpenCreate => {
+            Value::Bool(open_flags(view).is_some_and(|flags| creates(flags, failed)))
+        }
         FieldId::EvtVia => Value::text(match event.via {
             SyscallInterface::Syscall => "syscall",
             SyscallInterface::IoUring => "io_uring",
@@ -104,7 +126,9 @@ fn notice(view: EventView<'_>) -> Option<&str> {
     if let Some(details) = view.details() {
         return details.notice.as_deref();
     }
-    let ParameterValue::Text(name) = &named(view, "name")?.value else { return None };
+    let ParameterValue::Text(name) = &named(view, "name")?.value else {
+        return None;
+    };
     (view.event.kind == kinds::ASYNCEVENT).then_some(name)
 }
 
@@ -112,7 +136,9 @@ fn notice(view: EventView<'_>) -> Option<&str> {
 fn of_type(value: Value<'_>, kind: Option<FieldType>) -> Value<'_> {
     match (kind, value) {
         (Some(FieldType::Signed), Value::Unsigned(number)) => Value::Signed(number.cast_signed()),
-        (Some(FieldType::Unsigned), Value::Signed(number)) => Value::Unsigned(number.cast_unsigned()),
+        (Some(FieldType::Unsigned), Value::Signed(number)) => {
+            Value::Unsigned(number.cast_unsigned())
+        }
         (_, value) => value,
     }
 }
@@ -126,7 +152,9 @@ fn category(view: EventView<'_>) -> &'static str {
     match view.event.fd.as_ref().and_then(|fd| fd.kind) {
         Some(FdKind::File | FdKind::Directory) => "file",
         Some(FdKind::Ipv4 | FdKind::Ipv6) => "net",
-        Some(FdKind::Pipe | FdKind::Unix | FdKind::Event | FdKind::Signal | FdKind::Inotify) => "ipc",
+        Some(FdKind::Pipe | FdKind::Unix | FdKind::Event | FdKind::Signal | FdKind::Inotify) => {
+            "ipc"
+        }
         _ => "unknown",
     }
 }
@@ -146,20 +174,35 @@ fn since_first_ns(view: EventView<'_>) -> u64 {
 fn since_previous_ns(view: EventView<'_>) -> u64 {
     match view.details() {
         Some(details) => details.since_previous_ns,
-        None => view.event.time.0.saturating_sub(view.event.context.previous.0),
+        None => view
+            .event
+            .time
+            .0
+            .saturating_sub(view.event.context.previous.0),
     }
 }
 
 /// Returns the distance between the event and the time in brackets in milliseconds, rounded up.
 pub(super) fn distance_ms<'a>(view: EventView<'_>, argument: &Argument) -> Option<Value<'a>> {
     const NANOSECONDS_PER_MS: u64 = 1_000_000;
-    let Argument::Key(text) = argument else { return None };
+    let Argument::Key(text) = argument else {
+        return None;
+    };
     let time_ns: u64 = text.parse().ok()?;
-    Some(Value::Unsigned(view.event.time.0.abs_diff(time_ns).div_ceil(NANOSECONDS_PER_MS)))
+    Some(Value::Unsigned(
+        view.event
+            .time
+            .0
+            .abs_diff(time_ns)
+            .div_ceil(NANOSECONDS_PER_MS),
+    ))
 }
 
 /// Returns whole seconds, the nanoseconds beyond them, or all nanoseconds.
-#[expect(clippy::wildcard_enum_match_arm, reason = "the other fields are in nanoseconds")]
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "the other fields are in nanoseconds"
+)]
 fn unit(ns: u64, id: FieldId) -> u64 {
     match id {
         FieldId::EvtReltimeS | FieldId::EvtDeltatimeS => ns / time::NANOSECONDS,
@@ -182,7 +225,10 @@ fn parameter<'a>(view: EventView<'a>, argument: &Argument) -> Option<&'a Paramet
 
 #[inline]
 pub(super) fn named<'a>(view: EventView<'a>, name: &str) -> Option<&'a Parameter> {
-    view.event.parameters.iter().find(|parameter| parameter.name == name)
+    view.event
+        .parameters
+        .iter()
+        .find(|parameter| parameter.name == name)
 }
 
 /// Returns the text of a parameter. If the view has another name of the file, the parameter with the path has that
@@ -201,7 +247,9 @@ pub(super) fn test_argument(
     argument: &Argument,
     mut test: impl FnMut(&Value<'_>) -> bool,
 ) -> bool {
-    let Some(Parameter { value, .. }) = parameter(view, argument) else { return false };
+    let Some(Parameter { value, .. }) = parameter(view, argument) else {
+        return false;
+    };
     match view.alias {
         Some(alias) if names_the_file(view, value) => test(&Value::text(alias)),
         _ => test(&render::compared_in(value, &mut render::Scratch::default())),
@@ -209,8 +257,13 @@ pub(super) fn test_argument(
 }
 
 fn names_the_file(view: EventView<'_>, value: &ParameterValue) -> bool {
-    let ParameterValue::Path { given, resolved } = value else { return false };
-    view.event.fd.as_ref().is_some_and(|fd| fd.name == *resolved.as_ref().unwrap_or(given))
+    let ParameterValue::Path { given, resolved } = value else {
+        return false;
+    };
+    view.event
+        .fd
+        .as_ref()
+        .is_some_and(|fd| fd.name == *resolved.as_ref().unwrap_or(given))
 }
 
 /// Returns the absolute path of a call that takes a directory descriptor.
@@ -230,21 +283,30 @@ fn absolute_path<'a>(view: EventView<'a>, argument: &Argument) -> Option<Value<'
     }
     let source = matches!(argument, Argument::Key(key) if &**key != "dst");
     let mut paths = view.event.parameters.iter().filter_map(|parameter| {
-        let ParameterValue::Path { given, resolved } = &parameter.value else { return None };
+        let ParameterValue::Path { given, resolved } = &parameter.value else {
+            return None;
+        };
         Some(resolved.as_ref().unwrap_or(given))
     });
-    paths.nth(usize::from(!source)).map(|path| Value::text(path))
+    paths
+        .nth(usize::from(!source))
+        .map(|path| Value::text(path))
 }
 
 /// Returns the number of transferred bytes if the descriptor is known.
 fn transferred(view: EventView<'_>) -> Option<u64> {
     let known = view.event.fd.as_ref().is_some_and(|fd| fd.kind.is_some());
     let transfers = known && view.schema().category.starts_with("IO-");
-    view.event.result.filter(|_| transfers).and_then(|result| u64::try_from(result).ok())
+    view.event
+        .result
+        .filter(|_| transfers)
+        .and_then(|result| u64::try_from(result).ok())
 }
 
 fn data(view: EventView<'_>) -> Option<&[u8]> {
-    let ParameterValue::Bytes(bytes) = &named(view, "data")?.value else { return None };
+    let ParameterValue::Bytes(bytes) = &named(view, "data")?.value else {
+        return None;
+    };
     Some(bytes)
 }
 
@@ -258,7 +320,10 @@ pub(crate) fn result_text<'a>(result: i64) -> Value<'a> {
 /// Returns the flags of an open call; `None` for other events.
 #[inline]
 pub(super) fn open_flags(view: EventView<'_>) -> Option<u64> {
-    let family = matches!(view.event.kind, kinds::OPEN | kinds::OPENAT | kinds::OPENAT2 | kinds::OPEN_BY_HANDLE_AT);
+    let family = matches!(
+        view.event.kind,
+        kinds::OPEN | kinds::OPENAT | kinds::OPENAT2 | kinds::OPEN_BY_HANDLE_AT
+    );
     if !family {
         return None;
     }
@@ -266,7 +331,11 @@ pub(super) fn open_flags(view: EventView<'_>) -> Option<u64> {
 }
 
 fn makes_executable(view: EventView<'_>) -> bool {
-    let executable = || named(view, "mode").and_then(number).is_some_and(|mode| mode & MODE_EXECUTE != 0);
+    let executable = || {
+        named(view, "mode")
+            .and_then(number)
+            .is_some_and(|mode| mode & MODE_EXECUTE != 0)
+    };
     match view.event.kind {
         kinds::CREAT => executable(),
         kinds::OPEN | kinds::OPENAT | kinds::OPENAT2 => {
@@ -280,10 +349,15 @@ fn creates(flags: u64, failed: bool) -> bool {
     flags & CREATED != 0 || flags & TEMPORARY != 0 && !failed
 }
 
-#[expect(clippy::wildcard_enum_match_arm, reason = "the other values are no bits")]
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "the other values are no bits"
+)]
 fn number(parameter: &Parameter) -> Option<u64> {
     match &parameter.value {
-        ParameterValue::Unsigned(bits) | ParameterValue::Octal(bits) | ParameterValue::Hex(bits) => Some(*bits),
+        ParameterValue::Unsigned(bits)
+        | ParameterValue::Octal(bits)
+        | ParameterValue::Hex(bits) => Some(*bits),
         ParameterValue::Flags(bits, _) | ParameterValue::Enum(bits, _) => Some(*bits),
         ParameterValue::Mode(mode) => Some((*mode).into()),
         _ => None,

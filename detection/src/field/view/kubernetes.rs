@@ -18,12 +18,20 @@ const KINDS: [(&str, &str); 9] = [
 ];
 
 pub(super) fn value<'a>(container: &'a Container, field: &FieldRef) -> Option<Value<'a>> {
-    let (short, attribute) = field.field().name.strip_prefix("k8smeta.")?.split_once('.')?;
+    let (short, attribute) = field
+        .field()
+        .name
+        .strip_prefix("k8smeta.")?
+        .split_once('.')?;
     let found = container.pod_objects.iter().find(|object| match short {
         "workload" => object.is_workload,
         _ => KINDS.contains(&(short, &object.kind)),
     });
-    let labels = || found.map(|it| &*it.labels).or_else(|| pod_labels(container).filter(|_| short == "pod"));
+    let labels = || {
+        found
+            .map(|it| &*it.labels)
+            .or_else(|| pod_labels(container).filter(|_| short == "pod"))
+    };
     // The runtime knows the first four.
     Some(Value::text(match (short, attribute) {
         ("ns", "name") => container.pod_namespace.as_deref()?,
@@ -36,7 +44,10 @@ pub(super) fn value<'a>(container: &'a Container, field: &FieldRef) -> Option<Va
         (_, "label") => return label(labels()?, &field.argument),
         _ => {
             return Some(Value::List(
-                labels()?.iter().map(|(key, value)| Value::owned(format!("{key}:{value}"))).collect(),
+                labels()?
+                    .iter()
+                    .map(|(key, value)| Value::owned(format!("{key}:{value}")))
+                    .collect(),
             ));
         }
     }))

@@ -31,14 +31,33 @@ pub struct EventView<'a> {
 impl<'a> EventView<'a> {
     /// Creates the view with the path that the program passed.
     pub fn new(event: &'a Event, context: &'a OutputContext) -> Self {
-        Self { event, context, alias: None, path_alias: None }
+        Self {
+            event,
+            context,
+            alias: None,
+            path_alias: None,
+        }
     }
 
     /// Returns a view for each other name of the file.
     pub fn aliases(self) -> impl Iterator<Item = Self> {
-        let aliases = self.event.fd.as_ref().map(|fd| fd.aliases.as_slice()).unwrap_or_default();
-        let of_paths = self.event.path_aliases.iter().map(move |alias| Self { path_alias: Some(alias), ..self });
-        aliases.iter().map(move |alias| Self { alias: Some(alias), ..self }).chain(of_paths)
+        let aliases = self
+            .event
+            .fd
+            .as_ref()
+            .map(|fd| fd.aliases.as_slice())
+            .unwrap_or_default();
+        let of_paths = self.event.path_aliases.iter().map(move |alias| Self {
+            path_alias: Some(alias),
+            ..self
+        });
+        aliases
+            .iter()
+            .map(move |alias| Self {
+                alias: Some(alias),
+                ..self
+            })
+            .chain(of_paths)
     }
 
     /// Returns the process (0) or one of its ancestors (1 is the parent).
@@ -67,27 +86,46 @@ impl<'a> EventView<'a> {
         let needs_process = match class {
             Class::Process | Class::User | Class::Group => true,
             Class::Container => self.event.process.container.is_none(),
-            Class::Event | Class::Descriptor | Class::Path | Class::Poll | Class::Kubernetes | Class::Internal => false,
+            Class::Event
+            | Class::Descriptor
+            | Class::Path
+            | Class::Poll
+            | Class::Kubernetes
+            | Class::Internal => false,
             Class::KubernetesAudit | Class::Json => false,
         };
-        needs_process && self.details().is_some_and(|details| details.without_process)
+        needs_process
+            && self
+                .details()
+                .is_some_and(|details| details.without_process)
     }
 
     /// Returns the values that conditions use most, without the dispatch by class.
     #[inline(always)]
     fn frequent_value(&self, id: FieldId) -> Option<Value<'a>> {
-        if self.details().is_some_and(|details| details.without_process) {
+        if self
+            .details()
+            .is_some_and(|details| details.without_process)
+        {
             return None;
         }
         let process = &*self.event.process;
-        #[expect(clippy::wildcard_enum_match_arm, reason = "the other fields are less frequent")]
+        #[expect(
+            clippy::wildcard_enum_match_arm,
+            reason = "the other fields are less frequent"
+        )]
         Some(match id {
             FieldId::ProcName => Value::text(&process.name),
             FieldId::ProcExe => Value::text(&process.exe),
             FieldId::ProcExepath => Value::text(&process.exe_path),
             FieldId::ProcCmdline => Value::text(&process.command_line),
             FieldId::ProcPname => Value::text(&self.event.lineage.first()?.name),
-            FieldId::ContainerId => Value::text(process.container.as_ref().map_or(container::HOST, |it| &it.id)),
+            FieldId::ContainerId => Value::text(
+                process
+                    .container
+                    .as_ref()
+                    .map_or(container::HOST, |it| &it.id),
+            ),
             FieldId::FdName => Value::text(descriptor::name(*self)?),
             FieldId::FdNameraw => Value::text(descriptor::raw_name(*self)?),
             FieldId::FdDirectory => Value::text(descriptor::directory(*self)?),
@@ -103,7 +141,12 @@ impl<'a> EventView<'a> {
     /// The same as [`Fields::any_value`], for any field.
     fn any_other_value(&self, field: &FieldRef, test: &mut dyn FnMut(&Value<'_>) -> bool) -> bool {
         let ends = || {
-            self.event.fd.as_ref().and_then(|fd| fd.socket.as_ref()).into_iter().flat_map(|it| [it.local, it.remote])
+            self.event
+                .fd
+                .as_ref()
+                .and_then(|fd| fd.socket.as_ref())
+                .into_iter()
+                .flat_map(|it| [it.local, it.remote])
         };
         match (field.id, &field.argument) {
             // Falco writes outputs of captures when the event already counts as the previous one. Conditions are not
@@ -111,7 +154,9 @@ impl<'a> EventView<'a> {
             (FieldId::EvtDeltatime | FieldId::EvtDeltatimeNs | FieldId::EvtDeltatimeS, _) => {
                 test(&Value::Unsigned(generic::since_previous(*self, field.id)))
             }
-            (FieldId::EvtAround, argument) => generic::distance_ms(*self, argument).is_some_and(|it| test(&it)),
+            (FieldId::EvtAround, argument) => {
+                generic::distance_ms(*self, argument).is_some_and(|it| test(&it))
+            }
             // In outputs Falco prints networks as `<IPNET>`.
             (FieldId::FdCnet | FieldId::FdSnet | FieldId::FdLnet | FieldId::FdRnet, _) => {
                 descriptor::network(*self, field.id).is_some_and(|value| test(&value))
@@ -121,17 +166,20 @@ impl<'a> EventView<'a> {
                 let known = self.event.fd.as_ref().filter(|fd| fd.kind.is_some());
                 known.is_some_and(|fd| test(&Value::Signed(fd.device.cast_signed())))
             }
-            (FieldId::FdCipName | FieldId::FdSipName | FieldId::FdLipName | FieldId::FdRipName, _) => {
-                on_demand::any_host_name(*self, field.id, test)
-            }
+            (
+                FieldId::FdCipName | FieldId::FdSipName | FieldId::FdLipName | FieldId::FdRipName,
+                _,
+            ) => on_demand::any_host_name(*self, field.id, test),
             (FieldId::FdIp | FieldId::FdNet, _) => {
-                let mut addresses =
-                    ends().flatten().map(|end| end.address).chain(descriptor::unspecified_address(*self));
+                let mut addresses = ends()
+                    .flatten()
+                    .map(|end| end.address)
+                    .chain(descriptor::unspecified_address(*self));
                 addresses.any(|address| test(&Value::Address(address)))
             }
-            (FieldId::FdPort | FieldId::FdProto, _) => {
-                ends().flatten().any(|end| test(&Value::Unsigned(end.port.into())))
-            }
+            (FieldId::FdPort | FieldId::FdProto, _) => ends()
+                .flatten()
+                .any(|end| test(&Value::Unsigned(end.port.into()))),
             (
                 FieldId::ProcAname
                 | FieldId::ProcAexe
@@ -139,13 +187,14 @@ impl<'a> EventView<'a> {
                 | FieldId::ProcAcmdline
                 | FieldId::ProcApid,
                 Argument::None,
-            ) => self
-                .family()
-                .skip(1)
-                .any(|ancestor| process::of_ancestor(ancestor, field.id).is_some_and(|it| test(&it))),
-            (FieldId::ProcAkey, _) if !self.lacks_process(Class::Process) => std::iter::once(self.event.process.key)
-                .chain(process::forebears(*self))
-                .any(|it| test(&process::key(it))),
+            ) => self.family().skip(1).any(|ancestor| {
+                process::of_ancestor(ancestor, field.id).is_some_and(|it| test(&it))
+            }),
+            (FieldId::ProcAkey, _) if !self.lacks_process(Class::Process) => {
+                std::iter::once(self.event.process.key)
+                    .chain(process::forebears(*self))
+                    .any(|it| test(&process::key(it)))
+            }
             (FieldId::EvtArg, argument) => generic::test_argument(*self, argument, test),
             (FieldId::ProcEnv, Argument::None) if !self.lacks_process(Class::Process) => {
                 process::test_environment(&self.event.process, test)
@@ -156,7 +205,8 @@ impl<'a> EventView<'a> {
 
     /// Returns the process and its ancestors, nearest first.
     fn family(self) -> impl Iterator<Item = &'a Process> {
-        std::iter::once(&*self.event.process).chain(self.event.lineage.iter().map(|process| &**process))
+        std::iter::once(&*self.event.process)
+            .chain(self.event.lineage.iter().map(|process| &**process))
     }
 }
 

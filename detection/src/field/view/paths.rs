@@ -4,7 +4,10 @@ use super::super::{FieldId, Value};
 use super::{EventView, descriptor, generic};
 use crate::event::{Event, EventKind, ParameterValue, kinds};
 
-#[expect(clippy::wildcard_enum_match_arm, reason = "the class has no other fields")]
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "the class has no other fields"
+)]
 pub(super) fn value(view: EventView<'_>, id: FieldId) -> Option<Value<'_>> {
     if id.is_changed_path() {
         return changed(view, id);
@@ -16,7 +19,9 @@ pub(super) fn value(view: EventView<'_>, id: FieldId) -> Option<Value<'_>> {
         return None;
     }
     let kind = view.event.kind;
-    if matches!(kind, kinds::FCHMOD | kinds::FCHOWN) && matches!(id, FieldId::FsPathName | FieldId::FsPathNameraw) {
+    if matches!(kind, kinds::FCHMOD | kinds::FCHOWN)
+        && matches!(id, FieldId::FsPathName | FieldId::FsPathNameraw)
+    {
         return descriptor::name(view).map(Value::text);
     }
     let (parameter, raw) = match id {
@@ -32,9 +37,19 @@ pub(super) fn value(view: EventView<'_>, id: FieldId) -> Option<Value<'_>> {
 }
 
 fn key(view: EventView<'_>) -> Option<Value<'_>> {
-    let Event { kind, process, fd, result, .. } = view.event;
+    let Event {
+        kind,
+        process,
+        fd,
+        result,
+        ..
+    } = view.event;
     let (device, inode, generation) = match *kind {
-        kinds::EXECVE if *result == Some(0) => (process.exe_device, process.exe_inode, process.exe_generation),
+        kinds::EXECVE if *result == Some(0) => (
+            process.exe_device,
+            process.exe_inode,
+            process.exe_generation,
+        ),
         kinds::OPEN | kinds::OPENAT | kinds::OPENAT2 | kinds::OPEN_BY_HANDLE_AT | kinds::CREAT => {
             fd.as_ref().map(|fd| (fd.device, fd.inode, fd.generation))?
         }
@@ -49,13 +64,16 @@ fn changed(view: EventView<'_>, id: FieldId) -> Option<Value<'_>> {
     let kind = view.event.kind;
     let is_written = id == FieldId::FsPathWritten;
     if is_written
-        && (kind == kinds::CREAT || generic::open_flags(view).is_some_and(|flags| flags & generic::WRITE != 0))
+        && (kind == kinds::CREAT
+            || generic::open_flags(view).is_some_and(|flags| flags & generic::WRITE != 0))
     {
         return descriptor::name(view).map(Value::text);
     }
     let parameter = changed_parameter(kind, id)?;
     match view.path_alias {
-        Some(alias) => if is_written { &alias.new } else { &alias.old }.as_deref().map(Value::text),
+        Some(alias) => if is_written { &alias.new } else { &alias.old }
+            .as_deref()
+            .map(Value::text),
         None => path(view, parameter, false),
     }
 }
@@ -63,9 +81,15 @@ fn changed(view: EventView<'_>, id: FieldId) -> Option<Value<'_>> {
 fn changed_parameter(kind: EventKind, id: FieldId) -> Option<&'static str> {
     use FieldId::{FsPathLinked, FsPathRemoved, FsPathWritten};
     Some(match (id, kind) {
-        (FsPathWritten, kinds::RENAME | kinds::RENAMEAT | kinds::RENAMEAT2 | kinds::LINK | kinds::LINKAT) => "newpath",
+        (
+            FsPathWritten,
+            kinds::RENAME | kinds::RENAMEAT | kinds::RENAMEAT2 | kinds::LINK | kinds::LINKAT,
+        ) => "newpath",
         (FsPathWritten, kinds::SYMLINK | kinds::SYMLINKAT) => "linkpath",
-        (FsPathWritten, kinds::MKDIR | kinds::MKDIRAT | kinds::MKNOD | kinds::MKNODAT | kinds::TRUNCATE)
+        (
+            FsPathWritten,
+            kinds::MKDIR | kinds::MKDIRAT | kinds::MKNOD | kinds::MKNODAT | kinds::TRUNCATE,
+        )
         | (FsPathRemoved, kinds::UNLINK | kinds::RMDIR) => "path",
         (FsPathRemoved, kinds::UNLINKAT) => "name",
         (FsPathRemoved, kinds::RENAME | kinds::RENAMEAT | kinds::RENAMEAT2)
@@ -85,8 +109,18 @@ fn succeeded(view: EventView<'_>) -> bool {
 
 fn single(kind: EventKind) -> Option<&'static str> {
     Some(match kind {
-        kinds::MKDIR | kinds::MKDIRAT | kinds::RMDIR | kinds::UNLINK | kinds::CHOWN | kinds::LCHOWN => "path",
-        kinds::UNLINKAT | kinds::UMOUNT | kinds::UMOUNT2 | kinds::OPEN | kinds::OPENAT | kinds::OPENAT2 => "name",
+        kinds::MKDIR
+        | kinds::MKDIRAT
+        | kinds::RMDIR
+        | kinds::UNLINK
+        | kinds::CHOWN
+        | kinds::LCHOWN => "path",
+        kinds::UNLINKAT
+        | kinds::UMOUNT
+        | kinds::UMOUNT2
+        | kinds::OPEN
+        | kinds::OPENAT
+        | kinds::OPENAT2 => "name",
         kinds::CHMOD | kinds::FCHMODAT => "filename",
         kinds::FCHOWNAT => "pathname",
         kinds::QUOTACTL => "special",
@@ -105,7 +139,10 @@ fn pair(kind: EventKind) -> Option<(&'static str, &'static str)> {
     })
 }
 
-#[expect(clippy::wildcard_enum_match_arm, reason = "the other values are not paths")]
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "the other values are not paths"
+)]
 fn path<'a>(view: EventView<'a>, parameter: &str, raw: bool) -> Option<Value<'a>> {
     match &generic::named(view, parameter)?.value {
         ParameterValue::Path { given, resolved } => match (raw, resolved) {

@@ -13,7 +13,10 @@ const ARGUMENT_BYTES: usize = 4096;
 /// Maximum size of the stored environment.
 const ENVIRONMENT_BYTES: usize = 4096;
 
-#[expect(clippy::wildcard_enum_match_arm, reason = "the other fields of the class are never set")]
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "the other fields of the class are never set"
+)]
 pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'a>> {
     let process = &*view.event.process;
     let parent = || view.ancestor(1);
@@ -37,13 +40,19 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
         FieldId::ProcAenv => return ancestor_environment(view, &field.argument),
         FieldId::ProcArgs => arguments(process, &field.argument),
         FieldId::ProcCmdnargs => Value::Unsigned(process.arguments.len() as u64),
-        FieldId::ProcCmdlenargs => Value::Unsigned(process.arguments.iter().map(|it| it.len() as u64).sum()),
+        FieldId::ProcCmdlenargs => {
+            Value::Unsigned(process.arguments.iter().map(|it| it.len() as u64).sum())
+        }
         FieldId::ProcExeline => Value::owned(exe_line(process)),
         FieldId::ProcCommandline => all_arguments(process),
         FieldId::ProcPcommandline => all_arguments(parent()?),
-        FieldId::ProcDirectory => {
-            Value::text(process.cwd.strip_suffix('/').filter(|it| !it.is_empty()).unwrap_or(&process.cwd))
-        }
+        FieldId::ProcDirectory => Value::text(
+            process
+                .cwd
+                .strip_suffix('/')
+                .filter(|it| !it.is_empty())
+                .unwrap_or(&process.cwd),
+        ),
         FieldId::ProcKey | FieldId::ProcAkey => key(process.key),
         FieldId::ProcPkey => key(forebears(view).next()?),
         FieldId::ProcTree => key(view.event.tree()),
@@ -51,7 +60,12 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
         FieldId::ProcScript => Value::text(process.script.as_deref()?),
         FieldId::ProcExecCount => Value::Unsigned(process.exec_count.into()),
         FieldId::ProcCwd => Value::text(&process.cwd),
-        FieldId::ProcLoginshellid => Value::Signed(view.family().filter(|it| it.name.ends_with("sh")).last()?.pid),
+        FieldId::ProcLoginshellid => Value::Signed(
+            view.family()
+                .filter(|it| it.name.ends_with("sh"))
+                .last()?
+                .pid,
+        ),
         FieldId::ProcTty => Value::Unsigned(process.tty.into()),
         FieldId::ProcPid => Value::Signed(process.pid),
         FieldId::ProcPpid => Value::Signed(parent()?.pid),
@@ -97,9 +111,15 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
         | FieldId::ProcExeInoMtime
         | FieldId::ProcExeInoCtimeDurationProcStart
         | FieldId::ProcExeInoCtimeDurationPidnsStart => return executable(process, field.id),
-        FieldId::ThreadCapPermitted => Value::owned(capability::names(process.capabilities.permitted)),
-        FieldId::ThreadCapInheritable => Value::owned(capability::names(process.capabilities.inheritable)),
-        FieldId::ThreadCapEffective => Value::owned(capability::names(process.capabilities.effective)),
+        FieldId::ThreadCapPermitted => {
+            Value::owned(capability::names(process.capabilities.permitted))
+        }
+        FieldId::ThreadCapInheritable => {
+            Value::owned(capability::names(process.capabilities.inheritable))
+        }
+        FieldId::ThreadCapEffective => {
+            Value::owned(capability::names(process.capabilities.effective))
+        }
         FieldId::ThreadTid => Value::Signed(view.event.thread_id),
         FieldId::ThreadVtid => Value::Signed(known(view.event.virtual_thread_id)?),
         FieldId::ThreadIsmain => Value::Bool(view.event.thread_id == process.pid),
@@ -115,7 +135,10 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
 }
 
 /// Returns the fields that exist for events without a process.
-#[expect(clippy::wildcard_enum_match_arm, reason = "the other fields need a process")]
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "the other fields need a process"
+)]
 pub(super) fn without_process<'a>(view: EventView<'a>, id: FieldId) -> Option<Value<'a>> {
     match id {
         FieldId::ThreadTid => Some(Value::Signed(view.event.thread_id)),
@@ -125,18 +148,31 @@ pub(super) fn without_process<'a>(view: EventView<'a>, id: FieldId) -> Option<Va
 }
 
 /// Returns the resource usage: from the capture, or read from the host for live events.
-#[expect(clippy::wildcard_enum_match_arm, reason = "the other fields of the class are never set")]
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "the other fields of the class are never set"
+)]
 fn resources(view: EventView<'_>, id: FieldId) -> Option<Value<'_>> {
-    let Some(details) = view.details() else { return on_demand::process(view, id) };
+    let Some(details) = view.details() else {
+        return on_demand::process(view, id);
+    };
     let [size, resident, swapped] = details.memory_kib;
-    let main = |kib: u64| if view.event.thread_id == view.event.process.pid { kib } else { 0 };
+    let main = |kib: u64| {
+        if view.event.thread_id == view.event.process.pid {
+            kib
+        } else {
+            0
+        }
+    };
     let standard = |fd: usize| details.standard[fd].as_ref();
     Some(match id {
         FieldId::ProcNthreads => Value::Unsigned(details.threads),
         FieldId::ProcNchilds => Value::Unsigned(details.threads.saturating_sub(1)),
         FieldId::ProcFdlimit => Value::Signed(details.fd_limit),
         FieldId::ProcFdopencount => Value::Unsigned(details.fd_count),
-        FieldId::ProcFdusage => Value::Float(on_demand::percentage(details.fd_count, details.fd_limit)),
+        FieldId::ProcFdusage => {
+            Value::Float(on_demand::percentage(details.fd_count, details.fd_limit))
+        }
         FieldId::ProcVmsize => Value::Unsigned(size),
         FieldId::ProcVmrss => Value::Unsigned(resident),
         FieldId::ProcVmswap => Value::Unsigned(swapped),
@@ -154,7 +190,10 @@ fn resources(view: EventView<'_>, id: FieldId) -> Option<Value<'_>> {
     })
 }
 
-#[expect(clippy::wildcard_enum_match_arm, reason = "users and groups have no other fields")]
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "users and groups have no other fields"
+)]
 pub(super) fn account(view: EventView<'_>, id: FieldId) -> Option<Value<'_>> {
     let process = &*view.event.process;
     Some(match id {
@@ -162,9 +201,11 @@ pub(super) fn account(view: EventView<'_>, id: FieldId) -> Option<Value<'_>> {
         FieldId::UserName => Value::text(&process.user.name),
         FieldId::UserHomedir => Value::text(or_na(&process.user, &process.user.home)),
         FieldId::UserShell => Value::text(or_na(&process.user, &process.user.shell)),
-        FieldId::UserLoginuid => {
-            Value::Signed(if process.login_user.id == u32::MAX { -1 } else { process.login_user.id.into() })
-        }
+        FieldId::UserLoginuid => Value::Signed(if process.login_user.id == u32::MAX {
+            -1
+        } else {
+            process.login_user.id.into()
+        }),
         FieldId::UserLoginname => Value::text(&process.login_user.name),
         FieldId::GroupGid => Value::Unsigned(process.group.id.into()),
         FieldId::GroupName => Value::text(&process.group.name),
@@ -173,7 +214,10 @@ pub(super) fn account(view: EventView<'_>, id: FieldId) -> Option<Value<'_>> {
 }
 
 /// Returns the value of a `proc.a*` field for one ancestor.
-#[expect(clippy::wildcard_enum_match_arm, reason = "the other fields have no ancestors")]
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "the other fields have no ancestors"
+)]
 pub(super) fn of_ancestor(process: &Process, id: FieldId) -> Option<Value<'_>> {
     Some(match id {
         FieldId::ProcAname => Value::text(&process.name),
@@ -191,8 +235,13 @@ fn ancestor<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'a>> {
     if field.argument != Argument::None {
         return of_ancestor(indexed(view, &field.argument)?, field.id);
     }
-    let values = view.family().skip(1).filter_map(|process| of_ancestor(process, field.id));
-    let texts: Vec<String> = values.map(|value| value.to_field_value().to_string()).collect();
+    let values = view
+        .family()
+        .skip(1)
+        .filter_map(|process| of_ancestor(process, field.id));
+    let texts: Vec<String> = values
+        .map(|value| value.to_field_value().to_string())
+        .collect();
     let first = texts.iter().position(|text| !text.is_empty())?;
     Some(Value::owned(texts[first..].join(" ")))
 }
@@ -209,10 +258,14 @@ fn indexed<'a>(view: EventView<'a>, argument: &Argument) -> Option<&'a Process> 
 fn arguments<'a>(process: &'a Process, argument: &Argument) -> Value<'a> {
     match argument {
         Argument::Index(index) => {
-            let one = usize::try_from(*index).ok().and_then(|index| process.arguments.get(index));
+            let one = usize::try_from(*index)
+                .ok()
+                .and_then(|index| process.arguments.get(index));
             Value::text(one.map(|it| &**it).unwrap_or_default())
         }
-        Argument::None | Argument::Key(_) | Argument::Pattern(_) => Value::text(&process.arguments_text),
+        Argument::None | Argument::Key(_) | Argument::Pattern(_) => {
+            Value::text(&process.arguments_text)
+        }
     }
 }
 
@@ -220,12 +273,17 @@ fn arguments<'a>(process: &'a Process, argument: &Argument) -> Value<'a> {
 fn environment<'a>(process: &'a Process, argument: &Argument) -> Option<Value<'a>> {
     match argument {
         Argument::Key(name) => Some(Value::text(variable(process, name).unwrap_or_default())),
-        Argument::None | Argument::Index(_) | Argument::Pattern(_) => Some(Value::owned(process.environment.join(" "))),
+        Argument::None | Argument::Index(_) | Argument::Pattern(_) => {
+            Some(Value::owned(process.environment.join(" ")))
+        }
     }
 }
 
 /// Tests the environment without a heap allocation.
-pub(super) fn test_environment(process: &Process, mut test: impl FnMut(&Value<'_>) -> bool) -> bool {
+pub(super) fn test_environment(
+    process: &Process,
+    mut test: impl FnMut(&Value<'_>) -> bool,
+) -> bool {
     let mut text = SmallVec::<[u8; ENVIRONMENT_BYTES]>::new();
     for (place, pair) in process.environment.iter().enumerate() {
         if place > 0 {
@@ -233,11 +291,16 @@ pub(super) fn test_environment(process: &Process, mut test: impl FnMut(&Value<'_
         }
         text.extend_from_slice(pair.as_bytes());
     }
-    test(&Value::text(std::str::from_utf8(&text).expect("it consists of UTF-8 strings")))
+    test(&Value::text(
+        std::str::from_utf8(&text).expect("it consists of UTF-8 strings"),
+    ))
 }
 
 fn variable<'a>(process: &'a Process, name: &str) -> Option<&'a str> {
-    let mut pairs = process.environment.iter().filter_map(|pair| pair.split_once('='));
+    let mut pairs = process
+        .environment
+        .iter()
+        .filter_map(|pair| pair.split_once('='));
     pairs.find(|(key, _)| *key == name).map(|(_, value)| value)
 }
 
@@ -245,11 +308,16 @@ fn variable<'a>(process: &'a Process, name: &str) -> Option<&'a str> {
 fn ancestor_environment<'a>(view: EventView<'a>, argument: &Argument) -> Option<Value<'a>> {
     match argument {
         Argument::Key(name) => {
-            let found = view.family().skip(1).find_map(|process| variable(process, name));
+            let found = view
+                .family()
+                .skip(1)
+                .find_map(|process| variable(process, name));
             Some(Value::text(found.unwrap_or_default()))
         }
         Argument::Index(_) => Some(Value::owned(indexed(view, argument)?.environment.join(" "))),
-        Argument::None | Argument::Pattern(_) => Some(Value::owned(view.event.process.environment.join(" "))),
+        Argument::None | Argument::Pattern(_) => {
+            Some(Value::owned(view.event.process.environment.join(" ")))
+        }
     }
 }
 
@@ -259,7 +327,11 @@ fn exe_line(process: &Process) -> String {
 }
 
 fn all_arguments(process: &Process) -> Value<'_> {
-    if process.arguments.is_empty() { Value::text(&process.exe) } else { Value::owned(exe_line(process)) }
+    if process.arguments.is_empty() {
+        Value::text(&process.exe)
+    } else {
+        Value::owned(exe_line(process))
+    }
 }
 
 pub(super) fn key(key: ProcessKey) -> Value<'static> {
@@ -268,8 +340,17 @@ pub(super) fn key(key: ProcessKey) -> Value<'static> {
 
 /// Returns the process that has forked that of the event, and so on. Falco's captures have only the current ancestors.
 pub(super) fn forebears(view: EventView<'_>) -> impl Iterator<Item = ProcessKey> {
-    let current = view.event.lineage.iter().filter(move |_| view.details().is_some());
-    view.event.process.forebears.iter().copied().chain(current.map(|process| process.key))
+    let current = view
+        .event
+        .lineage
+        .iter()
+        .filter(move |_| view.details().is_some());
+    view.event
+        .process
+        .forebears
+        .iter()
+        .copied()
+        .chain(current.map(|process| process.key))
 }
 
 fn known(id: i64) -> Option<i64> {
@@ -287,10 +368,17 @@ fn since<'a>(view: EventView<'_>, process: &Process) -> Option<Value<'a>> {
 
 /// As in Falco, `<NA>` if the account does not exist.
 fn or_na<'a>(user: &User, text: &'a str) -> &'a str {
-    if text.is_empty() && &*user.name == "<NA>" { "<NA>" } else { text }
+    if text.is_empty() && &*user.name == "<NA>" {
+        "<NA>"
+    } else {
+        text
+    }
 }
 
-#[expect(clippy::wildcard_enum_match_arm, reason = "the function is called only for fields of the executable")]
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "the function is called only for fields of the executable"
+)]
 fn executable<'a>(process: &Process, id: FieldId) -> Option<Value<'a>> {
     if process.exe_inode == 0 {
         return None;
@@ -301,7 +389,9 @@ fn executable<'a>(process: &Process, id: FieldId) -> Option<Value<'a>> {
         FieldId::ProcExeInoCtime => Value::Unsigned(changed),
         FieldId::ProcExeInoMtime => Value::Unsigned(process.exe_modified_at.0),
         // As in Falco, the result wraps around if the process is older than its executable.
-        FieldId::ProcExeInoCtimeDurationProcStart => Value::Unsigned(process.started_at.0.wrapping_sub(changed)),
+        FieldId::ProcExeInoCtimeDurationProcStart => {
+            Value::Unsigned(process.started_at.0.wrapping_sub(changed))
+        }
         _ => Value::Unsigned(changed.checked_sub(set(process.pid_namespace_started_at)?)?),
     })
 }
@@ -328,7 +418,12 @@ impl Group {
 /// has exited, it is the oldest ancestor in the same group without a gap.
 fn leader<'a>(view: EventView<'a>, group: Group, text: fn(&'a Process) -> &'a str) -> Value<'a> {
     if let Some(details) = view.details() {
-        return Value::text(details.leaders[group as usize].as_deref().map(text).unwrap_or_default());
+        return Value::text(
+            details.leaders[group as usize]
+                .as_deref()
+                .map(text)
+                .unwrap_or_default(),
+        );
     }
     let process = &*view.event.process;
     let id = group.id(process);
@@ -338,6 +433,10 @@ fn leader<'a>(view: EventView<'a>, group: Group, text: fn(&'a Process) -> &'a st
     let host = matches!(group, Group::Host) || process.virtual_pid == process.pid;
     let direct = || view.family().find(|it| it.pid == id);
     let oldest = || view.family().take_while(|it| group.id(it) == id).last();
-    let leader = if host { direct().or_else(oldest) } else { oldest() };
+    let leader = if host {
+        direct().or_else(oldest)
+    } else {
+        oldest()
+    };
     Value::text(leader.map(text).unwrap_or_default())
 }

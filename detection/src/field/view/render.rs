@@ -26,9 +26,12 @@ pub(super) fn all(parameters: &[Parameter]) -> String {
         text.push('=');
         text.push_str(&raw);
         // For paths Falco prints the resolved text even if it is the same.
-        let differs =
-            |resolved: &Cow<'_, str>| *resolved != raw || matches!(parameter.value, ParameterValue::Path { .. });
-        if let Some(resolved) = resolved(&parameter.value).filter(|it| !it.is_empty() && differs(it)) {
+        let differs = |resolved: &Cow<'_, str>| {
+            *resolved != raw || matches!(parameter.value, ParameterValue::Path { .. })
+        };
+        if let Some(resolved) =
+            resolved(&parameter.value).filter(|it| !it.is_empty() && differs(it))
+        {
             text.push('(');
             text.push_str(&resolved);
             text.push(')');
@@ -39,32 +42,61 @@ pub(super) fn all(parameters: &[Parameter]) -> String {
 
 /// Returns the resolved text, or the raw text if there is none.
 fn text(value: &ParameterValue) -> Cow<'_, str> {
-    resolved(value).filter(|resolved| !resolved.is_empty()).unwrap_or_else(|| raw(value))
+    resolved(value)
+        .filter(|resolved| !resolved.is_empty())
+        .unwrap_or_else(|| raw(value))
 }
 
 /// Returns the value for comparisons and outputs: bytes for data, otherwise text.
 pub(super) fn compared(value: &ParameterValue) -> Value<'_> {
-    if let ParameterValue::Bytes(bytes) = value { Value::Bytes(Cow::Borrowed(bytes)) } else { Value::Text(text(value)) }
+    if let ParameterValue::Bytes(bytes) = value {
+        Value::Bytes(Cow::Borrowed(bytes))
+    } else {
+        Value::Text(text(value))
+    }
 }
 
 /// Returns the same value for conditions, but formats texts in `scratch` to avoid heap allocations.
 pub(super) fn compared_in<'a>(value: &'a ParameterValue, scratch: &'a mut Scratch) -> Value<'a> {
-    #[expect(clippy::wildcard_enum_match_arm, reason = "the other values are already text, or rare in conditions")]
+    #[expect(
+        clippy::wildcard_enum_match_arm,
+        reason = "the other values are already text, or rare in conditions"
+    )]
     let made = match value {
         ParameterValue::Flags(bits, table) => scratch.names(*bits, flag_names_of(*bits, table)),
-        ParameterValue::Enum(number, table) => scratch.names(*number, enum_names_of(*number, table)),
+        ParameterValue::Enum(number, table) => {
+            scratch.names(*number, enum_names_of(*number, table))
+        }
         ParameterValue::Signed(number) => write!(scratch, "{number}"),
         ParameterValue::Errno(number) if *number >= 0 => write!(scratch, "{number}"),
         ParameterValue::Unsigned(number) => write!(scratch, "{number}"),
         ParameterValue::Hex(number) => write!(scratch, "{number:X}"),
         ParameterValue::Octal(number) => write!(scratch, "{}{number:o}", leading_zero(*number)),
-        ParameterValue::Fd { number: 0.., kind: Some(kind), protocol, name } => {
-            write!(scratch, "<{}{}>{name}", kind.character(), protocol_character(*protocol))
+        ParameterValue::Fd {
+            number: 0..,
+            kind: Some(kind),
+            protocol,
+            name,
+        } => {
+            write!(
+                scratch,
+                "<{}{}>{name}",
+                kind.character(),
+                protocol_character(*protocol)
+            )
         }
-        ParameterValue::Fd { number: number @ 0.., kind: None, .. } => write!(scratch, "{number}"),
-        ParameterValue::Pid { id, name } if name.as_deref().is_none_or(str::is_empty) => write!(scratch, "{id}"),
+        ParameterValue::Fd {
+            number: number @ 0..,
+            kind: None,
+            ..
+        } => write!(scratch, "{number}"),
+        ParameterValue::Pid { id, name } if name.as_deref().is_none_or(str::is_empty) => {
+            write!(scratch, "{id}")
+        }
         // Modes without permissions are printed as a number.
-        ParameterValue::Mode(mode) if mode & 0o7777 != 0 => scratch.names(0, mode_names_of((*mode).into())),
+        ParameterValue::Mode(mode) if mode & 0o7777 != 0 => {
+            scratch.names(0, mode_names_of((*mode).into()))
+        }
         _ => return compared(value),
     };
     made.expect("writing to a scratch buffer does not fail");
@@ -80,14 +112,22 @@ const SCRATCH_BYTES: usize = 256;
 
 impl Scratch {
     /// Writes the names separated by `|`, or the number if there are none.
-    fn names(&mut self, number: u64, names: impl Iterator<Item = &'static str>) -> std::fmt::Result {
+    fn names(
+        &mut self,
+        number: u64,
+        names: impl Iterator<Item = &'static str>,
+    ) -> std::fmt::Result {
         for name in names {
             if !self.0.is_empty() {
                 self.write_char('|')?;
             }
             self.write_str(name)?;
         }
-        if self.0.is_empty() { write!(self, "{number}") } else { Ok(()) }
+        if self.0.is_empty() {
+            write!(self, "{number}")
+        } else {
+            Ok(())
+        }
     }
 
     fn as_str(&self) -> &str {
@@ -106,13 +146,17 @@ impl std::fmt::Write for Scratch {
 pub(super) fn native(value: &ParameterValue) -> Option<Value<'_>> {
     Some(match value {
         ParameterValue::Signed(number) | ParameterValue::Errno(number) => Value::Signed(*number),
-        ParameterValue::Fd { number, .. } | ParameterValue::Pid { id: number, .. } => Value::Signed(*number),
-        ParameterValue::Unsigned(number) | ParameterValue::Flags(number, _) | ParameterValue::Enum(number, _) => {
-            Value::Unsigned(*number)
+        ParameterValue::Fd { number, .. } | ParameterValue::Pid { id: number, .. } => {
+            Value::Signed(*number)
         }
+        ParameterValue::Unsigned(number)
+        | ParameterValue::Flags(number, _)
+        | ParameterValue::Enum(number, _) => Value::Unsigned(*number),
         ParameterValue::Hex(number) | ParameterValue::Octal(number) => Value::Unsigned(*number),
         ParameterValue::Mode(mode) => Value::Unsigned((*mode).into()),
-        ParameterValue::Uid { id, .. } | ParameterValue::Gid { id, .. } => Value::Unsigned((*id).into()),
+        ParameterValue::Uid { id, .. } | ParameterValue::Gid { id, .. } => {
+            Value::Unsigned((*id).into())
+        }
         ParameterValue::Path { given: text, .. } | ParameterValue::Text(text) => Value::text(text),
         ParameterValue::Bytes(bytes) => Value::Bytes(Cow::Borrowed(bytes)),
         ParameterValue::Shown { .. } | ParameterValue::Empty => return None,
@@ -128,11 +172,15 @@ fn raw(value: &ParameterValue) -> Cow<'_, str> {
     match value {
         ParameterValue::Empty => Cow::Borrowed("<NA>"),
         ParameterValue::Signed(number) | ParameterValue::Errno(number) => number.to_string().into(),
-        ParameterValue::Fd { number, .. } | ParameterValue::Pid { id: number, .. } => number.to_string().into(),
-        ParameterValue::Unsigned(number) | ParameterValue::Flags(number, _) | ParameterValue::Enum(number, _) => {
+        ParameterValue::Fd { number, .. } | ParameterValue::Pid { id: number, .. } => {
             number.to_string().into()
         }
-        ParameterValue::Uid { id: u32::MAX, .. } | ParameterValue::Gid { id: u32::MAX, .. } => Cow::Borrowed("-1"),
+        ParameterValue::Unsigned(number)
+        | ParameterValue::Flags(number, _)
+        | ParameterValue::Enum(number, _) => number.to_string().into(),
+        ParameterValue::Uid { id: u32::MAX, .. } | ParameterValue::Gid { id: u32::MAX, .. } => {
+            Cow::Borrowed("-1")
+        }
         ParameterValue::Uid { id, .. } | ParameterValue::Gid { id, .. } => id.to_string().into(),
         ParameterValue::Hex(number) => format!("{number:X}").into(),
         ParameterValue::Octal(number) => format!("{}{number:o}", leading_zero(*number)).into(),
@@ -151,11 +199,23 @@ fn resolved(value: &ParameterValue) -> Option<Cow<'_, str>> {
         ParameterValue::Text(_) | ParameterValue::Bytes(_) => None,
         ParameterValue::Shown { resolved, .. } => Some(Cow::Borrowed(resolved)),
         ParameterValue::Errno(number) => errno_name(*number),
-        ParameterValue::Fd { number: AT_FDCWD, .. } => Some(Cow::Borrowed("AT_FDCWD")),
+        ParameterValue::Fd {
+            number: AT_FDCWD, ..
+        } => Some(Cow::Borrowed("AT_FDCWD")),
         ParameterValue::Fd { number, .. } if *number < 0 => errno_name(*number),
-        ParameterValue::Fd { kind, protocol, name, .. } => {
-            kind.map(|kind| format!("<{}{}>{name}", kind.character(), protocol_character(*protocol)).into())
-        }
+        ParameterValue::Fd {
+            kind,
+            protocol,
+            name,
+            ..
+        } => kind.map(|kind| {
+            format!(
+                "<{}{}>{name}",
+                kind.character(),
+                protocol_character(*protocol)
+            )
+            .into()
+        }),
         ParameterValue::Pid { name, .. } => name.as_deref().map(Cow::Borrowed),
         ParameterValue::Uid { id: u32::MAX, .. } | ParameterValue::Gid { id: u32::MAX, .. } => {
             Some(Cow::Borrowed("<NONE>"))
@@ -196,7 +256,11 @@ fn flag_names(value: u64, table: &FlagTable) -> String {
 fn flag_names_of(value: u64, table: &FlagTable) -> impl Iterator<Item = &'static str> {
     let mut left = value;
     table.rows.iter().filter_map(move |(bits, name)| {
-        let found = if *bits == 0 { value == 0 } else { left & bits == *bits };
+        let found = if *bits == 0 {
+            value == 0
+        } else {
+            left & bits == *bits
+        };
         left &= if found { !bits } else { u64::MAX };
         found.then_some(*name)
     })
@@ -207,7 +271,11 @@ fn enum_names(value: u64, table: &FlagTable) -> String {
 }
 
 fn enum_names_of(value: u64, table: &FlagTable) -> impl Iterator<Item = &'static str> {
-    table.rows.iter().filter(move |(row, _)| *row == value).map(|(_, name)| *name)
+    table
+        .rows
+        .iter()
+        .filter(move |(row, _)| *row == value)
+        .map(|(_, name)| *name)
 }
 
 /// Returns the names of the permission bits in table order.
@@ -249,26 +317,50 @@ mod tests {
             parameter("proto", ParameterValue::Unsigned(768)),
             parameter("flags", ParameterValue::Flags(0, FILE_FLAGS)),
         ];
-        assert_eq!(all(&parameters), "fd=3(<o>) domain=17(AF_PACKET) type=3 proto=768 flags=0(O_NONE)");
+        assert_eq!(
+            all(&parameters),
+            "fd=3(<o>) domain=17(AF_PACKET) type=3 proto=768 flags=0(O_NONE)"
+        );
     }
 
     #[test]
     fn flags_are_printed_in_table_order_without_covered_ones() {
-        assert_eq!(flag_names(0x4106, FILE_FLAGS), "O_TRUNC|O_CREAT|O_WRONLY|O_F_CREATED");
+        assert_eq!(
+            flag_names(0x4106, FILE_FLAGS),
+            "O_TRUNC|O_CREAT|O_WRONLY|O_F_CREATED"
+        );
         assert_eq!(flag_names(0x1003, FILE_FLAGS), "O_RDWR|O_CLOEXEC");
-        assert_eq!(enum_names(10, BPF_COMMANDS), "BPF_PROG_TEST_RUN|BPF_PROG_RUN");
+        assert_eq!(
+            enum_names(10, BPF_COMMANDS),
+            "BPF_PROG_TEST_RUN|BPF_PROG_RUN"
+        );
         assert_eq!(mode_names(0o711), "S_IXOTH|S_IXGRP|S_IXUSR|S_IWUSR|S_IRUSR");
     }
 
     #[test]
     fn ids_and_results_resolve_to_names() {
-        let uid =
-            |id, name: Option<&str>| all(&[parameter("uid", ParameterValue::Uid { id, name: name.map(Into::into) })]);
+        let uid = |id, name: Option<&str>| {
+            all(&[parameter(
+                "uid",
+                ParameterValue::Uid {
+                    id,
+                    name: name.map(Into::into),
+                },
+            )])
+        };
         assert_eq!(uid(5, None), "uid=5(<NA>)");
         assert_eq!(uid(5, Some("test")), "uid=5(test)");
         assert_eq!(uid(u32::MAX, None), "uid=-1(<NONE>)");
-        assert_eq!(all(&[parameter("res", ParameterValue::Errno(-2))]), "res=-2(ENOENT)");
-        let cwd = ParameterValue::Fd { number: -100, kind: None, protocol: L4Protocol::Unknown, name: "".into() };
+        assert_eq!(
+            all(&[parameter("res", ParameterValue::Errno(-2))]),
+            "res=-2(ENOENT)"
+        );
+        let cwd = ParameterValue::Fd {
+            number: -100,
+            kind: None,
+            protocol: L4Protocol::Unknown,
+            name: "".into(),
+        };
         assert_eq!(all(&[parameter("dirfd", cwd)]), "dirfd=-100(AT_FDCWD)");
     }
 }

@@ -7,7 +7,8 @@ use super::*;
 use crate::condition::{Condition, DEPTH_MAX};
 use crate::engine::tests::{context, event};
 use crate::event::{
-    Endpoint, EventContext, FdKind, FileDescriptor, HostState, L4Protocol, Resources, Role, Socket, kinds,
+    Endpoint, EventContext, FdKind, FileDescriptor, HostState, L4Protocol, Resources, Role, Socket,
+    kinds,
 };
 use crate::output::Format;
 
@@ -53,7 +54,10 @@ impl HostState for FakeHost {
 
     fn names_of(&self, address: IpAddr) -> Option<std::sync::Arc<[Text]>> {
         self.count();
-        self.names.iter().find(|(known, _)| *known == address).map(|(_, names)| names.clone().into())
+        self.names
+            .iter()
+            .find(|(known, _)| *known == address)
+            .map(|(_, names)| names.clone().into())
     }
 
     fn has_timed_out(&self, _: &Event) -> bool {
@@ -62,7 +66,12 @@ impl HostState for FakeHost {
 }
 
 fn connect(machine: FakeHost) -> Event {
-    let end = |text: &str, port| Some(Endpoint { address: text.parse().unwrap(), port });
+    let end = |text: &str, port| {
+        Some(Endpoint {
+            address: text.parse().unwrap(),
+            port,
+        })
+    };
     let socket = Socket {
         protocol: L4Protocol::Tcp,
         local: end("10.0.0.1", 40000),
@@ -70,7 +79,12 @@ fn connect(machine: FakeHost) -> Event {
         role: Role::Client,
         ..Socket::default()
     };
-    let fd = FileDescriptor { number: 3, kind: Some(FdKind::Ipv4), socket: Some(socket), ..FileDescriptor::default() };
+    let fd = FileDescriptor {
+        number: 3,
+        kind: Some(FdKind::Ipv4),
+        socket: Some(socket),
+        ..FileDescriptor::default()
+    };
     let mut event = event(kinds::CONNECT, Process::unknown(9), &[]);
     event.fd = Some(fd);
     event.context.host = Some(std::sync::Arc::new(machine));
@@ -81,12 +95,20 @@ fn connect(machine: FakeHost) -> Event {
 fn check(event: &Event, condition: &str, expected: bool) {
     let context = context();
     let mut compiled = Condition::compile(condition, DEPTH_MAX).unwrap();
-    assert_eq!(compiled.holds(&EventView::new(event, &context)), expected, "{condition}");
+    assert_eq!(
+        compiled.holds(&EventView::new(event, &context)),
+        expected,
+        "{condition}"
+    );
 }
 
 fn print(event: &Event, format: &str) -> String {
     let context = context();
-    Format::parse(&format!("*{format}")).unwrap().render(&EventView::new(event, &context)).unwrap().text
+    Format::parse(&format!("*{format}"))
+        .unwrap()
+        .render(&EventView::new(event, &context))
+        .unwrap()
+        .text
 }
 
 #[test]
@@ -96,7 +118,11 @@ fn times_are_relative_to_the_first_and_the_previous_event() {
     event.context.previous = Timestamp(event.time.0 - 1_000_000_002);
     let format = "%evt.reltime %evt.reltime.s %evt.reltime.ns %evt.deltatime %evt.deltatime.s %evt.deltatime.ns";
     assert_eq!(print(&event, format), "3000000007 3 7 1000000002 1 2");
-    check(&event, "evt.deltatime = 1000000002 and evt.reltime.s = 3", true);
+    check(
+        &event,
+        "evt.deltatime = 1000000002 and evt.reltime.s = 3",
+        true,
+    );
     // Events of other CPUs can arrive out of order.
     event.context.previous = Timestamp(event.time.0 + 5);
     check(&event, "evt.deltatime = 0", true);
@@ -122,19 +148,46 @@ fn resources_and_descriptors_are_read_from_the_host() {
     let event = connect(FakeHost::default());
     let numbers = "%proc.nthreads %proc.nchilds %proc.vmsize %proc.vmrss %proc.vmswap %thread.pfmajor %thread.pfminor";
     assert_eq!(print(&event, numbers), "4 3 3000 200 10 1 70");
-    assert_eq!(print(&event, "%proc.fdopencount of %proc.fdlimit"), "5 of 50");
-    assert_eq!(print(&event, "%proc.stdin.type %proc.stdin.name %proc.stdout.type"), "pipe pipe:[7] <NA>");
+    assert_eq!(
+        print(&event, "%proc.fdopencount of %proc.fdlimit"),
+        "5 of 50"
+    );
+    assert_eq!(
+        print(
+            &event,
+            "%proc.stdin.type %proc.stdin.name %proc.stdout.type"
+        ),
+        "pipe pipe:[7] <NA>"
+    );
     check(
         &event,
         "proc.fdusage = 10 and thread.cpu > 1 and thread.cpu < 2 and thread.cpu.user > 1 and thread.cpu.system < 1",
         true,
     );
-    check(&event, "fd.types intersects (ipv4) and fd.types[0] intersects (pipe)", true);
+    check(
+        &event,
+        "fd.types intersects (ipv4) and fd.types[0] intersects (pipe)",
+        true,
+    );
     check(&event, "thread.vmsize = 3000", true);
-    let worker = Event { thread_id: 10, ..connect(FakeHost::default()) };
-    check(&worker, "thread.vmsize = 0 and thread.vmrss = 0 and proc.vmsize = 3000", true);
-    let recorded = Event { context: EventContext::default(), ..connect(FakeHost::default()) };
-    check(&recorded, "proc.nthreads exists or proc.fdopencount exists or proc.stdin.type exists", false);
+    let worker = Event {
+        thread_id: 10,
+        ..connect(FakeHost::default())
+    };
+    check(
+        &worker,
+        "thread.vmsize = 0 and thread.vmrss = 0 and proc.vmsize = 3000",
+        true,
+    );
+    let recorded = Event {
+        context: EventContext::default(),
+        ..connect(FakeHost::default())
+    };
+    check(
+        &recorded,
+        "proc.nthreads exists or proc.fdopencount exists or proc.stdin.type exists",
+        false,
+    );
 }
 
 #[test]
@@ -142,7 +195,11 @@ fn host_is_queried_only_after_all_other_tests_have_matched() {
     let host = std::sync::Arc::new(FakeHost::default());
     let mut event = connect(FakeHost::default());
     event.context.host = Some(host.clone());
-    check(&event, "evt.type = connect and proc.name = nobody and proc.nthreads > 1", false);
+    check(
+        &event,
+        "evt.type = connect and proc.name = nobody and proc.nthreads > 1",
+        false,
+    );
     assert_eq!(host.queries.load(Ordering::Relaxed), 0);
     check(&event, "evt.type = connect and proc.nthreads > 1", true);
     assert_eq!(host.queries.load(Ordering::Relaxed), 1);
@@ -150,20 +207,32 @@ fn host_is_queried_only_after_all_other_tests_have_matched() {
 
 #[test]
 fn each_name_of_an_address_is_compared() {
-    let names = vec![("192.0.2.7".parse().unwrap(), vec!["db.example".into(), "www.example".into()])];
-    let event = connect(FakeHost { names, ..FakeHost::default() });
+    let names = vec![(
+        "192.0.2.7".parse().unwrap(),
+        vec!["db.example".into(), "www.example".into()],
+    )];
+    let event = connect(FakeHost {
+        names,
+        ..FakeHost::default()
+    });
     for (condition, expected) in [
         ("fd.sip.name = www.example", true),
         ("fd.sip.name in (other.example, db.example)", true),
         ("fd.sip.name = other.example", false),
         ("fd.sip.name != other.example", true),
         ("fd.sip.name != db.example", false),
-        ("fd.rip.name = db.example and fd.rip.name = www.example", true),
+        (
+            "fd.rip.name = db.example and fd.rip.name = www.example",
+            true,
+        ),
         ("fd.cip.name = db.example", false),
         ("fd.cip.name != db.example", true),
         ("fd.lip.name = \"\"", true),
     ] {
         check(&event, condition, expected);
     }
-    assert_eq!(print(&event, "%fd.sip.name %fd.cip.name"), "db.example <NA>");
+    assert_eq!(
+        print(&event, "%fd.sip.name %fd.cip.name"),
+        "db.example <NA>"
+    );
 }

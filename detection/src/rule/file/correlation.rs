@@ -3,7 +3,9 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use super::decode::{ItemError, duration_of, optional, required, sequence_of, text_of, truth_of, unknown_keys};
+use super::decode::{
+    ItemError, duration_of, optional, required, sequence_of, text_of, truth_of, unknown_keys,
+};
 use super::merge::Subject;
 use super::source::{Scalar, SourceText};
 use crate::correlation::Step;
@@ -42,7 +44,10 @@ impl CorrelationItem {
     pub(super) fn define(subject: &Subject<'_>, source: &str) -> Result<Self, ItemError> {
         required(subject.node, "within")?;
         required(subject.node, "steps")?;
-        let mut correlation = Self { is_ordered: true, ..Self::default() };
+        let mut correlation = Self {
+            is_ordered: true,
+            ..Self::default()
+        };
         correlation.replace(subject, source)?;
         Ok(correlation)
     }
@@ -52,24 +57,46 @@ impl CorrelationItem {
         let (item, source) = (subject.node, EventSource::from_name(source));
         self.within = optional(item, "within").map_or(Ok(self.within), within)?;
         // The time fits any steps, and a Sigma correlation gets its own only later.
-        if KEYS.iter().all(|key| *key == "within" || item.get(key).is_none()) {
+        if KEYS
+            .iter()
+            .all(|key| *key == "within" || item.get(key).is_none())
+        {
             return Ok(());
         }
         self.is_ordered = optional(item, "ordered").map_or(Ok(self.is_ordered), truth_of)?;
-        self.by = optional(item, "by").map(|by| fields(by, source)).transpose()?.or(self.by.take());
+        self.by = optional(item, "by")
+            .map(|by| fields(by, source))
+            .transpose()?
+            .or(self.by.take());
         let nodes = optional(item, "steps").map(sequence_of).transpose()?;
         if let Some(nodes) = nodes {
-            self.steps = nodes.iter().map(|node| step(subject, node, source)).collect::<Result<_, _>>()?;
+            self.steps = nodes
+                .iter()
+                .map(|node| step(subject, node, source))
+                .collect::<Result<_, _>>()?;
         }
-        let Some((step, message, hint)) = self.objection() else { return Ok(()) };
-        Err(ItemError::invalid(nodes.and_then(|nodes| nodes.get(step)).unwrap_or(item), message, hint))
+        let Some((step, message, hint)) = self.objection() else {
+            return Ok(());
+        };
+        Err(ItemError::invalid(
+            nodes.and_then(|nodes| nodes.get(step)).unwrap_or(item),
+            message,
+            hint,
+        ))
     }
 
     /// Returns the index of a step that does not fit, a message and a hint.
     fn objection(&self) -> Option<(usize, String, &'static str)> {
         if !(1..=STEPS_MAX).contains(&self.steps.len()) {
-            let message = format!("a correlation has 1 to {STEPS_MAX} steps, not {}", self.steps.len());
-            return Some((STEPS_MAX, message, "each step is an item with a 'condition'"));
+            let message = format!(
+                "a correlation has 1 to {STEPS_MAX} steps, not {}",
+                self.steps.len()
+            );
+            return Some((
+                STEPS_MAX,
+                message,
+                "each step is an item with a 'condition'",
+            ));
         }
         self.steps.iter().enumerate().find_map(|(index, step)| {
             let (message, hint) = self.objection_to(step, index == 0)?;
@@ -77,27 +104,55 @@ impl CorrelationItem {
         })
     }
 
-    fn objection_to(&self, step: &StepItem, is_first: bool) -> Option<(&'static str, &'static str)> {
+    fn objection_to(
+        &self,
+        step: &StepItem,
+        is_first: bool,
+    ) -> Option<(&'static str, &'static str)> {
         let Some(by) = self.key_of(step) else {
             return Some((
                 "has no 'by'",
                 "name the fields that related events share, such as [proc.tree]; [] is the whole node",
             ));
         };
-        let ancestors = by.iter().chain(&step.distinct).filter(|field| field.id == FieldId::ProcAkey).count();
-        Some(if self.key_of(&self.steps[0]).is_some_and(|first| first.len() != by.len()) {
-            ("has another number of fields in 'by' than step 1", "keys are compared field by field")
-        } else if step.count.is_some() && !(is_first && self.is_ordered) {
-            ("cannot have 'count'", "only the first step of an ordered correlation counts events")
-        } else if step.count.is_none() && !step.distinct.is_empty() {
-            ("has 'distinct' without 'count'", "'count' is the number of different values")
-        } else if step.count.is_none() && self.steps.len() == 1 {
-            ("needs 'count', because it is the only one", "for a single event, write a rule")
-        } else if ancestors > usize::from(!is_first && self.is_ordered) {
-            ("cannot use proc.akey here", "it is allowed once in 'by', after the first step of an ordered correlation")
-        } else {
-            return None;
-        })
+        let ancestors = by
+            .iter()
+            .chain(&step.distinct)
+            .filter(|field| field.id == FieldId::ProcAkey)
+            .count();
+        Some(
+            if self
+                .key_of(&self.steps[0])
+                .is_some_and(|first| first.len() != by.len())
+            {
+                (
+                    "has another number of fields in 'by' than step 1",
+                    "keys are compared field by field",
+                )
+            } else if step.count.is_some() && !(is_first && self.is_ordered) {
+                (
+                    "cannot have 'count'",
+                    "only the first step of an ordered correlation counts events",
+                )
+            } else if step.count.is_none() && !step.distinct.is_empty() {
+                (
+                    "has 'distinct' without 'count'",
+                    "'count' is the number of different values",
+                )
+            } else if step.count.is_none() && self.steps.len() == 1 {
+                (
+                    "needs 'count', because it is the only one",
+                    "for a single event, write a rule",
+                )
+            } else if ancestors > usize::from(!is_first && self.is_ordered) {
+                (
+                    "cannot use proc.akey here",
+                    "it is allowed once in 'by', after the first step of an ordered correlation",
+                )
+            } else {
+                return None;
+            },
+        )
     }
 
     fn key_of<'a>(&'a self, step: &'a StepItem) -> Option<&'a Vec<FieldRef>> {
@@ -116,57 +171,98 @@ impl CorrelationItem {
 }
 
 pub(super) fn within(node: &Node) -> Result<Duration, ItemError> {
-    let error =
-        || ItemError::invalid(node, "the time must be 10ms to 24h", "it is the time from the first event to the last");
-    Some(duration_of(node)?).filter(|within| WITHIN.contains(within)).ok_or_else(error)
+    let error = || {
+        ItemError::invalid(
+            node,
+            "the time must be 10ms to 24h",
+            "it is the time from the first event to the last",
+        )
+    };
+    Some(duration_of(node)?)
+        .filter(|within| WITHIN.contains(within))
+        .ok_or_else(error)
 }
 
 /// Fails for an unknown key. Rules only have a warning for it, because Falco accepts them.
 pub(super) fn reject_unknown_keys(node: &Node, known: &[&str]) -> Result<(), ItemError> {
-    let Some(warning) = unknown_keys(node, known).into_iter().next() else { return Ok(()) };
+    let Some(warning) = unknown_keys(node, known).into_iter().next() else {
+        return Ok(());
+    };
     let message = warning.message.replace(" Key will be ignored.", "");
-    let hint = warning.hint.or_else(|| Some(format!("expected one of {}", known.join(", "))));
-    Err(ItemError { code: Code::Validate, message, hint, ..warning })
+    let hint = warning
+        .hint
+        .or_else(|| Some(format!("expected one of {}", known.join(", "))));
+    Err(ItemError {
+        code: Code::Validate,
+        message,
+        hint,
+        ..warning
+    })
 }
 
-fn step(subject: &Subject<'_>, node: &Node, source: Option<EventSource>) -> Result<StepItem, ItemError> {
+fn step(
+    subject: &Subject<'_>,
+    node: &Node,
+    source: Option<EventSource>,
+) -> Result<StepItem, ItemError> {
     reject_unknown_keys(node, &STEP_KEYS)?;
     let condition = required(node, "condition")?;
     text_of(condition)?;
     let count = |node| {
-        let count = text_of(node)?.parse().ok().filter(|count| (2..=COUNT_MAX).contains(count));
+        let count = text_of(node)?
+            .parse()
+            .ok()
+            .filter(|count| (2..=COUNT_MAX).contains(count));
         count.ok_or_else(|| {
-            ItemError::invalid(node, format!("'count' must be 2 to {COUNT_MAX}"), "leave it out for one event")
+            ItemError::invalid(
+                node,
+                format!("'count' must be 2 to {COUNT_MAX}"),
+                "leave it out for one event",
+            )
         })
     };
     Ok(StepItem {
         condition: SourceText::new(Scalar::new(subject.file, condition)),
-        by: optional(node, "by").map(|by| fields(by, source)).transpose()?,
+        by: optional(node, "by")
+            .map(|by| fields(by, source))
+            .transpose()?,
         count: optional(node, "count").map(count).transpose()?,
-        distinct: optional(node, "distinct").map(|it| fields(it, source)).transpose()?.unwrap_or_default(),
+        distinct: optional(node, "distinct")
+            .map(|it| fields(it, source))
+            .transpose()?
+            .unwrap_or_default(),
     })
 }
 
 /// Decodes `by` or `distinct`. A correlation of an unknown source is skipped later.
 fn fields(node: &Node, source: Option<EventSource>) -> Result<Vec<FieldRef>, ItemError> {
-    let nodes = node.sequence().filter(|nodes| nodes.len() <= KEY_FIELDS_MAX).ok_or_else(|| {
-        ItemError::invalid(
-            node,
-            format!("expected a list of at most {KEY_FIELDS_MAX} fields"),
-            "write [proc.tree, fd.sip]",
-        )
-    })?;
-    let Some(source) = source else { return Ok(Vec::new()) };
+    let nodes = node
+        .sequence()
+        .filter(|nodes| nodes.len() <= KEY_FIELDS_MAX)
+        .ok_or_else(|| {
+            ItemError::invalid(
+                node,
+                format!("expected a list of at most {KEY_FIELDS_MAX} fields"),
+                "write [proc.tree, fd.sip]",
+            )
+        })?;
+    let Some(source) = source else {
+        return Ok(Vec::new());
+    };
     let field = |node| {
         let name = text_of(node)?;
         let (message, hint) = match FieldRef::parse(name) {
             Err(error) => match closest(name) {
                 Some(name) => (error.to_string(), format!("did you mean '{name}'?")),
-                None => (error.to_string(), "'rules list --fields' shows the fields".to_owned()),
+                None => (
+                    error.to_string(),
+                    "'rules list --fields' shows the fields".to_owned(),
+                ),
             },
-            Ok(field) if !field.id.is_of(source) => {
-                (format!("events of {} have no field {name}", source.name()), "all steps have one source".to_owned())
-            }
+            Ok(field) if !field.id.is_of(source) => (
+                format!("events of {} have no field {name}", source.name()),
+                "all steps have one source".to_owned(),
+            ),
             Ok(field) if !field.has_one_value() && field.id != FieldId::ProcAkey => (
                 format!("{name} does not have exactly one value"),
                 "use a field like fd.sip or proc.aname[2]".to_owned(),

@@ -6,8 +6,8 @@ use tiercel_alert::Priority;
 
 use super::correlation::{self, CorrelationItem, reject_unknown_keys};
 use super::decode::{
-    ItemError, duration_of, number_of, optional, required, scalar_of, sequence_of, text_of, texts_of, truth_of,
-    unknown_keys,
+    ItemError, duration_of, number_of, optional, required, scalar_of, sequence_of, text_of,
+    texts_of, truth_of, unknown_keys,
 };
 use super::exception::{self, Exception};
 use super::item::{Operation, Order, Overrides, RuleItem, SYSCALL};
@@ -63,7 +63,11 @@ const AFTER: Duration = Duration::from_millis(1);
 
 impl MergedItems {
     /// Adds a rule or a correlation, whichever `key` says, or changes an existing one.
-    pub(crate) fn add_rule(&mut self, subject: &Subject<'_>, key: &'static str) -> Result<(), ItemError> {
+    pub(crate) fn add_rule(
+        &mut self,
+        subject: &Subject<'_>,
+        key: &'static str,
+    ) -> Result<(), ItemError> {
         let item = subject.node;
         let order = self.order();
         let (mut keys, mut replaceable) = (RULE_KEYS.to_vec(), RULE_REPLACEABLE.to_vec());
@@ -78,16 +82,24 @@ impl MergedItems {
         let known = self.names.rules.get(&name).copied();
         if let Some(index) = known.filter(|_| append || item.get("override").is_some()) {
             let (misfits, hint) = match self.rules[index].correlation {
-                Some(_) => (&["condition"][..], "it is a correlation: add 'exceptions', or replace its 'steps'"),
+                Some(_) => (
+                    &["condition"][..],
+                    "it is a correlation: add 'exceptions', or replace its 'steps'",
+                ),
                 None if key == "correlation" => (&correlation::KEYS[..], "it is a rule"),
                 None => (&[][..], ""),
             };
             if let Some((key, node)) = misfits.iter().find_map(|key| Some((key, item.get(key)?))) {
-                return Err(ItemError::invalid(node, format!("'{name}' has no '{key}'"), hint));
+                return Err(ItemError::invalid(
+                    node,
+                    format!("'{name}' has no '{key}'"),
+                    hint,
+                ));
             }
         }
         if let Some(overrides) = optional(item, "override") {
-            let overrides = Overrides::decode(overrides, item, key, &RULE_APPENDABLE, &replaceable)?;
+            let overrides =
+                Overrides::decode(overrides, item, key, &RULE_APPENDABLE, &replaceable)?;
             let Some(index) = known else {
                 let message = match overrides.appends() {
                     true => nothing_to_append_to("Rule", "<key>", "rule"),
@@ -101,15 +113,24 @@ impl MergedItems {
             return self.override_rule(subject, index, order, &overrides);
         }
         if append {
-            let missing = || ItemError::new(Code::Validate, item, nothing_to_append_to("Rule", "<key>", "rule"));
+            let missing = || {
+                ItemError::new(
+                    Code::Validate,
+                    item,
+                    nothing_to_append_to("Rule", "<key>", "rule"),
+                )
+            };
             return self.append_rule(subject, known.ok_or_else(missing)?, order);
         }
-        let defines = ["condition", "output", "desc", "priority"].iter().any(|key| item.get(key).is_some());
+        let defines = ["condition", "output", "desc", "priority"]
+            .iter()
+            .any(|key| item.get(key).is_some());
         if !defines && let Some(enabled) = optional(item, "enabled") {
             return self.toggle_rule(subject, known, truth_of(enabled)?);
         }
-        let rule =
-            self.define_rule(subject, key, order).map_err(|error| with_override_hint(error, item, known.is_some()))?;
+        let rule = self
+            .define_rule(subject, key, order)
+            .map_err(|error| with_override_hint(error, item, known.is_some()))?;
         match known {
             None => {
                 self.names.rules.insert(name, self.rules.len());
@@ -117,46 +138,84 @@ impl MergedItems {
             }
             Some(index) => {
                 self.same_source(subject, index)?;
-                let order = Order { index: self.rules[index].order.index, visibility: order.visibility };
+                let order = Order {
+                    index: self.rules[index].order.index,
+                    visibility: order.visibility,
+                };
                 self.rules[index] = RuleItem { order, ..rule };
             }
         }
         Ok(())
     }
 
-    fn toggle_rule(&mut self, subject: &Subject<'_>, known: Option<usize>, enabled: bool) -> Result<(), ItemError> {
+    fn toggle_rule(
+        &mut self,
+        subject: &Subject<'_>,
+        known: Option<usize>,
+        enabled: bool,
+    ) -> Result<(), ItemError> {
         let Some(index) = known else {
             let message = "Rule has 'enabled' key but no rule by that name already exists";
             return Err(ItemError::new(Code::Validate, subject.node, message));
         };
         let message = "The standalone 'enabled' key usage is deprecated. The correct approach requires also a 'replace' entry under the 'override' key (i.e. 'enabled: replace').";
-        self.report_error(subject, ItemError::new(Code::DeprecatedItem, subject.node, message));
+        self.report_error(
+            subject,
+            ItemError::new(Code::DeprecatedItem, subject.node, message),
+        );
         self.rules[index].set_enabled(enabled);
         Ok(())
     }
 
-    fn define_rule(&mut self, subject: &Subject<'_>, key: &str, order: Order) -> Result<RuleItem, ItemError> {
+    fn define_rule(
+        &mut self,
+        subject: &Subject<'_>,
+        key: &str,
+        order: Order,
+    ) -> Result<RuleItem, ItemError> {
         let item = subject.node;
         let source = source(item)?.unwrap_or(SYSCALL).to_owned();
         // The fields of exceptions depend on the source, so they cannot be checked if it is unknown.
-        let exceptions = if is_known_source(&source) { self.exceptions(subject)? } else { Vec::new() };
-        let truth = |key, default| optional(item, key).map(truth_of).transpose().map(|it| it.unwrap_or(default));
-        let correlation = (key == "correlation").then(|| CorrelationItem::define(subject, &source)).transpose()?;
+        let exceptions = if is_known_source(&source) {
+            self.exceptions(subject)?
+        } else {
+            Vec::new()
+        };
+        let truth = |key, default| {
+            optional(item, key)
+                .map(truth_of)
+                .transpose()
+                .map(|it| it.unwrap_or(default))
+        };
+        let correlation = (key == "correlation")
+            .then(|| CorrelationItem::define(subject, &source))
+            .transpose()?;
         Ok(RuleItem {
             name: Scalar::new(subject.file, item.get(key).unwrap_or(item)),
             order,
             description: text_of(required(item, "desc")?)?.to_owned(),
-            condition: if correlation.is_some() { SourceText::default() } else { self.text(subject, "condition")? },
+            condition: if correlation.is_some() {
+                SourceText::default()
+            } else {
+                self.text(subject, "condition")?
+            },
             output: self.text(subject, "output")?,
             priority: priority(required(item, "priority")?)?,
             source,
-            tags: optional(item, "tags").map(texts_of).transpose()?.unwrap_or_default(),
+            tags: optional(item, "tags")
+                .map(texts_of)
+                .transpose()?
+                .unwrap_or_default(),
             enabled: truth("enabled", true)?,
             warn_event_types: truth("warn_evttypes", true)?,
-            skip_if_unknown_filter: truth("skip-if-unknown-filter", false)? || self.file_lacks_plugins,
+            skip_if_unknown_filter: truth("skip-if-unknown-filter", false)?
+                || self.file_lacks_plugins,
             exceptions,
             capture: truth("capture", false)?,
-            capture_duration_ms: optional(item, "capture_duration").map(number_of).transpose()?.unwrap_or_default(),
+            capture_duration_ms: optional(item, "capture_duration")
+                .map(number_of)
+                .transpose()?
+                .unwrap_or_default(),
             examples: self.examples(subject, correlation.is_some()),
             correlation,
             sigma: None,
@@ -165,17 +224,26 @@ impl MergedItems {
 
     fn same_source(&self, subject: &Subject<'_>, index: usize) -> Result<(), ItemError> {
         match source(subject.node)? {
-            Some(source) if source != self.rules[index].source => {
-                Err(ItemError::new(Code::Validate, subject.node, "Rule has been re-defined with a different source"))
-            }
+            Some(source) if source != self.rules[index].source => Err(ItemError::new(
+                Code::Validate,
+                subject.node,
+                "Rule has been re-defined with a different source",
+            )),
             Some(_) | None => Ok(()),
         }
     }
 
     /// Handles `append: true`, which applies to condition and exceptions. Other keys are ignored.
-    fn append_rule(&mut self, subject: &Subject<'_>, index: usize, order: Order) -> Result<(), ItemError> {
+    fn append_rule(
+        &mut self,
+        subject: &Subject<'_>,
+        index: usize,
+        order: Order,
+    ) -> Result<(), ItemError> {
         self.same_source(subject, index)?;
-        let adds = ["condition", "exceptions"].iter().any(|key| optional(subject.node, key).is_some());
+        let adds = ["condition", "exceptions"]
+            .iter()
+            .any(|key| optional(subject.node, key).is_some());
         if !adds {
             let message = "Appended rule must have exceptions or condition property";
             return Err(ItemError::new(Code::Validate, subject.node, message));
@@ -194,14 +262,23 @@ impl MergedItems {
 
     /// Warns about an appended `or`: it is an alternative to the whole original condition, including its event types.
     fn lint_appended(&mut self, subject: &Subject<'_>, appended: &SourceText) {
-        if appended.text().split_whitespace().next().is_some_and(|word| word.eq_ignore_ascii_case("or")) {
+        if appended
+            .text()
+            .split_whitespace()
+            .next()
+            .is_some_and(|word| word.eq_ignore_ascii_case("or"))
+        {
             let node = subject.node.get("condition").unwrap_or(subject.node);
-            let message =
-                "the appended condition begins with 'or': the rule matches even if the original condition does not";
-            let hint = "replace the condition, or append 'and' with the alternatives in parentheses".to_owned();
+            let message = "the appended condition begins with 'or': the rule matches even if the original condition does not";
+            let hint =
+                "replace the condition, or append 'and' with the alternatives in parentheses"
+                    .to_owned();
             self.report_error(
                 subject,
-                ItemError { hint: Some(hint), ..ItemError::new(Code::LintAppendOr, node, message) },
+                ItemError {
+                    hint: Some(hint),
+                    ..ItemError::new(Code::LintAppendOr, node, message)
+                },
             );
         }
     }
@@ -216,7 +293,10 @@ impl MergedItems {
         self.same_source(subject, index)?;
         let item = subject.node;
         let mut rule = self.rules[index].clone();
-        for (key, text) in [("condition", &mut rule.condition), ("output", &mut rule.output)] {
+        for (key, text) in [
+            ("condition", &mut rule.condition),
+            ("output", &mut rule.output),
+        ] {
             match overrides.of(key) {
                 Some(Operation::Append) => {
                     let appended = self.text(subject, key)?;
@@ -231,9 +311,12 @@ impl MergedItems {
         }
         match overrides.of("desc") {
             Some(Operation::Append) => {
-                rule.description = format!("{} {}", rule.description, text_of(required(item, "desc")?)?)
+                rule.description =
+                    format!("{} {}", rule.description, text_of(required(item, "desc")?)?)
             }
-            Some(Operation::Replace) => rule.description = text_of(required(item, "desc")?)?.to_owned(),
+            Some(Operation::Replace) => {
+                rule.description = text_of(required(item, "desc")?)?.to_owned()
+            }
             None => {}
         }
         match overrides.of("tags") {
@@ -247,7 +330,11 @@ impl MergedItems {
             None => {}
         }
         replace_plain_keys(&mut rule, item, overrides)?;
-        if let Some(correlation) = rule.correlation.as_mut().filter(|_| item.get("correlation").is_some()) {
+        if let Some(correlation) = rule
+            .correlation
+            .as_mut()
+            .filter(|_| item.get("correlation").is_some())
+        {
             correlation.replace(subject, &rule.source)?;
         }
         rule.order.visibility = order.visibility;
@@ -259,25 +346,42 @@ impl MergedItems {
         let mut exceptions: Vec<Exception> = Vec::new();
         for node in exception_nodes(subject.node)? {
             self.warn_exception_keys(subject, node);
-            let exception = exception::decode(subject.file, node).map_err(|error| within(error, node))?;
+            let exception =
+                exception::decode(subject.file, node).map_err(|error| within(error, node))?;
             if exceptions.iter().any(|known| known.name == exception.name) {
-                let message = format!("Multiple definitions of exception '{}' in the same rule", exception.name);
-                self.report_error(subject, ItemError::new(Code::ExceptionNameNotUnique, node, message));
+                let message = format!(
+                    "Multiple definitions of exception '{}' in the same rule",
+                    exception.name
+                );
+                self.report_error(
+                    subject,
+                    ItemError::new(Code::ExceptionNameNotUnique, node, message),
+                );
             }
             exceptions.push(exception);
         }
         Ok(exceptions)
     }
 
-    fn append_exceptions(&mut self, subject: &Subject<'_>, rule: &mut RuleItem) -> Result<(), ItemError> {
+    fn append_exceptions(
+        &mut self,
+        subject: &Subject<'_>,
+        rule: &mut RuleItem,
+    ) -> Result<(), ItemError> {
         if !is_known_source(&rule.source) {
             return Ok(());
         }
         for node in exception_nodes(subject.node)? {
             self.warn_exception_keys(subject, node);
             let in_exception = |error| within(error, node);
-            let name = required(node, "name").and_then(text_of).map_err(in_exception)?;
-            match rule.exceptions.iter_mut().find(|exception| exception.name == name) {
+            let name = required(node, "name")
+                .and_then(text_of)
+                .map_err(in_exception)?;
+            match rule
+                .exceptions
+                .iter_mut()
+                .find(|exception| exception.name == name)
+            {
                 Some(known) => {
                     if let Some(warning) = exception::append(known, node).map_err(in_exception)? {
                         self.report_error(subject, warning);
@@ -285,11 +389,13 @@ impl MergedItems {
                 }
                 None => {
                     if node.get("fields").is_none() {
-                        let message = "Rule exception must have fields property with a list of fields";
+                        let message =
+                            "Rule exception must have fields property with a list of fields";
                         return Err(in_exception(ItemError::new(Code::Validate, node, message)));
                     }
                     required(node, "values").map_err(in_exception)?;
-                    rule.exceptions.push(exception::decode(subject.file, node).map_err(in_exception)?);
+                    rule.exceptions
+                        .push(exception::decode(subject.file, node).map_err(in_exception)?);
                 }
             }
         }
@@ -305,21 +411,31 @@ impl MergedItems {
     /// Decodes the examples of a rule. Errors in them are reported, but do not disable the rule.
     fn examples(&mut self, subject: &Subject<'_>, is_correlation: bool) -> Examples {
         let mut examples = Examples::default();
-        let Some(node) = optional(subject.node, "examples") else { return examples };
+        let Some(node) = optional(subject.node, "examples") else {
+            return examples;
+        };
         for warning in unknown_keys(node, &["fires", "quiet"]) {
             self.report_error(subject, warning);
         }
-        for (key, list) in [("fires", &mut examples.fires), ("quiet", &mut examples.quiet)] {
-            let Some(items) = optional(node, key) else { continue };
-            match items
-                .sequence()
-                .map(|items| items.iter().map(|item| example(item, is_correlation)).collect::<Result<Vec<_>, _>>())
-            {
+        for (key, list) in [
+            ("fires", &mut examples.fires),
+            ("quiet", &mut examples.quiet),
+        ] {
+            let Some(items) = optional(node, key) else {
+                continue;
+            };
+            match items.sequence().map(|items| {
+                items
+                    .iter()
+                    .map(|item| example(item, is_correlation))
+                    .collect::<Result<Vec<_>, _>>()
+            }) {
                 Some(Ok(maps)) => *list = maps,
                 Some(Err(error)) => self.report_error(subject, error),
-                None => {
-                    self.report_error(subject, ItemError::new(Code::YamlValidate, items, "Value is not a sequence"))
-                }
+                None => self.report_error(
+                    subject,
+                    ItemError::new(Code::YamlValidate, items, "Value is not a sequence"),
+                ),
             }
         }
         examples
@@ -329,20 +445,54 @@ impl MergedItems {
 /// Adds a hint if an incomplete rule is probably meant to change an existing one.
 fn with_override_hint(error: ItemError, item: &Node, is_known: bool) -> ItemError {
     let has = |key: &&str| item.get(key).is_some();
-    let required = ["desc", if has(&"correlation") { "steps" } else { "condition" }, "output", "priority"];
+    let required = [
+        "desc",
+        if has(&"correlation") {
+            "steps"
+        } else {
+            "condition"
+        },
+        "output",
+        "priority",
+    ];
     if required.iter().all(has) || !is_known && required.iter().any(has) {
         return error;
     }
-    let entry = |key| format!("{key}: {}", if RULE_APPENDABLE.contains(&key) { "append" } else { "replace" });
-    let entries =
-        RULE_REPLACEABLE.into_iter().chain(correlation::KEYS).filter(has).map(entry).collect::<Vec<_>>().join(", ");
-    let order = if is_known { "" } else { ", and load the file that defines it first" };
+    let entry = |key| {
+        format!(
+            "{key}: {}",
+            if RULE_APPENDABLE.contains(&key) {
+                "append"
+            } else {
+                "replace"
+            }
+        )
+    };
+    let entries = RULE_REPLACEABLE
+        .into_iter()
+        .chain(correlation::KEYS)
+        .filter(has)
+        .map(entry)
+        .collect::<Vec<_>>()
+        .join(", ");
+    let order = if is_known {
+        ""
+    } else {
+        ", and load the file that defines it first"
+    };
     let hint = format!("to change an existing rule, add 'override: {{{entries}}}'{order}");
-    ItemError { hint: error.hint.or((!entries.is_empty()).then_some(hint)), ..error }
+    ItemError {
+        hint: error.hint.or((!entries.is_empty()).then_some(hint)),
+        ..error
+    }
 }
 
 /// Replaces the keys that do not support `append`.
-fn replace_plain_keys(rule: &mut RuleItem, item: &Node, overrides: &Overrides) -> Result<(), ItemError> {
+fn replace_plain_keys(
+    rule: &mut RuleItem,
+    item: &Node,
+    overrides: &Overrides,
+) -> Result<(), ItemError> {
     let replaced = |key| overrides.of(key).map(|_| required(item, key)).transpose();
     if let Some(node) = replaced("priority")? {
         rule.priority = priority(node)?;
@@ -367,38 +517,78 @@ fn replace_plain_keys(rule: &mut RuleItem, item: &Node, overrides: &Overrides) -
 
 /// Adds the name of the exception that contains the error.
 fn within(error: ItemError, exception: &Node) -> ItemError {
-    let name = exception.get("name").and_then(Node::scalar).unwrap_or_default().to_owned();
-    ItemError { exception: Some(name), ..error }
+    let name = exception
+        .get("name")
+        .and_then(Node::scalar)
+        .unwrap_or_default()
+        .to_owned();
+    ItemError {
+        exception: Some(name),
+        ..error
+    }
 }
 
 fn exception_nodes(item: &Node) -> Result<&[Node], ItemError> {
-    optional(item, "exceptions").map(sequence_of).transpose().map(Option::unwrap_or_default)
+    optional(item, "exceptions")
+        .map(sequence_of)
+        .transpose()
+        .map(Option::unwrap_or_default)
 }
 
 fn example(node: &Node, is_correlation: bool) -> Result<Example, ItemError> {
     let hint = "write [{evt.type: openat, ...}, {after: 2s, evt.type: execve, ...}]";
-    let not_a_list = || ItemError::invalid(node, "an example of a correlation must be a list of events", hint);
-    let events = if is_correlation { node.sequence().ok_or_else(not_a_list)? } else { std::slice::from_ref(node) };
-    events.iter().map(|event| example_event(event, is_correlation)).collect::<Result<_, _>>().map(Example)
+    let not_a_list = || {
+        ItemError::invalid(
+            node,
+            "an example of a correlation must be a list of events",
+            hint,
+        )
+    };
+    let events = if is_correlation {
+        node.sequence().ok_or_else(not_a_list)?
+    } else {
+        std::slice::from_ref(node)
+    };
+    events
+        .iter()
+        .map(|event| example_event(event, is_correlation))
+        .collect::<Result<_, _>>()
+        .map(Example)
 }
 
 fn example_event(node: &Node, is_correlation: bool) -> Result<RepeatedEvent, ItemError> {
     let error = |message: String| ItemError::new(Code::YamlValidate, node, message);
     let serde_json::Value::Object(mut fields) = node.to_json() else {
-        return Err(error("an example must be a map of fields and values".to_owned()));
+        return Err(error(
+            "an example must be a map of fields and values".to_owned(),
+        ));
     };
-    let mut take = |key| optional(node, key).filter(|_| is_correlation && fields.remove(key).is_some());
-    let (repeat, after) = (take("repeat").map(number_of).transpose()?, take("after").map_or(Ok(AFTER), duration_of)?);
+    let mut take =
+        |key| optional(node, key).filter(|_| is_correlation && fields.remove(key).is_some());
+    let (repeat, after) = (
+        take("repeat").map(number_of).transpose()?,
+        take("after").map_or(Ok(AFTER), duration_of)?,
+    );
     if repeat.is_some_and(|repeat| !(1..=REPEAT_MAX).contains(&repeat)) {
         return Err(error(format!("'repeat' must be 1 to {REPEAT_MAX}")));
     }
-    let event = RepeatedEvent { json: serde_json::Value::Object(fields).to_string(), repeat, after };
-    let invalid = [event.events().next(), event.events().next_back()].into_iter().flatten().find_map(Result::err);
+    let event = RepeatedEvent {
+        json: serde_json::Value::Object(fields).to_string(),
+        repeat,
+        after,
+    };
+    let invalid = [event.events().next(), event.events().next_back()]
+        .into_iter()
+        .flatten()
+        .find_map(Result::err);
     invalid.map_or(Ok(event), |cause| Err(error(cause.to_string())))
 }
 
 fn source(item: &Node) -> Result<Option<&str>, ItemError> {
-    Ok(optional(item, "source").map(scalar_of).transpose()?.filter(|source| !source.is_empty()))
+    Ok(optional(item, "source")
+        .map(scalar_of)
+        .transpose()?
+        .filter(|source| !source.is_empty()))
 }
 
 fn is_known_source(name: &str) -> bool {
@@ -408,7 +598,13 @@ fn is_known_source(name: &str) -> bool {
 fn priority(node: &Node) -> Result<Priority, ItemError> {
     let text = text_of(node)?;
     Priority::from_name(text).ok_or_else(|| ItemError {
-        hint: Some("expected one of EMERGENCY ALERT CRITICAL ERROR WARNING NOTICE INFO DEBUG".to_owned()),
-        ..ItemError::new(Code::YamlValidate, node, format!("Invalid priority '{text}'"))
+        hint: Some(
+            "expected one of EMERGENCY ALERT CRITICAL ERROR WARNING NOTICE INFO DEBUG".to_owned(),
+        ),
+        ..ItemError::new(
+            Code::YamlValidate,
+            node,
+            format!("Invalid priority '{text}'"),
+        )
     })
 }

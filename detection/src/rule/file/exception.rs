@@ -44,22 +44,35 @@ pub(crate) fn decode(file: &Arc<File>, node: &Node) -> Result<Exception, ItemErr
     let comparisons = optional(node, "comps");
     let shape = match &fields.value {
         NodeValue::Sequence(_) => tuple(fields, comparisons)?,
-        NodeValue::Null | NodeValue::Scalar(_) | NodeValue::Mapping(_) => single(fields, comparisons)?,
+        NodeValue::Null | NodeValue::Scalar(_) | NodeValue::Mapping(_) => {
+            single(fields, comparisons)?
+        }
     };
-    let mut exception =
-        Exception { name: text_of(name)?.to_owned(), scalar: Scalar::new(file, name), shape, values: Vec::new() };
+    let mut exception = Exception {
+        name: text_of(name)?.to_owned(),
+        scalar: Scalar::new(file, name),
+        shape,
+        values: Vec::new(),
+    };
     exception.add_values(node)?;
     Ok(exception)
 }
 
 /// Adds the values of `node` to an exception with the same name. Returns a warning if there are none.
-pub(crate) fn append(exception: &mut Exception, node: &Node) -> Result<Option<ItemError>, ItemError> {
+pub(crate) fn append(
+    exception: &mut Exception,
+    node: &Node,
+) -> Result<Option<ItemError>, ItemError> {
     if node.get("fields").is_some() || node.get("comps").is_some() {
         let message = "Can not append exception fields/comps to existing exception, only values";
         return Err(ItemError::new(Code::Validate, node, message));
     }
     if optional(node, "values").is_none() {
-        return Ok(Some(ItemError::new(Code::AppendNoValues, node, "Overriding/appending exception with no values")));
+        return Ok(Some(ItemError::new(
+            Code::AppendNoValues,
+            node,
+            "Overriding/appending exception with no values",
+        )));
     }
     exception.add_values(node)?;
     Ok(None)
@@ -76,11 +89,14 @@ impl Exception {
     }
 
     fn add_values(&mut self, node: &Node) -> Result<(), ItemError> {
-        let Some(values) = optional(node, "values") else { return Ok(()) };
+        let Some(values) = optional(node, "values") else {
+            return Ok(());
+        };
         match &self.shape {
             Shape::Single(..) => {
                 let items = texts_of(values)?;
-                self.values.extend(items.into_iter().map(|item| vec![Member::Scalar(item)]));
+                self.values
+                    .extend(items.into_iter().map(|item| vec![Member::Scalar(item)]));
             }
             Shape::Tuple(fields) => {
                 for value in sequence_of(values)? {
@@ -126,11 +142,20 @@ impl Exception {
     pub(crate) fn fold_into(&self, condition: &mut SourceText) {
         let test = match &self.shape {
             Shape::Single(field, comparison) => {
-                let items: Vec<String> = self.values.iter().flatten().map(|member| member.text(false)).collect();
+                let items: Vec<String> = self
+                    .values
+                    .iter()
+                    .flatten()
+                    .map(|member| member.text(false))
+                    .collect();
                 format!("({field} {comparison} ({}))", items.join(", "))
             }
             Shape::Tuple(fields) => {
-                let tuples: Vec<String> = self.values.iter().map(|members| tuple_text(fields, members)).collect();
+                let tuples: Vec<String> = self
+                    .values
+                    .iter()
+                    .map(|members| tuple_text(fields, members))
+                    .collect();
                 format!("({})", tuples.join(" or "))
             }
         };
@@ -139,18 +164,28 @@ impl Exception {
 }
 
 fn tuple_text(fields: &[(String, String)], members: &[Member]) -> String {
-    let tests = fields.iter().zip(members).map(|((field, comparison), member)| {
-        let wants_list =
-            parse_operator(comparison).is_some_and(|(operator, modifier)| operator.takes_list() || modifier.is_some());
-        format!("{field} {comparison} {}", member.text(wants_list))
-    });
+    let tests = fields
+        .iter()
+        .zip(members)
+        .map(|((field, comparison), member)| {
+            let wants_list = parse_operator(comparison)
+                .is_some_and(|(operator, modifier)| operator.takes_list() || modifier.is_some());
+            format!("{field} {comparison} {}", member.text(wants_list))
+        });
     format!("({})", tests.collect::<Vec<_>>().join(" and "))
 }
 
 impl Member {
     fn text(&self, wants_list: bool) -> String {
         match self {
-            Self::List(items) => format!("({})", items.iter().map(|item| quote(item)).collect::<Vec<_>>().join(", ")),
+            Self::List(items) => format!(
+                "({})",
+                items
+                    .iter()
+                    .map(|item| quote(item))
+                    .collect::<Vec<_>>()
+                    .join(", ")
+            ),
             Self::Scalar(text) if wants_list && text.starts_with('(') => text.clone(),
             Self::Scalar(text) if wants_list => format!("({})", quote(text)),
             Self::Scalar(text) => quote(text),
@@ -173,7 +208,11 @@ fn tuple(fields: &Node, comparisons: Option<&Node>) -> Result<Shape, ItemError> 
     };
     if names.len() != comparisons_texts.len() {
         let message = "Fields and comps lists must have equal length";
-        return Err(ItemError::new(Code::Validate, comparisons.unwrap_or(fields), message));
+        return Err(ItemError::new(
+            Code::Validate,
+            comparisons.unwrap_or(fields),
+            message,
+        ));
     }
     let mut pairs = Vec::new();
     for (name, comparison) in names.iter().zip(&comparisons_texts) {
@@ -181,7 +220,11 @@ fn tuple(fields: &Node, comparisons: Option<&Node>) -> Result<Shape, ItemError> 
         let comparison = comparison.trim();
         if parse_operator(comparison).is_none() {
             let message = format!("'{comparison}' is not a supported comparison operator");
-            return Err(ItemError::new(Code::Validate, comparisons.unwrap_or(fields), message));
+            return Err(ItemError::new(
+                Code::Validate,
+                comparisons.unwrap_or(fields),
+                message,
+            ));
         }
         pairs.push((name, comparison.to_owned()));
     }
@@ -190,9 +233,12 @@ fn tuple(fields: &Node, comparisons: Option<&Node>) -> Result<Shape, ItemError> 
 
 fn single(field: &Node, comparison: Option<&Node>) -> Result<Shape, ItemError> {
     let name = field_name(field, text_of(field)?)?;
-    let Some(node) = comparison else { return Ok(Shape::Single(name, "in".to_owned())) };
+    let Some(node) = comparison else {
+        return Ok(Shape::Single(name, "in".to_owned()));
+    };
     let text = text_of(node)?;
-    let lists = parse_operator(text).is_some_and(|(operator, modifier)| operator.takes_list() || modifier.is_some());
+    let lists = parse_operator(text)
+        .is_some_and(|(operator, modifier)| operator.takes_list() || modifier.is_some());
     match lists {
         true => Ok(Shape::Single(name, text.to_owned())),
         false => {
@@ -210,7 +256,8 @@ fn field_name(node: &Node, text: &str) -> Result<String, ItemError> {
             length == text.len() && FieldRef::find(&field.name, field.argument.as_deref()).is_ok()
         }
         Some((Operand::Transformer(transformer), length)) => {
-            length == text.len() && crate::condition::source_of(&Operand::Transformer(transformer)).is_ok()
+            length == text.len()
+                && crate::condition::source_of(&Operand::Transformer(transformer)).is_ok()
         }
         None => false,
     };
@@ -218,7 +265,11 @@ fn field_name(node: &Node, text: &str) -> Result<String, ItemError> {
         true => Ok(text.to_owned()),
         false => Err(ItemError {
             hint: crate::field::closest(text).map(|name| format!("did you mean '{name}'?")),
-            ..ItemError::new(Code::Validate, node, format!("'{text}' is not a supported filter field"))
+            ..ItemError::new(
+                Code::Validate,
+                node,
+                format!("'{text}' is not a supported filter field"),
+            )
         }),
     }
 }

@@ -66,18 +66,30 @@ pub(crate) struct RuleItem {
 impl RuleItem {
     /// Returns its condition or those of its steps, each with whether the exceptions apply to it.
     pub(crate) fn conditions(&self) -> Vec<(&SourceText, bool)> {
-        let Some(CorrelationItem { steps, is_ordered, .. }) = &self.correlation else {
+        let Some(CorrelationItem {
+            steps, is_ordered, ..
+        }) = &self.correlation
+        else {
             return vec![(&self.condition, true)];
         };
-        (1..).zip(steps).map(|(number, step)| (&step.condition, number == steps.len() || !is_ordered)).collect()
+        (1..)
+            .zip(steps)
+            .map(|(number, step)| (&step.condition, number == steps.len() || !is_ordered))
+            .collect()
     }
 
     pub(crate) fn with_exceptions(&self, condition: &SourceText) -> SourceText {
         let mut condition = condition.clone();
-        let exceptions: Vec<_> = self.exceptions.iter().filter(|exception| exception.has_values()).collect();
+        let exceptions: Vec<_> = self
+            .exceptions
+            .iter()
+            .filter(|exception| exception.has_values())
+            .collect();
         if !exceptions.is_empty() {
             condition.parenthesise();
-            exceptions.iter().for_each(|exception| exception.fold_into(&mut condition));
+            exceptions
+                .iter()
+                .for_each(|exception| exception.fold_into(&mut condition));
         }
         condition
     }
@@ -103,7 +115,8 @@ impl Overrides {
         appendable: &[&str],
         replaceable: &[&str],
     ) -> Result<Self, ItemError> {
-        let wrong = |node: &Node, message: String| Err(ItemError::new(Code::Validate, node, message));
+        let wrong =
+            |node: &Node, message: String| Err(ItemError::new(Code::Validate, node, message));
         let mut overrides = Vec::new();
         for (key, value) in node.entries() {
             let name = scalar_of(key)?;
@@ -118,14 +131,26 @@ impl Overrides {
                 }
             };
             if operation == Operation::Append && !appendable.contains(&name) {
-                return wrong(value, format!("Key '{name}' cannot be appended to, use 'replace' instead"));
+                return wrong(
+                    value,
+                    format!("Key '{name}' cannot be appended to, use 'replace' instead"),
+                );
             }
             if operation == Operation::Replace && !replaceable.contains(&name) {
                 return wrong(value, format!("Key '{name}' cannot be replaced"));
             }
             if item.get(name).is_none() {
-                let kind = if operation == Operation::Append { "An append" } else { "A replace" };
-                return wrong(value, format!("{kind} override for '{name}' was specified but '{name}' is not defined"));
+                let kind = if operation == Operation::Append {
+                    "An append"
+                } else {
+                    "A replace"
+                };
+                return wrong(
+                    value,
+                    format!(
+                        "{kind} override for '{name}' was specified but '{name}' is not defined"
+                    ),
+                );
             }
             overrides.push((name.to_owned(), operation));
         }
@@ -136,7 +161,9 @@ impl Overrides {
             if name != item_key && known && overrides.of(name).is_none() {
                 return wrong(
                     key,
-                    format!("Unexpected key '{name}': no corresponding entry under 'override' is defined."),
+                    format!(
+                        "Unexpected key '{name}': no corresponding entry under 'override' is defined."
+                    ),
                 );
             }
         }
@@ -144,11 +171,16 @@ impl Overrides {
     }
 
     pub(crate) fn of(&self, key: &str) -> Option<Operation> {
-        self.0.iter().find(|(name, _)| name == key).map(|(_, operation)| *operation)
+        self.0
+            .iter()
+            .find(|(name, _)| name == key)
+            .map(|(_, operation)| *operation)
     }
 
     /// Returns whether any key is appended to.
     pub(crate) fn appends(&self) -> bool {
-        self.0.iter().any(|(_, operation)| *operation == Operation::Append)
+        self.0
+            .iter()
+            .any(|(_, operation)| *operation == Operation::Append)
     }
 }

@@ -22,7 +22,9 @@ impl Items {
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &str> {
-        self.ends.iter().scan(0, |start, end| Some(&self.text[std::mem::replace(start, *end)..*end]))
+        self.ends.iter().scan(0, |start, end| {
+            Some(&self.text[std::mem::replace(start, *end)..*end])
+        })
     }
 }
 
@@ -35,7 +37,9 @@ pub(crate) fn substitute(text: &SourceText, name: &str, items: &Items) -> Option
         return None;
     }
     if items.ends.is_empty() {
-        ranges.iter_mut().for_each(|range| *range = with_comma(text.text(), range.clone()));
+        ranges
+            .iter_mut()
+            .for_each(|range| *range = with_comma(text.text(), range.clone()));
     }
     let mut joined = String::with_capacity(items.text.len() + 2 * items.ends.len());
     for (index, item) in items.iter().enumerate() {
@@ -56,9 +60,14 @@ pub(crate) fn quote(item: &str) -> String {
 fn occurrences(text: &str, name: &str) -> Vec<Range<usize>> {
     let alone = |start: usize| {
         let before = text[..start].chars().next_back().is_none_or(is_delimiter);
-        before && text[start + name.len()..].chars().next().is_none_or(is_delimiter)
+        before
+            && text[start + name.len()..]
+                .chars()
+                .next()
+                .is_none_or(is_delimiter)
     };
-    let starts = memchr::memmem::find_iter(text.as_bytes(), name.as_bytes()).filter(|start| alone(*start));
+    let starts =
+        memchr::memmem::find_iter(text.as_bytes(), name.as_bytes()).filter(|start| alone(*start));
     starts.map(|start| start..start + name.len()).collect()
 }
 

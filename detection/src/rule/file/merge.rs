@@ -18,7 +18,9 @@ const MACRO_KEYS: [&str; 4] = ["macro", "condition", "append", "override"];
 
 /// Returns Falco's error message for an append to a missing item.
 pub(crate) fn nothing_to_append_to(kind: &str, key: &str, article: &str) -> String {
-    format!("{kind} uses 'append' or 'override.{key}: append' but no {article} by that name already exists")
+    format!(
+        "{kind} uses 'append' or 'override.{key}: append' but no {article} by that name already exists"
+    )
 }
 
 /// The items of all files, with the errors and warnings.
@@ -61,30 +63,54 @@ pub(crate) struct Subject<'a> {
 
 impl<'a> Subject<'a> {
     pub(super) fn sigma(file: &'a Arc<File>, node: &'a Node) -> Self {
-        Self { file, node, kind: "rule", name: node.get("title").and_then(Node::scalar).unwrap_or_default().to_owned() }
+        Self {
+            file,
+            node,
+            kind: "rule",
+            name: node
+                .get("title")
+                .and_then(Node::scalar)
+                .unwrap_or_default()
+                .to_owned(),
+        }
     }
 }
 
 impl MergedItems {
     pub(crate) fn new(lacks_plugins: bool) -> Self {
-        Self { lacks_plugins, ..Self::default() }
+        Self {
+            lacks_plugins,
+            ..Self::default()
+        }
     }
 
     pub(crate) fn add_file(&mut self, name: &str, text: &str) {
         self.file_lacks_plugins = self.lacks_plugins;
         let file = Arc::new(File::new(name, text, self.reports.len()));
-        self.reports.push(FileReport { name: name.to_owned(), ..FileReport::default() });
+        self.reports.push(FileReport {
+            name: name.to_owned(),
+            ..FileReport::default()
+        });
         let documents = match yaml::parse(text) {
             Ok(documents) => documents,
             Err(error) => {
-                self.report(&file, error.offset, Code::YamlParse, error.message, None, Vec::new());
+                self.report(
+                    &file,
+                    error.offset,
+                    Code::YamlParse,
+                    error.message,
+                    None,
+                    Vec::new(),
+                );
                 return;
             }
         };
         for document in &documents {
             match document.sequence() {
                 Some(items) => items.iter().for_each(|item| self.add_item(&file, item)),
-                None if tiercel_config::sigma::is_document(document) => self.add_sigma(&file, document),
+                None if tiercel_config::sigma::is_document(document) => {
+                    self.add_sigma(&file, document)
+                }
                 None => {
                     let message = "Rules content is not yaml array of objects".to_owned();
                     self.report(
@@ -110,10 +136,24 @@ impl MergedItems {
         hint: Option<String>,
         inner: Vec<Location>,
     ) {
-        let whole = Location { item_type: "rules content", item_name: String::new(), position: file.position(0) };
+        let whole = Location {
+            item_type: "rules content",
+            item_name: String::new(),
+            position: file.position(0),
+        };
         let locations = std::iter::once(whole).chain(inner).collect();
         let snippet = file.snippet(offset);
-        self.push(file.number, Diagnostic { code, message, locations, snippet, hint, deprecated_field: None });
+        self.push(
+            file.number,
+            Diagnostic {
+                code,
+                message,
+                locations,
+                snippet,
+                hint,
+                deprecated_field: None,
+            },
+        );
     }
 
     /// Adds a complete diagnostic.
@@ -123,20 +163,35 @@ impl MergedItems {
             return;
         }
         let report = &mut self.reports[file];
-        let list = if diagnostic.code.is_error() { &mut report.errors } else { &mut report.warnings };
+        let list = if diagnostic.code.is_error() {
+            &mut report.errors
+        } else {
+            &mut report.warnings
+        };
         list.push(diagnostic);
     }
 
     pub(crate) fn report_error(&mut self, subject: &Subject<'_>, error: ItemError) {
         let location = |item_type, item_name, offset| {
             let position = subject.file.position(offset);
-            Location { item_type, item_name, position }
+            Location {
+                item_type,
+                item_name,
+                position,
+            }
         };
         let mut locations = vec![location(subject.kind, subject.name.clone(), error.offset)];
         if let Some(exception) = error.exception {
             locations.push(location("exception", exception, error.offset));
         }
-        self.report(subject.file, error.offset, error.code, error.message, error.hint, locations);
+        self.report(
+            subject.file,
+            error.offset,
+            error.code,
+            error.message,
+            error.hint,
+            locations,
+        );
     }
 
     fn add_item(&mut self, file: &Arc<File>, item: &Node) {
@@ -144,24 +199,55 @@ impl MergedItems {
             NodeValue::Null => return,
             NodeValue::Mapping(_) => {}
             NodeValue::Scalar(_) | NodeValue::Sequence(_) => {
-                let message = "Unexpected element type. Each element should be a yaml associative array.".to_owned();
+                let message =
+                    "Unexpected element type. Each element should be a yaml associative array."
+                        .to_owned();
                 let location = Location {
                     item_type: "rules content item",
                     item_name: String::new(),
                     position: file.position(item.offset),
                 };
-                self.report(file, item.offset, Code::YamlValidate, message, None, vec![location]);
+                self.report(
+                    file,
+                    item.offset,
+                    Code::YamlValidate,
+                    message,
+                    None,
+                    vec![location],
+                );
                 return;
             }
         }
-        let name = |key: &str| item.get(key).and_then(Node::scalar).unwrap_or_default().to_owned();
-        let subject = |kind, name| Subject { file, node: item, kind, name };
+        let name = |key: &str| {
+            item.get(key)
+                .and_then(Node::scalar)
+                .unwrap_or_default()
+                .to_owned()
+        };
+        let subject = |kind, name| Subject {
+            file,
+            node: item,
+            kind,
+            name,
+        };
         let (subject, result) = if let Some(version) = item.get("required_engine_version") {
             self.engine_version = version.scalar().map(str::to_owned);
-            (subject("required_engine_version", String::new()), requirement::check_engine(version))
+            (
+                subject("required_engine_version", String::new()),
+                requirement::check_engine(version),
+            )
         } else if let Some(versions) = item.get("required_plugin_versions") {
-            self.plugin_versions.extend(versions.sequence().unwrap_or_default().iter().map(Node::to_json));
-            (subject("required_plugin_versions", String::new()), requirement::check_plugins(versions))
+            self.plugin_versions.extend(
+                versions
+                    .sequence()
+                    .unwrap_or_default()
+                    .iter()
+                    .map(Node::to_json),
+            );
+            (
+                subject("required_plugin_versions", String::new()),
+                requirement::check_plugins(versions),
+            )
         } else if item.get("list").is_some() {
             let subject = subject("list", name("list"));
             let result = self.add_list(&subject);
@@ -170,7 +256,10 @@ impl MergedItems {
             let subject = subject("macro", name("macro"));
             let result = self.add_macro(&subject);
             (subject, result)
-        } else if let Some(key) = ["rule", "correlation"].into_iter().find(|key| item.get(key).is_some()) {
+        } else if let Some(key) = ["rule", "correlation"]
+            .into_iter()
+            .find(|key| item.get(key).is_some())
+        {
             let subject = subject("rule", name(key));
             let result = self.add_rule(&subject, key);
             (subject, result)
@@ -185,11 +274,18 @@ impl MergedItems {
     }
 
     /// Warns about unknown keys, and returns whether the item uses `append`.
-    pub(crate) fn mode(&mut self, subject: &Subject<'_>, known: &[&str]) -> Result<bool, ItemError> {
+    pub(crate) fn mode(
+        &mut self,
+        subject: &Subject<'_>,
+        known: &[&str],
+    ) -> Result<bool, ItemError> {
         for warning in unknown_keys(subject.node, known) {
             self.report_error(subject, warning);
         }
-        let append = optional(subject.node, "append").map(truth_of).transpose()?.unwrap_or(false);
+        let append = optional(subject.node, "append")
+            .map(truth_of)
+            .transpose()?
+            .unwrap_or(false);
         if append {
             let key = subject.node.get("append").unwrap_or(subject.node);
             let message = "'append' key is deprecated. Add an 'append' entry (e.g. 'condition: append') under 'override' instead.";
@@ -204,7 +300,10 @@ impl MergedItems {
 
     pub(crate) fn order(&mut self) -> Order {
         self.next += 1;
-        Order { index: self.next, visibility: self.next }
+        Order {
+            index: self.next,
+            visibility: self.next,
+        }
     }
 
     fn add_list(&mut self, subject: &Subject<'_>) -> Result<(), ItemError> {
@@ -213,13 +312,18 @@ impl MergedItems {
         let append = self.mode(subject, &LIST_KEYS)?;
         let name = text_of(required(item, "list")?)?.to_owned();
         if name.contains(['(', ')', '"', '\'', '=', ',']) || name.contains(char::is_whitespace) {
-            let message =
-                "List has an invalid name. List names should not contain blanks, quotes, parentheses, '=' or ','";
-            self.report_error(subject, ItemError::new(Code::InvalidListName, item, message));
+            let message = "List has an invalid name. List names should not contain blanks, quotes, parentheses, '=' or ','";
+            self.report_error(
+                subject,
+                ItemError::new(Code::InvalidListName, item, message),
+            );
         }
-        let overrides =
-            optional(item, "override").map(|it| Overrides::decode(it, item, "list", &["items"], &["items"]));
-        let append = append || overrides.transpose()?.is_some_and(|overrides| overrides.appends());
+        let overrides = optional(item, "override")
+            .map(|it| Overrides::decode(it, item, "list", &["items"], &["items"]));
+        let append = append
+            || overrides
+                .transpose()?
+                .is_some_and(|overrides| overrides.appends());
         let items = Arc::new(items_of(required(item, "items")?)?);
         let scalar = Scalar::new(subject.file, item.get("list").unwrap_or(item));
         match (self.names.lists.get(&name), append) {
@@ -230,15 +334,32 @@ impl MergedItems {
             }
             (Some(index), false) => {
                 let list = &mut self.lists[*index];
-                let order = Order { index: list.order.index, visibility: order.visibility };
-                *list = ListItem { name: scalar, order, items, used: false };
+                let order = Order {
+                    index: list.order.index,
+                    visibility: order.visibility,
+                };
+                *list = ListItem {
+                    name: scalar,
+                    order,
+                    items,
+                    used: false,
+                };
             }
             (None, true) => {
-                return Err(ItemError::new(Code::Validate, item, nothing_to_append_to("List", "items", "list")));
+                return Err(ItemError::new(
+                    Code::Validate,
+                    item,
+                    nothing_to_append_to("List", "items", "list"),
+                ));
             }
             (None, false) => {
                 self.names.lists.insert(name, self.lists.len());
-                self.lists.push(ListItem { name: scalar, order, items, used: false });
+                self.lists.push(ListItem {
+                    name: scalar,
+                    order,
+                    items,
+                    used: false,
+                });
             }
         }
         Ok(())
@@ -251,11 +372,17 @@ impl MergedItems {
         let name = text_of(required(item, "macro")?)?.to_owned();
         if !is_identifier(&name) {
             let message = "Macro has an invalid name. Macro names should match the pattern '[a-zA-Z]+[a-zA-Z0-9_]*'";
-            self.report_error(subject, ItemError::new(Code::InvalidMacroName, item, message));
+            self.report_error(
+                subject,
+                ItemError::new(Code::InvalidMacroName, item, message),
+            );
         }
-        let overrides =
-            optional(item, "override").map(|it| Overrides::decode(it, item, "macro", &["condition"], &["condition"]));
-        let append = append || overrides.transpose()?.is_some_and(|overrides| overrides.appends());
+        let overrides = optional(item, "override")
+            .map(|it| Overrides::decode(it, item, "macro", &["condition"], &["condition"]));
+        let append = append
+            || overrides
+                .transpose()?
+                .is_some_and(|overrides| overrides.appends());
         let condition = self.text(subject, "condition")?;
         let scalar = Scalar::new(subject.file, item.get("macro").unwrap_or(item));
         match (self.names.macros.get(&name), append) {
@@ -266,15 +393,30 @@ impl MergedItems {
             }
             (Some(index), false) => {
                 let known = &mut self.macros[*index];
-                let order = Order { index: known.order.index, visibility: order.visibility };
-                *known = MacroItem { name: scalar, order, condition };
+                let order = Order {
+                    index: known.order.index,
+                    visibility: order.visibility,
+                };
+                *known = MacroItem {
+                    name: scalar,
+                    order,
+                    condition,
+                };
             }
             (None, true) => {
-                return Err(ItemError::new(Code::Validate, item, nothing_to_append_to("Macro", "condition", "macro")));
+                return Err(ItemError::new(
+                    Code::Validate,
+                    item,
+                    nothing_to_append_to("Macro", "condition", "macro"),
+                ));
             }
             (None, false) => {
                 self.names.macros.insert(name, self.macros.len());
-                self.macros.push(MacroItem { name: scalar, order, condition });
+                self.macros.push(MacroItem {
+                    name: scalar,
+                    order,
+                    condition,
+                });
             }
         }
         Ok(())

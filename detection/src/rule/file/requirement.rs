@@ -6,8 +6,12 @@ use crate::rule::report::Code;
 use crate::rule::yaml::Node;
 
 /// Falco plugins whose functions are built in, with the versions whose fields are supported.
-const PLUGINS: [(&str, &str); 4] =
-    [("container", "0.7.1"), ("json", "0.7.4"), ("k8saudit", "0.18.0"), ("k8smeta", "0.4.1")];
+const PLUGINS: [(&str, &str); 4] = [
+    ("container", "0.7.1"),
+    ("json", "0.7.4"),
+    ("k8saudit", "0.18.0"),
+    ("k8smeta", "0.4.1"),
+];
 
 /// Major, minor and patch number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -37,7 +41,9 @@ pub(crate) fn check_engine(node: &Node) -> Result<(), ItemError> {
         return Err(ItemError::new(
             Code::YamlValidate,
             node,
-            format!("Unable to parse engine version '{text}' as a semver string. Expected \"x.y.z\" semver format."),
+            format!(
+                "Unable to parse engine version '{text}' as a semver string. Expected \"x.y.z\" semver format."
+            ),
         ));
     };
     let ours = Version::parse(ENGINE_VERSION).expect("ENGINE_VERSION is valid");
@@ -56,7 +62,12 @@ pub(crate) fn check_engine(node: &Node) -> Result<(), ItemError> {
 pub(crate) fn check_plugins(node: &Node) -> Result<(), ItemError> {
     for entry in sequence_of(node)? {
         let mut wanted = vec![plugin(entry)?];
-        for alternative in entry.get("alternatives").map(sequence_of).transpose()?.unwrap_or_default() {
+        for alternative in entry
+            .get("alternatives")
+            .map(sequence_of)
+            .transpose()?
+            .unwrap_or_default()
+        {
             let (name, version) = plugin(alternative)?;
             if wanted.iter().any(|(known, _)| *known == name) {
                 let message = format!("Plugin '{name}' occurs twice in one requirement");
@@ -64,14 +75,32 @@ pub(crate) fn check_plugins(node: &Node) -> Result<(), ItemError> {
             }
             wanted.push((name, version));
         }
-        if !wanted.iter().any(|(name, version)| is_present(name, version)) {
-            let list: Vec<String> = wanted.iter().map(|(name, version)| format!("{name} (>= {version})")).collect();
-            let message = format!("Plugin requirement not satisfied, must load one of: {}", list.join(", "));
-            if wanted.iter().any(|(name, _)| PLUGINS.iter().any(|(known, _)| known == name)) {
+        if !wanted
+            .iter()
+            .any(|(name, version)| is_present(name, version))
+        {
+            let list: Vec<String> = wanted
+                .iter()
+                .map(|(name, version)| format!("{name} (>= {version})"))
+                .collect();
+            let message = format!(
+                "Plugin requirement not satisfied, must load one of: {}",
+                list.join(", ")
+            );
+            if wanted
+                .iter()
+                .any(|(name, _)| PLUGINS.iter().any(|(known, _)| known == name))
+            {
                 return Err(ItemError::new(Code::Validate, entry, message));
             }
-            let hint = Some("this plugin is not supported: its rules are omitted, all others are loaded".to_owned());
-            return Err(ItemError { hint, ..ItemError::new(Code::UnknownPlugin, entry, message) });
+            let hint = Some(
+                "this plugin is not supported: its rules are omitted, all others are loaded"
+                    .to_owned(),
+            );
+            return Err(ItemError {
+                hint,
+                ..ItemError::new(Code::UnknownPlugin, entry, message)
+            });
         }
     }
     Ok(())
@@ -80,13 +109,21 @@ pub(crate) fn check_plugins(node: &Node) -> Result<(), ItemError> {
 fn plugin(node: &Node) -> Result<(&str, &str), ItemError> {
     let text = |key| match node.get(key) {
         Some(value) => scalar_of(value),
-        None => Err(ItemError::new(Code::YamlValidate, node, format!("Item has no mapping for key '{key}'"))),
+        None => Err(ItemError::new(
+            Code::YamlValidate,
+            node,
+            format!("Item has no mapping for key '{key}'"),
+        )),
     };
     Ok((text("name")?, text("version")?))
 }
 
 fn is_present(name: &str, version: &str) -> bool {
-    let Some(required) = Version::parse(version) else { return false };
+    let Some(required) = Version::parse(version) else {
+        return false;
+    };
     let present = PLUGINS.iter().filter(|(plugin, _)| *plugin == name);
-    present.filter_map(|(_, ours)| Version::parse(ours)).any(|ours| ours.satisfies(required))
+    present
+        .filter_map(|(_, ours)| Version::parse(ours))
+        .any(|ours| ours.satisfies(required))
 }

@@ -9,7 +9,9 @@ use tiercel_alert::Priority;
 use super::correlation::{
     COUNT_MAX, CorrelationItem, KEY_FIELDS_MAX, STEPS_MAX, StepItem, reject_unknown_keys, within,
 };
-use super::decode::{ItemError, optional, required, scalar_of, sequence_of, text_of, texts_of, truth_of};
+use super::decode::{
+    ItemError, optional, required, scalar_of, sequence_of, text_of, texts_of, truth_of,
+};
 use super::item::{RuleItem, SYSCALL};
 use super::merge::{MergedItems, Subject};
 use super::source::{File, Scalar, SourceText};
@@ -20,7 +22,15 @@ use crate::rule::yaml::Node;
 use crate::sigma::{self, Category, LEVELS, SigmaError};
 
 const TYPES: [&str; 4] = ["event_count", "value_count", "temporal", "temporal_ordered"];
-const CORRELATION_KEYS: [&str; 7] = ["type", "rules", "group-by", "timespan", "condition", "aliases", "generate"];
+const CORRELATION_KEYS: [&str; 7] = [
+    "type",
+    "rules",
+    "group-by",
+    "timespan",
+    "condition",
+    "aliases",
+    "generate",
+];
 
 /// What a rule from a Sigma file has in addition to others.
 #[derive(Debug, Clone)]
@@ -38,7 +48,9 @@ impl RuleItem {
     /// Enables or disables the rule for an override, which then also applies to a rule of a Sigma correlation.
     pub(super) fn set_enabled(&mut self, enabled: bool) {
         self.enabled = enabled;
-        self.sigma.iter_mut().for_each(|sigma| sigma.is_switched = true);
+        self.sigma
+            .iter_mut()
+            .for_each(|sigma| sigma.is_switched = true);
     }
 }
 
@@ -66,9 +78,26 @@ enum Referred {
 
 impl From<SigmaError> for ItemError {
     /// Collections of rules have some that need what the agent lacks. That must not prevent a reload of the others.
-    fn from(SigmaError { offset, message, hint, is_unsupported }: SigmaError) -> Self {
-        let code = if is_unsupported { Code::UnknownFilter } else { Code::Validate };
-        Self { code, offset, message, hint: Some(hint), exception: None }
+    fn from(
+        SigmaError {
+            offset,
+            message,
+            hint,
+            is_unsupported,
+        }: SigmaError,
+    ) -> Self {
+        let code = if is_unsupported {
+            Code::UnknownFilter
+        } else {
+            Code::Validate
+        };
+        Self {
+            code,
+            offset,
+            message,
+            hint: Some(hint),
+            exception: None,
+        }
     }
 }
 
@@ -80,9 +109,15 @@ impl MergedItems {
             self.reject_sigma(&subject, error);
             Referred::Rejected
         });
-        for name in BTreeSet::from_iter(["id", "name"].iter().filter_map(|key| document.get(key)?.scalar())) {
+        for name in BTreeSet::from_iter(
+            ["id", "name"]
+                .iter()
+                .filter_map(|key| document.get(key)?.scalar()),
+        ) {
             let entry = self.sigma.documents.entry(name.to_owned());
-            entry.and_modify(|known| *known = Referred::Ambiguous).or_insert_with(|| referred.clone());
+            entry
+                .and_modify(|known| *known = Referred::Ambiguous)
+                .or_insert_with(|| referred.clone());
         }
     }
 
@@ -92,7 +127,12 @@ impl MergedItems {
     }
 
     fn skip_sigma(&mut self, source: &str) {
-        *self.sigma.report.other_sources.entry(source.to_owned()).or_default() += 1;
+        *self
+            .sigma
+            .report
+            .other_sources
+            .entry(source.to_owned())
+            .or_default() += 1;
     }
 
     fn define_sigma(&mut self, subject: &Subject<'_>) -> Result<Referred, ItemError> {
@@ -108,7 +148,9 @@ impl MergedItems {
             let mut item = self.sigma_item(subject, String::new(), "")?;
             item.correlation = Some(CorrelationItem::default());
             let index = self.insert_sigma(item);
-            self.sigma.correlations.push((index, subject.file.clone(), document.clone()));
+            self.sigma
+                .correlations
+                .push((index, subject.file.clone(), document.clone()));
             return Ok(Referred::Correlation);
         }
         let category = match Category::of(required(document, "logsource")?) {
@@ -118,38 +160,63 @@ impl MergedItems {
                 return Ok(Referred::Skipped(source));
             }
         };
-        let condition = sigma::translate(required(document, "detection")?, category, &subject.file.text)?;
+        let condition = sigma::translate(
+            required(document, "detection")?,
+            category,
+            &subject.file.text,
+        )?;
         let item = self.sigma_item(subject, condition, &category.output())?;
         Ok(Referred::Rule(self.insert_sigma(item), category))
     }
 
-    fn sigma_item(&mut self, subject: &Subject<'_>, condition: String, output: &str) -> Result<RuleItem, ItemError> {
+    fn sigma_item(
+        &mut self,
+        subject: &Subject<'_>,
+        condition: String,
+        output: &str,
+    ) -> Result<RuleItem, ItemError> {
         let document = subject.node;
-        let text = |key| optional(document, key).map_or(Ok(""), |node| scalar_of(node).map(str::trim));
+        let text =
+            |key| optional(document, key).map_or(Ok(""), |node| scalar_of(node).map(str::trim));
         let title = text_of(required(document, "title")?)?;
         let id = text("id")?.to_owned();
         let numbered = (2_u32..).map(|number| format!("{title} ({number})"));
-        let mut names =
-            [title.to_owned()].into_iter().chain((!id.is_empty()).then(|| format!("{title} ({id})"))).chain(numbered);
-        let name = names.find(|name| !self.names.rules.contains_key(name)).unwrap_or_default();
+        let mut names = [title.to_owned()]
+            .into_iter()
+            .chain((!id.is_empty()).then(|| format!("{title} ({id})")))
+            .chain(numbered);
+        let name = names
+            .find(|name| !self.names.rules.contains_key(name))
+            .unwrap_or_default();
         let name = Scalar::new(subject.file, required(document, "title")?).with_value(&name);
         let level = optional(document, "level").map_or(Ok(Priority::Warning), level)?;
         let list = |key| optional(document, key).map_or(Ok(Vec::new()), texts_of);
-        let false_positives =
-            list("falsepositives").or_else(|_| text("falsepositives").map(|it| vec![it.to_owned()]))?;
-        let false_positives =
-            (!false_positives.is_empty()).then(|| format!(" False positives: {}", false_positives.join("; ")));
+        let false_positives = list("falsepositives")
+            .or_else(|_| text("falsepositives").map(|it| vec![it.to_owned()]))?;
+        let false_positives = (!false_positives.is_empty())
+            .then(|| format!(" False positives: {}", false_positives.join("; ")));
         let authors = list("author").or_else(|_| text("author").map(|it| vec![it.to_owned()]))?;
         Ok(RuleItem {
             order: self.order(),
-            description: format!("{}{}", text("description")?, false_positives.unwrap_or_default()),
+            description: format!(
+                "{}{}",
+                text("description")?,
+                false_positives.unwrap_or_default()
+            ),
             condition: SourceText::generated(&condition, &name),
             // Formats cannot contain a percent sign.
-            output: SourceText::generated(&format!("{} | {output}", title.replace('%', "％")), &name),
+            output: SourceText::generated(
+                &format!("{} | {output}", title.replace('%', "％")),
+                &name,
+            ),
             name,
             priority: level,
             source: SYSCALL.to_owned(),
-            tags: list("tags")?.iter().map(|tag| sigma::tag(tag)).chain(["sigma".to_owned()]).collect(),
+            tags: list("tags")?
+                .iter()
+                .map(|tag| sigma::tag(tag))
+                .chain(["sigma".to_owned()])
+                .collect(),
             enabled: true,
             warn_event_types: true,
             skip_if_unknown_filter: false,
@@ -158,12 +225,19 @@ impl MergedItems {
             capture_duration_ms: 0,
             examples: Examples::default(),
             correlation: None,
-            sigma: Some(SigmaItem { id, authors: authors.into_iter().collect(), level, is_switched: false }),
+            sigma: Some(SigmaItem {
+                id,
+                authors: authors.into_iter().collect(),
+                level,
+                is_switched: false,
+            }),
         })
     }
 
     fn insert_sigma(&mut self, item: RuleItem) -> usize {
-        self.names.rules.insert(item.name.value().to_owned(), self.rules.len());
+        self.names
+            .rules
+            .insert(item.name.value().to_owned(), self.rules.len());
         self.rules.push(item);
         self.rules.len() - 1
     }
@@ -183,21 +257,33 @@ impl MergedItems {
             let rule = &mut self.rules[*index];
             rule.enabled &= rule.sigma.as_ref().is_none_or(|sigma| sigma.is_switched);
         }
-        self.rules.retain(|item| item.correlation.as_ref().is_none_or(|correlation| !correlation.steps.is_empty()));
+        self.rules.retain(|item| {
+            item.correlation
+                .as_ref()
+                .is_none_or(|correlation| !correlation.steps.is_empty())
+        });
     }
 
     /// Returns the indexes of the rules of a correlation, and whether they raise alerts of their own.
-    fn resolve_sigma(&mut self, index: usize, subject: &Subject<'_>) -> Result<(Vec<usize>, bool), ItemError> {
+    fn resolve_sigma(
+        &mut self,
+        index: usize,
+        subject: &Subject<'_>,
+    ) -> Result<(Vec<usize>, bool), ItemError> {
         let node = required(subject.node, "correlation")?;
         reject_unknown_keys(node, &CORRELATION_KEYS)?;
-        let generate = optional(node, "generate").or(optional(subject.node, "generate")).map_or(Ok(false), truth_of)?;
+        let generate = optional(node, "generate")
+            .or(optional(subject.node, "generate"))
+            .map_or(Ok(false), truth_of)?;
         let names = required(node, "rules")?;
         let mut rules = Vec::new();
         for name in names.sequence().unwrap_or(std::slice::from_ref(names)) {
             let wrong = |message, hint| ItemError::invalid(name, message, hint);
             match self.sigma.documents.get(text_of(name)?).cloned() {
                 // A later file may have replaced the rule.
-                Some(Referred::Rule(index, category)) if self.rules[index].correlation.is_none() => {
+                Some(Referred::Rule(index, category))
+                    if self.rules[index].correlation.is_none() =>
+                {
                     rules.push((name, index, category));
                 }
                 Some(Referred::Skipped(source)) => {
@@ -206,58 +292,114 @@ impl MergedItems {
                 }
                 Some(Referred::Rejected) => {
                     let error = wrong("this rule is not loaded", "its own message says why");
-                    return Err(ItemError { code: Code::UnknownFilter, ..error });
+                    return Err(ItemError {
+                        code: Code::UnknownFilter,
+                        ..error
+                    });
                 }
                 Some(Referred::Correlation | Referred::Rule(..)) => {
                     return Err(wrong("correlations cannot be chained", "name its rules"));
                 }
                 Some(Referred::Ambiguous) => {
-                    return Err(wrong("several Sigma rules have this name", "use an 'id' that only one has"));
+                    return Err(wrong(
+                        "several Sigma rules have this name",
+                        "use an 'id' that only one has",
+                    ));
                 }
-                None => return Err(wrong("no Sigma rule has this 'name' or 'id'", "load its file too")),
+                None => {
+                    return Err(wrong(
+                        "no Sigma rule has this 'name' or 'id'",
+                        "load its file too",
+                    ));
+                }
             }
         }
         let correlation = self.sigma_correlation(node, &rules)?;
-        let authors = rules.iter().flat_map(|(_, index, _)| self.rules[*index].sigma.iter().flat_map(|it| &it.authors));
+        let authors = rules
+            .iter()
+            .flat_map(|(_, index, _)| self.rules[*index].sigma.iter().flat_map(|it| &it.authors));
         let authors: Vec<_> = authors.cloned().collect();
         let item = &mut self.rules[index];
         // A later file may have replaced it, or its steps.
-        if let (Some(sigma), Some(empty), Some((.., last))) = (&mut item.sigma, &mut item.correlation, rules.last())
+        if let (Some(sigma), Some(empty), Some((.., last))) =
+            (&mut item.sigma, &mut item.correlation, rules.last())
             && empty.steps.is_empty()
         {
             sigma.authors.extend(authors);
             if item.output.text().ends_with("| ") {
-                item.output.push(&format!("count=%correlation.count {}", last.output()), &item.name);
+                item.output.push(
+                    &format!("count=%correlation.count {}", last.output()),
+                    &item.name,
+                );
             }
-            let within = if empty.within.is_zero() { correlation.within } else { empty.within };
-            *empty = CorrelationItem { within, ..correlation };
+            let within = if empty.within.is_zero() {
+                correlation.within
+            } else {
+                empty.within
+            };
+            *empty = CorrelationItem {
+                within,
+                ..correlation
+            };
         }
-        Ok((rules.into_iter().map(|(_, index, _)| index).collect(), generate))
+        Ok((
+            rules.into_iter().map(|(_, index, _)| index).collect(),
+            generate,
+        ))
     }
 
-    fn sigma_correlation(&self, node: &Node, rules: &[(&Node, usize, Category)]) -> Result<CorrelationItem, ItemError> {
+    fn sigma_correlation(
+        &self,
+        node: &Node,
+        rules: &[(&Node, usize, Category)],
+    ) -> Result<CorrelationItem, ItemError> {
         let type_node = required(node, "type")?;
         let kind = text_of(type_node)?;
         if !TYPES.contains(&kind) {
             let hint = format!("supported: {}", TYPES.join(", "));
-            return Err(ItemError::invalid(type_node, format!("unsupported type '{kind}'"), &hint));
+            return Err(ItemError::invalid(
+                type_node,
+                format!("unsupported type '{kind}'"),
+                &hint,
+            ));
         }
         let is_count = kind.ends_with("count");
-        if !(if is_count { 1..=usize::MAX } else { 2..=STEPS_MAX }).contains(&rules.len()) {
-            let hint = format!("a temporal correlation has 2 to {STEPS_MAX} rules, and the others at least one");
-            return Err(ItemError::invalid(required(node, "rules")?, "wrong number of rules", &hint));
+        if !(if is_count {
+            1..=usize::MAX
+        } else {
+            2..=STEPS_MAX
+        })
+        .contains(&rules.len())
+        {
+            let hint = format!(
+                "a temporal correlation has 2 to {STEPS_MAX} rules, and the others at least one"
+            );
+            return Err(ItemError::invalid(
+                required(node, "rules")?,
+                "wrong number of rules",
+                &hint,
+            ));
         }
         let step = |(name, index, category): &(&Node, usize, Category)| {
-            let distinct =
-                (kind == "value_count").then(|| required(required(node, "condition")?, "field")).transpose()?;
+            let distinct = (kind == "value_count")
+                .then(|| required(required(node, "condition")?, "field"))
+                .transpose()?;
             Ok(StepItem {
                 condition: self.rules[*index].with_exceptions(&self.rules[*index].condition),
-                by: Some(key_fields(node, optional(node, "group-by"), name, *category)?),
+                by: Some(key_fields(
+                    node,
+                    optional(node, "group-by"),
+                    name,
+                    *category,
+                )?),
                 count: None,
                 distinct: key_fields(node, distinct, name, *category)?,
             })
         };
-        let mut steps = rules.iter().map(step).collect::<Result<Vec<_>, ItemError>>()?;
+        let mut steps = rules
+            .iter()
+            .map(step)
+            .collect::<Result<Vec<_>, ItemError>>()?;
         if is_count {
             steps = vec![counting_step(node, steps)?];
         } else if let Some(condition) = optional(node, "condition") {
@@ -279,27 +421,41 @@ impl MergedItems {
 /// Joins the steps of the rules to one that counts all their events.
 fn counting_step(correlation: &Node, mut steps: Vec<StepItem>) -> Result<StepItem, ItemError> {
     let condition = required(correlation, "condition")?;
-    let comparisons: Vec<_> = condition.entries().iter().filter(|(key, _)| key.scalar() != Some("field")).collect();
+    let comparisons: Vec<_> = condition
+        .entries()
+        .iter()
+        .filter(|(key, _)| key.scalar() != Some("field"))
+        .collect();
     let count = match comparisons[..] {
         [(key, number)] if key.scalar() == Some("gte") => text_of(number)?.parse::<usize>().ok(),
-        [(key, number)] if key.scalar() == Some("gt") => {
-            text_of(number)?.parse().ok().map(|it: usize| it.saturating_add(1))
-        }
+        [(key, number)] if key.scalar() == Some("gt") => text_of(number)?
+            .parse()
+            .ok()
+            .map(|it: usize| it.saturating_add(1)),
         _ => None,
     };
     let message = format!("expected 'gt' or 'gte' with a number, for 1 to {COUNT_MAX} events");
     let wrong = || ItemError::invalid(condition, message, "too few events are never detected");
-    let count = count.filter(|count| (1..=COUNT_MAX).contains(count)).ok_or_else(wrong)?;
+    let count = count
+        .filter(|count| (1..=COUNT_MAX).contains(count))
+        .ok_or_else(wrong)?;
     let mut joined = steps.remove(0);
     joined.condition.parenthesise();
     for mut step in steps {
         if (&step.by, &step.distinct) != (&joined.by, &joined.distinct) {
-            return Err(ItemError::invalid(correlation, "counted rules must have the same fields", "remove 'aliases'"));
+            return Err(ItemError::invalid(
+                correlation,
+                "counted rules must have the same fields",
+                "remove 'aliases'",
+            ));
         }
         step.condition.parenthesise();
         joined.condition.append_alternative(&step.condition);
     }
-    Ok(StepItem { count: Some(count), ..joined })
+    Ok(StepItem {
+        count: Some(count),
+        ..joined
+    })
 }
 
 /// Decodes `group-by` or `field` for one rule of a correlation.
@@ -309,21 +465,36 @@ fn key_fields(
     rule: &Node,
     category: Category,
 ) -> Result<Vec<FieldRef>, ItemError> {
-    let names = names.map_or(&[][..], |names| sequence_of(names).unwrap_or(std::slice::from_ref(names)));
+    let names = names.map_or(&[][..], |names| {
+        sequence_of(names).unwrap_or(std::slice::from_ref(names))
+    });
     if let Some(name) = names.get(KEY_FIELDS_MAX) {
-        return Err(ItemError::invalid(name, "too many fields", &format!("the limit is {KEY_FIELDS_MAX}")));
+        return Err(ItemError::invalid(
+            name,
+            "too many fields",
+            &format!("the limit is {KEY_FIELDS_MAX}"),
+        ));
     }
     let field = |name| {
-        let alias = optional(correlation, "aliases").and_then(|aliases| aliases.get(Node::scalar(name)?));
+        let alias =
+            optional(correlation, "aliases").and_then(|aliases| aliases.get(Node::scalar(name)?));
         let name = alias.map_or(Ok(name), |alias| required(alias, text_of(rule)?))?;
-        Ok(FieldRef::parse(sigma::key_field(category, name)?).expect("Sigma's fields are mapped to existing ones"))
+        Ok(FieldRef::parse(sigma::key_field(category, name)?)
+            .expect("Sigma's fields are mapped to existing ones"))
     };
     names.iter().map(field).collect()
 }
 
 fn level(node: &Node) -> Result<Priority, ItemError> {
-    let found = LEVELS.into_iter().find(|(name, _)| node.scalar() == Some(name)).map(|(_, priority)| priority);
+    let found = LEVELS
+        .into_iter()
+        .find(|(name, _)| node.scalar() == Some(name))
+        .map(|(_, priority)| priority);
     found.ok_or_else(|| {
-        ItemError::invalid(node, "unknown level", &format!("expected one of {}", LEVELS.map(|it| it.0).join(", ")))
+        ItemError::invalid(
+            node,
+            "unknown level",
+            &format!("expected one of {}", LEVELS.map(|it| it.0).join(", ")),
+        )
     })
 }

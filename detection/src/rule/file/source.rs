@@ -20,15 +20,27 @@ pub(crate) struct File {
 
 impl File {
     pub(crate) fn new(name: &str, text: &str, number: usize) -> Self {
-        let lines = std::iter::once(0).chain(text.match_indices('\n').map(|(at, _)| at + 1)).collect();
-        Self { name: name.to_owned(), text: text.to_owned(), number, lines }
+        let lines = std::iter::once(0)
+            .chain(text.match_indices('\n').map(|(at, _)| at + 1))
+            .collect();
+        Self {
+            name: name.to_owned(),
+            text: text.to_owned(),
+            number,
+            lines,
+        }
     }
 
     pub(crate) fn position(&self, offset: usize) -> Position {
         let end = floor_boundary(&self.text, offset);
         let line = self.lines.partition_point(|start| *start <= end);
         let column = self.text[self.lines[line - 1]..end].chars().count() + 1;
-        Position { file: self.name.clone(), line, column, offset }
+        Position {
+            file: self.name.clone(),
+            line,
+            column,
+            offset,
+        }
     }
 
     /// Returns the line at an offset with a caret below it.
@@ -49,12 +61,20 @@ pub(crate) struct Scalar {
 impl Scalar {
     pub(crate) fn new(file: &Arc<File>, node: &Node) -> Self {
         let value = node.scalar().unwrap_or_default().into();
-        Self { file: file.clone(), offset: node.offset, length: node.length, value }
+        Self {
+            file: file.clone(),
+            offset: node.offset,
+            length: node.length,
+            value,
+        }
     }
 
     /// Returns another text at the same position.
     pub(crate) fn with_value(self, value: &str) -> Self {
-        Self { value: value.into(), ..self }
+        Self {
+            value: value.into(),
+            ..self
+        }
     }
 
     /// Returns the text.
@@ -68,7 +88,11 @@ impl Scalar {
 
     /// Converts an offset in the value to an offset in the file.
     fn file_offset(&self, value_offset: usize) -> usize {
-        let written = self.file.text.get(self.offset..self.offset + self.length).unwrap_or_default();
+        let written = self
+            .file
+            .text
+            .get(self.offset..self.offset + self.length)
+            .unwrap_or_default();
         self.offset + offset_in(written, &self.value, value_offset)
     }
 }
@@ -98,13 +122,31 @@ impl SourceText {
         let value = scalar.value.clone();
         let text = value.trim().to_owned();
         let value_offset = value.len() - value.trim_start().len();
-        Self { text, pieces: vec![Piece { start: 0, scalar, value_offset, fixed: false, is_generated: false }] }
+        Self {
+            text,
+            pieces: vec![Piece {
+                start: 0,
+                scalar,
+                value_offset,
+                fixed: false,
+                is_generated: false,
+            }],
+        }
     }
 
     /// Creates a translated text with the position of `scalar`.
     pub(crate) fn generated(text: &str, scalar: &Scalar) -> Self {
-        let piece = Piece { start: 0, scalar: scalar.clone(), value_offset: 0, fixed: true, is_generated: true };
-        Self { text: text.to_owned(), pieces: vec![piece] }
+        let piece = Piece {
+            start: 0,
+            scalar: scalar.clone(),
+            value_offset: 0,
+            fixed: true,
+            is_generated: true,
+        };
+        Self {
+            text: text.to_owned(),
+            pieces: vec![piece],
+        }
     }
 
     pub(crate) fn is_generated_at(&self, offset: usize) -> bool {
@@ -120,7 +162,10 @@ impl SourceText {
         self.text.push(' ');
         let shift = self.text.len();
         self.text.push_str(&other.text);
-        self.pieces.extend(other.pieces.iter().map(|piece| Piece { start: piece.start + shift, ..piece.clone() }));
+        self.pieces.extend(other.pieces.iter().map(|piece| Piece {
+            start: piece.start + shift,
+            ..piece.clone()
+        }));
     }
 
     pub(crate) fn append_alternative(&mut self, other: &Self) {
@@ -154,7 +199,12 @@ impl SourceText {
             result.copy(self, from..range.start);
             let piece = self.piece(range.start);
             let value_offset = piece.value_offset_at(range.start);
-            result.pieces.push(Piece { start: result.text.len(), value_offset, fixed: true, ..piece.clone() });
+            result.pieces.push(Piece {
+                start: result.text.len(),
+                value_offset,
+                fixed: true,
+                ..piece.clone()
+            });
             result.text.push_str(by);
             from = range.end;
         }
@@ -165,7 +215,10 @@ impl SourceText {
     /// Returns the file and the offset in it for an offset in the text.
     pub(crate) fn place(&self, offset: usize) -> (Arc<File>, usize) {
         let piece = self.piece(offset);
-        (piece.scalar.file.clone(), piece.scalar.file_offset(piece.value_offset_at(offset)))
+        (
+            piece.scalar.file.clone(),
+            piece.scalar.file_offset(piece.value_offset_at(offset)),
+        )
     }
 
     fn copy(&mut self, other: &Self, range: std::ops::Range<usize>) {
@@ -173,13 +226,20 @@ impl SourceText {
             return;
         }
         let shift = |start: usize| self.text.len() + start.max(range.start) - range.start;
-        let first = other.pieces.partition_point(|piece| piece.start <= range.start).saturating_sub(1);
+        let first = other
+            .pieces
+            .partition_point(|piece| piece.start <= range.start)
+            .saturating_sub(1);
         let copied: Vec<Piece> = other.pieces[first..]
             .iter()
             .take_while(|piece| piece.start < range.end)
             .map(|piece| {
                 let value_offset = piece.value_offset_at(piece.start.max(range.start));
-                Piece { start: shift(piece.start), value_offset, ..piece.clone() }
+                Piece {
+                    start: shift(piece.start),
+                    value_offset,
+                    ..piece.clone()
+                }
             })
             .collect();
         self.pieces.extend(copied);
@@ -187,13 +247,20 @@ impl SourceText {
     }
 
     fn piece(&self, offset: usize) -> &Piece {
-        let index = self.pieces.partition_point(|piece| piece.start <= offset).saturating_sub(1);
+        let index = self
+            .pieces
+            .partition_point(|piece| piece.start <= offset)
+            .saturating_sub(1);
         &self.pieces[index]
     }
 }
 
 impl Piece {
     fn value_offset_at(&self, offset: usize) -> usize {
-        if self.fixed { self.value_offset } else { self.value_offset + offset.saturating_sub(self.start) }
+        if self.fixed {
+            self.value_offset
+        } else {
+            self.value_offset + offset.saturating_sub(self.start)
+        }
     }
 }

@@ -5,7 +5,11 @@ use super::{change, check, excepting, rule_with};
 #[test]
 fn compat_exceptions_are_added_to_the_condition() {
     let open = |exception: &str| excepting("evt.type = open", exception);
-    let values = |values: &str| open(&format!("fields: [proc.name], comps: [=], values: [[{values}]]"));
+    let values = |values: &str| {
+        open(&format!(
+            "fields: [proc.name], comps: [=], values: [[{values}]]"
+        ))
+    };
     check(&[
         (
             "a value with a blank",
@@ -28,23 +32,36 @@ fn compat_exceptions_are_added_to_the_condition() {
         (
             "a quoted field as a value",
             values("\"proc.pname\""),
-            &["not proc.name = proc.pname)", "'proc.pname' may be a valid field misused"],
+            &[
+                "not proc.name = proc.pname)",
+                "'proc.pname' may be a valid field misused",
+            ],
         ),
         (
             "a field and a blank",
             values("\"proc.pname \""),
-            &["not proc.name = \"proc.pname \")", "'proc.pname ' may be a valid field misused"],
+            &[
+                "not proc.name = \"proc.pname \")",
+                "'proc.pname ' may be a valid field misused",
+            ],
         ),
         (
             "a transformer",
             values("toupper(proc.pname)"),
             &["cond => (evt.type = open and not proc.name = toupper(proc.pname))"],
         ),
-        ("a quoted transformer", values("\"toupper(proc.pname)\""), &["not proc.name = toupper(proc.pname))"]),
+        (
+            "a quoted transformer",
+            values("\"toupper(proc.pname)\""),
+            &["not proc.name = toupper(proc.pname))"],
+        ),
         (
             "a transformer with a blank",
             values("toupper( proc.pname)"),
-            &["not proc.name = \"toupper( proc.pname)\")", "may be a valid field transformer misused"],
+            &[
+                "not proc.name = \"toupper( proc.pname)\")",
+                "may be a valid field transformer misused",
+            ],
         ),
         (
             "a transformed field",
@@ -58,7 +75,9 @@ fn compat_exceptions_are_added_to_the_condition() {
         ),
         (
             "startswith oneof",
-            open("fields: [proc.name], comps: [startswith oneof], values: [[[sshd, sudo, systemd]]]"),
+            open(
+                "fields: [proc.name], comps: [startswith oneof], values: [[[sshd, sudo, systemd]]]",
+            ),
             &["cond => (evt.type = open and not proc.name startswith oneof (sshd, sudo, systemd))"],
         ),
         (
@@ -78,7 +97,9 @@ fn compat_exceptions_are_added_to_the_condition() {
         ),
         (
             "regex oneof",
-            open("fields: [proc.name], comps: [regex oneof], values: [[[\"research[0-9]+\", \"pentest-[0-9]{2,4}\"]]]"),
+            open(
+                "fields: [proc.name], comps: [regex oneof], values: [[[\"research[0-9]+\", \"pentest-[0-9]{2,4}\"]]]",
+            ),
             &["!LOAD_ERR", "enabled 1"],
         ),
         (
@@ -113,7 +134,11 @@ fn compat_exceptions_are_added_to_the_condition() {
             open("fields: [proc.name], comps: [oneof], values: [[a]]"),
             &["'oneof' is not a supported comparison operator"],
         ),
-        ("one field", open("fields: proc.name, comps: in, values: [cat, grep]"), &["not proc.name in (cat, grep))"]),
+        (
+            "one field",
+            open("fields: proc.name, comps: in, values: [cat, grep]"),
+            &["not proc.name in (cat, grep))"],
+        ),
         (
             "one field and no operator",
             open("fields: proc.name, values: [cat, grep]"),
@@ -155,7 +180,11 @@ fn compat_exceptions_are_added_to_the_condition() {
             open("fields: [proc.name, fd.name], values: [[a, b], [c, d]]"),
             &["not ((proc.name = a and fd.name = b) or (proc.name = c and fd.name = d)))"],
         ),
-        ("no values", open("fields: [proc.name]"), &["cond => evt.type = open\n"]),
+        (
+            "no values",
+            open("fields: [proc.name]"),
+            &["cond => evt.type = open\n"],
+        ),
         (
             "an unknown field",
             open("fields: [proc.nobody], values: [[a]]"),
@@ -183,18 +212,25 @@ fn compat_exceptions_are_added_to_the_condition() {
             "value for values",
             open("fields: [proc.name], values: [[a]]")
                 + &change("exceptions:\n- {name: test_exception, value: [[b]]}\nappend: true"),
-            &["LOAD_APPEND_NO_VALUES: Overriding/appending exception with no values", "!LOAD_ERR"],
+            &[
+                "LOAD_APPEND_NO_VALUES: Overriding/appending exception with no values",
+                "!LOAD_ERR",
+            ],
         ),
         (
             "replaced without fields",
             open("fields: [proc.name], values: [[a]]")
-                + &change("exceptions:\n- {name: test_exception, values: [[b]]}\noverride: {exceptions: replace}"),
+                + &change(
+                    "exceptions:\n- {name: test_exception, values: [[b]]}\noverride: {exceptions: replace}",
+                ),
             &["Item has no mapping for key 'fields'"],
         ),
         (
             "values appended",
             open("fields: [proc.name], values: [[a]]")
-                + &change("exceptions:\n- {name: test_exception, values: [[b]]}\noverride: {exceptions: append}"),
+                + &change(
+                    "exceptions:\n- {name: test_exception, values: [[b]]}\noverride: {exceptions: append}",
+                ),
             &["not (proc.name = a or proc.name = b))", "!LOAD_"],
         ),
     ]);

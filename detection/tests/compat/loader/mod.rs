@@ -21,7 +21,10 @@ fn rule(condition: &str) -> String {
 
 /// Returns a rule with one exception, which has these additional keys.
 fn excepting(condition: &str, exception: &str) -> String {
-    rule_with(condition, &format!("exceptions:\n- {{name: test_exception, {exception}}}"))
+    rule_with(
+        condition,
+        &format!("exceptions:\n- {{name: test_exception, {exception}}}"),
+    )
 }
 
 /// Returns an override of the rule.
@@ -32,15 +35,34 @@ fn change(keys: &str) -> String {
 
 /// Loads a file and returns state and condition of each rule, then errors and warnings.
 fn load(yaml: &str) -> String {
-    let files = [RuleFile { name: "rules.yaml".into(), text: yaml.into() }];
-    let (rules, report) = RuleSet::load(&files, &LoadOptions { append_output: false, ..LoadOptions::default() });
+    let files = [RuleFile {
+        name: "rules.yaml".into(),
+        text: yaml.into(),
+    }];
+    let (rules, report) = RuleSet::load(
+        &files,
+        &LoadOptions {
+            append_output: false,
+            ..LoadOptions::default()
+        },
+    );
     let mut text = format!("enabled {}\n", report.rules_enabled);
     for rule in rules.rules() {
         text.push_str(&format!("cond => {}\n", rule.condition));
-        text.push_str(&format!("{} / {} / {}\n", rule.description, rule.output, rule.priority.name()));
+        text.push_str(&format!(
+            "{} / {} / {}\n",
+            rule.description,
+            rule.output,
+            rule.priority.name()
+        ));
     }
     for found in report.errors().chain(report.warnings()) {
-        text.push_str(&format!("{}: {}\n{}\n", found.code.name(), found.message, found.snippet));
+        text.push_str(&format!(
+            "{}: {}\n{}\n",
+            found.code.name(),
+            found.message,
+            found.snippet
+        ));
     }
     text
 }
@@ -94,29 +116,66 @@ fn compat_overrides_of_lists_and_macros() {
                 rule("evt.type=open and m"),
                 mac("or proc.name = ssh", append)
             ),
-            &["cond => (evt.type = open and ((proc.aname = sshd and proc.name != sshd) or proc.name = ssh))"],
+            &[
+                "cond => (evt.type = open and ((proc.aname = sshd and proc.name != sshd) or proc.name = ssh))",
+            ],
         ),
-        ("append to no macro", mac("evt.type = open", append), &[APPEND_MISSING]),
-        ("append: true to no macro", mac("evt.type = open", "  append: true\n"), &[APPEND_MISSING]),
+        (
+            "append to no macro",
+            mac("evt.type = open", append),
+            &[APPEND_MISSING],
+        ),
+        (
+            "append: true to no macro",
+            mac("evt.type = open", "  append: true\n"),
+            &[APPEND_MISSING],
+        ),
         (
             "replace no macro",
-            format!("{}{}{}", mac("or evt.type = openat2", replace), mac(OPENS, ""), rule("m")),
+            format!(
+                "{}{}{}",
+                mac("or evt.type = openat2", replace),
+                mac(OPENS, ""),
+                rule("m")
+            ),
             &["cond => evt.type in (open, openat)"],
         ),
         (
             "append to a macro",
-            format!("{}{}{}", mac(OPENS, ""), mac("or evt.type = openat2", append), rule("m")),
-            &["cond => (evt.type in (open, openat) or evt.type = openat2)", "!LOAD_DEPRECATED_ITEM"],
+            format!(
+                "{}{}{}",
+                mac(OPENS, ""),
+                mac("or evt.type = openat2", append),
+                rule("m")
+            ),
+            &[
+                "cond => (evt.type in (open, openat) or evt.type = openat2)",
+                "!LOAD_DEPRECATED_ITEM",
+            ],
         ),
         (
             "append: true to a macro",
-            format!("{}{}{}", mac(OPENS, ""), mac("or evt.type = openat2", "  append: true\n"), rule("m")),
-            &["cond => (evt.type in (open, openat) or evt.type = openat2)", "LOAD_DEPRECATED_ITEM"],
+            format!(
+                "{}{}{}",
+                mac(OPENS, ""),
+                mac("or evt.type = openat2", "  append: true\n"),
+                rule("m")
+            ),
+            &[
+                "cond => (evt.type in (open, openat) or evt.type = openat2)",
+                "LOAD_DEPRECATED_ITEM",
+            ],
         ),
         (
             "an unknown key in a list",
-            format!("- list: L\n  items: [a]\n  override_written_wrong: {{items: append}}\n{known}{}", uses()),
-            &["cond => (evt.type = execve and proc.name in (blkid))", "LOAD_UNKNOWN_KEY"],
+            format!(
+                "- list: L\n  items: [a]\n  override_written_wrong: {{items: append}}\n{known}{}",
+                uses()
+            ),
+            &[
+                "cond => (evt.type = execve and proc.name in (blkid))",
+                "LOAD_UNKNOWN_KEY",
+            ],
         ),
         (
             "append to no list",
@@ -125,15 +184,25 @@ fn compat_overrides_of_lists_and_macros() {
         ),
         (
             "replace no list",
-            format!("- list: L\n  items: [a]\n  override: {{items: replace}}\n{known}{}", uses()),
+            format!(
+                "- list: L\n  items: [a]\n  override: {{items: replace}}\n{known}{}",
+                uses()
+            ),
             &["cond => (evt.type = execve and proc.name in (blkid))"],
         ),
         (
             "append to a list",
-            format!("{known}- list: L\n  items: [a, b]\n  override: {{items: append}}\n{}", uses()),
+            format!(
+                "{known}- list: L\n  items: [a, b]\n  override: {{items: append}}\n{}",
+                uses()
+            ),
             &["proc.name in (blkid, a, b))"],
         ),
-        ("an unused list", "- list: l\n  items: [x, \"escaped val\"]\n".into(), &["LOAD_UNUSED_LIST"]),
+        (
+            "an unused list",
+            "- list: l\n  items: [x, \"escaped val\"]\n".into(),
+            &["LOAD_UNUSED_LIST"],
+        ),
         (
             "a bad macro name",
             "- macro: test-macro\n  condition: evt.type = close\n".into(),
@@ -141,18 +210,34 @@ fn compat_overrides_of_lists_and_macros() {
         ),
         (
             "a bad list name",
-            format!("- list: test list\n  items: [open, openat]\n{}", rule("evt.type in (test list)")),
-            &["LOAD_INVALID_LIST_NAME", "cond => evt.type in (open, openat)"],
+            format!(
+                "- list: test list\n  items: [open, openat]\n{}",
+                rule("evt.type in (test list)")
+            ),
+            &[
+                "LOAD_INVALID_LIST_NAME",
+                "cond => evt.type in (open, openat)",
+            ],
         ),
         (
             "unknown keys",
-            format!("{known}  typo: x\n{}  typo: x\n", mac("evt.type = open", "")),
+            format!(
+                "{known}  typo: x\n{}  typo: x\n",
+                mac("evt.type = open", "")
+            ),
             &["Unknown key 'typo'"],
         ),
-        ("a key of rules in a list", format!("{known}  priority: INFO\n"), &["Unknown key 'priority'"]),
+        (
+            "a key of rules in a list",
+            format!("{known}  priority: INFO\n"),
+            &["Unknown key 'priority'"],
+        ),
         (
             "an empty list takes a comma with it",
-            format!("- list: none\n  items: []\n{}", rule("evt.type in (open, none, close)")),
+            format!(
+                "- list: none\n  items: []\n{}",
+                rule("evt.type in (open, none, close)")
+            ),
             &["cond => evt.type in (open, close)"],
         ),
         (
@@ -163,10 +248,17 @@ fn compat_overrides_of_lists_and_macros() {
             ),
             &["proc.name in (a))"],
         ),
-        ("an unknown macro", rule("evt.type = open and nothing"), &["Undefined macro 'nothing' used in filter."]),
+        (
+            "an unknown macro",
+            rule("evt.type = open and nothing"),
+            &["Undefined macro 'nothing' used in filter."],
+        ),
         (
             "a macro sees only what is before it",
-            format!("- macro: m\n  condition: n\n- macro: n\n  condition: evt.type = open\n{}", rule("m")),
+            format!(
+                "- macro: m\n  condition: n\n- macro: n\n  condition: evt.type = open\n{}",
+                rule("m")
+            ),
             &["Undefined macro 'n' used in filter."],
         ),
     ]);

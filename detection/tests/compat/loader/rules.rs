@@ -7,8 +7,10 @@ fn compat_overrides_of_rules() {
     let open = || rule("evt.type=open");
     let no_rule = "but no rule by that name already exists";
     let k8s = || {
-        rule_with("ka.verb = get", "source: k8s_audit")
-            .replace("%user.name command=%proc.cmdline file=%fd.name", "%ka.user.name")
+        rule_with("ka.verb = get", "source: k8s_audit").replace(
+            "%user.name command=%proc.cmdline file=%fd.name",
+            "%ka.user.name",
+        )
     };
     check(&[
         (
@@ -26,11 +28,17 @@ fn compat_overrides_of_rules() {
         (
             "append: true",
             open() + &change("condition: and proc.name = cat\nappend: true"),
-            &["cond => (evt.type = open and proc.name = cat)", "LOAD_DEPRECATED_ITEM"],
+            &[
+                "cond => (evt.type = open and proc.name = cat)",
+                "LOAD_DEPRECATED_ITEM",
+            ],
         ),
         (
             "replace two keys",
-            open() + &change("desc: other\ncondition: evt.type = close\noverride: {desc: replace, condition: replace}"),
+            open()
+                + &change(
+                    "desc: other\ncondition: evt.type = close\noverride: {desc: replace, condition: replace}",
+                ),
             &["cond => evt.type = close", "other / user="],
         ),
         (
@@ -39,17 +47,29 @@ fn compat_overrides_of_rules() {
                 + &change(
                     "desc: d\ncondition: and proc.name = cat\npriority: WARNING\noverride: {desc: replace, condition: append, priority: replace}",
                 ),
-            &["cond => (evt.type = close and proc.name = cat)", "/ Warning"],
+            &[
+                "cond => (evt.type = close and proc.name = cat)",
+                "/ Warning",
+            ],
         ),
         (
             "append a priority",
             open() + &change("priority: WARNING\noverride:\n  priority: append"),
-            &["Key 'priority' cannot be appended to, use 'replace' instead", "priority: append"],
+            &[
+                "Key 'priority' cannot be appended to, use 'replace' instead",
+                "priority: append",
+            ],
         ),
         (
             "override and append",
-            open() + &change("condition: and proc.name = cat\nappend: true\noverride: {condition: append}"),
-            &["Keys 'override' and 'append: true' cannot be used together", "LOAD_DEPRECATED_ITEM"],
+            open()
+                + &change(
+                    "condition: and proc.name = cat\nappend: true\noverride: {condition: append}",
+                ),
+            &[
+                "Keys 'override' and 'append: true' cannot be used together",
+                "LOAD_DEPRECATED_ITEM",
+            ],
         ),
         (
             "append to no rule",
@@ -61,7 +81,11 @@ fn compat_overrides_of_rules() {
             change("condition: evt.type = open\noverride: {condition: replace}"),
             &[no_rule, "override.<key>: replace"],
         ),
-        ("append: true to no rule", change("condition: and proc.name = cat\nappend: true"), &[no_rule]),
+        (
+            "append: true to no rule",
+            change("condition: and proc.name = cat\nappend: true"),
+            &[no_rule],
+        ),
         (
             "a key that is not there",
             open() + &change("desc: d\noverride: {desc: replace, condition: append}"),
@@ -88,7 +112,11 @@ fn compat_overrides_of_rules() {
                 ),
             &["enabled 1", "!LOAD_"],
         ),
-        ("switched off", rule_with("evt.type=open", "enabled: false"), &["enabled 0", "!LOAD_"]),
+        (
+            "switched off",
+            rule_with("evt.type=open", "enabled: false"),
+            &["enabled 0", "!LOAD_"],
+        ),
         (
             "switched on alone",
             rule_with("evt.type=open", "enabled: false") + &change("enabled: true"),
@@ -102,14 +130,31 @@ fn compat_overrides_of_rules() {
         ),
         (
             "defined again",
-            rule_with("evt.type = close", "enabled: false") + &rule("proc.name = cat").replace("INFO", "WARNING"),
+            rule_with("evt.type = close", "enabled: false")
+                + &rule("proc.name = cat").replace("INFO", "WARNING"),
             &["enabled 1", "cond => proc.name = cat", "/ Warning"],
         ),
-        ("one type of events", rule("evt.type = close"), &["!LOAD_NO_EVTTYPE"]),
-        ("every type of events", rule("proc.name = cat"), &["LOAD_NO_EVTTYPE: Rule matches too many evt.type values"]),
-        ("warning switched off", rule_with("proc.name = cat", "warn_evttypes: false"), &["!LOAD_"]),
+        (
+            "one type of events",
+            rule("evt.type = close"),
+            &["!LOAD_NO_EVTTYPE"],
+        ),
+        (
+            "every type of events",
+            rule("proc.name = cat"),
+            &["LOAD_NO_EVTTYPE: Rule matches too many evt.type values"],
+        ),
+        (
+            "warning switched off",
+            rule_with("proc.name = cat", "warn_evttypes: false"),
+            &["!LOAD_"],
+        ),
         ("never", rule("evt.num = 0"), &["!LOAD_", "enabled 1"]),
-        ("no type of events", rule("evt.type = open and evt.type = close"), &["!LOAD_NO_EVTTYPE"]),
+        (
+            "no type of events",
+            rule("evt.type = open and evt.type = close"),
+            &["!LOAD_NO_EVTTYPE"],
+        ),
         (
             "never within a macro",
             format!(
@@ -131,7 +176,10 @@ fn compat_overrides_of_rules() {
         ),
         (
             "override with another source",
-            k8s() + &change("condition: evt.type = open\nsource: syscall\noverride: {condition: replace}"),
+            k8s()
+                + &change(
+                    "condition: evt.type = open\nsource: syscall\noverride: {condition: replace}",
+                ),
             &["Rule has been re-defined with a different source"],
         ),
         (
@@ -144,18 +192,29 @@ fn compat_overrides_of_rules() {
             k8s() + &change("condition: and ka.verb = list\nsource: \"\"\nappend: true"),
             &["!different source", "!LOAD_ERR"],
         ),
-        ("an unknown key", rule_with("evt.type = open", "typo_field: x"), &["Unknown key 'typo_field'"]),
+        (
+            "an unknown key",
+            rule_with("evt.type = open", "typo_field: x"),
+            &["Unknown key 'typo_field'"],
+        ),
         (
             "a deprecated field in an output",
             rule("evt.type = open").replace("output: ", "output: evt.dir=%evt.dir "),
-            &["usage of deprecated field 'evt.dir' has been detected in the rule output", "enabled 1"],
+            &[
+                "usage of deprecated field 'evt.dir' has been detected in the rule output",
+                "enabled 1",
+            ],
         ),
         (
             "a deprecated field in a folded condition",
             rule(">\n    evt.type = close and\n    evt.dir = <"),
             &["LOAD_DEPRECATED_ITEM", "evt.dir = <", "!condition: >"],
         ),
-        ("capture", rule_with("evt.type = open", "capture: true\ncapture_duration: 10000"), &["!LOAD_", "enabled 1"]),
+        (
+            "capture",
+            rule_with("evt.type = open", "capture: true\ncapture_duration: 10000"),
+            &["!LOAD_", "enabled 1"],
+        ),
         (
             "capture replaced",
             rule_with("evt.type = open", "capture: true")
@@ -169,7 +228,11 @@ fn compat_overrides_of_rules() {
             rule_with("evt.type = open", "capture_duration: \"not_a_number\""),
             &["LOAD_ERR_YAML_VALIDATE"],
         ),
-        ("capture as a text", rule_with("evt.type = open", "capture: \"yes\""), &["!LOAD_ERR", "enabled 1"]),
+        (
+            "capture as a text",
+            rule_with("evt.type = open", "capture: \"yes\""),
+            &["!LOAD_ERR", "enabled 1"],
+        ),
         (
             "tags and warnings replaced",
             open()
@@ -178,11 +241,22 @@ fn compat_overrides_of_rules() {
                 ),
             &["!LOAD_"],
         ),
-        ("an engine as a number", "- required_engine_version: 26\n".into(), &["!LOAD_"]),
-        ("an engine as text", "- required_engine_version: seven\n".into(), &["Unable to parse engine version"]),
+        (
+            "an engine as a number",
+            "- required_engine_version: 26\n".into(),
+            &["!LOAD_"],
+        ),
+        (
+            "an engine as text",
+            "- required_engine_version: seven\n".into(),
+            &["Unable to parse engine version"],
+        ),
         (
             "an unknown field, skipped",
-            rule_with("evt.type = open and proc.nobody = x", "skip-if-unknown-filter: true"),
+            rule_with(
+                "evt.type = open and proc.nobody = x",
+                "skip-if-unknown-filter: true",
+            ),
             &["LOAD_UNKNOWN_FILTER", "!LOAD_ERR", "enabled 0"],
         ),
         (
@@ -190,13 +264,21 @@ fn compat_overrides_of_rules() {
             rule("evt.type = open and proc.nobody = x"),
             &["LOAD_ERR_COMPILE_CONDITION", "nonexistent field"],
         ),
-        ("an unknown item", "- something: x\n".into(), &["LOAD_UNKNOWN_ITEM", "!LOAD_ERR"]),
+        (
+            "an unknown item",
+            "- something: x\n".into(),
+            &["LOAD_UNKNOWN_ITEM", "!LOAD_ERR"],
+        ),
         (
             "an old field in an output",
             rule("evt.type = open").replace("output: ", "output: (%container.info) "),
             &["LOAD_DEPRECATED_ITEM", "!%container.info /"],
         ),
-        ("no priority of that name", rule("evt.type = open").replace("INFO", "LOUD"), &["LOAD_ERR"]),
+        (
+            "no priority of that name",
+            rule("evt.type = open").replace("INFO", "LOUD"),
+            &["LOAD_ERR"],
+        ),
         (
             "a priority in small letters",
             rule("evt.type = open").replace("INFO", "informational"),

@@ -12,22 +12,34 @@ const RULES: &str = "
 ";
 
 fn load(options: &LoadOptions) -> RuleSet {
-    let files = [RuleFile { name: "rules.yaml".into(), text: RULES.into() }];
+    let files = [RuleFile {
+        name: "rules.yaml".into(),
+        text: RULES.into(),
+    }];
     let (rules, report) = RuleSet::load(&files, options);
     assert!(report.is_ok(), "{report}");
     rules
 }
 
 fn plain() -> LoadOptions {
-    LoadOptions { append_output: false, ..LoadOptions::default() }
+    LoadOptions {
+        append_output: false,
+        ..LoadOptions::default()
+    }
 }
 
 fn named(enabled: bool, name: &str) -> Switch {
-    Switch { selector: Selector::Name(name.into()), enabled }
+    Switch {
+        selector: Selector::Name(name.into()),
+        enabled,
+    }
 }
 
 fn tagged(enabled: bool, tag: &str) -> Switch {
-    Switch { selector: Selector::Tag(tag.into()), enabled }
+    Switch {
+        selector: Selector::Tag(tag.into()),
+        enabled,
+    }
 }
 
 #[test]
@@ -49,35 +61,71 @@ fn compat_last_matching_switch_applies() {
         (&[tagged(on, "nothing")], "AB"),
     ];
     for (switches, expected) in cases {
-        let rules = load(&LoadOptions { switches: switches.to_vec(), ..plain() });
+        let rules = load(&LoadOptions {
+            switches: switches.to_vec(),
+            ..plain()
+        });
         let enabled = rules.rules().iter().filter(|rule| rule.enabled);
-        let letters: String = enabled.filter_map(|rule| rule.name.chars().last()).collect();
+        let letters: String = enabled
+            .filter_map(|rule| rule.name.chars().last())
+            .collect();
         assert_eq!(letters, expected, "{switches:?}");
     }
 }
 
 #[test]
 fn compat_rules_below_the_minimum_priority_are_not_loaded() {
-    for (priority, expected) in [("debug", 3), ("informational", 2), ("INFO", 2), ("error", 1), ("critical", 0)] {
+    for (priority, expected) in [
+        ("debug", 3),
+        ("informational", 2),
+        ("INFO", 2),
+        ("error", 1),
+        ("critical", 0),
+    ] {
         let minimum_priority = Priority::from_name(priority).unwrap();
-        let rules = load(&LoadOptions { minimum_priority, ..plain() });
+        let rules = load(&LoadOptions {
+            minimum_priority,
+            ..plain()
+        });
         assert_eq!(rules.rules().len(), expected, "{priority}");
     }
 }
 
 #[test]
 fn compat_additions_to_outputs() {
-    let add = |text: &str| Addition { text: text.into(), ..Addition::default() };
+    let add = |text: &str| Addition {
+        text: text.into(),
+        ..Addition::default()
+    };
     let tags = |tags: &[&str]| tags.iter().map(|tag| (*tag).to_owned()).collect();
     let additions = vec![
         add("evt.type=%evt.type"),
-        Addition { rule: Some("rule_B".into()), ..add("extra 1") },
-        Addition { tags: tags(&["common"]), ..add("extra 2") },
-        Addition { tags: tags(&["common", "a tag"]), ..add("extra 3") },
-        Addition { source: Some("k8s_audit".into()), ..add("extra 4") },
+        Addition {
+            rule: Some("rule_B".into()),
+            ..add("extra 1")
+        },
+        Addition {
+            tags: tags(&["common"]),
+            ..add("extra 2")
+        },
+        Addition {
+            tags: tags(&["common", "a tag"]),
+            ..add("extra 3")
+        },
+        Addition {
+            source: Some("k8s_audit".into()),
+            ..add("extra 4")
+        },
     ];
-    let rules = load(&LoadOptions { additions, ..plain() });
-    let outputs: Vec<&str> = rules.rules().iter().map(|rule| rule.output.as_str()).collect();
+    let rules = load(&LoadOptions {
+        additions,
+        ..plain()
+    });
+    let outputs: Vec<&str> = rules
+        .rules()
+        .iter()
+        .map(|rule| rule.output.as_str())
+        .collect();
     assert_eq!(
         outputs,
         [

@@ -46,11 +46,20 @@ pub struct Document {
 impl Document {
     /// Parses the text of a file and puts every variable that starts with `prefix` on top of it:
     /// `PREFIX__OUTPUTS__STDOUT={enabled: true}` replaces `outputs.stdout`. Empty variables are ignored.
-    pub fn parse(file: &str, text: &str, prefix: &str, variables: impl IntoIterator<Item = (String, String)>) -> Self {
+    pub fn parse(
+        file: &str,
+        text: &str,
+        prefix: &str,
+        variables: impl IntoIterator<Item = (String, String)>,
+    ) -> Self {
         let mut document = Self {
             file: file.to_owned(),
             text: text.to_owned(),
-            root: Node { offset: 0, length: 0, value: NodeValue::Null },
+            root: Node {
+                offset: 0,
+                length: 0,
+                value: NodeValue::Null,
+            },
             variables: Vec::new(),
             reported: BTreeSet::new(),
             errors: Vec::new(),
@@ -59,14 +68,23 @@ impl Document {
         match yaml::parse_with(text, DuplicateKeyPolicy::PassThrough) {
             Ok(mut documents) => {
                 if let Some(second) = documents.get(1) {
-                    document
-                        .syntax_error(second.offset, "expected one YAML document; remove the `---` before this line");
+                    document.syntax_error(
+                        second.offset,
+                        "expected one YAML document; remove the `---` before this line",
+                    );
                 }
-                document.root = if documents.is_empty() { document.root } else { documents.swap_remove(0) };
+                document.root = if documents.is_empty() {
+                    document.root
+                } else {
+                    documents.swap_remove(0)
+                };
             }
             Err(error) => document.syntax_error(error.offset, error.reason()),
         }
-        let mut variables: Vec<_> = variables.into_iter().filter(|(_, value)| !value.is_empty()).collect();
+        let mut variables: Vec<_> = variables
+            .into_iter()
+            .filter(|(_, value)| !value.is_empty())
+            .collect();
         variables.sort();
         for (variable, value) in variables {
             if let Some(path) = variable.strip_prefix(prefix).map(str::to_ascii_lowercase) {
@@ -78,8 +96,15 @@ impl Document {
 
     /// Nothing else is reported then: what the file means is not known.
     fn syntax_error(&mut self, offset: usize, message: &str) {
-        let place = Place::File { start: offset, end: offset };
-        self.errors.push(ConfigError { place, message: message.to_owned(), help: None });
+        let place = Place::File {
+            start: offset,
+            end: offset,
+        };
+        self.errors.push(ConfigError {
+            place,
+            message: message.to_owned(),
+            help: None,
+        });
         self.reported.insert(String::new());
     }
 
@@ -89,13 +114,20 @@ impl Document {
                 environment::replace(&mut self.root, path, value);
                 self.variables.push((path.join("."), variable));
             }
-            Err(message) => self.errors.push(ConfigError { place: Place::Variable(variable), message, help: None }),
+            Err(message) => self.errors.push(ConfigError {
+                place: Place::Variable(variable),
+                message,
+                help: None,
+            }),
         }
     }
 
     /// The whole document.
     pub fn root(&self) -> Section {
-        Located { value: IgnoredAny, key: String::new() }
+        Located {
+            value: IgnoredAny,
+            key: String::new(),
+        }
     }
 
     /// Reads a section into a type and reports every error in it. A wrong or missing value reads as an empty one; `None` if
@@ -107,7 +139,9 @@ impl Document {
                 Err(error) => error,
             };
             let key = error.key.clone()?;
-            let key = self.flattened_cause::<T>(section, &key, &error.message).unwrap_or(key);
+            let key = self
+                .flattened_cause::<T>(section, &key, &error.message)
+                .unwrap_or(key);
             error.key = Some(key.clone());
             self.add(error);
             // Serde does not name the keys of a type with `flatten`, so a missing one cannot be read as empty.
@@ -119,21 +153,38 @@ impl Document {
 
     fn read_once<T: DeserializeOwned>(&self, section: &Section) -> Result<T, ReadError> {
         let found = self.find(&section.key);
-        let node = (found.key == section.key && !self.reported.contains(&found.key)).then_some(found.value);
-        Reader { node, key: section.key.clone(), reported: &self.reported }.read(PhantomData)
+        let node = (found.key == section.key && !self.reported.contains(&found.key))
+            .then_some(found.value);
+        Reader {
+            node,
+            key: section.key.clone(),
+            reported: &self.reported,
+        }
+        .read(PhantomData)
     }
 
     /// Serde reads the keys of a type with `flatten` from a copy, so a value of the wrong type has the `key` of its mapping.
     /// Returns the key in it without which the error is gone.
-    fn flattened_cause<T: DeserializeOwned>(&mut self, section: &Section, key: &str, message: &str) -> Option<String> {
+    fn flattened_cause<T: DeserializeOwned>(
+        &mut self,
+        section: &Section,
+        key: &str,
+        message: &str,
+    ) -> Option<String> {
         let found = self.find(key);
         if found.key != key || !message.contains(", found ") {
             return None;
         }
-        let candidates: Vec<_> = children(found.value, key).into_iter().map(|child| child.key).collect();
+        let candidates: Vec<_> = children(found.value, key)
+            .into_iter()
+            .map(|child| child.key)
+            .collect();
         candidates.into_iter().find(|candidate| {
             self.reported.insert(candidate.clone()) && {
-                let other = self.read_once::<T>(section).err().and_then(|error| error.key);
+                let other = self
+                    .read_once::<T>(section)
+                    .err()
+                    .and_then(|error| error.key);
                 self.reported.remove(candidate);
                 other.is_none_or(|other| other != key && other != *candidate)
             }
@@ -172,9 +223,20 @@ impl Document {
     fn check_names<'a>(&mut self, section: &Section, known: impl Iterator<Item = &'a String>) {
         let known: Vec<&str> = known.map(String::as_str).collect();
         let entries = children(self.find(&section.key).value, &section.key).into_iter();
-        let unknown = entries.filter(|entry| entry.name.scalar().is_none_or(|name| !known.contains(&name)));
+        let unknown = entries.filter(|entry| {
+            entry
+                .name
+                .scalar()
+                .is_none_or(|name| !known.contains(&name))
+        });
         for key in unknown.map(|entry| entry.key).collect::<Vec<_>>() {
-            self.unknown_key(&Section { value: IgnoredAny, key: key.clone() }, &known);
+            self.unknown_key(
+                &Section {
+                    value: IgnoredAny,
+                    key: key.clone(),
+                },
+                &known,
+            );
             self.reported.insert(key);
         }
     }
@@ -191,9 +253,15 @@ impl Document {
         self.read_without(section, &others)
     }
 
-    fn read_without<T: DeserializeOwned>(&mut self, section: &Section, names: &[String]) -> Option<T> {
+    fn read_without<T: DeserializeOwned>(
+        &mut self,
+        section: &Section,
+        names: &[String],
+    ) -> Option<T> {
         let hidden = names.iter().map(|name| join(&section.key, name));
-        let hidden: Vec<_> = hidden.filter(|key| self.reported.insert(key.clone())).collect();
+        let hidden: Vec<_> = hidden
+            .filter(|key| self.reported.insert(key.clone()))
+            .collect();
         let value = self.read(section);
         self.reported.retain(|key| !hidden.contains(key));
         value
@@ -221,45 +289,94 @@ impl Document {
         if let Place::File { start, end } = place
             && end > 0
         {
-            let written = self.text.get(start..start + self.find(&text.key).value.length).unwrap_or_default();
+            let written = self
+                .text
+                .get(start..start + self.find(&text.key).value.length)
+                .unwrap_or_default();
             let start = start + yaml::offset_in(written, &text.value, offset);
             let character = self.text.get(start..).and_then(|rest| rest.chars().next());
-            place = Place::File { start, end: start + character.map_or(0, char::len_utf8) };
+            place = Place::File {
+                start,
+                end: start + character.map_or(0, char::len_utf8),
+            };
         }
-        self.errors.push(ConfigError { place, message: message.into(), help });
+        self.errors.push(ConfigError {
+            place,
+            message: message.into(),
+            help,
+        });
     }
 
     /// Reports a value that is valid, but probably a mistake.
     pub fn warn<T>(&mut self, at: &Located<T>, message: String, help: String) {
-        self.warnings.push(ConfigError { place: self.place(&at.key, false), message, help: Some(help) });
+        self.warnings.push(ConfigError {
+            place: self.place(&at.key, false),
+            message,
+            help: Some(help),
+        });
     }
 
     /// Warns if YAML has joined lines within a regular expression, which is at this place in a text that was read.
     pub fn warn_of_folding(&mut self, text: &Located<String>, pattern: Range<usize>) {
-        let Place::File { start, .. } = self.place(&text.key, false) else { return };
-        let written = self.text.get(start..start + self.find(&text.key).value.length).unwrap_or_default();
-        let last = text.value.floor_char_boundary(pattern.end.saturating_sub(1));
-        let [first, last] = [pattern.start, last].map(|offset| yaml::offset_in(written, &text.value, offset));
-        let is_split = written.get(first..last).is_some_and(|pattern| pattern.contains('\n'));
+        let Place::File { start, .. } = self.place(&text.key, false) else {
+            return;
+        };
+        let written = self
+            .text
+            .get(start..start + self.find(&text.key).value.length)
+            .unwrap_or_default();
+        let last = text
+            .value
+            .floor_char_boundary(pattern.end.saturating_sub(1));
+        let [first, last] =
+            [pattern.start, last].map(|offset| yaml::offset_in(written, &text.value, offset));
+        let is_split = written
+            .get(first..last)
+            .is_some_and(|pattern| pattern.contains('\n'));
         // In double quotes, a backslash joins lines without a space.
-        if is_split && text.value.get(pattern).is_some_and(|pattern| pattern.contains([' ', '\n'])) {
-            let place = Place::File { start: start + first, end: start + first + 1 };
-            let message = "the regular expression continues in the next line, so it contains white space".to_owned();
-            self.warnings.push(ConfigError { place, message, help: Some("write it in one line".to_owned()) });
+        if is_split
+            && text
+                .value
+                .get(pattern)
+                .is_some_and(|pattern| pattern.contains([' ', '\n']))
+        {
+            let place = Place::File {
+                start: start + first,
+                end: start + first + 1,
+            };
+            let message =
+                "the regular expression continues in the next line, so it contains white space"
+                    .to_owned();
+            self.warnings.push(ConfigError {
+                place,
+                message,
+                help: Some("write it in one line".to_owned()),
+            });
         }
     }
 
     /// Returns the warnings so far, in the order of the file.
     pub fn warnings(&mut self) -> Vec<ConfigWarning> {
         self.warnings.sort();
-        self.warnings.iter().map(|warning| ConfigWarning::new(warning, &self.file, &self.text)).collect()
+        self.warnings
+            .iter()
+            .map(|warning| ConfigWarning::new(warning, &self.file, &self.text))
+            .collect()
     }
 
     pub fn texts(&self, section: &Section) -> Vec<Located<String>> {
         let node = self.find(&section.key).value;
-        let text = node.scalar().map(|text| Located { value: text.to_owned(), key: section.key.clone() });
+        let text = node.scalar().map(|text| Located {
+            value: text.to_owned(),
+            key: section.key.clone(),
+        });
         let below = children(node, &section.key).into_iter();
-        let below = below.flat_map(|child| self.texts(&Section { value: IgnoredAny, key: child.key }));
+        let below = below.flat_map(|child| {
+            self.texts(&Section {
+                value: IgnoredAny,
+                key: child.key,
+            })
+        });
         text.into_iter().chain(below).collect()
     }
 
@@ -271,14 +388,32 @@ impl Document {
     /// Returns the top-level keys of a type, without the rest of the document.
     pub fn part<T: JsonSchema>(&self) -> Part {
         let names = keys::<T>();
-        let is_part = |name: &Node| name.scalar().is_some_and(|name| names.iter().any(|part| part == name));
-        let entries = self.root.entries().iter().filter(|(name, _)| is_part(name)).cloned().collect();
-        let root = Node { offset: 0, length: 0, value: NodeValue::Mapping(entries) };
+        let is_part = |name: &Node| {
+            name.scalar()
+                .is_some_and(|name| names.iter().any(|part| part == name))
+        };
+        let entries = self
+            .root
+            .entries()
+            .iter()
+            .filter(|(name, _)| is_part(name))
+            .cloned()
+            .collect();
+        let root = Node {
+            offset: 0,
+            length: 0,
+            value: NodeValue::Mapping(entries),
+        };
         let values = json_lines(&root);
         let written = self.lines(is_part);
         // The lines do not say everything if there are variables, or an alias for an anchor in another part.
-        let is_complete = yaml::parse(&written).is_ok_and(|read| read.iter().map(json_lines).eq([values.clone()]));
-        Part { text: if is_complete { written } else { values.clone() }, values, keys: KeyHashes::of(&root) }
+        let is_complete = yaml::parse(&written)
+            .is_ok_and(|read| read.iter().map(json_lines).eq([values.clone()]));
+        Part {
+            text: if is_complete { written } else { values.clone() },
+            values,
+            keys: KeyHashes::of(&root),
+        }
     }
 
     /// The lines of some top-level keys, with the comments directly above them.
@@ -286,14 +421,29 @@ impl Document {
         let start = |name: &Node| {
             let before = self.text.get(..name.offset).unwrap_or_default();
             let above = &before[..before.rfind('\n').map_or(0, |end| end + 1)];
-            let comments = above.split_inclusive('\n').rev().take_while(|line| line.starts_with('#'));
+            let comments = above
+                .split_inclusive('\n')
+                .rev()
+                .take_while(|line| line.starts_with('#'));
             above.len() - comments.map(str::len).sum::<usize>()
         };
         let entries = self.root.entries();
-        let ends = entries.iter().skip(1).map(|(name, _)| start(name)).chain([self.text.len()]);
-        let parts = entries.iter().zip(ends).filter(|((name, _), _)| is_part(name));
+        let ends = entries
+            .iter()
+            .skip(1)
+            .map(|(name, _)| start(name))
+            .chain([self.text.len()]);
+        let parts = entries
+            .iter()
+            .zip(ends)
+            .filter(|((name, _), _)| is_part(name));
         parts
-            .map(|((name, _), end)| self.text.get(start(name)..end).unwrap_or_default().trim_end())
+            .map(|((name, _), end)| {
+                self.text
+                    .get(start(name)..end)
+                    .unwrap_or_default()
+                    .trim_end()
+            })
             .fold(String::new(), |lines, part| lines + part + "\n")
     }
 
@@ -324,7 +474,10 @@ impl Document {
                 (_, Bound::Included(max)) => format!("at most {max}"),
                 (_, _) => "another value".to_owned(),
             };
-            self.error(&value, format!("expected {expected}, found {}", value.value));
+            self.error(
+                &value,
+                format!("expected {expected}, found {}", value.value),
+            );
         }
         value.value
     }
@@ -340,37 +493,71 @@ impl Document {
     /// Returns all errors in the order of the file.
     pub fn into_errors(mut self) -> ConfigErrors {
         self.errors.sort();
-        ConfigErrors { file: self.file, text: self.text, errors: self.errors }
+        ConfigErrors {
+            file: self.file,
+            text: self.text,
+            errors: self.errors,
+        }
     }
 
     fn add(&mut self, error: ReadError) {
         let key = error.key.unwrap_or_default();
-        if error.is_consequence || self.reported.iter().any(|reported| contains(reported, &key)) {
+        if error.is_consequence
+            || self
+                .reported
+                .iter()
+                .any(|reported| contains(reported, &key))
+        {
             return;
         }
         let place = self.place(&key, error.is_key_wrong);
-        self.errors.push(ConfigError { place, message: error.message, help: error.help });
+        self.errors.push(ConfigError {
+            place,
+            message: error.message,
+            help: error.help,
+        });
     }
 
     /// The place of a key or its value. A missing key is shown at the name of what should contain it.
     fn place(&self, key: &str, is_key_wrong: bool) -> Place {
-        if let Some((_, variable)) = self.variables.iter().rfind(|(replaced, _)| contains(replaced, key)) {
+        if let Some((_, variable)) = self
+            .variables
+            .iter()
+            .rfind(|(replaced, _)| contains(replaced, key))
+        {
             return Place::Variable(variable.clone());
         }
         let found = self.find(key);
         if found.key.is_empty() {
             return Place::File { start: 0, end: 0 };
         }
-        let node = if is_key_wrong || found.key != key { found.name } else { found.value };
-        let written = self.text.get(node.offset..node.offset + node.length).unwrap_or_default();
+        let node = if is_key_wrong || found.key != key {
+            found.name
+        } else {
+            found.value
+        };
+        let written = self
+            .text
+            .get(node.offset..node.offset + node.length)
+            .unwrap_or_default();
         let first_line = written.lines().next().unwrap_or_default().trim_end();
-        Place::File { start: node.offset, end: node.offset + first_line.len() }
+        Place::File {
+            start: node.offset,
+            end: node.offset + first_line.len(),
+        }
     }
 
     /// The entry of a key, or the nearest one around it.
     fn find(&self, key: &str) -> Child<'_> {
-        let mut found = Child { key: String::new(), name: &self.root, value: &self.root };
-        while let Some(child) = children(found.value, &found.key).into_iter().rfind(|it| contains(&it.key, key)) {
+        let mut found = Child {
+            key: String::new(),
+            name: &self.root,
+            value: &self.root,
+        };
+        while let Some(child) = children(found.value, &found.key)
+            .into_iter()
+            .rfind(|it| contains(&it.key, key))
+        {
             found = child;
         }
         found
@@ -379,19 +566,28 @@ impl Document {
 
 /// The entries of a mapping as JSON, which is also YAML.
 fn json_lines(root: &Node) -> String {
-    root.entries().iter().map(|(name, value)| format!("{}: {}\n", text_of(name), value.to_json())).collect()
+    root.entries()
+        .iter()
+        .map(|(name, value)| format!("{}: {}\n", text_of(name), value.to_json()))
+        .collect()
 }
 
 /// The keys of a type.
 fn keys<T: JsonSchema>() -> Vec<String> {
     let schema = SchemaGenerator::default().into_root_schema_for::<T>();
-    let properties = schema.get("properties").and_then(|properties| properties.as_object());
-    properties.into_iter().flat_map(|properties| properties.keys().cloned()).collect()
+    let properties = schema
+        .get("properties")
+        .and_then(|properties| properties.as_object());
+    properties
+        .into_iter()
+        .flat_map(|properties| properties.keys().cloned())
+        .collect()
 }
 
 /// Whether `key` is `outer` or below it.
 fn contains(outer: &str, key: &str) -> bool {
-    key.strip_prefix(outer).is_some_and(|rest| outer.is_empty() || rest.is_empty() || rest.starts_with(['.', '[']))
+    key.strip_prefix(outer)
+        .is_some_and(|rest| outer.is_empty() || rest.is_empty() || rest.starts_with(['.', '[']))
 }
 
 #[cfg(test)]

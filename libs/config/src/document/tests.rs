@@ -48,12 +48,17 @@ enum Mode {
 
 #[track_caller]
 fn check(text: &str, variables: &[(&str, &str)], expected: Expect) {
-    let variables = variables.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
+    let variables = variables
+        .iter()
+        .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
     let mut document = Document::parse("test.yaml", text, "TEST__", variables);
     let raw = document.read::<Raw>(&document.root()).inspect(|raw| {
         let max = ByteSize(1 << 30);
         document.in_range(raw.max_size.clone(), ByteSize(1 << 20)..=max, max);
-        raw.members.iter().filter(|it| it.name.value.contains(' ')).for_each(|it| document.error(&it.name, "a blank"));
+        raw.members
+            .iter()
+            .filter(|it| it.name.value.contains(' '))
+            .for_each(|it| document.error(&it.name, "a blank"));
     });
     match document.finish(raw) {
         Ok(raw) => expected.assert_eq(&format!("{raw:?}")),
@@ -65,7 +70,12 @@ fn check(text: &str, variables: &[(&str, &str)], expected: Expect) {
 fn values_are_read_from_the_file_and_the_environment() {
     check(
         "mode: all\nmax_size: 500MB\ntls:\nmembers: [{id: 1, name: 010}]\n",
-        &[("TEST__TLS", "{cert_file: a, key_file: b}"), ("TEST__WATCH", "true"), ("TEST__MODE", ""), ("OTHER__X", "1")],
+        &[
+            ("TEST__TLS", "{cert_file: a, key_file: b}"),
+            ("TEST__WATCH", "true"),
+            ("TEST__MODE", ""),
+            ("OTHER__X", "1"),
+        ],
         expect![[
             r#"Raw { mode: Some(All), threads: None, watch: true, max_size: Some(Located { value: ByteSize(524288000), key: "max_size" }), interval: None, tls: Some(Tls { cert_file: "a", key_file: "b" }), members: [Member { id: 1, name: Located { value: "010", key: "members[0].name" } }] }"#
         ]],
@@ -207,7 +217,8 @@ fn invalid_yaml_is_one_error() {
             2 | tls: [
               |    ^"#]],
     );
-    let two_documents = Document::parse("test.yaml", "mode: wrong\n---\nthreads: 1\n", "TEST__", []);
+    let two_documents =
+        Document::parse("test.yaml", "mode: wrong\n---\nthreads: 1\n", "TEST__", []);
     let errors = two_documents.finish(Some(())).unwrap_err().to_string();
     assert!(errors.contains("expected one YAML document"), "{errors}");
 }
@@ -226,5 +237,8 @@ fn unknown_key_beside_flattened_ones_has_a_place() {
     let mut document = Document::parse("test.yaml", text, "TEST__", []);
     let output = document.read::<Output>(&document.root());
     let errors = document.finish(output).unwrap_err().to_string();
-    assert!(errors.contains("unknown key `keyfile`") && errors.contains("test.yaml:3:1"), "{errors}");
+    assert!(
+        errors.contains("unknown key `keyfile`") && errors.contains("test.yaml:3:1"),
+        "{errors}"
+    );
 }

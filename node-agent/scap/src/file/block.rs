@@ -23,9 +23,16 @@ const SECTION: [u8; 4] = 0x0a0d_0d0a_u32.to_le_bytes();
 
 /// Returns whether a file starts like a `.scap` file, compressed or not.
 pub(super) fn is_capture(path: &Path) -> Result<bool, ScapError> {
-    let open = |source| ScapError::Open { path: path.to_owned(), source };
+    let open = |source| ScapError::Open {
+        path: path.to_owned(),
+        source,
+    };
     let mut start = Vec::new();
-    File::open(path).map_err(open)?.take(4).read_to_end(&mut start).map_err(open)?;
+    File::open(path)
+        .map_err(open)?
+        .take(4)
+        .read_to_end(&mut start)
+        .map_err(open)?;
     Ok(start.starts_with(&GZIP_MAGIC) || start == SECTION)
 }
 
@@ -46,15 +53,22 @@ pub(super) struct Blocks(ReadBuffer);
 impl Blocks {
     /// Opens a file, with or without gzip compression.
     pub(super) fn open(path: &Path) -> Result<Self, ScapError> {
-        let open = |source| ScapError::Open { path: path.to_owned(), source };
+        let open = |source| ScapError::Open {
+            path: path.to_owned(),
+            source,
+        };
         Self::new(tiercel_read_buffer::open(path).map_err(open)?)
     }
 
     /// Reads from any input, with or without gzip compression.
     pub(super) fn new(mut input: impl io::BufRead + Send + 'static) -> Result<Self, ScapError> {
-        let start = input.fill_buf().map_err(|source| ScapError::Read { offset: 0, source })?;
+        let start = input
+            .fill_buf()
+            .map_err(|source| ScapError::Read { offset: 0, source })?;
         if start.starts_with(&GZIP_MAGIC) {
-            return Ok(Self(ReadBuffer::new(BufReader::new(MultiGzDecoder::new(input)))));
+            return Ok(Self(ReadBuffer::new(BufReader::new(MultiGzDecoder::new(
+                input,
+            )))));
         }
         Ok(Self(ReadBuffer::new(input)))
     }
@@ -62,7 +76,12 @@ impl Blocks {
     /// Returns the type of the next block without advancing; `None` if the file ends before.
     pub(super) fn next_kind(&mut self) -> Result<Option<u32>, ScapError> {
         let offset = self.0.offset();
-        Ok(word(self.0.peek(4).map_err(|source| ScapError::Read { offset, source })?, 0))
+        Ok(word(
+            self.0
+                .peek(4)
+                .map_err(|source| ScapError::Read { offset, source })?,
+            0,
+        ))
     }
 
     /// Returns the next block; `None` at the end of the file.
@@ -85,8 +104,14 @@ impl Blocks {
         let end = length as usize - 4;
         match word(block, end) {
             None => Err(malformed("the file is truncated")),
-            Some(repeated) if repeated != length => Err(malformed("the two lengths of a block differ")),
-            Some(_) => Ok(Some(Block { kind, body: &block[8..end], offset: offset + 8 })),
+            Some(repeated) if repeated != length => {
+                Err(malformed("the two lengths of a block differ"))
+            }
+            Some(_) => Ok(Some(Block {
+                kind,
+                body: &block[8..end],
+                offset: offset + 8,
+            })),
         }
     }
 }

@@ -39,6 +39,16 @@ pub(super) struct Conversion {
     pub(super) steps: &'static [Step],
 }
 
-pub(super) const fn conversion(code: u16, parameters: u8, rule: ConversionRule, steps: &'static [Step]) -> Conversion {
-    Conversion { code, parameters, rule, steps }
+pub(super) const fn conversion(
+    code: u16,
+    parameters: u8,
+    rule: ConversionRule,
+    steps: &'static [Step],
+) -> Conversion {
+    Conversion {
+        code,
+        parameters,
+        rule,
+        steps,
+    }
 }

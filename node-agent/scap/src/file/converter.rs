@@ -36,7 +36,9 @@ impl Converter {
     /// Converts the event to its current form. Returns false if it is only part of another event.
     pub(super) fn convert(&mut self, event: &mut CapturedEvent) -> bool {
         for _ in 0..CONVERSIONS_MAX {
-            let Some(row) = tables::event(event.code).filter(|row| !row.is_unused()) else { return false };
+            let Some(row) = tables::event(event.code).filter(|row| !row.is_unused()) else {
+                return false;
+            };
             let entry = event.code.is_multiple_of(2);
             if !row.is_managed() {
                 return !(entry && row.is_old());
@@ -51,7 +53,8 @@ impl Converter {
             };
             match conversion.rule {
                 ConversionRule::Store => {
-                    let values = std::mem::replace(&mut event.values, std::mem::take(&mut self.spare));
+                    let values =
+                        std::mem::replace(&mut event.values, std::mem::take(&mut self.spare));
                     self.store(event, values);
                     return false;
                 }
@@ -62,7 +65,9 @@ impl Converter {
                 }
                 ConversionRule::Extend => self.append(event, row, count, conversion.steps),
                 ConversionRule::Become(code) => {
-                    let Some(row) = tables::event(code) else { return false };
+                    let Some(row) = tables::event(code) else {
+                        return false;
+                    };
                     self.append(event, row, 0, conversion.steps);
                     event.values.remove_first(count);
                     event.code = code;
@@ -76,20 +81,38 @@ impl Converter {
         if self.entries.len() >= ENTRIES_MAX && !self.entries.contains_key(&event.tid) {
             self.entries.clear();
         }
-        if let Some(replaced) = self.entries.insert(event.tid, Entry { exit_code: event.code + 1, values }) {
+        if let Some(replaced) = self.entries.insert(
+            event.tid,
+            Entry {
+                exit_code: event.code + 1,
+                values,
+            },
+        ) {
             self.spare = replaced.values;
         }
     }
 
     /// Appends the parameters given by `steps`; the first one is number `first` of `row`.
     fn append(&mut self, event: &mut CapturedEvent, row: &EventRow, first: usize, steps: &[Step]) {
-        let uses_entry = steps.iter().any(|step| matches!(step, Step::Entry(_) | Step::EntryOrEmpty(_)));
-        let entry = if uses_entry { self.take_entry(event) } else { None };
-        let entry_value = |index: u8| entry.map(|entry| entry.get(index.into()).unwrap_or_default());
+        let uses_entry = steps
+            .iter()
+            .any(|step| matches!(step, Step::Entry(_) | Step::EntryOrEmpty(_)));
+        let entry = if uses_entry {
+            self.take_entry(event)
+        } else {
+            None
+        };
+        let entry_value =
+            |index: u8| entry.map(|entry| entry.get(index.into()).unwrap_or_default());
         let values = &mut event.values;
         let own = values.len();
         for (number, step) in (first..).zip(steps) {
-            let zero = || &ZEROS[..row.parameters.get(number).map_or(0, |parameter| parameter.kind.width())];
+            let zero = || {
+                &ZEROS[..row
+                    .parameters
+                    .get(number)
+                    .map_or(0, |parameter| parameter.kind.width())]
+            };
             match *step {
                 Step::Own(index) if usize::from(index) < own => values.repeat(index.into()),
                 Step::Own(_) | Step::Empty => values.push(&[]),
@@ -103,7 +126,9 @@ impl Converter {
 
     /// Removes the enter event of an exit event, so that a later exit event does not use its parameters.
     fn take_entry(&mut self, event: &CapturedEvent) -> Option<&Values> {
-        self.entries.get(&event.tid).filter(|entry| entry.exit_code == event.code)?;
+        self.entries
+            .get(&event.tid)
+            .filter(|entry| entry.exit_code == event.code)?;
         self.spare = self.entries.remove(&event.tid)?.values;
         Some(&self.spare)
     }
@@ -112,11 +137,18 @@ impl Converter {
 /// Older files describe a container by ID, type, name and image.
 fn container_json(values: &Values) -> Vec<u8> {
     let text = |index: usize| {
-        let bytes = values.get(index).map(|bytes| bytes.strip_suffix(b"\0").unwrap_or(bytes)).unwrap_or_default();
+        let bytes = values
+            .get(index)
+            .map(|bytes| bytes.strip_suffix(b"\0").unwrap_or(bytes))
+            .unwrap_or_default();
         String::from_utf8_lossy(bytes).into_owned()
     };
-    let kind = values.get(1).and_then(|bytes| bytes.first_chunk()).map_or(0, |bytes| u32::from_le_bytes(*bytes));
-    let document = json!({"container": {"id": text(0), "type": kind, "name": text(2), "image": text(3)}});
+    let kind = values
+        .get(1)
+        .and_then(|bytes| bytes.first_chunk())
+        .map_or(0, |bytes| u32::from_le_bytes(*bytes));
+    let document =
+        json!({"container": {"id": text(0), "type": kind, "name": text(2), "image": text(3)}});
     let mut bytes = document.to_string().into_bytes();
     bytes.push(0);
     bytes

@@ -14,7 +14,10 @@ pub(super) struct Cursor<'a> {
 impl<'a> Cursor<'a> {
     /// Creates a cursor for `bytes`, which are at `offset` in the file.
     pub(super) fn new(bytes: &'a [u8], offset: u64) -> Self {
-        Self { rest: bytes, offset }
+        Self {
+            rest: bytes,
+            offset,
+        }
     }
 
     /// Returns the number of remaining bytes.
@@ -24,7 +27,10 @@ impl<'a> Cursor<'a> {
 
     /// Returns an error for the current offset.
     pub(super) fn malformed(&self, what: &'static str) -> ScapError {
-        ScapError::Malformed { offset: self.offset, what }
+        ScapError::Malformed {
+            offset: self.offset,
+            what,
+        }
     }
 
     /// Reads `count` bytes.
@@ -41,7 +47,10 @@ impl<'a> Cursor<'a> {
     /// Returns a cursor for the next `count` bytes.
     pub(super) fn part(&mut self, count: usize) -> Result<Self, ScapError> {
         let offset = self.offset;
-        Ok(Self { rest: self.take(count)?, offset })
+        Ok(Self {
+            rest: self.take(count)?,
+            offset,
+        })
     }
 
     fn array<const N: usize>(&mut self) -> Result<[u8; N], ScapError> {
@@ -82,7 +91,8 @@ impl<'a> Cursor<'a> {
 
     /// Reads text with a 16-bit length prefix.
     pub(super) fn text(&mut self) -> Result<String, ScapError> {
-        self.counted().map(|bytes| String::from_utf8_lossy(bytes).into_owned())
+        self.counted()
+            .map(|bytes| String::from_utf8_lossy(bytes).into_owned())
     }
 
     /// Reads an IPv4 address in network byte order.

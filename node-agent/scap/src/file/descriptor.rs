@@ -72,7 +72,10 @@ pub struct DescriptorEntry {
 }
 
 /// Reads a file descriptor list: the ID of the thread and its file descriptors.
-pub(super) fn descriptors(mut cursor: Cursor<'_>, sized: bool) -> Result<(i64, Vec<DescriptorEntry>), ScapError> {
+pub(super) fn descriptors(
+    mut cursor: Cursor<'_>,
+    sized: bool,
+) -> Result<(i64, Vec<DescriptorEntry>), ScapError> {
     let tid = cursor.i64()?;
     let mut found = Vec::new();
     while cursor.left() >= ENTRY_BYTES_MIN {
@@ -95,25 +98,41 @@ fn descriptor(entry: &mut Cursor<'_>, sized: bool) -> Result<DescriptorEntry, Sc
         4 => connection(entry, Cursor::ipv6)?,
         5 => server(entry, Cursor::ipv4)?,
         6 => server(entry, Cursor::ipv6)?,
-        8 => {
-            DescriptorTarget::Unix { source: entry.u64()?, destination: entry.u64()?, path: entry.counted()?.to_vec() }
-        }
+        8 => DescriptorTarget::Unix {
+            source: entry.u64()?,
+            destination: entry.u64()?,
+            path: entry.counted()?.to_vec(),
+        },
         16 => DescriptorTarget::File {
             flags: entry.u32()?,
             name: entry.counted()?.to_vec(),
-            device: if sized && entry.left() >= 4 { entry.u32()? } else { 0 },
+            device: if sized && entry.left() >= 4 {
+                entry.u32()?
+            } else {
+                0
+            },
         },
-        1 | 2 | 7 | 9..=15 | 17..=21 => DescriptorTarget::Named { name: entry.counted()?.to_vec() },
+        1 | 2 | 7 | 9..=15 | 17..=21 => DescriptorTarget::Named {
+            name: entry.counted()?.to_vec(),
+        },
         // A type that was added later. The entry can be skipped because it has a length.
         _ if sized => DescriptorTarget::Named { name: Vec::new() },
         _ => return Err(entry.malformed("unknown type of a file descriptor")),
     };
-    Ok(DescriptorEntry { fd, inode, kind, target })
+    Ok(DescriptorEntry {
+        fd,
+        inode,
+        kind,
+        target,
+    })
 }
 
 type Address<'a> = fn(&mut Cursor<'a>) -> Result<IpAddr, ScapError>;
 
-fn connection<'a>(entry: &mut Cursor<'a>, address: Address<'a>) -> Result<DescriptorTarget, ScapError> {
+fn connection<'a>(
+    entry: &mut Cursor<'a>,
+    address: Address<'a>,
+) -> Result<DescriptorTarget, ScapError> {
     let source = address(entry)?;
     let destination = address(entry)?;
     let source_port = entry.u16()?;
@@ -126,7 +145,10 @@ fn connection<'a>(entry: &mut Cursor<'a>, address: Address<'a>) -> Result<Descri
 }
 
 fn server<'a>(entry: &mut Cursor<'a>, address: Address<'a>) -> Result<DescriptorTarget, ScapError> {
-    Ok(DescriptorTarget::Server { address: (address(entry)?, entry.u16()?), l4: l4(entry)? })
+    Ok(DescriptorTarget::Server {
+        address: (address(entry)?, entry.u16()?),
+        l4: l4(entry)?,
+    })
 }
 
 fn l4(entry: &mut Cursor<'_>) -> Result<L4, ScapError> {

@@ -47,7 +47,11 @@ pub(super) struct Layout {
 }
 
 /// Reads an event block into `event`. Returns false if the event type is unknown.
-pub(super) fn read(block: &Block<'_>, layout: Layout, event: &mut CapturedEvent) -> Result<bool, ScapError> {
+pub(super) fn read(
+    block: &Block<'_>,
+    layout: Layout,
+    event: &mut CapturedEvent,
+) -> Result<bool, ScapError> {
     let mut cursor = Cursor::new(block.body, block.offset);
     event.cpu = cursor.u16()?;
     event.state_only = layout.flagged && cursor.u32()? & STATE_ONLY != 0;
@@ -57,32 +61,49 @@ pub(super) fn read(block: &Block<'_>, layout: Layout, event: &mut CapturedEvent)
     let length = cursor.u32()? as usize;
     event.code = cursor.u16()?;
     let is_miscounted = MISCOUNTED.contains(&event.code);
-    let length = if is_miscounted { length.saturating_sub(EXCESS) } else { length };
-    let counted = if layout.counted { Some(cursor.u32()? as usize) } else { None };
+    let length = if is_miscounted {
+        length.saturating_sub(EXCESS)
+    } else {
+        length
+    };
+    let counted = if layout.counted {
+        Some(cursor.u32()? as usize)
+    } else {
+        None
+    };
     let header = HEADER_BYTES[usize::from(layout.counted)];
     if length < header || length > available {
         return Err(cursor.malformed("invalid event length"));
     }
-    let Some(row) = tables::event(event.code) else { return Ok(false) };
-    let width = if layout.large && row.has_large_payload() { 4 } else { 2 };
+    let Some(row) = tables::event(event.code) else {
+        return Ok(false);
+    };
+    let width = if layout.large && row.has_large_payload() {
+        4
+    } else {
+        2
+    };
     let rest = &block.body[block.body.len() - cursor.left()..];
     let content = &rest[..length - header];
     let mismatch = || cursor.malformed("the parameter lengths do not match the event length");
     let lengths = match counted {
-        Some(count) => {
-            Lengths::new(content, count, width).ok_or_else(|| cursor.malformed("an event has too many parameters"))?
-        }
+        Some(count) => Lengths::new(content, count, width)
+            .ok_or_else(|| cursor.malformed("an event has too many parameters"))?,
         // The first format does not contain the number of parameters: use the largest number that fits.
         None => (0..=row.parameters.len())
             .rev()
-            .find_map(|count| Lengths::new(content, count, width).filter(|it| it.end() == content.len()))
+            .find_map(|count| {
+                Lengths::new(content, count, width).filter(|it| it.end() == content.len())
+            })
             .ok_or_else(mismatch)?,
     };
     let end = lengths.end();
     if end != content.len() && !is_miscounted {
         return Err(mismatch());
     }
-    let values = rest.get(lengths.bytes.len()..end).ok_or_else(|| cursor.malformed("a parameter exceeds its event"))?;
+    let values = rest
+        .get(lengths.bytes.len()..end)
+        .ok_or_else(|| cursor.malformed("a parameter exceeds its event"))?;
     event.values.replace(values, lengths.iter());
     Ok(true)
 }
@@ -97,13 +118,29 @@ struct Lengths<'a> {
 
 impl<'a> Lengths<'a> {
     fn new(content: &'a [u8], count: usize, width: usize) -> Option<Self> {
-        Some(Self { bytes: content.get(..count.checked_mul(width)?)?, width })
+        Some(Self {
+            bytes: content.get(..count.checked_mul(width)?)?,
+            width,
+        })
     }
 
     fn iter(self) -> impl Iterator<Item = usize> {
-        let (short, long) = if self.width == 2 { (self.bytes, &[][..]) } else { (&[][..], self.bytes) };
-        let short = short.as_chunks().0.iter().map(|length| usize::from(u16::from_le_bytes(*length)));
-        short.chain(long.as_chunks().0.iter().map(|length| u32::from_le_bytes(*length) as usize))
+        let (short, long) = if self.width == 2 {
+            (self.bytes, &[][..])
+        } else {
+            (&[][..], self.bytes)
+        };
+        let short = short
+            .as_chunks()
+            .0
+            .iter()
+            .map(|length| usize::from(u16::from_le_bytes(*length)));
+        short.chain(
+            long.as_chunks()
+                .0
+                .iter()
+                .map(|length| u32::from_le_bytes(*length) as usize),
+        )
     }
 
     /// Returns the size of lengths and values together.

@@ -56,11 +56,19 @@ pub(super) fn machine(mut cursor: Cursor<'_>) -> Result<MachineEntry, ScapError>
     let memory_bytes = cursor.u64()?;
     cursor.u64()?;
     let name = cursor.take(HOST_NAME_BYTES)?;
-    let end = name.iter().position(|byte| *byte == 0).unwrap_or(name.len());
+    let end = name
+        .iter()
+        .position(|byte| *byte == 0)
+        .unwrap_or(name.len());
     let hostname = String::from_utf8_lossy(&name[..end]).into_owned();
     // Old files end here or have other fields; only the boot time is used.
     let booted_at_ns = if cursor.left() >= 8 { cursor.u64()? } else { 0 };
-    Ok(MachineEntry { processors, memory_bytes, hostname, booted_at_ns })
+    Ok(MachineEntry {
+        processors,
+        memory_bytes,
+        hostname,
+        booted_at_ns,
+    })
 }
 
 /// Reads a user list block.
@@ -71,7 +79,11 @@ pub(super) fn accounts(
     groups: &mut Vec<GroupEntry>,
 ) -> Result<(), ScapError> {
     while cursor.left() >= ENTRY_BYTES_MIN {
-        let mut entry = if sized { sized_entry(&mut cursor)? } else { cursor.clone() };
+        let mut entry = if sized {
+            sized_entry(&mut cursor)?
+        } else {
+            cursor.clone()
+        };
         match entry.u8()? {
             0 => users.push(UserEntry {
                 uid: entry.u32()?,
@@ -80,7 +92,10 @@ pub(super) fn accounts(
                 home: entry.text()?,
                 shell: entry.text()?,
             }),
-            1 => groups.push(GroupEntry { gid: entry.u32()?, name: entry.text()? }),
+            1 => groups.push(GroupEntry {
+                gid: entry.u32()?,
+                name: entry.text()?,
+            }),
             _ => return Err(entry.malformed("invalid type of a user or group")),
         }
         if !sized {
@@ -141,5 +156,9 @@ fn interface(entry: &mut Cursor<'_>) -> Result<Interface, ScapError> {
         entry.take(8)?;
     }
     let name = String::from_utf8_lossy(entry.take(usize::from(name_length))?).into_owned();
-    Ok(Interface { name, address, netmask })
+    Ok(Interface {
+        name,
+        address,
+        netmask,
+    })
 }

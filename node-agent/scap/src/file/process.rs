@@ -72,7 +72,10 @@ pub struct ProcessEntry {
 }
 
 /// Reads a process list with format version 1 to 9.
-pub(super) fn processes(mut cursor: Cursor<'_>, version: u8) -> Result<Vec<ProcessEntry>, ScapError> {
+pub(super) fn processes(
+    mut cursor: Cursor<'_>,
+    version: u8,
+) -> Result<Vec<ProcessEntry>, ScapError> {
     let mut found = Vec::new();
     while cursor.left() >= ENTRY_BYTES_MIN {
         if version >= 9 {
@@ -164,7 +167,13 @@ fn tail(entry: &mut Cursor<'_>, process: &mut ProcessEntry) -> Result<(), ScapEr
         process.login_uid = entry.u32()?;
     }
     let flag = |entry: &mut Cursor<'_>| Ok(entry.left() >= 1 && entry.u8()? != 0);
-    let number = |entry: &mut Cursor<'_>| if entry.left() >= 8 { entry.u64() } else { Ok(0) };
+    let number = |entry: &mut Cursor<'_>| {
+        if entry.left() >= 8 {
+            entry.u64()
+        } else {
+            Ok(0)
+        }
+    };
     process.exe_writable = flag(entry)?;
     process.capabilities = [number(entry)?, number(entry)?, number(entry)?];
     process.exe_upper_layer = flag(entry)?;

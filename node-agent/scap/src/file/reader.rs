@@ -11,7 +11,10 @@ use super::descriptor::descriptors;
 use super::event::{self, Layout};
 use super::host::{accounts, interfaces, machine};
 use super::process::processes;
-use super::{CapturedEvent, DescriptorEntry, GroupEntry, Interface, MachineEntry, ProcessEntry, ScapError, UserEntry};
+use super::{
+    CapturedEvent, DescriptorEntry, GroupEntry, Interface, MachineEntry, ProcessEntry, ScapError,
+    UserEntry,
+};
 
 const SECTION: u32 = 0x0a0d_0d0a;
 const SECTION_MAGIC: u32 = 0x1a2b_3c4d;
@@ -72,10 +75,20 @@ impl Reader {
     }
 
     fn start(mut blocks: Blocks) -> Result<(Self, Metadata), ScapError> {
-        let first = blocks.next()?.ok_or(ScapError::Malformed { offset: 0, what: "the file is empty" })?;
+        let first = blocks.next()?.ok_or(ScapError::Malformed {
+            offset: 0,
+            what: "the file is empty",
+        })?;
         section(&first)?;
         let metadata = metadata(&mut blocks)?;
-        Ok((Self { blocks, converter: Converter::default(), new_capture: None }, metadata))
+        Ok((
+            Self {
+                blocks,
+                converter: Converter::default(),
+                new_capture: None,
+            },
+            metadata,
+        ))
     }
 
     /// Starts another capture in the same file, which replaces all previous state.
@@ -109,7 +122,10 @@ impl Reader {
                 | Content::Accounts { .. }
                 | Content::Unknown => {
                     let what = "unexpected block between events";
-                    return Err(ScapError::Malformed { offset: block.offset, what });
+                    return Err(ScapError::Malformed {
+                        offset: block.offset,
+                        what,
+                    });
                 }
             };
             if event::read(&block, layout, event)? && self.converter.convert(event) {
@@ -141,7 +157,9 @@ impl Metadata {
             Content::Processes(version) => self.processes.extend(processes(cursor, version)?),
             Content::Descriptors { sized } => self.descriptors.push(descriptors(cursor, sized)?),
             Content::Interfaces { sized } => self.interfaces.extend(interfaces(cursor, sized)?),
-            Content::Accounts { sized } => accounts(cursor, sized, &mut self.users, &mut self.groups)?,
+            Content::Accounts { sized } => {
+                accounts(cursor, sized, &mut self.users, &mut self.groups)?
+            }
             // Block types that were added later are skipped before the first event.
             Content::Events(_) | Content::Unknown => {}
         }
@@ -151,7 +169,12 @@ impl Metadata {
 
 fn section(block: &Block<'_>) -> Result<(), ScapError> {
     let mut cursor = Cursor::new(block.body, block.offset);
-    let malformed = |what| Err(ScapError::Malformed { offset: block.offset, what });
+    let malformed = |what| {
+        Err(ScapError::Malformed {
+            offset: block.offset,
+            what,
+        })
+    };
     match cursor.u32() {
         Ok(SECTION_MAGIC) if block.kind == SECTION => {}
         Ok(SECTION_MAGIC_SWAPPED) if block.kind == SECTION => {
@@ -167,7 +190,13 @@ fn section(block: &Block<'_>) -> Result<(), ScapError> {
 
 /// Returns the content for a block type. Types above 0x80000000 are from early versions.
 fn content(kind: u32) -> Content {
-    let layout = |counted, flagged, large| Content::Events(Layout { counted, flagged, large });
+    let layout = |counted, flagged, large| {
+        Content::Events(Layout {
+            counted,
+            flagged,
+            large,
+        })
+    };
     match kind {
         SECTION => Content::Section,
         0x201 | 0x8002_abcd => Content::Machine,

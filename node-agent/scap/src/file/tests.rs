@@ -8,12 +8,25 @@ use super::*;
 
 fn block(kind: u32, body: &[u8]) -> Vec<u8> {
     let padding = body.len().next_multiple_of(4) - body.len();
-    let length = u32::try_from(body.len() + padding + 12).unwrap().to_le_bytes();
-    [&kind.to_le_bytes()[..], &length, body, &[0; 3][..padding], &length].concat()
+    let length = u32::try_from(body.len() + padding + 12)
+        .unwrap()
+        .to_le_bytes();
+    [
+        &kind.to_le_bytes()[..],
+        &length,
+        body,
+        &[0; 3][..padding],
+        &length,
+    ]
+    .concat()
 }
 
 fn text(text: &str) -> Vec<u8> {
-    [&u16::try_from(text.len()).unwrap().to_le_bytes()[..], text.as_bytes()].concat()
+    [
+        &u16::try_from(text.len()).unwrap().to_le_bytes()[..],
+        text.as_bytes(),
+    ]
+    .concat()
 }
 
 fn section() -> Vec<u8> {
@@ -76,7 +89,16 @@ fn event(code: u16, values: &[&[u8]]) -> Vec<u8> {
 fn capture() -> Vec<u8> {
     let close = event(4, &[&3_i64.to_le_bytes()]);
     let closed = event(5, &[&0_i64.to_le_bytes()]);
-    [section(), process_list(), descriptor_list(), users(), block(0x7777, b"later"), close, closed].concat()
+    [
+        section(),
+        process_list(),
+        descriptor_list(),
+        users(),
+        block(0x7777, b"later"),
+        close,
+        closed,
+    ]
+    .concat()
 }
 
 fn read(bytes: Vec<u8>) -> Result<(Metadata, Vec<CapturedEvent>), ScapError> {
@@ -92,10 +114,22 @@ fn read(bytes: Vec<u8>) -> Result<(Metadata, Vec<CapturedEvent>), ScapError> {
 fn enter_and_exit_events_are_merged() {
     let (metadata, events) = read(capture()).unwrap();
     let process = &metadata.processes[0];
-    assert_eq!((process.tid, process.ptid, process.vtid, &*process.comm), (7, 1, -1, &b"cat"[..]));
-    assert_eq!(metadata.descriptors[0].1[0].target, DescriptorTarget::Named { name: b"/etc/passwd".to_vec() });
+    assert_eq!(
+        (process.tid, process.ptid, process.vtid, &*process.comm),
+        (7, 1, -1, &b"cat"[..])
+    );
+    assert_eq!(
+        metadata.descriptors[0].1[0].target,
+        DescriptorTarget::Named {
+            name: b"/etc/passwd".to_vec()
+        }
+    );
     assert_eq!(metadata.users[0].name, "ann");
-    let values: Vec<i64> = events[0].values.iter().map(|it| i64::from_le_bytes(*it.first_chunk().unwrap())).collect();
+    let values: Vec<i64> = events[0]
+        .values
+        .iter()
+        .map(|it| i64::from_le_bytes(*it.first_chunk().unwrap()))
+        .collect();
     assert_eq!((events.len(), events[0].code, values), (1, 5, vec![0, 3]));
 }
 
@@ -119,8 +153,14 @@ fn errors_contain_the_offset() {
     check_error(Vec::new(), "offset 0: the file is empty");
     check_error(vec![7; 64], "offset 0: invalid block length");
     check_error(block(0x201, &[0; 180]), "offset 8: not a .scap file");
-    check_error(capture()[..capture().len() - 3].to_vec(), "the file is truncated");
-    check_error([capture(), block(0x7777, b"later")].concat(), "unexpected block between events");
+    check_error(
+        capture()[..capture().len() - 3].to_vec(),
+        "the file is truncated",
+    );
+    check_error(
+        [capture(), block(0x7777, b"later")].concat(),
+        "unexpected block between events",
+    );
     let mut wrong_end = section();
     *wrong_end.last_mut().unwrap() = 1;
     check_error(wrong_end, "offset 0: the two lengths of a block differ");

@@ -47,7 +47,8 @@ impl Values {
     /// Appends a value.
     #[inline]
     pub(super) fn push(&mut self, value: &[u8]) {
-        self.ranges.push(self.bytes.len()..self.bytes.len() + value.len());
+        self.ranges
+            .push(self.bytes.len()..self.bytes.len() + value.len());
         self.bytes.extend_from_slice(value);
     }
 

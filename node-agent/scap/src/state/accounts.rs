@@ -31,13 +31,29 @@ impl Accounts {
         accounts
     }
 
-    pub(super) fn add_user(&mut self, container: &str, id: u32, name: &str, home: &str, shell: &str) {
-        let user = User { id, name: name.into(), home: home.into(), shell: shell.into() };
+    pub(super) fn add_user(
+        &mut self,
+        container: &str,
+        id: u32,
+        name: &str,
+        home: &str,
+        shell: &str,
+    ) {
+        let user = User {
+            id,
+            name: name.into(),
+            home: home.into(),
+            shell: shell.into(),
+        };
         self.users.insert((container.into(), id), Arc::new(user));
     }
 
     pub(super) fn add_group(&mut self, container: &str, id: u32, name: &str) {
-        let group = User { id, name: name.into(), ..User::default() };
+        let group = User {
+            id,
+            name: name.into(),
+            ..User::default()
+        };
         self.groups.insert((container.into(), id), Arc::new(group));
     }
 
@@ -51,29 +67,53 @@ impl Accounts {
 
     /// Returns the name of a user, if it is known.
     pub(super) fn user_name(&self, container: &str, id: u32) -> Option<Text> {
-        self.users.get(&(container.into(), id)).map(|user| user.name.clone())
+        self.users
+            .get(&(container.into(), id))
+            .map(|user| user.name.clone())
     }
 
     /// Returns the name of a group, if it is known.
     pub(super) fn group_name(&self, container: &str, id: u32) -> Option<Text> {
-        self.groups.get(&(container.into(), id)).map(|group| group.name.clone())
+        self.groups
+            .get(&(container.into(), id))
+            .map(|group| group.name.clone())
     }
 
     /// Returns the user with this ID; root is always known.
     pub(super) fn user(&self, container: &str, id: u32) -> Arc<User> {
-        self.users.get(&(container.into(), id)).cloned().unwrap_or_else(|| {
-            Arc::new(match id {
-                0 => User { id, name: "root".into(), home: "/root".into(), shell: UNKNOWN.into() },
-                _ => User { id, name: UNKNOWN.into(), home: UNKNOWN.into(), shell: UNKNOWN.into() },
+        self.users
+            .get(&(container.into(), id))
+            .cloned()
+            .unwrap_or_else(|| {
+                Arc::new(match id {
+                    0 => User {
+                        id,
+                        name: "root".into(),
+                        home: "/root".into(),
+                        shell: UNKNOWN.into(),
+                    },
+                    _ => User {
+                        id,
+                        name: UNKNOWN.into(),
+                        home: UNKNOWN.into(),
+                        shell: UNKNOWN.into(),
+                    },
+                })
             })
-        })
     }
 
     /// Returns the group with this ID; root is always known.
     pub(super) fn group(&self, container: &str, id: u32) -> Arc<User> {
-        self.groups.get(&(container.into(), id)).cloned().unwrap_or_else(|| {
-            let name = if id == 0 { "root" } else { UNKNOWN };
-            Arc::new(User { id, name: name.into(), ..User::default() })
-        })
+        self.groups
+            .get(&(container.into(), id))
+            .cloned()
+            .unwrap_or_else(|| {
+                let name = if id == 0 { "root" } else { UNKNOWN };
+                Arc::new(User {
+                    id,
+                    name: name.into(),
+                    ..User::default()
+                })
+            })
     }
 }

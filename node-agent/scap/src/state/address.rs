@@ -60,9 +60,16 @@ pub(super) fn tuple(bytes: &[u8]) -> Option<Tuple> {
         let (source, rest) = read(rest)?;
         let (destination, _) = read(rest)?;
         // As in Falco, a connection counts as IPv4 only if both addresses are IPv4-mapped.
-        let mapped = [source, destination].iter().all(|end| end.address.to_canonical().is_ipv4());
-        let [source, destination] = [source, destination].map(|end| if mapped { unmapped(end) } else { end });
-        Some(Tuple::Ip { source, destination, v6: v6 && !mapped })
+        let mapped = [source, destination]
+            .iter()
+            .all(|end| end.address.to_canonical().is_ipv4());
+        let [source, destination] =
+            [source, destination].map(|end| if mapped { unmapped(end) } else { end });
+        Some(Tuple::Ip {
+            source,
+            destination,
+            v6: v6 && !mapped,
+        })
     };
     match *family {
         FAMILY_UNIX => {
@@ -83,22 +90,40 @@ pub(super) fn tuple(bytes: &[u8]) -> Option<Tuple> {
 fn endpoint4(bytes: &[u8]) -> Option<(Endpoint, &[u8])> {
     let (address, rest) = bytes.split_first_chunk::<4>()?;
     let (port, rest) = rest.split_first_chunk()?;
-    Some((Endpoint { address: Ipv4Addr::from(*address).into(), port: u16::from_le_bytes(*port) }, rest))
+    Some((
+        Endpoint {
+            address: Ipv4Addr::from(*address).into(),
+            port: u16::from_le_bytes(*port),
+        },
+        rest,
+    ))
 }
 
 fn endpoint6(bytes: &[u8]) -> Option<(Endpoint, &[u8])> {
     let (address, rest) = bytes.split_first_chunk::<16>()?;
     let (port, rest) = rest.split_first_chunk()?;
-    Some((Endpoint { address: Ipv6Addr::from(*address).into(), port: u16::from_le_bytes(*port) }, rest))
+    Some((
+        Endpoint {
+            address: Ipv6Addr::from(*address).into(),
+            port: u16::from_le_bytes(*port),
+        },
+        rest,
+    ))
 }
 
 /// Converts an IPv4-mapped address to IPv4.
 pub(super) fn unmapped(end: Endpoint) -> Endpoint {
-    Endpoint { address: end.address.to_canonical(), ..end }
+    Endpoint {
+        address: end.address.to_canonical(),
+        ..end
+    }
 }
 
 fn text(bytes: &[u8]) -> String {
-    let end = bytes.iter().position(|byte| *byte == 0).unwrap_or(bytes.len());
+    let end = bytes
+        .iter()
+        .position(|byte| *byte == 0)
+        .unwrap_or(bytes.len());
     String::from_utf8_lossy(&bytes[..end]).into_owned()
 }
 
@@ -119,8 +144,16 @@ impl std::fmt::Display for Address {
 impl std::fmt::Display for Tuple {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Self::Ip { source, destination, .. } => f.write_str(&ends_text(*source, *destination)),
-            Self::Unix { source, destination, path } => write!(f, "{source:x}->{destination:x} {path}"),
+            Self::Ip {
+                source,
+                destination,
+                ..
+            } => f.write_str(&ends_text(*source, *destination)),
+            Self::Unix {
+                source,
+                destination,
+                path,
+            } => write!(f, "{source:x}->{destination:x} {path}"),
         }
     }
 }

@@ -17,13 +17,20 @@ pub(super) struct Call<'a> {
 impl<'a> Call<'a> {
     /// Returns `None` if the type of the event is unknown.
     pub(super) fn new(event: &'a CapturedEvent) -> Option<Self> {
-        Some(Self { event, row: tables::event(event.code)?, event_type: EventType::of(event.code)? })
+        Some(Self {
+            event,
+            row: tables::event(event.code)?,
+            event_type: EventType::of(event.code)?,
+        })
     }
 
     /// Returns the bytes of a parameter; `None` if it is missing or empty.
     #[inline]
     pub(super) fn bytes(self, name: &str) -> Option<&'a [u8]> {
-        self.event.values.get(self.row.position(name)?).filter(|value| !value.is_empty())
+        self.event
+            .values
+            .get(self.row.position(name)?)
+            .filter(|value| !value.is_empty())
     }
 
     /// Returns a number of any size.
@@ -34,7 +41,10 @@ impl<'a> Call<'a> {
 
     /// Returns the number in the parameter at this position.
     pub(super) fn number_at(self, position: usize) -> Option<i64> {
-        signed(self.row.parameters[position].kind, self.event.values.get(position)?)
+        signed(
+            self.row.parameters[position].kind,
+            self.event.values.get(position)?,
+        )
     }
 
     /// Returns an unsigned number.
@@ -57,7 +67,11 @@ impl<'a> Call<'a> {
 
     /// Returns the return value of the system call.
     pub(super) fn result(self) -> Option<i64> {
-        if self.event_type.has_result { self.number_at(0) } else { None }
+        if self.event_type.has_result {
+            self.number_at(0)
+        } else {
+            None
+        }
     }
 }
 
@@ -72,16 +86,23 @@ pub(super) fn split_zero_terminated(bytes: &[u8]) -> Vec<Cow<'_, str>> {
         return Vec::new();
     }
     let bytes = bytes.strip_suffix(b"\0").unwrap_or(bytes);
-    bytes.split(|byte| *byte == 0).map(replace_invalid).collect()
+    bytes
+        .split(|byte| *byte == 0)
+        .map(replace_invalid)
+        .collect()
 }
 
 /// Replaces invalid UTF-8 and control characters by U+FFFD.
 fn replace_invalid(bytes: &[u8]) -> Cow<'_, str> {
     // Without an early exit, the compiler tests many bytes at once.
-    let is_printable = bytes.iter().fold(true, |all, byte| all & matches!(byte, b' '..=b'~'));
+    let is_printable = bytes
+        .iter()
+        .fold(true, |all, byte| all & matches!(byte, b' '..=b'~'));
     match str::from_utf8(bytes) {
         Ok(text) if is_printable => text.into(),
-        Ok(_) | Err(_) => String::from_utf8_lossy(bytes).replace(char::is_control, "\u{fffd}").into(),
+        Ok(_) | Err(_) => String::from_utf8_lossy(bytes)
+            .replace(char::is_control, "\u{fffd}")
+            .into(),
     }
 }
 

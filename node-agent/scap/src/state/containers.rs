@@ -27,16 +27,25 @@ impl Cgroups {
     fn parse(bytes: &[u8]) -> Self {
         let renamed = |line: &str| match line.split_once('=') {
             None => line.to_owned(),
-            Some((subsystem, path)) => match subsystem.strip_suffix("_cgroup").unwrap_or(subsystem) {
+            Some((subsystem, path)) => match subsystem.strip_suffix("_cgroup").unwrap_or(subsystem)
+            {
                 "perf" => format!("perf_event={path}"),
                 "mem" => format!("memory={path}"),
                 "io" => format!("blkio={path}"),
                 name => format!("{name}={path}"),
             },
         };
-        let lines: Vec<String> = split_zero_terminated(bytes).iter().map(|line| renamed(line)).collect();
-        let container = lines.iter().find_map(|line| by_cgroup(line.split_once('=')?.1));
-        Self { text: lines.join(" ").into(), container }
+        let lines: Vec<String> = split_zero_terminated(bytes)
+            .iter()
+            .map(|line| renamed(line))
+            .collect();
+        let container = lines
+            .iter()
+            .find_map(|line| by_cgroup(line.split_once('=')?.1));
+        Self {
+            text: lines.join(" ").into(),
+            container,
+        }
     }
 }
 
@@ -56,7 +65,10 @@ impl Containers {
         if self.parsed.len() >= PARSED_MAX {
             self.parsed.clear();
         }
-        self.parsed.entry(bytes.into()).or_insert(Cgroups::parse(bytes)).clone()
+        self.parsed
+            .entry(bytes.into())
+            .or_insert(Cgroups::parse(bytes))
+            .clone()
     }
 
     /// Returns the container of a thread.
@@ -68,14 +80,21 @@ impl Containers {
     /// Returns the container that a JSON document refers to, if its metadata is known.
     pub(super) fn in_document(&self, document: &[u8]) -> Option<Arc<Container>> {
         let document = serde_json::from_slice::<Value>(trimmed(document)).ok()?;
-        self.described.get(document.get("container")?.get("id")?.as_str()?).cloned()
+        self.described
+            .get(document.get("container")?.get("id")?.as_str()?)
+            .cloned()
     }
 
     /// Stores the metadata in a JSON document.
     pub(super) fn add(&mut self, document: &[u8]) {
-        let Ok(document) = serde_json::from_slice::<Value>(trimmed(document)) else { return };
-        let Some(container) = document.get("container").and_then(parse) else { return };
-        self.described.insert(container.id.clone(), Arc::new(container));
+        let Ok(document) = serde_json::from_slice::<Value>(trimmed(document)) else {
+            return;
+        };
+        let Some(container) = document.get("container").and_then(parse) else {
+            return;
+        };
+        self.described
+            .insert(container.id.clone(), Arc::new(container));
     }
 }
 
@@ -86,7 +105,12 @@ fn trimmed(document: &[u8]) -> &[u8] {
 
 fn by_cgroup(path: &str) -> Option<Arc<Container>> {
     // Only the ID is known until an event describes the container.
-    let with_id = |id: Text| Some(Arc::new(Container { id, ..Container::default() }));
+    let with_id = |id: Text| {
+        Some(Arc::new(Container {
+            id,
+            ..Container::default()
+        }))
+    };
     match membership(path) {
         Membership::Container { id, .. } => with_id(short_id(&id).into()),
         Membership::Host | Membership::Candidate(_) => with_id(name_in_path(path)?),
@@ -97,10 +121,15 @@ fn by_cgroup(path: &str) -> Option<Arc<Container>> {
 /// is a valid namespace. Systemd units are excluded, unless a line feed follows their name, as in some older files.
 fn name_in_path(path: &str) -> Option<Text> {
     const SHORT_ID_BYTES: usize = 12;
-    if [".service", ".slice", ".scope"].iter().any(|unit| path.ends_with(unit)) {
+    if [".service", ".slice", ".scope"]
+        .iter()
+        .any(|unit| path.ends_with(unit))
+    {
         return None;
     }
-    let mut rest = path.strip_prefix('/').or_else(|| path.split_once('/').map(|(_, rest)| rest))?;
+    let mut rest = path
+        .strip_prefix('/')
+        .or_else(|| path.split_once('/').map(|(_, rest)| rest))?;
     loop {
         let (directory, below) = rest.split_once('/')?;
         if is_namespace(directory) {
@@ -113,28 +142,59 @@ fn name_in_path(path: &str) -> Option<Text> {
 
 /// Returns whether the text consists of letters and digits, with single dots, dashes and underscores in between.
 fn is_namespace(text: &str) -> bool {
-    let plain = |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_alphanumeric());
+    let plain =
+        |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_alphanumeric());
     text.split(['.', '_', '-']).all(plain)
 }
 
 /// Parses the description of a container. Missing fields are empty, not unknown, because Falco has queried the runtime.
 fn parse(value: &Value) -> Option<Container> {
-    let text = |key: &str| value.get(key).and_then(Value::as_str).map(Text::from).unwrap_or_else(|| "".into());
+    let text = |key: &str| {
+        value
+            .get(key)
+            .and_then(Value::as_str)
+            .map(Text::from)
+            .unwrap_or_else(|| "".into())
+    };
     let id = Some(text("id")).filter(|id| !id.is_empty())?;
-    let labels = value.get("labels").and_then(Value::as_object).into_iter().flatten();
-    let label = |(key, value): (&String, &Value)| (Text::from(key.as_str()), value.as_str().unwrap_or_default().into());
-    let mounts = value.get("Mounts").and_then(Value::as_array).into_iter().flatten();
+    let labels = value
+        .get("labels")
+        .and_then(Value::as_object)
+        .into_iter()
+        .flatten();
+    let label = |(key, value): (&String, &Value)| {
+        (
+            Text::from(key.as_str()),
+            value.as_str().unwrap_or_default().into(),
+        )
+    };
+    let mounts = value
+        .get("Mounts")
+        .and_then(Value::as_array)
+        .into_iter()
+        .flatten();
     Some(Container {
         id,
         full_id: text("full_id"),
-        engine: engine(value.get("type").and_then(Value::as_u64).unwrap_or(u64::MAX)).into(),
+        engine: engine(
+            value
+                .get("type")
+                .and_then(Value::as_u64)
+                .unwrap_or(u64::MAX),
+        )
+        .into(),
         name: Some(text("name")),
         image: Some(text("image")),
         image_id: Some(text("imageid")),
         image_repository: Some(text("imagerepo")),
         image_tag: Some(text("imagetag")),
         image_digest: Some(text("imagedigest")),
-        privileged: Some(value.get("privileged").and_then(Value::as_bool).unwrap_or_default()),
+        privileged: Some(
+            value
+                .get("privileged")
+                .and_then(Value::as_bool)
+                .unwrap_or_default(),
+        ),
         mounts: Some(mounts.map(mount).collect()),
         labels: Some(labels.map(label).collect()),
         ip: Some(text("ip")),
@@ -143,7 +203,13 @@ fn parse(value: &Value) -> Option<Container> {
 }
 
 fn mount(value: &Value) -> Mount {
-    let text = |key: &str| value.get(key).and_then(Value::as_str).unwrap_or_default().into();
+    let text = |key: &str| {
+        value
+            .get(key)
+            .and_then(Value::as_str)
+            .unwrap_or_default()
+            .into()
+    };
     Mount {
         source: text("Source"),
         destination: text("Destination"),
@@ -181,12 +247,19 @@ mod tests {
             ("/system.slice/ssh.service", None),
             ("/system.slice/ssh.service\n", Some("ssh.service\n")),
             ("/system.slice/dev-hugepages.mount", Some("dev-hugepage")),
-            ("/docker/cdde3b8b16ab96f1228c45ce23e9229ee50118a16d1cf2154562c5959680c012", Some("cdde3b8b16ab")),
+            (
+                "/docker/cdde3b8b16ab96f1228c45ce23e9229ee50118a16d1cf2154562c5959680c012",
+                Some("cdde3b8b16ab"),
+            ),
             ("/default/web", Some("web")),
             ("/--/k8s.io/web", Some("web")),
             ("/default/", None),
         ] {
-            assert_eq!(by_cgroup(path).map(|it| it.id.to_string()).as_deref(), expected, "{path:?}");
+            assert_eq!(
+                by_cgroup(path).map(|it| it.id.to_string()).as_deref(),
+                expected,
+                "{path:?}"
+            );
         }
     }
 }

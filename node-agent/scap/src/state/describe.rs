@@ -5,8 +5,8 @@ use std::sync::Arc;
 use smallvec::SmallVec;
 use tiercel_alert::Timestamp;
 use tiercel_detection::event::{
-    CaptureDetails, Container, Endpoint, Event, EventContext, EventKind, FdKind, FileDescriptor, Polled, Process, Role,
-    Socket, SyscallInterface, Trust, kinds,
+    CaptureDetails, Container, Endpoint, Event, EventContext, EventKind, FdKind, FileDescriptor,
+    Polled, Process, Role, Socket, SyscallInterface, Trust, kinds,
 };
 
 use super::CaptureState;
@@ -26,7 +26,11 @@ pub(super) fn build(
     previous_ns: u64,
 ) -> Event {
     let tid = call.event.tid;
-    let Family { mut process, lineage, leaders } = state.family(tid);
+    let Family {
+        mut process,
+        lineage,
+        leaders,
+    } = state.family(tid);
     let mut details = details(state, call, leaders, previous_ns);
     if state.needed.resources.contains(kind) {
         add_resources(state, tid, &mut details);
@@ -47,7 +51,10 @@ pub(super) fn build(
         lineage,
         result: call.result(),
         parameters: parameters::parameters(state, call),
-        fd: call.row.has_fd().then(|| descriptor(state, call, kind, old_name)),
+        fd: call
+            .row
+            .has_fd()
+            .then(|| descriptor(state, call, kind, old_name)),
         context: EventContext::default(),
         path_aliases: Vec::new(),
         details: Some(details),
@@ -56,7 +63,11 @@ pub(super) fn build(
 
 /// Returns the container that the event describes.
 fn event_container(state: &CaptureState, call: Call<'_>) -> Option<Arc<Container>> {
-    if call.row.name == "container" { state.containers.in_document(call.bytes("json")?) } else { None }
+    if call.row.name == "container" {
+        state.containers.in_document(call.bytes("json")?)
+    } else {
+        None
+    }
 }
 
 fn details(
@@ -66,7 +77,9 @@ fn details(
     previous_ns: u64,
 ) -> Box<CaptureDetails> {
     let thread = state.threads.get(call.event.tid);
-    let table = thread.filter(|thread| thread.pid != -1).and_then(|thread| state.threads.descriptors(thread.tid));
+    let table = thread
+        .filter(|thread| thread.pid != -1)
+        .and_then(|thread| state.threads.descriptors(thread.tid));
     // As in Falco, an unset time is the largest possible value.
     Box::new(CaptureDetails {
         without_process: thread.is_none(),
@@ -74,23 +87,39 @@ fn details(
         leaders,
         notice: call.event_type.is_meta_event.then(|| call.row.name.into()),
         since_first_ns: call.event.time_ns.wrapping_sub(state.first_ns.unwrap_or(0)),
-        since_previous_ns: if previous_ns == 0 { 0 } else { call.event.time_ns.wrapping_sub(previous_ns) },
+        since_previous_ns: if previous_ns == 0 {
+            0
+        } else {
+            call.event.time_ns.wrapping_sub(previous_ns)
+        },
         fd_count: table.map_or(0, |table| table.len() as u64),
-        polled: if thread.is_some() { polled(state, call) } else { Vec::new() },
+        polled: if thread.is_some() {
+            polled(state, call)
+        } else {
+            Vec::new()
+        },
         ..CaptureDetails::default()
     })
 }
 
 /// Adds the fields that the agent reads on demand for live events.
 fn add_resources(state: &CaptureState, tid: i64, details: &mut CaptureDetails) {
-    let Some(thread) = state.threads.get(tid) else { return };
+    let Some(thread) = state.threads.get(tid) else {
+        return;
+    };
     let main = state.threads.main_of(thread).unwrap_or(thread);
     details.threads = state.threads.running(thread.pid);
     details.fd_limit = main.activity.fd_limit;
     details.memory_kib = main.activity.memory_kib;
     details.page_faults = thread.activity.page_faults;
-    let Some(table) = state.threads.descriptors(tid) else { return };
-    details.standard = [0, 1, 2].map(|fd| table.get(fd).map(|descriptor| (descriptor.kind, descriptor.name.clone())));
+    let Some(table) = state.threads.descriptors(tid) else {
+        return;
+    };
+    details.standard = [0, 1, 2].map(|fd| {
+        table
+            .get(fd)
+            .map(|descriptor| (descriptor.kind, descriptor.name.clone()))
+    });
     for descriptor in table.iter() {
         if !details.fd_kinds.contains(&descriptor.kind) {
             details.fd_kinds.push(descriptor.kind);
@@ -100,21 +129,37 @@ fn add_resources(state: &CaptureState, tid: i64, details: &mut CaptureDetails) {
 
 fn polled(state: &CaptureState, call: Call<'_>) -> Vec<Polled> {
     let describe = |(number, _)| {
-        let known = state.threads.descriptors(call.event.tid).and_then(|table| table.get(number));
+        let known = state
+            .threads
+            .descriptors(call.event.tid)
+            .and_then(|table| table.get(number));
         let ends = known.and_then(|descriptor| match descriptor.ends {
             Ends::Pair(client, server) => Some((client, server)),
             Ends::None | Ends::Bound(_) => None,
         });
-        let name = known.map(|descriptor| descriptor.name.clone()).filter(|name| !name.is_empty());
+        let name = known
+            .map(|descriptor| descriptor.name.clone())
+            .filter(|name| !name.is_empty());
         Polled { number, name, ends }
     };
     polled_descriptors(call).into_iter().map(describe).collect()
 }
 
-fn descriptor(state: &CaptureState, call: Call<'_>, kind: EventKind, old_name: &str) -> FileDescriptor {
+fn descriptor(
+    state: &CaptureState,
+    call: Call<'_>,
+    kind: EventKind,
+    old_name: &str,
+) -> FileDescriptor {
     let tid = call.event.tid;
-    let number = state.threads.get(tid).map_or(-1, |thread| thread.activity.last_fd);
-    let found = state.threads.descriptors(tid).and_then(|table| table.get(number));
+    let number = state
+        .threads
+        .get(tid)
+        .map_or(-1, |thread| thread.activity.last_fd);
+    let found = state
+        .threads
+        .descriptors(tid)
+        .and_then(|table| table.get(number));
     match found {
         Some(found) => FileDescriptor {
             number,
@@ -139,7 +184,10 @@ fn requested(state: &CaptureState, call: Call<'_>, kind: EventKind, number: i64)
     let (name, raw_name) = match kind {
         kinds::OPEN | kinds::OPENAT | kinds::OPENAT2 | kinds::CREAT | kinds::OPEN_BY_HANDLE_AT => {
             let given = call.text("name").unwrap_or_default();
-            (absolute_name(state, call, &given, call.number("dirfd")).into(), given.into())
+            (
+                absolute_name(state, call, &given, call.number("dirfd")).into(),
+                given.into(),
+            )
         }
         kinds::ACCEPT | kinds::ACCEPT4 | kinds::CONNECT => {
             let tuple = parameters::tuple_text(call.bytes("tuple").unwrap_or_default());
@@ -172,7 +220,11 @@ fn socket(state: &CaptureState, tid: i64, descriptor: &Descriptor) -> Option<Soc
         }
         Ends::Pair(client, server) => {
             socket.server_is_local = Some(state.is_local(tid, server));
-            let local_role = if state.is_local(tid, client) { Role::Client } else { Role::Server };
+            let local_role = if state.is_local(tid, client) {
+                Role::Client
+            } else {
+                Role::Server
+            };
             (socket.local, socket.remote) = ends_of(local_role, client, server);
             if descriptor.role != Role::Unknown {
                 socket.role = local_role;
@@ -182,7 +234,11 @@ fn socket(state: &CaptureState, tid: i64, descriptor: &Descriptor) -> Option<Soc
     Some(socket)
 }
 
-fn ends_of(local_role: Role, client: Endpoint, server: Endpoint) -> (Option<Endpoint>, Option<Endpoint>) {
+fn ends_of(
+    local_role: Role,
+    client: Endpoint,
+    server: Endpoint,
+) -> (Option<Endpoint>, Option<Endpoint>) {
     match local_role {
         Role::Client => (Some(client), Some(server)),
         Role::Server | Role::Unknown => (Some(server), Some(client)),

@@ -86,12 +86,18 @@ impl Descriptor {
 
     /// Determines the role of a socket that was connected before the capture.
     pub(super) fn assign_role(&mut self, listening: &FxHashSet<u16>) {
-        let Ends::Pair(source, destination) = self.ends else { return };
+        let Ends::Pair(source, destination) = self.ends else {
+            return;
+        };
         if self.kind != FdKind::Ipv4 {
             return;
         }
         let is_server = listening.contains(&source.port);
-        self.role = if is_server { Role::Server } else { Role::Client };
+        self.role = if is_server {
+            Role::Server
+        } else {
+            Role::Client
+        };
         if is_server {
             self.ends = Ends::Pair(destination, source);
             self.name = ends_text(destination, source).into();
@@ -103,13 +109,21 @@ impl Descriptor {
         let mut found = Self::of(kind_of(entry.kind));
         found.inode = entry.inode;
         match &entry.target {
-            DescriptorTarget::Connection { source, destination, l4 } => {
+            DescriptorTarget::Connection {
+                source,
+                destination,
+                l4,
+            } => {
                 let ends = [endpoint(*source), endpoint(*destination)];
                 let mapped = ends.iter().all(|end| end.address.to_canonical().is_ipv4());
-                let [source, destination] = ends.map(|end| if mapped { unmapped(end) } else { end });
-                found.kind = if mapped { FdKind::Ipv4 } else { FdKind::Ipv6 };
                 let [source, destination] =
-                    if mapped { interfaces.complete(source, destination).into() } else { [source, destination] };
+                    ends.map(|end| if mapped { unmapped(end) } else { end });
+                found.kind = if mapped { FdKind::Ipv4 } else { FdKind::Ipv6 };
+                let [source, destination] = if mapped {
+                    interfaces.complete(source, destination).into()
+                } else {
+                    [source, destination]
+                };
                 found.l4 = protocol(*l4);
                 found.ends = Ends::Pair(source, destination);
                 found.connected = found.l4 == L4Protocol::Tcp;
@@ -118,15 +132,27 @@ impl Descriptor {
             DescriptorTarget::Server { address, l4 } => {
                 found.l4 = protocol(*l4);
                 // Clients bind UDP sockets too. The first message shows the role.
-                found.role = if found.l4 == L4Protocol::Tcp { Role::Server } else { Role::Unknown };
+                found.role = if found.l4 == L4Protocol::Tcp {
+                    Role::Server
+                } else {
+                    Role::Unknown
+                };
                 found.ends = Ends::Bound(endpoint(*address));
                 found.name = endpoint(*address).to_string().into();
             }
             DescriptorTarget::Unix { path, .. } => {
                 found.name = text(path).into();
-                found.role = if found.name.is_empty() { Role::Client } else { Role::Server };
+                found.role = if found.name.is_empty() {
+                    Role::Client
+                } else {
+                    Role::Server
+                };
             }
-            DescriptorTarget::File { flags, name, device } => {
+            DescriptorTarget::File {
+                flags,
+                name,
+                device,
+            } => {
                 found.open_flags = *flags;
                 found.name = text(name).into();
                 found.device = u64::from(*device);

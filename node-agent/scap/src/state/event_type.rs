@@ -33,8 +33,14 @@ impl EventType {
 
     fn new(row: &EventRow) -> Self {
         let name = row.name;
-        let is_inventory = matches!(name, "container" | "useradded" | "userdeleted" | "groupadded" | "groupdeleted");
-        let is_notice = matches!(name, "cpu_hotplug" | "drop" | "infra" | "notification" | "procinfo" | "scapevent");
+        let is_inventory = matches!(
+            name,
+            "container" | "useradded" | "userdeleted" | "groupadded" | "groupdeleted"
+        );
+        let is_notice = matches!(
+            name,
+            "cpu_hotplug" | "drop" | "infra" | "notification" | "procinfo" | "scapevent"
+        );
         // A new thread is added by its own event. For a context switch, the thread is not needed.
         let adds_itself = matches!(name, "clone" | "clone3" | "fork" | "vfork" | "switch");
         let fd_names = ["fd", "out_fd", "fd_in", "fdout", "fd1"];
@@ -42,9 +48,15 @@ impl EventType {
             kind: EventKind::from_name(name),
             is_inventory,
             is_meta_event: is_inventory || is_notice,
-            needs_thread: !(row.is_stateless() || is_inventory || adds_itself || name == "asyncevent"),
+            needs_thread: !(row.is_stateless()
+                || is_inventory
+                || adds_itself
+                || name == "asyncevent"),
             has_result: has_result(row),
-            fd_positions: fd_names.iter().filter_map(|name| row.position(name)).collect(),
+            fd_positions: fd_names
+                .iter()
+                .filter_map(|name| row.position(name))
+                .collect(),
         }
     }
 }

@@ -28,7 +28,10 @@ impl CaptureState {
     /// Returns the processes for an event of the thread.
     pub(super) fn family(&mut self, tid: i64) -> Family {
         let versions = [self.threads.version(), self.inventory_version];
-        if let Some((cached, family)) = self.threads.get(tid).and_then(|thread| thread.activity.cache.family.as_ref())
+        if let Some((cached, family)) = self
+            .threads
+            .get(tid)
+            .and_then(|thread| thread.activity.cache.family.as_ref())
             && *cached == versions
         {
             return family.clone();
@@ -58,7 +61,13 @@ impl CaptureState {
     /// Returns the leader of a session or process group. On the host, this is the process with that ID. In a PID namespace,
     /// or if that process has exited, it is the oldest in an unbroken sequence of ancestors with the same ID, without the
     /// process itself.
-    fn leader(&self, tid: i64, ancestors: &[&Thread], id: fn(&Process) -> i64, on_host: bool) -> Option<i64> {
+    fn leader(
+        &self,
+        tid: i64,
+        ancestors: &[&Thread],
+        id: fn(&Process) -> i64,
+        on_host: bool,
+    ) -> Option<i64> {
         let thread = self.threads.get(tid)?;
         let main = self.threads.main_of(thread)?;
         let wanted = id(&thread.process);
@@ -66,14 +75,30 @@ impl CaptureState {
             return None;
         }
         let direct = || self.threads.get(wanted).map(|leader| leader.tid);
-        let oldest = || ancestors.iter().take_while(|it| id(&it.process) == wanted).last().map(|it| it.tid);
-        if on_host || main.process.virtual_pid == main.pid { direct().or_else(oldest) } else { oldest() }
+        let oldest = || {
+            ancestors
+                .iter()
+                .take_while(|it| id(&it.process) == wanted)
+                .last()
+                .map(|it| it.tid)
+        };
+        if on_host || main.process.virtual_pid == main.pid {
+            direct().or_else(oldest)
+        } else {
+            oldest()
+        }
     }
 
     fn process(&mut self, tid: i64) -> Arc<Process> {
-        let Some(thread) = self.threads.get(tid) else { return Arc::new(Process::unknown(0)) };
+        let Some(thread) = self.threads.get(tid) else {
+            return Arc::new(Process::unknown(0));
+        };
         let main = self.threads.main_of(thread);
-        let versions = [Some(thread.version), main.map(|main| main.version), Some(self.inventory_version)];
+        let versions = [
+            Some(thread.version),
+            main.map(|main| main.version),
+            Some(self.inventory_version),
+        ];
         if let Some((cached, process)) = &thread.activity.cache.process
             && *cached == versions
         {
@@ -102,6 +127,9 @@ impl CaptureState {
             login_user: self.accounts.user(container_id, thread.login_uid),
             ..thread.process.clone()
         };
-        Process { script: process.find_script(""), ..process }
+        Process {
+            script: process.find_script(""),
+            ..process
+        }
     }
 }

@@ -16,21 +16,36 @@ pub(super) struct Interfaces(Vec<(IpAddr, Ipv4Addr)>);
 impl Interfaces {
     /// Returns the interfaces in the file and the loopback addresses.
     pub(super) fn new(metadata: &Metadata) -> Self {
-        let captured = metadata.interfaces.iter().map(|it| (it.address, it.netmask));
-        let loopback = [IpAddr::from(Ipv4Addr::LOCALHOST), Ipv6Addr::LOCALHOST.into()];
-        Self(captured.chain(loopback.map(|address| (address, Ipv4Addr::BROADCAST))).collect())
+        let captured = metadata
+            .interfaces
+            .iter()
+            .map(|it| (it.address, it.netmask));
+        let loopback = [
+            IpAddr::from(Ipv4Addr::LOCALHOST),
+            Ipv6Addr::LOCALHOST.into(),
+        ];
+        Self(
+            captured
+                .chain(loopback.map(|address| (address, Ipv4Addr::BROADCAST)))
+                .collect(),
+        )
     }
 
     /// Returns whether an address belongs to the host; for IPv6, only the network is compared.
     pub(super) fn has(&self, address: IpAddr) -> bool {
         let exact = Ipv4Addr::BROADCAST;
-        self.0.iter().any(|(own, _)| same_network(*own, address, exact))
+        self.0
+            .iter()
+            .any(|(own, _)| same_network(*own, address, exact))
     }
 
     /// Completes a connection in which one endpoint has no address: with the address of the other endpoint if it
     /// belongs to the host, else with one in the same network, else with the first one that is not a loopback address.
     pub(super) fn complete(&self, source: Endpoint, destination: Endpoint) -> (Endpoint, Endpoint) {
-        let (incomplete, other) = match (source.address.is_unspecified(), destination.address.is_unspecified()) {
+        let (incomplete, other) = match (
+            source.address.is_unspecified(),
+            destination.address.is_unspecified(),
+        ) {
             (true, _) => (source, destination),
             (false, true) => (destination, source),
             (false, false) => return (source, destination),
@@ -39,16 +54,31 @@ impl Interfaces {
         if address == other.address && source.port == destination.port {
             return (source, destination);
         }
-        let completed = Endpoint { address, ..incomplete };
-        if source.address.is_unspecified() { (completed, destination) } else { (source, completed) }
+        let completed = Endpoint {
+            address,
+            ..incomplete
+        };
+        if source.address.is_unspecified() {
+            (completed, destination)
+        } else {
+            (source, completed)
+        }
     }
 
     fn nearest(&self, other: IpAddr) -> IpAddr {
-        let family = || self.0.iter().filter(|(own, _)| own.is_ipv4() == other.is_ipv4());
+        let family = || {
+            self.0
+                .iter()
+                .filter(|(own, _)| own.is_ipv4() == other.is_ipv4())
+        };
         let same = family().find(|(own, _)| *own == other);
         let near = same.or_else(|| family().find(|(own, mask)| same_network(*own, other, *mask)));
         let found = near.or_else(|| family().find(|(own, _)| !own.is_loopback()));
-        let none = if other.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+        let none = if other.is_ipv4() {
+            Ipv4Addr::UNSPECIFIED.into()
+        } else {
+            Ipv6Addr::UNSPECIFIED.into()
+        };
         found.map_or(none, |(own, _)| *own)
     }
 }
@@ -70,7 +100,10 @@ mod tests {
 
     fn end(text: &str) -> Endpoint {
         let address: std::net::SocketAddr = text.parse().unwrap();
-        Endpoint { address: address.ip(), port: address.port() }
+        Endpoint {
+            address: address.ip(),
+            port: address.port(),
+        }
     }
 
     #[test]
@@ -86,7 +119,10 @@ mod tests {
             interface("172.17.0.1", [255, 255, 0, 0]),
             interface("2001:db8::5", [0; 4]),
         ];
-        let interfaces = Interfaces::new(&Metadata { interfaces, ..Metadata::default() });
+        let interfaces = Interfaces::new(&Metadata {
+            interfaces,
+            ..Metadata::default()
+        });
         for (source, destination, expected) in [
             ("0.0.0.0:5", "127.0.0.1:53", "127.0.0.1:5->127.0.0.1:53"),
             ("0.0.0.0:5", "127.0.0.53:53", "127.0.0.1:5->127.0.0.53:53"),
@@ -95,10 +131,17 @@ mod tests {
             ("8.8.8.8:53", "0.0.0.0:5", "8.8.8.8:53->10.0.2.15:5"),
             ("0.0.0.0:5", "10.0.2.15:5", "0.0.0.0:5->10.0.2.15:5"),
             ("1.1.1.1:5", "8.8.8.8:53", "1.1.1.1:5->8.8.8.8:53"),
-            ("[::]:5", "[2001:db8::9]:53", "2001:db8::5:5->2001:db8::9:53"),
+            (
+                "[::]:5",
+                "[2001:db8::9]:53",
+                "2001:db8::5:5->2001:db8::9:53",
+            ),
         ] {
             let (source, destination) = interfaces.complete(end(source), end(destination));
-            assert_eq!(super::super::address::ends_text(source, destination), expected);
+            assert_eq!(
+                super::super::address::ends_text(source, destination),
+                expected
+            );
         }
     }
 }

@@ -84,7 +84,10 @@ impl CaptureState {
             inventory_version: 0,
             interfaces: Interfaces::new(metadata),
             booted_at_ns: metadata.machine.booted_at_ns,
-            needed: Needed { events: KindSet::all(), resources: KindSet::all() },
+            needed: Needed {
+                events: KindSet::all(),
+                resources: KindSet::all(),
+            },
             has_started: false,
             number: 0,
             first_ns: None,
@@ -95,8 +98,12 @@ impl CaptureState {
 
     /// Limits the events and their fields to what the rules need; the other events still update the state.
     pub fn set_rules(&mut self, rules: &RuleSet) {
-        let is_resource = |field: FieldId| field.field().flags.has(FieldFlags::LATE) && !field.is_host_name();
-        self.needed = Needed { events: rules.required_kinds(), resources: rules.kinds_that_read(is_resource) };
+        let is_resource =
+            |field: FieldId| field.field().flags.has(FieldFlags::LATE) && !field.is_host_name();
+        self.needed = Needed {
+            events: rules.required_kinds(),
+            resources: rules.kinds_that_read(is_resource),
+        };
     }
 
     /// Updates the state and returns the event, unless its type is not needed.
@@ -119,8 +126,9 @@ impl CaptureState {
         }
         self.has_started |= !call.event_type.is_inventory;
         self.inventory_version += u64::from(call.event_type.is_inventory);
-        let kind =
-            kind(call).filter(|kind| self.has_started && !event.state_only && self.needed.events.contains(*kind));
+        let kind = kind(call).filter(|kind| {
+            self.has_started && !event.state_only && self.needed.events.contains(*kind)
+        });
         let entry = self.prepare(call);
         let old_name = kind.and_then(|_| self.descriptor_name(call));
         state_update::update(self, call, entry.as_ref());
@@ -128,13 +136,21 @@ impl CaptureState {
         if self.has_started && event.time_ns != TIME_UNSET {
             self.previous_ns = event.time_ns;
         }
-        Some(describe::build(self, call, kind?, old_name.as_deref().unwrap_or_default(), previous_ns))
+        Some(describe::build(
+            self,
+            call,
+            kind?,
+            old_name.as_deref().unwrap_or_default(),
+            previous_ns,
+        ))
     }
 
     /// Stores the enter event of a system call whose exit event may be incomplete.
     fn store_entry(&mut self, call: Call<'_>) {
-        let is_stored =
-            matches!(call.row.name, "open" | "openat" | "openat2" | "creat" | "execve" | "execveat" | "connect");
+        let is_stored = matches!(
+            call.row.name,
+            "open" | "openat" | "openat2" | "creat" | "execve" | "execveat" | "connect"
+        );
         if !is_stored {
             return;
         }
@@ -143,7 +159,8 @@ impl CaptureState {
             self.threads.insert(Thread::unknown(tid));
         }
         if let Some(activity) = self.threads.activity_mut(tid) {
-            let has_data = call.row.name == "execveat" || call.event.values.get(0).is_some_and(|it| !it.is_empty());
+            let has_data = call.row.name == "execveat"
+                || call.event.values.get(0).is_some_and(|it| !it.is_empty());
             activity.entry = has_data.then(|| call.event.clone());
         }
     }
@@ -159,9 +176,12 @@ impl CaptureState {
             activity.last_fd = used_fd(call);
         }
         // Meta events in between also have even codes.
-        let entry = activity.entry.take_if(|_| !call.event.code.is_multiple_of(2))?;
+        let entry = activity
+            .entry
+            .take_if(|_| !call.event.code.is_multiple_of(2))?;
         // A successful execveat ends with the exit event of execve.
-        let is_execveat = (call.row.name, tables::event(entry.code)?.name) == ("execve", "execveat");
+        let is_execveat =
+            (call.row.name, tables::event(entry.code)?.name) == ("execve", "execveat");
         (entry.code + 1 == call.event.code || is_execveat).then_some(entry)
     }
 
@@ -171,7 +191,13 @@ impl CaptureState {
             return None;
         }
         let fd = call.number("oldfd").unwrap_or_else(|| used_fd(call));
-        Some(self.threads.descriptors(call.event.tid)?.get(fd)?.name.clone())
+        Some(
+            self.threads
+                .descriptors(call.event.tid)?
+                .get(fd)?
+                .name
+                .clone(),
+        )
     }
 
     fn remove_pending(&mut self) {
@@ -187,7 +213,10 @@ impl CaptureState {
 
     /// Returns whether an address belongs to the host, or to the thread's container if that has its own address.
     fn is_local(&self, tid: i64, end: Endpoint) -> bool {
-        let container = self.threads.get(tid).and_then(|thread| self.containers.of(&thread.cgroups));
+        let container = self
+            .threads
+            .get(tid)
+            .and_then(|thread| self.containers.of(&thread.cgroups));
         if let Some(own) = container.and_then(|container| container.ip.as_ref()) {
             return end.address.is_loopback() || own.parse() == Ok(end.address);
         }
@@ -202,7 +231,11 @@ fn creates_file(call: Call<'_>) -> bool {
 
 /// Returns the file descriptor of the event; -1 if it has none.
 fn used_fd(call: Call<'_>) -> i64 {
-    let named = call.event_type.fd_positions.iter().find_map(|position| call.number_at(*position));
+    let named = call
+        .event_type
+        .fd_positions
+        .iter()
+        .find_map(|position| call.number_at(*position));
     match call.row.name {
         "dup" | "dup2" | "dup3" => call.result(),
         _ if named.is_some() => named,
@@ -217,7 +250,9 @@ fn kind(call: Call<'_>) -> Option<EventKind> {
     let code = |name| u16::try_from(call.word(name)?).ok();
     match call.event_type.kind? {
         kinds::EXECVEAT if call.result() == Some(0) => Some(kinds::EXECVE),
-        kinds::SYSCALL => code("ID").and_then(tables::call_kind).or_else(|| kind_of(code("nativeID")?.into())),
+        kinds::SYSCALL => code("ID")
+            .and_then(tables::call_kind)
+            .or_else(|| kind_of(code("nativeID")?.into())),
         kind => Some(kind),
     }
 }

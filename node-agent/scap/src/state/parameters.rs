@@ -19,7 +19,12 @@ const AT_FDCWD: i64 = -100;
 /// Returns all parameters in order.
 pub(super) fn parameters(state: &CaptureState, call: Call<'_>) -> Parameters {
     let known = call.row.parameters.iter().zip(call.event.values.iter());
-    known.map(|(row, bytes)| Parameter { name: row.name, value: value(state, call, row, bytes) }).collect()
+    known
+        .map(|(row, bytes)| Parameter {
+            name: row.name,
+            value: value(state, call, row, bytes),
+        })
+        .collect()
 }
 
 fn value(state: &CaptureState, call: Call<'_>, row: &ParameterRow, bytes: &[u8]) -> ParameterValue {
@@ -45,8 +50,14 @@ fn value(state: &CaptureState, call: Call<'_>, row: &ParameterRow, bytes: &[u8])
         Errno => signed(row.kind, bytes).map(ParameterValue::Errno),
         Fd | Fd32 => signed(row.kind, bytes).map(|fd| descriptor(state, call, fd)),
         Pid | Pid32 => signed(row.kind, bytes).map(|pid| process(state, pid)),
-        Uid => word().map(|id| ParameterValue::Uid { id, name: user(state, call, id) }),
-        Gid => word().map(|id| ParameterValue::Gid { id, name: group(state, call, id) }),
+        Uid => word().map(|id| ParameterValue::Uid {
+            id,
+            name: user(state, call, id),
+        }),
+        Gid => word().map(|id| ParameterValue::Gid {
+            id,
+            name: group(state, call, id),
+        }),
         Signal => number.map(|number| ParameterValue::Enum(number, SIGNALS)),
         SyscallId => number.map(system_call),
         Duration => number.map(duration),
@@ -99,8 +110,12 @@ fn address_only(bytes: &[u8]) -> Option<ParameterValue> {
 
 /// Creates a parameter for a path; a relative path also has its absolute form.
 fn path(state: &CaptureState, call: Call<'_>, given: &str, base: Option<i64>) -> ParameterValue {
-    let resolved = (!given.is_empty() && !given.starts_with('/')).then(|| absolute_name(state, call, given, base));
-    ParameterValue::Path { given: given.into(), resolved: resolved.map(Text::from) }
+    let resolved = (!given.is_empty() && !given.starts_with('/'))
+        .then(|| absolute_name(state, call, given, base));
+    ParameterValue::Path {
+        given: given.into(),
+        resolved: resolved.map(Text::from),
+    }
 }
 
 fn known<'a>(state: &'a CaptureState, call: Call<'_>, fd: i64) -> Option<&'a Descriptor> {
@@ -108,7 +123,9 @@ fn known<'a>(state: &'a CaptureState, call: Call<'_>, fd: i64) -> Option<&'a Des
 }
 
 fn descriptor(state: &CaptureState, call: Call<'_>, number: i64) -> ParameterValue {
-    let found = (number != AT_FDCWD).then(|| known(state, call, number)).flatten();
+    let found = (number != AT_FDCWD)
+        .then(|| known(state, call, number))
+        .flatten();
     ParameterValue::Fd {
         number,
         kind: found.map(|found| found.kind),
@@ -120,7 +137,10 @@ fn descriptor(state: &CaptureState, call: Call<'_>, number: i64) -> ParameterVal
 /// Creates a parameter for a process ID and the name of the process; ID 0 has no name.
 fn process(state: &CaptureState, id: i64) -> ParameterValue {
     let known = state.threads.get(id).filter(|_| id != 0);
-    ParameterValue::Pid { id, name: known.map(|thread| thread.name().clone()) }
+    ParameterValue::Pid {
+        id,
+        name: known.map(|thread| thread.name().clone()),
+    }
 }
 
 fn container_of<'a>(state: &'a CaptureState, call: Call<'_>) -> &'a str {
@@ -139,15 +159,24 @@ fn group(state: &CaptureState, call: Call<'_>, id: u32) -> Option<Text> {
 
 /// Creates a parameter for a system call without its own event type.
 fn system_call(code: u64) -> ParameterValue {
-    let name = u16::try_from(code).ok().and_then(tables::call).unwrap_or("unknown");
-    ParameterValue::Shown { raw: code.to_string().into(), resolved: name.into() }
+    let name = u16::try_from(code)
+        .ok()
+        .and_then(tables::call)
+        .unwrap_or("unknown");
+    ParameterValue::Shown {
+        raw: code.to_string().into(),
+        resolved: name.into(),
+    }
 }
 
 /// Creates a parameter for a duration in nanoseconds, which is also printed in seconds.
 fn duration(ns: u64) -> ParameterValue {
     #[expect(clippy::cast_precision_loss, reason = "six digits are printed")]
     let seconds = ns as f64 / 1e9;
-    ParameterValue::Shown { raw: ns.to_string().into(), resolved: format!("{}s", six_digits(seconds)).into() }
+    ParameterValue::Shown {
+        raw: ns.to_string().into(),
+        resolved: format!("{}s", six_digits(seconds)).into(),
+    }
 }
 
 /// Formats a non-negative number with up to six significant digits, like `%g` in C.
@@ -157,35 +186,63 @@ fn six_digits(number: f64) -> String {
     let exponent: i32 = exponent.parse().expect("an exponent is a number");
     match usize::try_from(5 - exponent) {
         Ok(decimals) if exponent >= -4 => without_zeros(&format!("{number:.decimals$}")).to_owned(),
-        _ => format!("{}e{}{:02}", without_zeros(mantissa), if exponent < 0 { '-' } else { '+' }, exponent.abs()),
+        _ => format!(
+            "{}e{}{:02}",
+            without_zeros(mantissa),
+            if exponent < 0 { '-' } else { '+' },
+            exponent.abs()
+        ),
     }
 }
 
 /// Removes trailing zeros of a decimal number.
 fn without_zeros(text: &str) -> &str {
-    if text.contains('.') { text.trim_end_matches('0').trim_end_matches('.') } else { text }
+    if text.contains('.') {
+        text.trim_end_matches('0').trim_end_matches('.')
+    } else {
+        text
+    }
 }
 
 /// Converts a value whose first byte selects its type.
-fn dynamic(state: &CaptureState, call: Call<'_>, row: &ParameterRow, bytes: &[u8]) -> Option<ParameterValue> {
+fn dynamic(
+    state: &CaptureState,
+    call: Call<'_>,
+    row: &ParameterRow,
+    bytes: &[u8],
+) -> Option<ParameterValue> {
     let (choice, bytes) = bytes.split_first()?;
-    row.choices.get(usize::from(*choice)).map(|chosen| value(state, call, chosen, bytes))
+    row.choices
+        .get(usize::from(*choice))
+        .map(|chosen| value(state, call, chosen, bytes))
 }
 
 /// Returns the file descriptors that the event polls, with their flags.
 pub(super) fn polled_descriptors(call: Call<'_>) -> Vec<(i64, u16)> {
-    let lists = call.row.parameters.iter().position(|row| row.kind == ParameterKind::FdList);
+    let lists = call
+        .row
+        .parameters
+        .iter()
+        .position(|row| row.kind == ParameterKind::FdList);
     let bytes = lists.and_then(|index| call.event.values.get(index));
     bytes.map(pairs).unwrap_or_default()
 }
 
 fn pairs(bytes: &[u8]) -> Vec<(i64, u16)> {
-    let Some((count, rest)) = bytes.split_first_chunk() else { return Vec::new() };
+    let Some((count, rest)) = bytes.split_first_chunk() else {
+        return Vec::new();
+    };
     let pair = |chunk: &[u8]| {
         let (fd, flags) = chunk.split_first_chunk()?;
-        Some((i64::from_le_bytes(*fd), u16::from_le_bytes(*flags.first_chunk()?)))
+        Some((
+            i64::from_le_bytes(*fd),
+            u16::from_le_bytes(*flags.first_chunk()?),
+        ))
     };
-    rest.chunks_exact(10).take(usize::from(u16::from_le_bytes(*count))).filter_map(pair).collect()
+    rest.chunks_exact(10)
+        .take(usize::from(u16::from_le_bytes(*count)))
+        .filter_map(pair)
+        .collect()
 }
 
 /// Formats a list as `number:type flags`, separated by spaces.
@@ -194,7 +251,11 @@ fn descriptor_list(state: &CaptureState, call: Call<'_>, bytes: &[u8]) -> String
         let kind = known(state, call, fd).map_or("", |found| found.kind.character());
         format!("{fd}:{kind}{flags:x}")
     };
-    pairs(bytes).into_iter().map(one).collect::<Vec<_>>().join(" ")
+    pairs(bytes)
+        .into_iter()
+        .map(one)
+        .collect::<Vec<_>>()
+        .join(" ")
 }
 
 #[cfg(test)]
@@ -203,8 +264,30 @@ mod tests {
 
     #[test]
     fn seconds_are_formatted_as_in_c() {
-        let printed = [0.0, 1.0, 0.1, 0.000_25, 0.000_012_5, 123_456.7, 12_345_678.0, 999_999.95].map(six_digits);
-        assert_eq!(printed, ["0", "1", "0.1", "0.00025", "1.25e-05", "123457", "1.23457e+07", "1e+06"]);
+        let printed = [
+            0.0,
+            1.0,
+            0.1,
+            0.000_25,
+            0.000_012_5,
+            123_456.7,
+            12_345_678.0,
+            999_999.95,
+        ]
+        .map(six_digits);
+        assert_eq!(
+            printed,
+            [
+                "0",
+                "1",
+                "0.1",
+                "0.00025",
+                "1.25e-05",
+                "123457",
+                "1.23457e+07",
+                "1e+06"
+            ]
+        );
     }
 
     #[test]

@@ -24,7 +24,11 @@ pub(super) fn join<'a>(directory: &str, path: &'a str) -> Cow<'a, str> {
 
 fn clean(path: &str) -> String {
     let absolute = tiercel_detection::event::path::clean(path);
-    if path.starts_with('/') { absolute } else { absolute[1..].to_owned() }
+    if path.starts_with('/') {
+        absolute
+    } else {
+        absolute[1..].to_owned()
+    }
 }
 
 #[cfg(test)]

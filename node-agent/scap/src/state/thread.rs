@@ -88,14 +88,18 @@ impl Thread {
             has_exited: false,
             reaper: None,
             version: 0,
-            activity: Activity { last_fd: -1, ..Activity::default() },
+            activity: Activity {
+                last_fd: -1,
+                ..Activity::default()
+            },
         }
     }
 
     /// Converts a thread in the list at the start of a capture.
     pub(super) fn captured(entry: &ProcessEntry, containers: &mut Containers) -> Self {
         let mut thread = Self::unknown(entry.tid);
-        (thread.pid, thread.ptid, thread.vtid, thread.flags) = (entry.pid, entry.ptid, entry.vtid, entry.flags);
+        (thread.pid, thread.ptid, thread.vtid, thread.flags) =
+            (entry.pid, entry.ptid, entry.vtid, entry.flags);
         (thread.uid, thread.gid, thread.login_uid) = (entry.uid, entry.gid, entry.login_uid);
         thread.activity.fd_limit = entry.fd_limit;
         thread.activity.memory_kib = entry.memory_kib.map(u64::from);
@@ -112,7 +116,11 @@ impl Thread {
         process.exe = text(&entry.exe).into();
         process.environment = texts(&entry.environment);
         let [inheritable, permitted, effective] = entry.capabilities;
-        process.capabilities = Capabilities { permitted, effective, inheritable };
+        process.capabilities = Capabilities {
+            permitted,
+            effective,
+            inheritable,
+        };
         let [inode, changed, modified] = entry.exe_inode;
         process.exe_inode = inode;
         process.exe_changed_at = Timestamp(changed);
@@ -185,10 +193,16 @@ impl Thread {
 
 /// Returns the key of a process. `.scap` files contain no start times, so it consists only of the ID.
 pub(super) fn key(pid: i64) -> ProcessKey {
-    ProcessKey { pid: u32::try_from(pid).unwrap_or(0), started_boot_ns: 0 }
+    ProcessKey {
+        pid: u32::try_from(pid).unwrap_or(0),
+        started_boot_ns: 0,
+    }
 }
 
 /// Splits zero-terminated texts.
 pub(super) fn texts(bytes: &[u8]) -> Arc<[Text]> {
-    split_zero_terminated(bytes).into_iter().map(Text::from).collect()
+    split_zero_terminated(bytes)
+        .into_iter()
+        .map(Text::from)
+        .collect()
 }

@@ -33,17 +33,25 @@ impl Threads {
     /// Returns the threads at the start of a capture.
     pub(super) fn new(metadata: &Metadata, containers: &mut Containers) -> Self {
         let interfaces = Interfaces::new(metadata);
-        let mut known: FxHashMap<i64, Box<Thread>> =
-            metadata.processes.iter().map(|entry| (entry.tid, Box::new(Thread::captured(entry, containers)))).collect();
+        let mut known: FxHashMap<i64, Box<Thread>> = metadata
+            .processes
+            .iter()
+            .map(|entry| (entry.tid, Box::new(Thread::captured(entry, containers))))
+            .collect();
         for (tid, entries) in &metadata.descriptors {
             if let Some(thread) = known.get_mut(tid) {
                 for entry in entries {
-                    thread.descriptors.insert(entry.fd, Descriptor::captured(entry, &interfaces));
+                    thread
+                        .descriptors
+                        .insert(entry.fd, Descriptor::captured(entry, &interfaces));
                 }
             }
         }
         let ids: Vec<i64> = known.keys().copied().collect();
-        let mut threads = Self { threads: known, ..Self::default() };
+        let mut threads = Self {
+            threads: known,
+            ..Self::default()
+        };
         threads.assign_roles();
         ids.into_iter().for_each(|tid| threads.link(tid));
         threads
@@ -51,7 +59,9 @@ impl Threads {
 
     /// Adds a thread to its process and its parent. An unknown parent is treated as none.
     fn link(&mut self, tid: i64) {
-        let Some(thread) = self.get(tid).filter(|thread| !thread.is_unplaced()) else { return };
+        let Some(thread) = self.get(tid).filter(|thread| !thread.is_unplaced()) else {
+            return;
+        };
         let pid = thread.pid;
         let ptid = thread.ptid;
         let first = thread.pid == 1 || thread.process.virtual_pid == 1;
@@ -101,7 +111,11 @@ impl Threads {
     }
 
     pub(super) fn of_process(&self, pid: i64) -> impl Iterator<Item = &Thread> {
-        self.processes.get(&pid).into_iter().flatten().filter_map(|tid| self.get(*tid))
+        self.processes
+            .get(&pid)
+            .into_iter()
+            .flatten()
+            .filter_map(|tid| self.get(*tid))
     }
 
     /// Sets whether a process becomes the parent of orphaned descendants.
@@ -115,10 +129,15 @@ impl Threads {
 
     /// Determines the role of connected sockets: server if the local port is a listening one, otherwise client.
     fn assign_roles(&mut self) {
-        let tables = self.threads.values().flat_map(|thread| thread.descriptors.iter());
+        let tables = self
+            .threads
+            .values()
+            .flat_map(|thread| thread.descriptors.iter());
         let listening: FxHashSet<u16> = tables.filter_map(Descriptor::listening_port).collect();
         for thread in self.threads.values_mut() {
-            thread.descriptors.each_mut(|descriptor| descriptor.assign_role(&listening));
+            thread
+                .descriptors
+                .each_mut(|descriptor| descriptor.assign_role(&listening));
         }
     }
 
@@ -135,7 +154,9 @@ impl Threads {
     }
 
     pub(super) fn activity_mut(&mut self, tid: i64) -> Option<&mut Activity> {
-        self.threads.get_mut(&tid).map(|thread| &mut thread.activity)
+        self.threads
+            .get_mut(&tid)
+            .map(|thread| &mut thread.activity)
     }
 
     /// Returns a number that increases when a thread is added, removed or changed, except for its activity and its file
@@ -159,7 +180,9 @@ impl Threads {
     /// Removes a thread. Its children get another parent; the process is removed with its last thread. A main thread is
     /// kept as long as there are others, because they use its file descriptors.
     pub(super) fn remove(&mut self, tid: i64) {
-        let Some(thread) = self.get_mut(tid) else { return };
+        let Some(thread) = self.get_mut(tid) else {
+            return;
+        };
         if thread.is_unplaced() {
             self.threads.remove(&tid);
             return;
@@ -186,9 +209,13 @@ impl Threads {
     /// select.
     fn reparent(&mut self, tid: i64, children: BTreeSet<i64>) {
         let reported = self.get(tid).and_then(|thread| thread.reaper);
-        let reported = reported.filter(|reaper| self.get(*reaper).is_some_and(|it| !it.is_unplaced()));
+        let reported =
+            reported.filter(|reaper| self.get(*reaper).is_some_and(|it| !it.is_unplaced()));
         let reaper = reported.or_else(|| self.new_reaper(tid)).unwrap_or(0);
-        let other = self.get(reaper).map(|it| it.pid).filter(|pid| self.get(tid).is_none_or(|it| it.pid != *pid));
+        let other = self
+            .get(reaper)
+            .map(|it| it.pid)
+            .filter(|pid| self.get(tid).is_none_or(|it| it.pid != *pid));
         self.reapers.extend(other);
         for child in children {
             self.set_parent(child, reaper);
@@ -202,14 +229,21 @@ impl Threads {
     /// namespace.
     fn new_reaper(&self, tid: i64) -> Option<i64> {
         let thread = self.get(tid)?;
-        let running = |pid: i64| self.of_process(pid).find(|it| !it.has_exited).map(|it| it.tid);
+        let running = |pid: i64| {
+            self.of_process(pid)
+                .find(|it| !it.has_exited)
+                .map(|it| it.tid)
+        };
         if let Some(sibling) = running(thread.pid) {
             return Some(sibling);
         }
         let mut next = self.get(thread.ptid);
         for _ in 0..DEPTH_MAX {
-            let ancestor = next.filter(|it| it.is_in_pid_namespace() == thread.is_in_pid_namespace())?;
-            if let Some(reaper) = running(ancestor.pid).filter(|_| self.reapers.contains(&ancestor.pid)) {
+            let ancestor =
+                next.filter(|it| it.is_in_pid_namespace() == thread.is_in_pid_namespace())?;
+            if let Some(reaper) =
+                running(ancestor.pid).filter(|_| self.reapers.contains(&ancestor.pid))
+            {
                 return Some(reaper);
             }
             next = self.get(ancestor.ptid);
@@ -219,7 +253,11 @@ impl Threads {
 
     /// Returns the main thread of the thread's process.
     pub(super) fn main_of<'a>(&'a self, thread: &'a Thread) -> Option<&'a Thread> {
-        if thread.is_main() { Some(thread) } else { self.get(thread.pid) }
+        if thread.is_main() {
+            Some(thread)
+        } else {
+            self.get(thread.pid)
+        }
     }
 
     /// Returns the thread whose file descriptors a thread uses.
@@ -237,7 +275,9 @@ impl Threads {
 
     pub(super) fn descriptors_mut(&mut self, tid: i64) -> Option<&mut DescriptorTable> {
         let owner = self.descriptor_owner(tid)?.tid;
-        self.threads.get_mut(&owner).map(|thread| &mut thread.descriptors)
+        self.threads
+            .get_mut(&owner)
+            .map(|thread| &mut thread.descriptors)
     }
 
     /// Returns the thread whose current directory a thread uses: that of its process.
@@ -246,7 +286,10 @@ impl Threads {
     }
 
     pub(super) fn cwd(&self, tid: i64) -> &str {
-        self.directory_owner(tid).and_then(|owner| self.get(owner)).map(|thread| thread.cwd.as_str()).unwrap_or("./")
+        self.directory_owner(tid)
+            .and_then(|owner| self.get(owner))
+            .map(|thread| thread.cwd.as_str())
+            .unwrap_or("./")
     }
 
     /// Returns the main threads of all ancestors, starting with the parent.
@@ -254,9 +297,12 @@ impl Threads {
         let mut found: Vec<&Thread> = Vec::new();
         let mut next = self.get(tid).and_then(|thread| self.main_of(thread));
         while let Some(thread) = next {
-            let parent = self.get(thread.ptid).and_then(|parent| self.main_of(parent));
+            let parent = self
+                .get(thread.ptid)
+                .and_then(|parent| self.main_of(parent));
             let Some(parent) = parent else { break };
-            let looped = parent.tid == tid || found.iter().any(|ancestor| ancestor.tid == parent.tid);
+            let looped =
+                parent.tid == tid || found.iter().any(|ancestor| ancestor.tid == parent.tid);
             if looped || found.len() == DEPTH_MAX {
                 break;
             }
@@ -268,6 +314,8 @@ impl Threads {
 
     /// Returns the number of running threads of a process.
     pub(super) fn running(&self, pid: i64) -> u64 {
-        self.of_process(pid).filter(|thread| !thread.has_exited).count() as u64
+        self.of_process(pid)
+            .filter(|thread| !thread.has_exited)
+            .count() as u64
     }
 }

@@ -22,11 +22,20 @@ pub(super) fn endpoint(ip: IpAddr, port: u16) -> Option<Address> {
 pub(super) fn socket_address(bytes: &[u8]) -> Option<Address> {
     let (family, rest) = bytes.split_first_chunk::<2>()?;
     let family = u16::from_ne_bytes(*family);
-    let port = || rest.first_chunk::<2>().map(|port| u16::from_be_bytes(*port));
+    let port = || {
+        rest.first_chunk::<2>()
+            .map(|port| u16::from_be_bytes(*port))
+    };
     Some(match i32::from(family) {
-        libc::AF_INET => Address::Ip(Ipv4Addr::from(*rest.get(2..)?.first_chunk::<4>()?).into(), port()?),
+        libc::AF_INET => Address::Ip(
+            Ipv4Addr::from(*rest.get(2..)?.first_chunk::<4>()?).into(),
+            port()?,
+        ),
         // Port, flow label, address.
-        libc::AF_INET6 => Address::Ip(Ipv6Addr::from(*rest.get(6..)?.first_chunk::<16>()?).to_canonical(), port()?),
+        libc::AF_INET6 => Address::Ip(
+            Ipv6Addr::from(*rest.get(6..)?.first_chunk::<16>()?).to_canonical(),
+            port()?,
+        ),
         libc::AF_UNIX => Address::Unix(unix_name(rest)),
         _ => Address::Other(family),
     })
@@ -37,7 +46,9 @@ fn unix_name(bytes: &[u8]) -> Text {
     match bytes.split_first() {
         None => empty(),
         Some((0, [])) => empty(),
-        Some((0, name)) => format!("@{}", String::from_utf8_lossy(name).trim_end_matches('\0')).into(),
+        Some((0, name)) => {
+            format!("@{}", String::from_utf8_lossy(name).trim_end_matches('\0')).into()
+        }
         Some(_) => lossy(bytes.split(|byte| *byte == 0).next().unwrap_or_default()),
     }
 }
@@ -52,10 +63,24 @@ mod tests {
         fn check(bytes: &[u8], expected: Option<Address>) {
             assert_eq!(socket_address(bytes), expected);
         }
-        check(b"\x02\0\x1f\x90\x7f\0\0\x01", Some(Address::Ip(Ipv4Addr::LOCALHOST.into(), 8080)));
-        let mapped = [&b"\x0a\0\x00\x50\0\0\0\0"[..], &[0; 10], &[0xff, 0xff, 10, 0, 0, 1]].concat();
-        check(&mapped, Some(Address::Ip(Ipv4Addr::new(10, 0, 0, 1).into(), 80)));
-        check(b"\x01\0/run/a.sock\0junk", Some(Address::Unix("/run/a.sock".into())));
+        check(
+            b"\x02\0\x1f\x90\x7f\0\0\x01",
+            Some(Address::Ip(Ipv4Addr::LOCALHOST.into(), 8080)),
+        );
+        let mapped = [
+            &b"\x0a\0\x00\x50\0\0\0\0"[..],
+            &[0; 10],
+            &[0xff, 0xff, 10, 0, 0, 1],
+        ]
+        .concat();
+        check(
+            &mapped,
+            Some(Address::Ip(Ipv4Addr::new(10, 0, 0, 1).into(), 80)),
+        );
+        check(
+            b"\x01\0/run/a.sock\0junk",
+            Some(Address::Unix("/run/a.sock".into())),
+        );
         check(b"\x01\0\0name", Some(Address::Unix("@name".into())));
         check(b"\x01\0", Some(Address::Unix("".into())));
         check(b"\x10\0whatever", Some(Address::Other(16)));

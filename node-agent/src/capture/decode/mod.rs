@@ -7,8 +7,8 @@ use tiercel_ebpf::abi;
 
 use self::tail::{Tail, empty, is_cut};
 use super::kernel_event::{
-    CgroupChange, Class, Dup, Entry, Exec, Exit, Fork, KernelEvent, KernelEventData, Network, Open, PathCall,
-    PathChange, Scalar,
+    CgroupChange, Class, Dup, Entry, Exec, Exit, Fork, KernelEvent, KernelEventData, Network, Open,
+    PathCall, PathChange, Scalar,
 };
 
 /// A record that cannot be decoded.
@@ -88,7 +88,11 @@ fn exec(bytes: &[u8]) -> Option<KernelEventData> {
         exe_path: exe.path,
         arguments: tail.strings(record.arguments),
         environment: tail.strings(record.environment),
-        cwd: if record.header.result < 0 { empty() } else { tail.path(record.cwd) },
+        cwd: if record.header.result < 0 {
+            empty()
+        } else {
+            tail.path(record.cwd)
+        },
         exe_device: exe.device,
         exe_inode: exe.inode,
         exe_links: exe.links,
@@ -216,7 +220,11 @@ fn changed(bytes: &[u8]) -> Option<KernelEventData> {
 fn cgroup(bytes: &[u8]) -> Option<KernelEventData> {
     let record = abi::CgroupRecord::read(bytes)?;
     let path = Tail::after::<abi::CgroupRecord>(bytes).path(record.path);
-    Some(KernelEventData::Cgroup(CgroupChange { id: record.id, path, created: record.made != 0 }))
+    Some(KernelEventData::Cgroup(CgroupChange {
+        id: record.id,
+        path,
+        created: record.made != 0,
+    }))
 }
 
 #[cfg(test)]

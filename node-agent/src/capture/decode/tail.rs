@@ -4,7 +4,8 @@ use tiercel_ebpf::abi::{self, Span};
 
 use super::address::{endpoint, socket_address, v4, v6};
 use crate::capture::kernel_event::{
-    Address, FileObject, InheritedDescriptor, OpenDescriptors, SocketObject, TaskIdentity, Text, UserPath,
+    Address, FileObject, InheritedDescriptor, OpenDescriptors, SocketObject, TaskIdentity, Text,
+    UserPath,
 };
 
 /// Prefix of a path whose first components are missing, so that no rule takes the rest for a complete path: a process
@@ -39,7 +40,9 @@ impl<'a> Tail<'a> {
 
     pub(super) fn bytes(&self, span: Span) -> &'a [u8] {
         let start = usize::from(span.offset);
-        self.0.get(start..start + usize::from(span.length & !abi::SPAN_CUT)).unwrap_or_default()
+        self.0
+            .get(start..start + usize::from(span.length & !abi::SPAN_CUT))
+            .unwrap_or_default()
     }
 
     pub(super) fn text(&self, span: Span) -> Text {
@@ -52,7 +55,12 @@ impl<'a> Tail<'a> {
         if bytes.is_empty() {
             return Vec::new();
         }
-        bytes.strip_suffix(b"\0").unwrap_or(bytes).split(|byte| *byte == 0).map(lossy).collect()
+        bytes
+            .strip_suffix(b"\0")
+            .unwrap_or(bytes)
+            .split(|byte| *byte == 0)
+            .map(lossy)
+            .collect()
     }
 
     /// Builds an absolute path from components that were written from the leaf to the root.
@@ -93,20 +101,34 @@ impl<'a> Tail<'a> {
             filesystem_magic: file.filesystem_magic,
             upper_layer: file.flags & abi::FILE_UPPER_LAYER != 0,
             lower_layer: file.flags & abi::FILE_LOWER_LAYER != 0,
-            in_layer: abi::FileIdentity::read(self.bytes(file.layer)).map(|file| (file.device, file.inode)),
+            in_layer: abi::FileIdentity::read(self.bytes(file.layer))
+                .map(|file| (file.device, file.inode)),
         })
     }
 
     /// Returns the name of a file outside a directory tree, as in `/proc/PID/fd`.
     fn rootless_name(&self, file: &abi::FileObject) -> Text {
-        let name = self.bytes(file.path).split(|byte| *byte == 0).next().unwrap_or_default();
-        let prefix = if file.filesystem_magic == ANON_INODE_MAGIC { "anon_inode:" } else { "" };
+        let name = self
+            .bytes(file.path)
+            .split(|byte| *byte == 0)
+            .next()
+            .unwrap_or_default();
+        let prefix = if file.filesystem_magic == ANON_INODE_MAGIC {
+            "anon_inode:"
+        } else {
+            ""
+        };
         format!("{prefix}{}", String::from_utf8_lossy(name)).into()
     }
 
-    pub(super) fn descriptors(&self, descriptors: &abi::Descriptors) -> Option<Box<OpenDescriptors>> {
+    pub(super) fn descriptors(
+        &self,
+        descriptors: &abi::Descriptors,
+    ) -> Option<Box<OpenDescriptors>> {
         let streams = descriptors.streams.map(|span| self.bytes(span));
-        let file = |bytes: &[u8]| abi::FileObject::read(bytes).filter(|file| size_of_val(file) == bytes.len());
+        let file = |bytes: &[u8]| {
+            abi::FileObject::read(bytes).filter(|file| size_of_val(file) == bytes.len())
+        };
         (!streams[0].is_empty()).then(|| {
             Box::new(OpenDescriptors {
                 files: streams.map(|bytes| self.file(&file(bytes)?)),
@@ -118,17 +140,34 @@ impl<'a> Tail<'a> {
 
     pub(super) fn inherited(&self, span: abi::Span) -> Vec<InheritedDescriptor> {
         let decode = |bytes| {
-            let abi::InheritedDescriptor { number, mode, family, name } = abi::InheritedDescriptor::read(bytes)?;
-            Some(InheritedDescriptor { number, mode, family, name: lossy(name.split(|byte| *byte == 0).next()?) })
+            let abi::InheritedDescriptor {
+                number,
+                mode,
+                family,
+                name,
+            } = abi::InheritedDescriptor::read(bytes)?;
+            Some(InheritedDescriptor {
+                number,
+                mode,
+                family,
+                name: lossy(name.split(|byte| *byte == 0).next()?),
+            })
         };
-        self.bytes(span).chunks(size_of::<abi::InheritedDescriptor>()).filter_map(decode).collect()
+        self.bytes(span)
+            .chunks(size_of::<abi::InheritedDescriptor>())
+            .filter_map(decode)
+            .collect()
     }
 
     pub(super) fn given(&self, path: &abi::GivenPath) -> UserPath {
         let has_directory = path.flags & abi::GIVEN_RELATIVE != 0 && !is_cut(path.directory);
         UserPath {
             directory_fd: path.directory_fd,
-            directory: if has_directory { self.path(path.directory) } else { empty() },
+            directory: if has_directory {
+                self.path(path.directory)
+            } else {
+                empty()
+            },
             given: self.text(path.given),
         }
     }
@@ -147,10 +186,20 @@ impl<'a> Tail<'a> {
             uid: task.uid,
             gid: task.gid,
             capabilities: [task.cap_permitted, task.cap_effective, task.cap_inheritable],
-            namespaces: [task.pid_namespace, task.mount_namespace, task.net_namespace, task.user_namespace],
+            namespaces: [
+                task.pid_namespace,
+                task.mount_namespace,
+                task.net_namespace,
+                task.user_namespace,
+            ],
             pid_namespace_started_boot_ns: task.pid_namespace_started_boot_ns,
             cgroup: self.path(task.cgroup),
-            name: lossy(task.name.split(|byte| *byte == 0).next().unwrap_or_default()),
+            name: lossy(
+                task.name
+                    .split(|byte| *byte == 0)
+                    .next()
+                    .unwrap_or_default(),
+            ),
         }
     }
 
@@ -167,16 +216,21 @@ impl<'a> Tail<'a> {
                 endpoint(v6(socket.local_address), socket.local_port),
                 endpoint(v6(socket.remote_address), socket.remote_port),
             ),
-            libc::AF_UNIX => {
-                (Some(self.unix(socket.unix_local)), (socket.unix_peer != 0).then(|| self.unix(socket.unix_remote)))
-            }
+            libc::AF_UNIX => (
+                Some(self.unix(socket.unix_local)),
+                (socket.unix_peer != 0).then(|| self.unix(socket.unix_remote)),
+            ),
             _ => (None, None),
         };
         Some(SocketObject {
             family: socket.family,
             kind: socket.kind,
             protocol: socket.protocol,
-            state: if socket.protocol == IPPROTO_TCP { socket.state } else { 0 },
+            state: if socket.protocol == IPPROTO_TCP {
+                socket.state
+            } else {
+                0
+            },
             local,
             remote,
             inode: socket.inode,
@@ -212,22 +266,59 @@ mod tests {
     #[test]
     fn path_components_are_reversed() {
         let tail = Tail(b"shadow\0etc\0");
-        assert_eq!(&*tail.path(Span { offset: 0, length: 11 }), "/etc/shadow");
-        assert_eq!(&*tail.path(Span { offset: 0, length: 0 }), "/");
-        assert_eq!(&*tail.path(Span { offset: 9, length: 11 }), "/", "a span outside of the tail is empty");
+        assert_eq!(
+            &*tail.path(Span {
+                offset: 0,
+                length: 11
+            }),
+            "/etc/shadow"
+        );
+        assert_eq!(
+            &*tail.path(Span {
+                offset: 0,
+                length: 0
+            }),
+            "/"
+        );
+        assert_eq!(
+            &*tail.path(Span {
+                offset: 9,
+                length: 11
+            }),
+            "/",
+            "a span outside of the tail is empty"
+        );
     }
 
     #[test]
     fn truncated_path_has_a_prefix() {
         let tail = Tail(b"prog\0bin\0usr\0");
-        assert_eq!(&*tail.path(Span { offset: 0, length: 13 }), "/usr/bin/prog");
-        assert_eq!(&*tail.path(Span { offset: 0, length: 13 | abi::SPAN_CUT }), "<cut>/usr/bin/prog");
+        assert_eq!(
+            &*tail.path(Span {
+                offset: 0,
+                length: 13
+            }),
+            "/usr/bin/prog"
+        );
+        assert_eq!(
+            &*tail.path(Span {
+                offset: 0,
+                length: 13 | abi::SPAN_CUT
+            }),
+            "<cut>/usr/bin/prog"
+        );
     }
 
     #[test]
     fn empty_arguments_are_kept() {
         let tail = Tail(b"sh\0\0-c\0");
-        let texts = tail.strings(Span { offset: 0, length: 7 });
-        assert_eq!(texts.iter().map(|text| &**text).collect::<Vec<_>>(), ["sh", "", "-c"]);
+        let texts = tail.strings(Span {
+            offset: 0,
+            length: 7,
+        });
+        assert_eq!(
+            texts.iter().map(|text| &**text).collect::<Vec<_>>(),
+            ["sh", "", "-c"]
+        );
     }
 }

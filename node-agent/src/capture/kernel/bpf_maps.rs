@@ -9,7 +9,9 @@ use tiercel_ebpf::abi::{CallRow, CgroupAccount, ClassCounters};
 use super::cgroups::CgroupNames;
 use super::filter_maps::FilterMaps;
 use super::map_value::MapValue;
-use crate::capture::{CgroupDrops, Class, ClassDrops, DropReport, FilteredSyscalls, RequiredSyscalls};
+use crate::capture::{
+    CgroupDrops, Class, ClassDrops, DropReport, FilteredSyscalls, RequiredSyscalls,
+};
 /// A BPF map is missing or cannot be accessed.
 #[derive(Debug, thiserror::Error)]
 #[error("failed to access the BPF map `{name}`")]
@@ -55,13 +57,19 @@ impl BpfMaps {
     }
 
     /// Selects the system calls to capture. Entries that stay the same are not written.
-    pub(super) fn write_syscalls(&mut self, required: &RequiredSyscalls) -> Result<(), BpfMapError> {
+    pub(super) fn write_syscalls(
+        &mut self,
+        required: &RequiredSyscalls,
+    ) -> Result<(), BpfMapError> {
         self.first_filter = self.filters.write(required.filters())?;
         self.write_entries(required).map(drop)
     }
 
     /// Restores entries that another process has modified; returns their number.
-    pub(super) fn restore_syscalls(&mut self, required: &RequiredSyscalls) -> Result<usize, BpfMapError> {
+    pub(super) fn restore_syscalls(
+        &mut self,
+        required: &RequiredSyscalls,
+    ) -> Result<usize, BpfMapError> {
         Ok(self.filters.restore(required.filters())? + self.write_entries(required)?)
     }
 
@@ -71,50 +79,81 @@ impl BpfMaps {
         for (index, row) in (0..).zip(required.rows(self.first_filter)) {
             let present = self.calls.get(&index, 0).map_err(failed("calls"))?;
             if present.0 != row {
-                self.calls.set(index, MapValue(row), 0).map_err(failed("calls"))?;
+                self.calls
+                    .set(index, MapValue(row), 0)
+                    .map_err(failed("calls"))?;
                 changed += 1;
             }
         }
-        changed += write_numbers(&mut self.socketcalls, required.socketcalls()).map_err(failed("socketcalls"))?;
-        changed +=
-            write_numbers(&mut self.ring_operations, required.ring_operations()).map_err(failed("ring_operations"))?;
+        changed += write_numbers(&mut self.socketcalls, required.socketcalls())
+            .map_err(failed("socketcalls"))?;
+        changed += write_numbers(&mut self.ring_operations, required.ring_operations())
+            .map_err(failed("ring_operations"))?;
         let with_environment = [u16::from(required.has_environment())];
-        changed += write_numbers(&mut self.with_environment, with_environment).map_err(failed("with_environment"))?;
+        changed += write_numbers(&mut self.with_environment, with_environment)
+            .map_err(failed("with_environment"))?;
         Ok(changed)
     }
 
     /// Adds processes to the captured process tree.
     pub(super) fn add_to_scope(&mut self, processes: &BTreeSet<u32>) -> Result<(), BpfMapError> {
-        processes.iter().try_for_each(|pid| self.scope_tree.insert(pid, 1, 0)).map_err(failed("scope_tree"))
+        processes
+            .iter()
+            .try_for_each(|pid| self.scope_tree.insert(pid, 1, 0))
+            .map_err(failed("scope_tree"))
     }
 
     /// Reads the counters of all CPUs, and of the cgroups that caused drops.
     pub(super) fn drops(&mut self) -> Result<DropReport, BpfMapError> {
         let cpus = self.counters.get(&0, 0).map_err(failed("counters"))?;
-        let classes: Vec<_> =
-            (0..).zip(cpus.iter()).flat_map(|(cpu, counters)| class_drops(cpu, &counters.0)).collect();
+        let classes: Vec<_> = (0..)
+            .zip(cpus.iter())
+            .flat_map(|(cpu, counters)| class_drops(cpu, &counters.0))
+            .collect();
         let untracked = cpus.iter().map(|counters| counters.0.untracked).sum();
-        let sum = |reason: usize| cpus.iter().map(|counters| counters.0.filtered[reason]).sum();
+        let sum = |reason: usize| {
+            cpus.iter()
+                .map(|counters| counters.0.filtered[reason])
+                .sum()
+        };
         // In the order of `FILTERED_*`.
-        let filtered = FilteredSyscalls { values: sum(0), path: sum(1) };
-        let mut report = DropReport { classes, untracked, filtered, ..DropReport::default() };
+        let filtered = FilteredSyscalls {
+            values: sum(0),
+            path: sum(1),
+        };
+        let mut report = DropReport {
+            classes,
+            untracked,
+            filtered,
+            ..DropReport::default()
+        };
         let has_new_drops = report.undelivered() != self.last.undelivered();
-        report.cgroups = if has_new_drops { self.cgroup_drops() } else { std::mem::take(&mut self.last.cgroups) };
+        report.cgroups = if has_new_drops {
+            self.cgroup_drops()
+        } else {
+            std::mem::take(&mut self.last.cgroups)
+        };
         self.last = report.clone();
         Ok(report)
     }
 
     /// Cgroups that are evicted from the map while it is read are left out.
     fn cgroup_drops(&mut self) -> Vec<CgroupDrops> {
-        let rows: Vec<(u64, CgroupAccount)> =
-            self.cgroup_counters.iter().filter_map(Result::ok).map(|(id, account)| (id, account.0)).collect();
+        let rows: Vec<(u64, CgroupAccount)> = self
+            .cgroup_counters
+            .iter()
+            .filter_map(Result::ok)
+            .map(|(id, account)| (id, account.0))
+            .collect();
         let drops = rows.into_iter().map(|(id, account)| CgroupDrops {
             id,
             path: None,
             dropped: account.dropped.iter().sum(),
             rate_limited: account.rate_limited,
         });
-        let mut drops: Vec<_> = drops.filter(|row| row.dropped + row.rate_limited > 0).collect();
+        let mut drops: Vec<_> = drops
+            .filter(|row| row.dropped + row.rate_limited > 0)
+            .collect();
         self.cgroup_names.look_up(drops.iter().map(|row| row.id));
         for row in &mut drops {
             row.path = self.cgroup_names.path_of(row.id);
@@ -124,7 +163,10 @@ impl BpfMaps {
 }
 
 /// Writes the entries that differ; returns their number.
-fn write_numbers(map: &mut Array<MapData, u16>, numbers: impl IntoIterator<Item = u16>) -> Result<usize, MapError> {
+fn write_numbers(
+    map: &mut Array<MapData, u16>,
+    numbers: impl IntoIterator<Item = u16>,
+) -> Result<usize, MapError> {
     let mut changed = 0;
     for (index, number) in (0..).zip(numbers) {
         if map.get(&index, 0)? != number {
@@ -141,11 +183,19 @@ pub(super) fn take<T>(
     name: &'static str,
     typed: impl FnOnce(Map) -> Result<T, MapError>,
 ) -> Result<T, BpfMapError> {
-    typed(programs.take_map(name).ok_or(BpfMapError { name, source: None })?).map_err(failed(name))
+    typed(
+        programs
+            .take_map(name)
+            .ok_or(BpfMapError { name, source: None })?,
+    )
+    .map_err(failed(name))
 }
 
 pub(super) fn failed(name: &'static str) -> impl FnOnce(MapError) -> BpfMapError {
-    move |error| BpfMapError { name, source: Some(error) }
+    move |error| BpfMapError {
+        name,
+        source: Some(error),
+    }
 }
 
 fn class_drops(cpu: u16, counters: &ClassCounters) -> [ClassDrops; 3] {
@@ -156,6 +206,10 @@ fn class_drops(cpu: u16, counters: &ClassCounters) -> [ClassDrops; 3] {
         cpu,
         captured: counters.captured[index],
         dropped: counters.dropped[index],
-        rate_limited: if classes[index] == Class::Bulk { counters.rate_limited } else { 0 },
+        rate_limited: if classes[index] == Class::Bulk {
+            counters.rate_limited
+        } else {
+            0
+        },
     })
 }

@@ -22,12 +22,16 @@ impl BpfObjects {
         for entry in fs::read_dir("/proc/self/fd")? {
             let entry = entry?;
             // File descriptors can be closed while they are listed.
-            let Ok(target) = fs::read_link(entry.path()) else { continue };
+            let Ok(target) = fs::read_link(entry.path()) else {
+                continue;
+            };
             if !target.to_string_lossy().starts_with("anon_inode:bpf") {
                 continue;
             }
             let name = entry.file_name();
-            if let Ok(text) = fs::read_to_string(format!("/proc/self/fdinfo/{}", name.to_string_lossy())) {
+            if let Ok(text) =
+                fs::read_to_string(format!("/proc/self/fdinfo/{}", name.to_string_lossy()))
+            {
                 objects.add(&text);
             }
         }
@@ -37,7 +41,9 @@ impl BpfObjects {
     /// Adds one object, given its `fdinfo`. That of a link also contains the ID of its program.
     fn add(&mut self, text: &str) {
         let id = |key: &str| {
-            let value = text.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix(':'));
+            let value = text
+                .lines()
+                .find_map(|line| line.strip_prefix(key)?.strip_prefix(':'));
             value.and_then(|id| id.trim().parse::<u32>().ok())
         };
         if let Some(link) = id("link_id") {
@@ -61,7 +67,9 @@ mod tests {
         let mut objects = BpfObjects::default();
         objects
             .add("pos:\t0\nlink_type:\traw_tracepoint\nlink_id:\t7\nprog_tag:\taa\nprog_id:\t3\ntp_name:\tsys_exit\n");
-        objects.add("pos:\t0\nprog_type:\t26\nprog_jited:\t1\nprog_tag:\t0011223344556677\nprog_id:\t3\n");
+        objects.add(
+            "pos:\t0\nprog_type:\t26\nprog_jited:\t1\nprog_tag:\t0011223344556677\nprog_id:\t3\n",
+        );
         objects.add(
             "pos:\t0\nprog_type:\t26\nprog_jited:\t1\nprog_tag:\t0011223344556677\nprog_id:\t4\nrecursion_misses:\t2\n",
         );

@@ -30,13 +30,19 @@ impl CgroupNames {
             let kind = words.next()?;
             (kind == "cgroup2").then(|| PathBuf::from(directory))
         });
-        Self { root, known: BTreeMap::new() }
+        Self {
+            root,
+            known: BTreeMap::new(),
+        }
     }
 
     /// Looks up the paths of all cgroups that are not cached yet, in one search. A cgroup that has been removed has
     /// none.
     pub(super) fn look_up(&mut self, ids: impl IntoIterator<Item = u64>) {
-        let mut missing: Vec<u64> = ids.into_iter().filter(|id| !self.known.contains_key(id)).collect();
+        let mut missing: Vec<u64> = ids
+            .into_iter()
+            .filter(|id| !self.known.contains_key(id))
+            .collect();
         if missing.is_empty() {
             return;
         }
@@ -44,9 +50,13 @@ impl CgroupNames {
             self.known.clear();
         }
         let root = self.root.clone();
-        let found = root.as_deref().map(|root| search(root, &missing)).unwrap_or_default();
+        let found = root
+            .as_deref()
+            .map(|root| search(root, &missing))
+            .unwrap_or_default();
         missing.sort_unstable();
-        self.known.extend(missing.into_iter().map(|id| (id, found.get(&id).cloned())));
+        self.known
+            .extend(missing.into_iter().map(|id| (id, found.get(&id).cloned())));
     }
 
     /// Returns the path below the root of the hierarchy, if it was found.
@@ -65,11 +75,18 @@ fn search(root: &Path, ids: &[u64]) -> BTreeMap<u64, Text> {
         if seen > DIRECTORIES_MAX || found.len() == ids.len() {
             break;
         }
-        if let Some(id) = fs::metadata(&directory).ok().map(|metadata| metadata.ino()).filter(|id| ids.contains(id)) {
+        if let Some(id) = fs::metadata(&directory)
+            .ok()
+            .map(|metadata| metadata.ino())
+            .filter(|id| ids.contains(id))
+        {
             let below = directory.strip_prefix(root).unwrap_or(&directory);
             found.insert(id, format!("/{}", below.display()).into());
         }
-        let entries = fs::read_dir(&directory).into_iter().flatten().filter_map(Result::ok);
+        let entries = fs::read_dir(&directory)
+            .into_iter()
+            .flatten()
+            .filter_map(Result::ok);
         let directories = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
         queue.extend(directories.map(|entry| entry.path()));
     }
@@ -86,9 +103,15 @@ mod tests {
         let inner = root.path().join("system.slice/web.service");
         fs::create_dir_all(&inner).unwrap();
         let id = fs::metadata(&inner).unwrap().ino();
-        let mut names = CgroupNames { root: Some(root.path().to_owned()), known: BTreeMap::new() };
+        let mut names = CgroupNames {
+            root: Some(root.path().to_owned()),
+            known: BTreeMap::new(),
+        };
         names.look_up([id, 1]);
-        assert_eq!(names.path_of(id).as_deref(), Some("/system.slice/web.service"));
+        assert_eq!(
+            names.path_of(id).as_deref(),
+            Some("/system.slice/web.service")
+        );
         assert_eq!(names.path_of(1), None);
     }
 }

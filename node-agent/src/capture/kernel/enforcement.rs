@@ -37,13 +37,19 @@ const F_PROTECT: libc::c_int = 0x7ce1;
 /// Accesses to the agent cannot be denied.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum EnforcementError {
-    #[error("the agent runs in a container, whose runtime could neither stop it nor update its files")]
+    #[error(
+        "the agent runs in a container, whose runtime could neither stop it nor update its files"
+    )]
     Container,
     #[error("failed to read the BTF of the kernel: {0}")]
     Btf(#[from] BtfError),
-    #[error("the kernel rejected the LSM hook {hook}: {reason}; it needs CONFIG_BPF_LSM=y, and Linux 6.4 on arm64")]
+    #[error(
+        "the kernel rejected the LSM hook {hook}: {reason}; it needs CONFIG_BPF_LSM=y, and Linux 6.4 on arm64"
+    )]
     Attach { hook: &'static str, reason: String },
-    #[error("BPF LSM is not active; add `bpf` to the kernel parameter `lsm` (see /sys/kernel/security/lsm)")]
+    #[error(
+        "BPF LSM is not active; add `bpf` to the kernel parameter `lsm` (see /sys/kernel/security/lsm)"
+    )]
     Inactive,
     #[error("failed to protect {0}: {1}")]
     File(PathBuf, io::Error),
@@ -59,13 +65,21 @@ pub(super) fn enforce(object: &mut Ebpf, paths: &[PathBuf]) -> Result<Vec<File>,
     let files: Result<Vec<File>, _> = paths.iter().map(|path| protect(path)).collect();
     unload(object, &[PROTECT_FILE]);
     let files = files?;
-    let attached = PROGRAMS.into_iter().try_for_each(|program| attach(object, program, &btf));
-    attached.inspect_err(|_| unload(object, &PROGRAMS)).map(|()| files)
+    let attached = PROGRAMS
+        .into_iter()
+        .try_for_each(|program| attach(object, program, &btf));
+    attached
+        .inspect_err(|_| unload(object, &PROGRAMS))
+        .map(|()| files)
 }
 
 fn protect(path: &Path) -> Result<File, EnforcementError> {
     let failed = |error| EnforcementError::File(path.to_owned(), error);
-    let file = File::options().read(true).custom_flags(libc::O_NONBLOCK).open(path).map_err(failed)?;
+    let file = File::options()
+        .read(true)
+        .custom_flags(libc::O_NONBLOCK)
+        .open(path)
+        .map_err(failed)?;
     // SAFETY: the descriptor is open, and the argument is a number.
     match Errno::result(unsafe { libc::fcntl(file.as_raw_fd(), F_PROTECT, file.as_raw_fd()) }) {
         Err(Errno::EALREADY) => Ok(file),
@@ -75,9 +89,14 @@ fn protect(path: &Path) -> Result<File, EnforcementError> {
 }
 
 fn attach(object: &mut Ebpf, (name, hook): Program, btf: &Btf) -> Result<(), EnforcementError> {
-    let attached =
-        find::<Lsm>(object, name).and_then(|program| program.load(hook, btf).and_then(|()| program.attach()));
-    attached.map(drop).map_err(|error| EnforcementError::Attach { hook, reason: kernel_support::reason(&error) })
+    let attached = find::<Lsm>(object, name)
+        .and_then(|program| program.load(hook, btf).and_then(|()| program.attach()));
+    attached
+        .map(drop)
+        .map_err(|error| EnforcementError::Attach {
+            hook,
+            reason: kernel_support::reason(&error),
+        })
 }
 
 fn unload(object: &mut Ebpf, programs: &[Program]) {

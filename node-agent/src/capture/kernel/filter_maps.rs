@@ -56,10 +56,14 @@ impl FilterMaps {
         let [first, first_trigrams] = self.first_indices();
         self.set_paths(filters)?;
         for (index, trigrams) in (first_trigrams..).zip(filters.trigrams()) {
-            self.trigrams.set(index, MapValue(**trigrams), 0).map_err(failed("path_trigrams"))?;
+            self.trigrams
+                .set(index, MapValue(**trigrams), 0)
+                .map_err(failed("path_trigrams"))?;
         }
         for (index, filter) in (first..).zip(filters.filters(narrow(first_trigrams))) {
-            self.filters.set(index, MapValue(filter), 0).map_err(failed("value_filters"))?;
+            self.filters
+                .set(index, MapValue(filter), 0)
+                .map_err(failed("value_filters"))?;
         }
         Ok(narrow(first))
     }
@@ -69,20 +73,38 @@ impl FilterMaps {
         let mut changed = 0;
         let [first, first_trigrams] = self.first_indices();
         for (index, trigrams) in (first_trigrams..).zip(filters.trigrams()) {
-            if self.trigrams.get(&index, 0).map_err(failed("path_trigrams"))?.0 != **trigrams {
-                self.trigrams.set(index, MapValue(**trigrams), 0).map_err(failed("path_trigrams"))?;
+            if self
+                .trigrams
+                .get(&index, 0)
+                .map_err(failed("path_trigrams"))?
+                .0
+                != **trigrams
+            {
+                self.trigrams
+                    .set(index, MapValue(**trigrams), 0)
+                    .map_err(failed("path_trigrams"))?;
                 changed += 1;
             }
         }
         for (index, filter) in (first..).zip(filters.filters(narrow(first_trigrams))) {
-            if self.filters.get(&index, 0).map_err(failed("value_filters"))?.0 != filter {
-                self.filters.set(index, MapValue(filter), 0).map_err(failed("value_filters"))?;
+            if self
+                .filters
+                .get(&index, 0)
+                .map_err(failed("value_filters"))?
+                .0
+                != filter
+            {
+                self.filters
+                    .set(index, MapValue(filter), 0)
+                    .map_err(failed("value_filters"))?;
                 changed += 1;
             }
         }
         for identity in &self.files {
             if self.named_files.get(&file(*identity), 0).is_err() {
-                self.named_files.insert(file(*identity), 1, 0).map_err(failed("named_files"))?;
+                self.named_files
+                    .insert(file(*identity), 1, 0)
+                    .map_err(failed("named_files"))?;
                 changed += 1;
             }
         }
@@ -91,7 +113,8 @@ impl FilterMaps {
 
     /// Returns the first index of the half in use, for filters and for trigrams.
     fn first_indices(&self) -> [u32; 2] {
-        [VALUE_FILTERS_MAX, TRIGRAMS_MAX].map(|size| if self.uses_second_half { size / 2 } else { 0 })
+        [VALUE_FILTERS_MAX, TRIGRAMS_MAX]
+            .map(|size| if self.uses_second_half { size / 2 } else { 0 })
     }
 
     /// Updates the files behind the paths in rules, at most once per [`REFRESH`].
@@ -102,7 +125,9 @@ impl FilterMaps {
         let found = self.find_files();
         self.add_files(&found)?;
         for removed in self.files.difference(&found) {
-            self.named_files.remove(&file(*removed)).map_err(failed("named_files"))?;
+            self.named_files
+                .remove(&file(*removed))
+                .map_err(failed("named_files"))?;
         }
         self.files = found;
         Ok(())
@@ -118,13 +143,20 @@ impl FilterMaps {
             .try_for_each(|pid| self.container_processes.insert(pid, 1, 0))
             .map_err(failed("joined_host"))?;
         // `any` is set: such processes exist. `unsure` is not: all of them are in the map.
-        self.container_processes_state.set(0, [1, 0], 0).map_err(failed("joined_host_states"))
+        self.container_processes_state
+            .set(0, [1, 0], 0)
+            .map_err(failed("joined_host_states"))
     }
 
     /// Adds the files behind the paths in new rules. Those of the previous rules remain until the next refresh.
     fn set_paths(&mut self, filters: &SyscallFilters) -> Result<(), BpfMapError> {
         // `enrich` has the same limit.
-        self.paths = filters.paths().iter().take(NAMED_PATHS_MAX).cloned().collect();
+        self.paths = filters
+            .paths()
+            .iter()
+            .take(NAMED_PATHS_MAX)
+            .cloned()
+            .collect();
         let found = self.find_files();
         self.add_files(&found)?;
         self.files.extend(found);
@@ -137,23 +169,34 @@ impl FilterMaps {
             return BTreeSet::new();
         }
         let found = NAMED_FILES.call(0, (self.paths.clone(), false, None));
-        let mut files =
-            found.map_or_else(|| self.files.clone(), |found| found.iter().map(|it| (it.device, it.inode)).collect());
+        let mut files = found.map_or_else(
+            || self.files.clone(),
+            |found| found.iter().map(|it| (it.device, it.inode)).collect(),
+        );
         files.extend(self.paths.iter().map(|path| path_identity(path)));
         files
     }
 
     fn add_files(&mut self, found: &BTreeSet<(u64, u64)>) -> Result<(), BpfMapError> {
         let mut new = found.difference(&self.files);
-        new.try_for_each(|identity| self.named_files.insert(file(*identity), 1, 0)).map_err(failed("named_files"))
+        new.try_for_each(|identity| self.named_files.insert(file(*identity), 1, 0))
+            .map_err(failed("named_files"))
     }
 }
 
 /// Returns the entry of `named_files` for a path. As in `is_named_path` of the BPF programs, the hash is that of its
 /// names from the leaf to the root.
 fn path_identity(path: &str) -> (u64, u64) {
-    let bytes = path.rsplit('/').filter(|name| !name.is_empty()).flat_map(|name| name.bytes().chain([0]));
-    (0, bytes.fold(0, |hash: u64, byte| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3)))
+    let bytes = path
+        .rsplit('/')
+        .filter(|name| !name.is_empty())
+        .flat_map(|name| name.bytes().chain([0]));
+    (
+        0,
+        bytes.fold(0, |hash: u64, byte| {
+            (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3)
+        }),
+    )
 }
 
 fn file((device, inode): (u64, u64)) -> MapValue<FileIdentity> {

@@ -31,14 +31,23 @@ pub(crate) fn freeze_maps(object: &Ebpf, writable: &[&str]) -> io::Result<()> {
 /// # Errors
 /// If the kernel rejects the operation.
 pub(crate) fn freeze_map(name: &str, map: &Map) -> io::Result<()> {
-    let Some(data) = freezable(map) else { return Ok(()) };
-    freeze(data.fd().as_fd())
-        .map_err(|error| io::Error::new(error.kind(), format!("failed to freeze the BPF map `{name}`: {error}")))
+    let Some(data) = freezable(map) else {
+        return Ok(());
+    };
+    freeze(data.fd().as_fd()).map_err(|error| {
+        io::Error::new(
+            error.kind(),
+            format!("failed to freeze the BPF map `{name}`: {error}"),
+        )
+    })
 }
 
 /// Returns the data of a map whose type can be frozen.
 fn freezable(map: &Map) -> Option<&MapData> {
-    #[expect(clippy::wildcard_enum_match_arm, reason = "it has forty variants, and the programs use these")]
+    #[expect(
+        clippy::wildcard_enum_match_arm,
+        reason = "it has forty variants, and the programs use these"
+    )]
     match map {
         Map::Array(data)
         | Map::HashMap(data)
@@ -55,7 +64,14 @@ fn freeze(map: BorrowedFd<'_>) -> io::Result<()> {
     // `map_fd` is the first member of `union bpf_attr` and the only one that this command reads.
     let attributes = map.as_raw_fd();
     // SAFETY: the kernel reads the given number of bytes, which is the size of `attributes`.
-    let result = unsafe { libc::syscall(libc::SYS_bpf, MAP_FREEZE, &raw const attributes, size_of_val(&attributes)) };
+    let result = unsafe {
+        libc::syscall(
+            libc::SYS_bpf,
+            MAP_FREEZE,
+            &raw const attributes,
+            size_of_val(&attributes),
+        )
+    };
     Errno::result(result)?;
     Ok(())
 }

@@ -14,7 +14,9 @@ use ring::digest::{SHA256, digest};
 use super::kernel_support;
 use super::loader::find;
 use crate::capture::syscall::{Call, call_of};
-use crate::capture::{BackEnd, BpfObjects, CapabilityMatrix, Hook, HookState, Repair, RequiredSyscalls};
+use crate::capture::{
+    BackEnd, BpfObjects, CapabilityMatrix, Hook, HookState, Repair, RequiredSyscalls,
+};
 
 /// Limit of system calls listed in the reason for a hook; their total number is always given.
 const NAMED_MAX: usize = 3;
@@ -44,7 +46,11 @@ impl Need {
             Self::Containers => Some("container metadata".to_owned()),
             Self::Syscalls => list("system calls", calls, |_| true),
             Self::Paths if !calls.compares_paths() => None,
-            Self::Paths => list("system calls with path comparison", calls, Call::is_compared),
+            Self::Paths => list(
+                "system calls with path comparison",
+                calls,
+                Call::is_compared,
+            ),
             Self::Connections => list("connecting system calls", calls, Call::connects),
             Self::IoUring => list("io_uring operations", calls, Call::has_operations),
         }
@@ -54,7 +60,10 @@ impl Need {
 /// Returns the number and the first names of the matching system calls; `None` if there are none.
 fn list(what: &str, calls: &RequiredSyscalls, matches: impl Fn(&Call) -> bool) -> Option<String> {
     let required = calls.numbers().filter_map(|number| call_of(number.into()));
-    let names: Vec<&str> = required.filter(|call| matches(call)).map(|call| call.kind.name()).collect();
+    let names: Vec<&str> = required
+        .filter(|call| matches(call))
+        .map(|call| call.kind.name())
+        .collect();
     let (named, more) = names.split_at(names.len().min(NAMED_MAX));
     let dots = if more.is_empty() { "" } else { ", ..." };
     (!names.is_empty()).then(|| format!("{} {what} ({}{dots})", names.len(), named.join(", ")))
@@ -190,7 +199,10 @@ struct Slot {
 impl Slot {
     /// Returns the reason for which the hook is needed; `None` if it is not.
     fn reason(&self, calls: &RequiredSyscalls) -> Option<String> {
-        let for_self_protection = || self.has_self_protection.then(|| "self-protection".to_owned());
+        let for_self_protection = || {
+            self.has_self_protection
+                .then(|| "self-protection".to_owned())
+        };
         self.program.need.reason(calls).or_else(for_self_protection)
     }
 
@@ -211,16 +223,29 @@ impl Hooks {
     pub(super) fn new(object: Ebpf, attachment: Attachment, self_protection: bool) -> Self {
         let slot = |program: &'static Program| {
             let has_self_protection = self_protection && program.need == Need::Syscalls;
-            Slot { program, link: None, has_self_protection }
+            Slot {
+                program,
+                link: None,
+                has_self_protection,
+            }
         };
-        Self { object, attachment, slots: PROGRAMS.iter().map(slot).collect() }
+        Self {
+            object,
+            attachment,
+            slots: PROGRAMS.iter().map(slot).collect(),
+        }
     }
 
     /// Returns the map through which the self-protection program is called. Only a typed program can call it.
     pub(super) fn take_self_protection_map(&mut self, name: &str) -> Option<Map> {
-        let slot = self.slots.iter_mut().find(|slot| slot.has_self_protection)?;
+        let slot = self
+            .slots
+            .iter_mut()
+            .find(|slot| slot.has_self_protection)?;
         slot.has_self_protection = matches!(slot.link, Some(Link::Typed(_)));
-        slot.has_self_protection.then(|| self.object.take_map(name)).flatten()
+        slot.has_self_protection
+            .then(|| self.object.take_map(name))
+            .flatten()
     }
 
     /// Attaches the needed hooks that are not attached yet. A hook that failed is not tried again.
@@ -242,7 +267,8 @@ impl Hooks {
         std::thread::scope(|scope| {
             for (name, code) in self.object.programs_mut() {
                 if let Some(program) = needed.iter().find(|program| program.typed == name) {
-                    let load = move || <&mut BtfTracePoint>::try_from(code)?.load(program.tracepoint, btf);
+                    let load =
+                        move || <&mut BtfTracePoint>::try_from(code)?.load(program.tracepoint, btf);
                     drop(std::thread::Builder::new().spawn_scoped(scope, load));
                 }
             }
@@ -256,12 +282,17 @@ impl Hooks {
 
     /// Returns why the first program failed whose tracepoint exists in this kernel.
     pub(super) fn rejection(&self, btf: &Btf) -> Option<String> {
-        let exists =
-            |tracepoint| btf.id_by_type_name_kind(&format!("btf_trace_{tracepoint}"), BtfKind::Typedef).is_ok();
+        let exists = |tracepoint| {
+            btf.id_by_type_name_kind(&format!("btf_trace_{tracepoint}"), BtfKind::Typedef)
+                .is_ok()
+        };
         self.slots.iter().find_map(|slot| {
-            let Some(Link::Failed(reason)) = &slot.link else { return None };
+            let Some(Link::Failed(reason)) = &slot.link else {
+                return None;
+            };
             let tracepoint = slot.program.tracepoint;
-            (exists(tracepoint) || exists(former_name(tracepoint))).then(|| format!("{tracepoint}: {reason}"))
+            (exists(tracepoint) || exists(former_name(tracepoint)))
+                .then(|| format!("{tracepoint}: {reason}"))
         })
     }
 
@@ -271,7 +302,9 @@ impl Hooks {
             if slot.reason(calls).is_some() {
                 continue;
             }
-            let Some(link) = slot.link.take() else { continue };
+            let Some(link) = slot.link.take() else {
+                continue;
+            };
             if let Err(error) = detach(&mut self.object, slot.program, link) {
                 tracing::warn!(%error, hook = slot.program.tracepoint, "failed to detach a hook that no rule needs");
             }
@@ -283,7 +316,10 @@ impl Hooks {
         let attached = BpfObjects::read()?.attached;
         let mut repairs = Vec::new();
         for slot in &mut self.slots {
-            let Some(link) = slot.link.take_if(|link| !is_attached(&self.object, slot.program, link, &attached)) else {
+            let Some(link) = slot
+                .link
+                .take_if(|link| !is_attached(&self.object, slot.program, link, &attached))
+            else {
                 continue;
             };
             slot.link = Some(reattach(&mut self.object, slot.program, link));
@@ -295,7 +331,10 @@ impl Hooks {
     /// Returns a digest of the tags that the kernel computes for the loaded programs. It is the same on nodes with the
     /// same agent, kernel and hooks.
     fn programs_sha256(&self) -> String {
-        let infos = self.object.programs().filter_map(|(_, program)| program.info().ok());
+        let infos = self
+            .object
+            .programs()
+            .filter_map(|(_, program)| program.info().ok());
         let mut tags: Vec<u64> = infos.map(|info| info.tag()).collect();
         tags.sort_unstable();
         let bytes: Vec<u8> = tags.into_iter().flat_map(u64::to_be_bytes).collect();
@@ -316,7 +355,11 @@ impl Hooks {
             },
         });
         let programs_sha256 = self.programs_sha256();
-        CapabilityMatrix { hooks: hooks.collect(), notes: kernel_support::notes(), programs_sha256 }
+        CapabilityMatrix {
+            hooks: hooks.collect(),
+            notes: kernel_support::notes(),
+            programs_sha256,
+        }
     }
 }
 
@@ -338,7 +381,10 @@ fn attach(object: &mut Ebpf, program: &Program, attachment: Attachment, btf: &Bt
             );
             Link::Raw(link)
         }
-        Err(error) => Link::Failed(format!("tp_btf: {typed_error}; raw_tp: {}", kernel_support::reason(&error))),
+        Err(error) => Link::Failed(format!(
+            "tp_btf: {typed_error}; raw_tp: {}",
+            kernel_support::reason(&error)
+        )),
     }
 }
 
@@ -369,16 +415,25 @@ fn reattach(object: &mut Ebpf, program: &Program, link: Link) -> Link {
         Link::Failed(reason) => Ok(Link::Failed(reason)),
     };
     attached.unwrap_or_else(|error| {
-        Link::Failed(format!("detached by another process: {}", kernel_support::reason(&error)))
+        Link::Failed(format!(
+            "detached by another process: {}",
+            kernel_support::reason(&error)
+        ))
     })
 }
 
-fn attach_typed(object: &mut Ebpf, program: &Program, btf: &Btf) -> Result<BtfTracePointLinkId, ProgramError> {
+fn attach_typed(
+    object: &mut Ebpf,
+    program: &Program,
+    btf: &Btf,
+) -> Result<BtfTracePointLinkId, ProgramError> {
     let tracepoint = find::<BtfTracePoint>(object, program.typed)?;
     if tracepoint.fd().is_err() {
-        tracepoint.load(program.tracepoint, btf).or_else(|error| match former_name(program.tracepoint) {
-            same if same == program.tracepoint => Err(error),
-            former => tracepoint.load(former, btf).map_err(|_| error),
+        tracepoint.load(program.tracepoint, btf).or_else(|error| {
+            match former_name(program.tracepoint) {
+                same if same == program.tracepoint => Err(error),
+                former => tracepoint.load(former, btf).map_err(|_| error),
+            }
         })?;
     }
     tracepoint.attach()
@@ -389,10 +444,12 @@ fn attach_raw(object: &mut Ebpf, program: &Program) -> Result<RawTracePointLinkI
     if tracepoint.fd().is_err() {
         tracepoint.load()?;
     }
-    tracepoint.attach(program.tracepoint).or_else(|error| match former_name(program.tracepoint) {
-        same if same == program.tracepoint => Err(error),
-        former => tracepoint.attach(former).map_err(|_| error),
-    })
+    tracepoint
+        .attach(program.tracepoint)
+        .or_else(|error| match former_name(program.tracepoint) {
+            same if same == program.tracepoint => Err(error),
+            former => tracepoint.attach(former).map_err(|_| error),
+        })
 }
 
 fn detach(object: &mut Ebpf, program: &Program, link: Link) -> Result<(), ProgramError> {
@@ -422,13 +479,27 @@ mod tests {
     }
 
     /// Hooks that are needed independent of the rules.
-    const ALWAYS: [&str; 5] =
-        ["sched_process_fork", "sched_process_exit", "sched_process_exec", "cgroup_mkdir", "cgroup_rmdir"];
+    const ALWAYS: [&str; 5] = [
+        "sched_process_fork",
+        "sched_process_exit",
+        "sched_process_exec",
+        "cgroup_mkdir",
+        "cgroup_rmdir",
+    ];
 
     #[test]
     fn process_rules_need_no_syscall_hook() {
         check(&[], &ALWAYS);
-        check(&[kinds::CLONE, kinds::CLONE3, kinds::FORK, kinds::VFORK, kinds::PROCEXIT], &ALWAYS);
+        check(
+            &[
+                kinds::CLONE,
+                kinds::CLONE3,
+                kinds::FORK,
+                kinds::VFORK,
+                kinds::PROCEXIT,
+            ],
+            &ALWAYS,
+        );
     }
 
     #[test]
@@ -446,20 +517,36 @@ mod tests {
             Need::Paths.reason(&calls).is_some()
         };
         assert!(!needed(&[kinds::UNLINKAT]));
-        assert!(needed(&[kinds::ASYNCEVENT]), "the system calls are captured as well, for comparison");
+        assert!(
+            needed(&[kinds::ASYNCEVENT]),
+            "the system calls are captured as well, for comparison"
+        );
     }
 
     #[test]
     fn rules_about_io_uring_operations_need_its_hooks() {
-        const RINGS: [&str; 3] = ["io_uring_complete", "io_uring_cqe_overflow", "io_uring_submit_req"];
-        check(&[kinds::OPENAT], &[&ALWAYS[..], &["sys_exit"], &RINGS].concat());
+        const RINGS: [&str; 3] = [
+            "io_uring_complete",
+            "io_uring_cqe_overflow",
+            "io_uring_submit_req",
+        ];
+        check(
+            &[kinds::OPENAT],
+            &[&ALWAYS[..], &["sys_exit"], &RINGS].concat(),
+        );
     }
 
     #[test]
     fn reason_lists_syscalls() {
         let calls = RequiredSyscalls::for_kinds(&[kinds::PTRACE].into_iter().collect());
         let reason = Need::Syscalls.reason(&calls).unwrap();
-        assert!(reason.starts_with(&format!("{} system calls (", calls.numbers().count())), "{reason}");
-        assert_eq!(Need::Syscalls.reason(&RequiredSyscalls::for_kinds(&[].into_iter().collect())), None);
+        assert!(
+            reason.starts_with(&format!("{} system calls (", calls.numbers().count())),
+            "{reason}"
+        );
+        assert_eq!(
+            Need::Syscalls.reason(&RequiredSyscalls::for_kinds(&[].into_iter().collect())),
+            None
+        );
     }
 }

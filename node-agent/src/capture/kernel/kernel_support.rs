@@ -17,7 +17,9 @@ const INITIAL_PID_NAMESPACE: &str = "pid:[4026531836]";
 
 /// Returns an error if the BPF programs cannot work on this host.
 pub(super) fn check() -> Result<(), OpenError> {
-    let release = uname().map(|name| name.release().to_string_lossy().into_owned()).unwrap_or_default();
+    let release = uname()
+        .map(|name| name.release().to_string_lossy().into_owned())
+        .unwrap_or_default();
     if kernel_version(&release).is_some_and(|version| version < KERNEL_MIN) {
         return Err(OpenError::KernelTooOld(release));
     }
@@ -31,7 +33,9 @@ pub(super) fn check() -> Result<(), OpenError> {
 pub(super) fn notes() -> Vec<String> {
     let mut notes = Vec::new();
     let namespace = std::fs::read_link("/proc/self/ns/pid").unwrap_or_default();
-    if namespace != Path::new(INITIAL_PID_NAMESPACE) && crate::host_files::host_proc() == Path::new("/proc") {
+    if namespace != Path::new(INITIAL_PID_NAMESPACE)
+        && crate::host_files::host_proc() == Path::new("/proc")
+    {
         notes.push(
             "the agent runs in its own PID namespace, so process IDs do not match /proc and the agent captures itself; \
              share the PID namespace of the host (hostPID: true), or mount its /proc below HOST_ROOT"
@@ -51,7 +55,10 @@ fn kernel_version(release: &str) -> Option<(u32, u32)> {
 pub(super) fn is_permission_error(error: &EbpfError) -> bool {
     let mut cause: Option<&(dyn std::error::Error + 'static)> = Some(error);
     while let Some(current) = cause {
-        if current.downcast_ref::<io::Error>().is_some_and(|io| io.kind() == ErrorKind::PermissionDenied) {
+        if current
+            .downcast_ref::<io::Error>()
+            .is_some_and(|io| io.kind() == ErrorKind::PermissionDenied)
+        {
             return true;
         }
         cause = current.source();
@@ -67,7 +74,10 @@ pub(super) fn reason(error: &ProgramError) -> String {
     let statistics = ["processed ", "stack depth ", "verification time "];
     match lines.rfind(|line| !statistics.iter().any(|start| line.starts_with(start))) {
         None => first.to_owned(),
-        Some(line) => format!("{}: {line}", first.split(". Verifier output").next().unwrap_or(first)),
+        Some(line) => format!(
+            "{}: {line}",
+            first.split(". Verifier output").next().unwrap_or(first)
+        ),
     }
 }
 
@@ -75,7 +85,11 @@ pub(super) fn reason(error: &ProgramError) -> String {
 /// if the host is itself in a nested PID namespace.
 pub(super) fn mount_namespace() -> u32 {
     let [pid, mounts, ..] = host_namespaces();
-    if format!("pid:[{pid}]") == INITIAL_PID_NAMESPACE { mounts } else { 0 }
+    if format!("pid:[{pid}]") == INITIAL_PID_NAMESPACE {
+        mounts
+    } else {
+        0
+    }
 }
 
 #[cfg(test)]

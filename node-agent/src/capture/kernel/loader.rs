@@ -26,8 +26,14 @@ pub(super) struct Loader<'a> {
 impl<'a> Loader<'a> {
     pub(super) fn new(mut aya: EbpfLoader<'a>, btf: &'a Btf, reads: Reads) -> Self {
         aya.btf(Some(btf));
-        let rdonly_cast = btf.id_by_type_name_kind("bpf_rdonly_cast", BtfKind::Func).ok();
-        Self { aya, btf, rdonly_cast: rdonly_cast.filter(|_| reads == Reads::Direct) }
+        let rdonly_cast = btf
+            .id_by_type_name_kind("bpf_rdonly_cast", BtfKind::Func)
+            .ok();
+        Self {
+            aya,
+            btf,
+            rdonly_cast: rdonly_cast.filter(|_| reads == Reads::Direct),
+        }
     }
 
     pub(super) fn has_direct_reads(&self) -> bool {
@@ -48,5 +54,8 @@ pub(super) fn find<'a, P>(object: &'a mut Ebpf, name: &str) -> Result<&'a mut P,
 where
     &'a mut P: TryFrom<&'a mut Program, Error = ProgramError>,
 {
-    object.program_mut(name).ok_or(ProgramError::NotLoaded)?.try_into()
+    object
+        .program_mut(name)
+        .ok_or(ProgramError::NotLoaded)?
+        .try_into()
 }

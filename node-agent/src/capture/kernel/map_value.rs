@@ -1,6 +1,8 @@
 //! Structures of the BPF programs as keys and values of BPF maps.
 
-use tiercel_ebpf::abi::{CallRow, CgroupAccount, ClassCounters, FileIdentity, PathTrigrams, ValueFilter};
+use tiercel_ebpf::abi::{
+    CallRow, CgroupAccount, ClassCounters, FileIdentity, PathTrigrams, ValueFilter,
+};
 use tiercel_ebpf::self_protection::{Actor, OwnObject, TamperEvent};
 
 /// A structure that can be copied to and from the kernel.

@@ -33,7 +33,10 @@ use self::loader::{Loader, Reads};
 use self::self_protection::{SelfProtectionError, SelfProtectionPrograms, SelfProtectionSlot};
 use super::ring::{PollInterval, RingBuffers};
 use super::scope::{CgroupScope, Scope, ScopeError, descendants_of};
-use super::{CapabilityMatrix, DropReport, KernelEvent, ReadResult, Repair, RequiredSyscalls, Source, SourceError};
+use super::{
+    CapabilityMatrix, DropReport, KernelEvent, ReadResult, Repair, RequiredSyscalls, Source,
+    SourceError,
+};
 
 /// Minimum ring buffer size in bytes: a few of the longest records.
 const RING_BYTES_MIN: u32 = 128 * 1024;
@@ -167,7 +170,9 @@ pub struct KernelSource {
 
 impl std::fmt::Debug for KernelSource {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("KernelSource").field("capabilities", &self.capabilities).finish_non_exhaustive()
+        f.debug_struct("KernelSource")
+            .field("capabilities", &self.capabilities)
+            .finish_non_exhaustive()
     }
 }
 
@@ -187,7 +192,10 @@ impl KernelSource {
         if options.attachment == Attachment::Best {
             match Self::open_with(options, &constants, Reads::Direct) {
                 Err(OpenError::DirectReads(error)) => {
-                    tracing::warn!(error, "BPF programs read kernel memory by helper calls, at a higher cost");
+                    tracing::warn!(
+                        error,
+                        "BPF programs read kernel memory by helper calls, at a higher cost"
+                    );
                 }
                 result => return result,
             }
@@ -195,13 +203,18 @@ impl KernelSource {
         Self::open_with(options, &constants, Reads::Portable)
     }
 
-    fn open_with(options: &KernelOptions, constants: &Constants, reads: Reads) -> Result<Self, OpenError> {
+    fn open_with(
+        options: &KernelOptions,
+        constants: &Constants,
+        reads: Reads,
+    ) -> Result<Self, OpenError> {
         let aya = constants.loader();
         let btf = Btf::from_sys_fs().map_err(OpenError::Btf)?;
         let mut loader = Loader::new(aya, &btf, reads);
         let mut object = load_sensor(&mut loader, options)?;
         let mut maps = BpfMaps::take(&mut object)?;
-        let ring_maps = ["critical", "normal", "bulk"].map(|name| (name, bpf_maps::take(&mut object, name, Ok)));
+        let ring_maps = ["critical", "normal", "bulk"]
+            .map(|name| (name, bpf_maps::take(&mut object, name, Ok)));
         let syscalls = with_filtering(&options.syscalls, options.kernel_filtering);
         maps.write_syscalls(&syscalls)?;
         if let Scope::ProcessTree(root) = options.scope {
@@ -217,7 +230,9 @@ impl KernelSource {
         });
         let capabilities = hooks.matrix(&options.syscalls);
         let has_direct_reads = loader.has_direct_reads();
-        let rejection = hooks.rejection(&btf).or_else(|| Some(self_protection.as_ref()?.as_ref().err()?.to_string()));
+        let rejection = hooks
+            .rejection(&btf)
+            .or_else(|| Some(self_protection.as_ref()?.as_ref().err()?.to_string()));
         if let Some(reason) = rejection.filter(|_| has_direct_reads) {
             return Err(OpenError::DirectReads(reason));
         }
@@ -238,7 +253,9 @@ impl KernelSource {
             hooks,
             capabilities,
             // The iterator lists only the PID namespace of its reader.
-            process_iter: process_iter.ok().filter(|_| crate::host_files::has_host_pids()),
+            process_iter: process_iter
+                .ok()
+                .filter(|_| crate::host_files::has_host_pids()),
             self_protection,
             has_direct_reads,
             syscalls,
@@ -252,9 +269,14 @@ impl KernelSource {
     }
 
     /// Returns the programs of self-protection, or why they could not be loaded; `None` if they were not requested.
-    pub(crate) fn take_self_protection(&mut self) -> Option<Result<SelfProtectionPrograms, SelfProtectionError>> {
+    pub(crate) fn take_self_protection(
+        &mut self,
+    ) -> Option<Result<SelfProtectionPrograms, SelfProtectionError>> {
         if let Some(Ok(programs)) = &mut self.self_protection {
-            programs.slot = self.hooks.take_self_protection_map(SelfProtectionSlot::MAP).map(SelfProtectionSlot::new);
+            programs.slot = self
+                .hooks
+                .take_self_protection_map(SelfProtectionSlot::MAP)
+                .map(SelfProtectionSlot::new);
         }
         self.self_protection.take()
     }
@@ -277,7 +299,8 @@ impl KernelSource {
 impl Source for KernelSource {
     fn next_batch(&mut self, batch: &mut Vec<KernelEvent>) -> Result<ReadResult, SourceError> {
         let read = self.ring_buffers.drain(batch);
-        self.poll_interval.update(read.events + usize::from(self.has_unsettled_events()));
+        self.poll_interval
+            .update(read.events + usize::from(self.has_unsettled_events()));
         Ok(read)
     }
 
@@ -303,7 +326,9 @@ impl Source for KernelSource {
             self.hooks.attach_needed(syscalls, &btf);
         }
         self.syscalls = with_filtering(syscalls, self.kernel_filtering);
-        self.maps.write_syscalls(&self.syscalls).map_err(SourceError::Configure)?;
+        self.maps
+            .write_syscalls(&self.syscalls)
+            .map_err(SourceError::Configure)?;
         self.hooks.detach_unneeded(syscalls);
         self.capabilities = self.hooks.matrix(syscalls);
         Ok(())
@@ -314,7 +339,10 @@ impl Source for KernelSource {
         if !repairs.is_empty() {
             self.capabilities = self.hooks.matrix(&self.syscalls);
         }
-        let entries = self.maps.restore_syscalls(&self.syscalls).map_err(SourceError::Configure)?;
+        let entries = self
+            .maps
+            .restore_syscalls(&self.syscalls)
+            .map_err(SourceError::Configure)?;
         repairs.extend((entries > 0).then_some(Repair::Maps(entries)));
         Ok(repairs)
     }
@@ -330,7 +358,10 @@ impl Source for KernelSource {
             tracing::error!(%error, "failed to read the event counters of the BPF programs");
             DropReport::default()
         });
-        DropReport { malformed: self.ring_buffers.malformed(), ..counted }
+        DropReport {
+            malformed: self.ring_buffers.malformed(),
+            ..counted
+        }
     }
 
     fn capabilities(&self) -> &CapabilityMatrix {
@@ -340,7 +371,11 @@ impl Source for KernelSource {
 
 /// Removes the filters of the system calls if kernel filtering is disabled.
 fn with_filtering(syscalls: &RequiredSyscalls, enabled: bool) -> RequiredSyscalls {
-    if enabled { syscalls.clone() } else { syscalls.clone().unfiltered() }
+    if enabled {
+        syscalls.clone()
+    } else {
+        syscalls.clone().unfiltered()
+    }
 }
 
 /// Values that are set before the programs are loaded, by their names in `maps.h`.
@@ -352,9 +387,14 @@ struct Constants {
 
 impl Constants {
     fn new(options: &KernelOptions, cgroup: CgroupScope) -> Self {
-        let bulk_bytes = options.ring_buffer_size.clamp(RING_BYTES_MIN, RING_BYTES_MAX).next_power_of_two();
+        let bulk_bytes = options
+            .ring_buffer_size
+            .clamp(RING_BYTES_MIN, RING_BYTES_MAX)
+            .next_power_of_two();
         let other_bytes = (bulk_bytes / 2).max(RING_BYTES_MIN);
-        let fair_interval_ns = 1_000_000_000_u64.checked_div(options.cgroup_rate_limit.into()).unwrap_or(0);
+        let fair_interval_ns = 1_000_000_000_u64
+            .checked_div(options.cgroup_rate_limit.into())
+            .unwrap_or(0);
         Self {
             short: [
                 ("config_own_pid", crate::host_files::own_host_pid()),
@@ -363,14 +403,24 @@ impl Constants {
                 ("config_process_bytes", other_bytes / 2),
                 ("config_fair_bytes", bulk_bytes / 4 * 3),
                 ("config_scope_level", cgroup.level),
-                ("config_scope_tree", matches!(options.scope, Scope::ProcessTree(_)).into()),
+                (
+                    "config_scope_tree",
+                    matches!(options.scope, Scope::ProcessTree(_)).into(),
+                ),
             ],
             long: [
                 ("config_fair_interval_ns", fair_interval_ns),
-                ("config_fair_burst_ns", CGROUP_BURST_EVENTS * fair_interval_ns),
+                (
+                    "config_fair_burst_ns",
+                    CGROUP_BURST_EVENTS * fair_interval_ns,
+                ),
                 ("config_scope_cgroup", cgroup.id),
             ],
-            ring_bytes: [("critical", other_bytes), ("normal", other_bytes), ("bulk", bulk_bytes)],
+            ring_bytes: [
+                ("critical", other_bytes),
+                ("normal", other_bytes),
+                ("bulk", bulk_bytes),
+            ],
         }
     }
 
@@ -395,23 +445,40 @@ impl Constants {
 /// Loads the object of the capture, and freezes the maps that the agent does not write.
 fn load_sensor(loader: &mut Loader<'_>, options: &KernelOptions) -> Result<Ebpf, OpenError> {
     let object = loader.load(tiercel_ebpf::SENSOR).map_err(|error| {
-        if kernel_support::is_permission_error(&error) { OpenError::NotAllowed } else { OpenError::Load(error) }
+        if kernel_support::is_permission_error(&error) {
+            OpenError::NotAllowed
+        } else {
+            OpenError::Load(error)
+        }
     })?;
     let scope_map = matches!(options.scope, Scope::ProcessTree(_)).then_some(SCOPE_MAP);
     // The self-protection module freezes its map after it has written its program into it.
-    let self_protection_map = options.protects_syscalls().then_some(SelfProtectionSlot::MAP);
-    let writable: Vec<&str> = WRITABLE_MAPS.into_iter().chain(scope_map).chain(self_protection_map).collect();
+    let self_protection_map = options
+        .protects_syscalls()
+        .then_some(SelfProtectionSlot::MAP);
+    let writable: Vec<&str> = WRITABLE_MAPS
+        .into_iter()
+        .chain(scope_map)
+        .chain(self_protection_map)
+        .collect();
     freeze_maps(&object, &writable).map_err(OpenError::Freeze)?;
     Ok(object)
 }
 
-fn map_ring_buffers(maps: [(&'static str, Result<Map, BpfMapError>); 3]) -> Result<RingBuffers, BpfMapError> {
-    let [critical, normal, bulk] = maps.map(|(name, map)| RingBuf::try_from(map?).map_err(bpf_maps::failed(name)));
+fn map_ring_buffers(
+    maps: [(&'static str, Result<Map, BpfMapError>); 3],
+) -> Result<RingBuffers, BpfMapError> {
+    let [critical, normal, bulk] =
+        maps.map(|(name, map)| RingBuf::try_from(map?).map_err(bpf_maps::failed(name)));
     Ok(RingBuffers::new(critical?, normal?, bulk?))
 }
 
 fn reasons(capabilities: &CapabilityMatrix) -> String {
-    let reasons: Vec<String> = capabilities.hooks.iter().map(|hook| format!("{}: {}", hook.name, hook.state)).collect();
+    let reasons: Vec<String> = capabilities
+        .hooks
+        .iter()
+        .map(|hook| format!("{}: {}", hook.name, hook.state))
+        .collect();
     reasons.join("; ")
 }
 
@@ -423,10 +490,21 @@ mod tests {
     #[test]
     fn constants_exist_in_the_object() {
         let constants = Constants::new(&KernelOptions::default(), CgroupScope::default());
-        let short = constants.short.map(|(name, _)| (name, ([0; 4].as_slice(), true)));
-        let long = constants.long.map(|(name, _)| (name, ([0; 8].as_slice(), true)));
+        let short = constants
+            .short
+            .map(|(name, _)| (name, ([0; 4].as_slice(), true)));
+        let long = constants
+            .long
+            .map(|(name, _)| (name, ([0; 8].as_slice(), true)));
         let mut object = aya_obj::Object::parse(tiercel_ebpf::SENSOR.portable()).unwrap();
-        object.patch_map_data(short.into_iter().chain(long).collect()).unwrap();
-        assert!(constants.ring_bytes.iter().all(|(name, _)| object.maps.contains_key(*name)));
+        object
+            .patch_map_data(short.into_iter().chain(long).collect())
+            .unwrap();
+        assert!(
+            constants
+                .ring_bytes
+                .iter()
+                .all(|(name, _)| object.maps.contains_key(*name))
+        );
     }
 }

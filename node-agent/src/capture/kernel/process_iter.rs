@@ -55,11 +55,20 @@ impl ProcessIter {
         let program = program(&mut self.object)?;
         let link = program.attach()?;
         let mut records = Vec::new();
-        program.take_link(link)?.into_file()?.read_to_end(&mut records)?;
-        Ok(records.chunks_exact(size_of::<RunningProcess>()).filter_map(RunningProcess::read).collect())
+        program
+            .take_link(link)?
+            .into_file()?
+            .read_to_end(&mut records)?;
+        Ok(records
+            .chunks_exact(size_of::<RunningProcess>())
+            .filter_map(RunningProcess::read)
+            .collect())
     }
 }
 
 fn program(object: &mut Ebpf) -> Result<&mut Iter, ProgramError> {
-    object.program_mut(PROGRAM).ok_or(ProgramError::NotLoaded)?.try_into()
+    object
+        .program_mut(PROGRAM)
+        .ok_or(ProgramError::NotLoaded)?
+        .try_into()
 }

@@ -24,7 +24,10 @@ use crate::capture::BpfObjects;
 type Program = (&'static str, &'static str);
 
 /// In the order in which they are attached.
-const PROGRAMS: [Program; 2] = [("on_executed", "sched_process_exec"), ("on_signal", "signal_generate")];
+const PROGRAMS: [Program; 2] = [
+    ("on_executed", "sched_process_exec"),
+    ("on_signal", "signal_generate"),
+];
 
 /// The only program that adds cost to every system call.
 const SYSCALL_PROGRAM: Program = ("on_call", "sys_exit");
@@ -119,13 +122,18 @@ impl SelfProtectionPrograms {
         level: SelfProtectionLevel,
         enforce: bool,
     ) -> Result<Self, SelfProtectionError> {
-        let mut object =
-            loader.load(if enforce { tiercel_ebpf::ENFORCEMENT } else { tiercel_ebpf::SELF_PROTECTION })?;
+        let mut object = loader.load(if enforce {
+            tiercel_ebpf::ENFORCEMENT
+        } else {
+            tiercel_ebpf::SELF_PROTECTION
+        })?;
         freeze_maps(&object, &[OWN_MAP_NAME])?;
         let syscalls = (level == SelfProtectionLevel::Syscalls).then_some(SYSCALL_PROGRAM);
         for program @ (name, tracepoint) in PROGRAMS.into_iter().chain(syscalls) {
             let found = find::<BtfTracePoint>(&mut object, name);
-            found.and_then(|found| found.load(tracepoint, loader.btf)).map_err(attach_error(program))?;
+            found
+                .and_then(|found| found.load(tracepoint, loader.btf))
+                .map_err(attach_error(program))?;
         }
         Ok(Self { object, slot: None })
     }
@@ -137,11 +145,16 @@ impl SelfProtection {
     /// # Errors
     /// If the kernel rejects one of them.
     pub(crate) fn attach(programs: SelfProtectionPrograms) -> Result<Self, SelfProtectionError> {
-        let SelfProtectionPrograms { mut object, mut slot } = programs;
+        let SelfProtectionPrograms {
+            mut object,
+            mut slot,
+        } = programs;
         for program in PROGRAMS {
             attach(&mut object, program)?;
         }
-        if find::<BtfTracePoint>(&mut object, SYSCALL_PROGRAM.0).is_ok_and(|program| program.fd().is_ok()) {
+        if find::<BtfTracePoint>(&mut object, SYSCALL_PROGRAM.0)
+            .is_ok_and(|program| program.fd().is_ok())
+        {
             watch_syscalls(&mut object, slot.as_mut())?;
         }
         let mut protection = Self {
@@ -171,7 +184,9 @@ impl SelfProtection {
 
     /// Returns the next event, if there is one.
     pub(crate) fn next(&mut self) -> Option<TamperEvent> {
-        self.events.next().and_then(|record| TamperEvent::read(&record))
+        self.events
+            .next()
+            .and_then(|record| TamperEvent::read(&record))
     }
 
     /// Returns the number of events since the start that were not reported for a reason, one of `UNREPORTED_*`.
@@ -185,24 +200,46 @@ impl SelfProtection {
     }
 
     /// Updates the threads and BPF objects that the BPF programs treat as the agent's own.
-    pub(crate) fn update_own_objects(&mut self, objects: &BpfObjects) -> Result<(), SelfProtectionError> {
+    pub(crate) fn update_own_objects(
+        &mut self,
+        objects: &BpfObjects,
+    ) -> Result<(), SelfProtectionError> {
         let threads = std::fs::read_dir(crate::host_files::host_proc().join("self/task"))?
-            .filter_map(|entry| Some((OWN_THREAD, entry.ok()?.file_name().to_str()?.parse().ok()?)));
+            .filter_map(|entry| {
+                Some((OWN_THREAD, entry.ok()?.file_name().to_str()?.parse().ok()?))
+            });
         let objects = [
             vec![(OWN_PARENT, std::os::unix::process::parent_id())],
-            objects.programs.iter().map(|id| (OWN_PROGRAM, *id)).collect(),
+            objects
+                .programs
+                .iter()
+                .map(|id| (OWN_PROGRAM, *id))
+                .collect(),
             objects.maps.iter().map(|id| (OWN_MAP, *id)).collect(),
             objects.links.iter().map(|id| (OWN_LINK, *id)).collect(),
         ];
         let current: BTreeSet<(u32, u32)> = threads.chain(objects.into_iter().flatten()).collect();
         // Read each time, because another process can have changed the map.
-        let stored =
-            self.own.keys().map(|key| key.map(|key| (key.0.kind, key.0.id))).collect::<Result<BTreeSet<_>, _>>()?;
+        let stored = self
+            .own
+            .keys()
+            .map(|key| key.map(|key| (key.0.kind, key.0.id)))
+            .collect::<Result<BTreeSet<_>, _>>()?;
         for (kind, id) in stored.difference(&current) {
-            self.own.remove(&MapValue(OwnObject { kind: *kind, id: *id }))?;
+            self.own.remove(&MapValue(OwnObject {
+                kind: *kind,
+                id: *id,
+            }))?;
         }
         for (kind, id) in current.difference(&stored) {
-            self.own.insert(MapValue(OwnObject { kind: *kind, id: *id }), 1, 0)?;
+            self.own.insert(
+                MapValue(OwnObject {
+                    kind: *kind,
+                    id: *id,
+                }),
+                1,
+                0,
+            )?;
         }
         Ok(())
     }
@@ -217,18 +254,30 @@ impl AsFd for SelfProtection {
 
 /// Returns the last signal that was sent to the previous run of the agent, from the pinned map.
 pub(crate) fn pinned_signal(path: &Path) -> Option<TamperEvent> {
-    let map = Array::<_, MapValue<TamperEvent>>::try_from(Map::Array(MapData::from_pin(path).ok()?)).ok()?;
-    map.get(&0, 0).ok().map(|value| value.0).filter(|event| event.action != 0)
+    let map =
+        Array::<_, MapValue<TamperEvent>>::try_from(Map::Array(MapData::from_pin(path).ok()?))
+            .ok()?;
+    map.get(&0, 0)
+        .ok()
+        .map(|value| value.0)
+        .filter(|event| event.action != 0)
 }
 
 fn take(object: &mut Ebpf, name: &'static str) -> Result<Map, MapError> {
-    object.take_map(name).ok_or_else(|| MapError::InvalidName { name: name.to_owned() })
+    object.take_map(name).ok_or_else(|| MapError::InvalidName {
+        name: name.to_owned(),
+    })
 }
 
 /// Adds the program for system calls.
-fn watch_syscalls(object: &mut Ebpf, slot: Option<&mut SelfProtectionSlot>) -> Result<(), SelfProtectionError> {
+fn watch_syscalls(
+    object: &mut Ebpf,
+    slot: Option<&mut SelfProtectionSlot>,
+) -> Result<(), SelfProtectionError> {
     match slot {
-        Some(slot) => slot.fill(find(object, SYSCALL_PROGRAM.0).map_err(attach_error(SYSCALL_PROGRAM))?)?,
+        Some(slot) => {
+            slot.fill(find(object, SYSCALL_PROGRAM.0).map_err(attach_error(SYSCALL_PROGRAM))?)?
+        }
         None => attach(object, SYSCALL_PROGRAM)?,
     }
     if let Err(error) = File::open(OWN_MEMORY) {
@@ -238,7 +287,9 @@ fn watch_syscalls(object: &mut Ebpf, slot: Option<&mut SelfProtectionSlot>) -> R
 }
 
 fn attach(object: &mut Ebpf, program: Program) -> Result<(), SelfProtectionError> {
-    find(object, program.0).and_then(BtfTracePoint::attach).map_err(attach_error(program))?;
+    find(object, program.0)
+        .and_then(BtfTracePoint::attach)
+        .map_err(attach_error(program))?;
     Ok(())
 }
 

@@ -20,8 +20,11 @@ impl Merge {
     /// Moves all events up to `horizon_ns` to `batch` in the order of their timestamps; events of one CPU and class
     /// keep their order. Returns their number.
     pub(super) fn release(&mut self, horizon_ns: u64, batch: &mut Vec<KernelEvent>) -> usize {
-        self.pending.sort_by_key(|event| (event.boot_ns, event.cpu, event.sequence));
-        let count = self.pending.partition_point(|event| event.boot_ns <= horizon_ns);
+        self.pending
+            .sort_by_key(|event| (event.boot_ns, event.cpu, event.sequence));
+        let count = self
+            .pending
+            .partition_point(|event| event.boot_ns <= horizon_ns);
         batch.extend(self.pending.drain(..count));
         count
     }
@@ -52,7 +55,9 @@ mod tests {
     #[test]
     fn events_are_sorted_and_those_after_the_horizon_are_kept() {
         let mut merge = Merge::default();
-        [at(30, 0, 2), at(10, 1, 1), at(20, 0, 1), at(20, 1, 2)].into_iter().for_each(|one| merge.push(one));
+        [at(30, 0, 2), at(10, 1, 1), at(20, 0, 1), at(20, 1, 2)]
+            .into_iter()
+            .for_each(|one| merge.push(one));
         let mut batch = Vec::new();
         assert_eq!(merge.release(20, &mut batch), 3);
         let order: Vec<_> = batch.iter().map(|one| (one.boot_ns, one.cpu)).collect();
@@ -60,6 +65,9 @@ mod tests {
         merge.push(at(25, 1, 3));
         batch.clear();
         merge.release(u64::MAX, &mut batch);
-        assert_eq!(batch.iter().map(|one| one.boot_ns).collect::<Vec<_>>(), [25, 30]);
+        assert_eq!(
+            batch.iter().map(|one| one.boot_ns).collect::<Vec<_>>(),
+            [25, 30]
+        );
     }
 }

@@ -34,13 +34,23 @@ pub(super) struct RingBuffers {
 
 impl std::fmt::Debug for RingBuffers {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("RingBuffers").field("malformed", &self.malformed).finish_non_exhaustive()
+        f.debug_struct("RingBuffers")
+            .field("malformed", &self.malformed)
+            .finish_non_exhaustive()
     }
 }
 
 impl RingBuffers {
-    pub(super) fn new(critical: RingBuf<MapData>, normal: RingBuf<MapData>, bulk: RingBuf<MapData>) -> Self {
-        Self { buffers: [bulk, normal, critical], merge: Merge::default(), malformed: 0 }
+    pub(super) fn new(
+        critical: RingBuf<MapData>,
+        normal: RingBuf<MapData>,
+        bulk: RingBuf<MapData>,
+    ) -> Self {
+        Self {
+            buffers: [bulk, normal, critical],
+            merge: Merge::default(),
+            malformed: 0,
+        }
     }
 
     /// Appends the events that are ready in the order of their timestamps, up to the limit of each ring buffer.
@@ -53,11 +63,17 @@ impl RingBuffers {
                 horizon_ns = horizon_ns.min(last_ns.saturating_sub(SETTLE_NS));
             }
         }
-        ReadResult { events: self.merge.release(horizon_ns, batch), progress }
+        ReadResult {
+            events: self.merge.release(horizon_ns, batch),
+            progress,
+        }
     }
 
     pub(super) fn buffer_critical_events(&mut self) {
-        self.read(self.buffers.len() - 1, BUFFERED_MAX.saturating_sub(self.merge.len()));
+        self.read(
+            self.buffers.len() - 1,
+            BUFFERED_MAX.saturating_sub(self.merge.len()),
+        );
     }
 
     /// Reads up to `limit` records of one ring buffer. Returns the time of the last one if there may be more.

@@ -20,7 +20,11 @@ impl Default for PollInterval {
 impl PollInterval {
     /// Updates the interval, given the number of events of the latest read.
     pub(crate) fn update(&mut self, events: usize) {
-        self.0 = if events > 0 { BUSY } else { (self.0 * 2).min(IDLE) };
+        self.0 = if events > 0 {
+            BUSY
+        } else {
+            (self.0 * 2).min(IDLE)
+        };
     }
 
     pub(crate) fn get(&self) -> Duration {

@@ -36,7 +36,10 @@ pub(super) fn read(path: &Path) -> anyhow::Result<(Value, Vec<PathBuf>)> {
 fn parse_file(path: &Path) -> anyhow::Result<Value> {
     let failed = || format!("failed to read {}", path.display());
     if fs::metadata(path).with_context(failed)?.len() > FILE_BYTES_MAX {
-        bail!("{}: file is larger than {FILE_BYTES_MAX} bytes", path.display());
+        bail!(
+            "{}: file is larger than {FILE_BYTES_MAX} bytes",
+            path.display()
+        );
     }
     let text = fs::read_to_string(path).with_context(failed)?;
     let mut tree = parse(&text).with_context(|| format!("failed to parse {}", path.display()))?;
@@ -51,22 +54,34 @@ fn parse_file(path: &Path) -> anyhow::Result<Value> {
 }
 
 fn parse(text: &str) -> anyhow::Result<Value> {
-    let tree: Option<Value> = serde_saphyr::from_str(text).map_err(|error| anyhow!("{}", error.without_snippet()))?;
+    let tree: Option<Value> =
+        serde_saphyr::from_str(text).map_err(|error| anyhow!("{}", error.without_snippet()))?;
     Ok(tree.unwrap_or(Value::Null))
 }
 
 /// Replaces each `init_config` of a plugin that is a mapping in a text.
 pub(super) fn parse_init_configs(tree: &mut Value) {
-    let plugins = tree.get_mut("plugins").and_then(Value::as_array_mut).into_iter().flatten();
+    let plugins = tree
+        .get_mut("plugins")
+        .and_then(Value::as_array_mut)
+        .into_iter()
+        .flatten();
     for config in plugins.filter_map(|plugin| plugin.get_mut("init_config")) {
-        if let Some(parsed) = config.as_str().and_then(|text| parse(text).ok()).filter(Value::is_object) {
+        if let Some(parsed) = config
+            .as_str()
+            .and_then(|text| parse(text).ok())
+            .filter(Value::is_object)
+        {
             *config = parsed;
         }
     }
 }
 
 fn additional_files(tree: &Value) -> anyhow::Result<Vec<(PathBuf, Strategy)>> {
-    let entries = tree.get("config_files").and_then(Value::as_array).map_or(&[][..], Vec::as_slice);
+    let entries = tree
+        .get("config_files")
+        .and_then(Value::as_array)
+        .map_or(&[][..], Vec::as_slice);
     entries
         .iter()
         .map(|entry| {
@@ -86,13 +101,21 @@ fn additional_files(tree: &Value) -> anyhow::Result<Vec<(PathBuf, Strategy)>> {
 /// Returns the files of a directory in alphabetical order, or none if it does not exist.
 fn expand(path: &Path) -> anyhow::Result<Vec<PathBuf>> {
     if !path.is_dir() {
-        return Ok(if path.exists() { vec![path.to_owned()] } else { Vec::new() });
+        return Ok(if path.exists() {
+            vec![path.to_owned()]
+        } else {
+            Vec::new()
+        });
     }
     let failed = || format!("failed to read {}", path.display());
     let mut files = Vec::new();
     for entry in fs::read_dir(path).with_context(failed)? {
         let path = entry.with_context(failed)?.path();
-        if path.is_file() && path.extension().is_some_and(|extension| extension == "yaml" || extension == "yml") {
+        if path.is_file()
+            && path
+                .extension()
+                .is_some_and(|extension| extension == "yaml" || extension == "yml")
+        {
             files.push(path);
         }
     }
@@ -101,7 +124,9 @@ fn expand(path: &Path) -> anyhow::Result<Vec<PathBuf>> {
 }
 
 fn merge(tree: &mut Value, other: Value, strategy: Strategy) {
-    let (Value::Object(tree), Value::Object(other)) = (tree, other) else { return };
+    let (Value::Object(tree), Value::Object(other)) = (tree, other) else {
+        return;
+    };
     for (key, value) in other {
         match (strategy, tree.get_mut(&key), value) {
             // Only the first file can name additional ones.
@@ -121,8 +146,12 @@ fn expand_variables(value: &mut Value, variable: &impl Fn(&str) -> Option<String
                 *text = expanded(text, variable);
             }
         }
-        Value::Array(items) => items.iter_mut().for_each(|item| expand_variables(item, variable)),
-        Value::Object(entries) => entries.values_mut().for_each(|entry| expand_variables(entry, variable)),
+        Value::Array(items) => items
+            .iter_mut()
+            .for_each(|item| expand_variables(item, variable)),
+        Value::Object(entries) => entries
+            .values_mut()
+            .for_each(|entry| expand_variables(entry, variable)),
         Value::Null | Value::Bool(_) | Value::Number(_) => {}
     }
 }
@@ -131,7 +160,9 @@ fn expanded(text: &str, variable: &impl Fn(&str) -> Option<String>) -> String {
     let mut result = String::new();
     let mut rest = text;
     while let Some(start) = rest.find("${") {
-        let Some(length) = rest[start..].find('}') else { break };
+        let Some(length) = rest[start..].find('}') else {
+            break;
+        };
         let token = &rest[start..=start + length];
         match rest[..start].strip_suffix('$') {
             Some(before) => result.extend([before, token]),
@@ -156,7 +187,11 @@ enum Step {
 
 /// Applies one `-o key.sub[0].other=value`.
 pub(super) fn assign(tree: &mut Value, option: &str) -> anyhow::Result<()> {
-    let wrong = || format!("Error parsing config option \"{option}\". Must be of the form key=val or key.subkey=val");
+    let wrong = || {
+        format!(
+            "Error parsing config option \"{option}\". Must be of the form key=val or key.subkey=val"
+        )
+    };
     let (path, text) = option.split_once('=').with_context(wrong)?;
     let steps = steps(path).with_context(wrong)?;
     let value = if text.starts_with(['{', '[']) {
@@ -183,8 +218,15 @@ fn steps(path: &str) -> Option<Vec<Step>> {
             '.' => finish(&mut key, &mut steps),
             '[' => {
                 finish(&mut key, &mut steps);
-                let index: String = characters.by_ref().take_while(|character| *character != ']').collect();
-                steps.push(if index.is_empty() { Step::Next } else { Step::Index(index.trim().parse().ok()?) });
+                let index: String = characters
+                    .by_ref()
+                    .take_while(|character| *character != ']')
+                    .collect();
+                steps.push(if index.is_empty() {
+                    Step::Next
+                } else {
+                    Step::Index(index.trim().parse().ok()?)
+                });
             }
             other => key.push(other),
         }
@@ -204,7 +246,11 @@ fn set(target: &mut Value, steps: &[Step], value: Value) {
                 *target = Value::Object(Map::new());
             }
             let entries = target.as_object_mut().expect("the value was just created");
-            set(entries.entry(key.clone()).or_insert(Value::Null), rest, value);
+            set(
+                entries.entry(key.clone()).or_insert(Value::Null),
+                rest,
+                value,
+            );
         }
         Step::Index(_) | Step::Next => {
             if !target.is_array() {
@@ -216,7 +262,11 @@ fn set(target: &mut Value, steps: &[Step], value: Value) {
                 Step::Index(index) if *index < items.len() => set(&mut items[*index], rest, value),
                 Step::Index(_) | Step::Next | Step::Key(_) => {
                     items.push(Value::Null);
-                    set(items.last_mut().expect("an item was just added"), rest, value);
+                    set(
+                        items.last_mut().expect("an item was just added"),
+                        rest,
+                        value,
+                    );
                 }
             }
         }
@@ -229,8 +279,11 @@ mod tests {
 
     #[track_caller]
     fn check(options: &[&str], expected: &str) {
-        let mut tree = parse("a: {b: [1, 2]}\nappend_output: [{suggested_output: true}]\n").unwrap();
-        options.iter().for_each(|option| assign(&mut tree, option).unwrap());
+        let mut tree =
+            parse("a: {b: [1, 2]}\nappend_output: [{suggested_output: true}]\n").unwrap();
+        options
+            .iter()
+            .for_each(|option| assign(&mut tree, option).unwrap());
         assert_eq!(tree.to_string(), expected);
     }
 
@@ -238,8 +291,14 @@ mod tests {
     fn options_set_all_kinds_of_keys() {
         let rest = r#""append_output":[{"suggested_output":true}]"#;
         check(&["a.b[0]=x"], &format!(r#"{{"a":{{"b":["x",2]}},{rest}}}"#));
-        check(&["a.b[]=x"], &format!(r#"{{"a":{{"b":[1,2,"x"]}},{rest}}}"#));
-        check(&["a.c\\.d=x"], &format!(r#"{{"a":{{"b":[1,2],"c.d":"x"}},{rest}}}"#));
+        check(
+            &["a.b[]=x"],
+            &format!(r#"{{"a":{{"b":[1,2,"x"]}},{rest}}}"#),
+        );
+        check(
+            &["a.c\\.d=x"],
+            &format!(r#"{{"a":{{"b":[1,2],"c.d":"x"}},{rest}}}"#),
+        );
         check(
             &["rules[].disable.rule=*", "rules[].enable.tag=x"],
             &format!(
@@ -283,12 +342,17 @@ mod tests {
             ("add-only", r#""list":[1],"text":"old","more":true"#),
         ] {
             let more = path("more.yaml");
-            let first =
-                format!("config_files: [{{path: {}, strategy: {strategy}}}]\nlist: [1]\ntext: old\n", more.display());
+            let first = format!(
+                "config_files: [{{path: {}, strategy: {strategy}}}]\nlist: [1]\ntext: old\n",
+                more.display()
+            );
             fs::write(path("falco.yaml"), first).unwrap();
             fs::write(&more, "list: [2]\ntext: new\nmore: true\n").unwrap();
             let (tree, files) = read(&path("falco.yaml")).unwrap();
-            assert!(tree.to_string().ends_with(&format!("{expected}}}")), "{strategy}: {tree}");
+            assert!(
+                tree.to_string().ends_with(&format!("{expected}}}")),
+                "{strategy}: {tree}"
+            );
             assert_eq!(files.len(), 2);
         }
     }

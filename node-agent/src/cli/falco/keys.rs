@@ -55,25 +55,34 @@ impl Usage {
             Value::Null => {}
             Value::Array(items) => items.iter().for_each(|item| self.check(path, item)),
             Value::Object(entries) => {
-                entries
-                    .iter()
-                    .for_each(|(key, entry)| self.check(format!("{path}.{key}").trim_start_matches('.'), entry));
+                entries.iter().for_each(|(key, entry)| {
+                    self.check(format!("{path}.{key}").trim_start_matches('.'), entry)
+                });
             }
             Value::Bool(_) | Value::Number(_) | Value::String(_) => {
-                self.warnings.borrow_mut().extend(warning(path, &scalar(value).unwrap_or_default()));
+                self.warnings
+                    .borrow_mut()
+                    .extend(warning(path, &scalar(value).unwrap_or_default()));
             }
         }
     }
 }
 
 fn warning(path: &str, value: &str) -> Option<String> {
-    let mut defaults = DEFAULTS.split(' ').filter_map(|entry| entry.strip_prefix(path)?.strip_prefix('=')).peekable();
+    let mut defaults = DEFAULTS
+        .split(' ')
+        .filter_map(|entry| entry.strip_prefix(path)?.strip_prefix('='))
+        .peekable();
     if defaults.peek().is_none() {
-        return Some(format!("{path} has no effect: the key is unknown, misspelt or of the wrong type"));
+        return Some(format!(
+            "{path} has no effect: the key is unknown, misspelt or of the wrong type"
+        ));
     }
     let is_example = |default: &str| default == "jq*" && value.ends_with("/services/XXX");
     let is_default = defaults.any(|default| default == value || is_example(default));
-    (!is_default).then(|| format!("{path} has no effect: it is not supported, or its section is not enabled"))
+    (!is_default).then(|| {
+        format!("{path} has no effect: it is not supported, or its section is not enabled")
+    })
 }
 
 fn address(value: &Value) -> usize {
@@ -89,8 +98,12 @@ pub(super) struct Keys<'a> {
 
 impl<'a> Keys<'a> {
     pub(super) fn get(self, path: &str) -> Option<Self> {
-        let found = path.split('.').try_fold(self.tree, |value, key| value.get(key));
-        found.filter(|value| !value.is_null()).map(|tree| Self { tree, ..self })
+        let found = path
+            .split('.')
+            .try_fold(self.tree, |value, key| value.get(key));
+        found
+            .filter(|value| !value.is_null())
+            .map(|tree| Self { tree, ..self })
     }
 
     /// Returns the whole tree, which then counts as read.
@@ -112,7 +125,9 @@ impl<'a> Keys<'a> {
     }
 
     pub(super) fn boolean(self, path: &str, default: bool) -> anyhow::Result<bool> {
-        let Some(text) = self.text(path) else { return Ok(default) };
+        let Some(text) = self.text(path) else {
+            return Ok(default);
+        };
         match text.to_ascii_lowercase().as_str() {
             "true" | "yes" | "on" | "y" => Ok(true),
             "false" | "no" | "off" | "n" => Ok(false),
@@ -121,21 +136,29 @@ impl<'a> Keys<'a> {
     }
 
     pub(super) fn number<T: std::str::FromStr>(self, path: &str, default: T) -> anyhow::Result<T> {
-        let Some(text) = self.text(path) else { return Ok(default) };
-        text.parse().map_err(|_| anyhow!("{path}: expected a number, found `{text}`"))
+        let Some(text) = self.text(path) else {
+            return Ok(default);
+        };
+        text.parse()
+            .map_err(|_| anyhow!("{path}: expected a number, found `{text}`"))
     }
 
     /// Returns the items of a list. A single value counts as a list with one item.
     pub(super) fn list(self, path: &str) -> Vec<Self> {
-        let Some(found) = self.get(path) else { return Vec::new() };
-        found
-            .tree
-            .as_array()
-            .map_or_else(|| vec![found], |items| items.iter().map(|tree| Self { tree, ..self }).collect())
+        let Some(found) = self.get(path) else {
+            return Vec::new();
+        };
+        found.tree.as_array().map_or_else(
+            || vec![found],
+            |items| items.iter().map(|tree| Self { tree, ..self }).collect(),
+        )
     }
 
     pub(super) fn texts(self, path: &str) -> Vec<String> {
-        self.list(path).into_iter().filter_map(Self::scalar).collect()
+        self.list(path)
+            .into_iter()
+            .filter_map(Self::scalar)
+            .collect()
     }
 
     /// Returns the keys of this mapping whose values are scalars.

@@ -12,28 +12,46 @@ use tiercel_detection::field::{ArgumentRule, Class, Field, FieldFlags, FieldId};
 use super::arguments::ListFormat;
 
 /// Prints the fields of a source, or of all sources if it is empty. Omits hidden and deprecated fields.
-pub(super) fn fields(out: &mut impl Write, source: &str, names_only: bool, format: ListFormat) -> anyhow::Result<()> {
+pub(super) fn fields(
+    out: &mut impl Write,
+    source: &str,
+    names_only: bool,
+    format: ListFormat,
+) -> anyhow::Result<()> {
     let source = match (source, EventSource::from_name(source)) {
         ("", _) => None,
         (_, Some(source)) => Some(source),
         (other, None) => bail!("Value for --list must be a valid source type, found '{other}'"),
     };
-    let listed = |field: &&Field| !(field.flags.has(FieldFlags::HIDDEN) || field.flags.has(FieldFlags::DEPRECATED));
+    let listed = |field: &&Field| {
+        !(field.flags.has(FieldFlags::HIDDEN) || field.flags.has(FieldFlags::DEPRECATED))
+    };
     let of_source = FieldId::all().filter(|id| source.is_none_or(|source| id.is_of(source)));
     let fields: Vec<&Field> = of_source.map(FieldId::field).filter(listed).collect();
     if names_only {
-        fields.iter().try_for_each(|field| writeln!(out, "{}", field.name))?;
+        fields
+            .iter()
+            .try_for_each(|field| writeln!(out, "{}", field.name))?;
         return Ok(());
     }
     let mut classes: Vec<Class> = fields.iter().map(|field| field.class).collect();
     classes.sort_unstable();
     classes.dedup();
-    let classes = classes
-        .into_iter()
-        .map(|class| (class, fields.iter().copied().filter(|field| field.class == class).collect::<Vec<_>>()));
+    let classes = classes.into_iter().map(|class| {
+        (
+            class,
+            fields
+                .iter()
+                .copied()
+                .filter(|field| field.class == class)
+                .collect::<Vec<_>>(),
+        )
+    });
     match format {
         ListFormat::Json => {
-            let classes: Vec<_> = classes.map(|(class, fields)| class_json(class, &fields)).collect();
+            let classes: Vec<_> = classes
+                .map(|(class, fields)| class_json(class, &fields))
+                .collect();
             writeln!(out, "{}", json!({"fieldclasses": classes}))?;
         }
         ListFormat::Text => {
@@ -45,17 +63,30 @@ pub(super) fn fields(out: &mut impl Write, source: &str, names_only: bool, forma
                     class.title()
                 )?;
                 for field in fields {
-                    writeln!(out, "{:<30}  ({}) {}", field.name, field.type_name, field.description)?;
+                    writeln!(
+                        out,
+                        "{:<30}  ({}) {}",
+                        field.name, field.type_name, field.description
+                    )?;
                 }
                 writeln!(out)?;
             }
         }
         ListFormat::Markdown => {
             for (class, fields) in classes {
-                writeln!(out, "## Field Class: {} ({})\n", prefix(&fields), class.title())?;
+                writeln!(
+                    out,
+                    "## Field Class: {} ({})\n",
+                    prefix(&fields),
+                    class.title()
+                )?;
                 writeln!(out, "Name | Type | Description\n:----|:-----|:-----------")?;
                 for field in fields {
-                    writeln!(out, "`{}` | {} | {}", field.name, field.type_name, field.description)?;
+                    writeln!(
+                        out,
+                        "`{}` | {} | {}",
+                        field.name, field.type_name, field.description
+                    )?;
                 }
                 writeln!(out)?;
             }
@@ -66,7 +97,10 @@ pub(super) fn fields(out: &mut impl Write, source: &str, names_only: bool, forma
 
 /// Returns the common prefix of the field names.
 fn prefix<'a>(fields: &[&'a Field]) -> &'a str {
-    fields.first().and_then(|field| field.name.split('.').next()).unwrap_or_default()
+    fields
+        .first()
+        .and_then(|field| field.name.split('.').next())
+        .unwrap_or_default()
 }
 
 fn class_json(class: Class, fields: &[&Field]) -> Value {
@@ -76,8 +110,14 @@ fn class_json(class: Class, fields: &[&Field]) -> Value {
 
 /// Returns the sources whose events have fields of the class.
 fn sources(class: Class) -> Vec<&'static str> {
-    let has = |source: EventSource| FieldId::all().any(|id| id.field().class == class && id.is_of(source));
-    EventSource::ALL.into_iter().filter(|source| has(*source)).map(EventSource::name).collect()
+    let has = |source: EventSource| {
+        FieldId::all().any(|id| id.field().class == class && id.is_of(source))
+    };
+    EventSource::ALL
+        .into_iter()
+        .filter(|source| has(*source))
+        .map(EventSource::name)
+        .collect()
 }
 
 fn field_json(field: &Field) -> Value {
@@ -113,15 +153,29 @@ pub(super) fn events(out: &mut impl Write, format: ListFormat) -> io::Result<()>
 /// Prints the event types that the agent does not capture.
 pub(super) fn ignored(out: &mut impl Write) -> io::Result<()> {
     writeln!(out, "Ignored syscall(s):")?;
-    recorded_kinds().complement().iter().try_for_each(|kind| writeln!(out, "- {}", kind.name()))
+    recorded_kinds()
+        .complement()
+        .iter()
+        .try_for_each(|kind| writeln!(out, "- {}", kind.name()))
 }
 
 /// Prints rules with their descriptions.
-pub(super) fn rules<'a>(out: &mut impl Write, rules: impl Iterator<Item = &'a Rule>) -> io::Result<()> {
-    writeln!(out, "{:<50} Description\n{:<50} -----------", "Rule", "----")?;
+pub(super) fn rules<'a>(
+    out: &mut impl Write,
+    rules: impl Iterator<Item = &'a Rule>,
+) -> io::Result<()> {
+    writeln!(
+        out,
+        "{:<50} Description\n{:<50} -----------",
+        "Rule", "----"
+    )?;
     for rule in rules {
         for (index, line) in wrapped(&rule.description).iter().enumerate() {
-            writeln!(out, "{:<50} {line}", if index == 0 { &*rule.name } else { "" })?;
+            writeln!(
+                out,
+                "{:<50} {line}",
+                if index == 0 { &*rule.name } else { "" }
+            )?;
         }
     }
     Ok(())

@@ -23,8 +23,15 @@ pub(super) fn start(settings: &Settings, verbose: bool) {
     // Falco's log does not contain messages of libraries at these levels.
     let others = if level == "off" { "off" } else { "warn" };
     let filter = EnvFilter::new(format!("{others},tiercel_agent={level}"));
-    let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(io::stderr).with_ansi(false);
-    builder.with_level(false).with_target(false).with_timer(FalcoTime(settings.time_format)).init();
+    let builder = tracing_subscriber::fmt()
+        .with_env_filter(filter)
+        .with_writer(io::stderr)
+        .with_ansi(false);
+    builder
+        .with_level(false)
+        .with_target(false)
+        .with_timer(FalcoTime(settings.time_format))
+        .init();
 }
 
 /// `Wed Nov 25 04:00:29 2026:` or, in UTC, `2026-11-25T04:00:29+0000:`.

@@ -43,22 +43,37 @@ fn execute(arguments: &Arguments) -> anyhow::Result<bool> {
     // Not locked, because the output thread writes to stdout as well.
     let out = &mut io::stdout();
     let falco = FalcoConfig::read(arguments)?;
-    let FalcoConfig { tree, files, settings, .. } = &falco;
+    let FalcoConfig {
+        tree,
+        files,
+        settings,
+        ..
+    } = &falco;
     log::start(settings, arguments.verbose);
     if let Some(result) = print_information(out, arguments, settings) {
         return result;
     }
-    info!("Falco version: {} (tiercel-agent {})", versions::FALCO_VERSION, env!("CARGO_PKG_VERSION"));
+    info!(
+        "Falco version: {} (tiercel-agent {})",
+        versions::FALCO_VERSION,
+        env!("CARGO_PKG_VERSION")
+    );
     info!("Falco initialized with configuration files:");
     files.iter().for_each(|file| info!("   {}", file.display()));
-    settings.warnings.iter().for_each(|warning| warn!("{warning}"));
+    settings
+        .warnings
+        .iter()
+        .for_each(|warning| warn!("{warning}"));
     if !arguments.validate.is_empty() {
         return validate(out, &rules::read(&arguments.validate)?, settings);
     }
     let selected = falco.rules()?;
     let texts = rules::read(&selected.files)?;
     if arguments.support {
-        let texts: Vec<_> = texts.into_iter().map(|file| (file.name.into(), file.text)).collect();
+        let texts: Vec<_> = texts
+            .into_iter()
+            .map(|file| (file.name.into(), file.text))
+            .collect();
         writeln!(out, "{}", versions::support(tree, &texts))?;
         return Ok(true);
     }
@@ -82,15 +97,23 @@ fn execute(arguments: &Arguments) -> anyhow::Result<bool> {
 }
 
 /// Executes the flags that need no rules.
-fn print_information(out: &mut impl Write, arguments: &Arguments, settings: &Settings) -> Option<anyhow::Result<bool>> {
+fn print_information(
+    out: &mut impl Write,
+    arguments: &Arguments,
+    settings: &Settings,
+) -> Option<anyhow::Result<bool>> {
     let format = arguments.list_format(settings.json_output);
     let result = if arguments.version {
         versions::print(out, settings.json_output).map_err(Into::into)
     } else if arguments.page_size {
-        let size = nix::unistd::sysconf(nix::unistd::SysconfVar::PAGE_SIZE).ok().flatten();
+        let size = nix::unistd::sysconf(nix::unistd::SysconfVar::PAGE_SIZE)
+            .ok()
+            .flatten();
         writeln!(out, "{}", size.unwrap_or_default()).map_err(Into::into)
     } else if arguments.config_schema || arguments.rule_schema {
-        Err(anyhow::anyhow!("JSON schemas are not supported; use `tiercel-agent rules check` to find unknown keys"))
+        Err(anyhow::anyhow!(
+            "JSON schemas are not supported; use `tiercel-agent rules check` to find unknown keys"
+        ))
     } else if arguments.ignored_events {
         lists::ignored(out).map_err(Into::into)
     } else if let Some(source) = &arguments.list {
@@ -133,13 +156,28 @@ fn load(files: &[RuleFile], settings: &Settings) -> anyhow::Result<RuleSet> {
 fn log_warnings(report: &LoadReport) {
     for file in report.files.iter().filter(|file| !file.warnings.is_empty()) {
         let warnings: Vec<_> = file.warnings.iter().map(ToString::to_string).collect();
-        warn!("{}: Ok, with warnings\n{} Warnings:\n{}", file.name, warnings.len(), warnings.join("\n"));
+        warn!(
+            "{}: Ok, with warnings\n{} Warnings:\n{}",
+            file.name,
+            warnings.len(),
+            warnings.join("\n")
+        );
     }
 }
 
-fn describe(out: &mut impl Write, arguments: &Arguments, rules: &RuleSet, as_json: bool) -> anyhow::Result<bool> {
+fn describe(
+    out: &mut impl Write,
+    arguments: &Arguments,
+    rules: &RuleSet,
+    as_json: bool,
+) -> anyhow::Result<bool> {
     let name = arguments.describe_rule.as_deref();
-    let selected = || rules.rules().iter().filter(|rule| name.is_none_or(|name| *rule.name == *name));
+    let selected = || {
+        rules
+            .rules()
+            .iter()
+            .filter(|rule| name.is_none_or(|name| *rule.name == *name))
+    };
     if let Some(name) = name
         && selected().next().is_none()
     {
@@ -153,11 +191,19 @@ fn describe(out: &mut impl Write, arguments: &Arguments, rules: &RuleSet, as_jso
 }
 
 /// Runs the agent, or evaluates files if there is no live source. Returns false if a simulated drop has ended the run.
-fn detect(falco: FalcoConfig, config: &Config, rules: RuleSet) -> anyhow::Result<(Statistics, bool)> {
+fn detect(
+    falco: FalcoConfig,
+    config: &Config,
+    rules: RuleSet,
+) -> anyhow::Result<(Statistics, bool)> {
     let settings = &falco.settings;
     match (settings.syscalls, &settings.engine) {
-        (true, EngineKind::Replay(file)) => return replay::run(config, rules, Some(file), settings.simulate_drops),
-        (false, _) if config.kubernetes_audit.reads_old_events => return replay::run(config, rules, None, false),
+        (true, EngineKind::Replay(file)) => {
+            return replay::run(config, rules, Some(file), settings.simulate_drops);
+        }
+        (false, _) if config.kubernetes_audit.reads_old_events => {
+            return replay::run(config, rules, None, false);
+        }
         _ if settings.simulate_drops => {
             warn!("syscall_event_drops.simulate_drops has no effect without a capture file")
         }

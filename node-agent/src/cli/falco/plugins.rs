@@ -15,8 +15,12 @@ const AUDIT: &str = "k8saudit";
 pub(super) const CERTIFICATE: &str = "/etc/falco/falco.pem";
 
 /// The engines of the container plugin, with the protocols of their sockets.
-const ENGINES: [(&str, Engine); 4] =
-    [("docker", Engine::Docker), ("podman", Engine::Podman), ("cri", Engine::Cri), ("containerd", Engine::Cri)];
+const ENGINES: [(&str, Engine); 4] = [
+    ("docker", Engine::Docker),
+    ("podman", Engine::Podman),
+    ("cri", Engine::Cri),
+    ("containerd", Engine::Cri),
+];
 
 /// The settings of all plugins.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -52,11 +56,16 @@ pub(super) enum AuditInput {
 impl Plugins {
     pub(super) fn read(keys: Keys<'_>) -> anyhow::Result<Self> {
         let entries = keys.list("plugins").into_iter();
-        let mut entries: Vec<_> = entries.map(|entry| (entry.text("name").unwrap_or_default(), entry)).collect();
+        let mut entries: Vec<_> = entries
+            .map(|entry| (entry.text("name").unwrap_or_default(), entry))
+            .collect();
         let loaded = match keys.get("load_plugins") {
             None => entries.iter().map(|(name, _)| name.clone()).collect(),
             Some(names) if names.tree.is_array() => keys.texts("load_plugins"),
-            Some(other) => bail!("load_plugins: expected a list of names, found {}", other.tree),
+            Some(other) => bail!(
+                "load_plugins: expected a list of names, found {}",
+                other.tree
+            ),
         };
         let mut plugins = Self::default();
         // The fields of containers are always there.
@@ -64,13 +73,19 @@ impl Plugins {
             plugins.read_container(entry)?;
         }
         for name in &loaded {
-            match (name.as_str(), entries.iter().find(|(known, _)| known == name)) {
+            match (
+                name.as_str(),
+                entries.iter().find(|(known, _)| known == name),
+            ) {
                 // Built-in plugins need no entry with the path of their library.
                 ("container" | "json", _) => {}
-                (_, None) => bail!("Cannot load plugin '{name}': plugin config not found for given name"),
+                (_, None) => {
+                    bail!("Cannot load plugin '{name}': plugin config not found for given name")
+                }
                 (AUDIT, Some((_, entry))) => plugins.audit = Some(parse_entry(*entry)?),
                 ("k8smeta", Some((_, entry))) => {
-                    plugins.kubernetes_node = Some(entry.text("init_config.nodeName").unwrap_or_default());
+                    plugins.kubernetes_node =
+                        Some(entry.text("init_config.nodeName").unwrap_or_default());
                 }
                 (_, Some((_, entry))) => {
                     entry.take();
@@ -81,21 +96,33 @@ impl Plugins {
         }
         for (name, entry) in entries.iter().filter(|(name, _)| !loaded.contains(name)) {
             entry.take();
-            keys.warn(format!("plugins.name: {name} has no effect: it is not in load_plugins"));
+            keys.warn(format!(
+                "plugins.name: {name} has no effect: it is not in load_plugins"
+            ));
         }
         Ok(plugins)
     }
 
     fn read_container(&mut self, entry: Keys<'_>) -> anyhow::Result<()> {
         const LIMIT: &str = "init_config.label_max_len";
-        self.label_max_len = entry.get(LIMIT).map(|_| entry.number(LIMIT, 0)).transpose()?;
+        self.label_max_len = entry
+            .get(LIMIT)
+            .map(|_| entry.number(LIMIT, 0))
+            .transpose()?;
         for (name, engine) in ENGINES {
-            let Some(keys) = entry.get(&format!("init_config.engines.{name}")) else { continue };
+            let Some(keys) = entry.get(&format!("init_config.engines.{name}")) else {
+                continue;
+            };
             let is_enabled = keys.boolean("enabled", true)?;
-            let sockets = if is_enabled { keys.texts("sockets") } else { Vec::new() };
+            let sockets = if is_enabled {
+                keys.texts("sockets")
+            } else {
+                Vec::new()
+            };
             // The sockets of containerd are among those of CRI, which stay if only that engine is disabled.
             if !sockets.is_empty() || !is_enabled && name != "containerd" {
-                self.sockets.push((engine, sockets.into_iter().map(PathBuf::from).collect()));
+                self.sockets
+                    .push((engine, sockets.into_iter().map(PathBuf::from).collect()));
             }
         }
         Ok(())
@@ -105,14 +132,22 @@ impl Plugins {
 fn parse_entry(entry: Keys<'_>) -> anyhow::Result<AuditInput> {
     let parameters = entry.text("open_params").unwrap_or_default();
     let parameters = parameters.trim();
-    let certificate =
-        || Some(entry.text("init_config.sslCertificate").unwrap_or_else(|| CERTIFICATE.to_owned()).into());
+    let certificate = || {
+        Some(
+            entry
+                .text("init_config.sslCertificate")
+                .unwrap_or_else(|| CERTIFICATE.to_owned())
+                .into(),
+        )
+    };
     match parameters.split_once("://") {
         Some(("http", rest)) => webhook(rest, None),
         Some(("https", rest)) => webhook(rest, certificate()),
         Some(("tail", path)) => Ok(AuditInput::Tail(path.into())),
         Some((scheme, _)) => bail!("plugin {AUDIT}: scheme \"{scheme}\" is not supported"),
-        None if parameters.is_empty() => bail!("plugin {AUDIT}: open_params names neither a file nor a URL"),
+        None if parameters.is_empty() => {
+            bail!("plugin {AUDIT}: open_params names neither a file nor a URL")
+        }
         None => Ok(AuditInput::File(parameters.into())),
     }
 }
@@ -121,12 +156,20 @@ fn webhook(address: &str, certificate: Option<PathBuf>) -> anyhow::Result<AuditI
     let (host, path) = address.split_once('/').unwrap_or((address, ""));
     let listen = match host.strip_prefix(':') {
         // As in Go: all addresses of this machine.
-        Some(port) => port.parse().map(|port| SocketAddr::new(Ipv6Addr::UNSPECIFIED.into(), port)).ok(),
+        Some(port) => port
+            .parse()
+            .map(|port| SocketAddr::new(Ipv6Addr::UNSPECIFIED.into(), port))
+            .ok(),
         None => host.parse().ok(),
     };
-    let listen =
-        listen.with_context(|| format!("plugin {AUDIT}: open_params: expected address:port, found `{host}`"))?;
-    Ok(AuditInput::Webhook { listen, path: format!("/{path}"), certificate })
+    let listen = listen.with_context(|| {
+        format!("plugin {AUDIT}: open_params: expected address:port, found `{host}`")
+    })?;
+    Ok(AuditInput::Webhook {
+        listen,
+        path: format!("/{path}"),
+        certificate,
+    })
 }
 
 #[cfg(test)]
@@ -137,8 +180,13 @@ mod tests {
     use crate::cli::falco::keys::Usage;
 
     fn check(tree: Value, expected: Result<Option<AuditInput>, &str>) {
-        let found = Plugins::read(Keys { tree: &tree, usage: &Usage::default() });
-        let found = found.map(|plugins| plugins.audit).map_err(|error| error.to_string());
+        let found = Plugins::read(Keys {
+            tree: &tree,
+            usage: &Usage::default(),
+        });
+        let found = found
+            .map(|plugins| plugins.audit)
+            .map_err(|error| error.to_string());
         match (&found, &expected) {
             (Ok(found), Ok(expected)) => assert_eq!(found, expected, "{tree}"),
             (Err(found), Err(expected)) => assert!(found.contains(expected), "{tree}: {found}"),
@@ -161,9 +209,18 @@ mod tests {
                 certificate: certificate.map(PathBuf::from),
             }))
         };
-        check(tree(" /var/log/audit.json "), Ok(Some(AuditInput::File("/var/log/audit.json".into()))));
-        check(tree("http://:9765/k8s-audit"), webhook("[::]:9765", "/k8s-audit", None));
-        check(tree("https://127.0.0.1:1/a"), webhook("127.0.0.1:1", "/a", Some("/etc/falco/falco.pem")));
+        check(
+            tree(" /var/log/audit.json "),
+            Ok(Some(AuditInput::File("/var/log/audit.json".into()))),
+        );
+        check(
+            tree("http://:9765/k8s-audit"),
+            webhook("[::]:9765", "/k8s-audit", None),
+        );
+        check(
+            tree("https://127.0.0.1:1/a"),
+            webhook("127.0.0.1:1", "/a", Some("/etc/falco/falco.pem")),
+        );
         check(tree("ftp://x"), Err("scheme \"ftp\" is not supported"));
         check(tree(""), Err("neither a file nor a URL"));
         check(tree("http://nowhere/"), Err("expected address:port"));
@@ -173,9 +230,18 @@ mod tests {
     fn only_loaded_plugins_are_used() {
         let plugins = json!([{"name": "k8saudit", "open_params": "a"}]);
         check(json!({}), Ok(None));
-        check(json!({"plugins": plugins}), Ok(Some(AuditInput::File("a".into()))));
+        check(
+            json!({"plugins": plugins}),
+            Ok(Some(AuditInput::File("a".into()))),
+        );
         check(json!({"plugins": plugins, "load_plugins": []}), Ok(None));
-        check(json!({"plugins": plugins, "load_plugins": ["container", "json"]}), Ok(None));
-        check(json!({"load_plugins": ["k8saudit"]}), Err("plugin config not found"));
+        check(
+            json!({"plugins": plugins, "load_plugins": ["container", "json"]}),
+            Ok(None),
+        );
+        check(
+            json!({"load_plugins": ["k8saudit"]}),
+            Err("plugin config not found"),
+        );
     }
 }

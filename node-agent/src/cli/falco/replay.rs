@@ -35,7 +35,10 @@ pub(super) fn run(
     }
     privileges::restrict(config)?;
     let hostname = config.node_name.as_str().into();
-    let context = OutputContext { time_format: config.time_format, ..OutputContext::new(hostname, TimeZone::system()) };
+    let context = OutputContext {
+        time_format: config.time_format,
+        ..OutputContext::new(hostname, TimeZone::system())
+    };
     let mut replay = Replay {
         engine: Engine::new(rules, context.clone()),
         context,
@@ -47,8 +50,13 @@ pub(super) fn run(
     };
     seccomp::restrict(config.starts_programs());
     let result = capture_file.map_or(Ok(()), |path| replay.capture_file(path));
-    let result =
-        result.and_then(|()| config.kubernetes_audit.file.as_ref().map_or(Ok(()), |path| replay.audit_log(path)));
+    let result = result.and_then(|()| {
+        config
+            .kubernetes_audit
+            .file
+            .as_ref()
+            .map_or(Ok(()), |path| replay.audit_log(path))
+    });
     if !replay.outputs.finish(Instant::now() + FINISH_TIMEOUT) {
         error!("outputs did not write all alerts in time");
     }
@@ -78,9 +86,16 @@ impl Replay {
             && let Some((time, event)) = records.next().transpose()?
         {
             let mut alerts = Vec::new();
-            event.iter().for_each(|event| self.engine.evaluate(event, &mut alerts));
+            event
+                .iter()
+                .for_each(|event| self.engine.evaluate(event, &mut alerts));
             self.send(alerts);
-            for action in self.drops.as_mut().map(|drops| drops.due_actions(time)).unwrap_or_default() {
+            for action in self
+                .drops
+                .as_mut()
+                .map(|drops| drops.due_actions(time))
+                .unwrap_or_default()
+            {
                 self.take_action(action, time);
             }
         }
@@ -88,7 +103,8 @@ impl Replay {
     }
 
     fn audit_log(&mut self, path: &Path) -> anyhow::Result<()> {
-        let mut file = AuditFile::open(path).with_context(|| format!("failed to open {}", path.display()))?;
+        let mut file =
+            AuditFile::open(path).with_context(|| format!("failed to open {}", path.display()))?;
         while self.continues()
             && let Some(event) = file.next_event().context("failed to read the audit log")?
         {
@@ -118,7 +134,14 @@ impl Replay {
             DropAction::Log => warn!("{message}"),
             DropAction::Alert => {
                 let fields = vec![internal_alert::text("n_drops", "1")];
-                self.outputs.send(internal_alert::alert(&self.context, rule, Priority::Debug, &message, fields, time));
+                self.outputs.send(internal_alert::alert(
+                    &self.context,
+                    rule,
+                    Priority::Debug,
+                    &message,
+                    fields,
+                    time,
+                ));
             }
             DropAction::Exit => {
                 error!("{message}");
@@ -141,7 +164,13 @@ struct SimulatedDrops {
 impl SimulatedDrops {
     fn new(policy: &DropPolicy) -> Self {
         let rate_limit = TokenBucket::new(policy.rate, policy.max_burst);
-        Self { actions: policy.actions.clone(), rate_limit, last_ns: None, occurrences: 0, actions_taken: 0 }
+        Self {
+            actions: policy.actions.clone(),
+            rate_limit,
+            last_ns: None,
+            occurrences: 0,
+            actions_taken: 0,
+        }
     }
 
     fn due_actions(&mut self, time: Timestamp) -> Vec<DropAction> {
@@ -164,9 +193,15 @@ mod tests {
 
     #[test]
     fn simulated_drops_cause_actions_within_the_rate_limit() {
-        let mut drops = SimulatedDrops::new(&DropPolicy { rate: 0.25, max_burst: 2.0, ..DropPolicy::default() });
+        let mut drops = SimulatedDrops::new(&DropPolicy {
+            rate: 0.25,
+            max_burst: 2.0,
+            ..DropPolicy::default()
+        });
         let second = |number: u64| Timestamp((1_000 + number) * DROP_INTERVAL_NS + number);
-        let due: Vec<_> = (0..20).filter(|number| !drops.due_actions(second(*number)).is_empty()).collect();
+        let due: Vec<_> = (0..20)
+            .filter(|number| !drops.due_actions(second(*number)).is_empty())
+            .collect();
         assert_eq!(due, [1, 2, 5, 9, 13, 17]);
         assert_eq!((drops.occurrences, drops.actions_taken), (19, 6));
     }

@@ -7,8 +7,8 @@ use std::time::Duration;
 use anyhow::{Context as _, anyhow, bail};
 use serde_json::Value;
 use tiercel_agent::config::{
-    DropAction, DropPolicy, FileOutput, Format, GrpcOutput, HttpOutput, JsonKeys, OutputsConfig, ProgramOutput,
-    SnapshotConfig, SyslogOutput, TlsFiles, WebserverOptions,
+    DropAction, DropPolicy, FileOutput, Format, GrpcOutput, HttpOutput, JsonKeys, OutputsConfig,
+    ProgramOutput, SnapshotConfig, SyslogOutput, TlsFiles, WebserverOptions,
 };
 use tiercel_alert::{Priority, Text};
 use tiercel_detection::event::EventSource;
@@ -31,9 +31,15 @@ const SNAPSHOT_INTERVAL_MIN: Duration = Duration::from_millis(100);
 /// The keys that select values of metrics snapshots, with the beginnings of their names.
 const SNAPSHOT_GROUPS: [(&str, &[&str]); 4] = [
     ("metrics.kernel_event_counters_enabled", &["scap."]),
-    ("metrics.resource_utilization_enabled", &["falco.cpu_", "falco.memory_"]),
+    (
+        "metrics.resource_utilization_enabled",
+        &["falco.cpu_", "falco.memory_"],
+    ),
     ("metrics.rules_counters_enabled", &["falco.rules."]),
-    ("metrics.state_counters_enabled", &["falco.n_drops_full_threadtable"]),
+    (
+        "metrics.state_counters_enabled",
+        &["falco.n_drops_full_threadtable"],
+    ),
 ];
 
 /// The source of system calls.
@@ -75,8 +81,14 @@ impl Settings {
     /// Validates the configuration.
     pub(super) fn parse(tree: &Value) -> anyhow::Result<Self> {
         let usage = Usage::default();
-        let settings = Self::read(Keys { tree, usage: &usage })?;
-        Ok(Self { warnings: usage.finish(tree), ..settings })
+        let settings = Self::read(Keys {
+            tree,
+            usage: &usage,
+        })?;
+        Ok(Self {
+            warnings: usage.finish(tree),
+            ..settings
+        })
     }
 
     fn read(keys: Keys<'_>) -> anyhow::Result<Self> {
@@ -104,8 +116,14 @@ impl Settings {
             log_stderr: keys.boolean("log_stderr", true)?,
             watch_files: keys.boolean("watch_config_files", true)?,
             web_listen,
-            webserver: web_listen.map(|_| webserver(keys)).transpose()?.unwrap_or_default(),
-            snapshots: keys.boolean("metrics.enabled", false)?.then(|| snapshots(keys)).transpose()?,
+            webserver: web_listen
+                .map(|_| webserver(keys))
+                .transpose()?
+                .unwrap_or_default(),
+            snapshots: keys
+                .boolean("metrics.enabled", false)?
+                .then(|| snapshots(keys))
+                .transpose()?,
             warnings: Vec::new(),
         })
     }
@@ -124,18 +142,24 @@ fn engine(keys: Keys<'_>) -> anyhow::Result<EngineKind> {
     match keys.text("engine.kind").as_deref() {
         None | Some("modern_ebpf") => Ok(EngineKind::Live),
         Some(driver @ ("kmod" | "ebpf")) => {
-            keys.warn(format!("engine.kind: {driver} has no effect: the agent always uses its own BPF programs"));
+            keys.warn(format!(
+                "engine.kind: {driver} has no effect: the agent always uses its own BPF programs"
+            ));
             Ok(EngineKind::Live)
         }
         Some("nodriver") => Ok(EngineKind::NoDriver),
         Some("replay") => {
-            let file = keys.text("engine.replay.capture_file").filter(|file| !file.is_empty());
+            let file = keys
+                .text("engine.replay.capture_file")
+                .filter(|file| !file.is_empty());
             let file = file.context(
                 "Error reading config file: engine.kind is 'replay' but no engine.replay.capture_file specified",
             )?;
             Ok(EngineKind::Replay(file.into()))
         }
-        Some(other) => bail!("engine.kind: unknown kind `{other}`: expected modern_ebpf, kmod, replay or nodriver"),
+        Some(other) => bail!(
+            "engine.kind: unknown kind `{other}`: expected modern_ebpf, kmod, replay or nodriver"
+        ),
     }
 }
 
@@ -144,7 +168,9 @@ fn load_options(keys: Keys<'_>, plugins: &Plugins) -> anyhow::Result<LoadOptions
     let matching = match keys.text("rule_matching").as_deref() {
         None | Some("first") => Matching::First,
         Some("all") => Matching::All,
-        Some(other) => bail!("Unknown rule matching strategy \"{other}\"--must be one of first, all"),
+        Some(other) => {
+            bail!("Unknown rule matching strategy \"{other}\"--must be one of first, all")
+        }
     };
     let minimum_priority = match keys.text("priority") {
         None => Priority::Debug,
@@ -153,15 +179,34 @@ fn load_options(keys: Keys<'_>, plugins: &Plugins) -> anyhow::Result<LoadOptions
         })?,
     };
     let (suggested, mut additions) = additions(keys)?;
-    let static_fields = keys.get("static_fields").into_iter().flat_map(Keys::entries);
-    let static_fields: Vec<(Text, Text)> = static_fields.map(|(name, value)| (name.into(), value.into())).collect();
+    let static_fields = keys
+        .get("static_fields")
+        .into_iter()
+        .flat_map(Keys::entries);
+    let static_fields: Vec<(Text, Text)> = static_fields
+        .map(|(name, value)| (name.into(), value.into()))
+        .collect();
     if suggested {
-        let printed = |(name, _): &(Text, Text)| format!("static_{}=%static.{name}", name.replace('.', "_"));
-        additions
-            .splice(..0, static_fields.iter().map(|field| Addition { text: printed(field), ..Addition::default() }));
+        let printed =
+            |(name, _): &(Text, Text)| format!("static_{}=%static.{name}", name.replace('.', "_"));
+        additions.splice(
+            ..0,
+            static_fields.iter().map(|field| Addition {
+                text: printed(field),
+                ..Addition::default()
+            }),
+        );
     }
-    let switches = keys.list("rules").into_iter().map(switch).collect::<anyhow::Result<_>>()?;
-    let sources = if plugins.audit.is_some() { EventSource::ALL.to_vec() } else { vec![EventSource::Syscall] };
+    let switches = keys
+        .list("rules")
+        .into_iter()
+        .map(switch)
+        .collect::<anyhow::Result<_>>()?;
+    let sources = if plugins.audit.is_some() {
+        EventSource::ALL.to_vec()
+    } else {
+        vec![EventSource::Syscall]
+    };
     Ok(LoadOptions {
         minimum_sigma_level: tiercel_detection::sigma::DEFAULT_LEVEL,
         minimum_priority,
@@ -180,12 +225,17 @@ fn switch(entry: Keys<'_>) -> anyhow::Result<Switch> {
     let (enabled, what) = match (entry.get("enable"), entry.get("disable")) {
         (Some(what), None) => (true, what),
         (None, Some(what)) => (false, what),
-        (Some(_), Some(_)) | (None, None) => bail!("rules: expected `enable` or `disable`, found {}", entry.tree),
+        (Some(_), Some(_)) | (None, None) => bail!(
+            "rules: expected `enable` or `disable`, found {}",
+            entry.tree
+        ),
     };
     let selector = match (what.text("rule"), what.text("tag")) {
         (Some(rule), None) => Selector::Name(rule),
         (None, Some(tag)) => Selector::Tag(tag),
-        (Some(_), Some(_)) | (None, None) => bail!("rules: expected `rule` or `tag`, found {}", what.tree),
+        (Some(_), Some(_)) | (None, None) => {
+            bail!("rules: expected `rule` or `tag`, found {}", what.tree)
+        }
     };
     Ok(Switch { selector, enabled })
 }
@@ -201,7 +251,11 @@ fn additions(keys: Keys<'_>) -> anyhow::Result<(bool, Vec<Addition>)> {
             source: entry.text("match.source"),
             tags: entry.texts("match.tags"),
             text: entry.text("extra_output").unwrap_or_default(),
-            fields: entry.list("extra_fields").into_iter().flat_map(added_fields).collect(),
+            fields: entry
+                .list("extra_fields")
+                .into_iter()
+                .flat_map(added_fields)
+                .collect(),
         };
         if !addition.text.is_empty() || !addition.fields.is_empty() {
             additions.push(addition);
@@ -211,24 +265,41 @@ fn additions(keys: Keys<'_>) -> anyhow::Result<(bool, Vec<Addition>)> {
 }
 
 fn added_fields(entry: Keys<'_>) -> Vec<AddedField> {
-    let formatted = entry.entries().map(|(key, format)| AddedField::Formatted { key: key.into(), format });
-    formatted.chain(entry.scalar().map(AddedField::Field)).collect()
+    let formatted = entry.entries().map(|(key, format)| AddedField::Formatted {
+        key: key.into(),
+        format,
+    });
+    formatted
+        .chain(entry.scalar().map(AddedField::Field))
+        .collect()
 }
 
 fn outputs(keys: Keys<'_>, json_output: bool) -> anyhow::Result<OutputsConfig> {
-    let format = if json_output { Format::Json } else { Format::Text };
+    let format = if json_output {
+        Format::Json
+    } else {
+        Format::Text
+    };
     let enabled = |name: &str| keys.boolean(&format!("{name}.enabled"), false);
     let needed = |path: &str| {
         keys.text(path)
             .filter(|text| !text.is_empty())
-            .with_context(|| format!("Error reading config file: {path} is required when the output is enabled"))
+            .with_context(|| {
+                format!("Error reading config file: {path} is required when the output is enabled")
+            })
     };
     let stdout = enabled("stdout_output")?.then_some(format);
     let file = match enabled("file_output")? {
-        true => Some(FileOutput { path: needed("file_output.filename")?.into(), format }),
+        true => Some(FileOutput {
+            path: needed("file_output.filename")?.into(),
+            format,
+        }),
         false => None,
     };
-    let syslog = enabled("syslog_output")?.then(|| SyslogOutput { socket: SYSLOG_SOCKET.into(), format });
+    let syslog = enabled("syslog_output")?.then(|| SyslogOutput {
+        socket: SYSLOG_SOCKET.into(),
+        format,
+    });
     let program = match enabled("program_output")? {
         true => Some(ProgramOutput {
             command: needed("program_output.program")?,
@@ -244,42 +315,71 @@ fn outputs(keys: Keys<'_>, json_output: bool) -> anyhow::Result<OutputsConfig> {
     };
     let (has_server, has_output) = (enabled("grpc")?, enabled("grpc_output")?);
     if has_server != has_output {
-        keys.warn("grpc.enabled and grpc_output.enabled have no effect without each other".to_owned());
+        keys.warn(
+            "grpc.enabled and grpc_output.enabled have no effect without each other".to_owned(),
+        );
     }
-    let grpc = if has_server && has_output { vec![grpc(keys)?] } else { Vec::new() };
-    Ok(OutputsConfig { stdout, file, syslog, program, http, grpc, json_keys: json_keys(keys)? })
+    let grpc = if has_server && has_output {
+        vec![grpc(keys)?]
+    } else {
+        Vec::new()
+    };
+    Ok(OutputsConfig {
+        stdout,
+        file,
+        syslog,
+        program,
+        http,
+        grpc,
+        json_keys: json_keys(keys)?,
+    })
 }
 
 fn grpc(keys: Keys<'_>) -> anyhow::Result<GrpcOutput> {
-    let address = keys.text("grpc.bind_address").unwrap_or_else(|| "0.0.0.0:5060".to_owned());
+    let address = keys
+        .text("grpc.bind_address")
+        .unwrap_or_else(|| "0.0.0.0:5060".to_owned());
     if let Some(path) = address.strip_prefix("unix://") {
         return Ok(GrpcOutput::Unix(path.into()));
     }
     let file = |key: &str, name: &str| {
-        keys.text(key).map_or_else(|| PathBuf::from("/etc/falco/certs").join(name), PathBuf::from)
+        keys.text(key).map_or_else(
+            || PathBuf::from("/etc/falco/certs").join(name),
+            PathBuf::from,
+        )
     };
     let tls = TlsFiles {
         ca: file("grpc.root_certs", "ca.crt"),
         certificate: file("grpc.cert_chain", "server.crt"),
         key: file("grpc.private_key", "server.key"),
     };
-    let address = address
-        .parse()
-        .map_err(|_| anyhow!("grpc.bind_address: expected address:port or unix://PATH, found `{address}`"))?;
+    let address = address.parse().map_err(|_| {
+        anyhow!("grpc.bind_address: expected address:port or unix://PATH, found `{address}`")
+    })?;
     Ok(GrpcOutput::Tcp { address, tls })
 }
 
 fn http(keys: Keys<'_>, url: String, format: Format) -> anyhow::Result<HttpOutput> {
     if keys.boolean("http_output.insecure", false)? {
-        bail!("http_output.insecure: not supported; add the certificate of the server to http_output.ca_cert");
+        bail!(
+            "http_output.insecure: not supported; add the certificate of the server to http_output.ca_cert"
+        );
     }
-    let file = |key: &str| keys.text(key).filter(|path| !path.is_empty()).map(PathBuf::from);
+    let file = |key: &str| {
+        keys.text(key)
+            .filter(|path| !path.is_empty())
+            .map(PathBuf::from)
+    };
     let sends_certificate = keys.boolean("http_output.mtls", false)?;
     let options = HttpOptions {
         url: Some(url),
         ca_file: file("http_output.ca_cert"),
-        cert_file: sends_certificate.then(|| file("http_output.client_cert")).flatten(),
-        key_file: sends_certificate.then(|| file("http_output.client_key")).flatten(),
+        cert_file: sends_certificate
+            .then(|| file("http_output.client_cert"))
+            .flatten(),
+        key_file: sends_certificate
+            .then(|| file("http_output.client_key"))
+            .flatten(),
         ..HttpOptions::default()
     };
     let output = HttpOutput { options, format };
@@ -288,7 +388,12 @@ fn http(keys: Keys<'_>, url: String, format: Format) -> anyhow::Result<HttpOutpu
 }
 
 fn json_keys(keys: Keys<'_>) -> anyhow::Result<JsonKeys> {
-    let JsonKeys { output, message, output_fields, tags } = JsonKeys::default();
+    let JsonKeys {
+        output,
+        message,
+        output_fields,
+        tags,
+    } = JsonKeys::default();
     Ok(JsonKeys {
         output: keys.boolean("json_include_output_property", output)?,
         message: keys.boolean("json_include_message_property", message)?,
@@ -301,38 +406,70 @@ fn web_listen(keys: Keys<'_>) -> anyhow::Result<Option<SocketAddr>> {
     if !keys.boolean("webserver.enabled", false)? {
         return Ok(None);
     }
-    let address = keys.text("webserver.listen_address").unwrap_or_else(|| "0.0.0.0".to_owned());
-    let port = keys.text("webserver.listen_port").unwrap_or_else(|| "8765".to_owned());
-    let address: IpAddr =
-        address.parse().map_err(|_| anyhow!("webserver.listen_address: expected an address, found `{address}`"))?;
-    let port = port.parse().map_err(|_| anyhow!("webserver.listen_port: expected a port, found `{port}`"))?;
+    let address = keys
+        .text("webserver.listen_address")
+        .unwrap_or_else(|| "0.0.0.0".to_owned());
+    let port = keys
+        .text("webserver.listen_port")
+        .unwrap_or_else(|| "8765".to_owned());
+    let address: IpAddr = address
+        .parse()
+        .map_err(|_| anyhow!("webserver.listen_address: expected an address, found `{address}`"))?;
+    let port = port
+        .parse()
+        .map_err(|_| anyhow!("webserver.listen_port: expected a port, found `{port}`"))?;
     Ok(Some(SocketAddr::new(address, port)))
 }
 
 fn webserver(keys: Keys<'_>) -> anyhow::Result<WebserverOptions> {
     let default = WebserverOptions::default();
-    let certificate = || keys.text("webserver.ssl_certificate").unwrap_or_else(|| CERTIFICATE.to_owned()).into();
+    let certificate = || {
+        keys.text("webserver.ssl_certificate")
+            .unwrap_or_else(|| CERTIFICATE.to_owned())
+            .into()
+    };
     Ok(WebserverOptions {
-        health_path: keys.text("webserver.k8s_healthz_endpoint").unwrap_or(default.health_path),
-        serves_metrics: keys.boolean("webserver.prometheus_metrics_enabled", default.serves_metrics)?,
-        certificate: keys.boolean("webserver.ssl_enabled", false)?.then(certificate),
+        health_path: keys
+            .text("webserver.k8s_healthz_endpoint")
+            .unwrap_or(default.health_path),
+        serves_metrics: keys.boolean(
+            "webserver.prometheus_metrics_enabled",
+            default.serves_metrics,
+        )?,
+        certificate: keys
+            .boolean("webserver.ssl_enabled", false)?
+            .then(certificate),
         workers: keys.number::<u8>("webserver.threadiness", 0)?.max(1).into(),
     })
 }
 
 fn snapshots(keys: Keys<'_>) -> anyhow::Result<SnapshotConfig> {
-    let text = keys.text("metrics.interval").unwrap_or_else(|| "5s".to_owned());
-    let interval = text.parse().map(Duration::from_millis).ok().or_else(|| humantime::parse_duration(&text).ok());
+    let text = keys
+        .text("metrics.interval")
+        .unwrap_or_else(|| "5s".to_owned());
+    let interval = text
+        .parse()
+        .map(Duration::from_millis)
+        .ok()
+        .or_else(|| humantime::parse_duration(&text).ok());
     let interval = interval.filter(|interval| *interval >= SNAPSHOT_INTERVAL_MIN);
     let mut omitted = Vec::new();
     for (group, prefixes) in SNAPSHOT_GROUPS {
-        omitted.extend(if keys.boolean(group, true)? { &[] } else { prefixes });
+        omitted.extend(if keys.boolean(group, true)? {
+            &[]
+        } else {
+            prefixes
+        });
     }
     Ok(SnapshotConfig {
-        interval: interval
-            .with_context(|| format!("metrics.interval: expected at least 100ms, such as 1h, found `{text}`"))?,
+        interval: interval.with_context(|| {
+            format!("metrics.interval: expected at least 100ms, such as 1h, found `{text}`")
+        })?,
         as_alert: keys.boolean("metrics.output_rule", false)?,
-        file: keys.text("metrics.output_file").filter(|file| !file.is_empty()).map(PathBuf::from),
+        file: keys
+            .text("metrics.output_file")
+            .filter(|file| !file.is_empty())
+            .map(PathBuf::from),
         omitted,
         with_zeros: keys.boolean("metrics.include_empty_values", false)?,
         in_megabytes: keys.boolean("metrics.convert_memory_to_mb", true)?,
@@ -365,7 +502,9 @@ fn drop_actions(names: &[String]) -> anyhow::Result<Vec<DropAction>> {
     if let Some(other) = names.iter().find(|name| *name != "ignore")
         && actions.contains(&DropAction::Ignore)
     {
-        bail!("syscall event drop action \"{other}\" does not make sense with the \"ignore\" action");
+        bail!(
+            "syscall event drop action \"{other}\" does not make sense with the \"ignore\" action"
+        );
     }
     Ok(actions)
 }
@@ -380,24 +519,46 @@ mod tests {
 
     #[test]
     fn invalid_drop_policy_is_rejected() {
-        let parse =
-            |drops| drop_policy(Keys { tree: &json!({"syscall_event_drops": drops}), usage: &Usage::default() });
+        let parse = |drops| {
+            drop_policy(Keys {
+                tree: &json!({"syscall_event_drops": drops}),
+                usage: &Usage::default(),
+            })
+        };
         assert!(parse(json!({"actions": ["ignore", "log"]})).is_err());
         assert!(parse(json!({"actions": ["shout"]})).is_err());
-        assert_eq!(parse(json!({"actions": ["log", "alert"]})).unwrap().actions, [DropAction::Log, DropAction::Alert]);
-        assert!(parse(json!({"threshold": 1.1})).is_err() && parse(json!({"threshold": -1})).is_err());
+        assert_eq!(
+            parse(json!({"actions": ["log", "alert"]})).unwrap().actions,
+            [DropAction::Log, DropAction::Alert]
+        );
+        assert!(
+            parse(json!({"threshold": 1.1})).is_err() && parse(json!({"threshold": -1})).is_err()
+        );
     }
 
     /// Returns the JSON pointers of all scalars.
     fn leaves(tree: &Value) -> Vec<String> {
         let children: Vec<(String, &Value)> = match tree {
-            Value::Object(entries) => entries.iter().map(|(key, child)| (key.clone(), child)).collect(),
-            Value::Array(items) => items.iter().enumerate().map(|(at, child)| (at.to_string(), child)).collect(),
-            Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => return vec![String::new()],
+            Value::Object(entries) => entries
+                .iter()
+                .map(|(key, child)| (key.clone(), child))
+                .collect(),
+            Value::Array(items) => items
+                .iter()
+                .enumerate()
+                .map(|(at, child)| (at.to_string(), child))
+                .collect(),
+            Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {
+                return vec![String::new()];
+            }
         };
         children
             .iter()
-            .flat_map(|(key, child)| leaves(child).into_iter().map(move |it| format!("/{key}{it}")))
+            .flat_map(|(key, child)| {
+                leaves(child)
+                    .into_iter()
+                    .map(move |it| format!("/{key}{it}"))
+            })
             .collect()
     }
 
@@ -412,7 +573,11 @@ mod tests {
             syscall_event_drops.rate=0 syscall_event_drops.simulate_drops=false syscall_event_drops.threshold=0 \
             syslog_output.enabled=true time_format_iso_8601=false watch_config_files=true webserver.enabled=true";
         let mut tree = json!({});
-        for option in ALWAYS_READ.split(' ').chain(DEFAULTS.split(' ')).filter(|it| !it.starts_with("plugins.")) {
+        for option in ALWAYS_READ
+            .split(' ')
+            .chain(DEFAULTS.split(' '))
+            .filter(|it| !it.starts_with("plugins."))
+        {
             document::assign(&mut tree, option).unwrap();
         }
         if let Some(file) = std::env::var_os("TIERCEL_FALCO_YAML") {
@@ -432,12 +597,22 @@ mod tests {
                 (_, Ok(value)) => json!(value + 2),
                 _ => json!("other"),
             };
-            let key = pointer.rsplit('/').find(|key| key.parse::<usize>().is_err()).unwrap();
+            let key = pointer
+                .rsplit('/')
+                .find(|key| key.parse::<usize>().is_err())
+                .unwrap();
             Settings::parse(&tree).is_ok_and(|after| {
                 let is_named = after.warnings.iter().any(|warning| warning.contains(key));
-                !is_named && Settings { warnings: Vec::new(), ..after } == before
+                !is_named
+                    && Settings {
+                        warnings: Vec::new(),
+                        ..after
+                    } == before
             })
         };
-        assert_eq!(pointers.iter().filter(has_no_effect).collect::<Vec<_>>(), [""; 0]);
+        assert_eq!(
+            pointers.iter().filter(has_no_effect).collect::<Vec<_>>(),
+            [""; 0]
+        );
     }
 }

@@ -7,7 +7,8 @@ use std::time::Duration;
 use anyhow::bail;
 use serde_json::{Value, json};
 use tiercel_agent::config::{
-    CaptureSource, Config, ConfigSource, KubernetesAuditConfig, RulesConfig, WebhookConfig, WebhookTls, host_name,
+    CaptureSource, Config, ConfigSource, KubernetesAuditConfig, RulesConfig, WebhookConfig,
+    WebhookTls, host_name,
 };
 use tiercel_agent::containers::{ContainerOptions, Engine, RuntimeSockets};
 use tiercel_detection::event::EventSource;
@@ -38,7 +39,12 @@ const RULE_KEYS: [&str; 9] = [
 ];
 
 /// The variables `TIERCEL_AGENT__...` that apply, because `falco.yaml` has no keys for them.
-const OWN_VARIABLES: [&str; 4] = ["CAPTURE__RING_BUFFER_SIZE", "CAPTURE__SCOPE__", "CONTAINERS__", "SELF_PROTECTION__"];
+const OWN_VARIABLES: [&str; 4] = [
+    "CAPTURE__RING_BUFFER_SIZE",
+    "CAPTURE__SCOPE__",
+    "CONTAINERS__",
+    "SELF_PROTECTION__",
+];
 
 /// The flags, and the configuration as it was read.
 #[derive(Debug)]
@@ -53,18 +59,32 @@ pub(super) struct FalcoConfig {
 impl FalcoConfig {
     pub(super) fn read(arguments: &Arguments) -> anyhow::Result<Self> {
         let (tree, files) = configuration(arguments)?;
-        Ok(Self { arguments: arguments.clone(), settings: settings(arguments, &tree)?, tree, files })
+        Ok(Self {
+            arguments: arguments.clone(),
+            settings: settings(arguments, &tree)?,
+            tree,
+            files,
+        })
     }
 
     /// Selects the rules. As in Falco, files in the configuration may be missing, but not those of `-r`.
     pub(super) fn rules(&self) -> anyhow::Result<RulesConfig> {
         let (files, missing): (Vec<_>, Vec<_>) = match self.arguments.rules.as_slice() {
-            [] => self.settings.rules_files.iter().cloned().partition(|path| path.exists()),
+            [] => self
+                .settings
+                .rules_files
+                .iter()
+                .cloned()
+                .partition(|path| path.exists()),
             given => (given.to_vec(), Vec::new()),
         };
-        missing.iter().for_each(|path| warn!("Skipping rules that do not exist: {}", path.display()));
+        missing
+            .iter()
+            .for_each(|path| warn!("Skipping rules that do not exist: {}", path.display()));
         if files.is_empty() {
-            bail!("You must specify at least one rules file/directory via -r or a rules_file entry in falco.yaml");
+            bail!(
+                "You must specify at least one rules file/directory via -r or a rules_file entry in falco.yaml"
+            );
         }
         Ok(RulesConfig {
             sigma_files: Vec::new(),
@@ -83,7 +103,12 @@ impl FalcoConfig {
         let settings = &self.settings;
         let mut config = Config {
             rules,
-            kubernetes_audit: settings.plugins.audit.clone().map(audit).unwrap_or_default(),
+            kubernetes_audit: settings
+                .plugins
+                .audit
+                .clone()
+                .map(audit)
+                .unwrap_or_default(),
             outputs: settings.outputs.clone(),
             webserver_listen: settings.web_listen,
             webserver: settings.webserver.clone(),
@@ -98,8 +123,15 @@ impl FalcoConfig {
             config.capture.source = CaptureSource::Nothing;
         }
         // As in Falco, a missing system log is not an error.
-        if let Some(syslog) = config.outputs.syslog.take_if(|syslog| !syslog.socket.exists()) {
-            warn!("syslog_output is disabled: {} does not exist", syslog.socket.display());
+        if let Some(syslog) = config
+            .outputs
+            .syslog
+            .take_if(|syslog| !syslog.socket.exists())
+        {
+            warn!(
+                "syslog_output is disabled: {} does not exist",
+                syslog.socket.display()
+            );
         }
         Ok(config)
     }
@@ -115,10 +147,21 @@ impl ConfigSource for FalcoConfig {
         let new = Self::read(&self.arguments)?;
         // Scripts search for the first part.
         info!("SIGHUP received, restarting... only the rules, with their settings");
-        new.settings.warnings.iter().for_each(|warning| warn!("{warning}"));
-        let keys = [&self.tree, &new.tree].into_iter().filter_map(Value::as_object).flat_map(|tree| tree.keys());
-        let changed: BTreeSet<_> = keys.filter(|key| self.tree.get(key) != new.tree.get(key)).collect();
-        for key in changed.into_iter().filter(|key| !RULE_KEYS.contains(&key.as_str())) {
+        new.settings
+            .warnings
+            .iter()
+            .for_each(|warning| warn!("{warning}"));
+        let keys = [&self.tree, &new.tree]
+            .into_iter()
+            .filter_map(Value::as_object)
+            .flat_map(|tree| tree.keys());
+        let changed: BTreeSet<_> = keys
+            .filter(|key| self.tree.get(key) != new.tree.get(key))
+            .collect();
+        for key in changed
+            .into_iter()
+            .filter(|key| !RULE_KEYS.contains(&key.as_str()))
+        {
             warn!("{key} has changed, but only rules are reloaded: restart the agent");
         }
         new.rules().map(Some)
@@ -147,8 +190,15 @@ fn default_configuration() -> Value {
 
 fn settings(arguments: &Arguments, tree: &Value) -> anyhow::Result<Settings> {
     let mut settings = Settings::parse(tree)?;
-    if let Some(text) = arguments.print.as_ref().filter(|text| !PRINT_PRESETS.contains(&text.as_str())) {
-        settings.load.additions.push(Addition { text: text.clone(), ..Addition::default() });
+    if let Some(text) = arguments
+        .print
+        .as_ref()
+        .filter(|text| !PRINT_PRESETS.contains(&text.as_str()))
+    {
+        settings.load.additions.push(Addition {
+            text: text.clone(),
+            ..Addition::default()
+        });
     }
     select_sources(arguments, &mut settings)?;
     Ok(settings)
@@ -156,8 +206,16 @@ fn settings(arguments: &Arguments, tree: &Value) -> anyhow::Result<Settings> {
 
 /// Applies `--enable-source` and `--disable-source`.
 fn select_sources(arguments: &Arguments, settings: &mut Settings) -> anyhow::Result<()> {
-    let known: Vec<&str> = settings.load.sources.iter().map(|source| source.name()).collect();
-    let mut named = arguments.disable_source.iter().chain(&arguments.enable_source);
+    let known: Vec<&str> = settings
+        .load
+        .sources
+        .iter()
+        .map(|source| source.name())
+        .collect();
+    let mut named = arguments
+        .disable_source
+        .iter()
+        .chain(&arguments.enable_source);
     if let Some(unknown) = named.find(|source| !known.contains(&source.as_str())) {
         bail!("Attempted to enable or disable unknown event source: {unknown}");
     }
@@ -167,7 +225,10 @@ fn select_sources(arguments: &Arguments, settings: &mut Settings) -> anyhow::Res
             && (arguments.enable_source.is_empty() || is_named(&arguments.enable_source))
     };
     settings.syscalls = is_on(EventSource::Syscall);
-    settings.plugins.audit.take_if(|_| !is_on(EventSource::KubernetesAudit));
+    settings
+        .plugins
+        .audit
+        .take_if(|_| !is_on(EventSource::KubernetesAudit));
     if !settings.syscalls && settings.plugins.audit.is_none() {
         bail!("All event sources are disabled");
     }
@@ -176,10 +237,23 @@ fn select_sources(arguments: &Arguments, settings: &mut Settings) -> anyhow::Res
 
 fn configure_containers(options: &mut ContainerOptions, plugins: &Plugins) {
     options.label_max_len = plugins.label_max_len.unwrap_or(options.label_max_len);
-    let RuntimeSockets { docker, podman, podman_rootless, cri } = &mut options.sockets;
-    for (engine, sockets) in [(Engine::Docker, docker), (Engine::Podman, podman), (Engine::Cri, cri)] {
-        let configured: Vec<_> =
-            plugins.sockets.iter().filter(|(of, _)| *of == engine).map(|(_, it)| &it[..]).collect();
+    let RuntimeSockets {
+        docker,
+        podman,
+        podman_rootless,
+        cri,
+    } = &mut options.sockets;
+    for (engine, sockets) in [
+        (Engine::Docker, docker),
+        (Engine::Podman, podman),
+        (Engine::Cri, cri),
+    ] {
+        let configured: Vec<_> = plugins
+            .sockets
+            .iter()
+            .filter(|(of, _)| *of == engine)
+            .map(|(_, it)| &it[..])
+            .collect();
         if !configured.is_empty() {
             *sockets = configured.concat();
             *podman_rootless &= engine != Engine::Podman || !sockets.is_empty();
@@ -191,10 +265,19 @@ fn configure_containers(options: &mut ContainerOptions, plugins: &Plugins) {
 /// collector of `k8smeta`.
 fn defaults(kubernetes_node: Option<&str>) -> anyhow::Result<Config> {
     let mut variables = Vec::new();
-    let api = |key: &str, value: &str| (format!("TIERCEL_AGENT__CONTAINERS__KUBERNETES_API__{key}"), value.to_owned());
+    let api = |key: &str, value: &str| {
+        (
+            format!("TIERCEL_AGENT__CONTAINERS__KUBERNETES_API__{key}"),
+            value.to_owned(),
+        )
+    };
     match kubernetes_node {
         Some(node) if std::env::var_os("KUBERNETES_SERVICE_HOST").is_some() => {
-            variables.extend([api("ENABLED", "true")].into_iter().chain((!node.is_empty()).then(|| api("NODE", node))));
+            variables.extend(
+                [api("ENABLED", "true")]
+                    .into_iter()
+                    .chain((!node.is_empty()).then(|| api("NODE", node))),
+            );
         }
         Some(_) => warn!(
             "plugin k8smeta: outside of a pod, the owners of pods are missing unless containers.kubernetes_api is set"
@@ -203,23 +286,46 @@ fn defaults(kubernetes_node: Option<&str>) -> anyhow::Result<Config> {
     }
     for (name, value) in tiercel_config::environment() {
         match name.strip_prefix("TIERCEL_AGENT__") {
-            Some(key) if OWN_VARIABLES.iter().any(|own| key.starts_with(own)) => variables.push((name, value)),
+            Some(key) if OWN_VARIABLES.iter().any(|own| key.starts_with(own)) => {
+                variables.push((name, value))
+            }
             Some(_) => warn!("{name} has no effect: use falco.yaml, or `tiercel-agent run`"),
             None => {}
         }
     }
-    let node_name = std::env::var("FALCO_HOSTNAME").ok().filter(|name| !name.is_empty()).unwrap_or_else(host_name);
+    let node_name = std::env::var("FALCO_HOSTNAME")
+        .ok()
+        .filter(|name| !name.is_empty())
+        .unwrap_or_else(host_name);
     Ok(Config::parse("", "", variables, &node_name)?)
 }
 
 fn audit(input: AuditInput) -> KubernetesAuditConfig {
     match input {
-        AuditInput::File(path) => KubernetesAuditConfig { webhook: None, file: Some(path), reads_old_events: true },
-        AuditInput::Tail(path) => KubernetesAuditConfig { file: Some(path), ..Default::default() },
-        AuditInput::Webhook { listen, path, certificate } => {
+        AuditInput::File(path) => KubernetesAuditConfig {
+            webhook: None,
+            file: Some(path),
+            reads_old_events: true,
+        },
+        AuditInput::Tail(path) => KubernetesAuditConfig {
+            file: Some(path),
+            ..Default::default()
+        },
+        AuditInput::Webhook {
+            listen,
+            path,
+            certificate,
+        } => {
             // Falco expects the certificate and the key in one file.
-            let tls = certificate.map(|file| WebhookTls { certificate: file.clone(), key: file, client_ca: None });
-            KubernetesAuditConfig { webhook: Some(WebhookConfig { listen, path, tls }), ..Default::default() }
+            let tls = certificate.map(|file| WebhookTls {
+                certificate: file.clone(),
+                key: file,
+                client_ca: None,
+            });
+            KubernetesAuditConfig {
+                webhook: Some(WebhookConfig { listen, path, tls }),
+                ..Default::default()
+            }
         }
     }
 }

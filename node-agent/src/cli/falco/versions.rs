@@ -30,7 +30,11 @@ pub(super) fn print(out: &mut impl Write, as_json: bool) -> io::Result<()> {
     if as_json {
         return writeln!(out, "{}", to_json());
     }
-    writeln!(out, "Falco version: {FALCO_VERSION} (tiercel-agent {})", env!("CARGO_PKG_VERSION"))?;
+    writeln!(
+        out,
+        "Falco version: {FALCO_VERSION} (tiercel-agent {})",
+        env!("CARGO_PKG_VERSION")
+    )?;
     writeln!(out, "Libs version:  {LIBS_VERSION}")?;
     writeln!(out, "Plugin API:    {PLUGIN_API_VERSION}")?;
     writeln!(out, "Engine:        {ENGINE_VERSION}")?;
@@ -69,26 +73,40 @@ pub(super) fn plugin_info(out: &mut impl Write, name: &str) -> anyhow::Result<()
     }
     describe_container(out)?;
     writeln!(out, "Init config schema type: JSON\n{{}}\n")?;
-    writeln!(out, "No suggested open params available: plugin has been loaded but does not implement event sourcing")?;
+    writeln!(
+        out,
+        "No suggested open params available: plugin has been loaded but does not implement event sourcing"
+    )?;
     Ok(())
 }
 
 fn describe_container(out: &mut impl Write) -> io::Result<()> {
     writeln!(out, "Name: {CONTAINER}")?;
-    writeln!(out, "Description: Container and pod metadata, built into tiercel-agent")?;
+    writeln!(
+        out,
+        "Description: Container and pod metadata, built into tiercel-agent"
+    )?;
     writeln!(out, "Contact: your system administrator")?;
     writeln!(out, "Version: {CONTAINER_VERSION}")?;
-    writeln!(out, "Capabilities:\n  - Field Extraction\n  - Event Parsing\n  - Async Events\n")
+    writeln!(
+        out,
+        "Capabilities:\n  - Field Extraction\n  - Event Parsing\n  - Async Events\n"
+    )
 }
 
 /// Returns the output of `--support`.
 pub(super) fn support(config: &Value, rules: &[(PathBuf, String)]) -> Value {
     let system = nix::sys::utsname::uname();
     let part = |get: fn(&nix::sys::utsname::UtsName) -> &std::ffi::OsStr| {
-        system.as_ref().map(|names| get(names).to_string_lossy().into_owned()).unwrap_or_default()
+        system
+            .as_ref()
+            .map(|names| get(names).to_string_lossy().into_owned())
+            .unwrap_or_default()
     };
-    let rules: Vec<_> =
-        rules.iter().map(|(name, text)| json!({"name": name, "variants": [{"content": text}]})).collect();
+    let rules: Vec<_> = rules
+        .iter()
+        .map(|(name, text)| json!({"name": name, "variants": [{"content": text}]}))
+        .collect();
     json!({
         "version": FALCO_VERSION,
         "system_info": {

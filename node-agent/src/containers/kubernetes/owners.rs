@@ -27,7 +27,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(15);
 const LIFETIME: Duration = Duration::from_mins(10);
 const FAILED_LIFETIME: Duration = Duration::from_secs(30);
 
-const ONLY_METADATA: &str = "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1,application/json";
+const ONLY_METADATA: &str =
+    "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1,application/json";
 
 /// The owners that are requested, for their labels or their own owner: API version, kind and resource. The reference to any
 /// other kind has all that rules can read.
@@ -62,7 +63,12 @@ struct Owners {
 
 /// Keeps the objects of the pods up to date until the runtime is shut down.
 pub(in crate::containers) async fn follow_owners(server: ApiServer, pods: SharedPods) {
-    let mut owners = Owners { server, client: None, cache: FxHashMap::default(), unused: FxHashMap::default() };
+    let mut owners = Owners {
+        server,
+        client: None,
+        cache: FxHashMap::default(),
+        unused: FxHashMap::default(),
+    };
     let mut checks = tokio::time::interval(CHECK_INTERVAL);
     checks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
@@ -72,18 +78,44 @@ pub(in crate::containers) async fn follow_owners(server: ApiServer, pods: Shared
             () = pods.changed.notified() => Ok(()),
         };
         owners.update(&pods).await;
-        let failed = || owners.cache.values().filter_map(|cached| cached.error.clone()).min();
-        if let Some(error) = checked.err().map(|error| format!("{error:#}")).or_else(failed) {
-            components().warn(COMPONENT, &format!("pods can lack their owners: {error}"), CHECK_INTERVAL + TIMEOUT * 2);
+        let failed = || {
+            owners
+                .cache
+                .values()
+                .filter_map(|cached| cached.error.clone())
+                .min()
+        };
+        if let Some(error) = checked
+            .err()
+            .map(|error| format!("{error:#}"))
+            .or_else(failed)
+        {
+            components().warn(
+                COMPONENT,
+                &format!("pods can lack their owners: {error}"),
+                CHECK_INTERVAL + TIMEOUT * 2,
+            );
         }
     }
 }
 
 impl Owners {
     async fn check_server(&mut self) -> anyhow::Result<()> {
-        let client = self.client.take().map_or_else(|| client(&self.server), Ok)?;
-        match client.send(client.get(self.server.url.join("/version")?).timeout(TIMEOUT)).await {
-            Err(error) if error.status.is_none() => return Err(error).context("the API server does not respond"),
+        let client = self
+            .client
+            .take()
+            .map_or_else(|| client(&self.server), Ok)?;
+        match client
+            .send(
+                client
+                    .get(self.server.url.join("/version")?)
+                    .timeout(TIMEOUT),
+            )
+            .await
+        {
+            Err(error) if error.status.is_none() => {
+                return Err(error).context("the API server does not respond");
+            }
             _ => self.client = Some(client),
         }
         Ok(())
@@ -91,8 +123,15 @@ impl Owners {
 
     async fn update(&mut self, pods: &SharedPods) {
         self.unused = std::mem::take(&mut self.cache);
-        let listed: Vec<Metadata> = pods.lock().by_uid.values().map(|pod| pod.metadata.clone()).collect();
-        pods.lock().objects.retain(|uid, _| listed.iter().any(|pod| pod.uid == *uid));
+        let listed: Vec<Metadata> = pods
+            .lock()
+            .by_uid
+            .values()
+            .map(|pod| pod.metadata.clone())
+            .collect();
+        pods.lock()
+            .objects
+            .retain(|uid, _| listed.iter().any(|pod| pod.uid == *uid));
         for pod in &listed {
             let objects = self.objects_of(pod).await;
             pods.lock().objects.insert(pod.uid.clone(), objects.into());
@@ -101,21 +140,47 @@ impl Owners {
 
     /// Returns the namespace, the pod and its owners.
     async fn objects_of(&mut self, pod: &Metadata) -> Vec<KubernetesObject> {
-        let namespace = self.get(&["api", "v1", "namespaces", &pod.namespace], "").await.metadata.as_ref();
+        let namespace = self
+            .get(&["api", "v1", "namespaces", &pod.namespace], "")
+            .await
+            .metadata
+            .as_ref();
         let mut objects = Vec::from_iter(namespace.map(|namespace| object("Namespace", namespace)));
         objects.push(object("Pod", pod));
         let mut next = controller(pod);
         for depth in 1..=OWNERS_MAX {
-            let Some(OwnerReference { api_version, kind, name, uid, .. }) = next.take() else { break };
-            let mut owner = Metadata { name, uid, ..Metadata::default() };
+            let Some(OwnerReference {
+                api_version,
+                kind,
+                name,
+                uid,
+                ..
+            }) = next.take()
+            else {
+                break;
+            };
+            let mut owner = Metadata {
+                name,
+                uid,
+                ..Metadata::default()
+            };
             let mut is_missing = false;
-            if let Some((.., resource)) = REQUESTED.iter().find(|it| (it.0, it.1) == (&api_version, &kind)) {
+            if let Some((.., resource)) = REQUESTED
+                .iter()
+                .find(|it| (it.0, it.1) == (&api_version, &kind))
+            {
                 let group = if api_version == "v1" { "api" } else { "apis" };
                 let path = [group].into_iter().chain(api_version.split('/'));
-                let path: Vec<&str> = path.chain(["namespaces", &pod.namespace, resource, &owner.name]).collect();
+                let path: Vec<&str> = path
+                    .chain(["namespaces", &pod.namespace, resource, &owner.name])
+                    .collect();
                 let cached = self.get(&path, &owner.uid).await;
                 is_missing = cached.metadata.is_none();
-                owner = cached.metadata.clone().filter(|found| found.uid == owner.uid).unwrap_or(owner);
+                owner = cached
+                    .metadata
+                    .clone()
+                    .filter(|found| found.uid == owner.uid)
+                    .unwrap_or(owner);
             }
             objects.push(object(&kind, &owner));
             if is_missing && depth < OWNERS_MAX {
@@ -124,18 +189,39 @@ impl Owners {
             }
             next = controller(&owner);
         }
-        objects.last_mut().into_iter().for_each(|top| top.is_workload = true);
+        objects
+            .last_mut()
+            .into_iter()
+            .for_each(|top| top.is_workload = true);
         objects
     }
 
     /// After a failure, the previous metadata stays.
     async fn get(&mut self, path: &[&str], uid: &str) -> &Cached {
-        let key: Key = (path.iter().map(|segment| (*segment).to_owned()).collect(), uid.to_owned());
-        let new = || Cached { metadata: None, error: None, expires_at: Instant::now() };
-        let cached = self.cache.entry(key).or_insert_with_key(|key| self.unused.remove(key).unwrap_or_else(new));
-        if let Some(client) = self.client.as_ref().filter(|_| cached.expires_at <= Instant::now()) {
+        let key: Key = (
+            path.iter().map(|segment| (*segment).to_owned()).collect(),
+            uid.to_owned(),
+        );
+        let new = || Cached {
+            metadata: None,
+            error: None,
+            expires_at: Instant::now(),
+        };
+        let cached = self
+            .cache
+            .entry(key)
+            .or_insert_with_key(|key| self.unused.remove(key).unwrap_or_else(new));
+        if let Some(client) = self
+            .client
+            .as_ref()
+            .filter(|_| cached.expires_at <= Instant::now())
+        {
             let result = request(client, &self.server, path).await;
-            let lifetime = if result.is_ok() { LIFETIME } else { FAILED_LIFETIME };
+            let lifetime = if result.is_ok() {
+                LIFETIME
+            } else {
+                FAILED_LIFETIME
+            };
             cached.expires_at = Instant::now() + lifetime.mul_f64(rand::random_range(0.5..1.5));
             cached.error = result.as_ref().err().map(|error| format!("{error:#}"));
             cached.metadata = result.ok().flatten().or(cached.metadata.take());
@@ -144,11 +230,28 @@ impl Owners {
     }
 }
 
-async fn request(client: &HttpClient, server: &ApiServer, path: &[&str]) -> anyhow::Result<Option<Metadata>> {
+async fn request(
+    client: &HttpClient,
+    server: &ApiServer,
+    path: &[&str],
+) -> anyhow::Result<Option<Metadata>> {
     let mut url = server.url.clone();
-    url.path_segments_mut().map_err(|()| anyhow!("invalid URL"))?.clear().extend(path);
-    match client.send(client.get(url).header(ACCEPT, ONLY_METADATA).timeout(TIMEOUT)).await {
-        Ok(response) => Ok(Some(serde_json::from_str::<Object>(&read_text(response).await?)?.metadata)),
+    url.path_segments_mut()
+        .map_err(|()| anyhow!("invalid URL"))?
+        .clear()
+        .extend(path);
+    match client
+        .send(
+            client
+                .get(url)
+                .header(ACCEPT, ONLY_METADATA)
+                .timeout(TIMEOUT),
+        )
+        .await
+    {
+        Ok(response) => Ok(Some(
+            serde_json::from_str::<Object>(&read_text(response).await?)?.metadata,
+        )),
         Err(error) if error.status == Some(StatusCode::NOT_FOUND) => Ok(None),
         Err(error) if error.status == Some(StatusCode::FORBIDDEN) => {
             let resource = path[path.len() - 2];
@@ -162,11 +265,17 @@ async fn request(client: &HttpClient, server: &ApiServer, path: &[&str]) -> anyh
 
 /// The node owns the copies of static pods.
 fn controller(object: &Metadata) -> Option<OwnerReference> {
-    object.owner_references.iter().find(|owner| owner.controller && owner.kind != "Node").cloned()
+    object
+        .owner_references
+        .iter()
+        .find(|owner| owner.controller && owner.kind != "Node")
+        .cloned()
 }
 
 fn object(kind: &str, metadata: &Metadata) -> KubernetesObject {
-    let Metadata { name, uid, labels, .. } = metadata;
+    let Metadata {
+        name, uid, labels, ..
+    } = metadata;
     let labels = sorted_labels(labels.clone());
     KubernetesObject {
         kind: kind.into(),

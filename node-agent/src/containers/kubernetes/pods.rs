@@ -73,7 +73,9 @@ impl Pods {
                 Ok(pod.metadata.resource_version)
             }
             Change::Bookmark { metadata } => Ok(metadata.resource_version),
-            Change::Error(status) => anyhow::bail!("the API server ended the watch: {}", status.message),
+            Change::Error(status) => {
+                anyhow::bail!("the API server ended the watch: {}", status.message)
+            }
         }
     }
 
@@ -81,13 +83,22 @@ impl Pods {
         if self.by_uid.len() < PODS_MAX || self.by_uid.contains_key(&pod.metadata.uid) {
             self.by_uid.insert(pod.metadata.uid.clone(), pod);
         } else {
-            tracing::warn!(pod = pod.metadata.name, pods_max = PODS_MAX, "too many pods on this node, ignoring pod");
+            tracing::warn!(
+                pod = pod.metadata.name,
+                pods_max = PODS_MAX,
+                "too many pods on this node, ignoring pod"
+            );
         }
     }
 
     fn complete(&self, details: &mut ContainerDetails) {
-        let uid = details.labels.iter().find(|(key, _)| &**key == "io.kubernetes.pod.uid");
-        let Some(pod) = uid.and_then(|(_, uid)| self.by_uid.get(&**uid)) else { return };
+        let uid = details
+            .labels
+            .iter()
+            .find(|(key, _)| &**key == "io.kubernetes.pod.uid");
+        let Some(pod) = uid.and_then(|(_, uid)| self.by_uid.get(&**uid)) else {
+            return;
+        };
         details.pod_labels = Some(sorted_labels(pod.metadata.labels.clone()));
         for address in [&mut details.pod_ip, &mut details.ip] {
             if address.is_empty() {
@@ -102,14 +113,29 @@ impl Pods {
 }
 
 fn describe(pod: &Pod, id: &str) -> Option<ContainerDetails> {
-    let Pod { metadata, spec, status } = pod;
-    let statuses = [&status.container_statuses, &status.init_container_statuses, &status.ephemeral_container_statuses];
+    let Pod {
+        metadata,
+        spec,
+        status,
+    } = pod;
+    let statuses = [
+        &status.container_statuses,
+        &status.init_container_statuses,
+        &status.ephemeral_container_statuses,
+    ];
     let (engine, found) = statuses.into_iter().flatten().find_map(|container| {
         let (engine, found) = container.container_id.split_once("://")?;
         (found == id).then_some((engine, container))
     })?;
-    let specified = [&spec.containers, &spec.init_containers, &spec.ephemeral_containers];
-    let specified = specified.into_iter().flatten().find(|container| container.name == found.name)?;
+    let specified = [
+        &spec.containers,
+        &spec.init_containers,
+        &spec.ephemeral_containers,
+    ];
+    let specified = specified
+        .into_iter()
+        .flatten()
+        .find(|container| container.name == found.name)?;
     let reference = image::parse(&specified.image);
     let digest = image::parse(&found.image_id).digest;
     let ip = &*status.pod_ip;
@@ -119,8 +145,16 @@ fn describe(pod: &Pod, id: &str) -> Option<ContainerDetails> {
         image: specified.image.as_str().into(),
         image_repository: reference.repository,
         image_tag: reference.tag,
-        image_digest: if digest.is_empty() { reference.digest } else { digest },
-        privileged: specified.security_context.as_ref().and_then(|context| context.privileged).unwrap_or(false),
+        image_digest: if digest.is_empty() {
+            reference.digest
+        } else {
+            digest
+        },
+        privileged: specified
+            .security_context
+            .as_ref()
+            .and_then(|context| context.privileged)
+            .unwrap_or(false),
         host_network: spec.host_network,
         host_pid: spec.host_pid,
         host_ipc: spec.host_ipc,
@@ -137,8 +171,14 @@ fn labels(pod: &Pod, name: &str) -> Labels {
     let Pod { metadata, .. } = pod;
     vec![
         ("io.kubernetes.container.name".into(), name.into()),
-        ("io.kubernetes.pod.name".into(), metadata.name.as_str().into()),
-        ("io.kubernetes.pod.namespace".into(), metadata.namespace.as_str().into()),
+        (
+            "io.kubernetes.pod.name".into(),
+            metadata.name.as_str().into(),
+        ),
+        (
+            "io.kubernetes.pod.namespace".into(),
+            metadata.namespace.as_str().into(),
+        ),
         ("io.kubernetes.pod.uid".into(), metadata.uid.as_str().into()),
     ]
 }

@@ -31,9 +31,15 @@ fn pod(version: u32, tier: &str) -> String {
 }
 
 /// Responds to the expected requests in order, to any other with 403. A watch stays open.
-fn serve(tls: Arc<rustls::ServerConfig>, answers: Vec<(String, String)>) -> (Url, mpsc::Receiver<String>) {
+fn serve(
+    tls: Arc<rustls::ServerConfig>,
+    answers: Vec<(String, String)>,
+) -> (Url, mpsc::Receiver<String>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let url = format!("https://localhost:{}", listener.local_addr().unwrap().port());
+    let url = format!(
+        "https://localhost:{}",
+        listener.local_addr().unwrap().port()
+    );
     let (sender, requests) = mpsc::channel();
     thread::spawn(move || {
         let mut open = Vec::new();
@@ -48,10 +54,20 @@ fn serve(tls: Arc<rustls::ServerConfig>, answers: Vec<(String, String)>) -> (Url
             }
             let request = String::from_utf8(request).unwrap();
             let line = request.lines().next().unwrap().to_owned();
-            let allowed = request.to_lowercase().contains("authorization: bearer secret\r\n");
+            let allowed = request
+                .to_lowercase()
+                .contains("authorization: bearer secret\r\n");
             let is_expected = line == format!("GET /api/v1/{expected} HTTP/1.1");
-            let status = if allowed && is_expected { "200 OK" } else { "403 Forbidden" };
-            write!(stream, "HTTP/1.1 {status}\r\nconnection: close\r\n\r\n{body}").unwrap();
+            let status = if allowed && is_expected {
+                "200 OK"
+            } else {
+                "403 Forbidden"
+            };
+            write!(
+                stream,
+                "HTTP/1.1 {status}\r\nconnection: close\r\n\r\n{body}"
+            )
+            .unwrap();
             stream.flush().unwrap();
             sender.send(line).unwrap();
             if expected.contains("watch") {
@@ -77,9 +93,16 @@ fn tls(directory: &Path) -> Arc<rustls::ServerConfig> {
         addresses: Vec::new(),
         validity: Validity::days(SystemTime::now(), 1),
     };
-    let KeyPairFiles { certificate, key } =
-        authority.issue(&request).unwrap().save(directory, Role::Aggregator, "server").unwrap();
-    let files = TlsFiles { ca: directory.join("ca.pem"), certificate, key };
+    let KeyPairFiles { certificate, key } = authority
+        .issue(&request)
+        .unwrap()
+        .save(directory, Role::Aggregator, "server")
+        .unwrap();
+    let files = TlsFiles {
+        ca: directory.join("ca.pem"),
+        certificate,
+        key,
+    };
     let credentials = Credentials::load(files, Role::Aggregator).unwrap();
     Arc::new(ServerTls::new(&credentials, &[Role::Client]).web_config())
 }
@@ -88,20 +111,41 @@ fn tls(directory: &Path) -> Arc<rustls::ServerConfig> {
 fn node_is_read_and_its_pods_are_listed_and_watched() {
     let directory = tempfile::tempdir().unwrap();
     let tls = tls(directory.path());
-    let list = format!(r#"{{"metadata": {{"resourceVersion": "5"}}, "items": [{}]}}"#, pod(4, "front"));
-    let changes = format!("{{\"type\": \"MODIFIED\", \"object\": {}}}\n", pod(6, "back"));
+    let list = format!(
+        r#"{{"metadata": {{"resourceVersion": "5"}}, "items": [{}]}}"#,
+        pod(4, "front")
+    );
+    let changes = format!(
+        "{{\"type\": \"MODIFIED\", \"object\": {}}}\n",
+        pod(6, "back")
+    );
     let watch_query = "&watch=true&allowWatchBookmarks=true&timeoutSeconds=240&resourceVersion=5";
     let path = |query| format!("pods?fieldSelector=spec.nodeName%3Dnode-7{query}");
-    let node = r#"{"metadata": {"name": "node-7", "labels": {"canary": "true"}}, "spec": {}}"#.to_owned();
+    let node =
+        r#"{"metadata": {"name": "node-7", "labels": {"canary": "true"}}, "spec": {}}"#.to_owned();
     let node = ("nodes/node-7?resourceVersion=0".to_owned(), node);
-    let (url, requests) = serve(tls, vec![node, (path(""), list), (path(watch_query), changes)]);
+    let (url, requests) = serve(
+        tls,
+        vec![node, (path(""), list), (path(watch_query), changes)],
+    );
     let token = directory.path().join("token");
     std::fs::write(&token, "secret\n").unwrap();
-    let server = ApiServer { url, ca: directory.path().join("ca.pem"), token, node: "node-7".to_owned() };
+    let server = ApiServer {
+        url,
+        ca: directory.path().join("ca.pem"),
+        token,
+        node: "node-7".to_owned(),
+    };
 
     let pods = SharedPods::default();
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    assert_eq!(runtime.block_on(node_labels(&server)).unwrap()["canary"], "true");
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .unwrap();
+    assert_eq!(
+        runtime.block_on(node_labels(&server)).unwrap()["canary"],
+        "true"
+    );
     let watched = pods.clone();
     thread::spawn(move || runtime.block_on(watch(server, watched)));
     for _ in 0..3 {
@@ -111,21 +155,46 @@ fn node_is_read_and_its_pods_are_listed_and_watched() {
     let details = loop {
         let details = pods.describe(ID);
         match details {
-            Some(details) if details.pod_labels.as_ref().is_some_and(|labels| &*labels[0].1 == "back") => {
+            Some(details)
+                if details
+                    .pod_labels
+                    .as_ref()
+                    .is_some_and(|labels| &*labels[0].1 == "back") =>
+            {
                 break details;
             }
-            _ => assert!(started.elapsed() < TIMEOUT, "the change did not arrive: {details:?}"),
+            _ => assert!(
+                started.elapsed() < TIMEOUT,
+                "the change did not arrive: {details:?}"
+            ),
         }
         thread::sleep(Duration::from_millis(10));
     };
-    assert_eq!((&*details.engine, &*details.name, &*details.image), ("containerd", "web", "shop/web:v2"));
-    assert_eq!((&*details.image_digest, &*details.pod_ip), ("sha256:77", "10.1.2.3"));
-    assert_eq!((details.privileged, details.host_pid, details.host_network), (true, true, false));
+    assert_eq!(
+        (&*details.engine, &*details.name, &*details.image),
+        ("containerd", "web", "shop/web:v2")
+    );
+    assert_eq!(
+        (&*details.image_digest, &*details.pod_ip),
+        ("sha256:77", "10.1.2.3")
+    );
+    assert_eq!(
+        (details.privileged, details.host_pid, details.host_network),
+        (true, true, false)
+    );
 
     let labels = vec![("io.kubernetes.pod.uid".into(), "u-1".into())];
-    let mut details = ContainerDetails { name: "web".into(), labels, ..ContainerDetails::default() };
+    let mut details = ContainerDetails {
+        name: "web".into(),
+        labels,
+        ..ContainerDetails::default()
+    };
     pods.complete(&mut details);
-    assert_eq!(details.pod_labels, Some(vec![("tier".into(), "back".into())]), "the current labels are used");
+    assert_eq!(
+        details.pod_labels,
+        Some(vec![("tier".into(), "back".into())]),
+        "the current labels are used"
+    );
     assert_eq!(pods.describe(&ID.replace('3', "4")), None);
 }
 
@@ -133,5 +202,7 @@ fn node_is_read_and_its_pods_are_listed_and_watched() {
 fn bookmark_of_a_real_api_server_is_read() {
     let text = r#"{"type":"BOOKMARK","object":{"kind":"Pod","metadata":{"resourceVersion":"7"},"spec":{"containers":null},"status":{}}}"#;
     let change = serde_json::from_str(text).unwrap();
-    assert!(matches!(change, super::documents::Change::Bookmark { metadata } if metadata.resource_version == "7"));
+    assert!(
+        matches!(change, super::documents::Change::Bookmark { metadata } if metadata.resource_version == "7")
+    );
 }

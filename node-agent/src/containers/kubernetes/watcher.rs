@@ -39,7 +39,10 @@ pub(in crate::containers) async fn watch(server: ApiServer, pods: SharedPods) {
         if let Err(error) = result {
             let error = format!("{error:#}");
             warn!(error, server = %server.url, retry_s = delay.as_secs(), "failed to watch the pods of this node, retrying");
-            report_problem(COMPONENT, Some(format!("failed to watch the pods of this node: {error}")));
+            report_problem(
+                COMPONENT,
+                Some(format!("failed to watch the pods of this node: {error}")),
+            );
         }
         tokio::time::sleep(delay.mul_f64(rand::random_range(0.5..1.5))).await;
         delay = (delay * 2).min(RETRY_DELAY_MAX);
@@ -53,8 +56,11 @@ pub(in crate::containers) async fn watch(server: ApiServer, pods: SharedPods) {
 pub async fn node_labels(server: &ApiServer) -> anyhow::Result<BTreeMap<String, String>> {
     let client = client(server)?;
     // With this version, the server responds from its cache.
-    let url = server.url.join(&format!("/api/v1/nodes/{}?resourceVersion=0", server.node))?;
-    let node: Object = serde_json::from_str(&read_text(client.send(client.get(url)).await?).await?)?;
+    let url = server
+        .url
+        .join(&format!("/api/v1/nodes/{}?resourceVersion=0", server.node))?;
+    let node: Object =
+        serde_json::from_str(&read_text(client.send(client.get(url)).await?).await?)?;
     Ok(node.metadata.labels)
 }
 
@@ -62,9 +68,14 @@ pub async fn node_labels(server: &ApiServer) -> anyhow::Result<BTreeMap<String, 
 async fn session(server: &ApiServer, pods: &SharedPods, listed: &mut bool) -> anyhow::Result<()> {
     let client = client(server)?;
     let response = get(&client, server, &[]).await?;
-    let list: PodList = serde_json::from_slice(&body(response).await?).context("failed to parse the list of pods")?;
+    let list: PodList = serde_json::from_slice(&body(response).await?)
+        .context("failed to parse the list of pods")?;
     let mut version = list.metadata.resource_version.clone();
-    info!(pods = list.items.len(), node = server.node, "watching the pods of this node");
+    info!(
+        pods = list.items.len(),
+        node = server.node,
+        "watching the pods of this node"
+    );
     pods.lock().replace(list);
     pods.changed.notify_one();
     report_problem(COMPONENT, None);
@@ -83,12 +94,21 @@ async fn session(server: &ApiServer, pods: &SharedPods, listed: &mut bool) -> an
 }
 
 /// Applies the changes of one watch; returns the latest resource version.
-async fn watch_changes(mut response: Response, pods: &SharedPods, mut version: String) -> anyhow::Result<String> {
+async fn watch_changes(
+    mut response: Response,
+    pods: &SharedPods,
+    mut version: String,
+) -> anyhow::Result<String> {
     let mut buffer = Vec::new();
-    while let Some(chunk) = response.chunk().await.context("failed to read pod changes")? {
+    while let Some(chunk) = response
+        .chunk()
+        .await
+        .context("failed to read pod changes")?
+    {
         buffer.extend_from_slice(&chunk);
         while let Some(end) = buffer.iter().position(|byte| *byte == b'\n') {
-            let change: Change = serde_json::from_slice(&buffer[..end]).context("failed to parse a pod change")?;
+            let change: Change =
+                serde_json::from_slice(&buffer[..end]).context("failed to parse a pod change")?;
             buffer.drain(..=end);
             version = pods.lock().apply(change)?;
             pods.changed.notify_one();
@@ -108,14 +128,27 @@ pub(super) fn client(server: &ApiServer) -> anyhow::Result<HttpClient> {
         timeout: Some(humantime::format_duration(RESPONSE_TIMEOUT).to_string()),
         ..HttpOptions::default()
     };
-    options.client(&[]).context("failed to set up the HTTP client")
+    options
+        .client(&[])
+        .context("failed to set up the HTTP client")
 }
 
-async fn get(client: &HttpClient, server: &ApiServer, query: &[(&str, &str)]) -> anyhow::Result<Response> {
-    let mut url = server.url.join("/api/v1/pods").context("failed to build the request URL")?;
-    url.query_pairs_mut().append_pair("fieldSelector", &format!("spec.nodeName={}", server.node)).extend_pairs(query);
+async fn get(
+    client: &HttpClient,
+    server: &ApiServer,
+    query: &[(&str, &str)],
+) -> anyhow::Result<Response> {
+    let mut url = server
+        .url
+        .join("/api/v1/pods")
+        .context("failed to build the request URL")?;
+    url.query_pairs_mut()
+        .append_pair("fieldSelector", &format!("spec.nodeName={}", server.node))
+        .extend_pairs(query);
     // The server ends a watch; a connection without an end is dead.
-    let request = client.get(url).timeout(Duration::from_secs(WATCH_SECONDS) + RESPONSE_TIMEOUT);
+    let request = client
+        .get(url)
+        .timeout(Duration::from_secs(WATCH_SECONDS) + RESPONSE_TIMEOUT);
     let response = tokio::time::timeout(RESPONSE_TIMEOUT, client.send(request)).await;
     match response.context("the API server did not respond in time")? {
         Err(error) if error.status == Some(StatusCode::FORBIDDEN) => Err(error)
@@ -127,7 +160,11 @@ async fn get(client: &HttpClient, server: &ApiServer, query: &[(&str, &str)]) ->
 async fn body(mut response: Response) -> anyhow::Result<Vec<u8>> {
     let read = async {
         let mut body = Vec::new();
-        while let Some(chunk) = response.chunk().await.context("failed to read the list of pods")? {
+        while let Some(chunk) = response
+            .chunk()
+            .await
+            .context("failed to read the list of pods")?
+        {
             if body.len() + chunk.len() > LIST_BYTES_MAX {
                 bail!("the list of pods exceeds {LIST_BYTES_MAX} bytes");
             }
@@ -135,5 +172,7 @@ async fn body(mut response: Response) -> anyhow::Result<Vec<u8>> {
         }
         Ok(body)
     };
-    tokio::time::timeout(RESPONSE_TIMEOUT, read).await.context("the list of pods was not received in time")?
+    tokio::time::timeout(RESPONSE_TIMEOUT, read)
+        .await
+        .context("the list of pods was not received in time")?
 }

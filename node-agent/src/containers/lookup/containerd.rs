@@ -18,17 +18,41 @@ const NERDCTL_NAME: &str = "nerdctl/name";
 
 /// Searches all namespaces for a container.
 pub(super) async fn inspect(rpc: &mut Rpc, id: &str) -> anyhow::Result<Option<ContainerDetails>> {
-    let list: Option<Namespaces> = rpc.call("containerd.services.namespaces.v1.Namespaces/List", Empty {}).await?;
-    for Namespace { name } in list.unwrap_or_default().namespaces.into_iter().take(NAMESPACES_MAX) {
+    let list: Option<Namespaces> = rpc
+        .call(
+            "containerd.services.namespaces.v1.Namespaces/List",
+            Empty {},
+        )
+        .await?;
+    for Namespace { name } in list
+        .unwrap_or_default()
+        .namespaces
+        .into_iter()
+        .take(NAMESPACES_MAX)
+    {
         let request = ById { id: id.to_owned() };
-        let found: Option<FoundContainer> =
-            rpc.call_in_namespace(&name, "containerd.services.containers.v1.Containers/Get", request).await?;
-        let Some(container) = found.and_then(|found| found.container) else { continue };
-        let request = ById { id: container.image.clone() };
+        let found: Option<FoundContainer> = rpc
+            .call_in_namespace(
+                &name,
+                "containerd.services.containers.v1.Containers/Get",
+                request,
+            )
+            .await?;
+        let Some(container) = found.and_then(|found| found.container) else {
+            continue;
+        };
+        let request = ById {
+            id: container.image.clone(),
+        };
         // The image may have been deleted; the other metadata is still valid.
-        let image: Option<FoundImage> =
-            rpc.call_in_namespace(&name, "containerd.services.images.v1.Images/Get", request).await.unwrap_or(None);
-        let digest = image.and_then(|found| found.image?.target).map(|target| target.digest).unwrap_or_default();
+        let image: Option<FoundImage> = rpc
+            .call_in_namespace(&name, "containerd.services.images.v1.Images/Get", request)
+            .await
+            .unwrap_or(None);
+        let digest = image
+            .and_then(|found| found.image?.target)
+            .map(|target| target.digest)
+            .unwrap_or_default();
         return Ok(Some(describe(container, &digest)));
     }
     Ok(None)
@@ -36,7 +60,9 @@ pub(super) async fn inspect(rpc: &mut Rpc, id: &str) -> anyhow::Result<Option<Co
 
 /// Returns the version of containerd; `None` if the server is another program.
 pub(super) async fn version(rpc: &mut Rpc) -> anyhow::Result<Option<String>> {
-    let version: Option<Version> = rpc.call("containerd.services.version.v1.Version/Version", Empty {}).await?;
+    let version: Option<Version> = rpc
+        .call("containerd.services.version.v1.Version/Version", Empty {})
+        .await?;
     Ok(version.map(|version| version.version))
 }
 
@@ -44,7 +70,11 @@ fn describe(container: Container, digest: &str) -> ContainerDetails {
     let specification = container.specification.unwrap_or_default().value;
     let specification: Specification = serde_json::from_slice(&specification).unwrap_or_default();
     let reference = image::parse(&container.image);
-    let name = container.labels.get(NERDCTL_NAME).cloned().unwrap_or_else(|| short_id(&container.id).to_owned());
+    let name = container
+        .labels
+        .get(NERDCTL_NAME)
+        .cloned()
+        .unwrap_or_else(|| short_id(&container.id).to_owned());
     ContainerDetails {
         engine: "containerd".into(),
         name: name.into(),

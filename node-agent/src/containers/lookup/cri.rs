@@ -7,9 +7,9 @@ use serde_json::Value;
 use tiercel_alert::Text;
 
 use super::cri_messages::{
-    ContainerFilter, ContainerStatus, ContainerStatusRequest, ContainerStatusResponse, CriMount, ListContainersRequest,
-    ListContainersResponse, NamespaceOption, PodSandboxStatus, PodSandboxStatusRequest, PodSandboxStatusResponse,
-    VersionRequest, VersionResponse,
+    ContainerFilter, ContainerStatus, ContainerStatusRequest, ContainerStatusResponse, CriMount,
+    ListContainersRequest, ListContainersResponse, NamespaceOption, PodSandboxStatus,
+    PodSandboxStatusRequest, PodSandboxStatusResponse, VersionRequest, VersionResponse,
 };
 use super::rpc::Rpc;
 use super::{Found, Runtime, containerd};
@@ -26,7 +26,11 @@ const SANDBOX_NAME: &str = "POD";
 pub(super) async fn inspect(socket: &Path, id: &str) -> anyhow::Result<Found> {
     let mut client = Client(Rpc::connect(socket).await?);
     // CRI also accepts the beginning of an ID, and a plain name may look like one.
-    let details = if tiercel_detection::event::cgroup::is_id(id) { client.details(id).await? } else { None };
+    let details = if tiercel_detection::event::cgroup::is_id(id) {
+        client.details(id).await?
+    } else {
+        None
+    };
     let details = match details {
         Some(details) => Some(details),
         None => containerd::inspect(&mut client.0, id).await?,
@@ -38,10 +42,16 @@ pub(super) async fn inspect(socket: &Path, id: &str) -> anyhow::Result<Found> {
 pub(super) async fn version(socket: &Path) -> anyhow::Result<Runtime> {
     let mut client = Client(Rpc::connect(socket).await?);
     match client.version().await {
-        Ok(version) => Ok(Runtime { name: version.runtime_name, version: version.runtime_version }),
+        Ok(version) => Ok(Runtime {
+            name: version.runtime_name,
+            version: version.runtime_version,
+        }),
         // The containerd of Docker has no CRI service.
         Err(error) => match containerd::version(&mut client.0).await? {
-            Some(version) => Ok(Runtime { name: "containerd".to_owned(), version }),
+            Some(version) => Ok(Runtime {
+                name: "containerd".to_owned(),
+                version,
+            }),
             None => Err(error),
         },
     }
@@ -51,8 +61,12 @@ struct Client(Rpc);
 
 impl Client {
     async fn details(&mut self, id: &str) -> anyhow::Result<Option<ContainerDetails>> {
-        let request = ContainerStatusRequest { container_id: id.to_owned(), verbose: true };
-        let response: Option<ContainerStatusResponse> = self.call("ContainerStatus", request).await?;
+        let request = ContainerStatusRequest {
+            container_id: id.to_owned(),
+            verbose: true,
+        };
+        let response: Option<ContainerStatusResponse> =
+            self.call("ContainerStatus", request).await?;
         let Some(response) = response else {
             return Ok(match self.sandbox(id).await? {
                 Some(sandbox) => Some(of_sandbox(self.engine().await?, &sandbox)),
@@ -64,8 +78,16 @@ impl Client {
             None => None,
         };
         let status = response.status.unwrap_or_default();
-        let privileged = response.info.get("info").is_some_and(|info| is_privileged(info));
-        Ok(Some(of_container(self.engine().await?, status, privileged, sandbox.as_ref())))
+        let privileged = response
+            .info
+            .get("info")
+            .is_some_and(|info| is_privileged(info));
+        Ok(Some(of_container(
+            self.engine().await?,
+            status,
+            privileged,
+            sandbox.as_ref(),
+        )))
     }
 
     async fn call<Q, A>(&mut self, method: &str, request: Q) -> anyhow::Result<Option<A>>
@@ -73,13 +95,20 @@ impl Client {
         Q: prost::Message + 'static,
         A: prost::Message + Default + 'static,
     {
-        self.0.call(&format!("runtime.v1.RuntimeService/{method}"), request).await
+        self.0
+            .call(&format!("runtime.v1.RuntimeService/{method}"), request)
+            .await
     }
 
     async fn version(&mut self) -> anyhow::Result<VersionResponse> {
-        self.call("Version", VersionRequest { version: "v1".to_owned() })
-            .await?
-            .context("the server does not support CRI v1")
+        self.call(
+            "Version",
+            VersionRequest {
+                version: "v1".to_owned(),
+            },
+        )
+        .await?
+        .context("the server does not support CRI v1")
     }
 
     /// Returns Falco's name of the engine.
@@ -89,15 +118,23 @@ impl Client {
 
     async fn sandbox_of(&mut self, id: &str) -> anyhow::Result<Option<String>> {
         let filter = Some(ContainerFilter { id: id.to_owned() });
-        let list: Option<ListContainersResponse> =
-            self.call("ListContainers", ListContainersRequest { filter }).await?;
-        let listed = list.unwrap_or_default().containers.into_iter().find(|container| container.id == id);
+        let list: Option<ListContainersResponse> = self
+            .call("ListContainers", ListContainersRequest { filter })
+            .await?;
+        let listed = list
+            .unwrap_or_default()
+            .containers
+            .into_iter()
+            .find(|container| container.id == id);
         Ok(listed.map(|container| container.pod_sandbox_id))
     }
 
     async fn sandbox(&mut self, id: &str) -> anyhow::Result<Option<PodSandboxStatus>> {
-        let request = PodSandboxStatusRequest { pod_sandbox_id: id.to_owned() };
-        let response: Option<PodSandboxStatusResponse> = self.call("PodSandboxStatus", request).await?;
+        let request = PodSandboxStatusRequest {
+            pod_sandbox_id: id.to_owned(),
+        };
+        let response: Option<PodSandboxStatusResponse> =
+            self.call("PodSandboxStatus", request).await?;
         Ok(response.and_then(|response| response.status))
     }
 }
@@ -109,13 +146,21 @@ fn of_container(
     sandbox: Option<&PodSandboxStatus>,
 ) -> ContainerDetails {
     let spec = status.image.unwrap_or_default();
-    let requested = if spec.user_specified_image.is_empty() { spec.image } else { spec.user_specified_image };
+    let requested = if spec.user_specified_image.is_empty() {
+        spec.image
+    } else {
+        spec.user_specified_image
+    };
     let mut reference = image::parse(&requested);
     let found = image::parse(&status.image_ref);
     if reference.repository.is_empty() {
         reference.repository = found.repository;
     }
-    let digest = if found.digest.is_empty() { reference.digest } else { found.digest };
+    let digest = if found.digest.is_empty() {
+        reference.digest
+    } else {
+        found.digest
+    };
     let image_id = [&status.image_id, &status.image_ref, &requested]
         .into_iter()
         .find(|id| tiercel_detection::event::cgroup::is_id(bare_id(id)));
@@ -141,16 +186,35 @@ fn of_container(
 /// Returns the metadata of a sandbox container, which holds the namespaces of a pod.
 fn of_sandbox(engine: Text, sandbox: &PodSandboxStatus) -> ContainerDetails {
     let labels = sorted_labels(sandbox.labels.clone());
-    in_pod(ContainerDetails { engine, name: SANDBOX_NAME.into(), labels, ..ContainerDetails::default() }, sandbox)
+    in_pod(
+        ContainerDetails {
+            engine,
+            name: SANDBOX_NAME.into(),
+            labels,
+            ..ContainerDetails::default()
+        },
+        sandbox,
+    )
 }
 
 fn in_pod(mut details: ContainerDetails, sandbox: &PodSandboxStatus) -> ContainerDetails {
-    let options = sandbox.linux.as_ref().and_then(|linux| linux.namespaces.as_ref()?.options.as_ref());
+    let options = sandbox
+        .linux
+        .as_ref()
+        .and_then(|linux| linux.namespaces.as_ref()?.options.as_ref());
     let options = options.cloned().unwrap_or_else(NamespaceOption::default);
-    let ip: Text = sandbox.network.as_ref().map_or("", |network| network.ip.as_str()).into();
+    let ip: Text = sandbox
+        .network
+        .as_ref()
+        .map_or("", |network| network.ip.as_str())
+        .into();
     let pod = sandbox.metadata.clone().unwrap_or_default();
     // Kubernetes sets these labels for each container, other CRI clients may not.
-    for (key, value) in [("name", pod.name), ("namespace", pod.namespace), ("uid", pod.uid)] {
+    for (key, value) in [
+        ("name", pod.name),
+        ("namespace", pod.namespace),
+        ("uid", pod.uid),
+    ] {
         let key: Text = format!("io.kubernetes.pod.{key}").into();
         if !details.labels.iter().any(|(name, _)| *name == key) {
             details.labels.push((key, value.into()));
@@ -171,10 +235,16 @@ fn in_pod(mut details: ContainerDetails, sandbox: &PodSandboxStatus) -> Containe
 
 /// containerd and CRI-O use different fields of the runtime-specific information.
 fn is_privileged(info: &str) -> bool {
-    let Ok(info) = serde_json::from_str::<Value>(info) else { return false };
+    let Ok(info) = serde_json::from_str::<Value>(info) else {
+        return false;
+    };
     ["/privileged", "/config/linux/security_context/privileged"]
         .iter()
-        .any(|pointer| info.pointer(pointer).and_then(Value::as_bool).unwrap_or(false))
+        .any(|pointer| {
+            info.pointer(pointer)
+                .and_then(Value::as_bool)
+                .unwrap_or(false)
+        })
 }
 
 fn mount(mount: CriMount) -> ContainerMount {

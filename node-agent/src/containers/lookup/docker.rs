@@ -21,32 +21,61 @@ const RESPONSE_BYTES_MAX: usize = 4 << 20;
 /// Requests the metadata of a container from one socket.
 pub(super) async fn inspect(engine: Engine, socket: &Path, id: &str) -> anyhow::Result<Found> {
     let client = client(socket)?;
-    let Some(container): Option<Inspection> = get(&client, &format!("/containers/{id}/json")).await? else {
+    let Some(container): Option<Inspection> =
+        get(&client, &format!("/containers/{id}/json")).await?
+    else {
         return Ok(Found::Unknown);
     };
     // The image may have been deleted; the other metadata is still valid.
-    let image: Option<Image> =
-        get(&client, &format!("/images/{}/json", bare_id(&container.image))).await.unwrap_or(None);
-    Ok(Found::Known(Box::new(container.into_details(engine, image.unwrap_or_default()))))
+    let image: Option<Image> = get(
+        &client,
+        &format!("/images/{}/json", bare_id(&container.image)),
+    )
+    .await
+    .unwrap_or(None);
+    Ok(Found::Known(Box::new(
+        container.into_details(engine, image.unwrap_or_default()),
+    )))
 }
 
 /// Returns metadata from the files of the Docker daemon while it starts the container; see [`docker_state`].
-pub(super) async fn inspect_files(socket: &Path, id: &str) -> anyhow::Result<Option<Box<ContainerDetails>>> {
+pub(super) async fn inspect_files(
+    socket: &Path,
+    id: &str,
+) -> anyhow::Result<Option<Box<ContainerDetails>>> {
     let client = client(socket)?;
     let daemon: Option<Daemon> = get(&client, "/info").await?;
-    let root = daemon.map(|daemon| daemon.docker_root_dir).unwrap_or_default();
-    let Some(container) = docker_state::read(&host_path(Path::new(&root)), id) else { return Ok(None) };
-    let image: Option<Image> =
-        get(&client, &format!("/images/{}/json", bare_id(&container.image))).await.unwrap_or(None);
-    Ok(Some(Box::new(container.into_details(Engine::Docker, image.unwrap_or_default()))))
+    let root = daemon
+        .map(|daemon| daemon.docker_root_dir)
+        .unwrap_or_default();
+    let Some(container) = docker_state::read(&host_path(Path::new(&root)), id) else {
+        return Ok(None);
+    };
+    let image: Option<Image> = get(
+        &client,
+        &format!("/images/{}/json", bare_id(&container.image)),
+    )
+    .await
+    .unwrap_or(None);
+    Ok(Some(Box::new(
+        container.into_details(Engine::Docker, image.unwrap_or_default()),
+    )))
 }
 
 /// Returns the name and version of the runtime.
 pub(super) async fn version(socket: &Path) -> anyhow::Result<Runtime> {
     let version: Option<Version> = get(&client(socket)?, "/version").await?;
     let version = version.context("the server has no /version")?;
-    let name = version.components.into_iter().flatten().map(|component| component.name).next();
-    Ok(Runtime { name: name.unwrap_or_default(), version: version.version })
+    let name = version
+        .components
+        .into_iter()
+        .flatten()
+        .map(|component| component.name)
+        .next();
+    Ok(Runtime {
+        name: name.unwrap_or_default(),
+        version: version.version,
+    })
 }
 
 fn client(socket: &Path) -> anyhow::Result<Client> {
@@ -63,7 +92,11 @@ fn client(socket: &Path) -> anyhow::Result<Client> {
 
 /// Sends a GET request; returns `None` for status 404.
 async fn get<T: DeserializeOwned>(client: &Client, path: &str) -> anyhow::Result<Option<T>> {
-    let mut response = client.get(format!("http://localhost{path}")).send().await.context("failed to send request")?;
+    let mut response = client
+        .get(format!("http://localhost{path}"))
+        .send()
+        .await
+        .context("failed to send request")?;
     match response.status() {
         StatusCode::OK => {}
         StatusCode::NOT_FOUND => return Ok(None),
@@ -76,7 +109,9 @@ async fn get<T: DeserializeOwned>(client: &Client, path: &str) -> anyhow::Result
         }
         body.extend_from_slice(&chunk);
     }
-    serde_json::from_slice(&body).map(Some).context("failed to parse response")
+    serde_json::from_slice(&body)
+        .map(Some)
+        .context("failed to parse response")
 }
 
 #[derive(Deserialize)]
@@ -168,10 +203,16 @@ impl Inspection {
         let tags = image.repo_tags.unwrap_or_default();
         if reference.repository.is_empty() {
             // The container was started by image ID; the image may have a tag.
-            reference = tags.first().map(|tag| image::parse(tag)).unwrap_or_default();
+            reference = tags
+                .first()
+                .map(|tag| image::parse(tag))
+                .unwrap_or_default();
         }
         let digests = image.repo_digests.unwrap_or_default();
-        let digest = digests.iter().find(|digest| digest.starts_with(&*reference.repository)).or(digests.first());
+        let digest = digests
+            .iter()
+            .find(|digest| digest.starts_with(&*reference.repository))
+            .or(digests.first());
         if let Some((_, digest)) = digest.and_then(|digest| digest.split_once('@')) {
             reference.digest = digest.into();
         }
@@ -182,7 +223,10 @@ impl Inspection {
         let networks = self.network_settings.networks.unwrap_or_default();
         let addresses = networks.into_values().map(|network| network.address);
         let mut addresses = std::iter::once(self.network_settings.address).chain(addresses);
-        let ip: Text = addresses.find(|address| !address.is_empty()).unwrap_or_default().into();
+        let ip: Text = addresses
+            .find(|address| !address.is_empty())
+            .unwrap_or_default()
+            .into();
         ContainerDetails {
             engine: engine.name().into(),
             name,
@@ -195,8 +239,14 @@ impl Inspection {
             host_network: self.host_config.network_mode == "host",
             host_pid: self.host_config.pid_mode == "host",
             host_ipc: self.host_config.ipc_mode == "host",
-            mounts: self.mounts.unwrap_or_default().into_iter().map(MountPoint::into_mount).collect(),
-            sandbox_id: find_label(&labels, "io.kubernetes.sandbox.id").unwrap_or_else(|| "".into()),
+            mounts: self
+                .mounts
+                .unwrap_or_default()
+                .into_iter()
+                .map(MountPoint::into_mount)
+                .collect(),
+            sandbox_id: find_label(&labels, "io.kubernetes.sandbox.id")
+                .unwrap_or_else(|| "".into()),
             pod_ip: "".into(),
             pod_labels: None,
             ip,
@@ -207,7 +257,19 @@ impl Inspection {
 
 impl MountPoint {
     fn into_mount(self) -> ContainerMount {
-        let Self { source, destination, mode, writable, propagation } = self;
-        ContainerMount { source, destination, mode, writable, propagation }
+        let Self {
+            source,
+            destination,
+            mode,
+            writable,
+            propagation,
+        } = self;
+        ContainerMount {
+            source,
+            destination,
+            mode,
+            writable,
+            propagation,
+        }
     }
 }

@@ -25,7 +25,13 @@ pub(super) fn read(root: &Path, id: &str) -> Option<Inspection> {
         image: container.image,
         config: container.config,
         host_config,
-        mounts: Some(container.mount_points.unwrap_or_default().into_values().collect()),
+        mounts: Some(
+            container
+                .mount_points
+                .unwrap_or_default()
+                .into_values()
+                .collect(),
+        ),
         ..Inspection::default()
     })
 }

@@ -132,7 +132,9 @@ impl Lookups {
         // If this channel is full, the lookup thread waits, not the event pipeline.
         let (sender, updates) = mpsc::channel(REQUESTS_MAX + CONCURRENT_MAX);
         let counters = Arc::new(Counters::default());
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()?;
         let shared = Arc::clone(&counters);
         let pods = options.kubernetes_api.clone().map(|server| {
             let pods = SharedPods::default();
@@ -141,18 +143,35 @@ impl Lookups {
             pods
         });
         let concurrent = Semaphore::new(CONCURRENT_MAX);
-        let context = LookupContext { options, counters: shared, updates: sender, pods: pods.clone(), concurrent };
+        let context = LookupContext {
+            options,
+            counters: shared,
+            updates: sender,
+            pods: pods.clone(),
+            concurrent,
+        };
         thread::Builder::new()
             .name("containers".to_owned())
             .spawn(move || runtime.block_on(run(received, Arc::new(context))))?;
-        Ok(Self { requests, updates, counters, pods })
+        Ok(Self {
+            requests,
+            updates,
+            counters,
+            pods,
+        })
     }
 
     /// Requests the metadata of a container by its full ID. Returns whether there will be an update.
     pub fn request(&self, id: &Text, engine: &Text) -> bool {
         add(&self.counters.requests);
-        let is_accepted =
-            self.requests.try_send(LookupRequest { id: id.clone(), engine: engine.clone(), repeated: None }).is_ok();
+        let is_accepted = self
+            .requests
+            .try_send(LookupRequest {
+                id: id.clone(),
+                engine: engine.clone(),
+                repeated: None,
+            })
+            .is_ok();
         if !is_accepted {
             add(&self.counters.rejected);
         }
@@ -162,8 +181,13 @@ impl Lookups {
     /// Makes one more attempt. Returns whether there will be an update.
     pub fn repeat(&self, id: &Text, engine: &Text, is_known: bool) -> bool {
         // Each request starts the service of podman, so it gets none that only checks it.
-        let is_useful = Engine::Cri.may_know(engine) || Engine::Podman.may_know(engine) && !is_known;
-        let request = LookupRequest { id: id.clone(), engine: engine.clone(), repeated: Some(is_known) };
+        let is_useful =
+            Engine::Cri.may_know(engine) || Engine::Podman.may_know(engine) && !is_known;
+        let request = LookupRequest {
+            id: id.clone(),
+            engine: engine.clone(),
+            repeated: Some(is_known),
+        };
         is_useful && self.requests.try_send(request).is_ok()
     }
 
@@ -179,7 +203,14 @@ impl Lookups {
 
     /// Returns the counters.
     pub fn counts(&self) -> LookupCounts {
-        let Counters { requests, rejected, found, unknown, failed, retries } = &*self.counters;
+        let Counters {
+            requests,
+            rejected,
+            found,
+            unknown,
+            failed,
+            retries,
+        } = &*self.counters;
         let get = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         LookupCounts {
             requests: get(requests),
@@ -194,7 +225,9 @@ impl Lookups {
 
 /// Queries the name and version of the runtime at a socket.
 fn probe(socket: &Socket) -> anyhow::Result<Runtime> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
     runtime.block_on(async {
         match socket.engine {
             Engine::Docker | Engine::Podman => docker::version(&socket.path).await,
@@ -206,7 +239,9 @@ fn probe(socket: &Socket) -> anyhow::Result<Runtime> {
 async fn run(mut requests: mpsc::Receiver<LookupRequest>, context: Arc<LookupContext>) {
     let open = Arc::new(Semaphore::new(REQUESTS_MAX));
     while let Some(request) = requests.recv().await {
-        let Ok(permit) = Arc::clone(&open).acquire_owned().await else { return };
+        let Ok(permit) = Arc::clone(&open).acquire_owned().await else {
+            return;
+        };
         let context = Arc::clone(&context);
         tokio::spawn(async move {
             let details = match request.repeated {
@@ -263,7 +298,10 @@ impl LookupContext {
                 (Outcome::Unknown, None) => add(&self.counters.unknown),
                 (Outcome::Failed(error), None) => {
                     add(&self.counters.failed);
-                    warn!(container = &*request.id, error, "failed to query container runtimes, retrying");
+                    warn!(
+                        container = &*request.id,
+                        error, "failed to query container runtimes, retrying"
+                    );
                 }
             }
         }
@@ -271,8 +309,14 @@ impl LookupContext {
     }
 
     /// Only these failures are reported: their containers still run, and a stale socket of another runtime is harmless.
-    async fn look_up_again(&self, request: &LookupRequest, is_known: bool) -> Option<Box<ContainerDetails>> {
-        self.counters.retries.fetch_add((!is_known).into(), Ordering::Relaxed);
+    async fn look_up_again(
+        &self,
+        request: &LookupRequest,
+        is_known: bool,
+    ) -> Option<Box<ContainerDetails>> {
+        self.counters
+            .retries
+            .fetch_add((!is_known).into(), Ordering::Relaxed);
         let sockets = self.options.sockets.for_engine(&request.engine);
         let error = match self.query_runtimes(request, &sockets).await {
             Outcome::Known(details) => return Some(details),
@@ -289,7 +333,10 @@ impl LookupContext {
                 FAILURE_SHOWN,
             );
         }
-        self.pods.as_ref().filter(|_| !is_known)?.describe(&request.id)
+        self.pods
+            .as_ref()
+            .filter(|_| !is_known)?
+            .describe(&request.id)
     }
 
     /// Returns whether the container may be in a pod of Kubernetes.
@@ -310,7 +357,9 @@ impl LookupContext {
                     return Some(details);
                 }
                 Ok(None) => {}
-                Err(error) => debug!(socket = %path.display(), error = format!("{error:#}"), "failed to query Docker"),
+                Err(error) => {
+                    debug!(socket = %path.display(), error = format!("{error:#}"), "failed to query Docker")
+                }
             }
         }
         None
@@ -319,9 +368,11 @@ impl LookupContext {
     async fn query_all(&self, request: &LookupRequest, sockets: &[Socket]) -> Outcome {
         match self.query_runtimes(request, sockets).await {
             known @ Outcome::Known(_) => known,
-            outcome @ (Outcome::Unknown | Outcome::Failed(_)) => {
-                self.pods.as_ref().and_then(|pods| pods.describe(&request.id)).map_or(outcome, Outcome::Known)
-            }
+            outcome @ (Outcome::Unknown | Outcome::Failed(_)) => self
+                .pods
+                .as_ref()
+                .and_then(|pods| pods.describe(&request.id))
+                .map_or(outcome, Outcome::Known),
         }
     }
 
@@ -330,7 +381,9 @@ impl LookupContext {
         let mut outcome = Outcome::Unknown;
         for Socket { engine, path } in sockets {
             let found = match engine {
-                Engine::Docker | Engine::Podman => docker::inspect(*engine, path, &request.id).await,
+                Engine::Docker | Engine::Podman => {
+                    docker::inspect(*engine, path, &request.id).await
+                }
                 Engine::Cri => cri::inspect(path, &request.id).await,
             };
             match found {
@@ -345,14 +398,28 @@ impl LookupContext {
         outcome
     }
 
-    async fn send(&self, request: &LookupRequest, mut details: Option<Box<ContainerDetails>>, is_partial: bool) {
+    async fn send(
+        &self,
+        request: &LookupRequest,
+        mut details: Option<Box<ContainerDetails>>,
+        is_partial: bool,
+    ) {
         if let Some(details) = &mut details {
             if let Some(pods) = &self.pods {
                 pods.complete(details);
             }
             remove_long_labels(details, self.options.label_max_len);
         }
-        if self.updates.send(ContainerUpdate { id: request.id.clone(), details, is_partial }).await.is_err() {
+        if self
+            .updates
+            .send(ContainerUpdate {
+                id: request.id.clone(),
+                details,
+                is_partial,
+            })
+            .await
+            .is_err()
+        {
             debug!("enrichment has stopped, discarding container metadata");
         }
     }
@@ -370,5 +437,8 @@ fn remove_long_labels(details: &mut ContainerDetails, max_len: usize) {
 /// Queries the runtimes at all existing sockets.
 pub fn runtimes(options: &ContainerOptions) -> Vec<(Socket, anyhow::Result<Runtime>)> {
     let existing = options.sockets.existing();
-    existing.into_iter().map(|socket| (socket.clone(), probe(&socket))).collect()
+    existing
+        .into_iter()
+        .map(|socket| (socket.clone(), probe(&socket)))
+        .collect()
 }

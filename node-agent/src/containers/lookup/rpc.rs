@@ -22,7 +22,9 @@ impl Rpc {
             .context("invalid socket path")?
             .connect_timeout(REQUEST_TIMEOUT)
             .timeout(REQUEST_TIMEOUT);
-        Ok(Self(Grpc::new(endpoint.connect().await.context("failed to connect")?)))
+        Ok(Self(Grpc::new(
+            endpoint.connect().await.context("failed to connect")?,
+        )))
     }
 
     /// Calls `SERVICE/METHOD`; returns `None` if the object or the service does not exist.
@@ -47,7 +49,9 @@ impl Rpc {
     {
         let mut request = Request::new(request);
         let namespace = MetadataValue::try_from(namespace).context("invalid namespace")?;
-        request.metadata_mut().insert("containerd-namespace", namespace);
+        request
+            .metadata_mut()
+            .insert("containerd-namespace", namespace);
         self.send(method, request).await
     }
 
@@ -58,10 +62,15 @@ impl Rpc {
     {
         self.0.ready().await.context("failed to connect")?;
         let path = PathAndQuery::try_from(format!("/{method}")).context("invalid method name")?;
-        let response: Result<_, Status> = self.0.unary(request, path, ProstCodec::<Q, A>::default()).await;
+        let response: Result<_, Status> = self
+            .0
+            .unary(request, path, ProstCodec::<Q, A>::default())
+            .await;
         match response {
             Ok(response) => Ok(Some(response.into_inner())),
-            Err(status) if matches!(status.code(), Code::NotFound | Code::Unimplemented) => Ok(None),
+            Err(status) if matches!(status.code(), Code::NotFound | Code::Unimplemented) => {
+                Ok(None)
+            }
             // containerd 1.x reports missing objects as an unknown error.
             Err(status) if status.message().contains("not found") => Ok(None),
             Err(status) => Err(status).with_context(|| format!("failed to call {method}")),

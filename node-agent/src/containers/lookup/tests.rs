@@ -18,8 +18,8 @@ use tonic::server::{Grpc, NamedService, UnaryService};
 use tonic::{Response, transport};
 
 use super::cri_messages::{
-    ContainerMetadata, ImageSpec, LinuxPodSandboxStatus, ListedContainer, PodSandboxMetadata, PodSandboxNetworkStatus,
-    SandboxNamespaces,
+    ContainerMetadata, ImageSpec, LinuxPodSandboxStatus, ListedContainer, PodSandboxMetadata,
+    PodSandboxNetworkStatus, SandboxNamespaces,
 };
 use super::*;
 use crate::containers::{RuntimeSockets, describe};
@@ -36,26 +36,40 @@ fn wait_for_update(lookups: &mut Lookups) -> ContainerUpdate {
         if let Some(update) = lookups.updates().pop() {
             return update;
         }
-        assert!(started.elapsed() < TIMEOUT, "no update: {:?}", lookups.counts());
+        assert!(
+            started.elapsed() < TIMEOUT,
+            "no update: {:?}",
+            lookups.counts()
+        );
         thread::sleep(Duration::from_millis(5));
     }
 }
 
 /// Requests the metadata of [`ID`], and compares the resulting container.
 fn check(engine: &str, sockets: RuntimeSockets, expected: Expect) -> LookupCounts {
-    let options = ContainerOptions { sockets, label_max_len: 20, ..ContainerOptions::default() };
+    let options = ContainerOptions {
+        sockets,
+        label_max_len: 20,
+        ..ContainerOptions::default()
+    };
     let mut lookups = Lookups::start(options).unwrap();
     assert!(lookups.request(&ID.into(), &engine.into()));
     let update = wait_for_update(&mut lookups);
     assert_eq!(&*update.id, ID);
-    let container = update.details.map(|details| describe::from_details(&update.id, &details));
+    let container = update
+        .details
+        .map(|details| describe::from_details(&update.id, &details));
     expected.assert_debug_eq(&container);
     lookups.counts()
 }
 
 fn only(engine: Engine, path: &Path) -> RuntimeSockets {
-    let mut sockets =
-        RuntimeSockets { docker: Vec::new(), podman: Vec::new(), podman_rootless: false, cri: Vec::new() };
+    let mut sockets = RuntimeSockets {
+        docker: Vec::new(),
+        podman: Vec::new(),
+        podman_rootless: false,
+        cri: Vec::new(),
+    };
     match engine {
         Engine::Docker => &mut sockets.docker,
         Engine::Podman => &mut sockets.podman,
@@ -67,7 +81,10 @@ fn only(engine: Engine, path: &Path) -> RuntimeSockets {
 
 /// Runs a server until the test process exits.
 fn serve<F: Future<Output = ()> + Send + 'static>(server: impl FnOnce() -> F + Send + 'static) {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .unwrap();
     thread::spawn(move || runtime.block_on(async move { server().await }));
 }
 
@@ -84,7 +101,10 @@ fn docker(path: PathBuf, failures: usize) {
     let image = r#"{"RepoTags": ["registry:5000/shop/web:v2"], "RepoDigests": ["registry:5000/shop/web@sha256:77"]}"#;
     let responses: BTreeMap<String, String> = BTreeMap::from([
         (format!("GET /containers/{ID}/json HTTP/1.1"), container),
-        (format!("GET /images/{SANDBOX}/json HTTP/1.1"), image.to_owned()),
+        (
+            format!("GET /images/{SANDBOX}/json HTTP/1.1"),
+            image.to_owned(),
+        ),
     ]);
     let listener = std::os::unix::net::UnixListener::bind(path).unwrap();
     listener.set_nonblocking(true).unwrap();
@@ -99,10 +119,14 @@ fn docker(path: PathBuf, failures: usize) {
                     break;
                 }
                 let text = String::from_utf8_lossy(&request[..length]).into_owned();
-                let response = responses.get(text.lines().next().unwrap_or_default()).filter(|_| failures == 0);
+                let response = responses
+                    .get(text.lines().next().unwrap_or_default())
+                    .filter(|_| failures == 0);
                 failures = failures.saturating_sub(1);
-                let (status, body) =
-                    response.map_or(("404 Not Found", "{\"message\": \"not found\"}"), |body| ("200 OK", body));
+                let (status, body) = response
+                    .map_or(("404 Not Found", "{\"message\": \"not found\"}"), |body| {
+                        ("200 OK", body)
+                    });
                 let head = format!(
                     "HTTP/1.1 {status}\r\ncontent-type: application/json\r\ncontent-length: {}\r\n\r\n",
                     body.len()
@@ -194,7 +218,14 @@ fn docker_describes_a_container() {
             )
         "#]],
     );
-    assert_eq!(counts, LookupCounts { requests: 1, found: 1, ..LookupCounts::default() });
+    assert_eq!(
+        counts,
+        LookupCounts {
+            requests: 1,
+            found: 1,
+            ..LookupCounts::default()
+        }
+    );
 }
 
 #[test]
@@ -203,13 +234,23 @@ fn unknown_container_is_requested_again() {
     let path = directory.path().join("docker.sock");
     // The first failure is for the root directory of the daemon.
     docker(path.clone(), 3);
-    let mut lookups =
-        Lookups::start(ContainerOptions { sockets: only(Engine::Docker, &path), ..ContainerOptions::default() })
-            .unwrap();
+    let mut lookups = Lookups::start(ContainerOptions {
+        sockets: only(Engine::Docker, &path),
+        ..ContainerOptions::default()
+    })
+    .unwrap();
     lookups.request(&ID.into(), &"docker".into());
     let update = wait_for_update(&mut lookups);
     assert_eq!(&*update.details.unwrap().name, "web");
-    assert_eq!(lookups.counts(), LookupCounts { requests: 1, found: 1, retries: 2, ..LookupCounts::default() });
+    assert_eq!(
+        lookups.counts(),
+        LookupCounts {
+            requests: 1,
+            found: 1,
+            retries: 2,
+            ..LookupCounts::default()
+        }
+    );
 }
 
 /// Fake Docker daemon that is starting the container: it responds to `/info`, but not to requests for the container.
@@ -229,8 +270,15 @@ fn busy_docker(path: PathBuf, root: &Path) {
             }
             // The image has been removed.
             let is_daemon = request[..length].starts_with(b"GET /info ");
-            let (status, body) = if is_daemon { ("200 OK", &*info) } else { ("404 Not Found", "{}") };
-            let head = format!("HTTP/1.1 {status}\r\nconnection: close\r\ncontent-length: {}\r\n\r\n", body.len());
+            let (status, body) = if is_daemon {
+                ("200 OK", &*info)
+            } else {
+                ("404 Not Found", "{}")
+            };
+            let head = format!(
+                "HTTP/1.1 {status}\r\nconnection: close\r\ncontent-length: {}\r\n\r\n",
+                body.len()
+            );
             stream.write_all((head + body).as_bytes()).await.unwrap();
         }
     });
@@ -248,17 +296,37 @@ fn files_of_docker_are_used_while_a_container_starts() {
                                         "Propagation": "rprivate"}}}}}}"#
     );
     std::fs::write(files.join("config.v2.json"), container).unwrap();
-    std::fs::write(files.join("hostconfig.json"), r#"{"Privileged": true, "PidMode": "host"}"#).unwrap();
+    std::fs::write(
+        files.join("hostconfig.json"),
+        r#"{"Privileged": true, "PidMode": "host"}"#,
+    )
+    .unwrap();
     busy_docker(path.clone(), directory.path());
-    let options = ContainerOptions { sockets: only(Engine::Docker, &path), ..ContainerOptions::default() };
+    let options = ContainerOptions {
+        sockets: only(Engine::Docker, &path),
+        ..ContainerOptions::default()
+    };
     let mut lookups = Lookups::start(options).unwrap();
     lookups.request(&ID.into(), &"docker".into());
     let update = wait_for_update(&mut lookups);
     assert!(update.is_partial, "the IP address is missing");
     let details = update.details.unwrap();
-    assert_eq!((&*details.name, &*details.image_repository, &*details.image_tag), ("web", "shop/web", "v2"));
-    assert_eq!((details.privileged, details.host_pid, details.host_network), (true, true, false));
-    assert_eq!((&*details.mounts[0].mode, details.mounts[0].writable), ("ro", false));
+    assert_eq!(
+        (
+            &*details.name,
+            &*details.image_repository,
+            &*details.image_tag
+        ),
+        ("web", "shop/web", "v2")
+    );
+    assert_eq!(
+        (details.privileged, details.host_pid, details.host_network),
+        (true, true, false)
+    );
+    assert_eq!(
+        (&*details.mounts[0].mode, details.mounts[0].writable),
+        ("ro", false)
+    );
 }
 
 #[test]
@@ -271,7 +339,14 @@ fn missing_socket_causes_no_delay() {
         None
     "#]],
     );
-    assert_eq!(counts, LookupCounts { requests: 1, unknown: 1, ..LookupCounts::default() });
+    assert_eq!(
+        counts,
+        LookupCounts {
+            requests: 1,
+            unknown: 1,
+            ..LookupCounts::default()
+        }
+    );
 }
 
 /// Fake CRI runtime with one container in one sandbox; records the called methods.
@@ -314,14 +389,21 @@ where
 impl Service<http::Request<Body>> for FakeRuntime {
     type Response = http::Response<Body>;
     type Error = Infallible;
-    type Future = std::pin::Pin<Box<dyn Future<Output = Result<Self::Response, Infallible>> + Send>>;
+    type Future =
+        std::pin::Pin<Box<dyn Future<Output = Result<Self::Response, Infallible>> + Send>>;
 
     fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
         Poll::Ready(Ok(()))
     }
 
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
-        let method = request.uri().path().rsplit('/').next().unwrap_or_default().to_owned();
+        let method = request
+            .uri()
+            .path()
+            .rsplit('/')
+            .next()
+            .unwrap_or_default()
+            .to_owned();
         self.0.lock().unwrap().push(method.clone());
         match method.as_str() {
             "Version" => Box::pin(respond(version, request)),
@@ -334,24 +416,38 @@ impl Service<http::Request<Body>> for FakeRuntime {
 }
 
 fn version(_: cri_api::VersionRequest) -> Result<cri_api::VersionResponse, tonic::Status> {
-    Ok(cri_api::VersionResponse { runtime_name: "containerd".into(), runtime_version: "v2.0.0".into() })
+    Ok(cri_api::VersionResponse {
+        runtime_name: "containerd".into(),
+        runtime_version: "v2.0.0".into(),
+    })
 }
 
 fn texts(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
-    pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
+    pairs
+        .iter()
+        .map(|(key, value)| ((*key).to_owned(), (*value).to_owned()))
+        .collect()
 }
 
-fn container(request: cri_api::ContainerStatusRequest) -> Result<cri_api::ContainerStatusResponse, tonic::Status> {
+fn container(
+    request: cri_api::ContainerStatusRequest,
+) -> Result<cri_api::ContainerStatusResponse, tonic::Status> {
     if request.container_id != ID || !request.verbose {
         return Err(tonic::Status::not_found("no such container"));
     }
     let status = cri_api::ContainerStatus {
         id: ID.into(),
         metadata: Some(ContainerMetadata { name: "web".into() }),
-        image: Some(ImageSpec { image: "docker.io/library/nginx:1.27".into(), ..ImageSpec::default() }),
+        image: Some(ImageSpec {
+            image: "docker.io/library/nginx:1.27".into(),
+            ..ImageSpec::default()
+        }),
         image_ref: "docker.io/library/nginx@sha256:99".into(),
         image_id: format!("sha256:{SANDBOX}"),
-        labels: texts(&[("io.kubernetes.pod.name", "web-0"), ("io.kubernetes.pod.namespace", "shop")]),
+        labels: texts(&[
+            ("io.kubernetes.pod.name", "web-0"),
+            ("io.kubernetes.pod.namespace", "shop"),
+        ]),
         mounts: vec![cri_api::CriMount {
             container_path: "/data".into(),
             host_path: "/srv".into(),
@@ -359,28 +455,59 @@ fn container(request: cri_api::ContainerStatusRequest) -> Result<cri_api::Contai
             propagation: 2,
         }],
     };
-    let info = texts(&[("info", r#"{"config": {"linux": {"security_context": {"privileged": true}}}}"#)]);
-    Ok(cri_api::ContainerStatusResponse { status: Some(status), info })
+    let info = texts(&[(
+        "info",
+        r#"{"config": {"linux": {"security_context": {"privileged": true}}}}"#,
+    )]);
+    Ok(cri_api::ContainerStatusResponse {
+        status: Some(status),
+        info,
+    })
 }
 
-fn list(request: cri_api::ListContainersRequest) -> Result<cri_api::ListContainersResponse, tonic::Status> {
+fn list(
+    request: cri_api::ListContainersRequest,
+) -> Result<cri_api::ListContainersResponse, tonic::Status> {
     let id = request.filter.unwrap_or_default().id;
-    Ok(cri_api::ListContainersResponse { containers: vec![ListedContainer { id, pod_sandbox_id: SANDBOX.into() }] })
+    Ok(cri_api::ListContainersResponse {
+        containers: vec![ListedContainer {
+            id,
+            pod_sandbox_id: SANDBOX.into(),
+        }],
+    })
 }
 
-fn sandbox(request: cri_api::PodSandboxStatusRequest) -> Result<cri_api::PodSandboxStatusResponse, tonic::Status> {
+fn sandbox(
+    request: cri_api::PodSandboxStatusRequest,
+) -> Result<cri_api::PodSandboxStatusResponse, tonic::Status> {
     if request.pod_sandbox_id != SANDBOX {
         return Err(tonic::Status::unknown("an error occurred: not found"));
     }
-    let options = cri_api::NamespaceOption { network: 0, pid: 1, ipc: 2 };
+    let options = cri_api::NamespaceOption {
+        network: 0,
+        pid: 1,
+        ipc: 2,
+    };
     let status = cri_api::PodSandboxStatus {
         id: SANDBOX.into(),
-        metadata: Some(PodSandboxMetadata { name: "web-0".into(), uid: "u-1".into(), namespace: "shop".into() }),
-        network: Some(PodSandboxNetworkStatus { ip: "10.1.2.3".into() }),
-        linux: Some(LinuxPodSandboxStatus { namespaces: Some(SandboxNamespaces { options: Some(options) }) }),
+        metadata: Some(PodSandboxMetadata {
+            name: "web-0".into(),
+            uid: "u-1".into(),
+            namespace: "shop".into(),
+        }),
+        network: Some(PodSandboxNetworkStatus {
+            ip: "10.1.2.3".into(),
+        }),
+        linux: Some(LinuxPodSandboxStatus {
+            namespaces: Some(SandboxNamespaces {
+                options: Some(options),
+            }),
+        }),
         labels: texts(&[("app", "shop")]),
     };
-    Ok(cri_api::PodSandboxStatusResponse { status: Some(status) })
+    Ok(cri_api::PodSandboxStatusResponse {
+        status: Some(status),
+    })
 }
 
 fn cri(path: &Path) -> FakeRuntime {
@@ -390,7 +517,11 @@ fn cri(path: &Path) -> FakeRuntime {
     let service = fake.clone();
     serve(move || async move {
         let incoming = UnixListenerStream::new(UnixListener::from_std(listener).unwrap());
-        transport::Server::builder().add_service(service).serve_with_incoming(incoming).await.unwrap();
+        transport::Server::builder()
+            .add_service(service)
+            .serve_with_incoming(incoming)
+            .await
+            .unwrap();
     });
     fake
 }
@@ -497,9 +628,24 @@ fn cri_provides_container_and_pod_metadata() {
             )
         "#]],
     );
-    assert_eq!(counts, LookupCounts { requests: 1, found: 1, ..LookupCounts::default() });
+    assert_eq!(
+        counts,
+        LookupCounts {
+            requests: 1,
+            found: 1,
+            ..LookupCounts::default()
+        }
+    );
     let called = fake.0.lock().unwrap().clone();
-    assert_eq!(called, ["ContainerStatus", "ListContainers", "PodSandboxStatus", "Version"]);
+    assert_eq!(
+        called,
+        [
+            "ContainerStatus",
+            "ListContainers",
+            "PodSandboxStatus",
+            "Version"
+        ]
+    );
 }
 
 #[test]
@@ -507,8 +653,15 @@ fn connection_error_is_reported() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("docker.sock");
     drop(std::os::unix::net::UnixListener::bind(&path).unwrap());
-    let error = probe(&Socket { engine: Engine::Docker, path }).unwrap_err();
-    assert!(format!("{error:#}").contains("onnection refused"), "{error:#}");
+    let error = probe(&Socket {
+        engine: Engine::Docker,
+        path,
+    })
+    .unwrap_err();
+    assert!(
+        format!("{error:#}").contains("onnection refused"),
+        "{error:#}"
+    );
 }
 
 /// A containerd of this host with its own socket and directories. It runs no containers.
@@ -526,7 +679,14 @@ impl Containerd {
         std::fs::write(&config, text).unwrap();
         let log = std::fs::File::create(directory.join("log")).unwrap();
         let mut command = std::process::Command::new("/usr/bin/containerd");
-        Self(command.arg("--config").arg(config).stderr(log).spawn().unwrap())
+        Self(
+            command
+                .arg("--config")
+                .arg(config)
+                .stderr(log)
+                .spawn()
+                .unwrap(),
+        )
     }
 }
 
@@ -540,24 +700,34 @@ impl Drop for Containerd {
 #[test]
 fn containerd_reports_its_version_and_unknown_containers_with_server() {
     if !Path::new("/usr/bin/containerd").exists() || !nix::unistd::geteuid().is_root() {
-        tiercel_skip::skip("containerd_reports_its_version_and_unknown_containers: needs containerd and root");
+        tiercel_skip::skip(
+            "containerd_reports_its_version_and_unknown_containers: needs containerd and root",
+        );
         return;
     }
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("containerd.sock");
     let _containerd = Containerd::start(directory.path(), &path);
-    let socket = Socket { engine: Engine::Cri, path: path.clone() };
+    let socket = Socket {
+        engine: Engine::Cri,
+        path: path.clone(),
+    };
     let started = Instant::now();
     // containerd listens before its CRI service is ready.
     let runtime = loop {
         match probe(&socket) {
             Ok(runtime) => break runtime,
-            Err(error) if started.elapsed() > TIMEOUT => panic!("containerd does not respond: {error:#}"),
+            Err(error) if started.elapsed() > TIMEOUT => {
+                panic!("containerd does not respond: {error:#}")
+            }
             Err(_) => thread::sleep(Duration::from_millis(50)),
         }
     };
     assert_eq!(runtime.name, "containerd");
-    let own = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let own = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .unwrap();
     let found = own.block_on(cri::inspect(&path, ID)).unwrap();
     assert!(matches!(found, Found::Unknown));
 }

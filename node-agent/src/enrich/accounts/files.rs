@@ -12,8 +12,20 @@ pub(crate) enum AccountId {
 }
 
 impl From<Account> for User {
-    fn from(Account { id, name, home, shell }: Account) -> Self {
-        Self { id, name, home, shell }
+    fn from(
+        Account {
+            id,
+            name,
+            home,
+            shell,
+        }: Account,
+    ) -> Self {
+        Self {
+            id,
+            name,
+            home,
+            shell,
+        }
     }
 }
 
@@ -36,7 +48,11 @@ pub(crate) fn parse_passwd(text: &str) -> Vec<Account> {
 pub(crate) fn parse_group(text: &str) -> Vec<Account> {
     lines(text)
         .filter_map(|fields| match fields.as_slice() {
-            [name, _, id, ..] => Some(Account { id: id.parse().ok()?, name: (*name).into(), ..Account::default() }),
+            [name, _, id, ..] => Some(Account {
+                id: id.parse().ok()?,
+                name: (*name).into(),
+                ..Account::default()
+            }),
             _ => None,
         })
         .collect()
@@ -44,5 +60,7 @@ pub(crate) fn parse_group(text: &str) -> Vec<Account> {
 
 /// Lines that start with `+` or `-` are instructions for NSS.
 fn lines(text: &str) -> impl Iterator<Item = Vec<&str>> {
-    text.lines().filter(|line| !line.starts_with(['+', '-', '#'])).map(|line| line.split(':').collect())
+    text.lines()
+        .filter(|line| !line.starts_with(['+', '-', '#']))
+        .map(|line| line.split(':').collect())
 }

@@ -67,7 +67,11 @@ struct Database {
 impl Accounts {
     /// Starts with the users and groups of the host.
     pub(super) fn new(host: &AccountTables, name_service: Option<&'static NameService>) -> Self {
-        Self { host: Database::from(host), name_service, ..Self::default() }
+        Self {
+            host: Database::from(host),
+            name_service,
+            ..Self::default()
+        }
     }
 
     /// Replaces the users and groups of the host.
@@ -78,7 +82,9 @@ impl Accounts {
     /// Reads the users and groups of a container, unless they are cached or there is no process to read them through.
     /// Called when a process starts or changes its credentials, which it may have added to the files before.
     pub(super) fn load(&mut self, scope: &AccountScope, host: &mut dyn Host) {
-        let AccountScope::Container { id, through_pid } = scope else { return };
+        let AccountScope::Container { id, through_pid } = scope else {
+            return;
+        };
         if let Some(known) = self.containers.get_mut(id) {
             known.has_new_process = true;
         } else if let Some(tables) = through_pid.and_then(|pid| host.accounts_of(pid)) {
@@ -88,9 +94,12 @@ impl Accounts {
 
     /// Returns whether the files of a container should be read again now, and if so counts the attempt.
     pub(super) fn take_reload(&mut self, id: &str, lacks_name: bool, now_ns: u64) -> bool {
-        let Some(known) = self.containers.get_mut(id) else { return false };
+        let Some(known) = self.containers.get_mut(id) else {
+            return false;
+        };
         let is_old = now_ns.saturating_sub(known.read_ns) >= RELOAD_NS;
-        let is_due = (is_old || lacks_name && known.has_new_process) && self.reloads.try_take(now_ns);
+        let is_due =
+            (is_old || lacks_name && known.has_new_process) && self.reloads.try_take(now_ns);
         if is_due {
             known.read_ns = now_ns;
             known.has_new_process = false;
@@ -106,17 +115,22 @@ impl Accounts {
     }
 
     pub(super) fn user(&self, scope: &AccountScope, id: u32) -> Arc<User> {
-        self.find(scope, AccountId::User(id)).unwrap_or_else(|| Arc::new(without_entry(id, "/root")))
+        self.find(scope, AccountId::User(id))
+            .unwrap_or_else(|| Arc::new(without_entry(id, "/root")))
     }
 
     pub(super) fn group(&self, scope: &AccountScope, id: u32) -> Arc<User> {
-        self.find(scope, AccountId::Group(id)).unwrap_or_else(|| Arc::new(without_entry(id, "")))
+        self.find(scope, AccountId::Group(id))
+            .unwrap_or_else(|| Arc::new(without_entry(id, "")))
     }
 
     /// Returns the name for an argument of a system call. It starts no lookup, because any user can pass any ID.
     pub(super) fn known_name(&self, scope: &AccountScope, account: AccountId) -> Text {
         let found = match scope {
-            AccountScope::Host => self.host.get(account).or_else(|| self.name_service?.find_known(account)),
+            AccountScope::Host => self
+                .host
+                .get(account)
+                .or_else(|| self.name_service?.find_known(account)),
             AccountScope::Container { .. } => self.find(scope, account),
         };
         let (AccountId::User(id) | AccountId::Group(id)) = account;
@@ -127,7 +141,10 @@ impl Accounts {
     /// an ID does not mean the same as on the host.
     pub(super) fn find(&self, scope: &AccountScope, account: AccountId) -> Option<Arc<User>> {
         match scope {
-            AccountScope::Host => self.host.get(account).or_else(|| self.name_service?.find(account)),
+            AccountScope::Host => self
+                .host
+                .get(account)
+                .or_else(|| self.name_service?.find(account)),
             AccountScope::Container { id, .. } => self.containers.get(id)?.database.get(account),
         }
     }
@@ -138,7 +155,11 @@ impl Accounts {
         {
             self.containers.remove(&oldest);
         }
-        let accounts = ContainerAccounts { database: Database::from(tables), read_ns: 0, has_new_process: false };
+        let accounts = ContainerAccounts {
+            database: Database::from(tables),
+            read_ns: 0,
+            has_new_process: false,
+        };
         self.containers.insert(id.clone(), accounts);
         self.insertion_order.push_back(id.clone());
     }
@@ -155,7 +176,10 @@ impl Database {
 
 impl From<&AccountTables> for Database {
     fn from(tables: &AccountTables) -> Self {
-        Self { users: by_id(&tables.users), groups: by_id(&tables.groups) }
+        Self {
+            users: by_id(&tables.users),
+            groups: by_id(&tables.groups),
+        }
     }
 }
 
@@ -163,7 +187,9 @@ impl From<&AccountTables> for Database {
 fn by_id(accounts: &[Account]) -> FxHashMap<u32, Arc<User>> {
     let mut entries = FxHashMap::default();
     for account in accounts {
-        entries.entry(account.id).or_insert_with(|| Arc::new(account.clone().into()));
+        entries
+            .entry(account.id)
+            .or_insert_with(|| Arc::new(account.clone().into()));
     }
     entries
 }
@@ -176,7 +202,17 @@ pub(super) fn is_unnamed(id: u32, name: &str) -> bool {
 /// ID 0 is `root` even without an entry.
 fn without_entry(id: u32, root_home: &str) -> User {
     match id {
-        0 => User { id, name: "root".into(), home: root_home.into(), shell: NOT_AVAILABLE.clone() },
-        _ => User { id, name: NOT_AVAILABLE.clone(), home: "".into(), shell: "".into() },
+        0 => User {
+            id,
+            name: "root".into(),
+            home: root_home.into(),
+            shell: NOT_AVAILABLE.clone(),
+        },
+        _ => User {
+            id,
+            name: NOT_AVAILABLE.clone(),
+            home: "".into(),
+            shell: "".into(),
+        },
     }
 }

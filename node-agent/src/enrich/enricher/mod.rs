@@ -11,8 +11,8 @@ use std::sync::Arc;
 use rustc_hash::FxHashMap;
 use tiercel_alert::{Text, Timestamp};
 use tiercel_detection::event::{
-    Container, Event, EventContext, EventKind, HostState, KindSet, PathAlias, Process, SyscallInterface, Trust,
-    kind_of, kinds,
+    Container, Event, EventContext, EventKind, HostState, KindSet, PathAlias, Process,
+    SyscallInterface, Trust, kind_of, kinds,
 };
 
 use super::container_table::{Containers, TableCounts};
@@ -63,7 +63,10 @@ impl Options {
             Scope::ProcessTree(pid) => Some(*pid),
             Scope::Host | Scope::Cgroup(_) => None,
         };
-        Self { process_tree, ..Self::default() }
+        Self {
+            process_tree,
+            ..Self::default()
+        }
     }
 }
 
@@ -126,11 +129,19 @@ impl Enricher {
             counters: Counters::default(),
         };
         // Parents first, because a process inherits its scope and can inherit its container.
-        let mut remaining: FxHashMap<u32, _> =
-            snapshot.processes.iter().map(|process| (process.pid, process)).collect();
+        let mut remaining: FxHashMap<u32, _> = snapshot
+            .processes
+            .iter()
+            .map(|process| (process.pid, process))
+            .collect();
         for process in &snapshot.processes {
-            let family = std::iter::successors(remaining.remove(&process.pid), |it| remaining.remove(&it.parent_pid));
-            Vec::from_iter(family).into_iter().rev().for_each(|process| enricher.add_scanned(process, 0));
+            let family = std::iter::successors(remaining.remove(&process.pid), |it| {
+                remaining.remove(&it.parent_pid)
+            });
+            Vec::from_iter(family)
+                .into_iter()
+                .rev()
+                .for_each(|process| enricher.add_scanned(process, 0));
         }
         enricher
     }
@@ -147,7 +158,11 @@ impl Enricher {
 
     /// Sets whether rules read host state during evaluation, and the host names in the rules. Called when the rules
     /// change.
-    pub fn set_host_state_use(&mut self, reads_host_state: bool, host_names: impl IntoIterator<Item = Text>) {
+    pub fn set_host_state_use(
+        &mut self,
+        reads_host_state: bool,
+        host_names: impl IntoIterator<Item = Text>,
+    ) {
         self.reads_host_state = reads_host_state;
         if let Some(host_state) = &self.options.host_state {
             host_state.set_host_names(host_names);
@@ -188,14 +203,22 @@ impl Enricher {
 
     /// Returns whether the metadata of the event's container or the name of a user or group is still pending.
     pub fn awaits_metadata(&self, event: &Event) -> bool {
-        event.process.container.as_ref().is_some_and(|container| self.containers.awaits_metadata(&container.full_id))
+        event
+            .process
+            .container
+            .as_ref()
+            .is_some_and(|container| self.containers.awaits_metadata(&container.full_id))
             || self.awaits_names(event)
     }
 
     /// Updates an event with metadata received in the meantime.
     pub fn complete(&self, event: &mut Event) {
         self.complete_names(event);
-        let current = event.process.container.as_ref().and_then(|container| self.containers.current(container));
+        let current = event
+            .process
+            .container
+            .as_ref()
+            .and_then(|container| self.containers.current(container));
         if let Some(current) = current {
             Arc::make_mut(&mut event.process).container = Some(current);
         }
@@ -223,12 +246,14 @@ impl Enricher {
     /// timestamps, except for small deviations between CPUs.
     pub fn handle(&mut self, kernel_event: &KernelEvent) -> Option<Event> {
         self.counters.events += 1;
-        if matches!(kernel_event.data, KernelEventData::Fork(_)) && kernel_event.pid == KTHREADD_PID {
+        if matches!(kernel_event.data, KernelEventData::Fork(_)) && kernel_event.pid == KTHREADD_PID
+        {
             return None;
         }
         self.refresh(kernel_event.boot_ns);
         if let KernelEventData::Cgroup(change) = &kernel_event.data {
-            self.containers.track_cgroup(change, kernel_event.boot_ns, self.host.as_mut());
+            self.containers
+                .track_cgroup(change, kernel_event.boot_ns, self.host.as_mut());
             return None;
         }
         let id = ProcessInstance::new(kernel_event.pid, kernel_event.started_boot_ns);
@@ -243,7 +268,8 @@ impl Enricher {
         if let KernelEventData::Exit(exit) = &kernel_event.data
             && exit.last_thread
         {
-            self.processes.exit(id, exit.reaper_pid, kernel_event.boot_ns);
+            self.processes
+                .exit(id, exit.reaper_pid, kernel_event.boot_ns);
         }
         event
     }
@@ -281,7 +307,10 @@ impl Enricher {
             return None;
         }
         let process = self.process_of(id, kernel_event);
-        let is_worker = self.options.supervisor_pid.is_some_and(|pid| i64::from(pid) == process.parent_pid);
+        let is_worker = self
+            .options
+            .supervisor_pid
+            .is_some_and(|pid| i64::from(pid) == process.parent_pid);
         if is_worker && matches!(kernel_event.data, KernelEventData::Open(_)) {
             return None;
         }
@@ -317,9 +346,19 @@ impl Enricher {
     fn context(&mut self, time: Timestamp) -> EventContext {
         let (first, previous) = self.event_times.unwrap_or((time, time));
         self.event_times = Some((first, time));
-        let host_state = self.options.host_state.as_ref().filter(|_| self.reads_host_state);
+        let host_state = self
+            .options
+            .host_state
+            .as_ref()
+            .filter(|_| self.reads_host_state);
         let host = host_state.map(|state| state.clone() as Arc<dyn HostState>);
-        EventContext { first, previous, host, boot_offset_ns: self.boot_offset_ns, is_incomplete: false }
+        EventContext {
+            first,
+            previous,
+            host,
+            boot_offset_ns: self.boot_offset_ns,
+            is_incomplete: false,
+        }
     }
 
     fn is_in_scope(&self, id: ProcessInstance) -> bool {

@@ -60,7 +60,11 @@ impl Enricher {
             let namespaces = [process.pid_namespace, process.mount_namespace, 0, 0];
             process.container.is_some() && self.containers.has_host_namespaces(namespaces)
         };
-        self.processes.iter().filter(in_host_namespaces).map(|process| process.key.pid).collect()
+        self.processes
+            .iter()
+            .filter(in_host_namespaces)
+            .map(|process| process.key.pid)
+            .collect()
     }
 
     /// Sets whether rules read the environment of processes. If this has changed, the environments of the running
@@ -69,10 +73,18 @@ impl Enricher {
         if !self.host.set_environment_use(is_used) {
             return;
         }
-        let pids: Vec<u32> = self.processes.iter().map(|process| process.key.pid).collect();
+        let pids: Vec<u32> = self
+            .processes
+            .iter()
+            .map(|process| process.key.pid)
+            .collect();
         for found in pids.into_iter().filter_map(|pid| self.host.process(pid)) {
-            let id = ProcessInstance { pid: found.pid, start_ticks: found.start_ticks };
-            self.processes.update(id, |process| process.environment = found.environment.into());
+            let id = ProcessInstance {
+                pid: found.pid,
+                start_ticks: found.start_ticks,
+            };
+            self.processes
+                .update(id, |process| process.environment = found.environment.into());
         }
     }
 
@@ -99,18 +111,34 @@ impl Enricher {
 
     pub(super) fn add_scanned(&mut self, found: &ScannedProcess, now_ns: u64) {
         let (mut process, parent) = self.describe_scanned(found, now_ns);
-        self.processes.get(parent).inspect(|parent| process.descend_from(parent));
-        let id = ProcessInstance { pid: found.pid, start_ticks: found.start_ticks };
+        self.processes
+            .get(parent)
+            .inspect(|parent| process.descend_from(parent));
+        let id = ProcessInstance {
+            pid: found.pid,
+            start_ticks: found.start_ticks,
+        };
         let in_scope = self.starts_in_scope(id) || self.processes.in_scope(parent);
         self.processes.insert(process, id, parent, in_scope, now_ns);
-        let privileges = Privileges::of_running(found.uid, found.capabilities[0], found.namespaces[3]);
+        let privileges =
+            Privileges::of_running(found.uid, found.capabilities[0], found.namespaces[3]);
         self.processes.set_privileges(id, privileges);
     }
 
     /// Returns a process from `/proc` with its users, groups and container, and its parent.
-    pub(super) fn describe_scanned(&mut self, found: &ScannedProcess, now_ns: u64) -> (Process, ProcessInstance) {
-        let parent = ProcessInstance { pid: found.parent_pid, start_ticks: 0 };
-        let inherited = self.processes.get(parent).and_then(|parent| parent.container.clone());
+    pub(super) fn describe_scanned(
+        &mut self,
+        found: &ScannedProcess,
+        now_ns: u64,
+    ) -> (Process, ProcessInstance) {
+        let parent = ProcessInstance {
+            pid: found.parent_pid,
+            start_ticks: 0,
+        };
+        let inherited = self
+            .processes
+            .get(parent)
+            .and_then(|parent| parent.container.clone());
         let origin = ProcessOrigin {
             cgroup: &found.cgroup,
             namespaces: found.namespaces,
@@ -118,10 +146,19 @@ impl Enricher {
             confirm: true,
         };
         let container = self.containers.of(&origin, now_ns, self.host.as_mut());
-        let scope = self.containers.account_scope(container.as_ref(), found.namespaces[1], Some(found.pid));
+        let scope =
+            self.containers
+                .account_scope(container.as_ref(), found.namespaces[1], Some(found.pid));
         self.accounts.load(&scope, self.host.as_mut());
-        let names = AccountNames::find(&self.accounts, &scope, [found.uid, found.gid, found.login_uid]);
-        (process_attributes::scanned(found, names, container, self.boot_offset_ns), parent)
+        let names = AccountNames::find(
+            &self.accounts,
+            &scope,
+            [found.uid, found.gid, found.login_uid],
+        );
+        (
+            process_attributes::scanned(found, names, container, self.boot_offset_ns),
+            parent,
+        )
     }
 
     pub(super) fn starts_in_scope(&self, id: ProcessInstance) -> bool {

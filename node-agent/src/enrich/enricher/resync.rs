@@ -31,7 +31,12 @@ pub struct Corrections {
 impl Corrections {
     /// Returns each counter with its label in metrics.
     pub fn by_kind(self) -> [(&'static str, u64); 4] {
-        [("birth", self.added), ("end", self.removed), ("parent", self.parents), ("program", self.programs)]
+        [
+            ("birth", self.added),
+            ("end", self.removed),
+            ("parent", self.parents),
+            ("program", self.programs),
+        ]
     }
 
     fn since(self, earlier: Self) -> Self {
@@ -83,7 +88,10 @@ impl Enricher {
     pub fn report_drops(&mut self, dropped: bool) {
         if dropped {
             self.processes.reset_privileges();
-            let from_ns = self.resync.execs_missing_from_ns.unwrap_or(self.resync.complete_until_ns);
+            let from_ns = self
+                .resync
+                .execs_missing_from_ns
+                .unwrap_or(self.resync.complete_until_ns);
             self.resync.execs_missing_from_ns = Some(from_ns);
             self.start_resync();
         }
@@ -110,7 +118,9 @@ impl Enricher {
         self.resync.now_ns = now_ns;
         match std::mem::take(&mut self.resync.stage) {
             Stage::Idle => {}
-            Stage::Listed(running) if running.until_ns >= now_ns => self.resync.stage = Stage::Listed(running),
+            Stage::Listed(running) if running.until_ns >= now_ns => {
+                self.resync.stage = Stage::Listed(running)
+            }
             Stage::Listed(running) => {
                 let candidates = self.compare(&running);
                 self.resync.stage = Stage::LookUp(candidates, running);
@@ -124,12 +134,21 @@ impl Enricher {
 
     /// Removes exited processes, and returns those that must be looked up.
     fn compare(&mut self, running: &RunningProcesses) -> VecDeque<ProcessInstance> {
-        let execs_missing_from = self.resync.execs_missing_from_ns.take().map_or(u64::MAX, ticks_of);
-        let listed: FxHashMap<u32, u64> =
-            running.processes.iter().map(|process| (process.pid, process.start_ticks)).collect();
+        let execs_missing_from = self
+            .resync
+            .execs_missing_from_ns
+            .take()
+            .map_or(u64::MAX, ticks_of);
+        let listed: FxHashMap<u32, u64> = running
+            .processes
+            .iter()
+            .map(|process| (process.pid, process.start_ticks))
+            .collect();
         let scan_start = ticks_of(running.from_ns);
         let has_exited = |id: &ProcessInstance| {
-            let same = listed.get(&id.pid).is_some_and(|ticks| id.start_ticks == 0 || *ticks == id.start_ticks);
+            let same = listed
+                .get(&id.pid)
+                .is_some_and(|ticks| id.start_ticks == 0 || *ticks == id.start_ticks);
             !same && id.start_ticks < scan_start
         };
         let exited: Vec<ProcessInstance> = self.processes.ids().filter(has_exited).collect();
@@ -145,16 +164,26 @@ impl Enricher {
                     && (other_program || process.start_ticks >= execs_missing_from)
             }
         };
-        let mut candidates: Vec<_> = running.processes.iter().filter(needs_lookup).map(id_of).collect();
+        let mut candidates: Vec<_> = running
+            .processes
+            .iter()
+            .filter(needs_lookup)
+            .map(id_of)
+            .collect();
         // Parents first.
         candidates.sort_by_key(|id| id.start_ticks);
         candidates.into()
     }
 
     fn look_up_next(&mut self) {
-        let Stage::LookUp(candidates, running) = &mut self.resync.stage else { return };
+        let Stage::LookUp(candidates, running) = &mut self.resync.stage else {
+            return;
+        };
         if let Some(id) = candidates.pop_front() {
-            let found = self.host.process(id.pid).filter(|found| found.start_ticks == id.start_ticks);
+            let found = self
+                .host
+                .process(id.pid)
+                .filter(|found| found.start_ticks == id.start_ticks);
             return found.into_iter().for_each(|found| self.correct(id, &found));
         }
         let running = std::mem::take(running);
@@ -170,13 +199,29 @@ impl Enricher {
             return self.add_scanned(found, now_ns);
         };
         let (process, _) = self.describe_scanned(found, now_ns);
-        let same = process.exe_path == known.exe_path && process.arguments_text == known.arguments_text;
+        let same =
+            process.exe_path == known.exe_path && process.arguments_text == known.arguments_text;
         if !same && self.processes.is_running(id) {
             self.resync.corrections.programs += 1;
             self.processes.update(id, |known| {
-                let Process { key, exited_ancestors, forebears, inherited_tree, service, ssh_client, .. } =
-                    std::mem::take(known);
-                *known = Process { key, exited_ancestors, forebears, inherited_tree, service, ssh_client, ..process };
+                let Process {
+                    key,
+                    exited_ancestors,
+                    forebears,
+                    inherited_tree,
+                    service,
+                    ssh_client,
+                    ..
+                } = std::mem::take(known);
+                *known = Process {
+                    key,
+                    exited_ancestors,
+                    forebears,
+                    inherited_tree,
+                    service,
+                    ssh_client,
+                    ..process
+                };
             });
         }
     }
@@ -185,22 +230,40 @@ impl Enricher {
     fn correct_parents(&mut self, running: &RunningProcesses) {
         for process in &running.processes {
             let id = id_of(process);
-            let parent = ProcessInstance { pid: process.parent_pid, start_ticks: 0 };
-            let differs = self.processes.parent_of(id).is_some_and(|known| known.pid != parent.pid);
+            let parent = ProcessInstance {
+                pid: process.parent_pid,
+                start_ticks: 0,
+            };
+            let differs = self
+                .processes
+                .parent_of(id)
+                .is_some_and(|known| known.pid != parent.pid);
             if differs && (parent.pid == 0 || self.processes.is_running(parent)) {
                 self.resync.corrections.parents += 1;
                 self.processes.set_parent(id, parent);
-                self.processes.update(id, |known| known.parent_pid = i64::from(parent.pid));
+                self.processes
+                    .update(id, |known| known.parent_pid = i64::from(parent.pid));
             }
         }
     }
 
     fn finish_resync(&mut self) {
         self.resync.stage = Stage::Idle;
-        let Corrections { added, removed, parents, programs } = self.resync.corrections.since(self.resync.logged);
+        let Corrections {
+            added,
+            removed,
+            parents,
+            programs,
+        } = self.resync.corrections.since(self.resync.logged);
         self.resync.logged = self.resync.corrections;
         if added + removed + parents + programs > 0 {
-            tracing::info!(added, removed, parents, programs, "process table resynchronised after dropped events");
+            tracing::info!(
+                added,
+                removed,
+                parents,
+                programs,
+                "process table resynchronised after dropped events"
+            );
         }
         if std::mem::take(&mut self.resync.repeat) {
             self.start_resync();
@@ -209,5 +272,8 @@ impl Enricher {
 }
 
 fn id_of(process: &RunningProcess) -> ProcessInstance {
-    ProcessInstance { pid: process.pid, start_ticks: process.start_ticks }
+    ProcessInstance {
+        pid: process.pid,
+        start_ticks: process.start_ticks,
+    }
 }

@@ -6,7 +6,9 @@ use tiercel_alert::Text;
 use tiercel_detection::event::{Process, ProcessKey, kind_of, kinds, path};
 
 use super::Enricher;
-use crate::capture::kernel_event::{Dup, Exec, Fork, KernelEvent, KernelEventData, PathCall, Scalar, TaskIdentity};
+use crate::capture::kernel_event::{
+    Dup, Exec, Fork, KernelEvent, KernelEventData, PathCall, Scalar, TaskIdentity,
+};
 use crate::enrich::accounts::AccountScope;
 use crate::enrich::container_table::ProcessOrigin;
 use crate::enrich::parameters;
@@ -18,13 +20,22 @@ impl Enricher {
     /// Updates the state of the host.
     pub(super) fn update_state(&mut self, id: ProcessInstance, kernel_event: &KernelEvent) {
         match &kernel_event.data {
-            KernelEventData::Exec(exec) if exec.result >= 0 => return self.execute(id, exec, kernel_event),
-            KernelEventData::Scalar(Scalar { task: Some(task), result: 0.., .. }) => {
+            KernelEventData::Exec(exec) if exec.result >= 0 => {
+                return self.execute(id, exec, kernel_event);
+            }
+            KernelEventData::Scalar(Scalar {
+                task: Some(task),
+                result: 0..,
+                ..
+            }) => {
                 return self.update_identity(id, task, kernel_event.boot_ns);
             }
             KernelEventData::Fork(fork) => self.fork(id, fork, kernel_event.boot_ns),
             KernelEventData::Path(call) if call.result >= 0 => self.change_directory(id, call),
-            KernelEventData::Dup(Dup { descriptors: Some(open), .. }) => {
+            KernelEventData::Dup(Dup {
+                descriptors: Some(open),
+                ..
+            }) => {
                 let mut descriptors = parameters::descriptors(open, &[], &self.sockets);
                 self.processes.update(id, |process| {
                     if let Some(previous) = &process.descriptors {
@@ -53,7 +64,10 @@ impl Enricher {
         if parent.pid != 0 && self.processes.get(parent).is_none() {
             self.look_up(parent, now_ns);
         }
-        let inherited = self.processes.get(id).or_else(|| self.processes.get(parent));
+        let inherited = self
+            .processes
+            .get(id)
+            .or_else(|| self.processes.get(parent));
         let inherited = inherited.and_then(|process| process.container.clone());
         let origin = ProcessOrigin {
             cgroup: &task.cgroup,
@@ -62,39 +76,61 @@ impl Enricher {
             confirm: true,
         };
         let container = self.containers.of(&origin, now_ns, self.host.as_mut());
-        let scope = self.containers.account_scope(container.as_ref(), task.namespaces[1], Some(id.pid));
+        let scope =
+            self.containers
+                .account_scope(container.as_ref(), task.namespaces[1], Some(id.pid));
         self.reload_accounts(&scope, false, now_ns);
         let names = self.names_of(task, &scope);
         if !self.processes.is_running(id) {
-            let key = ProcessKey { pid: id.pid, started_boot_ns: kernel_event.started_boot_ns };
-            let mut process =
-                Process { container: container.clone(), ..process_attributes::created(key, self.boot_offset_ns) };
+            let key = ProcessKey {
+                pid: id.pid,
+                started_boot_ns: kernel_event.started_boot_ns,
+            };
+            let mut process = Process {
+                container: container.clone(),
+                ..process_attributes::created(key, self.boot_offset_ns)
+            };
             names.clone().apply(&mut process);
-            self.processes.get(parent).inspect(|parent| process.descend_from(parent));
+            self.processes
+                .get(parent)
+                .inspect(|parent| process.descend_from(parent));
             let in_scope = self.starts_in_scope(id) || self.processes.in_scope(parent);
             self.processes.insert(process, id, parent, in_scope, now_ns);
         }
         let boot_offset_ns = self.boot_offset_ns;
         let unexplained = !exec.exe_privileged && !self.processes.privileges(id).allows(task);
-        self.processes.set_privileges(id, Privileges::after_exec(task));
+        self.processes
+            .set_privileges(id, Privileges::after_exec(task));
         self.processes.set_parent(id, parent);
         self.processes.update(id, |process| {
             process_attributes::apply_task(process, task, boot_offset_ns);
             names.apply(process);
             process.container = container;
             process.unexplained_privileges |= unexplained;
-            process.descriptors = exec
-                .descriptors
-                .as_ref()
-                .map(|open| Arc::new(parameters::descriptors(open, &exec.inherited, &self.sockets)));
+            process.descriptors = exec.descriptors.as_ref().map(|open| {
+                Arc::new(parameters::descriptors(
+                    open,
+                    &exec.inherited,
+                    &self.sockets,
+                ))
+            });
             process_attributes::apply_exec(process, exec);
             process.note_ssh_client();
         });
-        if let Some(process) = self.processes.get(id).filter(|process| process.script.is_some()).cloned()
-            && let Some(script) = parameters::followed_script(&process, &self.processes.lineage(id), self.host.as_mut())
+        if let Some(process) = self
+            .processes
+            .get(id)
+            .filter(|process| process.script.is_some())
+            .cloned()
+            && let Some(script) = parameters::followed_script(
+                &process,
+                &self.processes.lineage(id),
+                self.host.as_mut(),
+            )
             && process.script.as_ref() != Some(&script)
         {
-            self.processes.update(id, |process| process.script = Some(script));
+            self.processes
+                .update(id, |process| process.script = Some(script));
         }
     }
 
@@ -110,7 +146,9 @@ impl Enricher {
         }
         let task = &fork.child;
         self.update_login(creator, task.login_uid);
-        let Some(original) = self.processes.get(creator).cloned() else { return };
+        let Some(original) = self.processes.get(creator).cloned() else {
+            return;
+        };
         let container = if task.cgroup == original.cgroup {
             original.container.clone()
         } else {
@@ -122,10 +160,15 @@ impl Enricher {
             };
             self.containers.of(&origin, now_ns, self.host.as_mut())
         };
-        let scope = self.containers.account_scope(container.as_ref(), task.namespaces[1], None);
+        let scope = self
+            .containers
+            .account_scope(container.as_ref(), task.namespaces[1], None);
         let names = self.names_of(task, &scope);
         let mut process = Process::clone(&original);
-        process.key = ProcessKey { pid: fork.child_pid, started_boot_ns: fork.child_started_boot_ns };
+        process.key = ProcessKey {
+            pid: fork.child_pid,
+            started_boot_ns: fork.child_started_boot_ns,
+        };
         process_attributes::apply_task(&mut process, task, self.boot_offset_ns);
         names.apply(&mut process);
         process.container = container;
@@ -133,22 +176,36 @@ impl Enricher {
         process.exited_ancestors = Arc::default();
         process.descend_from(&original);
         // With CLONE_PARENT, as runc enters a container, the parent is another process than the creator.
-        if parent != creator && self.processes.get(parent).is_some_and(|parent| parent.place() != process.place()) {
+        if parent != creator
+            && self
+                .processes
+                .get(parent)
+                .is_some_and(|parent| parent.place() != process.place())
+        {
             process.inherited_tree = None;
         }
         process.exec_count = 0;
         let privileges = self.processes.privileges(creator);
         process.unexplained_privileges = !privileges.allows(task);
         let in_scope = self.starts_in_scope(child) || self.processes.in_scope(creator);
-        self.processes.insert(process, child, parent, in_scope, now_ns);
-        self.processes.set_privileges(child, privileges.of_child(task));
+        self.processes
+            .insert(process, child, parent, in_scope, now_ns);
+        self.processes
+            .set_privileges(child, privileges.of_child(task));
     }
 
     /// A process sets its login user by writing to a file, so the change shows only in its next child.
     fn update_login(&mut self, id: ProcessInstance, login_uid: u32) {
-        let Some(process) = self.processes.get(id).filter(|process| process.login_user.id != login_uid) else { return };
+        let Some(process) = self
+            .processes
+            .get(id)
+            .filter(|process| process.login_user.id != login_uid)
+        else {
+            return;
+        };
         let login_user = self.accounts.user(&self.scope_of(process), login_uid);
-        self.processes.update(id, |process| process.login_user = login_user);
+        self.processes
+            .update(id, |process| process.login_user = login_user);
     }
 
     /// Updates the current directory after chdir or fchdir. As in Falco, the path of chdir is resolved without the file
@@ -156,8 +213,14 @@ impl Enricher {
     fn change_directory(&mut self, id: ProcessInstance, call: &PathCall) {
         let directory = match kind_of(call.syscall) {
             Some(kinds::CHDIR) => {
-                let Some(process) = self.processes.get(id) else { return };
-                let from = if call.first.directory.is_empty() { &process.cwd } else { &call.first.directory };
+                let Some(process) = self.processes.get(id) else {
+                    return;
+                };
+                let from = if call.first.directory.is_empty() {
+                    &process.cwd
+                } else {
+                    &call.first.directory
+                };
                 path::absolute(from, &call.first.given)
             }
             Some(kinds::FCHDIR) => match &call.file {
@@ -173,16 +236,24 @@ impl Enricher {
     /// Updates credentials, namespaces and IDs. The command name stays the same, because Falco does not update it
     /// either.
     fn update_identity(&mut self, id: ProcessInstance, task: &TaskIdentity, now_ns: u64) {
-        let Some(process) = self.processes.get(id) else { return };
+        let Some(process) = self.processes.get(id) else {
+            return;
+        };
         let container = process.container.clone();
         // A runtime changes the user some time before it executes the program, which may then exit at once.
-        let reads_files = container.is_some() && process.user.id != task.uid && self.user_changes.try_take(now_ns);
-        let scope =
-            self.containers.account_scope(container.as_ref(), task.namespaces[1], reads_files.then_some(id.pid));
+        let reads_files = container.is_some()
+            && process.user.id != task.uid
+            && self.user_changes.try_take(now_ns);
+        let scope = self.containers.account_scope(
+            container.as_ref(),
+            task.namespaces[1],
+            reads_files.then_some(id.pid),
+        );
         let names = self.names_of(task, &scope);
         let boot_offset_ns = self.boot_offset_ns;
         let privileges = self.processes.privileges(id);
-        self.processes.set_privileges(id, privileges.after_change(task));
+        self.processes
+            .set_privileges(id, privileges.after_change(task));
         self.processes.update(id, |process| {
             process.unexplained_privileges |= !privileges.allows(task);
             let cgroup = process.cgroup.clone();
@@ -195,7 +266,9 @@ impl Enricher {
     /// Updates the credentials if they differ from the table: one thread has changed only its own, or an event was
     /// dropped.
     fn update_credentials(&mut self, id: ProcessInstance, kernel_event: &KernelEvent) {
-        let Some(process) = self.processes.get(id) else { return };
+        let Some(process) = self.processes.get(id) else {
+            return;
+        };
         if process.user.id == kernel_event.uid && process.group.id == kernel_event.gid {
             return;
         }

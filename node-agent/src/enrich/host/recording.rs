@@ -47,7 +47,13 @@ impl HostRecorder {
     /// Wraps a host; the log can be read while the enricher owns the recorder.
     pub fn new(host: Box<dyn Host>) -> (Self, AnswerLog) {
         let answers = AnswerLog::default();
-        (Self { host, answers: answers.clone() }, answers)
+        (
+            Self {
+                host,
+                answers: answers.clone(),
+            },
+            answers,
+        )
     }
 }
 
@@ -58,14 +64,18 @@ impl AnswerLog {
     }
 
     fn add(&self, answer: Answer) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).push(answer);
+        self.0
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .push(answer);
     }
 }
 
 impl Host for HostRecorder {
     fn process(&mut self, pid: u32) -> Option<ScannedProcess> {
         let found = self.host.process(pid);
-        self.answers.add(Answer::Process(pid, found.clone().map(Box::new)));
+        self.answers
+            .add(Answer::Process(pid, found.clone().map(Box::new)));
         found
     }
 
@@ -77,13 +87,15 @@ impl Host for HostRecorder {
 
     fn container(&mut self, candidate: &ContainerCandidate) -> Option<RuntimeContainer> {
         let found = self.host.container(candidate);
-        self.answers.add(Answer::Container(candidate.clone(), found.clone()));
+        self.answers
+            .add(Answer::Container(candidate.clone(), found.clone()));
         found
     }
 
     fn request_container(&mut self, id: &Text, engine: &Text) -> bool {
         let requested = self.host.request_container(id, engine);
-        self.answers.add(Answer::ContainerRequested(id.clone(), requested));
+        self.answers
+            .add(Answer::ContainerRequested(id.clone(), requested));
         requested
     }
 
@@ -95,7 +107,8 @@ impl Host for HostRecorder {
 
     fn resolve(&mut self, pids: &[u32], path: &str) -> Option<NamedFile> {
         let found = self.host.resolve(pids, path);
-        self.answers.add(Answer::Resolved(path.into(), found.clone()));
+        self.answers
+            .add(Answer::Resolved(path.into(), found.clone()));
         found
     }
 
@@ -131,13 +144,21 @@ impl HostRecording {
         match answer {
             Answer::Process(pid, found) => self.processes.entry(pid).or_default().push_back(found),
             Answer::Accounts(pid, found) => self.accounts.entry(pid).or_default().push_back(found),
-            Answer::Container(candidate, found) => self.containers.entry(candidate).or_default().push_back(found),
+            Answer::Container(candidate, found) => self
+                .containers
+                .entry(candidate)
+                .or_default()
+                .push_back(found),
             Answer::NamedFiles(found) => self.named_files.push_back(found),
-            Answer::Resolved(path, found) => self.resolved.entry(path).or_default().push_back(found),
-            Answer::HostChange(found) => self.host_changes.push_back(found),
-            Answer::ContainerRequested(id, requested) => {
-                self.container_requests.entry(id).or_default().push_back(requested)
+            Answer::Resolved(path, found) => {
+                self.resolved.entry(path).or_default().push_back(found)
             }
+            Answer::HostChange(found) => self.host_changes.push_back(found),
+            Answer::ContainerRequested(id, requested) => self
+                .container_requests
+                .entry(id)
+                .or_default()
+                .push_back(requested),
             Answer::ContainerUpdates(updates) => self.container_updates.push_back(updates),
         }
     }
@@ -145,7 +166,10 @@ impl HostRecording {
 
 impl Host for HostRecording {
     fn process(&mut self, pid: u32) -> Option<ScannedProcess> {
-        self.processes.get_mut(&pid)?.pop_front()?.map(|found| *found)
+        self.processes
+            .get_mut(&pid)?
+            .pop_front()?
+            .map(|found| *found)
     }
 
     fn accounts_of(&mut self, pid: u32) -> Option<AccountTables> {
@@ -157,7 +181,10 @@ impl Host for HostRecording {
     }
 
     fn request_container(&mut self, id: &Text, _engine: &Text) -> bool {
-        self.container_requests.get_mut(id).and_then(VecDeque::pop_front).unwrap_or(false)
+        self.container_requests
+            .get_mut(id)
+            .and_then(VecDeque::pop_front)
+            .unwrap_or(false)
     }
 
     fn container_updates(&mut self) -> Vec<ContainerUpdate> {

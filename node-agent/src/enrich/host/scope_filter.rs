@@ -9,17 +9,30 @@ impl Snapshot {
     /// The others are not written to the capture file. Processes that enter the scope later are looked up at their
     /// first event.
     pub fn retain_scope(&mut self, in_scope: impl Fn(&ScannedProcess) -> bool) {
-        let parents: BTreeMap<u32, u32> =
-            self.processes.iter().map(|process| (process.pid, process.parent_pid)).collect();
+        let parents: BTreeMap<u32, u32> = self
+            .processes
+            .iter()
+            .map(|process| (process.pid, process.parent_pid))
+            .collect();
         let ancestry = |pid: u32| {
             std::iter::successors(Some(pid), |pid| {
-                parents.get(pid).copied().filter(|parent| parents.contains_key(parent))
+                parents
+                    .get(pid)
+                    .copied()
+                    .filter(|parent| parents.contains_key(parent))
             })
             .take(parents.len())
         };
-        let selected: BTreeSet<u32> =
-            self.processes.iter().filter(|process| in_scope(process)).map(|process| process.pid).collect();
-        let descendants = parents.keys().copied().filter(|pid| ancestry(*pid).any(|pid| selected.contains(&pid)));
+        let selected: BTreeSet<u32> = self
+            .processes
+            .iter()
+            .filter(|process| in_scope(process))
+            .map(|process| process.pid)
+            .collect();
+        let descendants = parents
+            .keys()
+            .copied()
+            .filter(|pid| ancestry(*pid).any(|pid| selected.contains(&pid)));
         let ancestors = selected.iter().copied().flat_map(ancestry);
         let kept: BTreeSet<u32> = descendants.chain(ancestors).collect();
         self.processes.retain(|process| kept.contains(&process.pid));
@@ -31,11 +44,27 @@ mod tests {
     use super::*;
 
     fn check(selected: u32, expected: &[u32]) {
-        let process = |(pid, parent_pid)| ScannedProcess { pid, parent_pid, ..ScannedProcess::default() };
-        let processes = [(1, 0), (2, 1), (3, 2), (4, 3), (5, 4), (6, 2), (7, 1)].map(process).into();
-        let mut snapshot = Snapshot { processes, ..Snapshot::default() };
+        let process = |(pid, parent_pid)| ScannedProcess {
+            pid,
+            parent_pid,
+            ..ScannedProcess::default()
+        };
+        let processes = [(1, 0), (2, 1), (3, 2), (4, 3), (5, 4), (6, 2), (7, 1)]
+            .map(process)
+            .into();
+        let mut snapshot = Snapshot {
+            processes,
+            ..Snapshot::default()
+        };
         snapshot.retain_scope(|process| process.pid == selected);
-        assert_eq!(snapshot.processes.iter().map(|process| process.pid).collect::<Vec<_>>(), expected);
+        assert_eq!(
+            snapshot
+                .processes
+                .iter()
+                .map(|process| process.pid)
+                .collect::<Vec<_>>(),
+            expected
+        );
     }
 
     #[test]

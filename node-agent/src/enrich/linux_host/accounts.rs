@@ -31,11 +31,16 @@ pub(in crate::enrich) type Version = [Option<SystemTime>; 2];
 
 /// From the known version to the files of the host, if they have changed.
 pub(in crate::enrich) const OF_HOST: Lookup<Option<Version>, Option<(Version, AccountFiles)>> =
-    Lookup { name: "host_accounts", run: of_host };
+    Lookup {
+        name: "host_accounts",
+        run: of_host,
+    };
 
 /// From a process to the files in its root directory.
-pub(in crate::enrich) const OF_CONTAINER: Lookup<u32, Option<AccountFiles>> =
-    Lookup { name: "container_accounts", run: of_container };
+pub(in crate::enrich) const OF_CONTAINER: Lookup<u32, Option<AccountFiles>> = Lookup {
+    name: "container_accounts",
+    run: of_container,
+};
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(in crate::enrich) struct AccountFiles {
@@ -56,46 +61,80 @@ impl AccountFiles {
         AccountTables { users, groups }
     }
 
-    pub(super) fn parse_within(&self, budget: &mut LookupBudget, now_ns: u64) -> Option<AccountTables> {
+    pub(super) fn parse_within(
+        &self,
+        budget: &mut LookupBudget,
+        now_ns: u64,
+    ) -> Option<AccountTables> {
         let lookups = (self.passwd.len() + self.group.len()) / ACCOUNT_BYTES_PER_LOOKUP;
-        (0..lookups).all(|_| budget.try_take(now_ns)).then(|| self.parse())
+        (0..lookups)
+            .all(|_| budget.try_take(now_ns))
+            .then(|| self.parse())
     }
 
     fn read(root: &Path, bytes_max: u64) -> Option<Self> {
         let root = fs::File::open(root).ok()?;
-        let read = |path| Some(String::from_utf8_lossy(&read_in_root(&root, path, bytes_max)?).into_owned());
-        Some(Self { passwd: read("etc/passwd")?, group: read("etc/group").unwrap_or_default(), maps: None })
+        let read = |path| {
+            Some(String::from_utf8_lossy(&read_in_root(&root, path, bytes_max)?).into_owned())
+        };
+        Some(Self {
+            passwd: read("etc/passwd")?,
+            group: read("etc/group").unwrap_or_default(),
+            maps: None,
+        })
     }
 }
 
 /// Each line of the map has the first ID in the container, the first on the host, and their number.
 fn map_ids(accounts: &mut Vec<Account>, map: &str) {
-    let numbers: Vec<u32> = map.split_whitespace().filter_map(|number| number.parse().ok()).collect();
+    let numbers: Vec<u32> = map
+        .split_whitespace()
+        .filter_map(|number| number.parse().ok())
+        .collect();
     let on_host = |id: u32| {
         let mut ranges = numbers.as_chunks().0.iter();
-        ranges
-            .find_map(|[inside, outside, count]| outside.checked_add(id.checked_sub(*inside).filter(|it| it < count)?))
+        ranges.find_map(|[inside, outside, count]| {
+            outside.checked_add(id.checked_sub(*inside).filter(|it| it < count)?)
+        })
     };
     accounts.retain_mut(|account| on_host(account.id).map(|id| account.id = id).is_some());
 }
 
 fn of_host(known: Option<Version>) -> Option<(Version, AccountFiles)> {
-    let version =
-        ["/etc/passwd", "/etc/group"].map(|path| fs::metadata(host_path(Path::new(path))).ok()?.modified().ok());
-    let read = || AccountFiles::read(host_root_of(Path::new("/etc/passwd")), HOST_ACCOUNT_BYTES_MAX);
-    (known != Some(version)).then(read)?.map(|files| (version, files))
+    let version = ["/etc/passwd", "/etc/group"].map(|path| {
+        fs::metadata(host_path(Path::new(path)))
+            .ok()?
+            .modified()
+            .ok()
+    });
+    let read = || {
+        AccountFiles::read(
+            host_root_of(Path::new("/etc/passwd")),
+            HOST_ACCOUNT_BYTES_MAX,
+        )
+    };
+    (known != Some(version))
+        .then(read)?
+        .map(|files| (version, files))
 }
 
 fn of_container(pid: u32) -> Option<AccountFiles> {
     let directory = host_proc().join(pid.to_string());
-    let identity = |path: &Path| fs::metadata(path).map(|metadata| (metadata.dev(), metadata.ino())).ok();
+    let identity = |path: &Path| {
+        fs::metadata(path)
+            .map(|metadata| (metadata.dev(), metadata.ino()))
+            .ok()
+    };
     // The process of the runtime is in the container for a while before it changes its root directory.
-    if identity(&directory.join("root/etc"))? == identity(&host_path(Path::new("/etc"))).unwrap_or_default() {
+    if identity(&directory.join("root/etc"))?
+        == identity(&host_path(Path::new("/etc"))).unwrap_or_default()
+    {
         return None;
     }
     let files = AccountFiles::read(&directory.join("root"), CONTAINER_ACCOUNT_BYTES_MAX)?;
     // A kernel without user namespaces has no maps.
-    let [users, groups] = ["uid_map", "gid_map"].map(|name| fs::read_to_string(directory.join(name)).ok());
+    let [users, groups] =
+        ["uid_map", "gid_map"].map(|name| fs::read_to_string(directory.join(name)).ok());
     let maps = users.zip(groups).map(Into::into);
     directory.exists().then_some(AccountFiles { maps, ..files })
 }
@@ -118,7 +157,11 @@ fn read_in_root(root: &fs::File, path: &str, bytes_max: u64) -> Option<Vec<u8>> 
 mod tests {
     use super::*;
 
-    fn container_accounts(root: &Path, budget: &mut LookupBudget, now_ns: u64) -> Option<AccountTables> {
+    fn container_accounts(
+        root: &Path,
+        budget: &mut LookupBudget,
+        now_ns: u64,
+    ) -> Option<AccountTables> {
         AccountFiles::read(root, CONTAINER_ACCOUNT_BYTES_MAX)?.parse_within(budget, now_ns)
     }
 
@@ -132,7 +175,14 @@ mod tests {
         std::os::unix::fs::symlink("/data/passwd", etc.join("passwd")).unwrap();
         std::os::unix::fs::symlink("/etc/hostname", etc.join("group")).unwrap();
         let accounts = container_accounts(root.path(), &mut LookupBudget::default(), 0).unwrap();
-        assert_eq!(accounts.users.iter().map(|user| &*user.name).collect::<Vec<_>>(), ["app"]);
+        assert_eq!(
+            accounts
+                .users
+                .iter()
+                .map(|user| &*user.name)
+                .collect::<Vec<_>>(),
+            ["app"]
+        );
         assert_eq!(accounts.groups, []);
     }
 
@@ -141,8 +191,17 @@ mod tests {
         let (root, mut budget) = (tempfile::tempdir().unwrap(), LookupBudget::default());
         fs::create_dir(root.path().join("etc")).unwrap();
         for (lines, expected) in [(20_000, 6), (100, 50)] {
-            fs::write(root.path().join("etc/passwd"), "a:x:7:7::/:\n".repeat(lines)).unwrap();
-            assert_eq!((0..50).filter_map(|_| container_accounts(root.path(), &mut budget, 0)).count(), expected);
+            fs::write(
+                root.path().join("etc/passwd"),
+                "a:x:7:7::/:\n".repeat(lines),
+            )
+            .unwrap();
+            assert_eq!(
+                (0..50)
+                    .filter_map(|_| container_accounts(root.path(), &mut budget, 0))
+                    .count(),
+                expected
+            );
         }
     }
 
@@ -150,8 +209,15 @@ mod tests {
     fn accounts_of_a_user_namespace_get_the_ids_of_the_host() {
         let passwd = "root:x:0:0::/:\napp:x:1000:0::/:\nunmapped:x:70000:0::/:\n".to_owned();
         let map = "  0  1000  1\n  1  200000  65536\n".to_owned();
-        let files = AccountFiles { passwd, group: String::new(), maps: Some([map, String::new()]) };
+        let files = AccountFiles {
+            passwd,
+            group: String::new(),
+            maps: Some([map, String::new()]),
+        };
         let users = files.parse().users;
-        assert_eq!(Vec::from_iter(users.iter().map(|user| (&*user.name, user.id))), [("root", 1000), ("app", 200_999)]);
+        assert_eq!(
+            Vec::from_iter(users.iter().map(|user| (&*user.name, user.id))),
+            [("root", 1000), ("app", 200_999)]
+        );
     }
 }

@@ -16,21 +16,27 @@ use tiercel_alert::Text;
 use tiercel_detection::event::KubernetesObject;
 
 use super::accounts::files::AccountId;
-use super::host::{AccountTables, Host, HostChange, RunningProcess, RunningProcesses, ScannedProcess, Snapshot};
+use super::host::{
+    AccountTables, Host, HostChange, RunningProcess, RunningProcesses, ScannedProcess, Snapshot,
+};
 use super::lookup::LookupBudget;
 use super::name_service::NameService;
 use super::process::ticks_of;
 use crate::capture::ProcessIter;
 use crate::clock::{boot_ns, now};
-use crate::containers::{self, ContainerCandidate, ContainerUpdate, LookupCounts, Lookups, RuntimeContainer};
+use crate::containers::{
+    self, ContainerCandidate, ContainerUpdate, LookupCounts, Lookups, RuntimeContainer,
+};
 use crate::helper::{self, Lookup, NAMED_FILES};
 use crate::host_files::{NamedFile, host_namespaces, mount_namespace, own_host_pid};
 
 /// Smaller changes of the wall clock are ignored: they are within the error of reading two clocks.
 const CLOCK_STEP_NS_MIN: u64 = 1_000_000;
 
-pub(super) const CONTAINER: Lookup<ContainerCandidate, Option<RuntimeContainer>> =
-    Lookup { name: "container_state", run: |candidate| containers::find(&candidate) };
+pub(super) const CONTAINER: Lookup<ContainerCandidate, Option<RuntimeContainer>> = Lookup {
+    name: "container_state",
+    run: |candidate| containers::find(&candidate),
+};
 
 /// The running host.
 #[derive(Debug, Default)]
@@ -52,26 +58,38 @@ impl LinuxHost {
 
     /// Creates a host that does not read environment variables: they need much memory and often contain secrets.
     pub fn without_environments() -> Self {
-        Self { without_environments: true, ..Self::default() }
+        Self {
+            without_environments: true,
+            ..Self::default()
+        }
     }
 
     /// Adds lookups of container metadata through the sockets of the runtimes.
     #[must_use]
     pub fn with_runtimes(self, runtimes: Lookups) -> Self {
-        Self { runtimes: Some(runtimes), ..self }
+        Self {
+            runtimes: Some(runtimes),
+            ..self
+        }
     }
 
     /// Lists processes by a BPF iterator instead of `/proc`.
     #[must_use]
     pub fn with_process_iter(self, process_iter: Option<ProcessIter>) -> Self {
-        Self { process_iter, ..self }
+        Self {
+            process_iter,
+            ..self
+        }
     }
 
     /// Returns the name of a user of the host, without waiting for the name service.
     pub fn user_name(&mut self, uid: u32) -> Option<Text> {
-        let local =
-            self.host_accounts(None).and_then(|accounts| accounts.users.into_iter().find(|user| user.id == uid));
-        local.map(|user| user.name).or_else(|| Some(NameService::get()?.find(AccountId::User(uid))?.name.clone()))
+        let local = self
+            .host_accounts(None)
+            .and_then(|accounts| accounts.users.into_iter().find(|user| user.id == uid));
+        local
+            .map(|user| user.name)
+            .or_else(|| Some(NameService::get()?.find(AccountId::User(uid))?.name.clone()))
     }
 
     /// Reads all processes, users and groups. Fails if `/proc` is not readable.
@@ -115,7 +133,11 @@ impl Host for LinuxHost {
     fn process(&mut self, pid: u32) -> Option<ScannedProcess> {
         let request = (pid, !self.without_environments);
         // Self-protection would report a worker that reads the memory of the agent.
-        if pid == own_host_pid() { (scan::PROCESS.run)(request) } else { self.look_up(&scan::PROCESS, pid, request)? }
+        if pid == own_host_pid() {
+            (scan::PROCESS.run)(request)
+        } else {
+            self.look_up(&scan::PROCESS, pid, request)?
+        }
     }
 
     fn timeouts(&self) -> u64 {
@@ -130,18 +152,28 @@ impl Host for LinuxHost {
         let from_ns = boot_ns();
         let listed = self.process_iter.as_mut().and_then(|processes| {
             let listed = processes.processes();
-            listed.inspect_err(|error| tracing::warn!(%error, "BPF process iterator failed, using /proc")).ok()
+            listed
+                .inspect_err(
+                    |error| tracing::warn!(%error, "BPF process iterator failed, using /proc"),
+                )
+                .ok()
         });
         let processes = match listed {
             Some(listed) => listed.into_iter().map(running).collect(),
             // A process that is missing would count as exited.
             None => {
-                let answers: Option<Vec<_>> =
-                    scan::pids().ok()?.map(|pid| self.look_up(&scan::BRIEF, pid, pid)).collect();
+                let answers: Option<Vec<_>> = scan::pids()
+                    .ok()?
+                    .map(|pid| self.look_up(&scan::BRIEF, pid, pid))
+                    .collect();
                 answers?.into_iter().flatten().collect()
             }
         };
-        Some(RunningProcesses { from_ns, until_ns: boot_ns(), processes })
+        Some(RunningProcesses {
+            from_ns,
+            until_ns: boot_ns(),
+            processes,
+        })
     }
 
     fn accounts_of(&mut self, pid: u32) -> Option<AccountTables> {
@@ -154,11 +186,15 @@ impl Host for LinuxHost {
     }
 
     fn request_container(&mut self, id: &Text, engine: &Text) -> bool {
-        self.runtimes.as_ref().is_some_and(|runtimes| runtimes.request(id, engine))
+        self.runtimes
+            .as_ref()
+            .is_some_and(|runtimes| runtimes.request(id, engine))
     }
 
     fn repeat_request(&mut self, id: &Text, engine: &Text, is_known: bool) -> bool {
-        self.runtimes.as_ref().is_some_and(|runtimes| runtimes.repeat(id, engine, is_known))
+        self.runtimes
+            .as_ref()
+            .is_some_and(|runtimes| runtimes.repeat(id, engine, is_known))
     }
 
     fn pod_objects(&self, uid: &str) -> Option<Arc<[KubernetesObject]>> {
@@ -166,22 +202,35 @@ impl Host for LinuxHost {
     }
 
     fn lookup_counts(&self) -> LookupCounts {
-        self.runtimes.as_ref().map(Lookups::counts).unwrap_or_default()
+        self.runtimes
+            .as_ref()
+            .map(Lookups::counts)
+            .unwrap_or_default()
     }
 
     fn container_updates(&mut self) -> Vec<ContainerUpdate> {
-        self.runtimes.as_mut().map(Lookups::updates).unwrap_or_default()
+        self.runtimes
+            .as_mut()
+            .map(Lookups::updates)
+            .unwrap_or_default()
     }
 
     fn named_files(&mut self, paths: &[Text], until_ns: Option<u64>) -> Vec<NamedFile> {
         let age = until_ns.map(|until_ns| Duration::from_nanos(boot_ns().saturating_sub(until_ns)));
         let until = age.and_then(|age| SystemTime::now().checked_sub(age));
-        self.look_up(&NAMED_FILES, 0, (paths.to_vec(), true, until)).unwrap_or_default()
+        self.look_up(&NAMED_FILES, 0, (paths.to_vec(), true, until))
+            .unwrap_or_default()
     }
 
     fn resolve(&mut self, pids: &[u32], path: &str) -> Option<NamedFile> {
         let (pid, found) = resolve::in_cache(pids, path)?;
-        found.or_else(|| self.look_up(&resolve::RESOLVE, mount_namespace(pid), (pid, path.to_owned()))?)
+        found.or_else(|| {
+            self.look_up(
+                &resolve::RESOLVE,
+                mount_namespace(pid),
+                (pid, path.to_owned()),
+            )?
+        })
     }
 
     fn host_change(&mut self) -> Option<HostChange> {
@@ -192,7 +241,10 @@ impl Host for LinuxHost {
             return None;
         }
         self.boot_offset_ns = offset_ns;
-        Some(HostChange { boot_offset_ns: offset_ns, accounts })
+        Some(HostChange {
+            boot_offset_ns: offset_ns,
+            accounts,
+        })
     }
 }
 
@@ -222,12 +274,27 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("secret");
         fs::write(&file, "x").unwrap();
-        let texts = |paths: &[&Path]| paths.iter().map(|path| Text::from(path.to_str().unwrap())).collect::<Vec<_>>();
-        let paths =
-            texts(&[&file, directory.path(), Path::new("/dev/null"), Path::new("/proc/self/stat"), Path::new("/x/y")]);
+        let texts = |paths: &[&Path]| {
+            paths
+                .iter()
+                .map(|path| Text::from(path.to_str().unwrap()))
+                .collect::<Vec<_>>()
+        };
+        let paths = texts(&[
+            &file,
+            directory.path(),
+            Path::new("/dev/null"),
+            Path::new("/proc/self/stat"),
+            Path::new("/x/y"),
+        ]);
         let found = LinuxHost::new().named_files(&paths, None);
         let inode = fs::metadata(&file).unwrap().ino();
-        assert!(!found.is_empty() && found.iter().all(|named| (&named.path, named.inode) == (&paths[0], inode)));
+        assert!(
+            !found.is_empty()
+                && found
+                    .iter()
+                    .all(|named| (&named.path, named.inode) == (&paths[0], inode))
+        );
     }
 
     #[test]
@@ -235,7 +302,13 @@ mod tests {
         let mut host = LinuxHost::new();
         let snapshot = host.snapshot().unwrap();
         assert!(snapshot.processes.len() > 1 && snapshot.boot_offset_ns > 0);
-        assert!(snapshot.accounts.users.iter().any(|user| user.id == 0 && &*user.name == "root"));
+        assert!(
+            snapshot
+                .accounts
+                .users
+                .iter()
+                .any(|user| user.id == 0 && &*user.name == "root")
+        );
         assert_eq!(host.host_change(), None);
     }
 }

@@ -49,14 +49,20 @@ const CONTROLLERS: [&str; 14] = [
 
 /// From a process, and whether to read its environment, to its attributes. Environment variables need more memory than all
 /// others, so they are read only if required.
-pub(in crate::enrich) const PROCESS: Lookup<(u32, bool), Option<ScannedProcess>> =
-    Lookup { name: "process", run: |(pid, environment)| one(pid, environment) };
+pub(in crate::enrich) const PROCESS: Lookup<(u32, bool), Option<ScannedProcess>> = Lookup {
+    name: "process",
+    run: |(pid, environment)| one(pid, environment),
+};
 
 /// From a process to its entry in the list of running processes; `None` for kernel threads and zombies.
-pub(in crate::enrich) const BRIEF: Lookup<u32, Option<RunningProcess>> = Lookup { name: "process_list", run: brief };
+pub(in crate::enrich) const BRIEF: Lookup<u32, Option<RunningProcess>> = Lookup {
+    name: "process_list",
+    run: brief,
+};
 
 pub(super) fn pids() -> std::io::Result<impl Iterator<Item = u32>> {
-    Ok(fs::read_dir(host_proc())?.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok()))
+    Ok(fs::read_dir(host_proc())?
+        .filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok()))
 }
 
 fn brief(pid: u32) -> Option<RunningProcess> {
@@ -68,24 +74,44 @@ fn brief(pid: u32) -> Option<RunningProcess> {
         return None;
     }
     let exe_inode = proc.executable().map_or(0, |status| status.stx_ino);
-    Some(RunningProcess { pid, start_ticks: stat.starttime, parent_pid: number(stat.ppid), exe_inode })
+    Some(RunningProcess {
+        pid,
+        start_ticks: stat.starttime,
+        parent_pid: number(stat.ppid),
+        exe_inode,
+    })
 }
 
 /// Reads one process; `None` if it has exited, or is a kernel thread or a zombie.
 fn one(pid: u32, environment: bool) -> Option<ScannedProcess> {
     let stat = ProcDirectory::of(pid).stat()?;
     // If the main thread has exited, only the others have memory, files and namespaces.
-    let thread = if stat.state == 'Z' { other_thread(pid)? } else { pid };
+    let thread = if stat.state == 'Z' {
+        other_thread(pid)?
+    } else {
+        pid
+    };
     let proc = ProcDirectory::of(thread);
     let status = Status::from_read(proc.text("status")?.as_bytes()).ok()?;
-    let arguments = split_zero_terminated(&proc.bytes("cmdline").unwrap_or_default(), ARGUMENT_BYTES_MAX);
+    let arguments = split_zero_terminated(
+        &proc.bytes("cmdline").unwrap_or_default(),
+        ARGUMENT_BYTES_MAX,
+    );
     let exe = proc.link("exe");
     if arguments.is_empty() && exe.is_none() {
         return None;
     }
     let namespaces = namespaces(thread);
-    let environment = if environment { proc.bytes("environ").unwrap_or_default() } else { Vec::new() };
-    let innermost = |ids: &Option<Vec<i32>>| ids.as_ref().and_then(|ids| ids.last()).map_or(0, |id| number(*id));
+    let environment = if environment {
+        proc.bytes("environ").unwrap_or_default()
+    } else {
+        Vec::new()
+    };
+    let innermost = |ids: &Option<Vec<i32>>| {
+        ids.as_ref()
+            .and_then(|ids| ids.last())
+            .map_or(0, |id| number(*id))
+    };
     let mut process = ScannedProcess {
         pid,
         start_ticks: stat.starttime,
@@ -102,10 +128,15 @@ fn one(pid: u32, environment: bool) -> Option<ScannedProcess> {
         exe_path: exe.unwrap_or_else(|| "".into()),
         uid: status.euid,
         gid: status.egid,
-        login_uid: proc.text("loginuid").and_then(|text| text.trim().parse().ok()).unwrap_or(u32::MAX),
+        login_uid: proc
+            .text("loginuid")
+            .and_then(|text| text.trim().parse().ok())
+            .unwrap_or(u32::MAX),
         capabilities: [status.capprm, status.capeff, status.capinh],
         namespaces,
-        cgroup: proc.text("cgroup").map_or_else(|| "".into(), |text| cgroup(&text)),
+        cgroup: proc
+            .text("cgroup")
+            .map_or_else(|| "".into(), |text| cgroup(&text)),
         ..ScannedProcess::default()
     };
     fill_executable(&mut process, &proc);
@@ -114,7 +145,9 @@ fn one(pid: u32, environment: bool) -> Option<ScannedProcess> {
 
 fn other_thread(pid: u32) -> Option<u32> {
     let threads = fs::read_dir(host_proc().join(format!("{pid}/task"))).ok()?;
-    threads.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok()).find(|thread| *thread != pid)
+    threads
+        .filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok())
+        .find(|thread| *thread != pid)
 }
 
 struct ProcDirectory(PathBuf);
@@ -130,17 +163,28 @@ impl ProcDirectory {
 
     /// Does not ask the server of a network file system.
     fn executable(&self) -> Option<Statx> {
-        statx(CWD, self.0.join("exe"), AtFlags::STATX_DONT_SYNC, StatxFlags::BASIC_STATS).ok()
+        statx(
+            CWD,
+            self.0.join("exe"),
+            AtFlags::STATX_DONT_SYNC,
+            StatxFlags::BASIC_STATS,
+        )
+        .ok()
     }
 
     fn bytes(&self, file: &str) -> Option<Vec<u8>> {
         let mut bytes = Vec::new();
-        fs::File::open(self.0.join(file)).ok()?.take(PROC_FILE_BYTES_MAX).read_to_end(&mut bytes).ok()?;
+        fs::File::open(self.0.join(file))
+            .ok()?
+            .take(PROC_FILE_BYTES_MAX)
+            .read_to_end(&mut bytes)
+            .ok()?;
         Some(bytes)
     }
 
     fn text(&self, file: &str) -> Option<String> {
-        self.bytes(file).map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
+        self.bytes(file)
+            .map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
     }
 
     /// Returns the target of a link, without the suffix that the kernel appends for deleted files.
@@ -152,7 +196,9 @@ impl ProcDirectory {
 }
 
 fn fill_executable(process: &mut ScannedProcess, proc: &ProcDirectory) {
-    let Some(status) = proc.executable() else { return };
+    let Some(status) = proc.executable() else {
+        return;
+    };
     process.exe_inode = status.stx_ino;
     process.exe_changed_ns = nanoseconds(status.stx_ctime);
     process.exe_modified_ns = nanoseconds(status.stx_mtime);
@@ -173,16 +219,28 @@ fn may_write(status: &Statx, uid: u32, gid: u32) -> bool {
 
 /// Selects the cgroup in the same way as the BPF programs.
 fn cgroup(text: &str) -> Text {
-    let Ok(groups) = ProcessCGroups::from_read(text.as_bytes()) else { return "".into() };
-    let unified = groups.0.iter().find(|group| group.hierarchy == 0).map_or("/", |group| &group.pathname);
+    let Ok(groups) = ProcessCGroups::from_read(text.as_bytes()) else {
+        return "".into();
+    };
+    let unified = groups
+        .0
+        .iter()
+        .find(|group| group.hierarchy == 0)
+        .map_or("/", |group| &group.pathname);
     if unified != "/" {
         return unified.into();
     }
     let of = |controller: &str| {
-        let group = groups.0.iter().find(|group| group.controllers.iter().any(|name| name == controller))?;
+        let group = groups
+            .0
+            .iter()
+            .find(|group| group.controllers.iter().any(|name| name == controller))?;
         (group.pathname != "/").then(|| Text::from(group.pathname.as_str()))
     };
-    CONTROLLERS.iter().find_map(|controller| of(controller)).unwrap_or_else(|| unified.into())
+    CONTROLLERS
+        .iter()
+        .find_map(|controller| of(controller))
+        .unwrap_or_else(|| unified.into())
 }
 
 /// Splits zero-terminated texts, after truncating them to `bytes_max`.
@@ -192,7 +250,9 @@ fn split_zero_terminated(bytes: &[u8], bytes_max: usize) -> Vec<Text> {
     if kept.is_empty() {
         return Vec::new();
     }
-    kept.split(|byte| *byte == 0).map(|text| Arc::from(String::from_utf8_lossy(text))).collect()
+    kept.split(|byte| *byte == 0)
+        .map(|text| Arc::from(String::from_utf8_lossy(text)))
+        .collect()
 }
 
 /// The start of a PID namespace is the start time of its process with ID 1.
@@ -203,7 +263,8 @@ pub(super) fn fill_namespace_starts(processes: &mut [ScannedProcess]) {
         .map(|process| (process.namespaces[0], ticks_to_boot_ns(process.start_ticks)))
         .collect();
     for process in processes {
-        process.pid_namespace_started_boot_ns = starts.get(&process.namespaces[0]).copied().unwrap_or(0);
+        process.pid_namespace_started_boot_ns =
+            starts.get(&process.namespaces[0]).copied().unwrap_or(0);
     }
 }
 
@@ -212,7 +273,12 @@ fn number(id: i32) -> u32 {
 }
 
 fn nanoseconds(time: StatxTimestamp) -> u64 {
-    u64::try_from(time.tv_sec.saturating_mul(1_000_000_000).saturating_add(time.tv_nsec.into())).unwrap_or(0)
+    u64::try_from(
+        time.tv_sec
+            .saturating_mul(1_000_000_000)
+            .saturating_add(time.tv_nsec.into()),
+    )
+    .unwrap_or(0)
 }
 
 #[cfg(test)]
@@ -225,25 +291,46 @@ mod tests {
     fn own_process_is_found() {
         let pid = std::process::id();
         let processes: Vec<_> = pids().unwrap().filter_map(|pid| one(pid, true)).collect();
-        let own = processes.iter().find(|process| process.pid == pid).expect("the test process is in /proc");
+        let own = processes
+            .iter()
+            .find(|process| process.pid == pid)
+            .expect("the test process is in /proc");
         let exe = std::env::current_exe().unwrap();
         assert_eq!(*own.exe_path, *exe.to_str().unwrap());
         assert_eq!(own.exe_inode, fs::metadata(&exe).unwrap().ino());
         assert_eq!(own.parent_pid, std::os::unix::process::parent_id());
-        assert_eq!(*own.cwd, *std::env::current_dir().unwrap().to_str().unwrap());
-        assert_eq!(own.arguments.iter().map(|text| &**text).collect::<Vec<_>>(), std::env::args().collect::<Vec<_>>());
+        assert_eq!(
+            *own.cwd,
+            *std::env::current_dir().unwrap().to_str().unwrap()
+        );
+        assert_eq!(
+            own.arguments.iter().map(|text| &**text).collect::<Vec<_>>(),
+            std::env::args().collect::<Vec<_>>()
+        );
         assert_eq!(own.uid, nix::unistd::geteuid().as_raw());
         assert_eq!(own.gid, nix::unistd::getegid().as_raw());
-        assert!(exe.file_name().unwrap().to_str().unwrap().starts_with(&*own.name));
+        assert!(
+            exe.file_name()
+                .unwrap()
+                .to_str()
+                .unwrap()
+                .starts_with(&*own.name)
+        );
         assert!(own.start_ticks > 0 && own.namespaces.iter().all(|inode| *inode != 0));
-        assert!(processes.iter().any(|process| process.pid == own.parent_pid));
+        assert!(
+            processes
+                .iter()
+                .any(|process| process.pid == own.parent_pid)
+        );
     }
 
     #[test]
     fn file_size_is_limited() {
         let directory = tempfile::tempdir().unwrap();
         fs::write(directory.path().join("cmdline"), vec![0; 1 << 20]).unwrap();
-        let read = ProcDirectory(directory.path().to_owned()).bytes("cmdline").unwrap();
+        let read = ProcDirectory(directory.path().to_owned())
+            .bytes("cmdline")
+            .unwrap();
         assert_eq!(read.len() as u64, PROC_FILE_BYTES_MAX);
     }
 
@@ -255,8 +342,14 @@ mod tests {
     #[test]
     fn cgroup_is_that_of_v2_or_of_a_v1_controller() {
         for (text, expected) in [
-            ("0::/user.slice/user-0.slice/session-1.scope\n", "/user.slice/user-0.slice/session-1.scope"),
-            ("4:memory:/process_api/ca26\n3:cpuset:/\n1:name=systemd:/x\n0::/\n", "/process_api/ca26"),
+            (
+                "0::/user.slice/user-0.slice/session-1.scope\n",
+                "/user.slice/user-0.slice/session-1.scope",
+            ),
+            (
+                "4:memory:/process_api/ca26\n3:cpuset:/\n1:name=systemd:/x\n0::/\n",
+                "/process_api/ca26",
+            ),
             ("9:pids:/p\n4:memory:/m\n1:cpu,cpuacct:/c\n0::/\n", "/c"),
             ("9:pids:/\n0::/\n", "/"),
             ("9:pids:/docker/1\n", "/docker/1"),
@@ -275,7 +368,13 @@ mod tests {
             (b"abc\0def\0", 5, vec!["abc", "d"]),
             (b"\xff\0", 64, vec!["\u{fffd}"]),
         ] {
-            assert_eq!(split_zero_terminated(bytes, max).iter().map(|text| &**text).collect::<Vec<_>>(), expected);
+            assert_eq!(
+                split_zero_terminated(bytes, max)
+                    .iter()
+                    .map(|text| &**text)
+                    .collect::<Vec<_>>(),
+                expected
+            );
         }
     }
 }

@@ -26,7 +26,8 @@ pub(super) fn kinds(directory: &Path) -> Option<Vec<FdKind>> {
     numbers.sort_unstable();
     let mut kinds = Vec::new();
     for number in numbers {
-        if let Some(kind) = link(directory, number).map(|target| kind_of(directory, number, &target))
+        if let Some(kind) =
+            link(directory, number).map(|target| kind_of(directory, number, &target))
             && !kinds.contains(&kind)
         {
             kinds.push(kind);
@@ -39,7 +40,10 @@ pub(super) fn kinds(directory: &Path) -> Option<Vec<FdKind>> {
 pub(super) fn one(directory: &Path, number: u32) -> Option<(FdKind, Text)> {
     let target = link(directory, number)?;
     let kind = kind_of(directory, number, &target);
-    let name = match target.strip_prefix("socket:[").and_then(|rest| rest.strip_suffix(']')) {
+    let name = match target
+        .strip_prefix("socket:[")
+        .and_then(|rest| rest.strip_suffix(']'))
+    {
         Some(inode) => sockets::name(directory, kind, inode),
         None => target,
     };
@@ -50,25 +54,43 @@ pub(super) fn one(directory: &Path, number: u32) -> Option<(FdKind, Text)> {
 fn link(directory: &Path, number: u32) -> Option<String> {
     let target = fs::read_link(directory.join("fd").join(number.to_string())).ok()?;
     let target = String::from_utf8_lossy(target.as_os_str().as_bytes()).into_owned();
-    Some(target.strip_suffix(" (deleted)").map(str::to_owned).unwrap_or(target))
+    Some(
+        target
+            .strip_suffix(" (deleted)")
+            .map(str::to_owned)
+            .unwrap_or(target),
+    )
 }
 
 fn kind_of(directory: &Path, number: u32, target: &str) -> FdKind {
     match target {
-        _ if target.starts_with("socket:[") => sockets::kind(&directory.join("fd").join(number.to_string())),
+        _ if target.starts_with("socket:[") => {
+            sockets::kind(&directory.join("fd").join(number.to_string()))
+        }
         _ if target.starts_with("pipe:[") => FdKind::Pipe,
         _ if target.starts_with("/memfd:") => FdKind::Memfd,
         _ if target.starts_with('/') => file_kind(directory, number),
-        _ => anonymous_kind(target.strip_prefix("anon_inode:").unwrap_or(target)).unwrap_or(FdKind::Unknown),
+        _ => anonymous_kind(target.strip_prefix("anon_inode:").unwrap_or(target))
+            .unwrap_or(FdKind::Unknown),
     }
 }
 
 /// Recognises directories by their open flags, as Falco does. Accessing the file itself could block on a network file
 /// system.
 fn file_kind(directory: &Path, number: u32) -> FdKind {
-    let flags = fs::read_to_string(directory.join("fdinfo").join(number.to_string())).ok().and_then(|text| {
-        let line = text.lines().find_map(|line| line.strip_prefix("flags:"))?.trim().to_owned();
-        i32::from_str_radix(&line, 8).ok()
-    });
-    if flags.is_some_and(|flags| flags & nix::libc::O_DIRECTORY != 0) { FdKind::Directory } else { FdKind::File }
+    let flags = fs::read_to_string(directory.join("fdinfo").join(number.to_string()))
+        .ok()
+        .and_then(|text| {
+            let line = text
+                .lines()
+                .find_map(|line| line.strip_prefix("flags:"))?
+                .trim()
+                .to_owned();
+            i32::from_str_radix(&line, 8).ok()
+        });
+    if flags.is_some_and(|flags| flags & nix::libc::O_DIRECTORY != 0) {
+        FdKind::Directory
+    } else {
+        FdKind::File
+    }
 }

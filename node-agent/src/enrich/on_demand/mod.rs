@@ -25,14 +25,22 @@ use names::HostNames;
 type Instance = (u32, u64);
 
 /// The second number is a thread.
-pub(super) const RESOURCES: Lookup<(Instance, i64), Option<Resources>> =
-    Lookup { name: "resources", run: |(process, thread)| resources::read(&directory_of(process)?, thread) };
-pub(super) const FD_COUNT: Lookup<Instance, Option<u64>> =
-    Lookup { name: "descriptor_count", run: |process| descriptors::count(&directory_of(process)?) };
-pub(super) const FD_KINDS: Lookup<Instance, Option<Vec<FdKind>>> =
-    Lookup { name: "descriptor_types", run: |process| descriptors::kinds(&directory_of(process)?) };
-pub(super) const DESCRIPTOR: Lookup<(Instance, u32), Option<(FdKind, Text)>> =
-    Lookup { name: "descriptor", run: |(process, number)| descriptors::one(&directory_of(process)?, number) };
+pub(super) const RESOURCES: Lookup<(Instance, i64), Option<Resources>> = Lookup {
+    name: "resources",
+    run: |(process, thread)| resources::read(&directory_of(process)?, thread),
+};
+pub(super) const FD_COUNT: Lookup<Instance, Option<u64>> = Lookup {
+    name: "descriptor_count",
+    run: |process| descriptors::count(&directory_of(process)?),
+};
+pub(super) const FD_KINDS: Lookup<Instance, Option<Vec<FdKind>>> = Lookup {
+    name: "descriptor_types",
+    run: |process| descriptors::kinds(&directory_of(process)?),
+};
+pub(super) const DESCRIPTOR: Lookup<(Instance, u32), Option<(FdKind, Text)>> = Lookup {
+    name: "descriptor",
+    run: |(process, number)| descriptors::one(&directory_of(process)?, number),
+};
 
 thread_local! {
     /// The number of the last event with a lookup that had no answer. One thread evaluates all rules for an event.
@@ -88,11 +96,17 @@ impl HostState for OnDemandState {
     }
 }
 
-fn look_up<Q: Serialize, A: DeserializeOwned>(lookup: &Lookup<Q, Option<A>>, event: &Event, request: Q) -> Option<A> {
-    lookup.call(event.process.key.pid, request).unwrap_or_else(|| {
-        TIMED_OUT.set(Some(event.number));
-        None
-    })
+fn look_up<Q: Serialize, A: DeserializeOwned>(
+    lookup: &Lookup<Q, Option<A>>,
+    event: &Event,
+    request: Q,
+) -> Option<A> {
+    lookup
+        .call(event.process.key.pid, request)
+        .unwrap_or_else(|| {
+            TIMED_OUT.set(Some(event.number));
+            None
+        })
 }
 
 fn instance(event: &Event) -> Instance {

@@ -30,8 +30,17 @@ pub(super) fn read(directory: &Path, thread_id: i64) -> Option<Resources> {
 
 /// Returns the CPU usage of a thread since its start, in user mode and in kernel mode.
 fn cpu_percent(thread: &Stat) -> [f64; 2] {
-    #[expect(clippy::cast_precision_loss, reason = "a percentage needs no more than 52 bits")]
+    #[expect(
+        clippy::cast_precision_loss,
+        reason = "a percentage needs no more than 52 bits"
+    )]
     let seconds = |ticks: u64| ticks as f64 / procfs::ticks_per_second() as f64;
     let age = std::time::Duration::from_nanos(boot_ns()).as_secs_f64() - seconds(thread.starttime);
-    [thread.utime, thread.stime].map(|ticks| if age > 0.0 { seconds(ticks) * 100.0 / age } else { 0.0 })
+    [thread.utime, thread.stime].map(|ticks| {
+        if age > 0.0 {
+            seconds(ticks) * 100.0 / age
+        } else {
+            0.0
+        }
+    })
 }

@@ -29,7 +29,9 @@ pub(super) fn kind(descriptor: &Path) -> FdKind {
         "NETLINK" => FdKind::Netlink,
         unix if unix.starts_with("UNIX") => FdKind::Unix,
         ip if ip.ends_with("v6") => FdKind::Ipv6,
-        ip if ["TCP", "UDP", "UDP-Lite", "RAW", "PING", "MPTCP", "SCTP"].contains(&ip) => FdKind::Ipv4,
+        ip if ["TCP", "UDP", "UDP-Lite", "RAW", "PING", "MPTCP", "SCTP"].contains(&ip) => {
+            FdKind::Ipv4
+        }
         _ => FdKind::Unknown,
     }
 }
@@ -37,7 +39,10 @@ pub(super) fn kind(descriptor: &Path) -> FdKind {
 /// Returns the name of a socket: client and server of a connection, the listening address, or the path of a Unix
 /// socket. Empty if it is unknown.
 pub(super) fn name(directory: &Path, kind: FdKind, inode: &str) -> String {
-    #[expect(clippy::wildcard_enum_match_arm, reason = "other sockets have no names")]
+    #[expect(
+        clippy::wildcard_enum_match_arm,
+        reason = "other sockets have no names"
+    )]
     let tables: &[&str] = match kind {
         FdKind::Ipv4 => &["tcp", "udp"],
         // IPv4 connections of an IPv6 socket are in the IPv6 table.
@@ -45,7 +50,10 @@ pub(super) fn name(directory: &Path, kind: FdKind, inode: &str) -> String {
         FdKind::Unix => return unix_name(directory, inode).unwrap_or_default(),
         _ => return String::new(),
     };
-    tables.iter().find_map(|table| ip_name(&directory.join("net").join(table), inode)).unwrap_or_default()
+    tables
+        .iter()
+        .find_map(|table| ip_name(&directory.join("net").join(table), inode))
+        .unwrap_or_default()
 }
 
 fn ip_name(table: &Path, inode: &str) -> Option<String> {
@@ -58,7 +66,9 @@ fn ip_name(table: &Path, inode: &str) -> Option<String> {
             header = Some(line);
             continue;
         }
-        let [_, local, _, state, ..] = columns[..] else { continue };
+        let [_, local, _, state, ..] = columns[..] else {
+            continue;
+        };
         if state == LISTENING {
             listening.extend(local.rsplit_once(':').map(|(_, port)| port.to_owned()));
         }
@@ -68,17 +78,26 @@ fn ip_name(table: &Path, inode: &str) -> Option<String> {
         }
     }
     let text = format!("{}\n{}\n", header?, found?);
-    let entries = TcpNetEntries::from_buf_read(text.as_bytes(), current_system_info()).ok()?.0;
+    let entries = TcpNetEntries::from_buf_read(text.as_bytes(), current_system_info())
+        .ok()?
+        .0;
     let entry = entries.into_iter().next()?;
     let local = entry.local_address;
     let remote = entry.remote_address;
-    let is_server = listening.iter().any(|port| u16::from_str_radix(port, 16) == Ok(local.port()));
+    let is_server = listening
+        .iter()
+        .any(|port| u16::from_str_radix(port, 16) == Ok(local.port()));
     let text = |end: std::net::SocketAddr| format!("{}:{}", end.ip().to_canonical(), end.port());
-    Some(match (entry.state == TcpState::Listen || remote.port() == 0, is_server) {
-        (true, _) => text(local),
-        (false, true) => format!("{}->{}", text(remote), text(local)),
-        (false, false) => format!("{}->{}", text(local), text(remote)),
-    })
+    Some(
+        match (
+            entry.state == TcpState::Listen || remote.port() == 0,
+            is_server,
+        ) {
+            (true, _) => text(local),
+            (false, true) => format!("{}->{}", text(remote), text(local)),
+            (false, false) => format!("{}->{}", text(local), text(remote)),
+        },
+    )
 }
 
 /// State of a listening socket in the tables.
@@ -87,10 +106,21 @@ const LISTENING: &str = "0A";
 fn unix_name(directory: &Path, inode: &str) -> Option<String> {
     let mut found = lines(&directory.join("net").join("unix"))?
         .filter(|line| line.split_whitespace().nth(UNIX_INODE_COLUMN) == Some(inode));
-    Some(found.next()?.split_whitespace().nth(UNIX_INODE_COLUMN + 1).unwrap_or_default().to_owned())
+    Some(
+        found
+            .next()?
+            .split_whitespace()
+            .nth(UNIX_INODE_COLUMN + 1)
+            .unwrap_or_default()
+            .to_owned(),
+    )
 }
 
 fn lines(table: &Path) -> Option<impl Iterator<Item = String> + use<>> {
     let file = File::open(table).ok()?;
-    Some(BufReader::new(file.take(TABLE_BYTES_MAX)).lines().map_while(Result::ok))
+    Some(
+        BufReader::new(file.take(TABLE_BYTES_MAX))
+            .lines()
+            .map_while(Result::ok),
+    )
 }

@@ -11,14 +11,22 @@ use std::time::{Duration, Instant};
 
 use tiercel_alert::{Text, Timestamp};
 use tiercel_detection::event::{
-    Event, EventContext, FdKind, HostState as _, Parameters, Process, ProcessKey, SyscallInterface, Trust, kinds,
+    Event, EventContext, FdKind, HostState as _, Parameters, Process, ProcessKey, SyscallInterface,
+    Trust, kinds,
 };
 
 use super::OnDemandState;
 
 /// An event of the main thread of a process.
 fn event(pid: u32) -> Event {
-    let process = Process { key: ProcessKey { pid, started_boot_ns: 0 }, pid: pid.into(), ..Process::unknown(pid) };
+    let process = Process {
+        key: ProcessKey {
+            pid,
+            started_boot_ns: 0,
+        },
+        pid: pid.into(),
+        ..Process::unknown(pid)
+    };
     Event {
         number: 1,
         time: Timestamp(0),
@@ -44,7 +52,9 @@ fn own() -> Event {
 }
 
 fn descriptor(fd: RawFd) -> (FdKind, String) {
-    let (kind, name) = OnDemandState::default().descriptor(&own(), u32::try_from(fd).unwrap()).unwrap();
+    let (kind, name) = OnDemandState::default()
+        .descriptor(&own(), u32::try_from(fd).unwrap())
+        .unwrap();
     (kind, name.to_string())
 }
 
@@ -55,9 +65,18 @@ impl Waiting {
     fn start(script: &str) -> Self {
         let script = format!("{script}; echo ready; read -r end");
         let mut command = Command::new("/bin/bash");
-        command.args(["-c", &script]).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
+        command
+            .args(["-c", &script])
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::null());
         let mut child = command.spawn().unwrap();
-        child.stdout.as_mut().unwrap().read_exact(&mut [0; 6]).unwrap();
+        child
+            .stdout
+            .as_mut()
+            .unwrap()
+            .read_exact(&mut [0; 6])
+            .unwrap();
         Self(child)
     }
 
@@ -75,21 +94,41 @@ impl Drop for Waiting {
 
 fn status(pid: u32, key: &str) -> u64 {
     let text = fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
-    let line = text.lines().find_map(|line| line.strip_prefix(key)).unwrap();
-    line.trim_start_matches(':').split_whitespace().next().unwrap().parse().unwrap()
+    let line = text
+        .lines()
+        .find_map(|line| line.strip_prefix(key))
+        .unwrap();
+    line.trim_start_matches(':')
+        .split_whitespace()
+        .next()
+        .unwrap()
+        .parse()
+        .unwrap()
 }
 
 #[test]
 fn resource_usage_matches_proc() {
     let waiting = Waiting::start("ulimit -n 77; for i in {1..20000}; do :; done");
     let pid = waiting.0.id();
-    let found = OnDemandState::default().resources(&waiting.event()).unwrap();
+    let found = OnDemandState::default()
+        .resources(&waiting.event())
+        .unwrap();
     assert_eq!(found.fd_limit, 77);
     assert_eq!(found.threads, 1);
-    assert_eq!(found.memory_kib, Some([status(pid, "VmSize"), status(pid, "VmRSS"), status(pid, "VmSwap")]));
+    assert_eq!(
+        found.memory_kib,
+        Some([
+            status(pid, "VmSize"),
+            status(pid, "VmRSS"),
+            status(pid, "VmSwap")
+        ])
+    );
     assert!(found.page_faults[1] > 100, "{found:?}");
     let [user, kernel] = found.cpu_percent;
-    assert!((0.0..=100.0).contains(&(user + kernel)) && user + kernel > 0.0, "{found:?}");
+    assert!(
+        (0.0..=100.0).contains(&(user + kernel)) && user + kernel > 0.0,
+        "{found:?}"
+    );
 }
 
 #[test]
@@ -107,12 +146,20 @@ fn threads_are_counted() {
 fn descriptors_are_counted_and_types_are_distinct() {
     let waiting = Waiting::start("exec 2>&- 5</dev/null 6</dev/null 7</proc/self/status");
     let state = OnDemandState::default();
-    let listed = fs::read_dir(format!("/proc/{}/fd", waiting.0.id())).unwrap().count();
+    let listed = fs::read_dir(format!("/proc/{}/fd", waiting.0.id()))
+        .unwrap()
+        .count();
     assert_eq!(state.fd_count(&waiting.event()), Some(listed as u64));
-    assert_eq!(state.fd_kinds(&waiting.event()), Some(vec![FdKind::Pipe, FdKind::File]));
+    assert_eq!(
+        state.fd_kinds(&waiting.event()),
+        Some(vec![FdKind::Pipe, FdKind::File])
+    );
     let (kind, name) = state.descriptor(&waiting.event(), 0).unwrap();
     assert!(kind == FdKind::Pipe && name.starts_with("pipe:["), "{name}");
-    assert_eq!(state.descriptor(&waiting.event(), 5), Some((FdKind::File, "/dev/null".into())));
+    assert_eq!(
+        state.descriptor(&waiting.event(), 5),
+        Some((FdKind::File, "/dev/null".into()))
+    );
     assert_eq!(state.descriptor(&waiting.event(), 2), None);
 }
 
@@ -120,14 +167,30 @@ fn descriptors_are_counted_and_types_are_distinct() {
 fn directories_and_anonymous_files_are_recognised() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().to_str().unwrap();
-    let opened = File::options().read(true).custom_flags(nix::libc::O_DIRECTORY).open(path).unwrap();
-    assert_eq!(descriptor(opened.as_raw_fd()), (FdKind::Directory, path.to_owned()));
+    let opened = File::options()
+        .read(true)
+        .custom_flags(nix::libc::O_DIRECTORY)
+        .open(path)
+        .unwrap();
+    assert_eq!(
+        descriptor(opened.as_raw_fd()),
+        (FdKind::Directory, path.to_owned())
+    );
     let file = File::create(directory.path().join("gone")).unwrap();
     fs::remove_file(directory.path().join("gone")).unwrap();
-    assert_eq!(descriptor(file.as_raw_fd()), (FdKind::File, format!("{path}/gone")));
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build().unwrap();
+    assert_eq!(
+        descriptor(file.as_raw_fd()),
+        (FdKind::File, format!("{path}/gone"))
+    );
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_io()
+        .build()
+        .unwrap();
     let kinds = OnDemandState::default().fd_kinds(&own()).unwrap();
-    assert!(kinds.contains(&FdKind::EventPoll) && kinds.contains(&FdKind::Event), "{kinds:?}");
+    assert!(
+        kinds.contains(&FdKind::EventPoll) && kinds.contains(&FdKind::Event),
+        "{kinds:?}"
+    );
     drop(runtime);
 }
 
@@ -137,13 +200,19 @@ fn socket_names_start_with_the_client() {
     let server = listener.local_addr().unwrap();
     let client = TcpStream::connect(server).unwrap();
     let (accepted, from) = listener.accept().unwrap();
-    assert_eq!(descriptor(listener.as_raw_fd()), (FdKind::Ipv4, server.to_string()));
+    assert_eq!(
+        descriptor(listener.as_raw_fd()),
+        (FdKind::Ipv4, server.to_string())
+    );
     let connection = (FdKind::Ipv4, format!("{from}->{server}"));
     assert_eq!(descriptor(accepted.as_raw_fd()), connection);
     // Both sockets are in this process, but only the port of the server is a listening one.
     assert_eq!(descriptor(client.as_raw_fd()), connection);
     let udp = UdpSocket::bind("127.0.0.1:0").unwrap();
-    assert_eq!(descriptor(udp.as_raw_fd()), (FdKind::Ipv4, udp.local_addr().unwrap().to_string()));
+    assert_eq!(
+        descriptor(udp.as_raw_fd()),
+        (FdKind::Ipv4, udp.local_addr().unwrap().to_string())
+    );
     let (one, _other) = std::os::unix::net::UnixStream::pair().unwrap();
     assert_eq!(descriptor(one.as_raw_fd()).0, FdKind::Unix);
     if let Ok(six) = TcpListener::bind("[::1]:0") {
@@ -167,15 +236,27 @@ fn exited_and_replaced_processes_have_no_state() {
 fn address_of_a_host_name_is_resolved() {
     let state = OnDemandState::default();
     let loopback = IpAddr::V4(Ipv4Addr::LOCALHOST);
-    assert_eq!(state.names_of(loopback), None, "no rule contains a host name");
+    assert_eq!(
+        state.names_of(loopback),
+        None,
+        "no rule contains a host name"
+    );
     state.set_host_names([Text::from("localhost")]);
     let deadline = Instant::now() + Duration::from_secs(20);
     while state.names_of(loopback).is_none() {
         assert!(Instant::now() < deadline, "the name was not resolved");
         std::thread::sleep(Duration::from_millis(5));
     }
-    assert_eq!(state.names_of(loopback).unwrap().to_vec(), [Text::from("localhost")]);
-    assert_eq!(state.names_of("::ffff:127.0.0.1".parse().unwrap()).map(|names| names.len()), Some(1));
+    assert_eq!(
+        state.names_of(loopback).unwrap().to_vec(),
+        [Text::from("localhost")]
+    );
+    assert_eq!(
+        state
+            .names_of("::ffff:127.0.0.1".parse().unwrap())
+            .map(|names| names.len()),
+        Some(1)
+    );
     state.set_host_names([]);
     assert_eq!(state.names_of(loopback), None);
 }

@@ -2,7 +2,9 @@
 
 use tiercel_alert::Text;
 use tiercel_detection::event::flags::{EXECVE_FLAGS, ppm_execve_flags};
-use tiercel_detection::event::{EventKind, Parameter, ParameterValue, Parameters, Process, Trust, kinds};
+use tiercel_detection::event::{
+    EventKind, Parameter, ParameterValue, Parameters, Process, Trust, kinds,
+};
 
 use super::{Built, ParameterContext, bytes, empty, errno, flags, hex, parameter, text, unsigned};
 use crate::capture::kernel_event::Exec;
@@ -11,7 +13,11 @@ use crate::capture::kernel_event::Exec;
 const PARAMETERS_MAX: usize = 31;
 
 /// Builds the event of an exec. As in Falco, a successful execveat is an execve.
-pub(in crate::enrich) fn exec(kind: EventKind, exec: &Exec, context: &mut ParameterContext<'_>) -> Built {
+pub(in crate::enrich) fn exec(
+    kind: EventKind,
+    exec: &Exec,
+    context: &mut ParameterContext<'_>,
+) -> Built {
     let succeeded = exec.result >= 0;
     let kind = if succeeded { kinds::EXECVE } else { kind };
     Built {
@@ -19,16 +25,27 @@ pub(in crate::enrich) fn exec(kind: EventKind, exec: &Exec, context: &mut Parame
         result: Some(exec.result),
         parameters: parameters(kind, exec, context),
         fd: None,
-        trust: if succeeded { Trust::Kernel } else { Trust::User },
+        trust: if succeeded {
+            Trust::Kernel
+        } else {
+            Trust::User
+        },
     }
 }
 
 fn parameters(kind: EventKind, exec: &Exec, context: &mut ParameterContext<'_>) -> Parameters {
     let process = context.process;
     let succeeded = exec.result >= 0;
-    let exe = if succeeded { process.exe.clone() } else { exec.filename.clone() };
+    let exe = if succeeded {
+        process.exe.clone()
+    } else {
+        exec.filename.clone()
+    };
     let arguments: &[Text] = if succeeded { &process.arguments } else { &[] };
-    let path = |given: &Text| ParameterValue::Path { given: given.clone(), resolved: None };
+    let path = |given: &Text| ParameterValue::Path {
+        given: given.clone(),
+        resolved: None,
+    };
     let mut list = process_parameters(errno("res", exec.result), exe, arguments, context);
     list.extend([
         bytes("env", &join_zero_terminated(&process.environment)),
@@ -71,13 +88,26 @@ pub(super) fn process_parameters(
         context.pid("ptid", process.parent_pid),
         text("cwd", process.cwd.clone()),
     ]);
-    list.extend(["fdlimit", "pgft_maj", "pgft_min", "vm_size", "vm_rss", "vm_swap"].map(empty));
-    list.extend([text("comm", process.name.clone()), text("cgroups", process.cgroup.clone())]);
+    list.extend(
+        [
+            "fdlimit", "pgft_maj", "pgft_min", "vm_size", "vm_rss", "vm_swap",
+        ]
+        .map(empty),
+    );
+    list.extend([
+        text("comm", process.name.clone()),
+        text("cgroups", process.cgroup.clone()),
+    ]);
     list
 }
 
 fn execve_flags(process: &Process) -> u64 {
-    ppm_execve_flags(process.exe_writable, process.exe_upper_layer, process.exe_from_memfd, process.exe_lower_layer)
+    ppm_execve_flags(
+        process.exe_writable,
+        process.exe_upper_layer,
+        process.exe_from_memfd,
+        process.exe_lower_layer,
+    )
 }
 
 /// Joins texts as the kernel does, with a zero byte after each.

@@ -1,7 +1,9 @@
 //! The `fd.*` fields of files.
 
 use tiercel_alert::Text;
-use tiercel_detection::event::{FdKind, FileDescriptor, L4Protocol, Parameter, ParameterValue, path};
+use tiercel_detection::event::{
+    FdKind, FileDescriptor, L4Protocol, Parameter, ParameterValue, path,
+};
 
 use super::{AT_FDCWD, EMPTY, ParameterContext, links, parameter, unknown_descriptor};
 use crate::capture::kernel_event::{FileObject, UserPath};
@@ -25,12 +27,20 @@ const ANONYMOUS: [(&str, FdKind); 10] = [
     ("bpf", FdKind::Bpf),
 ];
 
-pub(super) fn descriptor(number: i64, file: &FileObject, context: &mut ParameterContext<'_>) -> FileDescriptor {
+pub(super) fn descriptor(
+    number: i64,
+    file: &FileObject,
+    context: &mut ParameterContext<'_>,
+) -> FileDescriptor {
     let kind = kind(file);
     let name = if kind == FdKind::Pipe {
         EMPTY.clone()
     } else if kind == FdKind::Memfd {
-        file.path.trim_start_matches('/').strip_prefix("memfd:").unwrap_or(&file.path).into()
+        file.path
+            .trim_start_matches('/')
+            .strip_prefix("memfd:")
+            .unwrap_or(&file.path)
+            .into()
     } else {
         file.path.clone()
     };
@@ -50,10 +60,16 @@ pub(super) fn descriptor(number: i64, file: &FileObject, context: &mut Parameter
 }
 
 /// Adds further paths of a file: the one resolved by the kernel, and those in rules that refer to the same file.
-pub(super) fn add_aliases(fd: &mut FileDescriptor, file: &FileObject, context: &mut ParameterContext<'_>) {
+pub(super) fn add_aliases(
+    fd: &mut FileDescriptor,
+    file: &FileObject,
+    context: &mut ParameterContext<'_>,
+) {
     let resolved = (file.path.starts_with('/') && !file.truncated).then_some(&file.path);
     let pids = || links::with_same_mounts(context.process, context.lineage);
-    let in_rules = context.identities.paths_of(file, pids, context.now_ns, context.host);
+    let in_rules = context
+        .identities
+        .paths_of(file, pids, context.now_ns, context.host);
     for alias in resolved.into_iter().chain(in_rules) {
         add_alias(fd, alias);
     }
@@ -69,18 +85,34 @@ pub(super) fn add_alias(fd: &mut FileDescriptor, alias: &Text) {
 /// Returns the `fd.*` fields of a directory argument.
 pub(super) fn directory_descriptor(path: &UserPath) -> FileDescriptor {
     let (kind, name) = directory(path.directory_fd, &path.directory);
-    FileDescriptor { kind, name, ..unknown_descriptor(path.directory_fd.into()) }
+    FileDescriptor {
+        kind,
+        name,
+        ..unknown_descriptor(path.directory_fd.into())
+    }
 }
 
 /// Creates a parameter for a directory argument.
 pub(super) fn directory_parameter(name: &'static str, fd: i32, path: &Text) -> Parameter {
     let (kind, path) = directory(fd, path);
-    parameter(name, ParameterValue::Fd { number: fd.into(), kind, protocol: L4Protocol::Unknown, name: path })
+    parameter(
+        name,
+        ParameterValue::Fd {
+            number: fd.into(),
+            kind,
+            protocol: L4Protocol::Unknown,
+            name: path,
+        },
+    )
 }
 
 /// Returns type and name of a directory argument. Its path is captured only if the other path is relative.
 fn directory(fd: i32, path: &Text) -> (Option<FdKind>, Text) {
-    if fd == AT_FDCWD || path.is_empty() { (None, EMPTY.clone()) } else { (Some(FdKind::Directory), path.clone()) }
+    if fd == AT_FDCWD || path.is_empty() {
+        (None, EMPTY.clone())
+    } else {
+        (Some(FdKind::Directory), path.clone())
+    }
 }
 
 /// Returns an absolute path. A relative one refers to the captured directory, or else to the current directory.
@@ -89,7 +121,15 @@ pub(super) fn absolute(path: &UserPath, context: &ParameterContext<'_>) -> Text 
         return path.given.clone();
     }
     let from_cwd = path.directory.is_empty() && path.directory_fd == AT_FDCWD;
-    path::absolute(if from_cwd { &context.process.cwd } else { &path.directory }, &path.given).into()
+    path::absolute(
+        if from_cwd {
+            &context.process.cwd
+        } else {
+            &path.directory
+        },
+        &path.given,
+    )
+    .into()
 }
 
 /// Returns the path as in `fd.nameraw`.
@@ -113,5 +153,8 @@ pub(super) fn kind(file: &FileObject) -> FdKind {
 
 /// Returns the type of an anonymous file, given its name in the kernel.
 pub(in crate::enrich) fn anonymous_kind(name: &str) -> Option<FdKind> {
-    ANONYMOUS.iter().find(|(prefix, _)| name.starts_with(prefix)).map(|(_, kind)| *kind)
+    ANONYMOUS
+        .iter()
+        .find(|(prefix, _)| name.starts_with(prefix))
+        .map(|(_, kind)| *kind)
 }

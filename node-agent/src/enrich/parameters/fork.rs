@@ -11,7 +11,11 @@ use crate::capture::kernel_event::Fork;
 const CLONE_THREAD: u64 = 0x2000;
 
 /// Builds the event of a fork.
-pub(in crate::enrich) fn fork(kind: EventKind, fork: &Fork, context: &mut ParameterContext<'_>) -> Built {
+pub(in crate::enrich) fn fork(
+    kind: EventKind,
+    fork: &Fork,
+    context: &mut ParameterContext<'_>,
+) -> Built {
     Built {
         kind,
         result: Some(i64::from(fork.child_tid)),
@@ -23,7 +27,11 @@ pub(in crate::enrich) fn fork(kind: EventKind, fork: &Fork, context: &mut Parame
 
 fn parameters(fork: &Fork, context: &mut ParameterContext<'_>) -> Parameters {
     let process = context.process;
-    let bits = if fork.child_tid == fork.child_pid { 0 } else { CLONE_THREAD };
+    let bits = if fork.child_tid == fork.child_pid {
+        0
+    } else {
+        CLONE_THREAD
+    };
     let result = context.pid("res", i64::from(fork.child_tid));
     let mut list = process_parameters(result, process.exe.clone(), &process.arguments, context);
     list.extend([

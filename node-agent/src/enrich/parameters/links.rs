@@ -20,32 +20,71 @@ pub(in crate::enrich) fn path_aliases(
     let first = &call.first;
     let (old, new) = match (kind, &call.second) {
         (kinds::UNLINK | kinds::UNLINKAT | kinds::RMDIR, _) => (Some(entry(first, context)), None),
-        (kinds::MKDIR | kinds::MKDIRAT | kinds::MKNOD | kinds::MKNODAT, _) => (None, Some(entry(first, context))),
+        (kinds::MKDIR | kinds::MKDIRAT | kinds::MKNOD | kinds::MKNODAT, _) => {
+            (None, Some(entry(first, context)))
+        }
         (kinds::TRUNCATE, _) => (None, Some(followed(&joined(first), context))),
         (kinds::RENAME | kinds::RENAMEAT | kinds::RENAMEAT2, Some(second)) => {
             (Some(entry(first, context)), Some(entry(second, context)))
         }
-        (kinds::LINK | kinds::LINKAT, Some(second)) => {
-            (Some(followed(&joined(first), context)), Some(entry(second, context)))
-        }
+        (kinds::LINK | kinds::LINKAT, Some(second)) => (
+            Some(followed(&joined(first), context)),
+            Some(entry(second, context)),
+        ),
         (kinds::SYMLINK | kinds::SYMLINKAT, Some(second)) => {
             let link = entry(second, context);
-            let directory = link.rsplit_once('/').map_or("", |(directory, _)| directory).into();
-            (Some(followed(&joined(&UserPath { directory, ..first.clone() }), context)), Some(link))
+            let directory = link
+                .rsplit_once('/')
+                .map_or("", |(directory, _)| directory)
+                .into();
+            (
+                Some(followed(
+                    &joined(&UserPath {
+                        directory,
+                        ..first.clone()
+                    }),
+                    context,
+                )),
+                Some(link),
+            )
         }
         _ => return Vec::new(),
     };
-    let exchanges = kind == kinds::RENAMEAT2 && word(call.arguments[4]) & libc::RENAME_EXCHANGE != 0;
-    let reverse = exchanges.then(|| PathAlias { old: new.clone(), new: old.clone() });
+    let exchanges =
+        kind == kinds::RENAMEAT2 && word(call.arguments[4]) & libc::RENAME_EXCHANGE != 0;
+    let reverse = exchanges.then(|| PathAlias {
+        old: new.clone(),
+        new: old.clone(),
+    });
     let given = std::iter::once(first).chain(&call.second).map(joined);
-    let differs = old.iter().chain(&new).zip(given).any(|(alias, given)| **alias != given);
-    differs.then_some(PathAlias { old, new }).into_iter().chain(reverse).collect()
+    let differs = old
+        .iter()
+        .chain(&new)
+        .zip(given)
+        .any(|(alias, given)| **alias != given);
+    differs
+        .then_some(PathAlias { old, new })
+        .into_iter()
+        .chain(reverse)
+        .collect()
 }
 
 /// Returns the file that the path of an open refers to now.
-pub(super) fn opened_file(given: &UserPath, context: &mut ParameterContext<'_>) -> Option<FileObject> {
-    let NamedFile { path, device, inode } = resolve(&without_proc(&joined(given), &context.process.cwd), context)?;
-    Some(FileObject { path, device, inode, ..FileObject::default() })
+pub(super) fn opened_file(
+    given: &UserPath,
+    context: &mut ParameterContext<'_>,
+) -> Option<FileObject> {
+    let NamedFile {
+        path,
+        device,
+        inode,
+    } = resolve(&without_proc(&joined(given), &context.process.cwd), context)?;
+    Some(FileObject {
+        path,
+        device,
+        inode,
+        ..FileObject::default()
+    })
 }
 
 /// Returns the script of a process without links. One in /dev/shm keeps its name: it could replace itself with a link.
@@ -54,9 +93,15 @@ pub(in crate::enrich) fn followed_script(
     lineage: &[Arc<Process>],
     host: &mut dyn Host,
 ) -> Option<Text> {
-    let script = process.script.as_ref().filter(|script| script.starts_with('/') && !script.starts_with("/dev/"))?;
+    let script = process
+        .script
+        .as_ref()
+        .filter(|script| script.starts_with('/') && !script.starts_with("/dev/"))?;
     let whole = without_proc(script, &process.cwd);
-    Some(host.resolve(&with_same_mounts(process, lineage), &whole).map_or_else(|| whole.into(), |file| file.path))
+    Some(
+        host.resolve(&with_same_mounts(process, lineage), &whole)
+            .map_or_else(|| whole.into(), |file| file.path),
+    )
 }
 
 /// Returns the path of a directory entry, which may be a link itself.
@@ -79,23 +124,35 @@ fn followed(whole: &str, context: &mut ParameterContext<'_>) -> Text {
 }
 
 fn resolve(whole: &str, context: &mut ParameterContext<'_>) -> Option<NamedFile> {
-    context.host.resolve(&with_same_mounts(context.process, context.lineage), whole)
+    context
+        .host
+        .resolve(&with_same_mounts(context.process, context.lineage), whole)
 }
 
 /// A short command has exited by now, but its ancestors in the same mount namespace see the same files.
 pub(super) fn with_same_mounts(process: &Arc<Process>, lineage: &[Arc<Process>]) -> Vec<u32> {
     let family = lineage.iter().rev().chain([process]);
-    family.filter(|other| other.mount_namespace == process.mount_namespace).map(|other| other.key.pid).collect()
+    family
+        .filter(|other| other.mount_namespace == process.mount_namespace)
+        .map(|other| other.key.pid)
+        .collect()
 }
 
 /// Returns an absolute path in which `..` is kept, because it can follow a link.
 fn joined(path: &UserPath) -> String {
-    if path.given.starts_with('/') { path.given.to_string() } else { format!("{}/{}", path.directory, path.given) }
+    if path.given.starts_with('/') {
+        path.given.to_string()
+    } else {
+        format!("{}/{}", path.directory, path.given)
+    }
 }
 
 /// Replaces the links of /proc to the root and the current directory, which have another meaning for the agent.
 fn without_proc(whole: &str, cwd: &str) -> String {
-    let names: Vec<&str> = whole.split('/').filter(|name| !matches!(*name, "" | ".")).collect();
+    let names: Vec<&str> = whole
+        .split('/')
+        .filter(|name| !matches!(*name, "" | "."))
+        .collect();
     let mut names = names.as_slice();
     while let ["proc", _, "root", rest @ ..] = names {
         names = rest;

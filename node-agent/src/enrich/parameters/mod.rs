@@ -16,7 +16,8 @@ use std::sync::{Arc, LazyLock};
 
 use tiercel_alert::Text;
 use tiercel_detection::event::{
-    EventKind, FdKind, FileDescriptor, FlagTable, L4Protocol, Parameter, ParameterValue, Parameters, Process, Trust,
+    EventKind, FdKind, FileDescriptor, FlagTable, L4Protocol, Parameter, ParameterValue,
+    Parameters, Process, Trust,
 };
 
 pub(super) use dup::{descriptors, dup};
@@ -83,24 +84,35 @@ pub(super) struct Built {
 
 impl ParameterContext<'_> {
     fn user(&self, name: &'static str, id: u32) -> Parameter {
-        let known = (id != u32::MAX).then(|| self.accounts.known_name(&self.scope, AccountId::User(id)));
+        let known =
+            (id != u32::MAX).then(|| self.accounts.known_name(&self.scope, AccountId::User(id)));
         parameter(name, ParameterValue::Uid { id, name: known })
     }
 
     fn group(&self, name: &'static str, id: u32) -> Parameter {
-        let known = (id != u32::MAX).then(|| self.accounts.known_name(&self.scope, AccountId::Group(id)));
+        let known =
+            (id != u32::MAX).then(|| self.accounts.known_name(&self.scope, AccountId::Group(id)));
         parameter(name, ParameterValue::Gid { id, name: known })
     }
 
     /// Creates a parameter for a process ID; 0 and negative IDs do not refer to a single process.
     fn pid(&self, name: &'static str, id: i64) -> Parameter {
-        let known = u32::try_from(id).ok().filter(|pid| *pid != 0).and_then(|pid| self.processes.name_of(pid).cloned());
+        let known = u32::try_from(id)
+            .ok()
+            .filter(|pid| *pid != 0)
+            .and_then(|pid| self.processes.name_of(pid).cloned());
         parameter(name, ParameterValue::Pid { id, name: known })
     }
 
     /// Creates a parameter for the process of the event.
     fn own_pid(&self, name: &'static str, id: i64) -> Parameter {
-        parameter(name, ParameterValue::Pid { id, name: Some(self.process.name.clone()) })
+        parameter(
+            name,
+            ParameterValue::Pid {
+                id,
+                name: Some(self.process.name.clone()),
+            },
+        )
     }
 }
 
@@ -134,7 +146,10 @@ fn text(name: &'static str, value: impl Into<Text>) -> Parameter {
 
 /// Creates a text parameter, or Falco's `NULL`.
 fn text_or_null(name: &'static str, value: Option<String>) -> Parameter {
-    parameter(name, ParameterValue::Text(value.map_or_else(|| NULL.clone(), Text::from)))
+    parameter(
+        name,
+        ParameterValue::Text(value.map_or_else(|| NULL.clone(), Text::from)),
+    )
 }
 
 /// Creates a parameter for bytes; an empty value is Falco's `NULL`.
@@ -155,24 +170,53 @@ fn choice(name: &'static str, value: u64, table: &'static FlagTable) -> Paramete
 
 /// Creates a parameter for a new file descriptor, or the negative errno of a failed call.
 fn new_fd(name: &'static str, result: i64, fd: &FileDescriptor) -> Parameter {
-    if result < 0 { plain_fd(name, result) } else { used_fd(name, result, fd) }
+    if result < 0 {
+        plain_fd(name, result)
+    } else {
+        used_fd(name, result, fd)
+    }
 }
 
 /// Creates a parameter for a file descriptor and its file.
 fn used_fd(name: &'static str, number: i64, fd: &FileDescriptor) -> Parameter {
-    let protocol = fd.socket.as_ref().map_or(L4Protocol::Unknown, |socket| socket.protocol);
-    parameter(name, ParameterValue::Fd { number, kind: fd.kind, protocol, name: fd.name.clone() })
+    let protocol = fd
+        .socket
+        .as_ref()
+        .map_or(L4Protocol::Unknown, |socket| socket.protocol);
+    parameter(
+        name,
+        ParameterValue::Fd {
+            number,
+            kind: fd.kind,
+            protocol,
+            name: fd.name.clone(),
+        },
+    )
 }
 
 /// Creates a parameter for a file descriptor whose file is unknown.
 fn plain_fd(name: &'static str, number: i64) -> Parameter {
-    parameter(name, ParameterValue::Fd { number, kind: None, protocol: L4Protocol::Unknown, name: EMPTY.clone() })
+    parameter(
+        name,
+        ParameterValue::Fd {
+            number,
+            kind: None,
+            protocol: L4Protocol::Unknown,
+            name: EMPTY.clone(),
+        },
+    )
 }
 
 /// Creates a parameter for a path; a relative path also has its absolute form.
 fn path(name: &'static str, given: &Text, absolute: impl FnOnce() -> Text) -> Parameter {
     let resolved = (!given.is_empty() && !given.starts_with('/')).then(absolute);
-    parameter(name, ParameterValue::Path { given: given.clone(), resolved })
+    parameter(
+        name,
+        ParameterValue::Path {
+            given: given.clone(),
+            resolved,
+        },
+    )
 }
 
 /// Returns the `fd.*` fields of a file descriptor whose file is unknown.
@@ -190,17 +234,29 @@ fn typed_descriptor(result: i64, kind: FdKind, name: Text) -> FileDescriptor {
     if result < 0 {
         return no_descriptor();
     }
-    FileDescriptor { number: result, kind: Some(kind), name, raw_name: EMPTY.clone(), ..FileDescriptor::default() }
+    FileDescriptor {
+        number: result,
+        kind: Some(kind),
+        name,
+        raw_name: EMPTY.clone(),
+        ..FileDescriptor::default()
+    }
 }
 
 /// Converts an argument register to a C `int`.
-#[expect(clippy::cast_possible_truncation, reason = "the kernel reads the low 32 bits of the register too")]
+#[expect(
+    clippy::cast_possible_truncation,
+    reason = "the kernel reads the low 32 bits of the register too"
+)]
 fn int(argument: u64) -> i32 {
     argument as i32
 }
 
 /// Converts an argument register to a C `unsigned int`.
-#[expect(clippy::cast_possible_truncation, reason = "the kernel reads the low 32 bits of the register too")]
+#[expect(
+    clippy::cast_possible_truncation,
+    reason = "the kernel reads the low 32 bits of the register too"
+)]
 fn word(argument: u64) -> u32 {
     argument as u32
 }

@@ -1,14 +1,16 @@
 //! Events of system calls on sockets.
 
 use tiercel_alert::Text;
-use tiercel_detection::event::flags::{FILE_FLAGS, SHUTDOWN_HOW, SOCKET_FAMILIES, ppm_descriptor_flags};
+use tiercel_detection::event::flags::{
+    FILE_FLAGS, SHUTDOWN_HOW, SOCKET_FAMILIES, ppm_descriptor_flags,
+};
 use tiercel_detection::event::{
     Endpoint, EventKind, FileDescriptor, L4Protocol, Parameter, Parameters, Role, Trust, kinds,
 };
 
 use super::{
-    Built, ParameterContext, bytes, choice, empty, errno, flags, hex, int, new_fd, no_descriptor, signed, text_or_null,
-    unknown_descriptor, unsigned, used_fd, word,
+    Built, ParameterContext, bytes, choice, empty, errno, flags, hex, int, new_fd, no_descriptor,
+    signed, text_or_null, unknown_descriptor, unsigned, used_fd, word,
 };
 use crate::capture::kernel_event::{Address, CONNECT_CONTINUES, Network, SocketObject};
 use crate::enrich::sockets::{self, AF_UNIX, SocketState};
@@ -23,8 +25,15 @@ const FAST_OPEN: u32 = 0x2000_0000;
 const SOCKET_FLAGS: u32 = 0o2_004_000;
 
 /// Builds the event of a system call on a socket.
-pub(in crate::enrich) fn network(kind: EventKind, call: &Network, context: &mut ParameterContext<'_>) -> Built {
-    let in_progress = continues_connecting(kind, call).then(|| Network { result: IN_PROGRESS, ..call.clone() });
+pub(in crate::enrich) fn network(
+    kind: EventKind,
+    call: &Network,
+    context: &mut ParameterContext<'_>,
+) -> Built {
+    let in_progress = continues_connecting(kind, call).then(|| Network {
+        result: IN_PROGRESS,
+        ..call.clone()
+    });
     let call = in_progress.as_ref().unwrap_or(call);
     let (parameters, fd) = match kind {
         kinds::SOCKET => socket(call, context),
@@ -36,14 +45,28 @@ pub(in crate::enrich) fn network(kind: EventKind, call: &Network, context: &mut 
         kinds::RECVFROM | kinds::RECVMSG | kinds::RECVMMSG => receive(kind, call, context),
         _ => other(kind, call, context),
     };
-    let trust = if call.socket.is_some() && !depends_on_user_memory(kind, call) { Trust::Kernel } else { Trust::User };
-    Built { kind, result: Some(call.result), parameters, fd: Some(fd), trust }
+    let trust = if call.socket.is_some() && !depends_on_user_memory(kind, call) {
+        Trust::Kernel
+    } else {
+        Trust::User
+    };
+    Built {
+        kind,
+        result: Some(call.result),
+        parameters,
+        fd: Some(fd),
+        trust,
+    }
 }
 
 /// Returns whether the kernel continues to connect although the call has returned: after a signal, or because an
 /// io_uring request was cancelled.
 fn continues_connecting(kind: EventKind, call: &Network) -> bool {
-    let is_tcp = || call.socket.as_ref().is_some_and(|socket| sockets::protocol(socket) == L4Protocol::Tcp);
+    let is_tcp = || {
+        call.socket
+            .as_ref()
+            .is_some_and(|socket| sockets::protocol(socket) == L4Protocol::Tcp)
+    };
     kind == kinds::CONNECT && CONNECT_CONTINUES.contains(&call.result) && is_tcp()
 }
 
@@ -72,7 +95,11 @@ fn socket(call: &Network, context: &mut ParameterContext<'_>) -> (Parameters, Fi
         choice("domain", u64::from(domain), SOCKET_FAMILIES),
         unsigned("type", u64::from(kind)),
         unsigned("proto", u64::from(protocol)),
-        flags("flags", ppm_descriptor_flags(kind & SOCKET_FLAGS), FILE_FLAGS),
+        flags(
+            "flags",
+            ppm_descriptor_flags(kind & SOCKET_FLAGS),
+            FILE_FLAGS,
+        ),
     ];
     (parameters, fd)
 }
@@ -84,12 +111,28 @@ fn connect(call: &Network, context: &mut ParameterContext<'_>) -> (Parameters, F
     let address = text_or_empty("addr", call.given.as_ref());
     let Some(socket) = &call.socket else {
         let fd = unknown_descriptor(number);
-        return (vec![errno("res", call.result), text_or_null("tuple", None), used_fd("fd", number, &fd), address], fd);
+        return (
+            vec![
+                errno("res", call.result),
+                text_or_null("tuple", None),
+                used_fd("fd", number, &fd),
+                address,
+            ],
+            fd,
+        );
     };
     let requested = sockets::endpoint(call.given.as_ref());
     let actual = sockets::endpoint(socket.remote.as_ref()).filter(|end| end.port != 0);
-    let peer = if connected { actual.or(requested) } else { requested };
-    let state = SocketState { role: Role::Client, peer, connected };
+    let peer = if connected {
+        actual.or(requested)
+    } else {
+        requested
+    };
+    let state = SocketState {
+        role: Role::Client,
+        peer,
+        connected,
+    };
     let mut fd = sockets::descriptor(number, socket, state);
     let tuple = match socket.family {
         AF_UNIX => Some(sockets::unix_tuple_text(socket, call.given.as_ref())),
@@ -106,29 +149,56 @@ fn connect(call: &Network, context: &mut ParameterContext<'_>) -> (Parameters, F
     if connected {
         fd.name_changed = set_state(socket, state, context);
     }
-    (vec![errno("res", call.result), text_or_null("tuple", tuple), used_fd("fd", number, &fd), address], fd)
+    (
+        vec![
+            errno("res", call.result),
+            text_or_null("tuple", tuple),
+            used_fd("fd", number, &fd),
+            address,
+        ],
+        fd,
+    )
 }
 
 /// Sets the state of a socket; returns whether its peer has changed.
-fn set_state(socket: &SocketObject, state: SocketState, context: &mut ParameterContext<'_>) -> bool {
-    let has_changed = context.sockets.get(socket).is_none_or(|before| before.peer != state.peer);
+fn set_state(
+    socket: &SocketObject,
+    state: SocketState,
+    context: &mut ParameterContext<'_>,
+) -> bool {
+    let has_changed = context
+        .sockets
+        .get(socket)
+        .is_none_or(|before| before.peer != state.peer);
     context.sockets.set(socket, state);
     has_changed
 }
 
-fn accept(kind: EventKind, call: &Network, context: &mut ParameterContext<'_>) -> (Parameters, FileDescriptor) {
+fn accept(
+    kind: EventKind,
+    call: &Network,
+    context: &mut ParameterContext<'_>,
+) -> (Parameters, FileDescriptor) {
     let (fd, tuple) = match &call.socket {
         Some(socket) if call.result >= 0 => {
             let peer = sockets::endpoint(socket.remote.as_ref());
-            let state = SocketState { role: Role::Server, peer, connected: true };
+            let state = SocketState {
+                role: Role::Server,
+                peer,
+                connected: true,
+            };
             context.sockets.set(socket, state);
-            let fd = FileDescriptor { name_changed: true, ..sockets::descriptor(call.result, socket, state) };
+            let fd = FileDescriptor {
+                name_changed: true,
+                ..sockets::descriptor(call.result, socket, state)
+            };
             let tuple = fd.name.to_string();
             (fd, Some(tuple).filter(|tuple| !tuple.is_empty()))
         }
         _ => (no_descriptor(), None),
     };
-    let mut parameters: Parameters = vec![new_fd("fd", call.result, &fd), text_or_null("tuple", tuple)];
+    let mut parameters: Parameters =
+        vec![new_fd("fd", call.result, &fd), text_or_null("tuple", tuple)];
     parameters.extend(["queuepct", "queuelen", "queuemax"].map(empty));
     if kind == kinds::ACCEPT4 {
         parameters.push(hex("flags", u64::from(word(call.arguments[3]))));
@@ -140,25 +210,50 @@ fn accept(kind: EventKind, call: &Network, context: &mut ParameterContext<'_>) -
 /// used.
 fn bind(call: &Network, context: &mut ParameterContext<'_>) -> (Parameters, FileDescriptor) {
     let number = i64::from(call.fd);
-    let actual = call.socket.as_ref().and_then(|socket| socket.local.as_ref()).filter(|_| call.result >= 0);
+    let actual = call
+        .socket
+        .as_ref()
+        .and_then(|socket| socket.local.as_ref())
+        .filter(|_| call.result >= 0);
     let given = call.given.as_ref().or(actual);
     let mut fd = unknown_descriptor(number);
     if let Some(socket) = &call.socket {
         let bound = call.result >= 0;
         let local = sockets::endpoint(socket.local.as_ref());
-        let is_server = bound && sockets::endpoint(given).or(local).is_some_and(|end| end.port != 0);
-        let role = if is_server { Role::Server } else { Role::Unknown };
-        let state = SocketState { role, ..SocketState::default() };
+        let is_server = bound
+            && sockets::endpoint(given)
+                .or(local)
+                .is_some_and(|end| end.port != 0);
+        let role = if is_server {
+            Role::Server
+        } else {
+            Role::Unknown
+        };
+        let state = SocketState {
+            role,
+            ..SocketState::default()
+        };
         fd = sockets::descriptor(number, socket, state);
         if bound {
             let address = given.and_then(sockets::address_text);
-            fd.name = if is_server { fd.name } else { address.unwrap_or_default().into() };
+            fd.name = if is_server {
+                fd.name
+            } else {
+                address.unwrap_or_default().into()
+            };
             fd.name_changed = !fd.name.is_empty();
             context.sockets.set(socket, state);
         }
     }
     let address = text_or_empty("addr", given);
-    (vec![errno("res", call.result), address, used_fd("fd", number, &fd)], fd)
+    (
+        vec![
+            errno("res", call.result),
+            address,
+            used_fd("fd", number, &fd),
+        ],
+        fd,
+    )
 }
 
 fn listen(call: &Network, context: &mut ParameterContext<'_>) -> (Parameters, FileDescriptor) {
@@ -166,7 +261,10 @@ fn listen(call: &Network, context: &mut ParameterContext<'_>) -> (Parameters, Fi
     let fd = call.socket.as_ref().map_or_else(
         || unknown_descriptor(number),
         |socket| {
-            let state = SocketState { role: Role::Server, ..SocketState::default() };
+            let state = SocketState {
+                role: Role::Server,
+                ..SocketState::default()
+            };
             if call.result >= 0 {
                 context.sockets.set(socket, state);
             }
@@ -174,20 +272,40 @@ fn listen(call: &Network, context: &mut ParameterContext<'_>) -> (Parameters, Fi
         },
     );
     let backlog = signed("backlog", i64::from(int(call.arguments[1])));
-    (vec![errno("res", call.result), used_fd("fd", number, &fd), backlog], fd)
+    (
+        vec![
+            errno("res", call.result),
+            used_fd("fd", number, &fd),
+            backlog,
+        ],
+        fd,
+    )
 }
 
-fn send(kind: EventKind, call: &Network, context: &mut ParameterContext<'_>) -> (Parameters, FileDescriptor) {
+fn send(
+    kind: EventKind,
+    call: &Network,
+    context: &mut ParameterContext<'_>,
+) -> (Parameters, FileDescriptor) {
     let peer = sockets::endpoint(call.given.as_ref());
-    let flags = if kind == kinds::SENDMSG { call.arguments[2] } else { call.arguments[3] };
+    let flags = if kind == kinds::SENDMSG {
+        call.arguments[2]
+    } else {
+        call.arguments[3]
+    };
     let fd = match &call.socket {
-        Some(socket) if word(flags) & FAST_OPEN != 0 && sockets::protocol(socket) == L4Protocol::Tcp => {
+        Some(socket)
+            if word(flags) & FAST_OPEN != 0 && sockets::protocol(socket) == L4Protocol::Tcp =>
+        {
             connect_and_send(call, socket, peer, context)
         }
         _ => transfer(call, peer, context),
     };
     let tuple = peer.and_then(|peer| {
-        let local = call.socket.as_ref().and_then(|socket| sockets::endpoint(socket.local.as_ref()));
+        let local = call
+            .socket
+            .as_ref()
+            .and_then(|socket| sockets::endpoint(socket.local.as_ref()));
         sockets::tuple_text(local, Some(peer))
     });
     let res = errno("res", call.result);
@@ -202,9 +320,16 @@ fn send(kind: EventKind, call: &Network, context: &mut ParameterContext<'_>) -> 
     (parameters, fd)
 }
 
-fn receive(kind: EventKind, call: &Network, context: &mut ParameterContext<'_>) -> (Parameters, FileDescriptor) {
+fn receive(
+    kind: EventKind,
+    call: &Network,
+    context: &mut ParameterContext<'_>,
+) -> (Parameters, FileDescriptor) {
     let fd = transfer(call, sockets::endpoint(call.given.as_ref()), context);
-    let flow = fd.socket.as_ref().filter(|socket| socket.protocol != L4Protocol::Tcp);
+    let flow = fd
+        .socket
+        .as_ref()
+        .filter(|socket| socket.protocol != L4Protocol::Tcp);
     let tuple = flow.and_then(|socket| sockets::tuple_text(Some(socket.remote?), socket.local));
     let res = errno("res", call.result);
     let data = bytes("data", &call.data);
@@ -230,32 +355,68 @@ fn connect_and_send(
     if call.result < 0 && call.result != IN_PROGRESS {
         return transfer(call, None, context);
     }
-    let state = SocketState { role: Role::Client, peer, connected: true };
+    let state = SocketState {
+        role: Role::Client,
+        peer,
+        connected: true,
+    };
     let name_changed = set_state(socket, state, context);
-    FileDescriptor { name_changed, ..sockets::descriptor(i64::from(call.fd), socket, state) }
+    FileDescriptor {
+        name_changed,
+        ..sockets::descriptor(i64::from(call.fd), socket, state)
+    }
 }
 
 /// Returns the file descriptor of a socket that sends or receives. A socket other than TCP gets the current peer.
-fn transfer(call: &Network, peer: Option<Endpoint>, context: &mut ParameterContext<'_>) -> FileDescriptor {
+fn transfer(
+    call: &Network,
+    peer: Option<Endpoint>,
+    context: &mut ParameterContext<'_>,
+) -> FileDescriptor {
     let number = i64::from(call.fd);
-    let Some(socket) = &call.socket else { return unknown_descriptor(number) };
-    let before = context.sockets.get(socket).unwrap_or_else(|| sockets::infer(socket));
-    let has_new_peer = peer.is_some() && sockets::protocol(socket) != L4Protocol::Tcp && call.result >= 0;
+    let Some(socket) = &call.socket else {
+        return unknown_descriptor(number);
+    };
+    let before = context
+        .sockets
+        .get(socket)
+        .unwrap_or_else(|| sockets::infer(socket));
+    let has_new_peer =
+        peer.is_some() && sockets::protocol(socket) != L4Protocol::Tcp && call.result >= 0;
     if !has_new_peer {
         return sockets::descriptor(number, socket, before);
     }
-    let role = if before.role == Role::Unknown { Role::Client } else { before.role };
-    let state = SocketState { role, peer, connected: before.connected };
+    let role = if before.role == Role::Unknown {
+        Role::Client
+    } else {
+        before.role
+    };
+    let state = SocketState {
+        role,
+        peer,
+        connected: before.connected,
+    };
     context.sockets.set(socket, state);
-    FileDescriptor { name_changed: before.peer != peer, ..sockets::descriptor(number, socket, state) }
+    FileDescriptor {
+        name_changed: before.peer != peer,
+        ..sockets::descriptor(number, socket, state)
+    }
 }
 
-fn other(kind: EventKind, call: &Network, context: &mut ParameterContext<'_>) -> (Parameters, FileDescriptor) {
+fn other(
+    kind: EventKind,
+    call: &Network,
+    context: &mut ParameterContext<'_>,
+) -> (Parameters, FileDescriptor) {
     let fd = transfer(call, None, context);
     let number = i64::from(call.fd);
     let parameters = match kind {
         kinds::SHUTDOWN => {
-            vec![errno("res", call.result), used_fd("fd", number, &fd), choice("how", call.arguments[1], SHUTDOWN_HOW)]
+            vec![
+                errno("res", call.result),
+                used_fd("fd", number, &fd),
+                choice("how", call.arguments[1], SHUTDOWN_HOW),
+            ]
         }
         _ => vec![errno("res", call.result), used_fd("fd", number, &fd)],
     };

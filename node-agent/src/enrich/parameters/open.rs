@@ -9,7 +9,9 @@ use tiercel_detection::event::{
     EventKind, FdKind, FileDescriptor, Parameter, ParameterValue, Parameters, Trust, kinds,
 };
 
-use super::{Built, EMPTY, ParameterContext, files, flags, hex, links, new_fd, parameter, path, unsigned};
+use super::{
+    Built, EMPTY, ParameterContext, files, flags, hex, links, new_fd, parameter, path, unsigned,
+};
 use crate::capture::kernel_event::{Open, UserPath};
 
 /// `O_CREAT`, `O_DIRECTORY`, and the bit that distinguishes `O_TMPFILE` from the latter.
@@ -24,7 +26,11 @@ const CREAT: u32 = 85;
 const PARAMETERS_MAX: usize = 8;
 
 /// Builds the event of an open.
-pub(in crate::enrich) fn open(kind: EventKind, open: &Open, context: &mut ParameterContext<'_>) -> Built {
+pub(in crate::enrich) fn open(
+    kind: EventKind,
+    open: &Open,
+    context: &mut ParameterContext<'_>,
+) -> Built {
     let (name, raw_name) = names(kind, open, context);
     let mut fd = FileDescriptor::named(-1, name, raw_name);
     describe(&mut fd, open, context);
@@ -41,19 +47,32 @@ pub(in crate::enrich) fn open(kind: EventKind, open: &Open, context: &mut Parame
         result: Some(open.result),
         parameters: parameters(kind, open, &fd),
         fd: Some(fd),
-        trust: if is_certain { Trust::Kernel } else { Trust::User },
+        trust: if is_certain {
+            Trust::Kernel
+        } else {
+            Trust::User
+        },
     }
 }
 
 fn given(open: &Open) -> UserPath {
-    UserPath { directory_fd: open.directory_fd, directory: open.directory.clone(), given: open.given.clone() }
+    UserPath {
+        directory_fd: open.directory_fd,
+        directory: open.directory.clone(),
+        given: open.given.clone(),
+    }
 }
 
 /// Returns `fd.name` and `fd.nameraw`.
 fn names(kind: EventKind, open: &Open, context: &ParameterContext<'_>) -> (Text, Text) {
     let absolute = || files::absolute(&given(open), context);
     match kind {
-        kinds::OPEN_BY_HANDLE_AT => (open.file.as_ref().map_or_else(absolute, |file| file.path.clone()), EMPTY.clone()),
+        kinds::OPEN_BY_HANDLE_AT => (
+            open.file
+                .as_ref()
+                .map_or_else(absolute, |file| file.path.clone()),
+            EMPTY.clone(),
+        ),
         _ if is_clean(&open.given) => (open.given.clone(), open.given.clone()),
         _ => (absolute(), files::raw_name(&open.given)),
     }
@@ -63,7 +82,11 @@ fn names(kind: EventKind, open: &Open, context: &ParameterContext<'_>) -> (Text,
 fn describe(fd: &mut FileDescriptor, open: &Open, context: &mut ParameterContext<'_>) {
     if open.result >= 0 {
         fd.number = open.result;
-        fd.kind = Some(if open.flags & O_DIRECTORY != 0 { FdKind::Directory } else { FdKind::File });
+        fd.kind = Some(if open.flags & O_DIRECTORY != 0 {
+            FdKind::Directory
+        } else {
+            FdKind::File
+        });
     }
     if let Some(file) = &open.file {
         fd.device = file.device;
@@ -79,7 +102,13 @@ fn describe(fd: &mut FileDescriptor, open: &Open, context: &mut ParameterContext
 }
 
 fn parameters(kind: EventKind, open: &Open, fd: &FileDescriptor) -> Parameters {
-    let bits = || flags("flags", ppm_open_flags(open.flags, open.created, fd.upper_layer, fd.lower_layer), FILE_FLAGS);
+    let bits = || {
+        flags(
+            "flags",
+            ppm_open_flags(open.flags, open.created, fd.upper_layer, fd.lower_layer),
+            FILE_FLAGS,
+        )
+    };
     let directory = |name| files::directory_parameter(name, open.directory_fd, &open.directory);
     let name = || path("name", &open.given, || fd.name.clone());
     let mut list = Parameters::with_capacity(PARAMETERS_MAX);
@@ -88,18 +117,32 @@ fn parameters(kind: EventKind, open: &Open, fd: &FileDescriptor) -> Parameters {
         kinds::OPEN_BY_HANDLE_AT => list.extend([
             directory("mountfd"),
             bits(),
-            parameter("path", ParameterValue::Path { given: fd.name.clone(), resolved: None }),
+            parameter(
+                "path",
+                ParameterValue::Path {
+                    given: fd.name.clone(),
+                    resolved: None,
+                },
+            ),
         ]),
         kinds::CREAT => list.extend([name(), mode(open)]),
         kinds::OPEN => list.extend([name(), bits(), mode(open)]),
         _ => list.extend([directory("dirfd"), name(), bits(), mode(open)]),
     }
     if kind == kinds::OPENAT2 {
-        list.push(flags("resolve", ppm_openat2_resolve(u64::from(open.resolve)), OPENAT2_FLAGS));
+        list.push(flags(
+            "resolve",
+            ppm_openat2_resolve(u64::from(open.resolve)),
+            OPENAT2_FLAGS,
+        ));
     }
     list.extend([hex("dev", fd.device), unsigned("ino", fd.inode)]);
     if kind == kinds::CREAT {
-        list.push(flags("creat_flags", ppm_creat_flags(fd.upper_layer, fd.lower_layer), CREAT_FLAGS));
+        list.push(flags(
+            "creat_flags",
+            ppm_creat_flags(fd.upper_layer, fd.lower_layer),
+            CREAT_FLAGS,
+        ));
     }
     list
 }
@@ -107,5 +150,12 @@ fn parameters(kind: EventKind, open: &Open, fd: &FileDescriptor) -> Parameters {
 /// The mode is used only if the call may create a file.
 fn mode(open: &Open) -> Parameter {
     let is_used = open.syscall == CREAT || open.flags & (O_CREAT | O_TMPFILE) != 0;
-    parameter("mode", ParameterValue::Octal(if is_used { u64::from(open.mode & 0o7777) } else { 0 }))
+    parameter(
+        "mode",
+        ParameterValue::Octal(if is_used {
+            u64::from(open.mode & 0o7777)
+        } else {
+            0
+        }),
+    )
 }

@@ -1,29 +1,50 @@
 //! Events of system calls with one or two paths.
 
 use tiercel_detection::event::flags::{
-    FCHOWNAT_FLAGS, LINKAT_FLAGS, MOUNT_FLAGS, RENAMEAT2_FLAGS, UMOUNT_FLAGS, UNLINKAT_FLAGS, ppm_fchownat_flags,
-    ppm_same_flags,
+    FCHOWNAT_FLAGS, LINKAT_FLAGS, MOUNT_FLAGS, RENAMEAT2_FLAGS, UMOUNT_FLAGS, UNLINKAT_FLAGS,
+    ppm_fchownat_flags, ppm_same_flags,
 };
 use tiercel_detection::event::{
     EventKind, FileDescriptor, FlagTable, Parameter, ParameterValue, Parameters, Trust, kinds,
 };
 
 use super::{
-    Built, ParameterContext, errno, files, flags, hex, int, parameter, path, text, unknown_descriptor, unsigned,
-    used_fd, word,
+    Built, ParameterContext, errno, files, flags, hex, int, parameter, path, text,
+    unknown_descriptor, unsigned, used_fd, word,
 };
 use crate::capture::kernel_event::{PathCall, UserPath};
 
 /// Builds the event of a system call with paths.
-pub(in crate::enrich) fn path_call(kind: EventKind, call: &PathCall, context: &mut ParameterContext<'_>) -> Built {
+pub(in crate::enrich) fn path_call(
+    kind: EventKind,
+    call: &PathCall,
+    context: &mut ParameterContext<'_>,
+) -> Built {
     let fd = descriptor(kind, call, context);
-    let by_descriptor = matches!(kind, kinds::FCHMOD | kinds::FCHOWN | kinds::FCHDIR | kinds::FTRUNCATE);
-    let trust = if by_descriptor && call.file.is_some() { Trust::Kernel } else { Trust::User };
-    Built { kind, result: Some(call.result), parameters: parameters(kind, call, fd.as_ref(), context), fd, trust }
+    let by_descriptor = matches!(
+        kind,
+        kinds::FCHMOD | kinds::FCHOWN | kinds::FCHDIR | kinds::FTRUNCATE
+    );
+    let trust = if by_descriptor && call.file.is_some() {
+        Trust::Kernel
+    } else {
+        Trust::User
+    };
+    Built {
+        kind,
+        result: Some(call.result),
+        parameters: parameters(kind, call, fd.as_ref(), context),
+        fd,
+        trust,
+    }
 }
 
 /// As in Falco, system calls whose first argument is a file descriptor have `fd.*` fields, except rename and link.
-fn descriptor(kind: EventKind, call: &PathCall, context: &mut ParameterContext<'_>) -> Option<FileDescriptor> {
+fn descriptor(
+    kind: EventKind,
+    call: &PathCall,
+    context: &mut ParameterContext<'_>,
+) -> Option<FileDescriptor> {
     match kind {
         kinds::FCHMOD | kinds::FCHOWN | kinds::FCHDIR => {
             let number = i64::from(int(call.arguments[0]));
@@ -54,13 +75,19 @@ fn parameters(
         | kinds::CHROOT
         | kinds::CHDIR
         | kinds::FCHDIR => one_path(kind, call, fd, context),
-        kinds::MKDIR | kinds::MKDIRAT | kinds::MKNOD | kinds::MKNODAT => creation(kind, call, context),
+        kinds::MKDIR | kinds::MKDIRAT | kinds::MKNOD | kinds::MKNODAT => {
+            creation(kind, call, context)
+        }
         kinds::RENAME | kinds::RENAMEAT | kinds::RENAMEAT2 | kinds::LINK | kinds::LINKAT => {
             from_to(kind, call, context)
         }
         kinds::SYMLINK | kinds::SYMLINKAT => symbolic_link(kind, call, context),
-        kinds::CHMOD | kinds::FCHMOD | kinds::FCHMODAT | kinds::FCHMODAT2 => permissions(kind, call, fd, context),
-        kinds::CHOWN | kinds::LCHOWN | kinds::FCHOWN | kinds::FCHOWNAT => ownership(kind, call, fd, context),
+        kinds::CHMOD | kinds::FCHMOD | kinds::FCHMODAT | kinds::FCHMODAT2 => {
+            permissions(kind, call, fd, context)
+        }
+        kinds::CHOWN | kinds::LCHOWN | kinds::FCHOWN | kinds::FCHOWNAT => {
+            ownership(kind, call, fd, context)
+        }
         kinds::MOUNT | kinds::UMOUNT | kinds::UMOUNT2 => mounting(kind, call, context),
         _ => Parameters::new(),
     }
@@ -98,7 +125,10 @@ fn creation(kind: EventKind, call: &PathCall, context: &ParameterContext<'_>) ->
         list.push(hex("mode", u64::from(mode)));
     } else {
         list.push(parameter("mode", ParameterValue::Mode(mode)));
-        list.push(unsigned("dev", u64::from(argument(call, if relative { 3 } else { 2 }))));
+        list.push(unsigned(
+            "dev",
+            u64::from(argument(call, if relative { 3 } else { 2 })),
+        ));
     }
     list
 }
@@ -120,8 +150,13 @@ fn from_to(kind: EventKind, call: &PathCall, context: &ParameterContext<'_>) -> 
             same_flags("flags", call, 4, LINKAT_FLAGS),
         ],
         _ => {
-            let mut list: Parameters =
-                vec![res, directory("olddirfd", &call.first), old, directory("newdirfd", to), new];
+            let mut list: Parameters = vec![
+                res,
+                directory("olddirfd", &call.first),
+                old,
+                directory("newdirfd", to),
+                new,
+            ];
             if kind == kinds::RENAMEAT2 {
                 list.push(same_flags("flags", call, 4, RENAMEAT2_FLAGS));
             }
@@ -151,9 +186,18 @@ fn permissions(
     let res = errno("res", call.result);
     let mode = |index| parameter("mode", ParameterValue::Mode(argument(call, index)));
     match kind {
-        kinds::CHMOD => vec![res, path_parameter("filename", &call.first, context), mode(1)],
+        kinds::CHMOD => vec![
+            res,
+            path_parameter("filename", &call.first, context),
+            mode(1),
+        ],
         kinds::FCHMOD => vec![res, descriptor_parameter("fd", fd), mode(1)],
-        _ => vec![res, directory("dirfd", &call.first), path_parameter("filename", &call.first, context), mode(2)],
+        _ => vec![
+            res,
+            directory("dirfd", &call.first),
+            path_parameter("filename", &call.first, context),
+            mode(2),
+        ],
     }
 }
 
@@ -166,16 +210,30 @@ fn ownership(
     let res = errno("res", call.result);
     let id = |name, index| unsigned(name, u64::from(argument(call, index)));
     match kind {
-        kinds::FCHOWN => vec![res, descriptor_parameter("fd", fd), id("uid", 1), id("gid", 2)],
+        kinds::FCHOWN => vec![
+            res,
+            descriptor_parameter("fd", fd),
+            id("uid", 1),
+            id("gid", 2),
+        ],
         kinds::FCHOWNAT => vec![
             res,
             directory("dirfd", &call.first),
             path_parameter("pathname", &call.first, context),
             id("uid", 2),
             id("gid", 3),
-            flags("flags", ppm_fchownat_flags(call.arguments[4]), FCHOWNAT_FLAGS),
+            flags(
+                "flags",
+                ppm_fchownat_flags(call.arguments[4]),
+                FCHOWNAT_FLAGS,
+            ),
         ],
-        _ => vec![res, path_parameter("path", &call.first, context), id("uid", 1), id("gid", 2)],
+        _ => vec![
+            res,
+            path_parameter("path", &call.first, context),
+            id("uid", 1),
+            id("gid", 2),
+        ],
     }
 }
 
@@ -194,13 +252,21 @@ fn mounting(kind: EventKind, call: &PathCall, context: &ParameterContext<'_>) ->
             ]
         }
         kinds::UMOUNT2 => {
-            vec![res, path_parameter("name", &call.first, context), same_flags("flags", call, 1, UMOUNT_FLAGS)]
+            vec![
+                res,
+                path_parameter("name", &call.first, context),
+                same_flags("flags", call, 1, UMOUNT_FLAGS),
+            ]
         }
         _ => vec![res, path_parameter("name", &call.first, context)],
     }
 }
 
-fn path_parameter(name: &'static str, given: &UserPath, context: &ParameterContext<'_>) -> Parameter {
+fn path_parameter(
+    name: &'static str,
+    given: &UserPath,
+    context: &ParameterContext<'_>,
+) -> Parameter {
     path(name, &given.given, || files::absolute(given, context))
 }
 
@@ -209,7 +275,12 @@ fn argument(call: &PathCall, index: usize) -> u32 {
 }
 
 /// Creates a parameter for flags with the same values in Linux and in Falco.
-fn same_flags(name: &'static str, call: &PathCall, index: usize, table: &'static FlagTable) -> Parameter {
+fn same_flags(
+    name: &'static str,
+    call: &PathCall,
+    index: usize,
+    table: &'static FlagTable,
+) -> Parameter {
     flags(name, ppm_same_flags(call.arguments[index], table), table)
 }
 

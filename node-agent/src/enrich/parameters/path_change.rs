@@ -13,8 +13,14 @@ const NAME: &str = "path_changed";
 /// system call and both paths.
 pub(in crate::enrich) fn path_change(change: &PathChange) -> Built {
     let call = kind_of(change.syscall).map_or("", |kind| kind.name());
-    let pairs = change.then.iter().zip(&change.now).filter(|(then, now)| then != now);
-    let paths: Vec<String> = pairs.map(|(then, now)| format!("{then} -> {now}")).collect();
+    let pairs = change
+        .then
+        .iter()
+        .zip(&change.now)
+        .filter(|(then, now)| then != now);
+    let paths: Vec<String> = pairs
+        .map(|(then, now)| format!("{then} -> {now}"))
+        .collect();
     Built {
         kind: kinds::ASYNCEVENT,
         result: Some(change.result),

@@ -2,14 +2,15 @@
 
 use tiercel_detection::event::flags::{
     BPF_COMMANDS, CLONE_FLAGS, DELETE_MODULE_FLAGS, FILE_FLAGS, FINIT_MODULE_FLAGS, FSCONFIG_CMDS,
-    IO_URING_SETUP_FLAGS, MEMFD_CREATE_FLAGS, PIDFD_OPEN_FLAGS, PRCTL_OPTIONS, PTRACE_REQUESTS, SIGNALS, SPLICE_FLAGS,
-    ppm_clone_flags, ppm_delete_module_flags, ppm_descriptor_flags, ppm_ptrace_request, ppm_same_flags,
+    IO_URING_SETUP_FLAGS, MEMFD_CREATE_FLAGS, PIDFD_OPEN_FLAGS, PRCTL_OPTIONS, PTRACE_REQUESTS,
+    SIGNALS, SPLICE_FLAGS, ppm_clone_flags, ppm_delete_module_flags, ppm_descriptor_flags,
+    ppm_ptrace_request, ppm_same_flags,
 };
 use tiercel_detection::event::{EventKind, FdKind, FileDescriptor, Parameters, Trust, kinds};
 
 use super::{
-    Built, EMPTY, ParameterContext, choice, empty, errno, files, flags, hex, int, new_fd, plain_fd, signed, text,
-    typed_descriptor, unknown_descriptor, unsigned, used_fd, word,
+    Built, EMPTY, ParameterContext, choice, empty, errno, files, flags, hex, int, new_fd, plain_fd,
+    signed, text, typed_descriptor, unknown_descriptor, unsigned, used_fd, word,
 };
 use crate::capture::kernel_event::Scalar;
 
@@ -17,7 +18,11 @@ use crate::capture::kernel_event::Scalar;
 const PR_SET_NAME: u64 = 15;
 
 /// Builds the event of a system call with numeric arguments.
-pub(in crate::enrich) fn scalar(kind: EventKind, call: &Scalar, context: &mut ParameterContext<'_>) -> Built {
+pub(in crate::enrich) fn scalar(
+    kind: EventKind,
+    call: &Scalar,
+    context: &mut ParameterContext<'_>,
+) -> Built {
     let fd = descriptor(kind, call, context);
     let parameters = match kind {
         kinds::SETUID
@@ -39,14 +44,28 @@ pub(in crate::enrich) fn scalar(kind: EventKind, call: &Scalar, context: &mut Pa
         | kinds::IO_URING_SETUP => new_descriptor(kind, call, fd.as_ref(), context),
         _ => other(kind, call, fd.as_ref(), context),
     };
-    Built { kind, result: Some(call.result), parameters, fd, trust: Trust::Kernel }
+    Built {
+        kind,
+        result: Some(call.result),
+        parameters,
+        fd,
+        trust: Trust::Kernel,
+    }
 }
 
 /// Returns the file descriptor that the call creates or uses.
-fn descriptor(kind: EventKind, call: &Scalar, context: &mut ParameterContext<'_>) -> Option<FileDescriptor> {
+fn descriptor(
+    kind: EventKind,
+    call: &Scalar,
+    context: &mut ParameterContext<'_>,
+) -> Option<FileDescriptor> {
     let made = |kind| Some(typed_descriptor(call.result, kind, EMPTY.clone()));
     match kind {
-        kinds::MEMFD_CREATE => Some(typed_descriptor(call.result, FdKind::Memfd, call.text.clone())),
+        kinds::MEMFD_CREATE => Some(typed_descriptor(
+            call.result,
+            FdKind::Memfd,
+            call.text.clone(),
+        )),
         kinds::BPF => made(FdKind::Bpf),
         kinds::USERFAULTFD => made(FdKind::Userfaultfd),
         kinds::PIDFD_OPEN => made(FdKind::Pidfd),
@@ -76,13 +95,31 @@ fn identity(
     match kind {
         kinds::SETUID => vec![res, context.user("uid", first)],
         kinds::SETGID => vec![res, context.group("gid", first)],
-        kinds::SETREUID => vec![res, context.user("ruid", first), context.user("euid", second)],
-        kinds::SETREGID => vec![res, context.group("rgid", first), context.group("egid", second)],
+        kinds::SETREUID => vec![
+            res,
+            context.user("ruid", first),
+            context.user("euid", second),
+        ],
+        kinds::SETREGID => vec![
+            res,
+            context.group("rgid", first),
+            context.group("egid", second),
+        ],
         kinds::SETRESUID => {
-            vec![res, context.user("ruid", first), context.user("euid", second), context.user("suid", third)]
+            vec![
+                res,
+                context.user("ruid", first),
+                context.user("euid", second),
+                context.user("suid", third),
+            ]
         }
         kinds::SETRESGID => {
-            vec![res, context.group("rgid", first), context.group("egid", second), context.group("sgid", third)]
+            vec![
+                res,
+                context.group("rgid", first),
+                context.group("egid", second),
+                context.group("sgid", third),
+            ]
         }
         kinds::CAPSET => {
             let capabilities = context.process.capabilities;
@@ -96,13 +133,24 @@ fn identity(
         kinds::SETNS => {
             let number = i64::from(int(call.arguments[0]));
             let target = fd.map_or_else(|| plain_fd("fd", number), |fd| used_fd("fd", number, fd));
-            vec![res, target, flags("nstype", ppm_clone_flags(u64::from(second)), CLONE_FLAGS)]
+            vec![
+                res,
+                target,
+                flags("nstype", ppm_clone_flags(u64::from(second)), CLONE_FLAGS),
+            ]
         }
-        kinds::UNSHARE => vec![res, flags("flags", ppm_clone_flags(u64::from(first)), CLONE_FLAGS)],
+        kinds::UNSHARE => vec![
+            res,
+            flags("flags", ppm_clone_flags(u64::from(first)), CLONE_FLAGS),
+        ],
         kinds::SETSID => vec![context.pid("res", call.result)],
         _ => {
             let [pid, group, ..] = call.arguments.map(int);
-            vec![res, context.pid("pid", i64::from(pid)), context.pid("pgid", i64::from(group))]
+            vec![
+                res,
+                context.pid("pid", i64::from(pid)),
+                context.pid("pgid", i64::from(group)),
+            ]
         }
     }
 }
@@ -114,22 +162,41 @@ fn new_descriptor(
     fd: Option<&FileDescriptor>,
     context: &ParameterContext<'_>,
 ) -> Parameters {
-    let made = |name| fd.map_or_else(|| plain_fd(name, call.result), |fd| new_fd(name, call.result, fd));
+    let made = |name| {
+        fd.map_or_else(
+            || plain_fd(name, call.result),
+            |fd| new_fd(name, call.result, fd),
+        )
+    };
     let [first, second, third, ..] = call.arguments;
     match kind {
         kinds::MEMFD_CREATE => vec![
             made("fd"),
             text("name", call.text.clone()),
-            flags("flags", ppm_same_flags(second, MEMFD_CREATE_FLAGS), MEMFD_CREATE_FLAGS),
+            flags(
+                "flags",
+                ppm_same_flags(second, MEMFD_CREATE_FLAGS),
+                MEMFD_CREATE_FLAGS,
+            ),
         ],
-        kinds::BPF => vec![made("fd"), choice("cmd", u64::from(word(first)), BPF_COMMANDS)],
+        kinds::BPF => vec![
+            made("fd"),
+            choice("cmd", u64::from(word(first)), BPF_COMMANDS),
+        ],
         kinds::USERFAULTFD => {
-            vec![errno("res", call.result), flags("flags", ppm_descriptor_flags(word(first)), FILE_FLAGS)]
+            vec![
+                errno("res", call.result),
+                flags("flags", ppm_descriptor_flags(word(first)), FILE_FLAGS),
+            ]
         }
         kinds::PIDFD_OPEN => {
             const O_NONBLOCK: u64 = 0o4000;
             let bits = u64::from(second & O_NONBLOCK != 0);
-            vec![made("fd"), context.pid("pid", i64::from(int(first))), flags("flags", bits, PIDFD_OPEN_FLAGS)]
+            vec![
+                made("fd"),
+                context.pid("pid", i64::from(int(first))),
+                flags("flags", bits, PIDFD_OPEN_FLAGS),
+            ]
         }
         kinds::PIDFD_GETFD => vec![
             made("fd"),
@@ -138,7 +205,10 @@ fn new_descriptor(
             hex("flags", u64::from(word(third))),
         ],
         _ => {
-            let mut list: Parameters = vec![errno("res", call.result), unsigned("entries", u64::from(word(first)))];
+            let mut list: Parameters = vec![
+                errno("res", call.result),
+                unsigned("entries", u64::from(word(first))),
+            ];
             list.extend(["sq_entries", "cq_entries"].map(empty));
             list.push(flags("flags", 0, IO_URING_SETUP_FLAGS));
             list.extend(["sq_thread_cpu", "sq_thread_idle", "features"].map(empty));
@@ -148,7 +218,12 @@ fn new_descriptor(
 }
 
 /// Parameters of all other system calls.
-fn other(kind: EventKind, call: &Scalar, fd: Option<&FileDescriptor>, context: &ParameterContext<'_>) -> Parameters {
+fn other(
+    kind: EventKind,
+    call: &Scalar,
+    fd: Option<&FileDescriptor>,
+    context: &ParameterContext<'_>,
+) -> Parameters {
     let res = errno("res", call.result);
     let [first, second, third, ..] = call.arguments;
     let signal = |argument| choice("sig", u64::from(word(argument)), SIGNALS);
@@ -165,7 +240,12 @@ fn other(kind: EventKind, call: &Scalar, fd: Option<&FileDescriptor>, context: &
         kinds::TKILL => vec![res, pid("tid", first), signal(second)],
         kinds::TGKILL => vec![res, pid("pid", first), pid("tid", second), signal(third)],
         kinds::INIT_MODULE => {
-            vec![res, empty("img"), unsigned("length", second), text("uargs", call.text.clone())]
+            vec![
+                res,
+                empty("img"),
+                unsigned("length", second),
+                text("uargs", call.text.clone()),
+            ]
         }
         kinds::FINIT_MODULE => {
             let number = i64::from(int(first));
@@ -173,13 +253,21 @@ fn other(kind: EventKind, call: &Scalar, fd: Option<&FileDescriptor>, context: &
                 res,
                 fd.map_or_else(|| plain_fd("fd", number), |fd| used_fd("fd", number, fd)),
                 text("uargs", call.text.clone()),
-                flags("flags", ppm_same_flags(third, FINIT_MODULE_FLAGS), FINIT_MODULE_FLAGS),
+                flags(
+                    "flags",
+                    ppm_same_flags(third, FINIT_MODULE_FLAGS),
+                    FINIT_MODULE_FLAGS,
+                ),
             ]
         }
         kinds::DELETE_MODULE => vec![
             res,
             text("name", call.text.clone()),
-            flags("flags", ppm_delete_module_flags(second), DELETE_MODULE_FLAGS),
+            flags(
+                "flags",
+                ppm_delete_module_flags(second),
+                DELETE_MODULE_FLAGS,
+            ),
         ],
         kinds::PRCTL => {
             let named = first == PR_SET_NAME;
@@ -187,7 +275,11 @@ fn other(kind: EventKind, call: &Scalar, fd: Option<&FileDescriptor>, context: &
             vec![
                 res,
                 choice("option", first, PRCTL_OPTIONS),
-                if named { text("arg2_str", call.text.clone()) } else { empty("arg2_str") },
+                if named {
+                    text("arg2_str", call.text.clone())
+                } else {
+                    empty("arg2_str")
+                },
                 signed("arg2_int", number),
             ]
         }
@@ -196,9 +288,16 @@ fn other(kind: EventKind, call: &Scalar, fd: Option<&FileDescriptor>, context: &
             vec![
                 res,
                 plain_fd("fd_in", i64::from(int(first))),
-                fd.map_or_else(|| plain_fd("fd_out", number), |fd| used_fd("fd_out", number, fd)),
+                fd.map_or_else(
+                    || plain_fd("fd_out", number),
+                    |fd| used_fd("fd_out", number, fd),
+                ),
                 unsigned("size", call.arguments[4]),
-                flags("flags", ppm_same_flags(call.arguments[5], SPLICE_FLAGS), SPLICE_FLAGS),
+                flags(
+                    "flags",
+                    ppm_same_flags(call.arguments[5], SPLICE_FLAGS),
+                    SPLICE_FLAGS,
+                ),
             ]
         }
         kinds::FSCONFIG => vec![

@@ -12,15 +12,37 @@ const LISTED_BYTES: usize = 48;
 /// Returns the maximum memory size of a process. Texts that several processes share are counted for each of them, so
 /// that the real size of the table never exceeds its limit.
 pub(super) fn memory_size(process: &Process) -> usize {
-    let texts = [&process.exe, &process.exe_path, &process.arguments_text, &process.command_line, &process.cwd];
-    let listed = |texts: &[Text]| texts.iter().map(|text| text.len() + LISTED_BYTES).sum::<usize>();
-    let streams = process.descriptors.iter().flat_map(|descriptors| descriptors.standard.iter().flatten());
-    let own: usize =
-        texts.into_iter().chain(&process.script).chain(streams.map(|(_, name)| name)).map(|text| text.len()).sum();
+    let texts = [
+        &process.exe,
+        &process.exe_path,
+        &process.arguments_text,
+        &process.command_line,
+        &process.cwd,
+    ];
+    let listed = |texts: &[Text]| {
+        texts
+            .iter()
+            .map(|text| text.len() + LISTED_BYTES)
+            .sum::<usize>()
+    };
+    let streams = process
+        .descriptors
+        .iter()
+        .flat_map(|descriptors| descriptors.standard.iter().flatten());
+    let own: usize = texts
+        .into_iter()
+        .chain(&process.script)
+        .chain(streams.map(|(_, name)| name))
+        .map(|text| text.len())
+        .sum();
     let exited = process.exited_ancestors.iter();
-    let exited = exited.map(|exited| size_of_val(exited) + exited.exe_path.len() + exited.command_line.len());
+    let exited = exited
+        .map(|exited| size_of_val(exited) + exited.exe_path.len() + exited.command_line.len());
     let exited: usize = exited.sum();
-    let inherited = process.descriptors.as_ref().map_or(0, |descriptors| size_of_val(&*descriptors.inherited));
+    let inherited = process
+        .descriptors
+        .as_ref()
+        .map_or(0, |descriptors| size_of_val(&*descriptors.inherited));
     BASE_BYTES
         + own
         + inherited

@@ -47,13 +47,18 @@ pub(super) struct ProcessInstance {
 impl ProcessInstance {
     /// Creates the key for a process in a kernel event.
     pub(super) fn new(pid: u32, started_boot_ns: u64) -> Self {
-        Self { pid, start_ticks: ticks_of(started_boot_ns) }
+        Self {
+            pid,
+            start_ticks: ticks_of(started_boot_ns),
+        }
     }
 
     /// Returns whether both can be the same process; an unknown start time matches any.
     fn matches(self, other: Self) -> bool {
         self.pid == other.pid
-            && (self.start_ticks == other.start_ticks || self.start_ticks == 0 || other.start_ticks == 0)
+            && (self.start_ticks == other.start_ticks
+                || self.start_ticks == 0
+                || other.start_ticks == 0)
     }
 }
 
@@ -151,7 +156,10 @@ impl ProcessTable {
 
     /// Returns the parent of a running process.
     pub(super) fn parent_of(&self, id: ProcessInstance) -> Option<ProcessInstance> {
-        self.running.get(&id.pid).filter(|entry| entry.id().matches(id)).map(|entry| entry.parent)
+        self.running
+            .get(&id.pid)
+            .filter(|entry| entry.id().matches(id))
+            .map(|entry| entry.parent)
     }
 
     pub(super) fn counters(&self) -> TableCounters {
@@ -165,7 +173,9 @@ impl ProcessTable {
 
     /// Returns whether the process is running, according to the events so far.
     pub(super) fn is_running(&self, id: ProcessInstance) -> bool {
-        self.running.get(&id.pid).is_some_and(|entry| entry.id().matches(id))
+        self.running
+            .get(&id.pid)
+            .is_some_and(|entry| entry.id().matches(id))
     }
 
     /// Returns the command name of the running process with this ID.
@@ -180,19 +190,26 @@ impl ProcessTable {
 
     /// Returns the privileges that the process can have acquired legitimately.
     pub(super) fn privileges(&self, id: ProcessInstance) -> Privileges {
-        self.entry(id).map_or(Privileges::UNKNOWN, |entry| entry.privileges)
+        self.entry(id)
+            .map_or(Privileges::UNKNOWN, |entry| entry.privileges)
     }
 
     /// Sets the privileges that the process can have acquired legitimately.
     pub(super) fn set_privileges(&mut self, id: ProcessInstance, privileges: Privileges) {
-        if let Some(entry) = self.running.get_mut(&id.pid).filter(|entry| entry.id().matches(id)) {
+        if let Some(entry) = self
+            .running
+            .get_mut(&id.pid)
+            .filter(|entry| entry.id().matches(id))
+        {
             entry.privileges = privileges;
         }
     }
 
     /// Resets the privileges of all processes, because an event that extended them may have been dropped.
     pub(super) fn reset_privileges(&mut self) {
-        self.running.values_mut().for_each(|entry| entry.privileges = Privileges::UNKNOWN);
+        self.running
+            .values_mut()
+            .for_each(|entry| entry.privileges = Privileges::UNKNOWN);
     }
 
     /// Adds a process; replaces another one with the same ID.
@@ -231,7 +248,13 @@ impl ProcessTable {
 
     /// Changes the attributes of a process. Events that refer to it keep the previous ones.
     pub(super) fn update(&mut self, id: ProcessInstance, change: impl FnOnce(&mut Process)) {
-        let Some(entry) = self.running.get_mut(&id.pid).filter(|entry| entry.id().matches(id)) else { return };
+        let Some(entry) = self
+            .running
+            .get_mut(&id.pid)
+            .filter(|entry| entry.id().matches(id))
+        else {
+            return;
+        };
         let process = Arc::make_mut(&mut entry.process);
         let place = process.place();
         change(process);
@@ -248,15 +271,31 @@ impl ProcessTable {
 
     /// Updates the metadata of a container in all of its processes.
     pub(super) fn update_container(&mut self, container: &Arc<Container>) {
-        let is_in = |process: &Process| process.container.as_ref().is_some_and(|old| old.full_id == container.full_id);
-        for entry in self.running.values_mut().chain(self.exited.values_mut()).filter(|entry| is_in(&entry.process)) {
+        let is_in = |process: &Process| {
+            process
+                .container
+                .as_ref()
+                .is_some_and(|old| old.full_id == container.full_id)
+        };
+        for entry in self
+            .running
+            .values_mut()
+            .chain(self.exited.values_mut())
+            .filter(|entry| is_in(&entry.process))
+        {
             Arc::make_mut(&mut entry.process).container = Some(container.clone());
         }
         self.generation += 1;
     }
 
     pub(super) fn set_parent(&mut self, id: ProcessInstance, parent: ProcessInstance) {
-        let Some(entry) = self.running.get_mut(&id.pid).filter(|entry| entry.id().matches(id)) else { return };
+        let Some(entry) = self
+            .running
+            .get_mut(&id.pid)
+            .filter(|entry| entry.id().matches(id))
+        else {
+            return;
+        };
         let before = std::mem::replace(&mut entry.parent, parent);
         if before == parent {
             return;
@@ -293,14 +332,18 @@ impl ProcessTable {
 
     /// Removes the process that exited first; returns `false` if there is none.
     fn remove_exited(&mut self) -> bool {
-        let Some((_, id)) = self.exits.pop_front() else { return false };
+        let Some((_, id)) = self.exits.pop_front() else {
+            return false;
+        };
         self.bytes -= self.exited.remove(&id).map_or(0, |entry| entry.bytes);
         true
     }
 
     /// Returns the ancestors of a process, from its parent to the init process of the host.
     pub(super) fn lineage(&mut self, id: ProcessInstance) -> Lineage {
-        let Some(entry) = self.entry(id) else { return self.no_ancestors.clone() };
+        let Some(entry) = self.entry(id) else {
+            return self.no_ancestors.clone();
+        };
         if let Some((generation, lineage)) = &entry.lineage
             && *generation == self.generation
         {
@@ -319,7 +362,10 @@ impl ProcessTable {
         let mut seen = child;
         let mut next = parent;
         while let Some(entry) = self.entry(next) {
-            let looped = next.pid == seen || ancestors.iter().any(|ancestor| ancestor.key.pid == next.pid);
+            let looped = next.pid == seen
+                || ancestors
+                    .iter()
+                    .any(|ancestor| ancestor.key.pid == next.pid);
             if looped || ancestors.len() == LINEAGE_DEPTH_MAX {
                 break;
             }
@@ -327,11 +373,18 @@ impl ProcessTable {
             seen = next.pid;
             next = entry.parent;
         }
-        if ancestors.is_empty() { self.no_ancestors.clone() } else { ancestors.into() }
+        if ancestors.is_empty() {
+            self.no_ancestors.clone()
+        } else {
+            ancestors.into()
+        }
     }
 
     fn entry(&self, id: ProcessInstance) -> Option<&Entry> {
-        let running = self.running.get(&id.pid).filter(|entry| entry.id().matches(id));
+        let running = self
+            .running
+            .get(&id.pid)
+            .filter(|entry| entry.id().matches(id));
         running.or_else(|| self.exited.get(&id))
     }
 
@@ -343,13 +396,17 @@ impl ProcessTable {
     }
 
     fn remove(&mut self, pid: u32, reaper: u32, now_ns: u64) {
-        let Some(mut entry) = self.running.remove(&pid) else { return };
+        let Some(mut entry) = self.running.remove(&pid) else {
+            return;
+        };
         if let Some(parent) = self.running.get_mut(&entry.parent.pid) {
             parent.children.remove(&pid);
         }
         let children = std::mem::take(&mut entry.children);
         if !children.is_empty() {
-            let exited = entry.process.summarise(&self.ancestors_of(pid, entry.parent));
+            let exited = entry
+                .process
+                .summarise(&self.ancestors_of(pid, entry.parent));
             self.reparent(children, reaper, &exited.into());
         }
         let id = entry.id();
@@ -362,7 +419,13 @@ impl ProcessTable {
     /// `exited` is the process that has exited, and its ancestors.
     fn reparent(&mut self, children: FxHashSet<u32>, reaper: u32, exited: &Arc<[ProcessSummary]>) {
         self.generation += 1;
-        let parent = self.running.get(&reaper).map_or(ProcessInstance { pid: reaper, start_ticks: 0 }, Entry::id);
+        let parent = self.running.get(&reaper).map_or(
+            ProcessInstance {
+                pid: reaper,
+                start_ticks: 0,
+            },
+            Entry::id,
+        );
         for pid in &children {
             if let Some(child) = self.running.get_mut(pid) {
                 child.parent = parent;
@@ -384,9 +447,12 @@ impl ProcessTable {
     fn make_room(&mut self, bytes: usize) {
         if self.insertion_order.len() > 2 * self.running.len() + EXITED_MAX {
             let running = &self.running;
-            self.insertion_order.retain(|id| running.get(&id.pid).is_some_and(|entry| entry.id() == *id));
+            self.insertion_order
+                .retain(|id| running.get(&id.pid).is_some_and(|entry| entry.id() == *id));
         }
-        while self.running.len() + self.exited.len() >= self.processes_max || self.bytes + bytes > self.bytes_max {
+        while self.running.len() + self.exited.len() >= self.processes_max
+            || self.bytes + bytes > self.bytes_max
+        {
             if !self.remove_exited() && !self.evict_oldest() {
                 return;
             }
@@ -398,7 +464,13 @@ impl ProcessTable {
     fn evict_oldest(&mut self) -> bool {
         let mut tries = 0;
         while let Some(oldest) = self.insertion_order.pop_front() {
-            let Some(entry) = self.running.get(&oldest.pid).filter(|entry| entry.id() == oldest) else { continue };
+            let Some(entry) = self
+                .running
+                .get(&oldest.pid)
+                .filter(|entry| entry.id() == oldest)
+            else {
+                continue;
+            };
             tries += 1;
             if !entry.children.is_empty() && tries < EVICTION_TRIES_MAX {
                 self.insertion_order.push_back(oldest);
@@ -412,7 +484,9 @@ impl ProcessTable {
     }
 
     fn evict(&mut self, pid: u32) {
-        let Some(entry) = self.running.remove(&pid) else { return };
+        let Some(entry) = self.running.remove(&pid) else {
+            return;
+        };
         self.bytes -= entry.bytes;
         if let Some(parent) = self.running.get_mut(&entry.parent.pid) {
             parent.children.remove(&pid);
@@ -423,7 +497,10 @@ impl ProcessTable {
 
 impl Entry {
     fn id(&self) -> ProcessInstance {
-        ProcessInstance { pid: self.process.key.pid, start_ticks: self.start_ticks }
+        ProcessInstance {
+            pid: self.process.key.pid,
+            start_ticks: self.start_ticks,
+        }
     }
 }
 
@@ -433,28 +510,60 @@ mod tests {
 
     /// Fills a table with `+N` (new process) and `-N` (exit), and checks which processes it contains.
     #[track_caller]
-    fn check(processes_max: usize, bytes_max: usize, steps: &[i64], running: &[u32], exited: &[u32]) {
+    fn check(
+        processes_max: usize,
+        bytes_max: usize,
+        steps: &[i64],
+        running: &[u32],
+        exited: &[u32],
+    ) {
         let mut table = ProcessTable::with_capacity(processes_max, bytes_max);
         for step in steps {
             let pid = u32::try_from(step.unsigned_abs()).unwrap();
-            let id = ProcessInstance { pid, start_ticks: pid.into() };
+            let id = ProcessInstance {
+                pid,
+                start_ticks: pid.into(),
+            };
             if *step > 0 {
-                let key =
-                    tiercel_detection::event::ProcessKey { pid, started_boot_ns: ticks_to_boot_ns(id.start_ticks) };
-                table.insert(Process { key, ..Process::default() }, id, ProcessInstance::default(), true, 0);
+                let key = tiercel_detection::event::ProcessKey {
+                    pid,
+                    started_boot_ns: ticks_to_boot_ns(id.start_ticks),
+                };
+                table.insert(
+                    Process {
+                        key,
+                        ..Process::default()
+                    },
+                    id,
+                    ProcessInstance::default(),
+                    true,
+                    0,
+                );
             } else {
                 table.exit(id, 1, 0);
             }
         }
         let known = |pids: &[u32], running: bool| {
             pids.iter().all(|pid| {
-                let id = ProcessInstance { pid: *pid, start_ticks: (*pid).into() };
+                let id = ProcessInstance {
+                    pid: *pid,
+                    start_ticks: (*pid).into(),
+                };
                 table.get(id).is_some() && table.is_running(id) == running
             })
         };
         assert!(known(running, true) && known(exited, false), "{table:?}");
-        assert_eq!((table.running.len(), table.exited.len()), (running.len(), exited.len()), "{table:?}");
-        let bytes = table.running.values().chain(table.exited.values()).map(|entry| entry.bytes).sum::<usize>();
+        assert_eq!(
+            (table.running.len(), table.exited.len()),
+            (running.len(), exited.len()),
+            "{table:?}"
+        );
+        let bytes = table
+            .running
+            .values()
+            .chain(table.exited.values())
+            .map(|entry| entry.bytes)
+            .sum::<usize>();
         assert_eq!(table.bytes, bytes);
     }
 

@@ -19,19 +19,36 @@ pub(crate) struct Privileges {
 
 impl Privileges {
     /// A process without known history.
-    pub(crate) const UNKNOWN: Self = Self { reachable: u64::MAX, user_namespace: 0 };
+    pub(crate) const UNKNOWN: Self = Self {
+        reachable: u64::MAX,
+        user_namespace: 0,
+    };
 
     /// A process that already ran at the start of the capture: root may regain dropped capabilities at its next exec.
     pub(crate) fn of_running(uid: u32, permitted: u64, user_namespace: u32) -> Self {
-        let reachable = if uid == 0 { u64::MAX } else { reachable_by(permitted) };
-        Self { reachable, user_namespace }
+        let reachable = if uid == 0 {
+            u64::MAX
+        } else {
+            reachable_by(permitted)
+        };
+        Self {
+            reachable,
+            user_namespace,
+        }
     }
 
     /// A process after an exec. Root then has all capabilities that it can ever have.
     pub(crate) fn after_exec(task: &TaskIdentity) -> Self {
         let permitted = task.capabilities[0];
-        let reachable = if task.uid == 0 { permitted } else { reachable_by(permitted) };
-        Self { reachable, user_namespace: task.namespaces[3] }
+        let reachable = if task.uid == 0 {
+            permitted
+        } else {
+            reachable_by(permitted)
+        };
+        Self {
+            reachable,
+            user_namespace: task.namespaces[3],
+        }
     }
 
     /// A child process.
@@ -39,7 +56,9 @@ impl Privileges {
         let permitted = child.capabilities[0];
         if self.user_namespace == 0 {
             Self::of_running(child.uid, permitted, child.namespaces[3])
-        } else if self.user_namespace != child.namespaces[3] || child.uid != 0 && permitted & CAP_SETUID == 0 {
+        } else if self.user_namespace != child.namespaces[3]
+            || child.uid != 0 && permitted & CAP_SETUID == 0
+        {
             Self::after_exec(child)
         } else {
             self
@@ -49,7 +68,11 @@ impl Privileges {
     /// A process after a system call that changed the privileges of one thread; other threads may still have the
     /// previous ones.
     pub(crate) fn after_change(self, task: &TaskIdentity) -> Self {
-        if self.user_namespace == task.namespaces[3] { self } else { self.of_child(task) }
+        if self.user_namespace == task.namespaces[3] {
+            self
+        } else {
+            self.of_child(task)
+        }
     }
 
     /// Returns whether the task can have acquired its capabilities legitimately.
@@ -63,5 +86,9 @@ impl Privileges {
 }
 
 fn reachable_by(permitted: u64) -> u64 {
-    if permitted & CAP_SETUID == 0 { permitted } else { u64::MAX }
+    if permitted & CAP_SETUID == 0 {
+        permitted
+    } else {
+        u64::MAX
+    }
 }

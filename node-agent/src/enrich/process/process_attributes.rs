@@ -21,7 +21,11 @@ pub(crate) struct AccountNames {
 
 impl AccountNames {
     /// Looks up a user, a group and an audit user by their IDs.
-    pub(crate) fn find(accounts: &Accounts, scope: &AccountScope, [user, group, login_user]: [u32; 3]) -> Self {
+    pub(crate) fn find(
+        accounts: &Accounts,
+        scope: &AccountScope,
+        [user, group, login_user]: [u32; 3],
+    ) -> Self {
         Self {
             user: accounts.user(scope, user),
             group: accounts.group(scope, group),
@@ -39,8 +43,14 @@ impl AccountNames {
 
 /// Returns a process that is known only from the header of a record.
 pub(crate) fn unknown(kernel_event: &KernelEvent, boot_offset_ns: u64) -> Process {
-    let key = ProcessKey { pid: kernel_event.pid, started_boot_ns: kernel_event.started_boot_ns };
-    let mut process = Process { key, ..Process::unknown(kernel_event.pid) };
+    let key = ProcessKey {
+        pid: kernel_event.pid,
+        started_boot_ns: kernel_event.started_boot_ns,
+    };
+    let mut process = Process {
+        key,
+        ..Process::unknown(kernel_event.pid)
+    };
     process.pid = i64::from(kernel_event.pid);
     process.started_at = timestamp(kernel_event.started_boot_ns, boot_offset_ns);
     process
@@ -64,7 +74,13 @@ pub(crate) fn scanned(
     boot_offset_ns: u64,
 ) -> Process {
     let started_boot_ns = ticks_to_boot_ns(found.start_ticks);
-    let mut process = created(ProcessKey { pid: found.pid, started_boot_ns }, boot_offset_ns);
+    let mut process = created(
+        ProcessKey {
+            pid: found.pid,
+            started_boot_ns,
+        },
+        boot_offset_ns,
+    );
     process.parent_pid = i64::from(found.parent_pid);
     process.virtual_pid = i64::from(found.virtual_pid);
     process.session_id = i64::from(found.session_id);
@@ -80,7 +96,8 @@ pub(crate) fn scanned(
     process.exe_modified_at = Timestamp(found.exe_modified_ns);
     process.exe_writable = found.exe_writable;
     process.exe_from_memfd = found.exe_path.starts_with("/memfd:");
-    process.pid_namespace_started_at = timestamp_or_zero(found.pid_namespace_started_boot_ns, boot_offset_ns);
+    process.pid_namespace_started_at =
+        timestamp_or_zero(found.pid_namespace_started_boot_ns, boot_offset_ns);
     process.pid_namespace = found.namespaces[0];
     process.mount_namespace = found.namespaces[1];
     process.cgroup = found.cgroup.clone();
@@ -103,7 +120,8 @@ pub(crate) fn apply_task(process: &mut Process, task: &TaskIdentity, boot_offset
     process.tty = task.tty;
     process.capabilities = capabilities(task.capabilities);
     process.started_at = timestamp(process.key.started_boot_ns, boot_offset_ns);
-    process.pid_namespace_started_at = timestamp_or_zero(task.pid_namespace_started_boot_ns, boot_offset_ns);
+    process.pid_namespace_started_at =
+        timestamp_or_zero(task.pid_namespace_started_boot_ns, boot_offset_ns);
     process.pid_namespace = task.namespaces[0];
     process.mount_namespace = task.namespaces[1];
     process.cgroup = task.cgroup.clone();
@@ -111,7 +129,10 @@ pub(crate) fn apply_task(process: &mut Process, task: &TaskIdentity, boot_offset
 
 /// Sets the attributes of an executed program.
 pub(crate) fn apply_exec(process: &mut Process, exec: &Exec) {
-    process.exe_path = exec.exe_path.strip_suffix(" (deleted)").map_or_else(|| exec.exe_path.clone(), Text::from);
+    process.exe_path = exec
+        .exe_path
+        .strip_suffix(" (deleted)")
+        .map_or_else(|| exec.exe_path.clone(), Text::from);
     if !(process.environment.is_empty() && exec.environment.is_empty()) {
         process.environment = Arc::from(exec.environment.as_slice());
     }
@@ -145,7 +166,10 @@ pub(crate) fn set_name(process: &mut Process, name: &Text) {
 
 /// Returns the thread ID in the PID namespace of the process; -1 if it is unknown.
 pub(crate) fn virtual_thread_id(process: &Process, kernel_event: &KernelEvent) -> i64 {
-    match (kernel_event.tid == kernel_event.pid, process.virtual_pid == i64::from(kernel_event.pid)) {
+    match (
+        kernel_event.tid == kernel_event.pid,
+        process.virtual_pid == i64::from(kernel_event.pid),
+    ) {
         (true, _) => process.virtual_pid,
         (false, true) => i64::from(kernel_event.tid),
         (false, false) => -1,
@@ -153,15 +177,22 @@ pub(crate) fn virtual_thread_id(process: &Process, kernel_event: &KernelEvent) -
 }
 
 fn apply_arguments(process: &mut Process, arguments: &[Text]) {
-    let (first, rest) =
-        arguments.split_first().map_or((Text::from(""), &[][..]), |(first, rest)| (first.clone(), rest));
+    let (first, rest) = arguments
+        .split_first()
+        .map_or((Text::from(""), &[][..]), |(first, rest)| {
+            (first.clone(), rest)
+        });
     process.exe = first;
     process.arguments = Arc::from(rest);
     process.arguments_text = rest.join(" ").into();
 }
 
 fn capabilities([permitted, effective, inheritable]: [u64; 3]) -> Capabilities {
-    Capabilities { permitted, effective, inheritable }
+    Capabilities {
+        permitted,
+        effective,
+        inheritable,
+    }
 }
 
 fn timestamp(boot_ns: u64, boot_offset_ns: u64) -> Timestamp {
@@ -169,5 +200,9 @@ fn timestamp(boot_ns: u64, boot_offset_ns: u64) -> Timestamp {
 }
 
 fn timestamp_or_zero(boot_ns: u64, boot_offset_ns: u64) -> Timestamp {
-    if boot_ns == 0 { Timestamp::default() } else { timestamp(boot_ns, boot_offset_ns) }
+    if boot_ns == 0 {
+        Timestamp::default()
+    } else {
+        timestamp(boot_ns, boot_offset_ns)
+    }
 }

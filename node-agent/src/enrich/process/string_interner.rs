@@ -17,8 +17,13 @@ pub(super) struct StringInterner {
 impl StringInterner {
     /// Replaces the texts of a process by the shared ones.
     pub(super) fn intern(&mut self, process: &mut Process) {
-        for text in [&mut process.name, &mut process.exe, &mut process.exe_path, &mut process.cwd, &mut process.cgroup]
-        {
+        for text in [
+            &mut process.name,
+            &mut process.exe,
+            &mut process.exe_path,
+            &mut process.cwd,
+            &mut process.cgroup,
+        ] {
             self.intern_text(text);
         }
     }
@@ -43,13 +48,20 @@ mod tests {
     #[test]
     fn texts_are_shared_and_unused_ones_removed() {
         let mut interner = StringInterner::default();
-        let process = |path: &str| Process { exe_path: path.into(), ..Process::default() };
+        let process = |path: &str| Process {
+            exe_path: path.into(),
+            ..Process::default()
+        };
         let [mut one, mut other] = ["/usr/bin/worker"; 2].map(process);
         interner.intern(&mut one);
         interner.intern(&mut other);
         assert!(Text::ptr_eq(&one.exe_path, &other.exe_path));
         (0..10_000).for_each(|number| interner.intern(&mut process(&format!("/tmp/{number}"))));
-        assert!(interner.texts.len() <= CLEANUP_MIN + 10, "{}", interner.texts.len());
+        assert!(
+            interner.texts.len() <= CLEANUP_MIN + 10,
+            "{}",
+            interner.texts.len()
+        );
         assert!(interner.texts.contains("/usr/bin/worker"));
     }
 }

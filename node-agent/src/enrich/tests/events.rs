@@ -8,7 +8,8 @@ use tiercel_detection::event::{FdKind, L4Protocol, Role, Trust, kinds};
 
 use super::test_host::*;
 use crate::capture::kernel_event::{
-    Address, Dup, Exec, Exit, FileObject, KernelEventData, Network, Open, PathCall, Scalar, SocketObject, UserPath,
+    Address, Dup, Exec, Exit, FileObject, KernelEventData, Network, Open, PathCall, Scalar,
+    SocketObject, UserPath,
 };
 use crate::enrich::Enricher;
 use crate::host_files::NamedFile;
@@ -27,25 +28,55 @@ fn event_of(data: KernelEventData) -> Event {
 #[track_caller]
 fn check(data: KernelEventData, expected: &str) {
     let event = event_of(data);
-    assert_eq!(format!("{}: {}", event.kind.name(), arguments(&event)), expected);
+    assert_eq!(
+        format!("{}: {}", event.kind.name(), arguments(&event)),
+        expected
+    );
 }
 
 fn given(directory_fd: i32, directory: &str, path: &str) -> UserPath {
-    UserPath { directory_fd, directory: directory.into(), given: path.into() }
+    UserPath {
+        directory_fd,
+        directory: directory.into(),
+        given: path.into(),
+    }
 }
 
 fn file(path: &str) -> FileObject {
-    FileObject { path: path.into(), device: 0x801, inode: 77, links: 1, mode: 0o100_640, ..FileObject::default() }
+    FileObject {
+        path: path.into(),
+        device: 0x801,
+        inode: 77,
+        links: 1,
+        mode: 0o100_640,
+        ..FileObject::default()
+    }
 }
 
-fn path_call(syscall: u32, arguments: [u64; 6], first: UserPath, second: Option<UserPath>) -> KernelEventData {
-    KernelEventData::Path(PathCall { syscall, arguments, first, second, ..PathCall::default() })
+fn path_call(
+    syscall: u32,
+    arguments: [u64; 6],
+    first: UserPath,
+    second: Option<UserPath>,
+) -> KernelEventData {
+    KernelEventData::Path(PathCall {
+        syscall,
+        arguments,
+        first,
+        second,
+        ..PathCall::default()
+    })
 }
 
 fn scalar(syscall: u32, result: i64, arguments: &[u64]) -> KernelEventData {
     let mut all = [0; 6];
     all[..arguments.len()].copy_from_slice(arguments);
-    KernelEventData::Scalar(Scalar { syscall, result, arguments: all, ..Scalar::default() })
+    KernelEventData::Scalar(Scalar {
+        syscall,
+        result,
+        arguments: all,
+        ..Scalar::default()
+    })
 }
 
 fn ip(address: &str, port: u16) -> Option<Address> {
@@ -53,11 +84,26 @@ fn ip(address: &str, port: u16) -> Option<Address> {
 }
 
 fn tcp(local: Option<Address>, remote: Option<Address>) -> SocketObject {
-    SocketObject { family: 2, kind: 1, protocol: 6, local, remote, inode: 5, ..SocketObject::default() }
+    SocketObject {
+        family: 2,
+        kind: 1,
+        protocol: 6,
+        local,
+        remote,
+        inode: 5,
+        ..SocketObject::default()
+    }
 }
 
 fn udp(local: Option<Address>) -> SocketObject {
-    SocketObject { family: 2, kind: 2, protocol: 17, local, inode: 6, ..SocketObject::default() }
+    SocketObject {
+        family: 2,
+        kind: 2,
+        protocol: 17,
+        local,
+        inode: 6,
+        ..SocketObject::default()
+    }
 }
 
 #[test]
@@ -107,7 +153,10 @@ fn failed_open_has_a_name_but_no_descriptor() {
         "fd=-2 dirfd=-100(AT_FDCWD) name=//root//missing flags=1(O_RDONLY) mode=0 dev=0 ino=0"
     );
     let fd = event.fd.unwrap();
-    assert_eq!((fd.number, fd.kind, &*fd.name, &*fd.raw_name), (-1, None, "/root/missing", "/root/missing"));
+    assert_eq!(
+        (fd.number, fd.kind, &*fd.name, &*fd.raw_name),
+        (-1, None, "/root/missing", "/root/missing")
+    );
     assert_eq!((event.result, event.trust), (Some(-2), Trust::User));
 }
 
@@ -121,54 +170,137 @@ fn names(enricher: &mut Enricher, path: &str, file: FileObject) -> Vec<String> {
         file: Some(file),
         ..Open::default()
     });
-    let fd = enricher.handle(&kernel_event(100, data)).unwrap().fd.unwrap();
-    std::iter::once(&fd.name).chain(&fd.aliases).map(ToString::to_string).collect()
+    let fd = enricher
+        .handle(&kernel_event(100, data))
+        .unwrap()
+        .fd
+        .unwrap();
+    std::iter::once(&fd.name)
+        .chain(&fd.aliases)
+        .map(ToString::to_string)
+        .collect()
 }
 
 #[test]
 fn files_opened_by_other_names_have_their_rule_path_as_alias() {
     let (host, mut enricher) = bash();
-    host.edit(|data| data.files.push(NamedFile { path: "/etc/shadow".into(), device: 0x801, inode: 77 }));
+    host.edit(|data| {
+        data.files.push(NamedFile {
+            path: "/etc/shadow".into(),
+            device: 0x801,
+            inode: 77,
+        })
+    });
     enricher.set_paths(["/etc/shadow".into()]);
-    assert_eq!(names(&mut enricher, "/etc/shadow", file("/etc/shadow")), ["/etc/shadow"]);
-    assert_eq!(names(&mut enricher, "/tmp/link", file("/etc/shadow")), ["/tmp/link", "/etc/shadow"]);
-    assert_eq!(names(&mut enricher, "/tmp/hard", file("/tmp/hard")), ["/tmp/hard", "/etc/shadow"]);
-    assert_eq!(names(&mut enricher, "/mnt/shadow", file("/mnt/shadow")), ["/mnt/shadow", "/etc/shadow"]);
+    assert_eq!(
+        names(&mut enricher, "/etc/shadow", file("/etc/shadow")),
+        ["/etc/shadow"]
+    );
+    assert_eq!(
+        names(&mut enricher, "/tmp/link", file("/etc/shadow")),
+        ["/tmp/link", "/etc/shadow"]
+    );
+    assert_eq!(
+        names(&mut enricher, "/tmp/hard", file("/tmp/hard")),
+        ["/tmp/hard", "/etc/shadow"]
+    );
+    assert_eq!(
+        names(&mut enricher, "/mnt/shadow", file("/mnt/shadow")),
+        ["/mnt/shadow", "/etc/shadow"]
+    );
     let through_proc = "/proc/self/root/etc/shadow";
-    assert_eq!(names(&mut enricher, through_proc, file("/etc/shadow")), [through_proc, "/etc/shadow"]);
-    let other = FileObject { inode: 78, ..file("/etc/hosts") };
+    assert_eq!(
+        names(&mut enricher, through_proc, file("/etc/shadow")),
+        [through_proc, "/etc/shadow"]
+    );
+    let other = FileObject {
+        inode: 78,
+        ..file("/etc/hosts")
+    };
     assert_eq!(names(&mut enricher, "/etc/hosts", other), ["/etc/hosts"]);
-    let pipe = FileObject { path: "pipe:[7]".into(), inode: 7, mode: 0o010_600, ..file("") };
+    let pipe = FileObject {
+        path: "pipe:[7]".into(),
+        inode: 7,
+        mode: 0o010_600,
+        ..file("")
+    };
     assert_eq!(names(&mut enricher, "/dev/stdout", pipe), ["/dev/stdout"]);
 }
 
 #[test]
 fn reused_inodes_get_no_stale_alias() {
     let (host, mut enricher) = bash();
-    let shadow = |inode| vec![NamedFile { path: "/etc/shadow".into(), device: 0x801, inode }];
+    let shadow = |inode| {
+        vec![NamedFile {
+            path: "/etc/shadow".into(),
+            device: 0x801,
+            inode,
+        }]
+    };
     host.edit(|data| data.files = shadow(77));
     enricher.set_paths(["/etc/shadow".into()]);
-    assert_eq!(names(&mut enricher, "/mnt/shadow", file("/mnt/shadow")), ["/mnt/shadow", "/etc/shadow"]);
+    assert_eq!(
+        names(&mut enricher, "/mnt/shadow", file("/mnt/shadow")),
+        ["/mnt/shadow", "/etc/shadow"]
+    );
     // Account tools replace both files.
     host.edit(|data| data.files = shadow(99));
-    assert_eq!(names(&mut enricher, "/etc/group", file("/etc/group")), ["/etc/group"]);
-    let replaced = FileObject { inode: 99, ..file("/mnt/shadow") };
-    assert_eq!(names(&mut enricher, "/mnt/shadow", replaced), ["/mnt/shadow", "/etc/shadow"]);
+    assert_eq!(
+        names(&mut enricher, "/etc/group", file("/etc/group")),
+        ["/etc/group"]
+    );
+    let replaced = FileObject {
+        inode: 99,
+        ..file("/mnt/shadow")
+    };
+    assert_eq!(
+        names(&mut enricher, "/mnt/shadow", replaced),
+        ["/mnt/shadow", "/etc/shadow"]
+    );
     host.edit(|data| data.files = shadow(77));
-    let directory = FileObject { inode: 99, links: 2, mode: 0o040_755, ..file("/tmp/directory") };
-    assert_eq!(names(&mut enricher, "/tmp/directory", directory), ["/tmp/directory"]);
-    let deleted = FileObject { inode: 99, links: 0, ..file("/tmp/deleted") };
-    assert_eq!(names(&mut enricher, "/tmp/deleted", deleted), ["/tmp/deleted"]);
+    let directory = FileObject {
+        inode: 99,
+        links: 2,
+        mode: 0o040_755,
+        ..file("/tmp/directory")
+    };
+    assert_eq!(
+        names(&mut enricher, "/tmp/directory", directory),
+        ["/tmp/directory"]
+    );
+    let deleted = FileObject {
+        inode: 99,
+        links: 0,
+        ..file("/tmp/deleted")
+    };
+    assert_eq!(
+        names(&mut enricher, "/tmp/deleted", deleted),
+        ["/tmp/deleted"]
+    );
 }
 
 #[test]
 fn unknown_hard_links_trigger_a_new_inode_lookup() {
     let (host, mut enricher) = bash();
     enricher.set_paths(["/etc/shadow".into()]);
-    let linked = |inode| FileObject { inode, links: 2, ..file("/tmp/hard") };
+    let linked = |inode| FileObject {
+        inode,
+        links: 2,
+        ..file("/tmp/hard")
+    };
     assert_eq!(names(&mut enricher, "/tmp/hard", linked(99)), ["/tmp/hard"]);
-    host.edit(|data| data.files.push(NamedFile { path: "/etc/shadow".into(), device: 0x801, inode: 99 }));
-    assert_eq!(names(&mut enricher, "/tmp/hard", linked(99)), ["/tmp/hard"], "lookups are limited to one per second");
+    host.edit(|data| {
+        data.files.push(NamedFile {
+            path: "/etc/shadow".into(),
+            device: 0x801,
+            inode: 99,
+        })
+    });
+    assert_eq!(
+        names(&mut enricher, "/tmp/hard", linked(99)),
+        ["/tmp/hard"],
+        "lookups are limited to one per second"
+    );
     let data = KernelEventData::Open(Open {
         syscall: 2,
         given: "/tmp/hard".into(),
@@ -178,14 +310,25 @@ fn unknown_hard_links_trigger_a_new_inode_lookup() {
     let mut later = kernel_event(100, data);
     later.boot_ns += SECOND_NS;
     let event = enricher.handle(&later).unwrap();
-    assert_eq!(event.fd.unwrap().aliases.iter().map(|name| &**name).collect::<Vec<_>>(), ["/etc/shadow"]);
+    assert_eq!(
+        event
+            .fd
+            .unwrap()
+            .aliases
+            .iter()
+            .map(|name| &**name)
+            .collect::<Vec<_>>(),
+        ["/etc/shadow"]
+    );
     assert_eq!(host.queries(), ["files", "files"]);
 }
 
 #[test]
 fn exec_parameters_match_falco() {
     let (_, mut enricher) = bash();
-    let event = enricher.handle(&exec(200, 100, "find /tmp/x -name id_rsa")).unwrap();
+    let event = enricher
+        .handle(&exec(200, 100, "find /tmp/x -name id_rsa"))
+        .unwrap();
     assert_eq!(
         arguments(&event),
         "res=0 exe=find args=/tmp/x.-name.id_rsa. tid=200(find) pid=200(find) ptid=100(bash) cwd=/root/ fdlimit=<NA> \
@@ -200,7 +343,12 @@ fn exec_parameters_match_falco() {
 #[test]
 fn failed_exec_keeps_the_process() {
     let failed = |syscall| {
-        KernelEventData::Exec(Box::new(Exec { syscall, result: -2, filename: "/nowhere".into(), ..Exec::default() }))
+        KernelEventData::Exec(Box::new(Exec {
+            syscall,
+            result: -2,
+            filename: "/nowhere".into(),
+            ..Exec::default()
+        }))
     };
     let event = event_of(failed(59));
     assert_eq!((&*event.process.name, event.result), ("bash", Some(-2)));
@@ -210,7 +358,13 @@ fn failed_exec_keeps_the_process() {
 
 #[test]
 fn packet_sockets_have_an_unknown_descriptor_type() {
-    let socket = SocketObject { family: 17, kind: 3, protocol: 768, inode: 9, ..SocketObject::default() };
+    let socket = SocketObject {
+        family: 17,
+        kind: 3,
+        protocol: 768,
+        inode: 9,
+        ..SocketObject::default()
+    };
     let data = KernelEventData::Network(Network {
         syscall: 41,
         result: 3,
@@ -219,9 +373,15 @@ fn packet_sockets_have_an_unknown_descriptor_type() {
         socket: Some(socket),
         ..Network::default()
     });
-    check(data.clone(), "socket: fd=3(<o>) domain=17(AF_PACKET) type=3 proto=768 flags=0(O_NONE)");
+    check(
+        data.clone(),
+        "socket: fd=3(<o>) domain=17(AF_PACKET) type=3 proto=768 flags=0(O_NONE)",
+    );
     let fd = event_of(data).fd.unwrap();
-    assert_eq!((fd.number, fd.kind, &*fd.name, fd.socket), (3, Some(FdKind::Unknown), "", None));
+    assert_eq!(
+        (fd.number, fd.kind, &*fd.name, fd.socket),
+        (3, Some(FdKind::Unknown), "", None)
+    );
 }
 
 fn connect(result: i64, socket: SocketObject, to: Option<Address>) -> KernelEventData {
@@ -245,81 +405,157 @@ fn connection_names_start_with_the_client() {
     );
     let fd = event_of(data).fd.unwrap();
     let socket = fd.socket.unwrap();
-    assert_eq!((socket.role, socket.connected, socket.protocol), (Role::Client, true, L4Protocol::Tcp));
-    assert_eq!((socket.server().unwrap().port, socket.client().unwrap().port), (80, 47192));
+    assert_eq!(
+        (socket.role, socket.connected, socket.protocol),
+        (Role::Client, true, L4Protocol::Tcp)
+    );
+    assert_eq!(
+        (socket.server().unwrap().port, socket.client().unwrap().port),
+        (80, 47192)
+    );
     assert!(fd.name_changed);
 }
 
 #[test]
 fn connected_peer_is_taken_from_the_kernel() {
     let socket = tcp(ip("10.0.0.1", 40000), ip("203.0.113.9", 443));
-    let fd = event_of(connect(0, socket, ip("127.0.0.1", 443))).fd.unwrap();
+    let fd = event_of(connect(0, socket, ip("127.0.0.1", 443)))
+        .fd
+        .unwrap();
     assert_eq!(&*fd.name, "10.0.0.1:40000->203.0.113.9:443");
 }
 
 #[test]
 fn refused_connections_are_not_connected() {
-    let fd = event_of(connect(-111, tcp(ip("10.0.0.1", 40000), None), ip("10.0.0.2", 80))).fd.unwrap();
+    let fd = event_of(connect(
+        -111,
+        tcp(ip("10.0.0.1", 40000), None),
+        ip("10.0.0.2", 80),
+    ))
+    .fd
+    .unwrap();
     let socket = fd.socket.unwrap();
-    assert_eq!((socket.connected, socket.server().unwrap().port), (false, 80));
+    assert_eq!(
+        (socket.connected, socket.server().unwrap().port),
+        (false, 80)
+    );
 }
 
 #[test]
 fn ipv4_mapped_sockets_are_ipv4() {
     let mut socket = tcp(ip("10.0.0.1", 40000), ip("10.0.0.2", 80));
     socket.family = 10;
-    assert_eq!(event_of(connect(0, socket, None)).fd.unwrap().kind, Some(FdKind::Ipv4));
+    assert_eq!(
+        event_of(connect(0, socket, None)).fd.unwrap().kind,
+        Some(FdKind::Ipv4)
+    );
     let mut socket = tcp(ip("::1", 40000), ip("::1", 80));
     socket.family = 10;
     let fd = event_of(connect(0, socket, None)).fd.unwrap();
-    assert_eq!((fd.kind, &*fd.name), (Some(FdKind::Ipv6), "::1:40000->::1:80"));
+    assert_eq!(
+        (fd.kind, &*fd.name),
+        (Some(FdKind::Ipv6), "::1:40000->::1:80")
+    );
 }
 
 #[test]
 fn unix_socket_names_hold_both_addresses_and_the_path() {
     let path = Some(Address::Unix("/run/app.sock".into()));
-    let socket = SocketObject { family: 1, kind: 1, unix_pointers: [0xab, 0xcd], inode: 8, ..SocketObject::default() };
+    let socket = SocketObject {
+        family: 1,
+        kind: 1,
+        unix_pointers: [0xab, 0xcd],
+        inode: 8,
+        ..SocketObject::default()
+    };
     check(
         connect(0, socket.clone(), path.clone()),
         "connect: res=0 tuple=ab->cd /run/app.sock fd=4(<u>ab->cd /run/app.sock) addr=/run/app.sock",
     );
-    let refused = SocketObject { unix_pointers: [0xab, 0], ..socket };
-    check(connect(-2, refused, path), "connect: res=-2 tuple=ab->0 /run/app.sock fd=4(<u>) addr=/run/app.sock");
+    let refused = SocketObject {
+        unix_pointers: [0xab, 0],
+        ..socket
+    };
+    check(
+        connect(-2, refused, path),
+        "connect: res=-2 tuple=ab->0 /run/app.sock fd=4(<u>) addr=/run/app.sock",
+    );
 }
 
 #[test]
 fn unix_sockets_opened_by_a_link_have_their_path_as_alias() {
     let remote = Some(Address::Unix("/run/docker.sock".into()));
-    let socket =
-        SocketObject { family: 1, kind: 1, remote, unix_pointers: [0xab, 0xcd], inode: 8, ..SocketObject::default() };
-    let fd = event_of(connect(0, socket, Some(Address::Unix("/tmp/x".into())))).fd.unwrap();
+    let socket = SocketObject {
+        family: 1,
+        kind: 1,
+        remote,
+        unix_pointers: [0xab, 0xcd],
+        inode: 8,
+        ..SocketObject::default()
+    };
+    let fd = event_of(connect(0, socket, Some(Address::Unix("/tmp/x".into()))))
+        .fd
+        .unwrap();
     assert_eq!(&*fd.name, "ab->cd /tmp/x");
-    assert_eq!(fd.aliases.iter().map(|alias| &**alias).collect::<Vec<_>>(), ["ab->cd /run/docker.sock"]);
+    assert_eq!(
+        fd.aliases.iter().map(|alias| &**alias).collect::<Vec<_>>(),
+        ["ab->cd /run/docker.sock"]
+    );
 }
 
 #[test]
 fn events_with_user_supplied_data_have_user_trust() {
     let to = ip("198.51.100.7", 53);
-    let send = Network { syscall: 44, result: 1, socket: Some(udp(None)), given: to, ..Network::default() };
+    let send = Network {
+        syscall: 44,
+        result: 1,
+        socket: Some(udp(None)),
+        given: to,
+        ..Network::default()
+    };
     assert_eq!(event_of(KernelEventData::Network(send)).trust, Trust::User);
-    let connected = connect(0, tcp(ip("10.0.0.1", 40_000), ip("10.0.0.2", 80)), ip("10.0.0.2", 80));
+    let connected = connect(
+        0,
+        tcp(ip("10.0.0.1", 40_000), ip("10.0.0.2", 80)),
+        ip("10.0.0.2", 80),
+    );
     assert_eq!(event_of(connected).trust, Trust::Kernel);
-    assert_eq!(event_of(path_call(80, [0; 6], given(-100, "/", "tmp"), None)).trust, Trust::User, "chdir");
+    assert_eq!(
+        event_of(path_call(80, [0; 6], given(-100, "/", "tmp"), None)).trust,
+        Trust::User,
+        "chdir"
+    );
 }
 
 #[test]
 fn server_sockets_are_tracked_from_bind_to_accept() {
     let (_, mut enricher) = bash();
     let mut call = |syscall, result, fd, arguments, socket, given| {
-        let network = Network { syscall, result, fd, arguments, socket: Some(socket), given, ..Network::default() };
-        enricher.handle(&kernel_event(100, KernelEventData::Network(network))).unwrap()
+        let network = Network {
+            syscall,
+            result,
+            fd,
+            arguments,
+            socket: Some(socket),
+            given,
+            ..Network::default()
+        };
+        enricher
+            .handle(&kernel_event(100, KernelEventData::Network(network)))
+            .unwrap()
     };
     let listening = tcp(ip("0.0.0.0", 8080), None);
     let event = call(49, 0, 3, [0; 6], listening.clone(), ip("0.0.0.0", 8080));
-    assert_eq!(arguments(&event), "res=0 addr=0.0.0.0:8080 fd=3(<4t>0.0.0.0:8080)");
+    assert_eq!(
+        arguments(&event),
+        "res=0 addr=0.0.0.0:8080 fd=3(<4t>0.0.0.0:8080)"
+    );
     let event = call(50, 0, 3, [3, 5, 0, 0, 0, 0], listening, None);
     assert_eq!(arguments(&event), "res=0 fd=3(<4t>0.0.0.0:8080) backlog=5");
-    let accepted = SocketObject { inode: 55, ..tcp(ip("127.0.0.1", 8080), ip("127.0.0.1", 40556)) };
+    let accepted = SocketObject {
+        inode: 55,
+        ..tcp(ip("127.0.0.1", 8080), ip("127.0.0.1", 40556))
+    };
     let event = call(288, 6, 3, [3, 0, 0, 0, 0, 0], accepted.clone(), None);
     assert_eq!(
         arguments(&event),
@@ -338,13 +574,27 @@ fn server_sockets_are_tracked_from_bind_to_accept() {
         arguments(&event),
         "res=0(<4t>127.0.0.1:40556->127.0.0.1:8080) oldfd=6(<4t>127.0.0.1:40556->127.0.0.1:8080) newfd=0(<4t>127.0.0.1:40556->127.0.0.1:8080)"
     );
-    assert_eq!((event.fd.as_ref().unwrap().number, event.fd.unwrap().socket.unwrap().role), (0, Role::Server));
+    assert_eq!(
+        (
+            event.fd.as_ref().unwrap().number,
+            event.fd.unwrap().socket.unwrap().role
+        ),
+        (0, Role::Server)
+    );
 }
 
 #[test]
 fn failed_accept_has_no_descriptor() {
-    let data = KernelEventData::Network(Network { syscall: 288, result: -11, fd: 3, ..Network::default() });
-    check(data, "accept4: fd=-11 tuple=NULL queuepct=<NA> queuelen=<NA> queuemax=<NA> flags=0");
+    let data = KernelEventData::Network(Network {
+        syscall: 288,
+        result: -11,
+        fd: 3,
+        ..Network::default()
+    });
+    check(
+        data,
+        "accept4: fd=-11 tuple=NULL queuepct=<NA> queuelen=<NA> queuemax=<NA> flags=0",
+    );
 }
 
 #[test]
@@ -360,9 +610,15 @@ fn unconnected_udp_sockets_are_named_by_their_latest_peer() {
             given: to,
             data: b"Testme".to_vec(),
         };
-        let event = enricher.handle(&kernel_event(100, KernelEventData::Network(call))).unwrap();
+        let event = enricher
+            .handle(&kernel_event(100, KernelEventData::Network(call)))
+            .unwrap();
         let fd = event.fd.as_ref().unwrap();
-        (arguments(&event), fd.name_changed, fd.socket.as_ref().is_some_and(|socket| socket.connected))
+        (
+            arguments(&event),
+            fd.name_changed,
+            fd.socket.as_ref().is_some_and(|socket| socket.connected),
+        )
     };
     let first = "res=6 data=Testme fd=3(<4u>10.0.0.1:5353->10.0.0.2:53) size=6 tuple=10.0.0.1:5353->10.0.0.2:53";
     assert_eq!(send(ip("10.0.0.2", 53)), (first.to_owned(), true, false));
@@ -383,29 +639,52 @@ fn role_of_untracked_connections_is_derived_from_the_ports() {
         file: None,
     });
     let fd = event_of(data).fd.unwrap();
-    assert_eq!((fd.socket.unwrap().role, &*fd.name), (Role::Client, "10.0.0.1:51000->203.0.113.9:4444"));
+    assert_eq!(
+        (fd.socket.unwrap().role, &*fd.name),
+        (Role::Client, "10.0.0.1:51000->203.0.113.9:4444")
+    );
 }
 
 #[test]
 fn path_syscall_parameters_match_falco() {
     let here = |path: &str| given(-100, "/tmp", path);
-    check(path_call(84, [0; 6], here("/usr/bin/fb"), None), "rmdir: res=0 path=/usr/bin/fb");
-    check(path_call(76, [0; 6], here("/var/log/wtmp"), None), "truncate: res=0 path=/var/log/wtmp");
-    check(path_call(87, [0; 6], here("./a"), None), "unlink: res=0 path=./a(/tmp/a)");
+    check(
+        path_call(84, [0; 6], here("/usr/bin/fb"), None),
+        "rmdir: res=0 path=/usr/bin/fb",
+    );
+    check(
+        path_call(76, [0; 6], here("/var/log/wtmp"), None),
+        "truncate: res=0 path=/var/log/wtmp",
+    );
+    check(
+        path_call(87, [0; 6], here("./a"), None),
+        "unlink: res=0 path=./a(/tmp/a)",
+    );
     check(
         path_call(263, [0, 0, 512, 0, 0, 0], given(5, "/var", "log"), None),
         "unlinkat: res=0 dirfd=5(<d>/var) name=log(/var/log) flags=512(AT_REMOVEDIR)",
     );
-    check(path_call(83, [0, 0o755, 0, 0, 0, 0], here("d"), None), "mkdir: res=0 path=d(/tmp/d) mode=1ED");
     check(
-        path_call(265, [0, 0, 0, 0, 0x400, 0], here("/etc/shadow"), Some(here("/tmp/hl"))),
+        path_call(83, [0, 0o755, 0, 0, 0, 0], here("d"), None),
+        "mkdir: res=0 path=d(/tmp/d) mode=1ED",
+    );
+    check(
+        path_call(
+            265,
+            [0, 0, 0, 0, 0x400, 0],
+            here("/etc/shadow"),
+            Some(here("/tmp/hl")),
+        ),
         "linkat: res=0 olddir=-100(AT_FDCWD) oldpath=/etc/shadow newdir=-100(AT_FDCWD) newpath=/tmp/hl flags=1024(AT_SYMLINK_FOLLOW)",
     );
     check(
         path_call(266, [0; 6], given(0, "", "/etc/shadow"), Some(here("l"))),
         "symlinkat: res=0 target=/etc/shadow linkdirfd=-100(AT_FDCWD) linkpath=l(/tmp/l)",
     );
-    check(path_call(82, [0; 6], here("a"), Some(here("/b"))), "rename: res=0 oldpath=a(/tmp/a) newpath=/b");
+    check(
+        path_call(82, [0; 6], here("a"), Some(here("/b"))),
+        "rename: res=0 oldpath=a(/tmp/a) newpath=/b",
+    );
     check(
         path_call(316, [0, 0, 0, 0, 2, 0], here("/a"), Some(here("/b"))),
         "renameat2: res=0 olddirfd=-100(AT_FDCWD) oldpath=/a newdirfd=-100(AT_FDCWD) newpath=/b flags=2(RENAME_EXCHANGE)",
@@ -414,8 +693,14 @@ fn path_syscall_parameters_match_falco() {
         path_call(268, [0, 0, 0o4755, 0, 0, 0], here("x"), None),
         "fchmodat: res=0 dirfd=-100(AT_FDCWD) filename=x(/tmp/x) mode=04755",
     );
-    check(path_call(92, [0, 7, 8, 0, 0, 0], here("/x"), None), "chown: res=0 path=/x uid=7 gid=8");
-    check(path_call(161, [0; 6], here("/jail"), None), "chroot: res=0 path=/jail");
+    check(
+        path_call(92, [0, 7, 8, 0, 0, 0], here("/x"), None),
+        "chown: res=0 path=/x uid=7 gid=8",
+    );
+    check(
+        path_call(161, [0; 6], here("/jail"), None),
+        "chroot: res=0 path=/jail",
+    );
     let mount = PathCall {
         syscall: 165,
         arguments: [0, 0, 0, 0x1000, 0, 0],
@@ -424,23 +709,51 @@ fn path_syscall_parameters_match_falco() {
         text: "ext4".into(),
         ..PathCall::default()
     };
-    check(KernelEventData::Path(mount), "mount: res=0 dev=/dev/sda1 dir=/mnt type=ext4 flags=4096(BIND)");
-    check(path_call(166, [0, 2, 0, 0, 0, 0], here("/mnt"), None), "umount2: res=0 name=/mnt flags=2(DETACH)");
+    check(
+        KernelEventData::Path(mount),
+        "mount: res=0 dev=/dev/sda1 dir=/mnt type=ext4 flags=4096(BIND)",
+    );
+    check(
+        path_call(166, [0, 2, 0, 0, 0, 0], here("/mnt"), None),
+        "umount2: res=0 name=/mnt flags=2(DETACH)",
+    );
 }
 
 #[test]
 fn descriptor_is_set_if_it_is_the_first_argument() {
-    let fd_of = |data| event_of(data).fd.map(|fd| (fd.number, fd.kind, fd.name.to_string()));
+    let fd_of = |data| {
+        event_of(data)
+            .fd
+            .map(|fd| (fd.number, fd.kind, fd.name.to_string()))
+    };
     let absolute = given(-100, "", "/tmp/.bash_history");
-    assert_eq!(fd_of(path_call(263, [0; 6], absolute.clone(), None)), Some((-100, None, String::new())));
+    assert_eq!(
+        fd_of(path_call(263, [0; 6], absolute.clone(), None)),
+        Some((-100, None, String::new()))
+    );
     assert_eq!(fd_of(path_call(84, [0; 6], absolute.clone(), None)), None);
-    assert_eq!(fd_of(path_call(265, [0; 6], absolute.clone(), Some(absolute.clone()))), None);
+    assert_eq!(
+        fd_of(path_call(
+            265,
+            [0; 6],
+            absolute.clone(),
+            Some(absolute.clone())
+        )),
+        None
+    );
     let in_directory = given(5, "/var", "log");
     let expected = Some((5, Some(FdKind::Directory), "/var".to_owned()));
     assert_eq!(fd_of(path_call(263, [0; 6], in_directory, None)), expected);
-    let changed =
-        PathCall { syscall: 91, arguments: [4, 0o600, 0, 0, 0, 0], file: Some(file("/x")), ..PathCall::default() };
-    assert_eq!(fd_of(KernelEventData::Path(changed)), Some((4, Some(FdKind::File), "/x".to_owned())));
+    let changed = PathCall {
+        syscall: 91,
+        arguments: [4, 0o600, 0, 0, 0, 0],
+        file: Some(file("/x")),
+        ..PathCall::default()
+    };
+    assert_eq!(
+        fd_of(KernelEventData::Path(changed)),
+        Some((4, Some(FdKind::File), "/x".to_owned()))
+    );
     assert_eq!(fd_of(scalar(62, 0, &[1, 9])), None);
 }
 
@@ -454,23 +767,50 @@ fn failed_module_load_has_no_file() {
 
 #[test]
 fn scalar_syscall_parameters_match_falco() {
-    check(scalar(101, 0, &[0, 0, 0, 0]), "ptrace: res=0 addr=0 data=0 request=1(PTRACE_TRACEME) pid=0");
-    check(scalar(101, 0, &[16, 1, 0, 0]), "ptrace: res=0 addr=0 data=0 request=11(PTRACE_ATTACH) pid=1(init)");
+    check(
+        scalar(101, 0, &[0, 0, 0, 0]),
+        "ptrace: res=0 addr=0 data=0 request=1(PTRACE_TRACEME) pid=0",
+    );
+    check(
+        scalar(101, 0, &[16, 1, 0, 0]),
+        "ptrace: res=0 addr=0 data=0 request=11(PTRACE_ATTACH) pid=1(init)",
+    );
     check(scalar(105, -1, &[1000]), "setuid: res=-1 uid=1000(alice)");
     check(
         scalar(117, 0, &[u64::from(u32::MAX), 0, u64::from(u32::MAX)]),
         "setresuid: res=0 ruid=-1(<NONE>) euid=0(root) suid=-1(<NONE>)",
     );
     check(scalar(106, 0, &[1000]), "setgid: res=0 gid=1000(staff)");
-    check(scalar(62, 0, &[100, 9]), "kill: res=0 pid=100(bash) sig=9(SIGKILL)");
-    check(scalar(272, 0, &[0x1000_0000]), "unshare: res=0 flags=1048576(CLONE_NEWUSER)");
+    check(
+        scalar(62, 0, &[100, 9]),
+        "kill: res=0 pid=100(bash) sig=9(SIGKILL)",
+    );
+    check(
+        scalar(272, 0, &[0x1000_0000]),
+        "unshare: res=0 flags=1048576(CLONE_NEWUSER)",
+    );
     check(scalar(321, 5, &[5]), "bpf: fd=5(<b>) cmd=5(BPF_PROG_LOAD)");
-    check(scalar(323, 4, &[0o2_000_000]), "userfaultfd: res=4 flags=4096(O_CLOEXEC)");
+    check(
+        scalar(323, 4, &[0o2_000_000]),
+        "userfaultfd: res=4 flags=4096(O_CLOEXEC)",
+    );
     check(scalar(112, 100, &[]), "setsid: res=100(bash)");
-    check(scalar(109, 0, &[0, 100]), "setpgid: res=0 pid=0 pgid=100(bash)");
-    check(scalar(157, 0, &[38, 1]), "prctl: res=0 option=38(PR_SET_NO_NEW_PRIVS) arg2_str=<NA> arg2_int=1");
+    check(
+        scalar(109, 0, &[0, 100]),
+        "setpgid: res=0 pid=0 pgid=100(bash)",
+    );
+    check(
+        scalar(157, 0, &[38, 1]),
+        "prctl: res=0 option=38(PR_SET_NO_NEW_PRIVS) arg2_str=<NA> arg2_int=1",
+    );
     let named = |syscall, result, arguments, text: &str| {
-        KernelEventData::Scalar(Scalar { syscall, result, arguments, text: text.into(), ..Scalar::default() })
+        KernelEventData::Scalar(Scalar {
+            syscall,
+            result,
+            arguments,
+            text: text.into(),
+            ..Scalar::default()
+        })
     };
     check(
         named(319, 3, [0, 1, 0, 0, 0, 0], "payload"),
@@ -490,17 +830,27 @@ fn scalar_syscall_parameters_match_falco() {
         file: Some(file("uts:[4026531838]")),
         ..Scalar::default()
     };
-    check(KernelEventData::Scalar(entered), "setns: res=0 fd=3(<f>uts:[4026531838]) nstype=0");
+    check(
+        KernelEventData::Scalar(entered),
+        "setns: res=0 fd=3(<f>uts:[4026531838]) nstype=0",
+    );
 }
 
 #[test]
 fn exit_status_is_decoded() {
     check(
-        KernelEventData::Exit(Exit { code: 0x8b, last_thread: true, reaper_pid: 1 }),
+        KernelEventData::Exit(Exit {
+            code: 0x8b,
+            last_thread: true,
+            reaper_pid: 1,
+        }),
         "procexit: status=139 ret=0 sig=11(SIGSEGV) core=1 reaper_tid=1(init)",
     );
     check(
-        KernelEventData::Exit(Exit { code: 2 << 8, ..Exit::default() }),
+        KernelEventData::Exit(Exit {
+            code: 2 << 8,
+            ..Exit::default()
+        }),
         "procexit: status=512 ret=2 sig=0 core=0 reaper_tid=0",
     );
 }
@@ -509,6 +859,10 @@ fn exit_status_is_decoded() {
 fn syscalls_without_a_schema_have_no_parameters() {
     check(scalar(298, 3, &[]), "perf_event_open: ");
     let (_, mut enricher) = bash();
-    assert!(enricher.handle(&kernel_event(100, scalar(9_999, 0, &[]))).is_none());
+    assert!(
+        enricher
+            .handle(&kernel_event(100, scalar(9_999, 0, &[])))
+            .is_none()
+    );
     assert_eq!(enricher.counters().unknown_syscalls, 1);
 }

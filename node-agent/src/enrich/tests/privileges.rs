@@ -9,7 +9,12 @@ const CONTAINER_DEFAULT: u64 = 0xa804_25fb;
 const HOST_USER_NAMESPACE: u32 = 0xEFFF_FFFD;
 
 /// Returns the event with other credentials of its task.
-fn with_credentials(mut kernel_event: KernelEvent, uid: u32, permitted: u64, users: u32) -> KernelEvent {
+fn with_credentials(
+    mut kernel_event: KernelEvent,
+    uid: u32,
+    permitted: u64,
+    users: u32,
+) -> KernelEvent {
     let task = task_of(&mut kernel_event);
     task.uid = uid;
     task.capabilities = [permitted; 3];
@@ -21,7 +26,10 @@ fn of_privileged_file(mut kernel_event: KernelEvent) -> KernelEvent {
     let KernelEventData::Exec(exec) = &mut kernel_event.data else {
         panic!("only executed files can grant privileges")
     };
-    **exec = Exec { exe_privileged: true, ..std::mem::take(exec) };
+    **exec = Exec {
+        exe_privileged: true,
+        ..std::mem::take(exec)
+    };
     kernel_event
 }
 
@@ -30,53 +38,89 @@ fn setuid(pid: u32, uid: u32, permitted: u64, users: u32) -> KernelEvent {
     (identity.uid, identity.capabilities, identity.namespaces[3]) = (uid, [permitted; 3], users);
     kernel_event(
         pid,
-        KernelEventData::Scalar(Scalar { syscall: 105, task: Some(Box::new(identity)), ..Scalar::default() }),
+        KernelEventData::Scalar(Scalar {
+            syscall: 105,
+            task: Some(Box::new(identity)),
+            ..Scalar::default()
+        }),
     )
 }
 
 /// The shell 100 runs as root.
 fn root_shell() -> Enricher {
     let mut enricher = enricher(&TestHost::default());
-    enricher.handle(&with_credentials(exec(100, 1, "bash"), 0, ALL_CAPABILITIES, HOST_USER_NAMESPACE));
+    enricher.handle(&with_credentials(
+        exec(100, 1, "bash"),
+        0,
+        ALL_CAPABILITIES,
+        HOST_USER_NAMESPACE,
+    ));
     enricher
 }
 
 /// Returns whether the process of the last event has unexplained privileges.
 fn is_marked(events: impl IntoIterator<Item = KernelEvent>) -> bool {
     let mut enricher = root_shell();
-    let last = events.into_iter().filter_map(|event| enricher.handle(&event)).last();
-    last.expect("no event is filtered").process.unexplained_privileges
+    let last = events
+        .into_iter()
+        .filter_map(|event| enricher.handle(&event))
+        .last();
+    last.expect("no event is filtered")
+        .process
+        .unexplained_privileges
 }
 
 /// The shell 200 runs as an unprivileged user.
 fn user_shell() -> [KernelEvent; 2] {
     [
-        with_credentials(fork(100, 200, "bash"), 0, ALL_CAPABILITIES, HOST_USER_NAMESPACE),
+        with_credentials(
+            fork(100, 200, "bash"),
+            0,
+            ALL_CAPABILITIES,
+            HOST_USER_NAMESPACE,
+        ),
         with_credentials(exec(200, 100, "bash"), 1000, 0, HOST_USER_NAMESPACE),
     ]
 }
 
 #[test]
 fn exec_after_a_privilege_escalation_in_the_kernel_is_marked() {
-    let shell = with_credentials(exec(200, 100, "sh"), 0, ALL_CAPABILITIES, HOST_USER_NAMESPACE);
+    let shell = with_credentials(
+        exec(200, 100, "sh"),
+        0,
+        ALL_CAPABILITIES,
+        HOST_USER_NAMESPACE,
+    );
     assert!(is_marked(user_shell().into_iter().chain([shell.clone()])));
     let [child, program] = [fork(200, 300, "bash"), exec(300, 200, "sh")]
         .map(|event| with_credentials(event, 0, ALL_CAPABILITIES, HOST_USER_NAMESPACE));
     assert!(is_marked(user_shell().into_iter().chain([child, program])));
     let [child, program] = [fork(200, 300, "sh"), exec(300, 200, "id")]
         .map(|event| with_credentials(event, 0, ALL_CAPABILITIES, HOST_USER_NAMESPACE));
-    assert!(!is_marked(user_shell().into_iter().chain([shell, child, program])), "only the first program is marked");
+    assert!(
+        !is_marked(user_shell().into_iter().chain([shell, child, program])),
+        "only the first program is marked"
+    );
 }
 
 #[test]
 fn setuid_files_and_file_capabilities_explain_privileges() {
-    let sudo = of_privileged_file(with_credentials(exec(200, 100, "sudo"), 0, ALL_CAPABILITIES, HOST_USER_NAMESPACE));
+    let sudo = of_privileged_file(with_credentials(
+        exec(200, 100, "sudo"),
+        0,
+        ALL_CAPABILITIES,
+        HOST_USER_NAMESPACE,
+    ));
     let [child, program] = [fork(200, 300, "sudo"), exec(300, 200, "id")]
         .map(|event| with_credentials(event, 0, ALL_CAPABILITIES, HOST_USER_NAMESPACE));
-    assert!(!is_marked(user_shell().into_iter().chain([sudo, child, program])));
+    assert!(!is_marked(
+        user_shell().into_iter().chain([sudo, child, program])
+    ));
     let ping = with_credentials(exec(200, 100, "ping"), 1000, 1 << 13, HOST_USER_NAMESPACE);
     assert!(is_marked(user_shell().into_iter().chain([ping.clone()])));
-    assert!(!is_marked(user_shell().into_iter().chain([of_privileged_file(ping)])));
+    assert!(!is_marked(
+        user_shell().into_iter().chain([of_privileged_file(ping)])
+    ));
 }
 
 #[test]
@@ -84,7 +128,12 @@ fn root_may_regain_dropped_capabilities() {
     let root = [fork(100, 200, "d"), exec(200, 100, "d")]
         .map(|event| with_credentials(event, 0, ALL_CAPABILITIES, HOST_USER_NAMESPACE));
     let child = with_credentials(fork(200, 300, "d"), 0, 1 << 10, HOST_USER_NAMESPACE);
-    let program = with_credentials(exec(300, 200, "helper"), 0, ALL_CAPABILITIES, HOST_USER_NAMESPACE);
+    let program = with_credentials(
+        exec(300, 200, "helper"),
+        0,
+        ALL_CAPABILITIES,
+        HOST_USER_NAMESPACE,
+    );
     assert!(!is_marked(root.into_iter().chain([
         setuid(200, 1000, ALL_CAPABILITIES, HOST_USER_NAMESPACE),
         child,
@@ -94,11 +143,31 @@ fn root_may_regain_dropped_capabilities() {
 
 #[test]
 fn container_root_with_capabilities_of_the_host_is_marked() {
-    let root = with_credentials(exec(200, 100, "sh"), 0, CONTAINER_DEFAULT, HOST_USER_NAMESPACE);
-    let child = with_credentials(fork(200, 300, "sh"), 0, ALL_CAPABILITIES, HOST_USER_NAMESPACE);
-    let program = with_credentials(exec(300, 200, "sh"), 0, ALL_CAPABILITIES, HOST_USER_NAMESPACE);
+    let root = with_credentials(
+        exec(200, 100, "sh"),
+        0,
+        CONTAINER_DEFAULT,
+        HOST_USER_NAMESPACE,
+    );
+    let child = with_credentials(
+        fork(200, 300, "sh"),
+        0,
+        ALL_CAPABILITIES,
+        HOST_USER_NAMESPACE,
+    );
+    let program = with_credentials(
+        exec(300, 200, "sh"),
+        0,
+        ALL_CAPABILITIES,
+        HOST_USER_NAMESPACE,
+    );
     assert!(is_marked([
-        with_credentials(fork(100, 200, "sh"), 0, ALL_CAPABILITIES, HOST_USER_NAMESPACE),
+        with_credentials(
+            fork(100, 200, "sh"),
+            0,
+            ALL_CAPABILITIES,
+            HOST_USER_NAMESPACE
+        ),
         root,
         child,
         program
@@ -107,20 +176,36 @@ fn container_root_with_capabilities_of_the_host_is_marked() {
 
 #[test]
 fn capabilities_of_a_user_namespace_are_valid_only_inside() {
-    let inside =
-        [setuid(200, 1000, ALL_CAPABILITIES, 7), with_credentials(exec(200, 100, "sh"), 1000, ALL_CAPABILITIES, 7)];
+    let inside = [
+        setuid(200, 1000, ALL_CAPABILITIES, 7),
+        with_credentials(exec(200, 100, "sh"), 1000, ALL_CAPABILITIES, 7),
+    ];
     assert!(!is_marked(user_shell().into_iter().chain(inside.clone())));
-    let outside = with_credentials(exec(200, 100, "sh"), 0, ALL_CAPABILITIES, HOST_USER_NAMESPACE);
-    assert!(is_marked(user_shell().into_iter().chain(inside).chain([outside])));
+    let outside = with_credentials(
+        exec(200, 100, "sh"),
+        0,
+        ALL_CAPABILITIES,
+        HOST_USER_NAMESPACE,
+    );
+    assert!(is_marked(
+        user_shell().into_iter().chain(inside).chain([outside])
+    ));
 }
 
 #[test]
 fn dropped_events_cause_no_marks() {
     let mut enricher = root_shell();
-    user_shell().iter().for_each(|event| drop(enricher.handle(event)));
+    user_shell()
+        .iter()
+        .for_each(|event| drop(enricher.handle(event)));
     enricher.report_drops(true);
     let event = enricher
-        .handle(&with_credentials(exec(200, 100, "id"), 0, ALL_CAPABILITIES, HOST_USER_NAMESPACE))
+        .handle(&with_credentials(
+            exec(200, 100, "id"),
+            0,
+            ALL_CAPABILITIES,
+            HOST_USER_NAMESPACE,
+        ))
         .expect("an exec is an event");
     assert!(!event.process.unexplained_privileges);
 }

@@ -14,7 +14,11 @@ fn running(at_ns: u64, processes: &[(u32, u32, u64)]) -> RunningProcesses {
         parent_pid,
         exe_inode,
     };
-    RunningProcesses { from_ns: at_ns, until_ns: at_ns, processes: processes.iter().map(process).collect() }
+    RunningProcesses {
+        from_ns: at_ns,
+        until_ns: at_ns,
+        processes: processes.iter().map(process).collect(),
+    }
 }
 
 /// Handles events, reports drops and shows the process table after the resynchronisation.
@@ -42,17 +46,29 @@ fn check(before: &[u32], ended: &[u32], listed: &RunningProcesses, expected: Exp
     for pid in ended {
         enricher.handle(&exit(*pid, 1));
     }
-    let later = KernelEvent { boot_ns: 12 * SECOND_NS, ..open(100, "/x") };
+    let later = KernelEvent {
+        boot_ns: 12 * SECOND_NS,
+        ..open(100, "/x")
+    };
     (0..10).for_each(|_| drop(enricher.handle(&later)));
     expected.assert_eq(&show(&enricher));
 }
 
 fn show(enricher: &Enricher) -> String {
-    let mut rows: Vec<_> =
-        enricher.processes().map(|process| (process.pid, process.parent_pid, process.exe_path.clone())).collect();
+    let mut rows: Vec<_> = enricher
+        .processes()
+        .map(|process| (process.pid, process.parent_pid, process.exe_path.clone()))
+        .collect();
     rows.sort();
-    let rows: String = rows.iter().map(|(pid, parent, exe)| format!("{pid} < {parent} {exe}\n")).collect();
-    let counts = enricher.counters().corrections.by_kind().map(|(kind, count)| format!("{kind} {count}"));
+    let rows: String = rows
+        .iter()
+        .map(|(pid, parent, exe)| format!("{pid} < {parent} {exe}\n"))
+        .collect();
+    let counts = enricher
+        .counters()
+        .corrections
+        .by_kind()
+        .map(|(kind, count)| format!("{kind} {count}"));
     format!("{rows}{}\n", counts.join(", "))
 }
 
@@ -75,7 +91,10 @@ fn missed_starts_and_exits_are_corrected() {
 
 #[test]
 fn missed_execs_and_new_parents_are_corrected() {
-    let listed = running(BEFORE, &[(1, 0, 0), (100, 1, 0), (200, 100, 7), (300, 200, 0)]);
+    let listed = running(
+        BEFORE,
+        &[(1, 0, 0), (100, 1, 0), (200, 100, 7), (300, 200, 0)],
+    );
     check(
         &[200, 300],
         &[],

@@ -4,7 +4,9 @@ use expect_test::{Expect, expect};
 use tiercel_detection::event::{KindSet, kinds};
 
 use super::test_host::*;
-use crate::capture::kernel_event::{CgroupChange, KernelEvent, KernelEventData, PathCall, Scalar, UserPath};
+use crate::capture::kernel_event::{
+    CgroupChange, KernelEvent, KernelEventData, PathCall, Scalar, UserPath,
+};
 use crate::containers::{ContainerDetails, ContainerUpdate, RuntimeContainer};
 use crate::enrich::{AccountTables, Enricher, Host, HostChange, Options, ScannedProcess};
 
@@ -16,8 +18,14 @@ fn check(script: &str, expected: Expect) {
     let host = TestHost::default();
     let mut enricher = enricher(&host);
     let mut shown = String::new();
-    for line in script.lines().map(str::trim).filter(|line| !line.is_empty()) {
-        let (line, show) = line.strip_suffix('?').map_or((line, false), |line| (line.trim_end(), true));
+    for line in script
+        .lines()
+        .map(str::trim)
+        .filter(|line| !line.is_empty())
+    {
+        let (line, show) = line
+            .strip_suffix('?')
+            .map_or((line, false), |line| (line.trim_end(), true));
         let event = enricher.handle(&event_of(line));
         if show {
             shown.push_str(&describe(event.as_ref()));
@@ -41,8 +49,19 @@ fn event_of(line: &str) -> KernelEvent {
 }
 
 fn chdir(pid: u32, path: &str) -> KernelEvent {
-    let first = UserPath { directory_fd: -100, given: path.into(), ..UserPath::default() };
-    kernel_event(pid, KernelEventData::Path(PathCall { syscall: 80, first, ..PathCall::default() }))
+    let first = UserPath {
+        directory_fd: -100,
+        given: path.into(),
+        ..UserPath::default()
+    };
+    kernel_event(
+        pid,
+        KernelEventData::Path(PathCall {
+            syscall: 80,
+            first,
+            ..PathCall::default()
+        }),
+    )
 }
 
 fn setuid(pid: u32, uid: u32) -> KernelEvent {
@@ -54,13 +73,22 @@ fn setuid(pid: u32, uid: u32) -> KernelEvent {
         task: Some(Box::new(changed)),
         ..Scalar::default()
     };
-    KernelEvent { uid, ..kernel_event(pid, KernelEventData::Scalar(call)) }
+    KernelEvent {
+        uid,
+        ..kernel_event(pid, KernelEventData::Scalar(call))
+    }
 }
 
 fn describe(event: Option<&tiercel_detection::Event>) -> String {
-    let Some(event) = event else { return "-\n".to_owned() };
+    let Some(event) = event else {
+        return "-\n".to_owned();
+    };
     let process = &event.process;
-    let lineage: Vec<_> = event.lineage.iter().map(|ancestor| format!("{}({})", ancestor.name, ancestor.pid)).collect();
+    let lineage: Vec<_> = event
+        .lineage
+        .iter()
+        .map(|ancestor| format!("{}({})", ancestor.name, ancestor.pid))
+        .collect();
     format!(
         "{}: {}({}) [{}] exe={} cwd={} user={} parent={} < {}\n",
         event.kind.name(),
@@ -114,10 +142,15 @@ fn orphans_are_reparented() {
 #[track_caller]
 fn check_started_by(script: &str, expected: &str) {
     let mut enricher = enricher(&TestHost::default());
-    script.split(", ").for_each(|line| drop(enricher.handle(&event_of(line))));
+    script
+        .split(", ")
+        .for_each(|line| drop(enricher.handle(&event_of(line))));
     let event = enricher.handle(&open(400, "/x")).unwrap();
     let started_by = event.process.summarise(&event.lineage);
-    let shown: Vec<_> = started_by.iter().map(|process| format!("{}({})", process.command_line, process.pid)).collect();
+    let shown: Vec<_> = started_by
+        .iter()
+        .map(|process| format!("{}({})", process.command_line, process.pid))
+        .collect();
     assert_eq!(shown.join(" < "), expected, "{script}");
 }
 
@@ -129,12 +162,22 @@ fn alerts_contain_exited_ancestors() {
     );
     let daemon = "fork 100 200, exec 200 100 sudo x, fork 200 300, exec 300 200 a, fork 300 400, exec 400 300 x";
     let ancestors = "a(300) < sudo x(200) < bash /root/run.sh(100) < init(1)";
-    for exits in ["exit 300 1", "exit 200 1, exit 300 1", "exit 300 200, exit 200 1"] {
-        check_started_by(&format!("{daemon}, {exits}"), &format!("x(400) < {ancestors}"));
+    for exits in [
+        "exit 300 1",
+        "exit 200 1, exit 300 1",
+        "exit 300 200, exit 200 1",
+    ] {
+        check_started_by(
+            &format!("{daemon}, {exits}"),
+            &format!("x(400) < {ancestors}"),
+        );
     }
     // The children of an orphan were started by the orphan.
     let child = "fork 100 200, exec 200 100 a, fork 200 300, exec 300 200 b, exit 200 1, fork 300 400, exec 400 300 x";
-    check_started_by(child, "x(400) < b(300) < a(200) < bash /root/run.sh(100) < init(1)");
+    check_started_by(
+        child,
+        "x(400) < b(300) < a(200) < bash /root/run.sh(100) < init(1)",
+    );
 }
 
 #[test]
@@ -200,16 +243,41 @@ fn untracked_processes_are_looked_up_once() {
     let event = enricher.handle(&open(500, "/x")).unwrap();
     assert_eq!((&*event.process.name, event.lineage.len()), ("late", 2));
     enricher.handle(&open(500, "/x")).unwrap();
-    assert_eq!(host.queries().iter().filter(|query| *query == "process 500").count(), 1);
-    assert_eq!((enricher.counters().lookups, enricher.counters().lookups_failed), (1, 0));
+    assert_eq!(
+        host.queries()
+            .iter()
+            .filter(|query| *query == "process 500")
+            .count(),
+        1
+    );
+    assert_eq!(
+        (
+            enricher.counters().lookups,
+            enricher.counters().lookups_failed
+        ),
+        (1, 0)
+    );
 }
 
 #[test]
 fn unknown_processes_keep_the_ids_from_the_kernel() {
     let host = TestHost::default();
     let mut enricher = enricher(&host);
-    let event = enricher.handle(&KernelEvent { uid: 1000, gid: 1000, ..open(600, "/x") }).unwrap();
-    assert_eq!((&*event.process.name, event.process.pid, &*event.process.user.name), ("<NA>", 600, "alice"));
+    let event = enricher
+        .handle(&KernelEvent {
+            uid: 1000,
+            gid: 1000,
+            ..open(600, "/x")
+        })
+        .unwrap();
+    assert_eq!(
+        (
+            &*event.process.name,
+            event.process.pid,
+            &*event.process.user.name
+        ),
+        ("<NA>", 600, "alice")
+    );
     assert!(event.lineage.is_empty());
     enricher.handle(&open(600, "/y"));
     assert_eq!(enricher.counters().lookups, 1, "failed lookups are cached");
@@ -227,7 +295,10 @@ fn reused_pids_are_distinct_processes() {
     assert_eq!(event.process.key.started_boot_ns, started(900));
     assert_eq!(enricher.counters().processes_replaced, 1);
     let first = enricher.handle(&open(200, "/x")).unwrap();
-    assert_eq!(&*first.process.name, "bash", "a late event still belongs to the first process");
+    assert_eq!(
+        &*first.process.name, "bash",
+        "a late event still belongs to the first process"
+    );
 }
 
 #[test]
@@ -236,10 +307,16 @@ fn process_lookups_are_rate_limited() {
     let mut enricher = enricher(&host);
     for pid in 10_000..11_000 {
         let event = enricher.handle(&open(pid, "/x")).unwrap();
-        assert_eq!((&*event.process.name, &*event.process.user.name), ("<NA>", "root"));
+        assert_eq!(
+            (&*event.process.name, &*event.process.user.name),
+            ("<NA>", "root")
+        );
     }
     let counters = enricher.counters();
-    assert_eq!((counters.lookups, counters.lookups_rate_limited), (100, 900));
+    assert_eq!(
+        (counters.lookups, counters.lookups_rate_limited),
+        (100, 900)
+    );
     assert_eq!(counters.unknown_processes, 900);
 }
 
@@ -248,25 +325,43 @@ fn threads_share_the_state_of_their_process() {
     let host = TestHost::default();
     let mut enricher = enricher(&host);
     let mut thread = fork(100, 100, "bash");
-    let KernelEventData::Fork(fork) = &mut thread.data else { unreachable!() };
+    let KernelEventData::Fork(fork) = &mut thread.data else {
+        unreachable!()
+    };
     fork.child_tid = 101;
     let event = enricher.handle(&thread).unwrap();
     assert_eq!(event.result, Some(101));
-    let event = enricher.handle(&KernelEvent { tid: 101, ..open(100, "/x") }).unwrap();
-    assert_eq!((event.thread_id, event.virtual_thread_id, event.process.pid), (101, 101, 100));
+    let event = enricher
+        .handle(&KernelEvent {
+            tid: 101,
+            ..open(100, "/x")
+        })
+        .unwrap();
+    assert_eq!(
+        (event.thread_id, event.virtual_thread_id, event.process.pid),
+        (101, 101, 100)
+    );
     assert_eq!(enricher.counters().processes, 2);
 }
 
 #[test]
 fn only_processes_of_the_configured_tree_have_events() {
     let host = TestHost::default();
-    let mut enricher = enricher_with(&host, Options { process_tree: Some(200), ..Options::default() });
+    let mut enricher = enricher_with(
+        &host,
+        Options {
+            process_tree: Some(200),
+            ..Options::default()
+        },
+    );
     assert!(enricher.handle(&open(100, "/x")).is_none());
     assert!(enricher.handle(&fork(100, 200, "bash")).is_none());
     assert!(enricher.handle(&open(200, "/x")).is_some());
     enricher.handle(&fork(200, 300, "bash"));
     enricher.handle(&exit(200, 1));
-    let event = enricher.handle(&open(300, "/x")).expect("orphans stay in the tree");
+    let event = enricher
+        .handle(&open(300, "/x"))
+        .expect("orphans stay in the tree");
     assert_eq!(event.lineage.len(), 1);
 }
 
@@ -274,9 +369,18 @@ fn only_processes_of_the_configured_tree_have_events() {
 fn event_kinds_without_rules_only_update_the_state() {
     let host = TestHost::default();
     let event_kinds = [kinds::OPENAT].into_iter().collect::<KindSet>();
-    let mut enricher = enricher_with(&host, Options { event_kinds, ..Options::default() });
+    let mut enricher = enricher_with(
+        &host,
+        Options {
+            event_kinds,
+            ..Options::default()
+        },
+    );
     assert!(enricher.handle(&chdir(100, "/tmp")).is_none());
-    assert_eq!(&*enricher.handle(&open(100, "x")).unwrap().fd.unwrap().name, "/tmp/x");
+    assert_eq!(
+        &*enricher.handle(&open(100, "x")).unwrap().fd.unwrap().name,
+        "/tmp/x"
+    );
     enricher.set_event_kinds(KindSet::EMPTY);
     assert!(enricher.handle(&open(100, "x")).is_none());
 }
@@ -285,16 +389,33 @@ fn event_kinds_without_rules_only_update_the_state() {
 fn changed_accounts_are_reloaded() {
     let host = TestHost::default();
     let mut enricher = enricher(&host);
-    let accounts = AccountTables { users: vec![account(1000, "bob")], groups: Vec::new() };
+    let accounts = AccountTables {
+        users: vec![account(1000, "bob")],
+        groups: Vec::new(),
+    };
     enricher.handle(&open(100, "/x"));
-    host.edit(|data| data.change = Some(HostChange { boot_offset_ns: 5, accounts: Some(accounts) }));
+    host.edit(|data| {
+        data.change = Some(HostChange {
+            boot_offset_ns: 5,
+            accounts: Some(accounts),
+        })
+    });
     let early = enricher.handle(&setuid(100, 1000)).unwrap();
-    assert_eq!(&*early.process.user.name, "alice", "the files are checked once per second");
-    let late = KernelEvent { boot_ns: 12 * SECOND_NS, ..exec(300, 100, "id") };
+    assert_eq!(
+        &*early.process.user.name, "alice",
+        "the files are checked once per second"
+    );
+    let late = KernelEvent {
+        boot_ns: 12 * SECOND_NS,
+        ..exec(300, 100, "id")
+    };
     let mut late = late;
     task_of(&mut late).uid = 1000;
     let event = enricher.handle(&late).unwrap();
-    assert_eq!((&*event.process.user.name, event.time.0), ("bob", 12 * SECOND_NS + 5));
+    assert_eq!(
+        (&*event.process.user.name, event.time.0),
+        ("bob", 12 * SECOND_NS + 5)
+    );
 }
 
 fn in_container(mut kernel_event: KernelEvent, cgroup: &str) -> KernelEvent {
@@ -312,24 +433,51 @@ fn container_users_are_read_after_the_first_exec() {
     let mut enricher = enricher(&host);
     host.edit(|data| {
         let users = vec![account(0, "root"), account(1000, "app")];
-        data.accounts.insert(200, AccountTables { users, groups: Vec::new() });
+        data.accounts.insert(
+            200,
+            AccountTables {
+                users,
+                groups: Vec::new(),
+            },
+        );
     });
     let cgroup = format!("/system.slice/docker-{ID}.scope");
     let mut early = in_container(fork(100, 200, "runc"), &cgroup);
     task_of(&mut early).uid = 1000;
     enricher.handle(&early);
-    let event = enricher.handle(&KernelEvent { uid: 1000, ..open(200, "/x") }).unwrap();
-    assert_eq!(&*event.process.user.name, "<NA>", "before the first exec, the root directory may be that of the host");
+    let event = enricher
+        .handle(&KernelEvent {
+            uid: 1000,
+            ..open(200, "/x")
+        })
+        .unwrap();
+    assert_eq!(
+        &*event.process.user.name, "<NA>",
+        "before the first exec, the root directory may be that of the host"
+    );
     let mut entry = in_container(exec(200, 100, "sh"), &cgroup);
     task_of(&mut entry).uid = 1000;
     let event = enricher.handle(&entry).unwrap();
     let container = event.process.container.as_ref().unwrap();
-    assert_eq!((&*container.id, &*container.full_id, &*container.engine), ("3ad7b26ded6d", ID, "docker"));
+    assert_eq!(
+        (&*container.id, &*container.full_id, &*container.engine),
+        ("3ad7b26ded6d", ID, "docker")
+    );
     assert_eq!((&container.name, container.privileged), (&None, None));
-    assert_eq!((&*event.process.user.name, &*event.process.group.name), ("app", "root"));
+    assert_eq!(
+        (&*event.process.user.name, &*event.process.group.name),
+        ("app", "root")
+    );
     (0..10).for_each(|_| drop(enricher.handle(&entry)));
-    let reads = host.queries().iter().filter(|query| query.starts_with("accounts")).count();
-    assert!(reads <= 2, "they are read again at most once per second, not {reads} times");
+    let reads = host
+        .queries()
+        .iter()
+        .filter(|query| query.starts_with("accounts"))
+        .count();
+    assert!(
+        reads <= 2,
+        "they are read again at most once per second, not {reads} times"
+    );
     assert_eq!(enricher.counters().containers, 1);
 }
 
@@ -337,7 +485,11 @@ const CONTAINER_ID: &str = "3ad7b26ded6d8e7b23da7d48fe889434573036c27ae5a7483723
 
 fn container_of(enricher: &mut Enricher, kernel_event: &KernelEvent) -> Option<String> {
     let event = enricher.handle(kernel_event).unwrap();
-    event.process.container.as_ref().map(|container| container.id.to_string())
+    event
+        .process
+        .container
+        .as_ref()
+        .map(|container| container.id.to_string())
 }
 
 #[test]
@@ -355,7 +507,10 @@ fn processes_that_leave_the_cgroup_or_namespaces_keep_their_container() {
     let mut enricher = enricher(&TestHost::default());
     let cgroup = format!("/docker/{CONTAINER_ID}");
     let inside = in_container(exec(200, 100, "sh"), &cgroup);
-    assert_eq!(container_of(&mut enricher, &inside).as_deref(), Some("3ad7b26ded6d"));
+    assert_eq!(
+        container_of(&mut enricher, &inside).as_deref(),
+        Some("3ad7b26ded6d")
+    );
     let deep = in_container(exec(200, 100, "sh"), "/a/b/c/d");
     assert_eq!(
         container_of(&mut enricher, &deep).as_deref(),
@@ -381,7 +536,13 @@ fn metadata_is_added_to_pending_and_later_events() {
     let entry = in_container(exec(200, 100, "sh"), &format!("/docker/{CONTAINER_ID}"));
     let mut pending = enricher.handle(&entry).unwrap();
     enricher.handle(&entry).unwrap();
-    assert_eq!(host.queries().iter().filter(|query| query.starts_with("runtime docker")).count(), 1);
+    assert_eq!(
+        host.queries()
+            .iter()
+            .filter(|query| query.starts_with("runtime docker"))
+            .count(),
+        1
+    );
     assert!(enricher.awaits_metadata(&pending));
     publish(&host, "web", false);
     enricher.update_containers();
@@ -389,17 +550,35 @@ fn metadata_is_added_to_pending_and_later_events() {
     enricher.complete(&mut pending);
     let late = enricher.handle(&open(200, "/x")).unwrap();
     for event in [&pending, &late] {
-        assert_eq!(event.process.container.as_ref().unwrap().name.as_deref(), Some("web"));
+        assert_eq!(
+            event.process.container.as_ref().unwrap().name.as_deref(),
+            Some("web")
+        );
     }
 }
 
 fn cgroup(path: &str, created: bool) -> KernelEvent {
-    kernel_event(100, KernelEventData::Cgroup(CgroupChange { id: 7, path: path.into(), created }))
+    kernel_event(
+        100,
+        KernelEventData::Cgroup(CgroupChange {
+            id: 7,
+            path: path.into(),
+            created,
+        }),
+    )
 }
 
 fn publish(host: &TestHost, name: &str, is_partial: bool) {
-    let details = ContainerDetails { engine: "docker".into(), name: name.into(), ..ContainerDetails::default() };
-    let update = ContainerUpdate { id: CONTAINER_ID.into(), details: Some(Box::new(details)), is_partial };
+    let details = ContainerDetails {
+        engine: "docker".into(),
+        name: name.into(),
+        ..ContainerDetails::default()
+    };
+    let update = ContainerUpdate {
+        id: CONTAINER_ID.into(),
+        details: Some(Box::new(details)),
+        is_partial,
+    };
     host.edit(|data| data.updates.push(update));
 }
 
@@ -408,23 +587,40 @@ fn metadata_is_requested_when_the_cgroup_is_created() {
     let host = TestHost::default();
     host.edit(|data| data.has_runtimes = true);
     let mut enricher = enricher(&host);
-    let requests = || host.queries().iter().filter(|query| query.starts_with("runtime docker")).count();
+    let requests = || {
+        host.queries()
+            .iter()
+            .filter(|query| query.starts_with("runtime docker"))
+            .count()
+    };
     let path = format!("/docker/{CONTAINER_ID}");
     assert!(enricher.handle(&cgroup(&path, true)).is_none());
     // cgroup v1 has one hierarchy for each controller.
     enricher.handle(&cgroup(&path, true));
     enricher.handle(&cgroup(&format!("{path}/init.scope"), true));
-    assert_eq!((requests(), enricher.container_counts().0.prefetched), (1, 1));
+    assert_eq!(
+        (requests(), enricher.container_counts().0.prefetched),
+        (1, 1)
+    );
     publish(&host, "web", true);
     enricher.update_containers();
     let entry = in_container(exec(200, 100, "sh"), &path);
     let first = enricher.handle(&entry).unwrap();
-    assert!(!enricher.awaits_metadata(&first), "partial metadata is enough for the first event");
-    assert_eq!(first.process.container.as_ref().unwrap().name.as_deref(), Some("web"));
+    assert!(
+        !enricher.awaits_metadata(&first),
+        "partial metadata is enough for the first event"
+    );
+    assert_eq!(
+        first.process.container.as_ref().unwrap().name.as_deref(),
+        Some("web")
+    );
     publish(&host, "web-with-address", false);
     enricher.update_containers();
     let next = enricher.handle(&open(200, "/x")).unwrap();
-    assert_eq!(next.process.container.as_ref().unwrap().name.as_deref(), Some("web-with-address"));
+    assert_eq!(
+        next.process.container.as_ref().unwrap().name.as_deref(),
+        Some("web-with-address")
+    );
 }
 
 #[test]
@@ -437,8 +633,15 @@ fn restarted_containers_are_requested_again_and_stopped_ones_evicted() {
         enricher.handle(&cgroup(&path, created));
     }
     assert_eq!(enricher.container_counts().0.prefetched, 2);
-    assert_eq!(enricher.counters().containers, 1, "its last events may still be pending");
-    let later = KernelEvent { boot_ns: cgroup("/x", true).boot_ns + 31_000_000_000, ..cgroup("/x", true) };
+    assert_eq!(
+        enricher.counters().containers,
+        1,
+        "its last events may still be pending"
+    );
+    let later = KernelEvent {
+        boot_ns: cgroup("/x", true).boot_ns + 31_000_000_000,
+        ..cgroup("/x", true)
+    };
     enricher.handle(&later);
     assert_eq!(enricher.counters().containers, 0);
 }
@@ -450,16 +653,26 @@ fn containers_without_a_hex_id_must_be_confirmed_by_a_runtime() {
     let mut on_host = exec(200, 100, "sh");
     task_of(&mut on_host).cgroup = "/process_api/ca261fa696b9c31c62de3d22ed1e400d".into();
     assert_eq!(container_of(&mut enricher, &on_host), None);
-    assert!(host.queries().is_empty(), "processes of the host need no query");
+    assert!(
+        host.queries().is_empty(),
+        "processes of the host need no query"
+    );
     let apart = in_container(exec(300, 100, "sh"), "/process_api/web");
     assert_eq!(container_of(&mut enricher, &apart), None);
-    let found =
-        RuntimeContainer { id: "web".into(), engine: "runc".into(), privileged: Some(true), labels: Vec::new() };
+    let found = RuntimeContainer {
+        id: "web".into(),
+        engine: "runc".into(),
+        privileged: Some(true),
+        labels: Vec::new(),
+    };
     host.edit(|data| data.containers.insert("/process_api/web".into(), found));
     assert_eq!(container_of(&mut enricher, &apart).as_deref(), Some("web"));
     enricher.handle(&apart);
     let queries = host.queries();
-    let count = queries.iter().filter(|query| query.starts_with("container")).count();
+    let count = queries
+        .iter()
+        .filter(|query| query.starts_with("container"))
+        .count();
     assert_eq!(count, 2, "only confirmations are cached");
 }
 
@@ -467,20 +680,41 @@ fn containers_without_a_hex_id_must_be_confirmed_by_a_runtime() {
 fn replay_with_recorded_answers_returns_the_same_events() {
     let host = TestHost::default();
     host.edit(|data| {
-        let late =
-            ScannedProcess { pid: 500, start_ticks: 500, name: "late".into(), ..snapshot().processes[0].clone() };
+        let late = ScannedProcess {
+            pid: 500,
+            start_ticks: 500,
+            name: "late".into(),
+            ..snapshot().processes[0].clone()
+        };
         data.processes.insert(500, late);
-        data.containers.insert("/web".into(), RuntimeContainer { id: "web".into(), ..RuntimeContainer::default() });
+        data.containers.insert(
+            "/web".into(),
+            RuntimeContainer {
+                id: "web".into(),
+                ..RuntimeContainer::default()
+            },
+        );
     });
-    let script = [open(500, "/x"), in_container(exec(300, 100, "sh"), "/web"), open(600, "/y"), exec(500, 100, "ls")];
+    let script = [
+        open(500, "/x"),
+        in_container(exec(300, 100, "sh"), "/web"),
+        open(600, "/y"),
+        exec(500, 100, "ls"),
+    ];
     let (recorder, answers) = crate::enrich::HostRecorder::new(Box::new(host));
     let run = |host: Box<dyn Host>| {
         let mut enricher = Enricher::new(&snapshot(), host, Options::default());
-        script.iter().map(|kernel_event| format!("{:?}", enricher.handle(kernel_event))).collect::<Vec<_>>()
+        script
+            .iter()
+            .map(|kernel_event| format!("{:?}", enricher.handle(kernel_event)))
+            .collect::<Vec<_>>()
     };
     let live = run(Box::new(recorder));
     let mut recording = crate::enrich::HostRecording::default();
-    answers.take().into_iter().for_each(|answer| recording.add(answer));
+    answers
+        .take()
+        .into_iter()
+        .for_each(|answer| recording.add(answer));
     assert_eq!(run(Box::new(recording)), live);
     assert!(live[0].contains("late") && live[1].contains("\"web\""));
     assert_ne!(run(Box::<crate::enrich::HostRecording>::default()), live);
@@ -491,5 +725,8 @@ fn new_kernel_threads_are_ignored() {
     let host = TestHost::default();
     let mut enricher = enricher(&host);
     assert!(enricher.handle(&fork(2, 700, "kworker/0:1")).is_none());
-    assert_eq!((enricher.counters().processes, enricher.counters().lookups), (2, 0));
+    assert_eq!(
+        (enricher.counters().processes, enricher.counters().lookups),
+        (2, 0)
+    );
 }

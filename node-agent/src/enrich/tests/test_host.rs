@@ -7,10 +7,13 @@ use tiercel_alert::Text;
 use tiercel_detection::event::{Event, FdKind, L4Protocol, ParameterValue};
 
 use crate::capture::Class;
-use crate::capture::kernel_event::{Entry, Exec, Exit, Fork, KernelEvent, KernelEventData, Open, TaskIdentity};
+use crate::capture::kernel_event::{
+    Entry, Exec, Exit, Fork, KernelEvent, KernelEventData, Open, TaskIdentity,
+};
 use crate::containers::{ContainerCandidate, ContainerUpdate, RuntimeContainer};
 use crate::enrich::{
-    Account, AccountTables, Enricher, Host, HostChange, Options, RunningProcesses, ScannedProcess, Snapshot,
+    Account, AccountTables, Enricher, Host, HostChange, Options, RunningProcesses, ScannedProcess,
+    Snapshot,
 };
 use crate::host_files::NamedFile;
 
@@ -87,7 +90,11 @@ impl Host for TestHost {
     fn named_files(&mut self, paths: &[Text], _until_ns: Option<u64>) -> Vec<NamedFile> {
         self.edit(|data| {
             data.queries.push("files".to_owned());
-            data.files.iter().filter(|file| paths.contains(&file.path)).cloned().collect()
+            data.files
+                .iter()
+                .filter(|file| paths.contains(&file.path))
+                .cloned()
+                .collect()
         })
     }
 
@@ -97,7 +104,11 @@ impl Host for TestHost {
 }
 
 pub(super) fn account(id: u32, name: &str) -> Account {
-    Account { id, name: name.into(), ..Account::default() }
+    Account {
+        id,
+        name: name.into(),
+        ..Account::default()
+    }
 }
 
 /// Processes: init (1) and bash (100), which runs `bash /root/run.sh`.
@@ -127,7 +138,10 @@ pub(super) fn snapshot() -> Snapshot {
             users: vec![account(0, "root"), account(1000, "alice")],
             groups: vec![account(0, "root"), account(1000, "staff")],
         },
-        processes: vec![process(100, 1, "bash /root/run.sh", "/usr/bin/bash"), process(1, 0, "init", "/usr/sbin/init")],
+        processes: vec![
+            process(100, 1, "bash /root/run.sh", "/usr/bin/bash"),
+            process(1, 0, "init", "/usr/sbin/init"),
+        ],
     }
 }
 
@@ -210,7 +224,14 @@ pub(super) fn fork(parent: u32, child: u32, name: &str) -> KernelEvent {
 }
 
 pub(super) fn exit(pid: u32, reaper_pid: u32) -> KernelEvent {
-    kernel_event(pid, KernelEventData::Exit(Exit { code: 0, last_thread: true, reaper_pid }))
+    kernel_event(
+        pid,
+        KernelEventData::Exit(Exit {
+            code: 0,
+            last_thread: true,
+            reaper_pid,
+        }),
+    )
 }
 
 pub(super) fn open(pid: u32, given: &str) -> KernelEvent {
@@ -253,28 +274,63 @@ pub(super) fn arguments(event: &Event) -> String {
         ParameterValue::Hex(number) => format!("{number:X}"),
         ParameterValue::Octal(number) => format!("{number:o}"),
         ParameterValue::Fd { number: -100, .. } => "-100(AT_FDCWD)".to_owned(),
-        ParameterValue::Fd { number, kind: None, .. } => number.to_string(),
-        ParameterValue::Fd { number, kind: Some(kind), protocol, name } => {
-            format!("{number}(<{}{}>{name})", character(*kind), transport(*protocol))
+        ParameterValue::Fd {
+            number, kind: None, ..
+        } => number.to_string(),
+        ParameterValue::Fd {
+            number,
+            kind: Some(kind),
+            protocol,
+            name,
+        } => {
+            format!(
+                "{number}(<{}{}>{name})",
+                character(*kind),
+                transport(*protocol)
+            )
         }
         ParameterValue::Pid { id, name } => with(id, name.as_deref()),
-        ParameterValue::Uid { id: u32::MAX, .. } | ParameterValue::Gid { id: u32::MAX, .. } => "-1(<NONE>)".to_owned(),
-        ParameterValue::Uid { id, name } | ParameterValue::Gid { id, name } => with(id, name.as_deref()),
+        ParameterValue::Uid { id: u32::MAX, .. } | ParameterValue::Gid { id: u32::MAX, .. } => {
+            "-1(<NONE>)".to_owned()
+        }
+        ParameterValue::Uid { id, name } | ParameterValue::Gid { id, name } => {
+            with(id, name.as_deref())
+        }
         ParameterValue::Flags(bits, table) => {
-            let set = |bit: u64| if *bits == 0 { bit == 0 } else { bit != 0 && bits & bit == bit };
-            let names: Vec<_> = table.rows.iter().filter(|(bit, _)| set(*bit)).map(|(_, name)| *name).collect();
+            let set = |bit: u64| {
+                if *bits == 0 {
+                    bit == 0
+                } else {
+                    bit != 0 && bits & bit == bit
+                }
+            };
+            let names: Vec<_> = table
+                .rows
+                .iter()
+                .filter(|(bit, _)| set(*bit))
+                .map(|(_, name)| *name)
+                .collect();
             with(bits, Some(&names.join("|")))
         }
-        ParameterValue::Enum(number, table) => {
-            with(number, table.rows.iter().find(|(value, _)| value == number).map(|(_, name)| *name))
-        }
+        ParameterValue::Enum(number, table) => with(
+            number,
+            table
+                .rows
+                .iter()
+                .find(|(value, _)| value == number)
+                .map(|(_, name)| *name),
+        ),
         ParameterValue::Mode(bits) => format!("0{bits:o}"),
         ParameterValue::Path { given, resolved } => with(given, resolved.as_deref()),
         ParameterValue::Shown { raw, resolved } => with(raw, Some(resolved.as_ref())),
         ParameterValue::Text(text) => text.to_string(),
         ParameterValue::Bytes(bytes) => String::from_utf8_lossy(bytes).replace('\0', "."),
     };
-    let rendered: Vec<_> = event.parameters.iter().map(|p| format!("{}={}", p.name, one(&p.value))).collect();
+    let rendered: Vec<_> = event
+        .parameters
+        .iter()
+        .map(|p| format!("{}={}", p.name, one(&p.value)))
+        .collect();
     rendered.join(" ")
 }
 

@@ -18,31 +18,61 @@ fn clients_of_falco_read_alerts_with_certificates_of_openssl() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let python = root.join(".tools/bin/python");
     if !root.join(".tools/bin/python-grpc-tools-protoc").exists() {
-        return tiercel_skip::skip("grpcio-tools is not installed; `dev/setup.sh test` installs it");
+        return tiercel_skip::skip(
+            "grpcio-tools is not installed; `dev/setup.sh test` installs it",
+        );
     }
     let folder = tempfile::tempdir().unwrap();
-    let openssl = Command::new("sh").args(["-ec", CERTIFICATES]).current_dir(&folder).output().unwrap();
-    assert!(openssl.status.success(), "{}", String::from_utf8_lossy(&openssl.stderr));
+    let openssl = Command::new("sh")
+        .args(["-ec", CERTIFICATES])
+        .current_dir(&folder)
+        .output()
+        .unwrap();
+    assert!(
+        openssl.status.success(),
+        "{}",
+        String::from_utf8_lossy(&openssl.stderr)
+    );
     let file = |name: &str| folder.path().join(name);
     let address = tiercel_ports::free_address().unwrap();
-    let tls = TlsFiles { ca: file("ca.crt"), certificate: file("server.crt"), key: file("server.key") };
+    let tls = TlsFiles {
+        ca: file("ca.crt"),
+        certificate: file("server.crt"),
+        key: file("server.key"),
+    };
     let grpc = GrpcOutput::Tcp { address, tls };
-    let mut outputs = Outputs::start(&OutputsConfig { grpc: vec![grpc], ..OutputsConfig::default() }).unwrap();
+    let mut outputs = Outputs::start(&OutputsConfig {
+        grpc: vec![grpc],
+        ..OutputsConfig::default()
+    })
+    .unwrap();
     outputs.try_send(&[alert("one"), alert("two")]);
 
     let mut client = Command::new(python)
         .arg(root.join("node-agent/src/outputs/tests/grpc_client.py"))
-        .args([root.join("proto/proto"), folder.path().to_owned(), PathBuf::from(address.port().to_string())])
+        .args([
+            root.join("proto/proto"),
+            folder.path().to_owned(),
+            PathBuf::from(address.port().to_string()),
+        ])
         .stdout(Stdio::piped())
         .spawn()
         .unwrap();
-    let mut lines = BufReader::new(client.stdout.take().unwrap()).lines().map(Result::unwrap);
+    let mut lines = BufReader::new(client.stdout.take().unwrap())
+        .lines()
+        .map(Result::unwrap);
     assert_eq!(lines.next().unwrap(), "without certificate: UNAVAILABLE");
-    assert_eq!(lines.next().unwrap(), format!("version: {}", env!("CARGO_PKG_VERSION")));
+    assert_eq!(
+        lines.next().unwrap(),
+        format!("version: {}", env!("CARGO_PKG_VERSION"))
+    );
     assert_eq!(lines.next().unwrap(), "get: one, two");
     assert_eq!(lines.next().unwrap(), "subscribed");
     outputs.try_send(&[alert("three")]);
-    assert_eq!(lines.next().unwrap(), "sub: three, Some rule, NOTICE, syscall, web-1, 1 s");
+    assert_eq!(
+        lines.next().unwrap(),
+        "sub: three, Some rule, NOTICE, syscall, web-1, 1 s"
+    );
     assert!(client.wait().unwrap().success());
     assert!(outputs.finish(soon()));
 }

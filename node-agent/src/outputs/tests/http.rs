@@ -13,15 +13,29 @@ use super::*;
 use crate::config::HttpOutput;
 
 fn posting(url: &str, ca_file: Option<PathBuf>) -> Outputs {
-    let options = HttpOptions { url: Some(url.to_owned()), ca_file, ..HttpOptions::default() };
-    let http = HttpOutput { options, format: Format::Json };
-    Outputs::start(&OutputsConfig { http: Some(http), ..OutputsConfig::default() }).unwrap()
+    let options = HttpOptions {
+        url: Some(url.to_owned()),
+        ca_file,
+        ..HttpOptions::default()
+    };
+    let http = HttpOutput {
+        options,
+        format: Format::Json,
+    };
+    Outputs::start(&OutputsConfig {
+        http: Some(http),
+        ..OutputsConfig::default()
+    })
+    .unwrap()
 }
 
 /// Starts a server that responds with these statuses; returns its URL and the requests. It asks to wait a second after a 503.
 fn server(statuses: impl IntoIterator<Item = u16> + Send + 'static) -> (String, Receiver<String>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let url = format!("http://{}/alerts?token=secret", listener.local_addr().unwrap());
+    let url = format!(
+        "http://{}/alerts?token=secret",
+        listener.local_addr().unwrap()
+    );
     let (sender, requests) = mpsc::sync_channel(64);
     std::thread::spawn(move || {
         for status in statuses {
@@ -34,8 +48,16 @@ fn server(statuses: impl IntoIterator<Item = u16> + Send + 'static) -> (String, 
 
 fn answer(mut stream: impl Read + Write, status: u16, requests: &SyncSender<String>) {
     let request = read_request(&mut stream);
-    let retry_after = if status == 503 { "retry-after: 1\r\n" } else { "" };
-    write!(stream, "HTTP/1.1 {status} Status\r\n{retry_after}content-length: 0\r\nconnection: close\r\n\r\n").unwrap();
+    let retry_after = if status == 503 {
+        "retry-after: 1\r\n"
+    } else {
+        ""
+    };
+    write!(
+        stream,
+        "HTTP/1.1 {status} Status\r\n{retry_after}content-length: 0\r\nconnection: close\r\n\r\n"
+    )
+    .unwrap();
     stream.flush().unwrap();
     requests.send(request).unwrap();
 }
@@ -47,9 +69,14 @@ fn read_request(stream: &mut impl Read) -> String {
         let length = stream.read(&mut buffer).unwrap();
         assert!(length > 0, "the request ended early: {request}");
         request.push_str(std::str::from_utf8(&buffer[..length]).unwrap());
-        let Some((head, body)) = request.split_once("\r\n\r\n") else { continue };
-        let announced =
-            head.lines().find_map(|line| line.to_lowercase().strip_prefix("content-length: ").map(str::to_owned));
+        let Some((head, body)) = request.split_once("\r\n\r\n") else {
+            continue;
+        };
+        let announced = head.lines().find_map(|line| {
+            line.to_lowercase()
+                .strip_prefix("content-length: ")
+                .map(str::to_owned)
+        });
         if body.len() >= announced.unwrap().parse::<usize>().unwrap() {
             return request;
         }
@@ -66,9 +93,20 @@ fn alert_is_posted_as_it_is_printed() {
     let mut outputs = posting(&url, None);
     outputs.try_send(&[alert("hello")]);
     let request = next(&requests);
-    assert!(request.starts_with("POST /alerts?token=secret HTTP/1.1\r\n"), "{request}");
-    assert!(request.to_lowercase().contains("content-type: application/json\r\n"), "{request}");
-    assert!(request.ends_with(&format!("\r\n\r\n{}", alert("hello").to_falco_json())), "{request}");
+    assert!(
+        request.starts_with("POST /alerts?token=secret HTTP/1.1\r\n"),
+        "{request}"
+    );
+    assert!(
+        request
+            .to_lowercase()
+            .contains("content-type: application/json\r\n"),
+        "{request}"
+    );
+    assert!(
+        request.ends_with(&format!("\r\n\r\n{}", alert("hello").to_falco_json())),
+        "{request}"
+    );
     assert!(outputs.finish(soon()));
 }
 
@@ -79,7 +117,10 @@ fn failed_requests_are_repeated_in_order() {
     outputs.try_send(&[alert("first"), alert("second")]);
     let bodies: Vec<_> = (0..4).map(|_| next(&requests)).collect();
     for (body, expected) in bodies.iter().zip(["first", "first", "first", "second"]) {
-        assert!(body.contains(&format!("\"output\":\"{expected}\"")), "{body}");
+        assert!(
+            body.contains(&format!("\"output\":\"{expected}\"")),
+            "{body}"
+        );
     }
     assert!(outputs.finish(soon()));
 }
@@ -115,7 +156,10 @@ fn requested_delay_is_respected() {
     next(&requests);
     let failed_at = Instant::now();
     next(&requests);
-    assert!(failed_at.elapsed() >= Duration::from_millis(900), "the default delay is 250 ms");
+    assert!(
+        failed_at.elapsed() >= Duration::from_millis(900),
+        "the default delay is 250 ms"
+    );
     assert!(outputs.finish(soon()));
 }
 
@@ -163,18 +207,31 @@ fn only_servers_with_a_certificate_of_the_ca_receive_alerts() {
         addresses: Vec::new(),
         validity: Validity::days(SystemTime::now(), 1),
     };
-    let KeyPairFiles { certificate, key } =
-        authority.issue(&request).unwrap().save(&ours, Role::Aggregator, "server").unwrap();
-    let files = TlsFiles { ca: ours.join("ca.pem"), certificate, key };
+    let KeyPairFiles { certificate, key } = authority
+        .issue(&request)
+        .unwrap()
+        .save(&ours, Role::Aggregator, "server")
+        .unwrap();
+    let files = TlsFiles {
+        ca: ours.join("ca.pem"),
+        certificate,
+        key,
+    };
     let credentials = Credentials::load(files, Role::Aggregator).unwrap();
     let tls = Arc::new(ServerTls::new(&credentials, &[Role::Client]).web_config());
 
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let url = format!("https://localhost:{}/", listener.local_addr().unwrap().port());
+    let url = format!(
+        "https://localhost:{}/",
+        listener.local_addr().unwrap().port()
+    );
     let (sender, requests) = mpsc::sync_channel(4);
     std::thread::spawn(move || {
         for stream in listener.incoming() {
-            let mut stream = StreamOwned::new(ServerConnection::new(Arc::clone(&tls)).unwrap(), stream.unwrap());
+            let mut stream = StreamOwned::new(
+                ServerConnection::new(Arc::clone(&tls)).unwrap(),
+                stream.unwrap(),
+            );
             match stream.conn.complete_io(&mut stream.sock) {
                 Ok(_) => answer(stream, 200, &sender),
                 Err(error) => sender.send(format!("rejected: {error}")).unwrap(),

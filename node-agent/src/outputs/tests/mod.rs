@@ -27,7 +27,10 @@ pub(super) fn alert(message: &str) -> Alert {
 }
 
 fn to_file(file: FileOutput) -> OutputsConfig {
-    OutputsConfig { file: Some(file), ..OutputsConfig::default() }
+    OutputsConfig {
+        file: Some(file),
+        ..OutputsConfig::default()
+    }
 }
 
 fn soon() -> Instant {
@@ -39,7 +42,10 @@ fn alerts_are_appended_to_the_file_in_order() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("alerts.log");
     fs::write(&path, "before\n").unwrap();
-    let file = FileOutput { path: path.clone(), format: Format::Text };
+    let file = FileOutput {
+        path: path.clone(),
+        format: Format::Text,
+    };
     let mut outputs = Outputs::start(&to_file(file)).unwrap();
     outputs.try_send(&[alert("one"), alert("two")]);
     assert!(outputs.finish(soon()));
@@ -47,20 +53,35 @@ fn alerts_are_appended_to_the_file_in_order() {
 }
 
 fn text_file(path: &Path) -> Outputs {
-    Outputs::start(&to_file(FileOutput { path: path.to_owned(), format: Format::Text })).unwrap()
+    Outputs::start(&to_file(FileOutput {
+        path: path.to_owned(),
+        format: Format::Text,
+    }))
+    .unwrap()
 }
 
 #[track_caller]
 fn wait_for_completed(outputs: &Outputs, alerts: u64) {
     let deadline = soon();
     while outputs.completed() < alerts {
-        assert!(Instant::now() < deadline, "{} of {alerts} alerts were written", outputs.completed());
+        assert!(
+            Instant::now() < deadline,
+            "{} of {alerts} alerts were written",
+            outputs.completed()
+        );
         std::thread::sleep(FINISH_POLL_INTERVAL);
     }
 }
 
 fn shell(folder: &Path, script: &str) {
-    assert!(std::process::Command::new("sh").args(["-ec", script]).current_dir(folder).status().unwrap().success());
+    assert!(
+        std::process::Command::new("sh")
+            .args(["-ec", script])
+            .current_dir(folder)
+            .status()
+            .unwrap()
+            .success()
+    );
 }
 
 fn tick(outputs: &mut Outputs) -> Vec<Alert> {
@@ -72,7 +93,10 @@ fn tick(outputs: &mut Outputs) -> Vec<Alert> {
 fn alerts_go_to_the_file_that_has_the_path_now() {
     for (change, is_reported) in [
         ("mv log/alerts log/alerts.1", false),
-        ("mv log/alerts log/alerts.1; touch log/alerts; rm log/alerts.1", false),
+        (
+            "mv log/alerts log/alerts.1; touch log/alerts; rm log/alerts.1",
+            false,
+        ),
         ("cp log/alerts log/alerts.1; : >log/alerts", false),
         ("mv log old; mkdir log", false),
         ("rm log/alerts", true),
@@ -89,7 +113,13 @@ fn alerts_go_to_the_file_that_has_the_path_now() {
         outputs.try_send(&[alert("after")]);
         wait_for_completed(&outputs, 2);
         assert_eq!(fs::read_to_string(&path).unwrap(), "after\n", "{change}");
-        assert_eq!(tick(&mut outputs).iter().any(|alert| *alert.rule == *FILE_REMOVED), is_reported, "{change}");
+        assert_eq!(
+            tick(&mut outputs)
+                .iter()
+                .any(|alert| *alert.rule == *FILE_REMOVED),
+            is_reported,
+            "{change}"
+        );
     }
 }
 
@@ -108,7 +138,11 @@ fn alerts_wait_until_the_file_can_be_written() {
         outputs.try_send(&[alert("one"), alert("two")]);
         shell(folder.path(), &format!("sleep 0.05; {repair}"));
         wait_for_completed(&outputs, 2);
-        assert_eq!(fs::read_to_string(&path).unwrap(), "one\ntwo\n", "{obstacle}");
+        assert_eq!(
+            fs::read_to_string(&path).unwrap(),
+            "one\ntwo\n",
+            "{obstacle}"
+        );
     }
 }
 
@@ -125,7 +159,11 @@ fn grpc_server_starts_when_its_socket_can_be_created() {
     let socket = folder.path().join("run/falco.sock");
     shell(folder.path(), "touch run");
     let grpc = GrpcOutput::Unix(socket.clone());
-    let _outputs = Outputs::start(&OutputsConfig { grpc: vec![grpc], ..OutputsConfig::default() }).unwrap();
+    let _outputs = Outputs::start(&OutputsConfig {
+        grpc: vec![grpc],
+        ..OutputsConfig::default()
+    })
+    .unwrap();
     shell(folder.path(), "rm run");
     let deadline = soon();
     while let Err(error) = std::os::unix::net::UnixStream::connect(&socket) {
@@ -137,23 +175,49 @@ fn grpc_server_starts_when_its_socket_can_be_created() {
 #[test]
 fn urgent_alerts_overtake_a_flood_and_the_loss_is_reported() {
     use Priority::{Critical, Debug, Emergency, Error, Notice, Warning};
-    for (cheap, urgent) in [(Notice, Critical), (Warning, Critical), (Error, Emergency), (Debug, Warning)] {
+    for (cheap, urgent) in [
+        (Notice, Critical),
+        (Warning, Critical),
+        (Error, Emergency),
+        (Debug, Warning),
+    ] {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("log/alerts");
         let mut outputs = text_file(&path);
         for _ in 0..20 {
-            outputs.try_send(&vec![Alert { priority: cheap, ..alert("cheap") }; LANE_ALERTS_MAX / 10]);
-            outputs.try_send(&[Alert { priority: urgent, ..alert("urgent") }]);
+            outputs.try_send(&vec![
+                Alert {
+                    priority: cheap,
+                    ..alert("cheap")
+                };
+                LANE_ALERTS_MAX / 10
+            ]);
+            outputs.try_send(&[Alert {
+                priority: urgent,
+                ..alert("urgent")
+            }]);
         }
         let reports = tick(&mut outputs);
         outputs.try_send(&reports);
-        outputs.try_send(&vec![Alert { priority: cheap, ..alert("cheap") }; 100]);
+        outputs.try_send(&vec![
+            Alert {
+                priority: cheap,
+                ..alert("cheap")
+            };
+            100
+        ]);
         assert!(tick(&mut outputs).is_empty(), "reports are rate-limited");
         shell(folder.path(), "sleep 0.1; mkdir log");
         assert!(outputs.finish(soon()));
         let written = fs::read_to_string(&path).unwrap();
         // One cheap alert may have left the queue before.
-        let first = |text| written.lines().take(22).filter(|line| line.contains(text)).count();
+        let first = |text| {
+            written
+                .lines()
+                .take(22)
+                .filter(|line| line.contains(text))
+                .count()
+        };
         assert_eq!((first("urgent"), first(DROPPED)), (20, 1), "{cheap:?}");
     }
 }

@@ -4,12 +4,25 @@ use super::*;
 use crate::config::ProgramOutput;
 
 fn running(command: &str, keep_alive: bool, timeout: Duration) -> Outputs {
-    let program = ProgramOutput { command: command.to_owned(), keep_alive, timeout, format: Format::Text };
-    Outputs::start(&OutputsConfig { program: Some(program), ..OutputsConfig::default() }).unwrap()
+    let program = ProgramOutput {
+        command: command.to_owned(),
+        keep_alive,
+        timeout,
+        format: Format::Text,
+    };
+    Outputs::start(&OutputsConfig {
+        program: Some(program),
+        ..OutputsConfig::default()
+    })
+    .unwrap()
 }
 
 fn lines(path: &Path) -> Vec<String> {
-    fs::read_to_string(path).unwrap_or_default().lines().map(str::to_owned).collect()
+    fs::read_to_string(path)
+        .unwrap_or_default()
+        .lines()
+        .map(str::to_owned)
+        .collect()
 }
 
 #[test]

@@ -4,12 +4,20 @@ use super::*;
 use crate::config::SyslogOutput;
 
 fn to_socket(socket: &std::path::Path) -> OutputsConfig {
-    let syslog = SyslogOutput { socket: socket.to_owned(), format: Format::Text };
-    OutputsConfig { syslog: Some(syslog), ..OutputsConfig::default() }
+    let syslog = SyslogOutput {
+        socket: socket.to_owned(),
+        format: Format::Text,
+    };
+    OutputsConfig {
+        syslog: Some(syslog),
+        ..OutputsConfig::default()
+    }
 }
 
 fn received(socket: &UnixDatagram) -> String {
-    socket.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
+    socket
+        .set_read_timeout(Some(Duration::from_secs(10)))
+        .unwrap();
     let mut buffer = [0; 4096];
     let length = socket.recv(&mut buffer).unwrap();
     String::from_utf8(buffer[..length].to_vec()).unwrap()

@@ -14,7 +14,9 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Returns the current labels. There are none until all are known: with only some, the node could belong to another pool.
 pub(super) fn watch(config: &BundlesConfig) -> watch::Receiver<Labels> {
-    let Some(server) = config.kubernetes_api.clone() else { return watch::channel(config.labels.clone()).1 };
+    let Some(server) = config.kubernetes_api.clone() else {
+        return watch::channel(config.labels.clone()).1;
+    };
     let (sender, receiver) = watch::channel(Labels::new());
     tokio::spawn(refresh(server, config.labels.clone(), sender));
     receiver
@@ -23,8 +25,13 @@ pub(super) fn watch(config: &BundlesConfig) -> watch::Receiver<Labels> {
 async fn refresh(server: ApiServer, configured: Labels, sender: watch::Sender<Labels>) {
     loop {
         match node_labels(&server).await {
-            Ok(labels) => drop(sender.send_replace(labels.into_iter().chain(configured.clone()).collect())),
-            Err(error) => warn!(error = format!("{error:#}"), "failed to read the labels of this node, retrying"),
+            Ok(labels) => {
+                drop(sender.send_replace(labels.into_iter().chain(configured.clone()).collect()))
+            }
+            Err(error) => warn!(
+                error = format!("{error:#}"),
+                "failed to read the labels of this node, retrying"
+            ),
         }
         tokio::time::sleep(REFRESH_INTERVAL).await;
     }

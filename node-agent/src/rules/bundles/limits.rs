@@ -36,18 +36,30 @@ impl Window {
     /// Returns which limit of the bundle is exceeded. The limits are for a minute, but can be reached in its first second.
     pub(super) fn check(&self, baseline: &Self, bundle: &Bundle) -> Result<(), String> {
         let check = |what: &str, additional: f64, value: &dyn Fn(&Usage) -> f64| {
-            let before = baseline.0.iter().map(value).sum::<f64>() * MINUTE.div_duration_f64(baseline.elapsed());
+            let before = baseline.0.iter().map(value).sum::<f64>()
+                * MINUTE.div_duration_f64(baseline.elapsed());
             let limit = before * TOLERANCE + additional;
             let found: f64 = self.0.iter().map(value).sum();
             if found <= limit {
                 return Ok(());
             }
             let seconds = self.elapsed().as_secs_f64();
-            Err(format!("{found:.0} {what} in {seconds:.0} s (limit: {limit:.0} per minute, before: {before:.0})"))
+            Err(format!(
+                "{found:.0} {what} in {seconds:.0} s (limit: {limit:.0} per minute, before: {before:.0})"
+            ))
         };
-        for rule in self.0.back().into_iter().flat_map(|usage| usage.alerts.keys()) {
+        for rule in self
+            .0
+            .back()
+            .into_iter()
+            .flat_map(|usage| usage.alerts.keys())
+        {
             let alerts = |usage: &Usage| usage.alerts.get(rule).copied().unwrap_or(0) as f64;
-            check(&format!("alerts of the rule '{rule}'"), bundle.max_alerts.into(), &alerts)?;
+            check(
+                &format!("alerts of the rule '{rule}'"),
+                bundle.max_alerts.into(),
+                &alerts,
+            )?;
         }
         let cpu_seconds = MINUTE.as_secs_f64() * f64::from(bundle.max_cpu_percent) / 100.0;
         check("CPU seconds", cpu_seconds, &|usage| usage.cpu.as_secs_f64())?;

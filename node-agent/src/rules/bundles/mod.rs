@@ -104,7 +104,11 @@ impl Bundles {
 
     /// Returns the status for heartbeats.
     pub fn status(&self) -> BundleStatus {
-        let active = self.trial.as_ref().map(|trial| &trial.candidate).or(self.accepted.as_ref());
+        let active = self
+            .trial
+            .as_ref()
+            .map(|trial| &trial.candidate)
+            .or(self.accepted.as_ref());
         BundleStatus {
             labels: self.labels.borrow().clone(),
             version: active.map_or(0, |active| active.bundle.version),
@@ -115,24 +119,46 @@ impl Bundles {
     }
 
     /// Handles the usage since the previous call, and the last message of the cluster.
-    pub(super) fn step(&mut self, usage: Usage, wanted: Option<UseBundle>, loader: &mut RuleLoader) -> Step {
+    pub(super) fn step(
+        &mut self,
+        usage: Usage,
+        wanted: Option<UseBundle>,
+        loader: &mut RuleLoader,
+    ) -> Step {
         if let Err(reason) = self.measure(usage) {
             return self.fail(self.status().version, reason, loader);
         }
-        let Some(UseBundle { bundle, needs_trial }) = wanted else { return Step::default() };
-        let signature = bundle.as_ref().map(|signed| signed.signature.clone()).unwrap_or_default();
+        let Some(UseBundle {
+            bundle,
+            needs_trial,
+        }) = wanted
+        else {
+            return Step::default();
+        };
+        let signature = bundle
+            .as_ref()
+            .map(|signed| signed.signature.clone())
+            .unwrap_or_default();
         if signature == self.received || needs_trial && self.baseline.elapsed() < BASELINE_MIN {
             return Step::default();
         }
         self.received = signature;
         self.failure.clear();
         if bundle.as_ref() == self.accepted.as_ref().map(|accepted| &accepted.signed) {
-            return Step { rules: self.roll_back(loader), failure: None };
+            return Step {
+                rules: self.roll_back(loader),
+                failure: None,
+            };
         }
         match self.load(bundle.clone(), needs_trial, loader) {
-            Ok(rules) => Step { rules: Some(rules), failure: None },
+            Ok(rules) => Step {
+                rules: Some(rules),
+                failure: None,
+            },
             Err(error) => {
-                let version = bundle.and_then(|signed| signed.open().ok()).map_or(0, |(bundle, _)| bundle.version);
+                let version = bundle
+                    .and_then(|signed| signed.open().ok())
+                    .map_or(0, |(bundle, _)| bundle.version);
                 self.fail(version, format!("{error:#}"), loader)
             }
         }
@@ -154,7 +180,9 @@ impl Bundles {
         };
         trial.remaining = trial.remaining.saturating_sub(usage.elapsed);
         trial.window.add(usage);
-        trial.window.check(&self.baseline, &trial.candidate.bundle)?;
+        trial
+            .window
+            .check(&self.baseline, &trial.candidate.bundle)?;
         if let Some(trial) = self.trial.take_if(|trial| trial.remaining.is_zero()) {
             self.baseline = trial.window;
             self.accept(Some(trial.candidate));
@@ -168,32 +196,51 @@ impl Bundles {
         needs_trial: bool,
         loader: &mut RuleLoader,
     ) -> anyhow::Result<LoadedRules> {
-        let Some(signed) = signed else { return Ok(loader.start().inspect(|_| self.accept(None))?) };
+        let Some(signed) = signed else {
+            return Ok(loader.start().inspect(|_| self.accept(None))?);
+        };
         let candidate = self.verify(signed)?;
         for text in &candidate.bundle.selector {
-            ensure!(Matcher::parse(text)?.selects(&self.labels.borrow()), "the bundle is for nodes with {text}");
+            ensure!(
+                Matcher::parse(text)?.selects(&self.labels.borrow()),
+                "the bundle is for nodes with {text}"
+            );
         }
         let remaining = Duration::from_secs(candidate.bundle.trial_seconds);
         if !needs_trial || remaining.is_zero() {
-            return loader.load_bundle(&candidate.bundle).inspect(|_| self.accept(Some(candidate)));
+            return loader
+                .load_bundle(&candidate.bundle)
+                .inspect(|_| self.accept(Some(candidate)));
         }
         let signature = Some(&*candidate.signed.signature);
-        ensure!(self.interrupted.as_deref() != signature, "the agent has crashed or was killed during the trial");
+        ensure!(
+            self.interrupted.as_deref() != signature,
+            "the agent has crashed or was killed during the trial"
+        );
         store(&self.config.directory.join(TRIAL_FILE), signature);
         let rules = loader.load_bundle(&candidate.bundle)?;
         info!(version = candidate.bundle.version, duration = ?remaining, "started trial of rule bundle");
-        self.trial = Some(Trial { candidate, remaining, window: Window::default() });
+        self.trial = Some(Trial {
+            candidate,
+            remaining,
+            window: Window::default(),
+        });
         Ok(rules)
     }
 
     fn verify(&self, signed: SignedBundle) -> anyhow::Result<Verified> {
         let (bundle, key) = signed.open()?;
-        ensure!(self.config.public_keys.contains(&key), "the key {key} of the bundle is not in `rules.public_keys`");
+        ensure!(
+            self.config.public_keys.contains(&key),
+            "the key {key} of the bundle is not in `rules.public_keys`"
+        );
         Ok(Verified { signed, bundle })
     }
 
     fn accept(&mut self, accepted: Option<Verified>) {
-        let bytes = accepted.as_ref().map(|accepted| accepted.signed.encode_to_vec());
+        let bytes = accepted
+            .as_ref()
+            .map(|accepted| accepted.signed.encode_to_vec());
         store(&self.config.directory.join(ACCEPTED_FILE), bytes.as_deref());
         Self::end_trial(&self.config);
         self.trial = None;
@@ -203,7 +250,10 @@ impl Bundles {
 
     fn fail(&mut self, version: u64, reason: String, loader: &mut RuleLoader) -> Step {
         self.failure.clone_from(&reason);
-        Step { rules: self.roll_back(loader), failure: Some((version, reason)) }
+        Step {
+            rules: self.roll_back(loader),
+            failure: Some((version, reason)),
+        }
     }
 
     /// Ends the trial, if there is one, and loads the accepted rules.
@@ -214,7 +264,11 @@ impl Bundles {
             Some(accepted) => loader.load_bundle(&accepted.bundle),
             None => loader.start().map_err(anyhow::Error::from),
         };
-        rules.inspect_err(|error| error!(%error, "failed to load the previous rules: restart the agent")).ok()
+        rules
+            .inspect_err(
+                |error| error!(%error, "failed to load the previous rules: restart the agent"),
+            )
+            .ok()
     }
 }
 

@@ -19,13 +19,25 @@ struct Node {
 }
 
 fn rule(name: &str, keys: &str) -> String {
-    format!("- {{rule: {name}, desc: d, condition: evt.type = execve, output: o, priority: INFO, {keys}}}")
+    format!(
+        "- {{rule: {name}, desc: d, condition: evt.type = execve, output: o, priority: INFO, {keys}}}"
+    )
 }
 
 /// Returns a bundle with the rule `vVERSION`.
 fn bundle(version: u64, keys: &str) -> Bundle {
-    let files = vec![BundleFile { name: "a.yaml".to_owned(), text: rule(&format!("v{version}"), keys) }];
-    Bundle { version, files, trial_seconds: 300, max_alerts: 100, max_cpu_percent: 25, ..Bundle::default() }
+    let files = vec![BundleFile {
+        name: "a.yaml".to_owned(),
+        text: rule(&format!("v{version}"), keys),
+    }];
+    Bundle {
+        version,
+        files,
+        trial_seconds: 300,
+        max_alerts: 100,
+        max_cpu_percent: 25,
+        ..Bundle::default()
+    }
 }
 
 fn new_key() -> SigningKey {
@@ -34,7 +46,12 @@ fn new_key() -> SigningKey {
 
 fn second(alerts: u64, cpu_ms: u64, dropped: u64) -> Usage {
     let cpu = Duration::from_millis(cpu_ms);
-    Usage { elapsed: Duration::from_secs(1), alerts: [("R".into(), alerts)].into(), cpu, dropped }
+    Usage {
+        elapsed: Duration::from_secs(1),
+        alerts: [("R".into(), alerts)].into(),
+        cpu,
+        dropped,
+    }
 }
 
 impl Node {
@@ -47,13 +64,29 @@ impl Node {
     fn start(folder: TempDir, key: SigningKey) -> Self {
         let directory = folder.path().to_owned();
         let files = vec![directory.join("local.yaml")];
-        let rules = RulesConfig { files, ..Config::parse("", "", [], "host").unwrap().rules };
+        let rules = RulesConfig {
+            files,
+            ..Config::parse("", "", [], "host").unwrap().rules
+        };
         let mut loader = RuleLoader::new(rules, None, Some(directory.clone()));
         let labels = [("pool".to_owned(), "web".to_owned())].into();
         let public_keys = vec![key.public_key()];
-        let mut bundles = Bundles::new(BundlesConfig { public_keys, labels, kubernetes_api: None, directory });
-        let loaded = bundles.start(&mut loader).unwrap_or_else(|| loader.start().unwrap());
-        let mut node = Self { folder, key, bundles, loader, active: loaded.rules.rules()[0].name.to_string() };
+        let mut bundles = Bundles::new(BundlesConfig {
+            public_keys,
+            labels,
+            kubernetes_api: None,
+            directory,
+        });
+        let loaded = bundles
+            .start(&mut loader)
+            .unwrap_or_else(|| loader.start().unwrap());
+        let mut node = Self {
+            folder,
+            key,
+            bundles,
+            loader,
+            active: loaded.rules.rules()[0].name.to_string(),
+        };
         node.run(5, &second(0, 0, 0));
         node
     }
@@ -73,11 +106,19 @@ impl Node {
     }
 
     fn run(&mut self, seconds: usize, usage: &Usage) -> String {
-        (0..seconds).map(|_| self.step(usage.clone(), None)).collect()
+        (0..seconds)
+            .map(|_| self.step(usage.clone(), None))
+            .collect()
     }
 
     fn send(&mut self, bundle: Bundle, needs_trial: bool) -> String {
-        self.step(Usage::default(), Some(UseBundle { bundle: Some(self.key.sign(bundle).unwrap()), needs_trial }))
+        self.step(
+            Usage::default(),
+            Some(UseBundle {
+                bundle: Some(self.key.sign(bundle).unwrap()),
+                needs_trial,
+            }),
+        )
     }
 }
 
@@ -86,10 +127,26 @@ fn trial_fails_if_the_usage_jumps() {
     for (before, during, expected) in [
         (second(0, 0, 0), second(1, 240, 16), ""),
         (second(50, 400, 900), second(90, 900, 1_500), ""),
-        (second(0, 0, 0), second(2, 0, 0), "102 alerts of the rule 'R' in 51 s (limit: 100 per minute, before: 0)"),
-        (second(1, 0, 0), second(900, 0, 0), "900 alerts of the rule 'R' in 1 s (limit: 220 per minute, before: 60)"),
-        (second(0, 0, 0), second(0, 1_000, 0), "16 CPU seconds in 16 s (limit: 15 per minute, before: 0)"),
-        (second(0, 0, 0), second(0, 0, 600), "1200 dropped events in 2 s (limit: 1000 per minute, before: 0)"),
+        (
+            second(0, 0, 0),
+            second(2, 0, 0),
+            "102 alerts of the rule 'R' in 51 s (limit: 100 per minute, before: 0)",
+        ),
+        (
+            second(1, 0, 0),
+            second(900, 0, 0),
+            "900 alerts of the rule 'R' in 1 s (limit: 220 per minute, before: 60)",
+        ),
+        (
+            second(0, 0, 0),
+            second(0, 1_000, 0),
+            "16 CPU seconds in 16 s (limit: 15 per minute, before: 0)",
+        ),
+        (
+            second(0, 0, 0),
+            second(0, 0, 600),
+            "1200 dropped events in 2 s (limit: 1000 per minute, before: 0)",
+        ),
     ] {
         let mut node = Node::new();
         node.send(bundle(1, ""), false);
@@ -97,7 +154,13 @@ fn trial_fails_if_the_usage_jumps() {
         node.send(bundle(2, ""), true);
         assert_eq!(node.run(300, &during), expected);
         assert_eq!(node.run(1, &second(9_999, 0, 0)), "", "the trial is over");
-        assert_eq!((node.send(bundle(2, ""), true), &*node.bundles.status().failure), (String::new(), expected));
+        assert_eq!(
+            (
+                node.send(bundle(2, ""), true),
+                &*node.bundles.status().failure
+            ),
+            (String::new(), expected)
+        );
         let active = if expected.is_empty() { "v2" } else { "v1" };
         assert_eq!(node.active, active);
         assert_eq!(node.restart().active, active);
@@ -119,16 +182,40 @@ fn invalid_bundle_never_becomes_active() {
     let mut node = Node::new();
     let sign = |bundle| node.key.sign(bundle).unwrap();
     let cases = [
-        (new_key().sign(bundle(2, "")).unwrap(), "is not in `rules.public_keys`"),
-        (SignedBundle { content: sign(bundle(3, "")).content, ..sign(bundle(2, "")) }, "signature"),
-        (sign(Bundle { selector: vec!["pool=db".to_owned()], ..bundle(2, "") }), "for nodes with pool=db"),
+        (
+            new_key().sign(bundle(2, "")).unwrap(),
+            "is not in `rules.public_keys`",
+        ),
+        (
+            SignedBundle {
+                content: sign(bundle(3, "")).content,
+                ..sign(bundle(2, ""))
+            },
+            "signature",
+        ),
+        (
+            sign(Bundle {
+                selector: vec!["pool=db".to_owned()],
+                ..bundle(2, "")
+            }),
+            "for nodes with pool=db",
+        ),
         (sign(bundle(2, "tags: 7")), "bundle/a.yaml:1"),
-        (sign(bundle(2, "examples: {quiet: [{evt.type: execve}]}")), "quiet"),
+        (
+            sign(bundle(2, "examples: {quiet: [{evt.type: execve}]}")),
+            "quiet",
+        ),
         (sign(bundle(2, "enabled: false")), "no rule is enabled"),
     ];
     for (signed, expected) in cases {
         node.send(bundle(1, ""), true);
-        let reason = node.step(Usage::default(), Some(UseBundle { bundle: Some(signed), needs_trial: false }));
+        let reason = node.step(
+            Usage::default(),
+            Some(UseBundle {
+                bundle: Some(signed),
+                needs_trial: false,
+            }),
+        );
         assert!(reason.contains(expected), "{expected}: {reason}");
         assert_eq!(node.active, "local", "the trial of version 1 has ended too");
     }
@@ -142,7 +229,10 @@ fn only_a_clean_shutdown_permits_a_second_trial() {
     node = node.restart();
     assert_eq!(node.send(bundle(1, ""), true), "");
     node = node.restart();
-    assert_eq!(node.send(bundle(1, ""), true), "the agent has crashed or was killed during the trial");
+    assert_eq!(
+        node.send(bundle(1, ""), true),
+        "the agent has crashed or was killed during the trial"
+    );
     assert_eq!(node.active, "local");
 }
 

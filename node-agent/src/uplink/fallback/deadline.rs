@@ -22,7 +22,11 @@ impl Deadline {
     /// Sets the time limit for each alert. For alerts of earlier runs it starts at `now`: after a long downtime, the agent
     /// must be able to connect first.
     pub(super) fn new(after: Duration, now: Instant) -> Self {
-        Self { after, samples: VecDeque::from([(now, Sequence::FIRST)]), overdue: None }
+        Self {
+            after,
+            samples: VecDeque::from([(now, Sequence::FIRST)]),
+            overdue: None,
+        }
     }
 
     /// Returns the sequence before which all alerts of this run are overdue, together with all alerts of earlier runs.
@@ -34,7 +38,11 @@ impl Deadline {
             self.overdue = Some(before);
             self.samples.pop_front();
         }
-        if self.samples.back().is_none_or(|(last, _)| now >= *last + self.after / SAMPLES) {
+        if self
+            .samples
+            .back()
+            .is_none_or(|(last, _)| now >= *last + self.after / SAMPLES)
+        {
             self.samples.push_back((now, next));
         }
         self.overdue
@@ -55,7 +63,11 @@ mod tests {
         let mut changes: Vec<(u64, u64)> = Vec::new();
         for ms in (0..until_ms).step_by(500) {
             let overdue = deadline.overdue(Sequence(next(ms)), start + Duration::from_millis(ms));
-            assert!(deadline.samples.len() <= 62, "{} samples at {ms} ms", deadline.samples.len());
+            assert!(
+                deadline.samples.len() <= 62,
+                "{} samples at {ms} ms",
+                deadline.samples.len()
+            );
             if let Some(Sequence(before)) = overdue
                 && changes.last().is_none_or(|(_, last)| *last != before)
             {
@@ -69,12 +81,17 @@ mod tests {
     fn alert_is_overdue_at_most_one_sample_after_its_time_limit() {
         // Two alerts after 10.2 s, a third one after 80 s.
         let next = |ms| 1 + 2 * u64::from(ms >= 10_200) + u64::from(ms >= 80_000);
-        assert_eq!(changes(next, 200_000), [(60_000, 1), (71_000, 3), (140_000, 4)]);
+        assert_eq!(
+            changes(next, 200_000),
+            [(60_000, 1), (71_000, 3), (140_000, 4)]
+        );
     }
 
     #[test]
     fn alert_storm_causes_no_early_result_and_few_samples() {
-        let expected: Vec<_> = (60..300).map(|second| (second * 1000, 1 + (second - 60) * 1000)).collect();
+        let expected: Vec<_> = (60..300)
+            .map(|second| (second * 1000, 1 + (second - 60) * 1000))
+            .collect();
         assert_eq!(changes(|ms| 1 + ms, 300_000), expected);
     }
 }

@@ -42,7 +42,14 @@ pub struct Fallback {
 impl Fallback {
     /// Writes an alert to the output if it is not acked within `after`. For alerts of earlier runs, this time starts `now`.
     pub fn new(after: Duration, output: Outputs, now: Instant) -> Self {
-        Self { after, output, deadline: Deadline::new(after, now), next_at: now, sent: 0, is_active: false }
+        Self {
+            after,
+            output,
+            deadline: Deadline::new(after, now),
+            next_at: now,
+            sent: 0,
+            is_active: false,
+        }
     }
 
     /// Sends overdue alerts to the output, if it has written all previous ones.
@@ -54,7 +61,11 @@ impl Fallback {
         let next = spool.next_critical();
         let overdue = self.deadline.overdue(next, now);
         // Alerts that the spool may evict soon are written early.
-        let end = if spool.is_half_full(Lane::Critical) { Some(next) } else { overdue };
+        let end = if spool.is_half_full(Lane::Critical) {
+            Some(next)
+        } else {
+            overdue
+        };
         let end = end.filter(|end| spool.has_unacked_critical(*end));
         self.set_active(end.is_some());
         if self.output.completed() >= self.sent {
@@ -96,9 +107,20 @@ impl Fallback {
 
 /// Marks the alert as fallback, and adds the ID that it has in the cluster.
 fn marked(Envelope { id, mut alert }: Envelope) -> Alert {
-    alert.output = format!("{} | tiercel.fallback=true tiercel.alert_id={id}", alert.output).into();
-    alert.fields.push(("tiercel.alert_id".into(), FieldValue::Text(id.to_string().into())));
-    alert.fields.push(("tiercel.fallback".into(), FieldValue::Bool(true)));
-    alert.fields.sort_by(|(left, _), (right, _)| left.cmp(right));
+    alert.output = format!(
+        "{} | tiercel.fallback=true tiercel.alert_id={id}",
+        alert.output
+    )
+    .into();
+    alert.fields.push((
+        "tiercel.alert_id".into(),
+        FieldValue::Text(id.to_string().into()),
+    ));
+    alert
+        .fields
+        .push(("tiercel.fallback".into(), FieldValue::Bool(true)));
+    alert
+        .fields
+        .sort_by(|(left, _), (right, _)| left.cmp(right));
     alert
 }

@@ -30,19 +30,36 @@ impl Setup {
         let folder = TempDir::new().unwrap();
         let now = Instant::now();
         let (spool, fallback) = open(folder.path(), bytes_max, now);
-        Self { folder, spool, fallback, now }
+        Self {
+            folder,
+            spool,
+            fallback,
+            now,
+        }
     }
 
     /// Kills and restarts the agent.
     fn restart(self) -> Self {
-        let Self { folder, spool, fallback, now } = self;
+        let Self {
+            folder,
+            spool,
+            fallback,
+            now,
+        } = self;
         drop((spool, fallback));
         let (spool, fallback) = open(folder.path(), 1 << 20, now);
-        Self { folder, spool, fallback, now }
+        Self {
+            folder,
+            spool,
+            fallback,
+            now,
+        }
     }
 
     fn append(&mut self, numbers: std::ops::Range<u64>, priority: Priority, size: usize) {
-        let alerts: Vec<Alert> = numbers.map(|number| alert(number, priority, size)).collect();
+        let alerts: Vec<Alert> = numbers
+            .map(|number| alert(number, priority, size))
+            .collect();
         self.spool.append(&alerts, self.now);
     }
 
@@ -54,7 +71,10 @@ impl Setup {
             self.fallback.tick(&mut self.spool, self.now);
             let deadline = Instant::now() + TIMEOUT;
             while self.fallback.output.completed() < self.fallback.sent {
-                assert!(Instant::now() < deadline, "waited {TIMEOUT:?} for the output");
+                assert!(
+                    Instant::now() < deadline,
+                    "waited {TIMEOUT:?} for the output"
+                );
                 std::thread::sleep(Duration::from_millis(1));
             }
         }
@@ -65,15 +85,28 @@ impl Setup {
     fn written(&mut self) -> Vec<(u64, String)> {
         assert!(self.fallback.output.finish(Instant::now() + TIMEOUT));
         let text = fs::read_to_string(self.folder.path().join("written")).unwrap();
-        let alerts = text.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
+        let alerts = text
+            .lines()
+            .map(|line| serde_json::from_str::<Value>(line).unwrap());
         alerts.map(|alert| (number(&alert), id(&alert))).collect()
     }
 }
 
 fn open(folder: &Path, bytes_max: u64, now: Instant) -> (Spool, Fallback) {
-    let file = FileOutput { path: folder.join("written"), format: Format::Json };
-    let output = Outputs::start_fallback(&OutputsConfig { file: Some(file), ..OutputsConfig::default() }).unwrap();
-    let spool = Spool::open(SpoolOptions { directory: folder.join("spool"), bytes_max }).unwrap();
+    let file = FileOutput {
+        path: folder.join("written"),
+        format: Format::Json,
+    };
+    let output = Outputs::start_fallback(&OutputsConfig {
+        file: Some(file),
+        ..OutputsConfig::default()
+    })
+    .unwrap();
+    let spool = Spool::open(SpoolOptions {
+        directory: folder.join("spool"),
+        bytes_max,
+    })
+    .unwrap();
     (spool, Fallback::new(AFTER, output, now))
 }
 
@@ -100,7 +133,10 @@ fn id(alert: &Value) -> String {
     let id = alert["output_fields"]["tiercel.alert_id"].as_str().unwrap();
     assert_eq!(alert["output_fields"]["tiercel.fallback"], true);
     let text = alert["output"].as_str().unwrap();
-    assert!(text.ends_with(&format!("x | tiercel.fallback=true tiercel.alert_id={id}")), "{text}");
+    assert!(
+        text.ends_with(&format!("x | tiercel.fallback=true tiercel.alert_id={id}")),
+        "{text}"
+    );
     id.to_owned()
 }
 
@@ -118,11 +154,24 @@ fn unacked_critical_alert_is_written_once_after_its_deadline() {
     setup.advance(AFTER * 3);
     let batch = setup
         .spool
-        .next_batch(Lane::Critical, BatchLimits { items_max: 9, bytes_max: 1 << 20 }, Instant::now())
+        .next_batch(
+            Lane::Critical,
+            BatchLimits {
+                items_max: 9,
+                bytes_max: 1 << 20,
+            },
+            Instant::now(),
+        )
         .unwrap();
-    assert_eq!((batch.first, batch.alerts, batch.retransmitted), (Sequence(1), 3, 0), "the alerts stay in the spool");
+    assert_eq!(
+        (batch.first, batch.alerts, batch.retransmitted),
+        (Sequence(1), 3, 0),
+        "the alerts stay in the spool"
+    );
     let spool = setup.spool.id();
-    let expected: Vec<_> = (0..3).map(|number| (number, format!("{spool}/1/0/{}", number + 1))).collect();
+    let expected: Vec<_> = (0..3)
+        .map(|number| (number, format!("{spool}/1/0/{}", number + 1)))
+        .collect();
     assert_eq!(setup.written(), expected);
 }
 
@@ -132,7 +181,14 @@ fn acked_alerts_are_not_written() {
     setup.append(0..5, Priority::Critical, 10);
     let batch = setup
         .spool
-        .next_batch(Lane::Critical, BatchLimits { items_max: 3, bytes_max: 1 << 20 }, Instant::now())
+        .next_batch(
+            Lane::Critical,
+            BatchLimits {
+                items_max: 3,
+                bytes_max: 1 << 20,
+            },
+            Instant::now(),
+        )
         .unwrap();
     setup.spool.ack(batch.stream, Sequence(3));
     setup.advance(AFTER * 2);
@@ -156,7 +212,10 @@ fn next_run_writes_only_alerts_that_this_one_did_not() {
     setup.advance(AFTER * 2);
     let written = setup.written();
     assert_eq!(numbers(&written), [0, 1, 2, 3, 4, 5]);
-    assert!(written[4].1.ends_with("/1/0/5") && written[5].1.ends_with("/2/0/1"), "{written:?}");
+    assert!(
+        written[4].1.ends_with("/1/0/5") && written[5].1.ends_with("/2/0/1"),
+        "{written:?}"
+    );
 }
 
 #[test]
@@ -173,15 +232,25 @@ fn backlog_is_written_slowly_and_evicted_alerts_are_counted() {
         setup.advance(INTERVAL);
         assert_eq!(setup.fallback.sent, ALERTS_MAX as u64);
         setup.advance(AFTER / 3);
-        assert_eq!(numbers(&setup.written()), (lost..300).collect::<Vec<_>>(), "before their deadline");
+        assert_eq!(
+            numbers(&setup.written()),
+            (lost..300).collect::<Vec<_>>(),
+            "before their deadline"
+        );
         lost
     });
     let metrics = recorder.handle().render();
     let lines = [
-        format!("tiercel_agent_fallback_alerts_total{{output=\"file\"}} {}\n", 300 - lost),
+        format!(
+            "tiercel_agent_fallback_alerts_total{{output=\"file\"}} {}\n",
+            300 - lost
+        ),
         format!("tiercel_agent_fallback_alerts_failed_total{{reason=\"missing\"}} {lost}\n"),
     ];
-    assert!(lost > 0 && lines.iter().all(|line| metrics.contains(line)), "{lost} lost: {metrics}");
+    assert!(
+        lost > 0 && lines.iter().all(|line| metrics.contains(line)),
+        "{lost} lost: {metrics}"
+    );
 }
 
 #[test]

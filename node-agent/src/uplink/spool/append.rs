@@ -37,7 +37,10 @@ impl Spool {
         self.has_changed |= !alerts.is_empty();
         for lane in Lane::ALL {
             let mut records = Vec::new();
-            for alert in alerts.iter().filter(|alert| Lane::of(alert.priority) == lane) {
+            for alert in alerts
+                .iter()
+                .filter(|alert| Lane::of(alert.priority) == lane)
+            {
                 self.append_one(lane, alert, &mut records, now);
             }
             self.write(lane, &mut records, now);
@@ -73,7 +76,10 @@ impl Spool {
         }
         let stream = self.current(lane);
         let end = stream.next;
-        let head = stream.segments.back_mut().expect("a segment was just added");
+        let head = stream
+            .segments
+            .back_mut()
+            .expect("a segment was just added");
         if let Err(error) = head.append(records, end) {
             if head.bytes() == 0 {
                 // The file was created for these records. A full disk allows creating files, but not writing to them.
@@ -89,17 +95,22 @@ impl Spool {
 
     fn append_to_memory(&mut self, lane: Lane, records: &[u8], end: Sequence) {
         let mut memory = Segment::in_memory(first_sequence(records));
-        memory.append(records, end).expect("writing to memory does not fail");
+        memory
+            .append(records, end)
+            .expect("writing to memory does not fail");
         self.current(lane).segments.push_back(memory);
     }
 
     fn needs_segment(&mut self, lane: Lane, now: Instant) -> bool {
         let bytes_max = self.segment_bytes_max(lane);
         let retry_due = self.disk_retry_at.is_some_and(|at| now >= at);
-        self.current(lane).segments.back().is_none_or(|head| match head.is_memory() {
-            true => head.bytes() >= MEMORY_SEGMENT_BYTES || retry_due,
-            false => head.bytes() >= bytes_max || head.is_broken(),
-        })
+        self.current(lane)
+            .segments
+            .back()
+            .is_none_or(|head| match head.is_memory() {
+                true => head.bytes() >= MEMORY_SEGMENT_BYTES || retry_due,
+                false => head.bytes() >= bytes_max || head.is_broken(),
+            })
     }
 
     fn add_segment(&mut self, lane: Lane, first: Sequence, now: Instant) {
@@ -114,7 +125,9 @@ impl Spool {
                 Err(error) => self.disk_failed("create a segment in", &error, now),
             }
         }
-        self.current(lane).segments.push_back(Segment::in_memory(first));
+        self.current(lane)
+            .segments
+            .push_back(Segment::in_memory(first));
     }
 
     /// Syncs the lane. All alerts that were appended before survive a power failure.
@@ -155,7 +168,8 @@ impl Spool {
     }
 
     fn segment_bytes_max(&self, lane: Lane) -> u64 {
-        (self.lane_bytes_max(lane) / SEGMENTS_PER_LANE_MIN).clamp(SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX)
+        (self.lane_bytes_max(lane) / SEGMENTS_PER_LANE_MIN)
+            .clamp(SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX)
     }
 }
 
@@ -163,6 +177,8 @@ impl Spool {
 fn first_sequence(records: &[u8]) -> Sequence {
     match record::parse(records) {
         record::Parsed::Record(record) => record.sequence,
-        record::Parsed::Short { .. } | record::Parsed::Damaged => unreachable!("the records were just encoded"),
+        record::Parsed::Short { .. } | record::Parsed::Damaged => {
+            unreachable!("the records were just encoded")
+        }
     }
 }

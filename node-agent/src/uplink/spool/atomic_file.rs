@@ -20,7 +20,12 @@ pub(crate) enum Durability {
 /// Replaces the file. A reader finds either the old or the new content.
 pub(crate) fn replace(path: &Path, bytes: &[u8], durability: Durability) -> io::Result<()> {
     let temporary = path.with_extension("new");
-    let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(FILE_MODE).open(&temporary)?;
+    let mut file = OpenOptions::new()
+        .write(true)
+        .create(true)
+        .truncate(true)
+        .mode(FILE_MODE)
+        .open(&temporary)?;
     file.write_all(bytes)?;
     if durability == Durability::Synced {
         file.sync_all()?;

@@ -44,7 +44,11 @@ pub(super) struct Entry {
 
 impl Entry {
     pub(super) fn new(stream: &Stream) -> Self {
-        let StreamId { spool, generation, lane } = stream.id;
+        let StreamId {
+            spool,
+            generation,
+            lane,
+        } = stream.id;
         let in_memory = stream.segments.iter().filter(|segment| segment.is_memory());
         Self {
             spool,
@@ -53,12 +57,18 @@ impl Entry {
             unacked: stream.unacked,
             next: stream.next,
             skipped: stream.skipped.ranges().cloned().collect(),
-            in_memory: in_memory.map(|segment| (segment.first, segment.end)).collect(),
+            in_memory: in_memory
+                .map(|segment| (segment.first, segment.end))
+                .collect(),
         }
     }
 
     pub(super) fn id(&self) -> StreamId {
-        StreamId { spool: self.spool, generation: self.generation, lane: self.lane }
+        StreamId {
+            spool: self.spool,
+            generation: self.generation,
+            lane: self.lane,
+        }
     }
 }
 
@@ -85,7 +95,11 @@ impl CheckpointFile {
         if let Err(error) = &reserve {
             tracing::warn!(%error, "failed to allocate reserve of spool checkpoint, alerts lost on a full disk may not be reported");
         }
-        Self { path: directory.join("checkpoint"), reserve: reserve.ok(), is_reserve_used: true }
+        Self {
+            path: directory.join("checkpoint"),
+            reserve: reserve.ok(),
+            is_reserve_used: true,
+        }
     }
 
     /// Reads the checkpoint. A missing or damaged file counts as empty.
@@ -110,10 +124,16 @@ impl CheckpointFile {
     }
 
     /// Replaces the checkpoint. If that fails, writes it to the reserve, and returns the error nevertheless.
-    pub(super) fn write(&mut self, checkpoint: &Checkpoint, durability: Durability) -> io::Result<()> {
+    pub(super) fn write(
+        &mut self,
+        checkpoint: &Checkpoint,
+        durability: Durability,
+    ) -> io::Result<()> {
         let mut body = postcard::to_stdvec(checkpoint).map_err(io::Error::other)?;
         let written = atomic_file::replace(&self.path, &encode(&body), durability);
-        let Some(reserve) = &self.reserve else { return written };
+        let Some(reserve) = &self.reserve else {
+            return written;
+        };
         if written.is_err() && body.len() <= RESERVE_BYTES - HEADER_BYTES {
             // The decoder ignores the zeros at the end.
             body.resize(RESERVE_BYTES - HEADER_BYTES, 0);
@@ -129,7 +149,13 @@ impl CheckpointFile {
 
 /// Opens the reserve, and allocates it if it is new: overwriting a file needs no free space.
 fn open_reserve(path: &Path) -> io::Result<File> {
-    let file = OpenOptions::new().read(true).write(true).create(true).truncate(false).mode(FILE_MODE).open(path)?;
+    let file = OpenOptions::new()
+        .read(true)
+        .write(true)
+        .create(true)
+        .truncate(false)
+        .mode(FILE_MODE)
+        .open(path)?;
     if file.metadata()?.len() < RESERVE_BYTES as u64 {
         file.write_all_at(&vec![0; RESERVE_BYTES], 0)?;
     }

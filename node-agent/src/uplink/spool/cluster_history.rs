@@ -22,20 +22,33 @@ impl ClusterHistory {
     pub(super) fn in_directory(directory: &Path) -> Self {
         let path = directory.join("cluster");
         let text = fs::read_to_string(&path).unwrap_or_default();
-        Self { path, clusters: text.lines().map(str::to_owned).collect() }
+        Self {
+            path,
+            clusters: text.lines().map(str::to_owned).collect(),
+        }
     }
 
     pub(super) fn is_replaced(&self, cluster: &str) -> bool {
-        self.clusters.iter().skip(1).any(|replaced| replaced == cluster)
+        self.clusters
+            .iter()
+            .skip(1)
+            .any(|replaced| replaced == cluster)
     }
 
     /// Sets the current cluster.
     pub(super) fn update(&mut self, cluster: &str, ancestors: &[String]) -> io::Result<()> {
-        let clusters: Vec<String> = [cluster.to_owned()].into_iter().chain(ancestors.iter().cloned()).collect();
+        let clusters: Vec<String> = [cluster.to_owned()]
+            .into_iter()
+            .chain(ancestors.iter().cloned())
+            .collect();
         if clusters == self.clusters {
             return Ok(());
         }
         self.clusters = clusters;
-        atomic_file::replace(&self.path, (self.clusters.join("\n") + "\n").as_bytes(), Durability::Synced)
+        atomic_file::replace(
+            &self.path,
+            (self.clusters.join("\n") + "\n").as_bytes(),
+            Durability::Synced,
+        )
     }
 }

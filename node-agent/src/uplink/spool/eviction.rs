@@ -21,7 +21,8 @@ impl Spool {
         let quota = self.lane_bytes_max(lane);
         while self.lane_bytes(lane, Segment::disk_bytes) > quota
             && self.evict_oldest(lane, SkipReason::OverQuota, |segment| !segment.is_memory())
-        {}
+        {
+        }
         while self.lane_bytes(lane, Segment::memory_bytes) > MEMORY_BYTES_MAX
             && self.evict_oldest(lane, SkipReason::DiskFailed, Segment::is_memory)
         {}
@@ -31,21 +32,38 @@ impl Spool {
     /// the reason that the disk failed. Otherwise the next run would report them as damaged.
     pub fn save_memory(&mut self) {
         for lane in Lane::ALL {
-            let stream = self.lanes[lane.index()].back_mut().expect("every lane has the stream of this run");
-            for segment in stream.segments.iter_mut().filter(|segment| segment.is_memory()) {
+            let stream = self.lanes[lane.index()]
+                .back_mut()
+                .expect("every lane has the stream of this run");
+            for segment in stream
+                .segments
+                .iter_mut()
+                .filter(|segment| segment.is_memory())
+            {
                 match segment.save(&self.options.directory, stream.id) {
                     Ok(()) => self.has_unsynced_names = true,
-                    Err(error) => tracing::warn!(%error, %lane, "failed to write alerts in memory to disk"),
+                    Err(error) => {
+                        tracing::warn!(%error, %lane, "failed to write alerts in memory to disk")
+                    }
                 }
             }
             while self.evict_oldest(lane, SkipReason::DiskFailed, Segment::is_memory) {}
         }
     }
 
-    fn evict_oldest(&mut self, lane: Lane, reason: SkipReason, eligible: fn(&Segment) -> bool) -> bool {
+    fn evict_oldest(
+        &mut self,
+        lane: Lane,
+        reason: SkipReason,
+        eligible: fn(&Segment) -> bool,
+    ) -> bool {
         let streams = self.lanes[lane.index()].iter_mut();
-        let oldest = streams.filter_map(|stream| Some((stream.oldest(eligible)?, stream))).next();
-        let Some((segment, dropped)) = oldest.and_then(|(index, stream)| stream.evict(index, reason)) else {
+        let oldest = streams
+            .filter_map(|stream| Some((stream.oldest(eligible)?, stream)))
+            .next();
+        let Some((segment, dropped)) =
+            oldest.and_then(|(index, stream)| stream.evict(index, reason))
+        else {
             return false;
         };
         self.count_skipped(reason, dropped);
@@ -63,7 +81,11 @@ impl Spool {
     }
 
     fn lane_bytes(&self, lane: Lane, size: fn(&Segment) -> u64) -> u64 {
-        self.lanes[lane.index()].iter().flat_map(|stream| &stream.segments).map(size).sum()
+        self.lanes[lane.index()]
+            .iter()
+            .flat_map(|stream| &stream.segments)
+            .map(size)
+            .sum()
     }
 
     pub(super) fn lane_bytes_max(&self, lane: Lane) -> u64 {

@@ -17,13 +17,18 @@ pub struct FallbackBatch {
 impl Spool {
     /// Returns the sequence of the next critical alert.
     pub fn next_critical(&self) -> Sequence {
-        self.lanes[Lane::Critical.index()].back().expect("every lane has the stream of this run").next
+        self.lanes[Lane::Critical.index()]
+            .back()
+            .expect("every lane has the stream of this run")
+            .next
     }
 
     /// Returns whether there is an unacked critical alert of an earlier run, or of this run before the sequence `end`.
     pub fn has_unacked_critical(&self, end: Sequence) -> bool {
         let end = self.end_of_critical(end);
-        self.lanes[Lane::Critical.index()].iter().any(|stream| stream.unacked < end(stream))
+        self.lanes[Lane::Critical.index()]
+            .iter()
+            .any(|stream| stream.unacked < end(stream))
     }
 
     /// Returns the next unacked critical alerts of earlier runs, then those of this run before the sequence `end`.
@@ -48,7 +53,17 @@ impl Spool {
     }
 
     fn end_of_critical(&self, end: Sequence) -> impl Fn(&Stream) -> Sequence + use<> {
-        let current = StreamId { spool: self.claim.id, generation: self.claim.generation, lane: Lane::Critical };
-        move |stream| if stream.id == current { end } else { stream.next }
+        let current = StreamId {
+            spool: self.claim.id,
+            generation: self.claim.generation,
+            lane: Lane::Critical,
+        };
+        move |stream| {
+            if stream.id == current {
+                end
+            } else {
+                stream.next
+            }
+        }
     }
 }

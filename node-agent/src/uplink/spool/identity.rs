@@ -32,7 +32,10 @@ impl Claim {
     /// this run then uses a random spool ID that no other run has.
     pub(super) fn new(directory: &Path) -> Result<Self, SpoolError> {
         let failed = |operation| SpoolError::io(operation, directory);
-        let created = DirBuilder::new().recursive(true).mode(DIRECTORY_MODE).create(directory);
+        let created = DirBuilder::new()
+            .recursive(true)
+            .mode(DIRECTORY_MODE)
+            .create(directory);
         created.map_err(failed("create"))?;
         let lock = lock(directory)?;
         let identity = renew(&directory.join(IDENTITY_FILE), machine_id()).unwrap_or_else(|error| {
@@ -40,17 +43,28 @@ impl Claim {
             tracing::error!(%error, %directory, "failed to write spool identity, using a temporary one for this run");
             Identity::new(None)
         });
-        Ok(Self { id: identity.id, generation: identity.generation, _lock: lock })
+        Ok(Self {
+            id: identity.id,
+            generation: identity.generation,
+            _lock: lock,
+        })
     }
 }
 
 fn lock(directory: &Path) -> Result<Flock<File>, SpoolError> {
     let path = directory.join(LOCK_FILE);
-    let file = OpenOptions::new().write(true).create(true).truncate(false).mode(atomic_file::FILE_MODE).open(path);
+    let file = OpenOptions::new()
+        .write(true)
+        .create(true)
+        .truncate(false)
+        .mode(atomic_file::FILE_MODE)
+        .open(path);
     let file = file.map_err(SpoolError::io("open the lock of", directory))?;
     Flock::lock(file, FlockArg::LockExclusiveNonblock).map_err(|(_, errno)| {
         if errno == Errno::EWOULDBLOCK {
-            SpoolError::Busy { directory: directory.to_owned() }
+            SpoolError::Busy {
+                directory: directory.to_owned(),
+            }
         } else {
             SpoolError::io("lock", directory)(errno.into())
         }
@@ -68,7 +82,11 @@ struct Identity {
 
 impl Identity {
     fn new(machine: Option<String>) -> Self {
-        Self { id: SpoolId::random(), generation: Generation(1), machine }
+        Self {
+            id: SpoolId::random(),
+            generation: Generation(1),
+            machine,
+        }
     }
 }
 
@@ -81,7 +99,11 @@ fn machine_id() -> Option<String> {
 /// Writes and returns the identity for this run.
 fn renew(path: &Path, machine: Option<String>) -> std::io::Result<Identity> {
     let identity = next(path, machine);
-    let Identity { id, generation, machine } = &identity;
+    let Identity {
+        id,
+        generation,
+        machine,
+    } = &identity;
     let mut text = format!("tiercel spool 1\nid {id}\ngeneration {generation}\n");
     if let Some(machine) = machine {
         text += &format!("machine {machine}\n");
@@ -94,7 +116,9 @@ fn renew(path: &Path, machine: Option<String>) -> std::io::Result<Identity> {
 /// from another machine. Two machines with the same ID would assign the same sequences to different alerts, and the cluster
 /// would take one of them for a retransmission. Alerts of earlier runs keep the ID in their file names.
 fn next(path: &Path, machine: Option<String>) -> Identity {
-    let Ok(text) = fs::read_to_string(path) else { return Identity::new(machine) };
+    let Ok(text) = fs::read_to_string(path) else {
+        return Identity::new(machine);
+    };
     let Some(known) = parse(&text).filter(|known| known.generation.0 < u32::MAX) else {
         tracing::warn!(file = %path.display(), "spool identity is damaged, creating a new one");
         return Identity::new(machine);
@@ -103,7 +127,11 @@ fn next(path: &Path, machine: Option<String>) -> Identity {
         tracing::warn!(file = %path.display(), "spool was copied from another machine, creating a new identity");
         return Identity::new(machine);
     }
-    Identity { id: known.id, generation: Generation(known.generation.0 + 1), machine: machine.or(known.machine) }
+    Identity {
+        id: known.id,
+        generation: Generation(known.generation.0 + 1),
+        machine: machine.or(known.machine),
+    }
 }
 
 fn parse(text: &str) -> Option<Identity> {
@@ -117,7 +145,11 @@ fn parse(text: &str) -> Option<Identity> {
         Some(line) => Some(line.strip_prefix("machine ")?.to_owned()),
         None => None,
     };
-    lines.next().is_none().then_some(Identity { id, generation, machine })
+    lines.next().is_none().then_some(Identity {
+        id,
+        generation,
+        machine,
+    })
 }
 
 #[cfg(test)]
@@ -136,7 +168,11 @@ mod tests {
         let copied = renew(&copy, on("two")).unwrap();
         assert_eq!((second.id, second.generation), (first.id, Generation(2)));
         assert_ne!(copied.id, first.id);
-        assert_eq!(renew(&copy, on("two")).unwrap().id, copied.id, "the new ID is permanent");
+        assert_eq!(
+            renew(&copy, on("two")).unwrap().id,
+            copied.id,
+            "the new ID is permanent"
+        );
     }
 
     #[test]
@@ -144,9 +180,14 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("identity");
         let first = renew(&path, None).unwrap();
-        for (generation, machine) in (2..).zip([None, Some("one".to_owned()), None, Some("one".to_owned())]) {
+        for (generation, machine) in
+            (2..).zip([None, Some("one".to_owned()), None, Some("one".to_owned())])
+        {
             let next = renew(&path, machine).unwrap();
-            assert_eq!((next.id, next.generation), (first.id, Generation(generation)));
+            assert_eq!(
+                (next.id, next.generation),
+                (first.id, Generation(generation))
+            );
         }
     }
 }

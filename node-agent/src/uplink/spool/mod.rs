@@ -76,7 +76,11 @@ pub enum SpoolError {
 impl SpoolError {
     fn io(operation: &'static str, directory: &Path) -> impl FnOnce(io::Error) -> Self {
         let directory = directory.to_owned();
-        move |source| Self::Io { operation, directory, source }
+        move |source| Self::Io {
+            operation,
+            directory,
+            source,
+        }
     }
 }
 
@@ -140,21 +144,35 @@ impl Spool {
         let lost = recovery.lost_in_memory;
         let counts = SpoolCounts {
             recovered: recovery.pending() + lost,
-            skipped: (lost > 0).then_some((SkipReason::DiskFailed, lost)).into_iter().collect(),
+            skipped: (lost > 0)
+                .then_some((SkipReason::DiskFailed, lost))
+                .into_iter()
+                .collect(),
             torn_bytes: recovery.torn_bytes,
             ..SpoolCounts::default()
         };
         let mut lanes = recovery.streams;
         for lane in Lane::ALL {
-            let id = StreamId { spool: claim.id, generation: claim.generation, lane };
-            lanes[lane.index()].push_back(Stream::new(id, Sequence::FIRST, SkippedRanges::default()));
+            let id = StreamId {
+                spool: claim.id,
+                generation: claim.generation,
+                lane,
+            };
+            lanes[lane.index()].push_back(Stream::new(
+                id,
+                Sequence::FIRST,
+                SkippedRanges::default(),
+            ));
         }
         tracing::info!(
             directory = %options.directory.display(), spool = %claim.id, generation = %claim.generation,
             recovered = counts.recovered, torn_bytes = counts.torn_bytes, "opened spool"
         );
         if lost > 0 {
-            tracing::error!(alerts = lost, "alerts were lost: the agent was killed while it could not write the spool");
+            tracing::error!(
+                alerts = lost,
+                "alerts were lost: the agent was killed while it could not write the spool"
+            );
         }
         Ok(Self {
             cluster_history: ClusterHistory::in_directory(&options.directory),
@@ -184,14 +202,18 @@ impl Spool {
 
     /// Returns whether the lane has unsent alerts that can be read now.
     pub fn has_unsent(&self, lane: Lane, now: Instant) -> bool {
-        let first = self.lanes[lane.index()].iter().find(|stream| stream.has_unsent());
+        let first = self.lanes[lane.index()]
+            .iter()
+            .find(|stream| stream.has_unsent());
         first.is_some_and(|stream| stream.may_read(now))
     }
 
     /// Returns the next items of the lane, those of earlier runs first. Returns `None` if there are none, or if the disk
     /// fails.
     pub fn next_batch(&mut self, lane: Lane, limits: BatchLimits, now: Instant) -> Option<Batch> {
-        let first = self.lanes[lane.index()].iter_mut().find(|stream| stream.has_unsent());
+        let first = self.lanes[lane.index()]
+            .iter_mut()
+            .find(|stream| stream.has_unsent());
         let stream = first.filter(|stream| stream.may_read(now))?;
         let (batch, damaged) = stream.next_batch(limits, now);
         self.count_skipped(SkipReason::Damaged, damaged);
@@ -200,8 +222,11 @@ impl Spool {
 
     /// Marks the stream as acked up to and including the sequence.
     pub fn ack(&mut self, stream: StreamId, through: Sequence) {
-        let is_current = self.claim.generation == stream.generation && self.claim.id == stream.spool;
-        let Some(found) = self.stream_mut(stream) else { return };
+        let is_current =
+            self.claim.generation == stream.generation && self.claim.id == stream.spool;
+        let Some(found) = self.stream_mut(stream) else {
+            return;
+        };
         let result = found.ack(through.plus(1), is_current);
         self.settled.extend(result.segments);
         self.counts.acked += result.alerts;
@@ -252,7 +277,11 @@ impl Spool {
             return;
         }
         // Before a segment is deleted, the checkpoint must survive a power failure: an older one would expect the segment.
-        let durability = if self.settled.is_empty() { Durability::Cached } else { Durability::Synced };
+        let durability = if self.settled.is_empty() {
+            Durability::Cached
+        } else {
+            Durability::Synced
+        };
         let checkpoint = self.to_checkpoint();
         let written = self.checkpoint_file.write(&checkpoint, durability);
         // An old checkpoint causes only retransmissions. So segments are deleted in any case, because disk space is needed.
@@ -286,13 +315,20 @@ impl Spool {
 
     fn to_checkpoint(&self) -> Checkpoint {
         let entries = self.lanes.iter().flatten().map(Entry::new).collect();
-        Checkpoint { entries, fallback: self.fallback_written }
+        Checkpoint {
+            entries,
+            fallback: self.fallback_written,
+        }
     }
 
     /// Returns the counters.
     pub fn counts(&self) -> SpoolCounts {
         let streams = || self.lanes.iter().flatten();
-        let segments = || streams().flat_map(|stream| &stream.segments).chain(&self.settled);
+        let segments = || {
+            streams()
+                .flat_map(|stream| &stream.segments)
+                .chain(&self.settled)
+        };
         SpoolCounts {
             pending: streams().map(Stream::pending).sum(),
             disk_bytes: segments().map(Segment::disk_bytes).sum(),
@@ -309,10 +345,14 @@ impl Spool {
     }
 
     fn current(&mut self, lane: Lane) -> &mut Stream {
-        self.lanes[lane.index()].back_mut().expect("every lane has the stream of this run")
+        self.lanes[lane.index()]
+            .back_mut()
+            .expect("every lane has the stream of this run")
     }
 
     fn stream_mut(&mut self, id: StreamId) -> Option<&mut Stream> {
-        self.lanes[id.lane.index()].iter_mut().find(|stream| stream.id == id)
+        self.lanes[id.lane.index()]
+            .iter_mut()
+            .find(|stream| stream.id == id)
     }
 }

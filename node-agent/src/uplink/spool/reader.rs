@@ -44,9 +44,16 @@ pub(super) struct Reader {
 }
 
 enum Step {
-    Found { alert: Option<v1::Alert>, length: usize },
-    Earlier { length: usize },
-    Gap { until: Sequence },
+    Found {
+        alert: Option<v1::Alert>,
+        length: usize,
+    },
+    Earlier {
+        length: usize,
+    },
+    Gap {
+        until: Sequence,
+    },
     ReadOn,
     Search,
 }
@@ -60,7 +67,10 @@ impl Reader {
                 Step::Found { alert, length } => {
                     self.set_position(segment, position.offset + length as u64, sequence.plus(1));
                     return Ok(match alert {
-                        Some(alert) => Found::Alert { alert, bytes: length },
+                        Some(alert) => Found::Alert {
+                            alert,
+                            bytes: length,
+                        },
                         None => Found::GapUntil(sequence.plus(1)),
                     });
                 }
@@ -84,12 +94,22 @@ impl Reader {
 
     /// Returns the position after the last read alert, or the start of the segment.
     fn start(&self, segment: &Segment, sequence: Sequence) -> Position {
-        let known = self.position.filter(|position| position.segment == segment.first && position.sequence <= sequence);
-        known.unwrap_or(Position { segment: segment.first, offset: 0, sequence: segment.first })
+        let known = self
+            .position
+            .filter(|position| position.segment == segment.first && position.sequence <= sequence);
+        known.unwrap_or(Position {
+            segment: segment.first,
+            offset: 0,
+            sequence: segment.first,
+        })
     }
 
     fn set_position(&mut self, segment: &Segment, offset: u64, sequence: Sequence) {
-        self.position = Some(Position { segment: segment.first, offset, sequence });
+        self.position = Some(Position {
+            segment: segment.first,
+            offset,
+            sequence,
+        });
         if offset >= segment.bytes() {
             self.window = None;
         }
@@ -98,21 +118,36 @@ impl Reader {
     fn step(&mut self, segment: &Segment, offset: u64, sequence: Sequence) -> io::Result<Step> {
         let bytes = self.window_at(segment, offset)?;
         Ok(match record::parse(bytes) {
-            Parsed::Record(record) if record.sequence < sequence => Step::Earlier { length: record.length() },
-            Parsed::Record(record) if record.sequence > sequence => Step::Gap { until: record.sequence },
-            Parsed::Record(record) => {
-                Step::Found { alert: v1::Alert::decode(record.payload).ok(), length: record.length() }
-            }
+            Parsed::Record(record) if record.sequence < sequence => Step::Earlier {
+                length: record.length(),
+            },
+            Parsed::Record(record) if record.sequence > sequence => Step::Gap {
+                until: record.sequence,
+            },
+            Parsed::Record(record) => Step::Found {
+                alert: v1::Alert::decode(record.payload).ok(),
+                length: record.length(),
+            },
             Parsed::Short { needed } if offset + needed as u64 <= segment.bytes() => Step::ReadOn,
             Parsed::Short { .. } | Parsed::Damaged => Step::Search,
         })
     }
 
     fn window_at(&mut self, segment: &Segment, offset: u64) -> io::Result<&[u8]> {
-        let start = self.window.as_ref().and_then(|window| window.index_of(segment, offset));
+        let start = self
+            .window
+            .as_ref()
+            .and_then(|window| window.index_of(segment, offset));
         let (window, start) = match (self.window.take(), start) {
             (Some(window), Some(start)) => (window, start),
-            (_, _) => (Window { segment: segment.first, offset, bytes: segment.read(offset, WINDOW_BYTES)? }, 0),
+            (_, _) => (
+                Window {
+                    segment: segment.first,
+                    offset,
+                    bytes: segment.read(offset, WINDOW_BYTES)?,
+                },
+                0,
+            ),
         };
         Ok(&self.window.insert(window).bytes[start..])
     }

@@ -49,7 +49,9 @@ pub(super) fn encode(sequence: Sequence, payload: &[u8], buffer: &mut Vec<u8>) {
 /// Reads the record at the start of the bytes.
 pub(super) fn parse(bytes: &[u8]) -> Parsed<'_> {
     let Some((header, rest)) = bytes.split_first_chunk::<HEADER_BYTES>() else {
-        return Parsed::Short { needed: HEADER_BYTES };
+        return Parsed::Short {
+            needed: HEADER_BYTES,
+        };
     };
     let (length, expected, sequence) = fields(header);
     let size = usize::try_from(length).unwrap_or(usize::MAX);
@@ -57,9 +59,14 @@ pub(super) fn parse(bytes: &[u8]) -> Parsed<'_> {
         return Parsed::Damaged;
     }
     match rest.get(..size) {
-        None => Parsed::Short { needed: HEADER_BYTES + size },
+        None => Parsed::Short {
+            needed: HEADER_BYTES + size,
+        },
         Some(payload) if checksum(length, sequence, payload) == expected => {
-            Parsed::Record(Record { sequence: Sequence(sequence), payload })
+            Parsed::Record(Record {
+                sequence: Sequence(sequence),
+                payload,
+            })
         }
         Some(_) => Parsed::Damaged,
     }
@@ -67,7 +74,11 @@ pub(super) fn parse(bytes: &[u8]) -> Parsed<'_> {
 
 /// Searches for the next valid record at or after `from` whose sequence is in the range. Returns its offset. A checksum is
 /// computed only where the sequence is plausible, so the search costs about one pass over the bytes.
-pub(super) fn find(bytes: &[u8], from: usize, sequences: std::ops::Range<Sequence>) -> Option<(usize, Record<'_>)> {
+pub(super) fn find(
+    bytes: &[u8],
+    from: usize,
+    sequences: std::ops::Range<Sequence>,
+) -> Option<(usize, Record<'_>)> {
     (from..bytes.len().saturating_sub(HEADER_BYTES)).find_map(|start| {
         let header = bytes[start..].first_chunk::<HEADER_BYTES>()?;
         let (_, _, sequence) = fields(header);
@@ -84,12 +95,19 @@ pub(super) fn find(bytes: &[u8], from: usize, sequences: std::ops::Range<Sequenc
 /// Returns the length according to the header at the start of the bytes, which may be damaged.
 pub(super) fn claimed_length(bytes: &[u8]) -> Option<usize> {
     let (length, _, _) = fields(bytes.first_chunk()?);
-    usize::try_from(length).ok().filter(|length| *length > 0).map(|length| HEADER_BYTES + length)
+    usize::try_from(length)
+        .ok()
+        .filter(|length| *length > 0)
+        .map(|length| HEADER_BYTES + length)
 }
 
 fn fields(header: &[u8; HEADER_BYTES]) -> (u32, u32, u64) {
     let [a, b, c, d, e, f, g, h, sequence @ ..] = *header;
-    (u32::from_le_bytes([a, b, c, d]), u32::from_le_bytes([e, f, g, h]), u64::from_le_bytes(sequence))
+    (
+        u32::from_le_bytes([a, b, c, d]),
+        u32::from_le_bytes([e, f, g, h]),
+        u64::from_le_bytes(sequence),
+    )
 }
 
 fn checksum(length: u32, sequence: u64, payload: &[u8]) -> u32 {
@@ -107,7 +125,11 @@ mod tests {
     fn three() -> Vec<u8> {
         let mut bytes = Vec::new();
         for sequence in 5..8 {
-            encode(Sequence(sequence), format!("payload {sequence}").as_bytes(), &mut bytes);
+            encode(
+                Sequence(sequence),
+                format!("payload {sequence}").as_bytes(),
+                &mut bytes,
+            );
         }
         bytes
     }
@@ -115,7 +137,10 @@ mod tests {
     #[test]
     fn record_is_read_back() {
         let bytes = three();
-        let expected = Record { sequence: Sequence(5), payload: b"payload 5" };
+        let expected = Record {
+            sequence: Sequence(5),
+            payload: b"payload 5",
+        };
         assert_eq!(parse(&bytes), Parsed::Record(expected));
         assert_eq!(expected.length(), 25);
     }
@@ -127,7 +152,10 @@ mod tests {
             let mut flipped = bytes.clone();
             flipped[bit / 8] ^= 1 << (bit % 8);
             let parsed = parse(&flipped);
-            assert!(!matches!(parsed, Parsed::Record(_)), "bit {bit}: {parsed:?}");
+            assert!(
+                !matches!(parsed, Parsed::Record(_)),
+                "bit {bit}: {parsed:?}"
+            );
             let (start, next) = find(&flipped, 1, Sequence(6)..Sequence(8)).unwrap();
             assert_eq!((start, next.sequence), (25, Sequence(6)), "bit {bit}");
         }
@@ -137,7 +165,10 @@ mod tests {
     fn truncated_record_is_short() {
         let bytes = three();
         for length in 0..25 {
-            assert!(matches!(parse(&bytes[..length]), Parsed::Short { .. }), "{length}");
+            assert!(
+                matches!(parse(&bytes[..length]), Parsed::Short { .. }),
+                "{length}"
+            );
         }
     }
 

@@ -29,15 +29,25 @@ pub(super) struct Recovery {
 }
 
 /// Reads the directory. Segments that cannot be read become gaps, which are reported to the cluster in their order.
-pub(super) fn recover(directory: &Path, file: &CheckpointFile, own: SpoolId) -> Result<Recovery, SpoolError> {
+pub(super) fn recover(
+    directory: &Path,
+    file: &CheckpointFile,
+    own: SpoolId,
+) -> Result<Recovery, SpoolError> {
     let Checkpoint { entries, fallback } = file.read();
-    let mut entries: BTreeMap<StreamId, Entry> = entries.into_iter().map(|entry| (entry.id(), entry)).collect();
+    let mut entries: BTreeMap<StreamId, Entry> = entries
+        .into_iter()
+        .map(|entry| (entry.id(), entry))
+        .collect();
     let mut files = segment_files(directory).map_err(SpoolError::io("list", directory))?;
     let mut ids: Vec<StreamId> = entries.keys().chain(files.keys()).copied().collect();
     // Streams with another spool ID are older than all streams with the current one.
     ids.sort_by_key(|id| (id.spool == own, id.spool, id.generation, id.lane));
     ids.dedup();
-    let mut recovery = Recovery { fallback_written: fallback, ..Recovery::default() };
+    let mut recovery = Recovery {
+        fallback_written: fallback,
+        ..Recovery::default()
+    };
     for id in ids {
         let files = files.remove(&id).unwrap_or_default();
         recovery.add(id, entries.remove(&id), files);
@@ -68,20 +78,32 @@ impl Recovery {
                 in_memory = entry.in_memory;
                 // These were written to files before the run ended.
                 in_memory.retain(|(first, _)| !files.contains_key(first));
-                let mut stream = Stream::new(id, entry.unacked, SkippedRanges::from_ranges(entry.skipped));
+                let mut stream =
+                    Stream::new(id, entry.unacked, SkippedRanges::from_ranges(entry.skipped));
                 stream.next = entry.next.max(entry.unacked);
                 stream
             }
             // Without a checkpoint, everything before the oldest segment was acked: a gap would have been stored in it.
-            None => Stream::new(id, oldest.unwrap_or(Sequence::FIRST), SkippedRanges::default()),
+            None => Stream::new(
+                id,
+                oldest.unwrap_or(Sequence::FIRST),
+                SkippedRanges::default(),
+            ),
         };
         for (first, path) in files {
-            let Some(segment) = self.open(path, first) else { continue };
+            let Some(segment) = self.open(path, first) else {
+                continue;
+            };
             stream.next = stream.next.max(segment.end);
-            if is_settled(&stream, &segment) { self.settled.push(segment) } else { stream.segments.push_back(segment) }
+            if is_settled(&stream, &segment) {
+                self.settled.push(segment)
+            } else {
+                stream.segments.push_back(segment)
+            }
         }
         for (first, end) in in_memory {
-            self.lost_in_memory += stream.skip(first.max(stream.unacked), end, SkipReason::DiskFailed);
+            self.lost_in_memory +=
+                stream.skip(first.max(stream.unacked), end, SkipReason::DiskFailed);
         }
         stream.fallback_next = self.fallback_next(&stream);
         if !stream.is_settled() {
@@ -92,7 +114,9 @@ impl Recovery {
     /// Returns the first sequence that was not written to the fallback output. Streams are written in their order, so the
     /// last written alert determines this for all of them.
     fn fallback_next(&self, stream: &Stream) -> Sequence {
-        let written = self.fallback_written.filter(|id| (id.spool, id.lane) == (stream.id.spool, stream.id.lane));
+        let written = self
+            .fallback_written
+            .filter(|id| (id.spool, id.lane) == (stream.id.spool, stream.id.lane));
         match written {
             Some(written) if written.generation > stream.id.generation => stream.next,
             Some(written) if written.generation == stream.id.generation => written.sequence.plus(1),
@@ -115,7 +139,11 @@ impl Recovery {
 
     /// Returns the number of unacked alerts.
     pub(super) fn pending(&self) -> u64 {
-        Lane::ALL.iter().flat_map(|lane| &self.streams[lane.index()]).map(Stream::pending).sum()
+        Lane::ALL
+            .iter()
+            .flat_map(|lane| &self.streams[lane.index()])
+            .map(Stream::pending)
+            .sum()
     }
 }
 
@@ -123,5 +151,8 @@ impl Recovery {
 /// killed after it wrote the checkpoint and before it deleted the file.
 fn is_settled(stream: &Stream, segment: &Segment) -> bool {
     segment.end <= stream.unacked
-        || stream.skipped.at(segment.first.max(stream.unacked)).is_some_and(|range| range.end() >= segment.end)
+        || stream
+            .skipped
+            .at(segment.first.max(stream.unacked))
+            .is_some_and(|range| range.end() >= segment.end)
 }

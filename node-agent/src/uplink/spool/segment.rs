@@ -26,7 +26,13 @@ pub struct StreamId {
 
 impl std::fmt::Display for StreamId {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(formatter, "{}/{}/{}", self.spool, self.generation, self.lane.number())
+        write!(
+            formatter,
+            "{}/{}/{}",
+            self.spool,
+            self.generation,
+            self.lane.number()
+        )
     }
 }
 
@@ -34,7 +40,11 @@ impl std::fmt::Display for StreamId {
 #[derive(Debug)]
 enum Store {
     /// On disk. The file is open while it is appended to or has unsynced records.
-    Disk { path: PathBuf, file: Option<File>, state: State },
+    Disk {
+        path: PathBuf,
+        file: Option<File>,
+        state: State,
+    },
     /// In memory, because the disk failed.
     Memory(Vec<u8>),
 }
@@ -63,13 +73,32 @@ impl Segment {
     /// Creates a file. Its name contains the stream and the first sequence.
     pub(super) fn create(directory: &Path, stream: StreamId, first: Sequence) -> io::Result<Self> {
         let path = directory.join(file_name(stream, first));
-        let file = OpenOptions::new().append(true).read(true).create_new(true).mode(FILE_MODE).open(&path)?;
-        Ok(Self { first, end: first, bytes: 0, store: Store::Disk { path, file: Some(file), state: State::Synced } })
+        let file = OpenOptions::new()
+            .append(true)
+            .read(true)
+            .create_new(true)
+            .mode(FILE_MODE)
+            .open(&path)?;
+        Ok(Self {
+            first,
+            end: first,
+            bytes: 0,
+            store: Store::Disk {
+                path,
+                file: Some(file),
+                state: State::Synced,
+            },
+        })
     }
 
     /// Creates a segment in memory, in place of a file.
     pub(super) fn in_memory(first: Sequence) -> Self {
-        Self { first, end: first, bytes: 0, store: Store::Memory(Vec::new()) }
+        Self {
+            first,
+            end: first,
+            bytes: 0,
+            store: Store::Memory(Vec::new()),
+        }
     }
 
     /// Opens a file of an earlier run and checks all records. Truncates an incomplete record at the end, and returns the
@@ -79,7 +108,10 @@ impl Segment {
         let scan = scan(&bytes, first);
         let torn_bytes = bytes.len() - scan.length;
         if torn_bytes > 0 {
-            OpenOptions::new().write(true).open(&path)?.set_len(scan.length as u64)?;
+            OpenOptions::new()
+                .write(true)
+                .open(&path)?
+                .set_len(scan.length as u64)?;
         }
         // The earlier run may have been killed before it synced the file.
         if let Err(error) = File::open(&path).and_then(|file| file.sync_data()) {
@@ -89,7 +121,11 @@ impl Segment {
             first,
             end: scan.end,
             bytes: scan.length as u64,
-            store: Store::Disk { path, file: None, state: State::Synced },
+            store: Store::Disk {
+                path,
+                file: None,
+                state: State::Synced,
+            },
         };
         Ok((segment, torn_bytes as u64))
     }
@@ -99,7 +135,9 @@ impl Segment {
         match &mut self.store {
             Store::Memory(bytes) => bytes.extend_from_slice(records),
             Store::Disk { file, state, .. } => {
-                let file = file.as_mut().expect("the file of the newest segment is open");
+                let file = file
+                    .as_mut()
+                    .expect("the file of the newest segment is open");
                 if let Err(error) = file.write_all(records) {
                     // Removes records that were written before the error, because they will be stored elsewhere.
                     drop(file.set_len(self.bytes));
@@ -115,7 +153,9 @@ impl Segment {
 
     /// Moves the records from memory to a file. After an error the segment is unchanged.
     pub(super) fn save(&mut self, directory: &Path, stream: StreamId) -> io::Result<()> {
-        let Store::Memory(bytes) = &self.store else { return Ok(()) };
+        let Store::Memory(bytes) = &self.store else {
+            return Ok(());
+        };
         let mut saved = Self::create(directory, stream, self.first)?;
         if let Err(error) = saved.append(bytes, self.end).and_then(|()| saved.sync()) {
             saved.delete()?;
@@ -128,7 +168,11 @@ impl Segment {
     /// Syncs the file. Returns whether there were unsynced records.
     pub(super) fn sync(&mut self) -> io::Result<bool> {
         match &mut self.store {
-            Store::Disk { file: Some(file), state: state @ State::Unsynced, .. } => {
+            Store::Disk {
+                file: Some(file),
+                state: state @ State::Unsynced,
+                ..
+            } => {
                 *state = State::Broken;
                 file.sync_data()?;
                 *state = State::Synced;
@@ -140,14 +184,25 @@ impl Segment {
 
     /// Closes the file after the last append, unless it has unsynced records.
     pub(super) fn close(&mut self) {
-        if let Store::Disk { file, state: State::Synced | State::Broken, .. } = &mut self.store {
+        if let Store::Disk {
+            file,
+            state: State::Synced | State::Broken,
+            ..
+        } = &mut self.store
+        {
             *file = None;
         }
     }
 
     /// Returns whether a sync has failed, so that nothing may be appended.
     pub(super) fn is_broken(&self) -> bool {
-        matches!(self.store, Store::Disk { state: State::Broken, .. })
+        matches!(
+            self.store,
+            Store::Disk {
+                state: State::Broken,
+                ..
+            }
+        )
     }
 
     /// Reads at most `length_max` bytes from the offset on.
@@ -156,7 +211,9 @@ impl Segment {
         let length = left.min(length_max);
         match &self.store {
             Store::Memory(bytes) => {
-                let start = usize::try_from(offset).unwrap_or(usize::MAX).min(bytes.len());
+                let start = usize::try_from(offset)
+                    .unwrap_or(usize::MAX)
+                    .min(bytes.len());
                 Ok(bytes[start..start + length].to_vec())
             }
             Store::Disk { path, file, .. } => {
@@ -190,7 +247,11 @@ impl Segment {
 
     /// Returns the size that counts towards the limit on disk.
     pub(super) fn disk_bytes(&self) -> u64 {
-        if self.is_memory() { 0 } else { self.bytes.next_multiple_of(BLOCK_BYTES).max(BLOCK_BYTES) }
+        if self.is_memory() {
+            0
+        } else {
+            self.bytes.next_multiple_of(BLOCK_BYTES).max(BLOCK_BYTES)
+        }
     }
 
     /// Returns the size that counts towards the limit in memory.
@@ -222,16 +283,30 @@ fn scan(bytes: &[u8], first: Sequence) -> Scan {
                 offset += record.length();
             }
             Parsed::Record(_) | Parsed::Damaged | Parsed::Short { .. } => {
-                match record::find(bytes, offset + 1, end..sequence_limit(end, bytes.len() - offset)) {
+                match record::find(
+                    bytes,
+                    offset + 1,
+                    end..sequence_limit(end, bytes.len() - offset),
+                ) {
                     Some((start, Record { sequence, payload })) => {
                         end = sequence.plus(1);
                         offset = start + record::HEADER_BYTES + payload.len();
                     }
                     // A damaged record with the right length: it contained one alert.
-                    None if record::claimed_length(&bytes[offset..]) == Some(bytes.len() - offset) => {
-                        return Scan { end: end.plus(1), length: bytes.len() };
+                    None if record::claimed_length(&bytes[offset..])
+                        == Some(bytes.len() - offset) =>
+                    {
+                        return Scan {
+                            end: end.plus(1),
+                            length: bytes.len(),
+                        };
                     }
-                    None => return Scan { end, length: offset },
+                    None => {
+                        return Scan {
+                            end,
+                            length: offset,
+                        };
+                    }
                 }
             }
         }
@@ -245,8 +320,17 @@ pub(super) fn sequence_limit(from: Sequence, bytes: usize) -> Sequence {
 }
 
 fn file_name(stream: StreamId, first: Sequence) -> String {
-    let StreamId { spool, generation, lane } = stream;
-    format!("{spool}-{:010}-{}-{:020}.{EXTENSION}", generation.0, lane.number(), first.0)
+    let StreamId {
+        spool,
+        generation,
+        lane,
+    } = stream;
+    format!(
+        "{spool}-{:010}-{}-{:020}.{EXTENSION}",
+        generation.0,
+        lane.number(),
+        first.0
+    )
 }
 
 /// Parses a file name. Returns `None` for other files than segments.
@@ -256,6 +340,10 @@ pub(super) fn parse_file_name(name: &str) -> Option<(StreamId, Sequence)> {
     let generation = Generation(parts.next()?.parse().ok()?);
     let lane = Lane::from_number(parts.next()?.parse().ok()?)?;
     let first = Sequence(parts.next()?.parse().ok()?);
-    let stream = StreamId { spool, generation, lane };
+    let stream = StreamId {
+        spool,
+        generation,
+        lane,
+    };
     (file_name(stream, first) == name).then_some((stream, first))
 }

@@ -25,7 +25,12 @@ pub enum SkipReason {
 }
 
 impl SkipReason {
-    pub const ALL: [Self; 4] = [Self::OverQuota, Self::DiskFailed, Self::Damaged, Self::AckedByPreviousCluster];
+    pub const ALL: [Self; 4] = [
+        Self::OverQuota,
+        Self::DiskFailed,
+        Self::Damaged,
+        Self::AckedByPreviousCluster,
+    ];
 
     /// Returns the name in the protocol and in metrics.
     pub fn name(self) -> &'static str {
@@ -45,11 +50,17 @@ pub(super) struct RuleCounts(BTreeMap<String, u64>);
 impl RuleCounts {
     pub(super) fn add(&mut self, rule: &str, count: u64) {
         let known = self.0.contains_key(rule) || self.0.len() < RULES_MAX;
-        *self.0.entry(if known { rule } else { OTHER_RULES }.to_owned()).or_default() += count;
+        *self
+            .0
+            .entry(if known { rule } else { OTHER_RULES }.to_owned())
+            .or_default() += count;
     }
 
     fn merge(&mut self, other: Self) {
-        other.0.into_iter().for_each(|(rule, count)| self.add(&rule, count));
+        other
+            .0
+            .into_iter()
+            .for_each(|(rule, count)| self.add(&rule, count));
     }
 }
 
@@ -108,7 +119,11 @@ impl SkippedRanges {
             range.count = range.end().0 - earlier.end().0;
             range.first = earlier.end();
         }
-        let covered: Vec<_> = self.0.range(range.first..range.end()).map(|(first, _)| *first).collect();
+        let covered: Vec<_> = self
+            .0
+            .range(range.first..range.end())
+            .map(|(first, _)| *first)
+            .collect();
         for first in covered {
             let inner = self.0.remove(&first).expect("the key was just read");
             range.count = range.count.max(inner.end().0 - range.first.0);
@@ -121,7 +136,12 @@ impl SkippedRanges {
     }
 
     fn merge_adjacent(&mut self, mut range: SkippedRange) {
-        if let Some(mut after) = self.0.get(&range.end()).filter(|after| after.reason == range.reason).cloned() {
+        if let Some(mut after) = self
+            .0
+            .get(&range.end())
+            .filter(|after| after.reason == range.reason)
+            .cloned()
+        {
             self.0.remove(&after.first);
             range.count += after.count;
             range.rules.merge(std::mem::take(&mut after.rules));
@@ -142,7 +162,11 @@ impl SkippedRanges {
         let (_, range) = self.0.range(..=sequence).next_back()?;
         (range.end() > sequence).then(|| {
             let count = range.end().0 - sequence.0;
-            SkippedRange { first: sequence, count, ..range.clone() }
+            SkippedRange {
+                first: sequence,
+                count,
+                ..range.clone()
+            }
         })
     }
 
@@ -177,7 +201,12 @@ mod tests {
     fn range(first: u64, count: u64, reason: SkipReason) -> SkippedRange {
         let mut rules = RuleCounts::default();
         rules.add("r", count);
-        SkippedRange { first: Sequence(first), count, reason, rules }
+        SkippedRange {
+            first: Sequence(first),
+            count,
+            reason,
+            rules,
+        }
     }
 
     #[track_caller]
@@ -196,18 +225,39 @@ mod tests {
     #[test]
     fn adjacent_ranges_with_the_same_reason_are_merged() {
         use SkipReason::{Damaged, OverQuota};
-        check(&[range(1, 3, OverQuota), range(4, 2, OverQuota)], expect!["+3 +2 [1..6 over_quota]"]);
-        check(&[range(4, 2, OverQuota), range(1, 3, OverQuota)], expect!["+2 +3 [1..6 over_quota]"]);
-        check(&[range(1, 3, Damaged), range(4, 2, OverQuota)], expect!["+3 +2 [1..4 damaged][4..6 over_quota]"]);
+        check(
+            &[range(1, 3, OverQuota), range(4, 2, OverQuota)],
+            expect!["+3 +2 [1..6 over_quota]"],
+        );
+        check(
+            &[range(4, 2, OverQuota), range(1, 3, OverQuota)],
+            expect!["+2 +3 [1..6 over_quota]"],
+        );
+        check(
+            &[range(1, 3, Damaged), range(4, 2, OverQuota)],
+            expect!["+3 +2 [1..4 damaged][4..6 over_quota]"],
+        );
     }
 
     #[test]
     fn overlapping_sequences_are_counted_once() {
         use SkipReason::{Damaged, OverQuota};
-        check(&[range(2, 2, Damaged), range(1, 5, OverQuota)], expect!["+2 +3 [1..6 over_quota]"]);
-        check(&[range(1, 5, OverQuota), range(2, 2, Damaged)], expect!["+5 +0 [1..6 over_quota]"]);
-        check(&[range(1, 3, Damaged), range(2, 4, OverQuota)], expect!["+3 +2 [1..4 damaged][4..6 over_quota]"]);
-        check(&[range(3, 4, Damaged), range(1, 3, OverQuota)], expect!["+4 +2 [1..7 over_quota]"]);
+        check(
+            &[range(2, 2, Damaged), range(1, 5, OverQuota)],
+            expect!["+2 +3 [1..6 over_quota]"],
+        );
+        check(
+            &[range(1, 5, OverQuota), range(2, 2, Damaged)],
+            expect!["+5 +0 [1..6 over_quota]"],
+        );
+        check(
+            &[range(1, 3, Damaged), range(2, 4, OverQuota)],
+            expect!["+3 +2 [1..4 damaged][4..6 over_quota]"],
+        );
+        check(
+            &[range(3, 4, Damaged), range(1, 3, OverQuota)],
+            expect!["+4 +2 [1..7 over_quota]"],
+        );
     }
 
     #[test]

@@ -140,9 +140,12 @@ impl Stream {
         let mut bytes = 0;
         let mut damaged = 0;
         let mut reader = std::mem::take(&mut self.reader);
-        while batch.items.len() < limits.items_max && bytes < limits.bytes_max && self.has_unsent() {
+        while batch.items.len() < limits.items_max && bytes < limits.bytes_max && self.has_unsent()
+        {
             if let Some(range) = self.skipped.at(self.unsent) {
-                batch.items.push(v1::Item { kind: Some(v1::item::Kind::SkippedRange(range.to_wire())) });
+                batch.items.push(v1::Item {
+                    kind: Some(v1::item::Kind::SkippedRange(range.to_wire())),
+                });
                 self.unsent = range.end();
                 continue;
             }
@@ -152,14 +155,21 @@ impl Stream {
             };
             self.read_retry = None;
             match found {
-                Found::Alert { alert, bytes: length } => {
-                    batch.items.push(v1::Item { kind: Some(v1::item::Kind::Alert(alert)) });
+                Found::Alert {
+                    alert,
+                    bytes: length,
+                } => {
+                    batch.items.push(v1::Item {
+                        kind: Some(v1::item::Kind::Alert(alert)),
+                    });
                     batch.alerts += 1;
                     batch.retransmitted += u64::from(self.unsent < self.sent);
                     bytes += length;
                     self.unsent = self.unsent.plus(1);
                 }
-                Found::GapUntil(until) => damaged += self.skip(self.unsent, until, SkipReason::Damaged),
+                Found::GapUntil(until) => {
+                    damaged += self.skip(self.unsent, until, SkipReason::Damaged)
+                }
             }
         }
         self.reader = reader;
@@ -169,7 +179,12 @@ impl Stream {
     }
 
     /// Adds the next alerts before `end` to the batch, until it contains `alerts_max`.
-    pub(super) fn read_for_fallback(&mut self, end: Sequence, alerts_max: usize, batch: &mut FallbackBatch) {
+    pub(super) fn read_for_fallback(
+        &mut self,
+        end: Sequence,
+        alerts_max: usize,
+        batch: &mut FallbackBatch,
+    ) {
         self.fallback_next = self.fallback_next.max(self.unacked);
         let mut reader = std::mem::take(&mut self.fallback_reader);
         while self.fallback_next < end && batch.alerts.len() < alerts_max {
@@ -182,8 +197,17 @@ impl Stream {
             let found = self.read_at(self.fallback_next, &mut reader);
             match self.or_gap(self.fallback_next, found) {
                 Found::Alert { alert, .. } => {
-                    let StreamId { spool, generation, lane } = self.id;
-                    let id = AlertId { spool, generation, lane, sequence: self.fallback_next };
+                    let StreamId {
+                        spool,
+                        generation,
+                        lane,
+                    } = self.id;
+                    let id = AlertId {
+                        spool,
+                        generation,
+                        lane,
+                        sequence: self.fallback_next,
+                    };
                     match Alert::try_from(alert) {
                         Ok(alert) => batch.alerts.push(Envelope { id, alert }),
                         Err(_) => batch.missing += 1,
@@ -201,10 +225,15 @@ impl Stream {
 
     /// Reads the alert with this sequence, which must be before `next` and not skipped.
     fn read_at(&self, sequence: Sequence, reader: &mut Reader) -> Result<Found, Unreadable> {
-        let index = self.segments.partition_point(|segment| segment.end <= sequence);
+        let index = self
+            .segments
+            .partition_point(|segment| segment.end <= sequence);
         match self.segments.get(index) {
             Some(segment) if segment.first <= sequence => {
-                reader.read(segment, sequence).map_err(|error| Unreadable { error, until: segment.end })
+                reader.read(segment, sequence).map_err(|error| Unreadable {
+                    error,
+                    until: segment.end,
+                })
             }
             Some(segment) => Ok(Found::GapUntil(segment.first)),
             None => Ok(Found::GapUntil(self.next)),
@@ -218,9 +247,11 @@ impl Stream {
             Found::GapUntil(until)
         });
         match found {
-            Found::GapUntil(until) => {
-                Found::GapUntil(self.skipped.next_start(sequence).map_or(until, |start| start.min(until)))
-            }
+            Found::GapUntil(until) => Found::GapUntil(
+                self.skipped
+                    .next_start(sequence)
+                    .map_or(until, |start| start.min(until)),
+            ),
             alert @ Found::Alert { .. } => alert,
         }
     }
@@ -229,14 +260,20 @@ impl Stream {
     /// truncated, or if the timeout has expired.
     fn schedule_read_retry(&mut self, error: &io::Error, now: Instant) -> bool {
         let since = self.read_retry.map_or(now, |retry| retry.since);
-        let is_permanent = matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::UnexpectedEof);
+        let is_permanent = matches!(
+            error.kind(),
+            io::ErrorKind::NotFound | io::ErrorKind::UnexpectedEof
+        );
         if is_permanent || now.saturating_duration_since(since) >= READ_TIMEOUT {
             return false;
         }
         if self.read_retry.is_none() {
             tracing::warn!(%error, stream = %self.id, "failed to read spool segment, retrying");
         }
-        self.read_retry = Some(ReadRetry { since, next_at: now + READ_RETRY_INTERVAL });
+        self.read_retry = Some(ReadRetry {
+            since,
+            next_at: now + READ_RETRY_INTERVAL,
+        });
         true
     }
 
@@ -246,7 +283,12 @@ impl Stream {
         if count == 0 {
             return 0;
         }
-        self.skipped.insert(SkippedRange { first, count, reason, rules: RuleCounts::default() })
+        self.skipped.insert(SkippedRange {
+            first,
+            count,
+            reason,
+            rules: RuleCounts::default(),
+        })
     }
 
     /// Syncs all segments. Returns whether there were unsynced records.
@@ -276,7 +318,10 @@ impl Stream {
         let mut segments = Vec::new();
         // The newest segment of the current run is still appended to.
         while self.segments.len() > usize::from(is_current)
-            && self.segments.front().is_some_and(|segment| segment.end <= before)
+            && self
+                .segments
+                .front()
+                .is_some_and(|segment| segment.end <= before)
         {
             segments.extend(self.segments.pop_front());
         }
@@ -308,7 +353,12 @@ impl Stream {
             return Some((segment, 0));
         }
         let rules = rules_in(&segment, first);
-        let dropped = self.skipped.insert(SkippedRange { first, count, reason, rules });
+        let dropped = self.skipped.insert(SkippedRange {
+            first,
+            count,
+            reason,
+            rules,
+        });
         Some((segment, dropped))
     }
 
@@ -316,8 +366,14 @@ impl Stream {
     /// there is no other.
     pub(super) fn oldest(&self, eligible: impl Fn(&Segment) -> bool) -> Option<usize> {
         let last = self.segments.len().saturating_sub(1);
-        let mut candidates = self.segments.iter().enumerate().filter(|(_, segment)| eligible(segment));
-        let unsent = candidates.clone().find(|(index, segment)| *index != last && segment.first >= self.unsent);
+        let mut candidates = self
+            .segments
+            .iter()
+            .enumerate()
+            .filter(|(_, segment)| eligible(segment));
+        let unsent = candidates
+            .clone()
+            .find(|(index, segment)| *index != last && segment.first >= self.unsent);
         unsent.or_else(|| candidates.next()).map(|(index, _)| index)
     }
 }
@@ -331,7 +387,9 @@ struct RuleOfAlert {
 
 fn rules_in(segment: &Segment, from: Sequence) -> RuleCounts {
     let mut rules = RuleCounts::default();
-    let Ok(bytes) = segment.read_rest(0) else { return rules };
+    let Ok(bytes) = segment.read_rest(0) else {
+        return rules;
+    };
     let mut rest = bytes.as_slice();
     while let Parsed::Record(record) = record::parse(rest) {
         if record.sequence >= from

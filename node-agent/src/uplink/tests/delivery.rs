@@ -10,7 +10,9 @@ use tiercel_certs::inspect;
 use tiercel_tls::Role;
 
 use super::fake_aggregator::{Cluster, FakeAggregator, Pki, ResponseMode};
-use crate::uplink::{ConnectionState, NodeReport, SpoolOptions, StartError, UplinkConfig, UplinkHandle, start};
+use crate::uplink::{
+    ConnectionState, NodeReport, SpoolOptions, StartError, UplinkConfig, UplinkHandle, start,
+};
 
 /// Longest wait for a condition.
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -23,7 +25,11 @@ struct Setup {
 
 impl Setup {
     fn new() -> Self {
-        Self { pki: Pki::new(), spool: TempDir::new().unwrap(), cluster: Cluster::default() }
+        Self {
+            pki: Pki::new(),
+            spool: TempDir::new().unwrap(),
+            cluster: Cluster::default(),
+        }
     }
 
     fn aggregator(&self, name: &str, mode: ResponseMode) -> FakeAggregator {
@@ -35,8 +41,14 @@ impl Setup {
             aggregators: aggregators.iter().map(ToString::to_string).collect(),
             server_name: None,
             join: None,
-            tls: self.pki.issue(Role::Agent, &format!("web-{}", self.cluster.read(|counts| counts.agents.len()))),
-            spool: SpoolOptions { directory: self.spool.path().to_owned(), bytes_max: 64 * 1024 * 1024 },
+            tls: self.pki.issue(
+                Role::Agent,
+                &format!("web-{}", self.cluster.read(|counts| counts.agents.len())),
+            ),
+            spool: SpoolOptions {
+                directory: self.spool.path().to_owned(),
+                bytes_max: 64 * 1024 * 1024,
+            },
             agent_version: "0.1.0".to_owned(),
             boot_id: "boot".to_owned(),
             kernel_release: "6.12".to_owned(),
@@ -58,7 +70,12 @@ impl Setup {
 }
 
 fn alerts(numbers: std::ops::Range<u64>) -> Vec<Alert> {
-    let priorities = [Priority::Critical, Priority::Warning, Priority::Notice, Priority::Debug];
+    let priorities = [
+        Priority::Critical,
+        Priority::Warning,
+        Priority::Notice,
+        Priority::Debug,
+    ];
     numbers
         .map(|number| Alert {
             time: Timestamp(number),
@@ -76,7 +93,11 @@ fn alerts(numbers: std::ops::Range<u64>) -> Vec<Alert> {
 
 async fn send(agent: &UplinkHandle, numbers: std::ops::Range<u64>) {
     for first in numbers.clone().step_by(100) {
-        assert!(agent.send(alerts(first..(first + 100).min(numbers.end))).await);
+        assert!(
+            agent
+                .send(alerts(first..(first + 100).min(numbers.end)))
+                .await
+        );
     }
 }
 
@@ -107,7 +128,11 @@ fn check_sums(agent: &UplinkHandle, produced: u64) {
     let spool = agent.status().spool;
     let skipped: u64 = spool.skipped.values().sum();
     assert_eq!(spool.spooled, produced);
-    assert_eq!(spool.recovered + spool.spooled, spool.acked + skipped + spool.pending, "{spool:?}");
+    assert_eq!(
+        spool.recovered + spool.spooled,
+        spool.acked + skipped + spool.pending,
+        "{spool:?}"
+    );
 }
 
 #[actix::test]
@@ -115,19 +140,36 @@ async fn alerts_reach_the_cluster_under_the_name_in_the_certificate() {
     let setup = Setup::new();
     let aggregator = setup.aggregator("a1", ResponseMode::Good);
     let agent = setup.agent(&[&aggregator.address]);
-    let report = NodeReport { events_total: 42, rules_sha256: "abc".to_owned(), ..NodeReport::default() };
+    let report = NodeReport {
+        events_total: 42,
+        rules_sha256: "abc".to_owned(),
+        ..NodeReport::default()
+    };
     assert!(agent.try_report(report));
     send(&agent, 0..1000).await;
     assert_eq!(agent.flush(TIMEOUT).await, Some(0));
     setup.check_counted(1000);
     check_sums(&agent, 1000);
     let status = agent.status();
-    assert_eq!(status.connection, ConnectionState::Connected { address: aggregator.address.clone() });
-    assert_eq!((status.sent, status.retransmitted, status.reconnects), (1000, 0, 0));
+    assert_eq!(
+        status.connection,
+        ConnectionState::Connected {
+            address: aggregator.address.clone()
+        }
+    );
+    assert_eq!(
+        (status.sent, status.retransmitted, status.reconnects),
+        (1000, 0, 0)
+    );
     setup.cluster.read(|counts| {
         assert_eq!(counts.agents, ["spiffe://tiercel/agent/web-0"]);
         assert_eq!(counts.hellos[0].generation, 1);
-        assert!(counts.heartbeats.iter().all(|heartbeat| heartbeat.time_unix_nanos > 0));
+        assert!(
+            counts
+                .heartbeats
+                .iter()
+                .all(|heartbeat| heartbeat.time_unix_nanos > 0)
+        );
     });
 }
 
@@ -136,8 +178,19 @@ async fn certificate_is_renewed_before_it_expires() {
     let setup = Setup::new();
     let aggregator = setup.aggregator("a1", ResponseMode::Good);
     let tls = setup.pki.join("web-7");
-    let agent = start(UplinkConfig { tls: tls.clone(), ..setup.config(&[&aggregator.address]) }, None).unwrap();
-    let days_left = || inspect(&tls.certificate).unwrap().days_left(SystemTime::now());
+    let agent = start(
+        UplinkConfig {
+            tls: tls.clone(),
+            ..setup.config(&[&aggregator.address])
+        },
+        None,
+    )
+    .unwrap();
+    let days_left = || {
+        inspect(&tls.certificate)
+            .unwrap()
+            .days_left(SystemTime::now())
+    };
     wait_until("the renewal", || days_left() == 89).await;
     assert!(agent.verify_certificate().unwrap().is_ok());
 }
@@ -150,11 +203,23 @@ async fn agent_sends_nothing_after_the_goodbye() {
     send(&agent, 0..10).await;
     assert_eq!(agent.flush(TIMEOUT).await, Some(0));
     agent.say_goodbye().await;
-    let received = || setup.cluster.read(|counts| (counts.goodbyes, counts.hellos.len(), counts.batches));
+    let received = || {
+        setup
+            .cluster
+            .read(|counts| (counts.goodbyes, counts.hellos.len(), counts.batches))
+    };
     let before = received();
-    assert_eq!((before.0, before.1), (1, 1), "the cluster has received the goodbye");
+    assert_eq!(
+        (before.0, before.1),
+        (1, 1),
+        "the cluster has received the goodbye"
+    );
     send(&agent, 10..20).await;
-    assert_eq!(agent.flush(Duration::from_secs(1)).await, Some(10), "the alerts stay in the spool");
+    assert_eq!(
+        agent.flush(Duration::from_secs(1)).await,
+        Some(10),
+        "the alerts stay in the spool"
+    );
     assert_eq!(received(), before);
 
     let disconnected = Setup::new();
@@ -169,7 +234,11 @@ async fn replaced_cluster_receives_no_alerts() {
     let replaced = FakeAggregator::start(&setup.pki, "a1", &old, ResponseMode::Good);
     let agent = setup.agent(&[&replaced.address]);
     send(&agent, 0..10).await;
-    assert_eq!(agent.flush(TIMEOUT).await, Some(0), "the cluster is not replaced yet");
+    assert_eq!(
+        agent.flush(TIMEOUT).await,
+        Some(0),
+        "the cluster is not replaced yet"
+    );
     let successor = FakeAggregator::start(&setup.pki, "a2", &new, ResponseMode::Good);
     let agent = restart(agent, &setup, &[&successor.address]).await;
     send(&agent, 10..20).await;
@@ -228,9 +297,18 @@ async fn agent_fails_over_to_the_next_address() {
     let killed_at = Instant::now();
     send(&agent, 500..1000).await;
     assert_eq!(agent.flush(TIMEOUT).await, Some(0));
-    assert!(killed_at.elapsed() < Duration::from_secs(4), "fail-over took {:?}", killed_at.elapsed());
+    assert!(
+        killed_at.elapsed() < Duration::from_secs(4),
+        "fail-over took {:?}",
+        killed_at.elapsed()
+    );
     setup.check_counted(1000);
-    assert_eq!(agent.status().connection, ConnectionState::Connected { address: second.address.clone() });
+    assert_eq!(
+        agent.status().connection,
+        ConnectionState::Connected {
+            address: second.address.clone()
+        }
+    );
 }
 
 #[actix::test]
@@ -239,8 +317,14 @@ async fn killed_agent_sends_pending_alerts_after_the_restart() {
     let silent = setup.aggregator("a1", ResponseMode::NeverAcks);
     let agent = setup.agent(&[&silent.address]);
     send(&agent, 0..2000).await;
-    wait_until("some batches to arrive", || setup.cluster.read(|counts| counts.batches >= 4)).await;
-    wait_until("all alerts to be spooled", || agent.status().spool.spooled == 2000).await;
+    wait_until("some batches to arrive", || {
+        setup.cluster.read(|counts| counts.batches >= 4)
+    })
+    .await;
+    wait_until("all alerts to be spooled", || {
+        agent.status().spool.spooled == 2000
+    })
+    .await;
     let good = setup.aggregator("a2", ResponseMode::Good);
     let agent = restart(agent, &setup, &[&good.address]).await;
     assert_eq!(agent.status().spool.recovered, 2000);
@@ -248,8 +332,9 @@ async fn killed_agent_sends_pending_alerts_after_the_restart() {
     assert_eq!(agent.flush(TIMEOUT).await, Some(0));
     setup.check_counted(2500);
     check_sums(&agent, 500);
-    let generations: BTreeSet<_> =
-        setup.cluster.read(|counts| counts.hellos.iter().map(|hello| hello.generation).collect());
+    let generations: BTreeSet<_> = setup
+        .cluster
+        .read(|counts| counts.hellos.iter().map(|hello| hello.generation).collect());
     assert_eq!(generations, BTreeSet::from([1, 2]));
 }
 
@@ -259,12 +344,23 @@ async fn alerts_stay_in_the_spool_without_an_aggregator() {
     let agent = setup.agent(&["127.0.0.1:1"]);
     send(&agent, 0..100).await;
     assert_eq!(agent.flush(Duration::from_millis(50)).await, Some(100));
-    wait_until("a reason", || matches!(agent.status().connection, ConnectionState::Disconnected { reason: Some(_) }))
-        .await;
-    let ConnectionState::Disconnected { reason: Some(reason) } = agent.status().connection else {
+    wait_until("a reason", || {
+        matches!(
+            agent.status().connection,
+            ConnectionState::Disconnected { reason: Some(_) }
+        )
+    })
+    .await;
+    let ConnectionState::Disconnected {
+        reason: Some(reason),
+    } = agent.status().connection
+    else {
         panic!("the state was just checked")
     };
-    assert!(reason.contains("failed to connect to 127.0.0.1:1: Connection refused"), "{reason}");
+    assert!(
+        reason.contains("failed to connect to 127.0.0.1:1: Connection refused"),
+        "{reason}"
+    );
     check_sums(&agent, 100);
 }
 
@@ -275,12 +371,23 @@ async fn aggregator_with_a_foreign_certificate_receives_nothing() {
     let foreign = other.aggregator("a1", ResponseMode::Good);
     let agent = setup.agent(&[&foreign.address]);
     send(&agent, 0..10).await;
-    wait_until("a reason", || matches!(agent.status().connection, ConnectionState::Disconnected { reason: Some(_) }))
-        .await;
-    let ConnectionState::Disconnected { reason: Some(reason) } = agent.status().connection else {
+    wait_until("a reason", || {
+        matches!(
+            agent.status().connection,
+            ConnectionState::Disconnected { reason: Some(_) }
+        )
+    })
+    .await;
+    let ConnectionState::Disconnected {
+        reason: Some(reason),
+    } = agent.status().connection
+    else {
         panic!("the state was just checked")
     };
-    assert!(reason.contains("certificate was issued by an unknown CA"), "{reason}");
+    assert!(
+        reason.contains("certificate was issued by an unknown CA"),
+        "{reason}"
+    );
     assert_eq!(other.cluster.read(|counts| counts.batches), 0);
     assert_eq!(agent.status().spool.pending, 10);
 }
@@ -291,14 +398,20 @@ async fn renewed_certificate_is_used_for_the_next_connection() {
     let aggregator = setup.aggregator("a1", ResponseMode::ClosesStreams);
     let config = setup.config(&[&aggregator.address]);
     let agent = start(config.clone(), None).unwrap();
-    wait_until("a connection", || setup.cluster.read(|counts| !counts.agents.is_empty())).await;
+    wait_until("a connection", || {
+        setup.cluster.read(|counts| !counts.agents.is_empty())
+    })
+    .await;
     let renewed = setup.pki.issue(Role::Agent, "web-renewed");
     std::fs::copy(&renewed.key, &config.tls.key).unwrap();
     std::fs::copy(&renewed.certificate, &config.tls.certificate).unwrap();
     send(&agent, 0..3000).await;
     assert_eq!(agent.flush(TIMEOUT).await, Some(0));
     let agents = setup.cluster.read(|counts| counts.agents.clone());
-    assert_eq!(agents.last().map(String::as_str), Some("spiffe://tiercel/agent/web-renewed"));
+    assert_eq!(
+        agents.last().map(String::as_str),
+        Some("spiffe://tiercel/agent/web-renewed")
+    );
 }
 
 #[actix::test]
@@ -311,5 +424,8 @@ async fn start_error_names_the_cause() {
     drop(agent);
     config.tls.certificate = Path::new("/nonexistent.pem").to_owned();
     let error = start(config, None).map(|_| ()).unwrap_err().to_string();
-    assert!(error.starts_with("failed to read certificate /nonexistent.pem: "), "{error}");
+    assert!(
+        error.starts_with("failed to read certificate /nonexistent.pem: "),
+        "{error}"
+    );
 }

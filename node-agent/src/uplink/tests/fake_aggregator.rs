@@ -28,16 +28,27 @@ impl Pki {
         let validity = Validity::days(SystemTime::now(), 1);
         let authority = Ca::create("tiercel", validity).unwrap();
         authority.save(dir.path()).unwrap();
-        let agent_ca = Arc::new(Ca::read(&authority.create_agent_ca(dir.path(), validity).unwrap()).unwrap());
-        Self { dir, authority, agent_ca }
+        let agent_ca =
+            Arc::new(Ca::read(&authority.create_agent_ca(dir.path(), validity).unwrap()).unwrap());
+        Self {
+            dir,
+            authority,
+            agent_ca,
+        }
     }
 
     /// Issues a certificate that aggregators can renew. It is valid for a day.
     pub(super) fn join(&self, name: &str) -> TlsFiles {
         let path = self.dir.path().join(name);
-        let files = TlsFiles { ca: self.dir.path().join("ca.pem"), certificate: path.clone(), key: path };
+        let files = TlsFiles {
+            ca: self.dir.path().join("ca.pem"),
+            certificate: path.clone(),
+            key: path,
+        };
         let request = SigningRequest::create().unwrap();
-        request.save(&sign(&self.agent_ca, name, 1, &request.request_pem), &files).unwrap();
+        request
+            .save(&sign(&self.agent_ca, name, 1, &request.request_pem), &files)
+            .unwrap();
         files
     }
 
@@ -46,16 +57,36 @@ impl Pki {
         let KeyPairFiles { certificate, key } = KeyPairFiles::of(self.dir.path(), role, name);
         if !certificate.exists() {
             let validity = Validity::days(SystemTime::now(), 1);
-            let request = Request { role, name: name.to_owned(), dns_names: vec![], addresses: vec![], validity };
-            self.authority.issue(&request).unwrap().save(self.dir.path(), role, name).unwrap();
+            let request = Request {
+                role,
+                name: name.to_owned(),
+                dns_names: vec![],
+                addresses: vec![],
+                validity,
+            };
+            self.authority
+                .issue(&request)
+                .unwrap()
+                .save(self.dir.path(), role, name)
+                .unwrap();
         }
-        TlsFiles { ca: self.dir.path().join("ca.pem"), certificate, key }
+        TlsFiles {
+            ca: self.dir.path().join("ca.pem"),
+            certificate,
+            key,
+        }
     }
 }
 
 fn sign(ca: &Ca, agent: &str, days: u32, signing_request: &str) -> String {
     let validity = Validity::days(SystemTime::now(), days);
-    let request = Request { role: Role::Agent, name: agent.to_owned(), dns_names: vec![], addresses: vec![], validity };
+    let request = Request {
+        role: Role::Agent,
+        name: agent.to_owned(),
+        dns_names: vec![],
+        addresses: vec![],
+        validity,
+    };
     ca.sign(&request, signing_request).unwrap()
 }
 
@@ -96,8 +127,15 @@ impl Cluster {
     /// Creates a cluster that sends its ID.
     pub(super) fn named(id: &str, ancestors: &[&str]) -> Self {
         let ancestors = ancestors.iter().map(ToString::to_string).collect();
-        let members = v1::Members { addresses: Vec::new(), cluster_id: id.to_owned(), ancestors };
-        Self(Arc::new(Mutex::new(Counts { members: Some(members), ..Counts::default() })))
+        let members = v1::Members {
+            addresses: Vec::new(),
+            cluster_id: id.to_owned(),
+            ancestors,
+        };
+        Self(Arc::new(Mutex::new(Counts {
+            members: Some(members),
+            ..Counts::default()
+        })))
     }
 
     pub(super) fn read<T>(&self, read: impl FnOnce(&Counts) -> T) -> T {
@@ -113,14 +151,19 @@ impl Counts {
     /// Counts each sequence once. Rejects a batch after a gap with the expected sequence.
     fn add(&mut self, batch: &v1::Batch) -> Result<u64, u64> {
         self.batches += 1;
-        let next = self.next.entry((batch.spool_id.to_vec(), batch.generation, batch.lane)).or_insert(1);
+        let next = self
+            .next
+            .entry((batch.spool_id.to_vec(), batch.generation, batch.lane))
+            .or_insert(1);
         if batch.first_sequence > *next {
             return Err(*next);
         }
         let mut sequence = batch.first_sequence;
         for item in &batch.items {
             match item.kind.as_ref().unwrap() {
-                item::Kind::Alert(alert) if sequence >= *next => self.alerts.push(alert.time_unix_nanos),
+                item::Kind::Alert(alert) if sequence >= *next => {
+                    self.alerts.push(alert.time_unix_nanos)
+                }
                 item::Kind::Alert(_) => self.retransmitted += 1,
                 item::Kind::SkippedRange(skip) => {
                     self.skipped += (sequence + skip.count).saturating_sub(sequence.max(*next));
@@ -142,20 +185,31 @@ pub(super) struct FakeAggregator {
 
 impl FakeAggregator {
     pub(super) fn start(pki: &Pki, name: &str, cluster: &Cluster, mode: ResponseMode) -> Self {
-        let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
+        let runtime = tokio::runtime::Builder::new_multi_thread()
+            .worker_threads(1)
+            .enable_all()
+            .build()
+            .unwrap();
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         listener.set_nonblocking(true).unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        let credentials = Credentials::load(pki.issue(Role::Aggregator, name), Role::Aggregator).unwrap();
-        let service =
-            IngestServer::new(Service { cluster: cluster.clone(), mode, agent_ca: Arc::clone(&pki.agent_ca) });
+        let credentials =
+            Credentials::load(pki.issue(Role::Aggregator, name), Role::Aggregator).unwrap();
+        let service = IngestServer::new(Service {
+            cluster: cluster.clone(),
+            mode,
+            agent_ca: Arc::clone(&pki.agent_ca),
+        });
         runtime.spawn(async move {
             let listener = TcpListener::from_std(listener).unwrap();
             let incoming = ServerTls::new(&credentials, &[Role::Agent]).incoming(listener);
             let server = tonic::transport::Server::builder().add_service(service);
             server.serve_with_incoming(incoming).await.unwrap();
         });
-        Self { address, runtime: Some(runtime) }
+        Self {
+            address,
+            runtime: Some(runtime),
+        }
     }
 }
 
@@ -184,7 +238,12 @@ impl Ingest for Service {
         let agent = peer(&request)?.identity.to_string();
         self.cluster.change(|counts| counts.agents.push(agent));
         let (responses, receiver) = mpsc::channel(64);
-        tokio::spawn(serve(self.cluster.clone(), self.mode, request.into_inner(), responses));
+        tokio::spawn(serve(
+            self.cluster.clone(),
+            self.mode,
+            request.into_inner(),
+            responses,
+        ));
         Ok(Response::new(ReceiverStream::new(receiver)))
     }
 
@@ -193,7 +252,12 @@ impl Ingest for Service {
         request: tonic::Request<v1::RenewCertificateRequest>,
     ) -> Result<Response<v1::RenewCertificateResponse>, Status> {
         let agent = peer(&request)?.identity.name().to_owned();
-        let certificate = sign(&self.agent_ca, &agent, 90, &request.get_ref().signing_request);
+        let certificate = sign(
+            &self.agent_ca,
+            &agent,
+            90,
+            &request.get_ref().signing_request,
+        );
         Ok(Response::new(v1::RenewCertificateResponse { certificate }))
     }
 }
@@ -256,9 +320,20 @@ fn is_rejected(batch: u64) -> bool {
 }
 
 fn response(batch: &v1::Batch, result: Result<u64, u64>) -> v1::ForwardResponse {
-    let v1::Batch { spool_id, generation, lane, .. } = batch.clone();
+    let v1::Batch {
+        spool_id,
+        generation,
+        lane,
+        ..
+    } = batch.clone();
     let kind = match result {
-        Ok(sequence) => forward_response::Kind::Ack(v1::Ack { spool_id, generation, lane, sequence, log_index: 1 }),
+        Ok(sequence) => forward_response::Kind::Ack(v1::Ack {
+            spool_id,
+            generation,
+            lane,
+            sequence,
+            log_index: 1,
+        }),
         Err(expected_sequence) => forward_response::Kind::Retry(v1::Retry {
             spool_id,
             generation,

@@ -18,11 +18,18 @@ struct Setup {
 }
 
 fn stream(lane: Lane) -> StreamId {
-    StreamId { spool: SpoolId([7; 16]), generation: Generation(1), lane }
+    StreamId {
+        spool: SpoolId([7; 16]),
+        generation: Generation(1),
+        lane,
+    }
 }
 
 fn lane(word: &str) -> Lane {
-    Lane::ALL.into_iter().find(|lane| lane.name() == word).unwrap()
+    Lane::ALL
+        .into_iter()
+        .find(|lane| lane.name() == word)
+        .unwrap()
 }
 
 impl Setup {
@@ -41,16 +48,23 @@ impl Setup {
             "disconnected" => {
                 // The percentage of the range of delays.
                 let bits = u16::try_from(u64::from(u16::MAX) * number(2) / 100).unwrap();
-                Input::Disconnected { jitter: Jitter::from_bits(bits) }
+                Input::Disconnected {
+                    jitter: Jitter::from_bits(bits),
+                }
             }
-            "ack" => Input::Acked { stream: stream(lane(words[2])), through: Sequence(number(3)) },
+            "ack" => Input::Acked {
+                stream: stream(lane(words[2])),
+                through: Sequence(number(3)),
+            },
             "rejected" => Input::Rejected {
                 lane: lane(words[2]),
                 stream: None,
                 pause: Duration::from_millis(number(3)),
                 expected: words.get(4).map(|word| Sequence(word.parse().unwrap())),
             },
-            "members" => Input::Members { addresses: words[2..].iter().map(ToString::to_string).collect() },
+            "members" => Input::Members {
+                addresses: words[2..].iter().map(ToString::to_string).collect(),
+            },
             "superseded" => Input::Superseded,
             word => panic!("unknown event {word}"),
         };
@@ -60,7 +74,12 @@ impl Setup {
 
     fn tick(&mut self, milliseconds: u64, now: Instant) {
         loop {
-            let commands = self.uplink.handle(Input::Tick { unsent: self.unsent }, now);
+            let commands = self.uplink.handle(
+                Input::Tick {
+                    unsent: self.unsent,
+                },
+                now,
+            );
             if commands.is_empty() {
                 return;
             }
@@ -75,7 +94,9 @@ impl Setup {
                 Command::Disconnect { reason } => format!("disconnect: {reason}"),
                 Command::SendHeartbeat => "heartbeat".to_owned(),
                 Command::Ack { stream, through } => format!("ack {} {through}", stream.lane),
-                Command::Expect { stream, sequence } => format!("expect {} {sequence}", stream.lane),
+                Command::Expect { stream, sequence } => {
+                    format!("expect {} {sequence}", stream.lane)
+                }
                 Command::Rewind(lane) => {
                     self.next[lane.index()] = 1;
                     format!("rewind {lane}")
@@ -83,7 +104,10 @@ impl Setup {
                 Command::Send(lane) => {
                     let first = self.next[lane.index()];
                     self.next[lane.index()] = first + 10;
-                    let sent = Input::Sent { stream: stream(lane), end: Sequence(first + 10) };
+                    let sent = Input::Sent {
+                        stream: stream(lane),
+                        end: Sequence(first + 10),
+                    };
                     assert_eq!(self.uplink.handle(sent, now), []);
                     format!("send {lane} {first}..{}", first + 10)
                 }
@@ -97,8 +121,18 @@ impl Setup {
 fn check(script: &str, expected: Expect) {
     let start = Instant::now();
     let uplink = StateMachine::new(vec!["a:1".to_owned(), "b:1".to_owned()], start);
-    let mut setup = Setup { uplink, start, unsent: [false; 3], next: [1; 3], text: String::new() };
-    script.lines().map(str::trim).filter(|line| !line.is_empty()).for_each(|line| setup.run(line));
+    let mut setup = Setup {
+        uplink,
+        start,
+        unsent: [false; 3],
+        next: [1; 3],
+        text: String::new(),
+    };
+    script
+        .lines()
+        .map(str::trim)
+        .filter(|line| !line.is_empty())
+        .for_each(|line| setup.run(line));
     expected.assert_eq(&setup.text);
 }
 
@@ -240,9 +274,20 @@ fn reconnect_delay_grows_to_a_limit_and_an_ack_resets_it() {
         uplink.handle(Input::Tick { unsent: [true; 3] }, now);
         uplink.handle(Input::Connected, now);
         if is_acked {
-            uplink.handle(Input::Acked { stream: stream(Lane::Rest), through: Sequence(1) }, now);
+            uplink.handle(
+                Input::Acked {
+                    stream: stream(Lane::Rest),
+                    through: Sequence(1),
+                },
+                now,
+            );
         }
-        uplink.handle(Input::Disconnected { jitter: Jitter::from_bits(u16::MAX) }, now);
+        uplink.handle(
+            Input::Disconnected {
+                jitter: Jitter::from_bits(u16::MAX),
+            },
+            now,
+        );
         delays.push((uplink.next_tick(now) - now).as_millis());
         now = uplink.next_tick(now);
     };

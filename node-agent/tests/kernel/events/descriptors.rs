@@ -9,8 +9,13 @@ use crate::numbers::native_name;
 #[track_caller]
 fn check(script: &str, condition: &str, output: &str, expected: &[&str]) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let script = format!("exec 5<> /dev/tcp/127.0.0.1/{}; {script}", listener.local_addr().unwrap().port());
-    let Some(outputs) = outputs_of_script(&script, condition, output) else { return };
+    let script = format!(
+        "exec 5<> /dev/tcp/127.0.0.1/{}; {script}",
+        listener.local_addr().unwrap().port()
+    );
+    let Some(outputs) = outputs_of_script(&script, condition, output) else {
+        return;
+    };
     assert_eq!(outputs, expected);
 }
 
@@ -20,7 +25,11 @@ fn short_commands_have_their_descriptors() {
         "/usr/bin/true <&5; /usr/bin/true >&5 5>&-; /usr/bin/true <&- 2>&5 5>&-",
         "evt.type = execve",
         "%proc.stdin.type %proc.stdout.type %proc.stderr.type %proc.fdopencount %proc.nthreads",
-        &["ipv4 file file 4 1", "pipe ipv4 file 3 1", "<NA> file ipv4 2 1"],
+        &[
+            "ipv4 file file 4 1",
+            "pipe ipv4 file 3 1",
+            "<NA> file ipv4 2 1",
+        ],
     );
 }
 
@@ -43,9 +52,16 @@ fn short_commands_have_the_types_of_inherited_descriptors() {
 fn duplications_do_not_see_later_ones() {
     check(
         "exec <&5 >&5 2>&5",
-        &format!("evt.type = {} and evt.rawres in (0, 1, 2)", native_name("dup2")),
+        &format!(
+            "evt.type = {} and evt.rawres in (0, 1, 2)",
+            native_name("dup2")
+        ),
         "%fd.types[0] %fd.types[1] %fd.types[2] %fd.types",
-        &["(ipv4) (file) (file) (ipv4,file)", "(ipv4) (ipv4) (file) (ipv4,file)", "(ipv4) (ipv4) (ipv4) (ipv4)"],
+        &[
+            "(ipv4) (file) (file) (ipv4,file)",
+            "(ipv4) (ipv4) (file) (ipv4,file)",
+            "(ipv4) (ipv4) (ipv4) (ipv4)",
+        ],
     );
 }
 

@@ -21,7 +21,9 @@ fn texts(list: &[std::sync::Arc<str>]) -> Vec<&str> {
 
 #[test]
 fn exec_reports_the_executed_program() {
-    let Some(workload) = Workload::start("exec") else { return };
+    let Some(workload) = Workload::start("exec") else {
+        return;
+    };
     let mut options = workload.options();
     options.syscalls = options.syscalls.with_environment(true);
     let source = KernelSource::open(&options).unwrap();
@@ -36,7 +38,10 @@ fn exec_reports_the_executed_program() {
     assert_eq!(&*exec.task.name, "link");
     assert_eq!((exec.task.uid, exec.task.gid, record.uid), (0, 0, 0));
     assert_eq!(exec.task.parent_pid, captured.pid);
-    assert!(exec.task.parent_started_boot_ns > 0 && record.started_boot_ns > exec.task.parent_started_boot_ns);
+    assert!(
+        exec.task.parent_started_boot_ns > 0
+            && record.started_boot_ns > exec.task.parent_started_boot_ns
+    );
     assert_eq!(exec.task.virtual_pid, record.pid);
     assert!(exec.exe_writable, "root may write everywhere");
     assert!(!exec.exe_from_memfd && !exec.truncated && exec.exe_links > 0);
@@ -45,7 +50,10 @@ fn exec_reports_the_executed_program() {
     assert_eq!((exec.exe_device, exec.exe_inode), (file.dev(), file.ino()));
     let modified = file.mtime() * 1_000_000_000 + file.mtime_nsec();
     let changed = file.ctime() * 1_000_000_000 + file.ctime_nsec();
-    assert_eq!((exec.exe_modified_ns as i64, exec.exe_changed_ns as i64), (modified, changed));
+    assert_eq!(
+        (exec.exe_modified_ns as i64, exec.exe_changed_ns as i64),
+        (modified, changed)
+    );
     assert_own_cgroup_and_namespaces(exec);
     if let Ok(loginuid) = std::fs::read_to_string(captured.path("loginuid")) {
         assert_eq!(exec.task.login_uid.to_string(), loginuid.trim());
@@ -55,8 +63,16 @@ fn exec_reports_the_executed_program() {
 /// The workload runs in the cgroup and the namespaces of the test.
 fn assert_own_cgroup_and_namespaces(exec: &Exec) {
     let own = std::fs::read_to_string("/proc/self/cgroup").unwrap();
-    assert!(own.lines().any(|line| line.ends_with(&format!(":{}", exec.task.cgroup))), "{}", exec.task.cgroup);
-    for (name, found) in ["pid", "mnt", "net", "user"].iter().zip(exec.task.namespaces) {
+    assert!(
+        own.lines()
+            .any(|line| line.ends_with(&format!(":{}", exec.task.cgroup))),
+        "{}",
+        exec.task.cgroup
+    );
+    for (name, found) in ["pid", "mnt", "net", "user"]
+        .iter()
+        .zip(exec.task.namespaces)
+    {
         let link = std::fs::read_link(format!("/proc/self/ns/{name}")).unwrap();
         assert_eq!(link.to_string_lossy(), format!("{name}:[{found}]"));
     }
@@ -64,61 +80,111 @@ fn assert_own_cgroup_and_namespaces(exec: &Exec) {
 
 #[test]
 fn failed_exec_reports_path_and_error() {
-    let Some(captured) = capture("exec") else { return };
+    let Some(captured) = capture("exec") else {
+        return;
+    };
     let execs = execs(&captured);
     let (_, failed) = execs.iter().find(|(_, exec)| exec.result != 0).unwrap();
     assert_eq!((call_name(failed.syscall), failed.result), ("execve", -2));
     assert_eq!(captured.short(&failed.filename), "$D/no-such-program");
     assert!(failed.exe_path.is_empty() && failed.arguments.is_empty());
-    assert!(execs.iter().all(|(_, exec)| exec.environment.is_empty()), "the environment is not captured by default");
+    assert!(
+        execs.iter().all(|(_, exec)| exec.environment.is_empty()),
+        "the environment is not captured by default"
+    );
 }
 
 #[test]
 fn exec_from_memfd_is_reported() {
-    let Some(captured) = capture("exec from memfd") else { return };
+    let Some(captured) = capture("exec from memfd") else {
+        return;
+    };
     let execs = execs(&captured);
     let (_, exec) = execs.iter().find(|(_, exec)| exec.result == 0).unwrap();
     assert!(exec.exe_from_memfd);
     assert_eq!((&*exec.exe_path, exec.exe_links), ("memfd:quiet", 0));
-    assert_eq!(captured.scalars("memfd_create").map(|call| &*call.text).collect::<Vec<_>>(), ["quiet"]);
+    assert_eq!(
+        captured
+            .scalars("memfd_create")
+            .map(|call| &*call.text)
+            .collect::<Vec<_>>(),
+        ["quiet"]
+    );
 }
 
 #[test]
 fn privileged_executables_are_reported() {
-    let Some(captured) = capture("exec of privileged files") else { return };
+    let Some(captured) = capture("exec of privileged files") else {
+        return;
+    };
     let execs = execs(&captured);
     let reported: Vec<_> = execs
         .iter()
-        .map(|(_, exec)| (&*exec.task.name, exec.exe_privileged, exec.task.uid, exec.task.capabilities[0] != 0))
+        .map(|(_, exec)| {
+            (
+                &*exec.task.name,
+                exec.exe_privileged,
+                exec.task.uid,
+                exec.task.capabilities[0] != 0,
+            )
+        })
         .collect();
-    let expected = [("plain", false, 65534, false), ("setuid", true, 0, true), ("capable", true, 65534, true)];
+    let expected = [
+        ("plain", false, 65534, false),
+        ("setuid", true, 0, true),
+        ("capable", true, 65534, true),
+    ];
     assert_eq!(reported, expected);
 }
 
 #[test]
 fn overlay_layers_are_reported() {
-    let Some(captured) = capture("overlay") else { return };
-    let layers = execs(&captured)
-        .into_iter()
-        .map(|(_, exec)| (captured.short(&exec.exe_path), exec.exe_upper_layer, exec.exe_lower_layer));
-    let expected = [("$D/merged/below".to_owned(), false, true), ("$D/merged/above".to_owned(), true, false)];
+    let Some(captured) = capture("overlay") else {
+        return;
+    };
+    let layers = execs(&captured).into_iter().map(|(_, exec)| {
+        (
+            captured.short(&exec.exe_path),
+            exec.exe_upper_layer,
+            exec.exe_lower_layer,
+        )
+    });
+    let expected = [
+        ("$D/merged/below".to_owned(), false, true),
+        ("$D/merged/above".to_owned(), true, false),
+    ];
     assert_eq!(layers.collect::<Vec<_>>(), expected);
     for (name, upper) in [("below", false), ("above", true)] {
         let path = captured.path(&format!("merged/{name}"));
-        let file =
-            captured.opens().filter(|(_, open)| *open.given == *path.to_string_lossy()).last().unwrap().1.file.clone();
-        assert_eq!(file.map(|file| (file.upper_layer, file.lower_layer)), Some((upper, !upper)), "{name}");
+        let file = captured
+            .opens()
+            .filter(|(_, open)| *open.given == *path.to_string_lossy())
+            .last()
+            .unwrap()
+            .1
+            .file
+            .clone();
+        assert_eq!(
+            file.map(|file| (file.upper_layer, file.lower_layer)),
+            Some((upper, !upper)),
+            "{name}"
+        );
     }
 }
 
 #[test]
 fn pids_are_reported_for_both_namespaces() {
-    let Some(captured) = capture("pid namespace") else { return };
+    let Some(captured) = capture("pid namespace") else {
+        return;
+    };
     let execs = execs(&captured);
     let (record, exec) = execs[0];
     assert_eq!((exec.task.virtual_pid, exec.task.virtual_tid), (1, 1));
     assert!(record.pid > 1);
-    assert_eq!(exec.task.session_id, 0, "the session leader is outside the namespace");
+    assert_eq!(
+        exec.task.session_id, 0,
+        "the session leader is outside the namespace"
+    );
     assert_eq!(
         exec.task.pid_namespace_started_boot_ns, record.started_boot_ns,
         "the process is the init of its namespace"
@@ -127,17 +193,27 @@ fn pids_are_reported_for_both_namespaces() {
 
 #[test]
 fn long_arguments_are_truncated_and_marked() {
-    let Some(captured) = capture("exec with long arguments") else { return };
+    let Some(captured) = capture("exec with long arguments") else {
+        return;
+    };
     let execs = execs(&captured);
     let (_, exec) = execs.iter().find(|(_, exec)| exec.result == 0).unwrap();
     assert!(exec.truncated);
-    assert_eq!(exec.arguments.iter().map(|argument| argument.len() + 1).sum::<usize>(), 4097);
+    assert_eq!(
+        exec.arguments
+            .iter()
+            .map(|argument| argument.len() + 1)
+            .sum::<usize>(),
+        4097
+    );
     assert_eq!(texts(&exec.arguments)[..2], ["/usr/bin/true", "0123456789"]);
 }
 
 #[test]
 fn threads_and_processes_are_tracked_until_exit() {
-    let Some(captured) = capture("threads") else { return };
+    let Some(captured) = capture("threads") else {
+        return;
+    };
     let pid = captured.pid;
     let mut thread = None;
     let mut child = None;
@@ -145,11 +221,18 @@ fn threads_and_processes_are_tracked_until_exit() {
         match &event.data {
             KernelEventData::Fork(fork) if fork.child_pid == pid => {
                 assert_ne!(fork.child_tid, pid);
-                assert!(["clone", "clone3"].contains(&fork_name(fork.syscall)), "{}", fork.syscall);
+                assert!(
+                    ["clone", "clone3"].contains(&fork_name(fork.syscall)),
+                    "{}",
+                    fork.syscall
+                );
                 thread = Some(fork.child_tid);
             }
             KernelEventData::Fork(fork) => {
-                assert_eq!((event.pid, fork.child.parent_pid, fork.child_tid), (pid, pid, fork.child_pid));
+                assert_eq!(
+                    (event.pid, fork.child.parent_pid, fork.child_tid),
+                    (pid, pid, fork.child_pid)
+                );
                 assert!(fork.child_started_boot_ns > event.started_boot_ns);
                 child = Some(fork.child_pid);
             }

@@ -10,7 +10,11 @@ use crate::numbers::check_calls;
 
 /// Formats an open: system call, path as given, directory of a relative path, and the opened file or the error.
 fn line(captured: &Captured, open: &Open) -> String {
-    let mut line = format!("{} {}", call_name(open.syscall), captured.short(&open.given));
+    let mut line = format!(
+        "{} {}",
+        call_name(open.syscall),
+        captured.short(&open.given)
+    );
     if !open.directory.is_empty() {
         line += &format!(" from {}", captured.short(&open.directory));
     }
@@ -31,19 +35,28 @@ fn line(captured: &Captured, open: &Open) -> String {
 }
 
 fn lines(captured: &Captured) -> Vec<String> {
-    captured.opens().map(|(_, open)| line(captured, open)).filter(|line| line.contains("$D")).collect()
+    captured
+        .opens()
+        .map(|(_, open)| line(captured, open))
+        .filter(|line| line.contains("$D"))
+        .collect()
 }
 
 #[track_caller]
 fn check(captured: &Captured, expected: Expect) {
     let mut text = lines(captured).join("\n");
     text.push('\n');
-    check_calls(&expected, &text.replace(&format!("/proc/{}/", captured.pid), "/proc/$PID/"));
+    check_calls(
+        &expected,
+        &text.replace(&format!("/proc/{}/", captured.pid), "/proc/$PID/"),
+    );
 }
 
 #[test]
 fn opens_report_the_given_and_the_resolved_path() {
-    let Some(captured) = capture("open") else { return };
+    let Some(captured) = capture("open") else {
+        return;
+    };
     check(
         &captured,
         expect![[r#"
@@ -66,25 +79,45 @@ fn opens_report_the_given_and_the_resolved_path() {
     );
     let secret = captured.path("secret").metadata().unwrap();
     let aliases = ["symlink", "hardlink", "/sub/../secret"];
-    for (_, open) in captured.opens().filter(|(_, open)| aliases.iter().any(|alias| open.given.ends_with(alias))) {
+    for (_, open) in captured
+        .opens()
+        .filter(|(_, open)| aliases.iter().any(|alias| open.given.ends_with(alias)))
+    {
         let Some(file) = &open.file else { continue };
-        assert_eq!((file.device, file.inode, file.links), (secret.dev(), secret.ino(), 2), "{}", open.given);
+        assert_eq!(
+            (file.device, file.inode, file.links),
+            (secret.dev(), secret.ino(), 2),
+            "{}",
+            open.given
+        );
         assert_eq!(file.mode, secret.mode());
     }
 }
 
 #[test]
 fn open_flags_have_the_values_of_x86_64_on_every_architecture() {
-    let Some(captured) = capture("open with flags") else { return };
-    let opens = captured.opens().filter(|(_, open)| open.given.ends_with("/absent"));
+    let Some(captured) = capture("open with flags") else {
+        return;
+    };
+    let opens = captured
+        .opens()
+        .filter(|(_, open)| open.given.ends_with("/absent"));
     let flags: Vec<u32> = opens.map(|(_, open)| open.flags).collect();
-    assert_eq!(flags, [0o40_000, 0o100_000, 0o200_000, 0o400_000, 0o20_200_000]);
+    assert_eq!(
+        flags,
+        [0o40_000, 0o100_000, 0o200_000, 0o400_000, 0o20_200_000]
+    );
 }
 
 #[test]
 fn deep_paths_are_truncated_and_marked() {
-    let Some(captured) = capture("open") else { return };
-    let (_, open) = captured.opens().find(|(_, open)| open.given.ends_with("/deep-file")).unwrap();
+    let Some(captured) = capture("open") else {
+        return;
+    };
+    let (_, open) = captured
+        .opens()
+        .find(|(_, open)| open.given.ends_with("/deep-file"))
+        .unwrap();
     let file = open.file.as_ref().unwrap();
     assert!(file.truncated);
     assert!(
@@ -95,7 +128,9 @@ fn deep_paths_are_truncated_and_marked() {
 
 #[test]
 fn paths_across_mounts_are_resolved() {
-    let Some(captured) = capture("open in a private mount namespace") else { return };
+    let Some(captured) = capture("open in a private mount namespace") else {
+        return;
+    };
     check(
         &captured,
         expect![[r#"
@@ -107,7 +142,11 @@ fn paths_across_mounts_are_resolved() {
     "#]],
     );
     let file = |name: &str| {
-        let open = captured.opens().map(|(_, open)| open).filter(|open| open.given.ends_with(name)).last();
+        let open = captured
+            .opens()
+            .map(|(_, open)| open)
+            .filter(|open| open.given.ends_with(name))
+            .last();
         open.and_then(|open| open.file.clone()).unwrap()
     };
     assert_eq!(file("/bound").inode, file("/secret").inode);
@@ -119,14 +158,32 @@ fn paths_across_mounts_are_resolved() {
 fn compat_syscalls_are_translated() {
     use tiercel_agent::capture::kernel_event::{Entry, KernelEventData};
 
-    let Some(captured) = capture("open through int 0x80") else { return };
-    let compat: Vec<_> = captured.events.iter().filter(|event| event.entry == Entry::Compat).collect();
+    let Some(captured) = capture("open through int 0x80") else {
+        return;
+    };
+    let compat: Vec<_> = captured
+        .events
+        .iter()
+        .filter(|event| event.entry == Entry::Compat)
+        .collect();
     assert_eq!(compat.len(), 2);
-    let (_, open) = captured.opens().find(|(event, _)| event.entry == Entry::Compat).unwrap();
+    let (_, open) = captured
+        .opens()
+        .find(|(event, _)| event.entry == Entry::Compat)
+        .unwrap();
     assert_eq!(line(&captured, open), "open $D/secret -> $D/secret");
     let KernelEventData::Network(socket) = &compat[1].data else {
         panic!("socketcall was not decoded");
     };
-    assert_eq!((call_name(socket.syscall), socket.arguments[0]), ("socket", 1));
-    assert_eq!(socket.socket.as_ref().map(|socket| (socket.family, socket.kind)), Some((1, 2)));
+    assert_eq!(
+        (call_name(socket.syscall), socket.arguments[0]),
+        ("socket", 1)
+    );
+    assert_eq!(
+        socket
+            .socket
+            .as_ref()
+            .map(|socket| (socket.family, socket.kind)),
+        Some((1, 2))
+    );
 }

@@ -18,11 +18,17 @@ fn scalars(captured: &Captured) -> Vec<&Scalar> {
 
 #[test]
 fn identity_changes_report_the_new_credentials() {
-    let Some(captured) = capture("identity") else { return };
+    let Some(captured) = capture("identity") else {
+        return;
+    };
     let mut text = String::new();
     for call in scalars(&captured) {
         let task = call.task.as_ref().unwrap();
-        let leader = if task.session_id == captured.pid { " leader" } else { "" };
+        let leader = if task.session_id == captured.pid {
+            " leader"
+        } else {
+            ""
+        };
         text += &format!(
             "{} = {}: {} {} {}{leader}\n",
             call_name(call.syscall),
@@ -56,14 +62,22 @@ fn identity_changes_report_the_new_credentials() {
 
 #[test]
 fn dropped_root_privileges_are_reported() {
-    let Some(captured) = capture("identity") else { return };
+    let Some(captured) = capture("identity") else {
+        return;
+    };
     let exec = captured.events.iter().find_map(|event| match &event.data {
         KernelEventData::Exec(exec) if exec.result == 0 => Some((event, exec)),
         _ => None,
     });
     let (record, exec) = exec.unwrap();
-    assert_eq!((exec.task.uid, exec.task.gid, record.uid, record.gid), (65534, 65534, 65534, 65534));
-    assert_eq!(exec.task.capabilities[1], 0, "an unprivileged user has no effective capabilities");
+    assert_eq!(
+        (exec.task.uid, exec.task.gid, record.uid, record.gid),
+        (65534, 65534, 65534, 65534)
+    );
+    assert_eq!(
+        exec.task.capabilities[1], 0,
+        "an unprivileged user has no effective capabilities"
+    );
     assert!(!exec.exe_writable);
     assert!(captured.events.iter().any(|event| event.pid == record.pid
         && matches!(&event.data, KernelEventData::Scalar(call) if call_name(call.syscall) == "setuid" && call.arguments[0] == 65534)));
@@ -71,7 +85,9 @@ fn dropped_root_privileges_are_reported() {
 
 #[test]
 fn privileged_syscalls_are_reported_even_if_they_fail() {
-    let Some(captured) = capture("privileged calls") else { return };
+    let Some(captured) = capture("privileged calls") else {
+        return;
+    };
     let mut text = String::new();
     for call in scalars(&captured) {
         let outcome = if call.result < 0 { "failed" } else { "ok" };
@@ -98,15 +114,24 @@ fn privileged_syscalls_are_reported_even_if_they_fail() {
 
 #[test]
 fn duplicated_descriptors_report_their_file_or_socket() {
-    let Some(captured) = capture("descriptors") else { return };
-    let port: u16 = std::fs::read_to_string(captured.path("port")).unwrap().parse().unwrap();
+    let Some(captured) = capture("descriptors") else {
+        return;
+    };
+    let port: u16 = std::fs::read_to_string(captured.path("port"))
+        .unwrap()
+        .parse()
+        .unwrap();
     let mut text = String::new();
     for event in &captured.events {
-        let KernelEventData::Dup(dup) = &event.data else { continue };
+        let KernelEventData::Dup(dup) = &event.data else {
+            continue;
+        };
         let what = match (&dup.file, &dup.socket) {
             (Some(file), None) => captured.short(&file.path),
             (None, Some(socket)) => match &socket.local {
-                Some(Address::Ip(ip, found)) if *found == port => format!("{ip}:port state {}", socket.state),
+                Some(Address::Ip(ip, found)) if *found == port => {
+                    format!("{ip}:port state {}", socket.state)
+                }
                 other => format!("{other:?}"),
             },
             other => format!("{other:?}"),
@@ -114,7 +139,11 @@ fn duplicated_descriptors_report_their_file_or_socket() {
         text += &format!(
             "{} = {} {what}\n",
             call_name(dup.syscall),
-            if dup.result < 0 { dup.result } else { dup.result.max(99) }
+            if dup.result < 0 {
+                dup.result
+            } else {
+                dup.result.max(99)
+            }
         );
     }
     let expected = expect![[r#"

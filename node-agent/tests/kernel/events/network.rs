@@ -34,7 +34,11 @@ fn address(captured: &Captured, ports: &[&str], address: Option<&Address>) -> St
 
 /// Formats a system call with symbolic ports: L is the listener, C the client, U and V are datagram sockets.
 fn line(captured: &Captured, ports: &[&str], call: &Network) -> String {
-    let outcome = if call.result < 0 { call.result.to_string() } else { "ok".to_owned() };
+    let outcome = if call.result < 0 {
+        call.result.to_string()
+    } else {
+        "ok".to_owned()
+    };
     let mut line = format!("{} {outcome}", call_name(call.syscall));
     // The state of a socket after a failure depends on the kernel version.
     if let (Some(socket), true) = (&call.socket, call.result >= 0) {
@@ -52,15 +56,20 @@ fn line(captured: &Captured, ports: &[&str], call: &Network) -> String {
         line += &format!(" given {}", address(captured, ports, call.given.as_ref()));
     }
     if !call.data.is_empty() {
-        line +=
-            &format!(" data {} {:?}", call.data.len(), String::from_utf8_lossy(&call.data[..call.data.len().min(8)]));
+        line += &format!(
+            " data {} {:?}",
+            call.data.len(),
+            String::from_utf8_lossy(&call.data[..call.data.len().min(8)])
+        );
     }
     line
 }
 
 #[test]
 fn addresses_are_read_from_the_socket() {
-    let Some(captured) = capture("network") else { return };
+    let Some(captured) = capture("network") else {
+        return;
+    };
     let ports = std::fs::read_to_string(captured.path("ports")).unwrap();
     let ports: Vec<&str> = ports.split(' ').collect();
     let mut text = String::new();
@@ -106,30 +115,42 @@ fn addresses_are_read_from_the_socket() {
 
 #[test]
 fn unix_connections_report_both_sockets() {
-    let Some(captured) = capture("network") else { return };
+    let Some(captured) = capture("network") else {
+        return;
+    };
     let call = |name: &str| {
         captured.events.iter().find_map(|event| match &event.data {
-            KernelEventData::Network(call) if call_name(call.syscall) == name => {
-                call.socket.as_ref().filter(|socket| socket.family == 1).cloned()
-            }
+            KernelEventData::Network(call) if call_name(call.syscall) == name => call
+                .socket
+                .as_ref()
+                .filter(|socket| socket.family == 1)
+                .cloned(),
             _ => None,
         })
     };
     let (client, server) = (call("connect").unwrap(), call("accept4").unwrap());
-    assert_eq!(client.unix_pointers, [server.unix_pointers[1], server.unix_pointers[0]]);
+    assert_eq!(
+        client.unix_pointers,
+        [server.unix_pointers[1], server.unix_pointers[0]]
+    );
     assert!(client.unix_pointers.iter().all(|pointer| *pointer != 0));
     assert!(client.inode != 0 && client.inode != server.inode);
 }
 
 #[test]
 fn disturbed_connects_are_reported() {
-    let Some((captured, events)) = capture_events("slow connections") else { return };
+    let Some((captured, events)) = capture_events("slow connections") else {
+        return;
+    };
     let ports = std::fs::read_to_string(captured.path("ports")).unwrap();
     let (server, other) = ports.split_once(' ').unwrap();
     let format = Format::parse("*%evt.type %evt.res %fd.rport %fd.name_changed").unwrap();
     let (context, mut text) = (context(), String::new());
     for (_, event) in &events {
-        let line = format.render(&EventView::new(event, &context)).unwrap().text;
+        let line = format
+            .render(&EventView::new(event, &context))
+            .unwrap()
+            .text;
         if line.starts_with("connect ") || line.starts_with("sendto ") {
             text += &line.replace(server, "SERVER").replace(other, "OTHER");
             text.push('\n');
@@ -148,14 +169,23 @@ fn disturbed_connects_are_reported() {
 
 #[test]
 fn every_message_of_sendmmsg_is_reported() {
-    let Some(captured) = capture("many messages") else { return };
+    let Some(captured) = capture("many messages") else {
+        return;
+    };
     let port = std::fs::read_to_string(captured.path("port")).unwrap();
-    let messages = captured.events.iter().filter_map(|event| match &event.data {
-        KernelEventData::Network(call) if call_name(call.syscall) == "sendmmsg" => call.given.clone(),
-        _ => None,
-    });
+    let messages = captured
+        .events
+        .iter()
+        .filter_map(|event| match &event.data {
+            KernelEventData::Network(call) if call_name(call.syscall) == "sendmmsg" => {
+                call.given.clone()
+            }
+            _ => None,
+        });
     let receivers: Vec<_> = messages.collect();
     assert_eq!(receivers.len(), 1024);
-    let Some(Address::Ip(_, last)) = receivers.last() else { panic!("the last message has a receiver") };
+    let Some(Address::Ip(_, last)) = receivers.last() else {
+        panic!("the last message has a receiver")
+    };
     assert_eq!(last.to_string(), port);
 }

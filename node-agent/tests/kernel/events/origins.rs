@@ -15,6 +15,17 @@ chroot . /busybox cat /hard /harmless /bound/b /layered/c /layered/moved /layere
 #[test]
 fn links_and_mounts_lead_to_the_original_path() {
     let condition = "evt.type = openat and evt.is_open_read = true and fd.name contains secrets/";
-    let Some(outputs) = outputs_of_script(SCRIPT, condition, "%fd.nameraw %fd.filename") else { return };
-    assert_eq!(outputs, ["/hard a", "/bound/b b", "/layered/c c", "/layered/moved d", "/layered/linked e"]);
+    let Some(outputs) = outputs_of_script(SCRIPT, condition, "%fd.nameraw %fd.filename") else {
+        return;
+    };
+    assert_eq!(
+        outputs,
+        [
+            "/hard a",
+            "/bound/b b",
+            "/layered/c c",
+            "/layered/moved d",
+            "/layered/linked e"
+        ]
+    );
 }

@@ -21,10 +21,16 @@ fn line(captured: &Captured, call: &PathCall) -> String {
     let outcome = match call.result {
         1.. => "fd".to_owned(),
         // fchmodat2 exists since Linux 6.6.
-        _ if call.result == UNKNOWN_CALL && call_name(call.syscall) == "fchmodat2" => "0".to_owned(),
+        _ if call.result == UNKNOWN_CALL && call_name(call.syscall) == "fchmodat2" => {
+            "0".to_owned()
+        }
         result => result.to_string(),
     };
-    let mut line = format!("{} = {outcome}: {}", call_name(call.syscall), given(captured, &call.first));
+    let mut line = format!(
+        "{} = {outcome}: {}",
+        call_name(call.syscall),
+        given(captured, &call.first)
+    );
     if let Some(second) = &call.second {
         line += &format!(", {}", given(captured, second));
     }
@@ -39,14 +45,21 @@ fn line(captured: &Captured, call: &PathCall) -> String {
 
 #[track_caller]
 fn check(captured: &Captured, expected: Expect) {
-    let lines =
-        captured.paths().map(|call| line(captured, call)).filter(|line| line.contains("$D") || line.contains(':'));
-    check_calls(&expected, &lines.map(|line| line + "\n").collect::<String>());
+    let lines = captured
+        .paths()
+        .map(|call| line(captured, call))
+        .filter(|line| line.contains("$D") || line.contains(':'));
+    check_calls(
+        &expected,
+        &lines.map(|line| line + "\n").collect::<String>(),
+    );
 }
 
 #[test]
 fn relative_paths_are_reported_with_their_directory() {
-    let Some(captured) = capture("paths") else { return };
+    let Some(captured) = capture("paths") else {
+        return;
+    };
     check(
         &captured,
         expect![[r#"
@@ -79,13 +92,21 @@ fn relative_paths_are_reported_with_their_directory() {
             unlink = -14: $D+
         "#]],
     );
-    let chmod = captured.paths().find(|call| call_name(call.syscall) == native_name("chmod")).unwrap();
-    assert_eq!(chmod.arguments[if cfg!(target_arch = "x86_64") { 1 } else { 2 }], 0o4755);
+    let chmod = captured
+        .paths()
+        .find(|call| call_name(call.syscall) == native_name("chmod"))
+        .unwrap();
+    assert_eq!(
+        chmod.arguments[if cfg!(target_arch = "x86_64") { 1 } else { 2 }],
+        0o4755
+    );
 }
 
 #[test]
 fn mounts_report_source_target_and_type() {
-    let Some(captured) = capture("mounts") else { return };
+    let Some(captured) = capture("mounts") else {
+        return;
+    };
     check(
         &captured,
         expect![[r#"
@@ -103,7 +124,9 @@ fn mounts_report_source_target_and_type() {
 
 #[test]
 fn directory_changes_report_the_new_directory() {
-    let Some(captured) = capture("directories") else { return };
+    let Some(captured) = capture("directories") else {
+        return;
+    };
     check(
         &captured,
         expect![[r#"
@@ -115,6 +138,13 @@ fn directory_changes_report_the_new_directory() {
         chroot = 0: $D+real file $D/real
     "#]],
     );
-    let jailed = captured.opens().map(|(_, open)| open).find(|open| &*open.given == "/in-jail").unwrap();
-    assert_eq!(captured.short(&jailed.file.as_ref().unwrap().path), "$D/real/in-jail");
+    let jailed = captured
+        .opens()
+        .map(|(_, open)| open)
+        .find(|open| &*open.given == "/in-jail")
+        .unwrap();
+    assert_eq!(
+        captured.short(&jailed.file.as_ref().unwrap().path),
+        "$D/real/in-jail"
+    );
 }

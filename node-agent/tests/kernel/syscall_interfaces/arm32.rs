@@ -37,7 +37,11 @@ pub(super) struct Program(Vec<u32>);
 impl Program {
     /// Adds a call. Returns what stands for its result.
     pub(super) fn add(&mut self, number: i64, arguments: [u32; 6]) -> i64 {
-        self.0.extend(arguments.into_iter().chain([(number == ACCEPT4).into(), number.try_into().unwrap()]));
+        self.0.extend(
+            arguments
+                .into_iter()
+                .chain([(number == ACCEPT4).into(), number.try_into().unwrap()]),
+        );
         if number == ACCEPT4 { ACCEPTED } else { 0 }
     }
 
@@ -46,9 +50,27 @@ impl Program {
         self.add(EXIT_GROUP, [0; 6]);
         let size = DATA_ADDRESS - FILE_ADDRESS + u32::try_from(data.len()).unwrap();
         // An executable for Arm with version 5 of the EABI, and one segment with all permissions.
-        let header = [0x464c_457f, 0x1_0101, 0, 0, 0x28_0002, 1, FILE_ADDRESS + HEADERS_BYTES, 52, 0, 0x500_0000];
+        let header = [
+            0x464c_457f,
+            0x1_0101,
+            0,
+            0,
+            0x28_0002,
+            1,
+            FILE_ADDRESS + HEADERS_BYTES,
+            52,
+            0,
+            0x500_0000,
+        ];
         let segment = [1, 0, FILE_ADDRESS, FILE_ADDRESS, size, size, 7, 0x1_0000];
-        let words = [&header[..], &[32 << 16 | 52, 1, 0], &segment, &CODE, &self.0].concat();
+        let words = [
+            &header[..],
+            &[32 << 16 | 52, 1, 0],
+            &segment,
+            &CODE,
+            &self.0,
+        ]
+        .concat();
         let mut file: Vec<u8> = words.into_iter().flat_map(u32::to_le_bytes).collect();
         file.resize((DATA_ADDRESS - FILE_ADDRESS) as usize, 0);
         let path = directory.join("arm32");
@@ -56,7 +78,13 @@ impl Program {
         fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).unwrap();
         (0..64).for_each(|fd| _ = call(libc::SYS_fcntl, &[fd, libc::F_SETFD as usize, 0]));
         let path = text(path);
-        call(libc::SYS_execve, &[at(&path), [at(&path), 0].as_ptr() as usize, 0]);
-        panic!("failed to start a 32-bit program: {}", std::io::Error::last_os_error());
+        call(
+            libc::SYS_execve,
+            &[at(&path), [at(&path), 0].as_ptr() as usize, 0],
+        );
+        panic!(
+            "failed to start a 32-bit program: {}",
+            std::io::Error::last_os_error()
+        );
     }
 }

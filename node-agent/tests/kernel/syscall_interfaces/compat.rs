@@ -19,11 +19,21 @@ impl Compat {
         #[cfg(target_arch = "x86_64")]
         let (address, placement) = (0, libc::MAP_32BIT);
         #[cfg(target_arch = "aarch64")]
-        let (address, placement) = (super::arm32::DATA_ADDRESS as usize, libc::MAP_FIXED_NOREPLACE);
+        let (address, placement) = (
+            super::arm32::DATA_ADDRESS as usize,
+            libc::MAP_FIXED_NOREPLACE,
+        );
         // SAFETY: a new private mapping.
         let arena = unsafe {
             let flags = libc::MAP_PRIVATE | libc::MAP_ANONYMOUS | placement;
-            libc::mmap(address as *mut _, ARENA_BYTES, libc::PROT_READ | libc::PROT_WRITE, flags, -1, 0)
+            libc::mmap(
+                address as *mut _,
+                ARENA_BYTES,
+                libc::PROT_READ | libc::PROT_WRITE,
+                flags,
+                -1,
+                0,
+            )
         };
         assert_ne!(arena, libc::MAP_FAILED);
         Self {
@@ -83,7 +93,10 @@ impl Interface for Compat {
     #[cfg(target_arch = "aarch64")]
     fn finish(&mut self, directory: &std::path::Path) {
         // SAFETY: this part of the mapping was filled by `put`.
-        self.program.execute(unsafe { std::slice::from_raw_parts(self.arena as *const u8, self.used) }, directory);
+        self.program.execute(
+            unsafe { std::slice::from_raw_parts(self.arena as *const u8, self.used) },
+            directory,
+        );
     }
 }
 

@@ -81,7 +81,9 @@ impl Heap {
                 Argument::Bytes(bytes) => self.put(bytes),
                 Argument::Buffer(bytes) => self.put(&vec![0; *bytes]),
                 Argument::Message(data) => {
-                    let data = [self.put(data), data.len()].map(usize::to_le_bytes).concat();
+                    let data = [self.put(data), data.len()]
+                        .map(usize::to_le_bytes)
+                        .concat();
                     let vector = self.put(&data);
                     self.put(&[0, 0, vector, 1, 0, 0, 0].map(usize::to_le_bytes).concat())
                 }

@@ -25,7 +25,8 @@ use crate::numbers::native_name;
 pub(crate) use steps::{evade, perform};
 
 /// The compared fields. Descriptors are equal because each run opens the same files.
-const TEXT: &str = "*%evt.type res=%evt.res args=(%evt.args) fd=%fd.name type=%fd.type vpid=%proc.vpid";
+const TEXT: &str =
+    "*%evt.type res=%evt.res args=(%evt.args) fd=%fd.name type=%fd.type vpid=%proc.vpid";
 
 /// The interfaces with the expected values of their events.
 const INTERFACES: [(&str, Entry, SyscallInterface); 4] = [
@@ -39,7 +40,10 @@ const INTERFACES: [(&str, Entry, SyscallInterface); 4] = [
 type Table = BTreeMap<usize, String>;
 
 pub(crate) fn context() -> OutputContext {
-    OutputContext { time_format: TimeFormat::Iso8601, ..OutputContext::new("node".into(), jiff::tz::TimeZone::UTC) }
+    OutputContext {
+        time_format: TimeFormat::Iso8601,
+        ..OutputContext::new("node".into(), jiff::tz::TimeZone::UTC)
+    }
 }
 
 /// Runs a scenario and returns its enriched events.
@@ -68,12 +72,17 @@ fn normalize(text: &str, captured: &Captured) -> String {
     ];
     replacements
         .iter()
-        .fold(captured.short(text), |text, (pattern, by)| Regex::new(pattern).unwrap().replace_all(&text, *by).into())
+        .fold(captured.short(text), |text, (pattern, by)| {
+            Regex::new(pattern).unwrap().replace_all(&text, *by).into()
+        })
 }
 
 fn line(event: &Event, captured: &Captured) -> String {
     let context = context();
-    let filled = Format::parse(TEXT).unwrap().render(&EventView::new(event, &context)).unwrap();
+    let filled = Format::parse(TEXT)
+        .unwrap()
+        .render(&EventView::new(event, &context))
+        .unwrap();
     normalize(&filled.text, captured)
 }
 
@@ -84,7 +93,10 @@ fn table(interface: &str, entry: Entry, via: SyscallInterface) -> Option<Table> 
     let mut step = None;
     for (from, event) in &events {
         let name = event.fd.as_ref().map_or("", |fd| &*fd.name);
-        if let Some(number) = name.rsplit_once("/step-").and_then(|(_, number)| number.parse().ok()) {
+        if let Some(number) = name
+            .rsplit_once("/step-")
+            .and_then(|(_, number)| number.parse().ok())
+        {
             step = Some(number);
         } else if let (Some(step), true) = (step, *from == entry) {
             assert_eq!(event.via, via, "step {step} of {interface}");
@@ -96,28 +108,50 @@ fn table(interface: &str, entry: Entry, via: SyscallInterface) -> Option<Table> 
 
 #[test]
 fn events_are_equal_through_every_interface() {
-    let tables: Vec<Option<Table>> =
-        INTERFACES.iter().map(|(interface, entry, via)| table(interface, *entry, *via)).collect();
-    let [Some(native), others @ ..] = tables.as_slice() else { return };
+    let tables: Vec<Option<Table>> = INTERFACES
+        .iter()
+        .map(|(interface, entry, via)| table(interface, *entry, *via))
+        .collect();
+    let [Some(native), others @ ..] = tables.as_slice() else {
+        return;
+    };
     let mut matrix = format!("{:20}", "");
-    INTERFACES.iter().for_each(|(interface, ..)| matrix += &format!("{interface:17}"));
+    INTERFACES
+        .iter()
+        .for_each(|(interface, ..)| matrix += &format!("{interface:17}"));
     let mut differences = Vec::new();
     for (number, name, interfaces) in steps::list() {
         let expected = native.get(&number);
-        matrix += &format!("\n{name:20}{:17}", if expected.is_some() { "captured" } else { "MISSING" });
-        differences.extend(expected.is_none().then(|| format!("{name}: no event of the system call")));
+        matrix += &format!(
+            "\n{name:20}{:17}",
+            if expected.is_some() {
+                "captured"
+            } else {
+                "MISSING"
+            }
+        );
+        differences.extend(
+            expected
+                .is_none()
+                .then(|| format!("{name}: no event of the system call")),
+        );
         for (index, table) in others.iter().enumerate() {
             let result = match table.as_ref().and_then(|table| table.get(&number)) {
                 _ if !interfaces.contains(&INTERFACES[index + 1].0) => "-",
                 None => "MISSING",
                 Some(text) if Some(text) == expected => "same",
-                Some(text) if expected.is_some_and(|native| is_older_form(name, text, native)) => "older form",
+                Some(text) if expected.is_some_and(|native| is_older_form(name, text, native)) => {
+                    "older form"
+                }
                 Some(_) => "DIFFERENT",
             };
             matrix += &format!("{result:17}");
             if result == "MISSING" || result == "DIFFERENT" {
                 let found = table.as_ref().and_then(|table| table.get(&number));
-                differences.push(format!("{name} by {}:\n  {expected:?}\n  {found:?}", INTERFACES[index + 1].0));
+                differences.push(format!(
+                    "{name} by {}:\n  {expected:?}\n  {found:?}",
+                    INTERFACES[index + 1].0
+                ));
             }
         }
     }
@@ -130,23 +164,50 @@ fn is_older_form(name: &str, text: &str, native: &str) -> bool {
     // The descriptor of the other native calls is their directory, which the older forms do not have.
     let returns_descriptor = ["open", "creat", "dup2"].contains(&name);
     let effect = |text: &str, name: &str| {
-        let (result, rest) = text.strip_prefix(name)?.strip_prefix(" res=")?.split_once(" args=(")?;
-        let paths: Vec<_> = Regex::new(r"\$D[\w/]*").unwrap().find_iter(rest).map(|path| path.as_str()).collect();
-        Some(format!("{result} {paths:?} {}", if returns_descriptor { rest.rsplit_once(") fd=")?.1 } else { "" }))
+        let (result, rest) = text
+            .strip_prefix(name)?
+            .strip_prefix(" res=")?
+            .split_once(" args=(")?;
+        let paths: Vec<_> = Regex::new(r"\$D[\w/]*")
+            .unwrap()
+            .find_iter(rest)
+            .map(|path| path.as_str())
+            .collect();
+        Some(format!(
+            "{result} {paths:?} {}",
+            if returns_descriptor {
+                rest.rsplit_once(") fd=")?.1
+            } else {
+                ""
+            }
+        ))
     };
-    name != native_name(name) && effect(text, name).is_some_and(|it| Some(it) == effect(native, native_name(name)))
+    name != native_name(name)
+        && effect(text, name).is_some_and(|it| Some(it) == effect(native, native_name(name)))
 }
 
 /// On arm64 such an exec ends with its 64-bit number, which for 32-bit programs is that of `fcntl64`.
 #[cfg(target_arch = "aarch64")]
 #[test]
 fn exec_of_a_32_bit_program_is_no_call_of_this_program() {
-    let Some((captured, events)) = capture_events("interface compat") else { return };
-    let (_, first) = events.iter().find(|(entry, _)| *entry == Entry::Compat).unwrap();
-    assert!(line(first, &captured).contains("$D/step-0"), "{}", line(first, &captured));
+    let Some((captured, events)) = capture_events("interface compat") else {
+        return;
+    };
+    let (_, first) = events
+        .iter()
+        .find(|(entry, _)| *entry == Entry::Compat)
+        .unwrap();
+    assert!(
+        line(first, &captured).contains("$D/step-0"),
+        "{}",
+        line(first, &captured)
+    );
 }
 
-#[expect(clippy::explicit_write, reason = "eprintln is captured and shown only when a test fails")]
+#[expect(
+    clippy::explicit_write,
+    reason = "eprintln is captured and shown only when a test fails"
+)]
 fn print(matrix: &str) {
     writeln!(std::io::stderr(), "{matrix}").unwrap();
 }
@@ -167,31 +228,71 @@ fn every_captured_syscall_is_tested() {
 
 #[test]
 fn io_uring_requests_cannot_hide_from_the_sensor() {
-    let Some((captured, events)) = capture_events("io_uring evasions") else { return };
-    let lines: Vec<String> =
-        events.iter().filter(|(entry, _)| *entry == Entry::IoUring).map(|(_, event)| line(event, &captured)).collect();
+    let Some((captured, events)) = capture_events("io_uring evasions") else {
+        return;
+    };
+    let lines: Vec<String> = events
+        .iter()
+        .filter(|(entry, _)| *entry == Entry::IoUring)
+        .map(|(_, event)| line(event, &captured))
+        .collect();
     if lines.is_empty() {
         return skip("io_uring evasions: io_uring is disabled");
     }
     let count = |part: &str| lines.iter().filter(|line| line.contains(part)).count();
     let text = lines.join("\n");
-    assert_eq!(count("unlinkat res=SUCCESS args=(res=0 dirfd=-100(AT_FDCWD) name=$D/silent"), 1, "{text}");
-    assert_eq!(count("mkdirat res=SUCCESS args=(res=0 dirfd=-100(AT_FDCWD) path=$D/overflow"), 40, "{text}");
-    assert_eq!(count("accept4 res=SUCCESS"), 2, "each completion of a request is an event:\n{text}");
-    let slot = lines.iter().find(|line| line.starts_with("openat ") && line.contains("link")).unwrap();
-    assert!(!slot.contains("dev=0 "), "the opened file is reported:\n{slot}");
+    assert_eq!(
+        count("unlinkat res=SUCCESS args=(res=0 dirfd=-100(AT_FDCWD) name=$D/silent"),
+        1,
+        "{text}"
+    );
+    assert_eq!(
+        count("mkdirat res=SUCCESS args=(res=0 dirfd=-100(AT_FDCWD) path=$D/overflow"),
+        40,
+        "{text}"
+    );
+    assert_eq!(
+        count("accept4 res=SUCCESS"),
+        2,
+        "each completion of a request is an event:\n{text}"
+    );
+    let slot = lines
+        .iter()
+        .find(|line| line.starts_with("openat ") && line.contains("link"))
+        .unwrap();
+    assert!(
+        !slot.contains("dev=0 "),
+        "the opened file is reported:\n{slot}"
+    );
     let brief = lines.iter().find(|line| line.contains("$D/brief")).unwrap();
-    assert!(brief.starts_with("openat res=SUCCESS") && !brief.contains("dev=0 "), "{brief}");
+    assert!(
+        brief.starts_with("openat res=SUCCESS") && !brief.contains("dev=0 "),
+        "{brief}"
+    );
     if ring::Ring::new(false).is_some_and(|ring| ring.supports(&ring.post_completion(0, 0))) {
-        assert_eq!(count("openat res=ENOENT"), 1, "a forged completion is not trusted:\n{text}");
+        assert_eq!(
+            count("openat res=ENOENT"),
+            1,
+            "a forged completion is not trusted:\n{text}"
+        );
         assert!(
-            lines.iter().any(|line| line.starts_with("openat res=SUCCESS") && line.contains("$D/forged")),
+            lines
+                .iter()
+                .any(|line| line.starts_with("openat res=SUCCESS") && line.contains("$D/forged")),
             "{text}"
         );
     }
     // The operation FIXED_FD_INSTALL exists since kernel 6.8.
-    let installs = ring::Ring::new(false).is_some_and(|ring| ring.supports(&ring::Ring::install(1)));
-    let installed = lines.iter().filter(|line| line.starts_with("dup ") && line.contains("fd=$D/secret")).count();
-    assert_eq!((count("dup res="), installed), (usize::from(installs), usize::from(installs)), "{text}");
+    let installs =
+        ring::Ring::new(false).is_some_and(|ring| ring.supports(&ring::Ring::install(1)));
+    let installed = lines
+        .iter()
+        .filter(|line| line.starts_with("dup ") && line.contains("fd=$D/secret"))
+        .count();
+    assert_eq!(
+        (count("dup res="), installed),
+        (usize::from(installs), usize::from(installs)),
+        "{text}"
+    );
     assert_eq!(count("$D/long/"), 1, "{text}");
 }

@@ -30,12 +30,17 @@ impl Ring {
         let ring = builder.build(ENTRIES).ok()?;
         let mut supported = Probe::new();
         ring.submitter().register_probe(&mut supported).unwrap();
-        Some(Self { ring, supported, heap: Heap::default() })
+        Some(Self {
+            ring,
+            supported,
+            heap: Heap::default(),
+        })
     }
 
     /// Returns whether the kernel supports the operation of an entry.
     pub(super) fn supports(&self, entry: &squeue::Entry) -> bool {
-        u8::try_from(entry.get_opcode()).is_ok_and(|operation| self.supported.is_supported(operation))
+        u8::try_from(entry.get_opcode())
+            .is_ok_and(|operation| self.supported.is_supported(operation))
     }
 
     /// Queues a request.
@@ -47,7 +52,11 @@ impl Ring {
     /// Submits the queue, waits for this number of completions and returns the last result.
     pub(super) fn run(&mut self, results: usize) -> i64 {
         self.ring.submit_and_wait(results).unwrap();
-        self.ring.completion().map(|completion| i64::from(completion.result())).last().unwrap_or(0)
+        self.ring
+            .completion()
+            .map(|completion| i64::from(completion.result()))
+            .last()
+            .unwrap_or(0)
     }
 
     /// Submits the queue without reading completions.
@@ -89,7 +98,10 @@ impl Interface for Ring {
     }
 }
 
-#[expect(clippy::cast_possible_truncation, reason = "the kernel takes the low half of these registers too")]
+#[expect(
+    clippy::cast_possible_truncation,
+    reason = "the kernel takes the low half of these registers too"
+)]
 fn word(argument: usize) -> u32 {
     argument as u32
 }
@@ -106,31 +118,50 @@ fn text(argument: usize) -> *const libc::c_char {
 pub(super) fn request(number: i64, [a, b, c, d, e, f]: [usize; 6]) -> Option<squeue::Entry> {
     let fd = Fd(int(a));
     Some(match number {
-        libc::SYS_openat => opcode::OpenAt::new(fd, text(b)).flags(int(c)).mode(word(d)).build(),
+        libc::SYS_openat => opcode::OpenAt::new(fd, text(b))
+            .flags(int(c))
+            .mode(word(d))
+            .build(),
         libc::SYS_openat2 => opcode::OpenAt2::new(fd, text(b), c as *const _).build(),
         libc::SYS_mkdirat => opcode::MkDirAt::new(fd, text(b)).mode(word(c)).build(),
         libc::SYS_unlinkat => opcode::UnlinkAt::new(fd, text(b)).flags(int(c)).build(),
-        libc::SYS_renameat2 => opcode::RenameAt::new(fd, text(b), Fd(int(c)), text(d)).flags(word(e)).build(),
-        libc::SYS_linkat => opcode::LinkAt::new(fd, text(b), Fd(int(c)), text(d)).flags(int(e)).build(),
+        libc::SYS_renameat2 => opcode::RenameAt::new(fd, text(b), Fd(int(c)), text(d))
+            .flags(word(e))
+            .build(),
+        libc::SYS_linkat => opcode::LinkAt::new(fd, text(b), Fd(int(c)), text(d))
+            .flags(int(e))
+            .build(),
         libc::SYS_symlinkat => opcode::SymlinkAt::new(Fd(int(b)), text(a), text(c)).build(),
         libc::SYS_socket => opcode::Socket::new(int(a), int(b), int(c)).build(),
         libc::SYS_bind => opcode::Bind::new(fd, b as *const _, word(c)).build(),
         libc::SYS_listen => opcode::Listen::new(fd, int(b)).build(),
         libc::SYS_connect => opcode::Connect::new(fd, b as *const _, word(c)).build(),
-        libc::SYS_accept4 => opcode::Accept::new(fd, b as *mut _, c as *mut _).flags(int(d)).build(),
+        libc::SYS_accept4 => opcode::Accept::new(fd, b as *mut _, c as *mut _)
+            .flags(int(d))
+            .build(),
         libc::SYS_sendto => opcode::Send::new(fd, b as *const _, word(c))
             .flags(int(d))
             .dest_addr(e as *const _)
             .dest_addr_len(word(f))
             .build(),
-        libc::SYS_recvfrom => opcode::Recv::new(fd, b as *mut _, word(c)).flags(int(d)).build(),
-        libc::SYS_sendmsg => opcode::SendMsg::new(fd, b as *const _).flags(word(c)).build(),
+        libc::SYS_recvfrom => opcode::Recv::new(fd, b as *mut _, word(c))
+            .flags(int(d))
+            .build(),
+        libc::SYS_sendmsg => opcode::SendMsg::new(fd, b as *const _)
+            .flags(word(c))
+            .build(),
         libc::SYS_recvmsg => opcode::RecvMsg::new(fd, b as *mut _).flags(word(c)).build(),
         libc::SYS_ftruncate => opcode::Ftruncate::new(fd, b as u64).build(),
         libc::SYS_shutdown => opcode::Shutdown::new(fd, int(b)).build(),
-        libc::SYS_setxattr => opcode::SetXattr::new(text(b), c as *const _, text(a), word(d)).flags(int(e)).build(),
-        libc::SYS_fsetxattr => opcode::FSetXattr::new(fd, text(b), c as *const _, word(d)).flags(int(e)).build(),
-        libc::SYS_splice => opcode::Splice::new(fd, -1, Fd(int(c)), -1, word(e)).flags(word(f)).build(),
+        libc::SYS_setxattr => opcode::SetXattr::new(text(b), c as *const _, text(a), word(d))
+            .flags(int(e))
+            .build(),
+        libc::SYS_fsetxattr => opcode::FSetXattr::new(fd, text(b), c as *const _, word(d))
+            .flags(int(e))
+            .build(),
+        libc::SYS_splice => opcode::Splice::new(fd, -1, Fd(int(c)), -1, word(e))
+            .flags(word(f))
+            .build(),
         _ => return None,
     })
 }

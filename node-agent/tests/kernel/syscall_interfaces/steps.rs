@@ -7,8 +7,8 @@ use std::path::Path;
 use io_uring::types::{DestinationSlot, Fd};
 use io_uring::{opcode, squeue};
 use libc::{
-    AF_INET, AT_FDCWD, AT_REMOVEDIR, O_CLOEXEC, O_CREAT, O_RDONLY, O_RDWR, O_TRUNC, SOCK_CLOEXEC, SOCK_DGRAM,
-    SOCK_STREAM,
+    AF_INET, AT_FDCWD, AT_REMOVEDIR, O_CLOEXEC, O_CREAT, O_RDONLY, O_RDWR, O_TRUNC, SOCK_CLOEXEC,
+    SOCK_DGRAM, SOCK_STREAM,
 };
 
 use crate::numbers;
@@ -36,7 +36,12 @@ struct Resources {
 }
 
 fn step(name: &'static str, number: i64, compat: i64, arguments: Vec<Argument>) -> Step {
-    Step { name, number, compat, arguments }
+    Step {
+        name,
+        number,
+        compat,
+        arguments,
+    }
 }
 
 macro_rules! step {
@@ -47,7 +52,15 @@ macro_rules! step {
 }
 
 fn address(port: u16) -> Argument {
-    Bytes([&2u16.to_le_bytes()[..], &port.to_be_bytes(), &[127, 0, 0, 1], &[0; 8]].concat())
+    Bytes(
+        [
+            &2u16.to_le_bytes()[..],
+            &port.to_be_bytes(),
+            &[127, 0, 0, 1],
+            &[0; 8],
+        ]
+        .concat(),
+    )
 }
 
 /// Bytes of a `sockaddr_in`.
@@ -58,10 +71,23 @@ fn steps(directory: &Path, resources: &Resources) -> Vec<Step> {
     let at = |name: &str| directory.join(name).display().to_string();
     let [secret, link, sub, hard, soft, moved] =
         ["secret", "link", "sub", "hard", "soft", "moved"].map(|name| Argument::Text(at(name)));
-    let how =
-        |flags: i32, resolve: u64| Bytes([u64::try_from(flags).unwrap(), 0, resolve].map(u64::to_le_bytes).concat());
+    let how = |flags: i32, resolve: u64| {
+        Bytes(
+            [u64::try_from(flags).unwrap(), 0, resolve]
+                .map(u64::to_le_bytes)
+                .concat(),
+        )
+    };
     let nowhere = || Number(0);
-    let Resources { file, listener, client, server, datagram, port, handle } = resources.clone();
+    let Resources {
+        file,
+        listener,
+        client,
+        server,
+        datagram,
+        port,
+        handle,
+    } = resources.clone();
     vec![
         step!("openat" SYS_openat 295 322, AT_FDCWD, link.clone(), O_RDONLY | O_CLOEXEC, 0),
         step!("openat" SYS_openat 295 322, AT_FDCWD, Argument::Text(at("created")), O_RDWR | O_CREAT | O_TRUNC, 0o640),
@@ -214,7 +240,11 @@ pub(super) fn list() -> Vec<(usize, &'static str, Vec<&'static str>)> {
         }
         interfaces
     };
-    steps.iter().enumerate().map(|(number, step)| (number, step.name, interfaces(step))).collect()
+    steps
+        .iter()
+        .enumerate()
+        .map(|(number, step)| (number, step.name, interfaces(step)))
+        .collect()
 }
 
 /// Creates the files and sockets that the steps use.
@@ -223,10 +253,13 @@ fn prepare(directory: &Path) -> Resources {
     std::os::unix::fs::symlink(directory.join("secret"), directory.join("link")).unwrap();
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
-    let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let free = std::net::TcpListener::bind("127.0.0.1:0")
+        .unwrap()
+        .local_addr()
+        .unwrap();
     // SAFETY: plain sockets of this process.
-    let [unbound, client, datagram] =
-        [SOCK_STREAM, SOCK_STREAM, SOCK_DGRAM].map(|kind| unsafe { libc::socket(AF_INET, kind | SOCK_CLOEXEC, 0) });
+    let [unbound, client, datagram] = [SOCK_STREAM, SOCK_STREAM, SOCK_DGRAM]
+        .map(|kind| unsafe { libc::socket(AF_INET, kind | SOCK_CLOEXEC, 0) });
     let peer = std::net::TcpStream::connect(address).unwrap();
     let (served, _) = listener.accept().unwrap();
     let file = fs::File::create(directory.join("truncated")).unwrap();
@@ -247,7 +280,13 @@ fn handle_of(path: &Path) -> Vec<u8> {
     let (mut handle, mut mount) = (handle_buffer(), 0i32);
     let (handle_at, mount_at) = (handle.as_mut_ptr() as usize, (&raw mut mount) as usize);
     let here = usize::try_from(i64::from(AT_FDCWD).cast_unsigned()).unwrap();
-    assert_eq!(call(libc::SYS_name_to_handle_at, &[here, path.as_ptr() as usize, handle_at, mount_at, 0]), 0);
+    assert_eq!(
+        call(
+            libc::SYS_name_to_handle_at,
+            &[here, path.as_ptr() as usize, handle_at, mount_at, 0]
+        ),
+        0
+    );
     handle
 }
 
@@ -266,8 +305,11 @@ pub(crate) fn perform(interface: &str, directory: &Path) {
     for number in 0..count {
         let step = &steps(directory, &resources)[number];
         interface.mark(&directory.join(format!("step-{number}")));
-        let result =
-            interface.perform(step).or_else(|| is_required(step).then(|| Native::default().perform(step)).flatten());
+        let result = interface.perform(step).or_else(|| {
+            is_required(step)
+                .then(|| Native::default().perform(step))
+                .flatten()
+        });
         if let ("accept4", Some(Ok(server))) = (step.name, result.map(i32::try_from)) {
             resources.server = server;
         }
@@ -290,21 +332,33 @@ pub(crate) fn evade(directory: &Path) {
         fs::write(directory.join(name), name).unwrap();
     }
     std::os::unix::fs::symlink(directory.join("secret"), directory.join("link")).unwrap();
-    let Some(mut ring) = Ring::new(false) else { return };
+    let Some(mut ring) = Ring::new(false) else {
+        return;
+    };
     ring.register_slots();
     let path_of = |ring: &mut Ring, name: &str| {
-        ring.heap().place(&[Argument::Text(directory.join(name).display().to_string())])[0] as *const libc::c_char
+        ring.heap()
+            .place(&[Argument::Text(directory.join(name).display().to_string())])[0]
+            as *const libc::c_char
     };
     let here = Fd(AT_FDCWD);
 
     let silent = path_of(&mut ring, "silent");
-    ring.push(&opcode::UnlinkAt::new(here, silent).build().flags(squeue::Flags::SKIP_SUCCESS));
+    ring.push(
+        &opcode::UnlinkAt::new(here, silent)
+            .build()
+            .flags(squeue::Flags::SKIP_SUCCESS),
+    );
     ring.push(&Ring::nop());
     ring.run(1);
 
     let link = path_of(&mut ring, "link");
     let slot = DestinationSlot::try_from_slot_target(1).unwrap();
-    ring.push(&opcode::OpenAt::new(here, link).file_index(Some(slot)).build());
+    ring.push(
+        &opcode::OpenAt::new(here, link)
+            .file_index(Some(slot))
+            .build(),
+    );
     assert_eq!(ring.run(1), 0);
     if ring.supports(&Ring::install(1)) {
         ring.push(&Ring::install(1));
@@ -323,7 +377,13 @@ pub(crate) fn evade(directory: &Path) {
     let forged = path_of(&mut ring, "forged");
     let completion = ring.post_completion(-libc::ENOENT, 7);
     if ring.supports(&completion) {
-        ring.push(&opcode::OpenAt::new(here, forged).flags(O_CREAT | O_RDWR).mode(0o600).build().user_data(7));
+        ring.push(
+            &opcode::OpenAt::new(here, forged)
+                .flags(O_CREAT | O_RDWR)
+                .mode(0o600)
+                .build()
+                .user_data(7),
+        );
         ring.push(&completion);
         ring.run(3);
     }
@@ -336,14 +396,20 @@ pub(crate) fn evade(directory: &Path) {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     ring.push(&opcode::AcceptMulti::new(Fd(listener.as_raw_fd())).build());
     ring.submit();
-    let clients = [(); 2].map(|()| std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap());
+    let clients =
+        [(); 2].map(|()| std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap());
     ring.run(2);
     drop((clients, listener));
 
     // More completions than the queue holds, none of which is read.
     for number in 0..40 {
         let path = path_of(&mut ring, &format!("overflow-{number}"));
-        ring.push(&opcode::MkDirAt::new(here, path).mode(0o700).build().user_data(number));
+        ring.push(
+            &opcode::MkDirAt::new(here, path)
+                .mode(0o700)
+                .build()
+                .user_data(number),
+        );
         ring.submit();
     }
     let complete = || (0..40).all(|number| directory.join(format!("overflow-{number}")).is_dir());

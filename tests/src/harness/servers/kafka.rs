@@ -44,15 +44,28 @@ impl Kafka {
     /// # Errors
     /// Fails if the broker does not start.
     pub fn start(directory: &Path) -> anyhow::Result<Option<Self>> {
-        let Some(python) = tool("python3") else { return Ok(None) };
+        let Some(python) = tool("python3") else {
+            return Ok(None);
+        };
         let address = free_address()?;
         let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../dev/kafka.py");
         let arguments = [script, &address.port().to_string(), &PARTITIONS.to_string()];
         let daemon = Daemon::start("kafka", &python, &arguments, directory)?;
-        wait_for("the broker", TIME_LIMIT, || TcpStream::connect(address).ok()).with_context(|| daemon.log_tail())?;
-        let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
+        wait_for("the broker", TIME_LIMIT, || {
+            TcpStream::connect(address).ok()
+        })
+        .with_context(|| daemon.log_tail())?;
+        let runtime = tokio::runtime::Builder::new_multi_thread()
+            .worker_threads(1)
+            .enable_all()
+            .build()?;
         let partitions = runtime.block_on(connect(address, PARTITIONS))?;
-        Ok(Some(Self { address, partitions, runtime, daemon }))
+        Ok(Some(Self {
+            address,
+            partitions,
+            runtime,
+            daemon,
+        }))
     }
 
     /// Returns the address for clients.
@@ -65,8 +78,17 @@ impl Kafka {
     /// # Errors
     /// Fails if the broker does not respond.
     pub fn messages(&self) -> anyhow::Result<u64> {
-        let ends = try_join_all(self.partitions.iter().map(|partition| partition.get_offset(OffsetAt::Latest)));
-        Ok(self.runtime.block_on(ends)?.into_iter().sum::<i64>().try_into()?)
+        let ends = try_join_all(
+            self.partitions
+                .iter()
+                .map(|partition| partition.get_offset(OffsetAt::Latest)),
+        );
+        Ok(self
+            .runtime
+            .block_on(ends)?
+            .into_iter()
+            .sum::<i64>()
+            .try_into()?)
     }
 
     /// Returns the process.
@@ -81,12 +103,24 @@ impl Kafka {
     pub fn values(&self) -> anyhow::Result<Vec<Vec<u8>>> {
         let mut values = Vec::new();
         for partition in &self.partitions {
-            let end = self.runtime.block_on(partition.get_offset(OffsetAt::Latest))?;
+            let end = self
+                .runtime
+                .block_on(partition.get_offset(OffsetAt::Latest))?;
             let mut offset = 0;
             while offset < end {
-                let (records, _) = self.runtime.block_on(partition.fetch_records(offset, 1..4 << 20, 500))?;
-                offset = records.last().context("the broker returned no message")?.offset + 1;
-                values.extend(records.into_iter().map(|it| it.record.value.unwrap_or_default()));
+                let (records, _) =
+                    self.runtime
+                        .block_on(partition.fetch_records(offset, 1..4 << 20, 500))?;
+                offset = records
+                    .last()
+                    .context("the broker returned no message")?
+                    .offset
+                    + 1;
+                values.extend(
+                    records
+                        .into_iter()
+                        .map(|it| it.record.value.unwrap_or_default()),
+                );
             }
         }
         Ok(values)
@@ -104,10 +138,17 @@ impl Kafka {
             timestamp: DateTime::default(),
         };
         self.runtime.block_on(async {
-            let partitions = try_join_all((0..connections).map(|_| connect(self.address, 1))).await?;
+            let partitions =
+                try_join_all((0..connections).map(|_| connect(self.address, 1))).await?;
             let started_at = Instant::now();
             let count = messages / connections;
-            try_join_all(partitions.iter().flatten().map(|partition| produce(partition, &message, count))).await?;
+            try_join_all(
+                partitions
+                    .iter()
+                    .flatten()
+                    .map(|partition| produce(partition, &message, count)),
+            )
+            .await?;
             Ok((count * connections) as f64 / started_at.elapsed().as_secs_f64())
         })
     }
@@ -115,15 +156,19 @@ impl Kafka {
 
 /// Opens one connection for the first partitions.
 async fn connect(address: SocketAddr, partitions: i32) -> anyhow::Result<Vec<PartitionClient>> {
-    let client = ClientBuilder::new(vec![address.to_string()]).build().await?;
-    let clients =
-        (0..partitions).map(|partition| client.partition_client(TOPIC, partition, UnknownTopicHandling::Retry));
+    let client = ClientBuilder::new(vec![address.to_string()])
+        .build()
+        .await?;
+    let clients = (0..partitions)
+        .map(|partition| client.partition_client(TOPIC, partition, UnknownTopicHandling::Retry));
     Ok(try_join_all(clients).await?)
 }
 
 async fn produce(partition: &PartitionClient, message: &Record, count: u64) -> anyhow::Result<()> {
     for _ in 0..count {
-        partition.produce(vec![message.clone()], Compression::NoCompression).await?;
+        partition
+            .produce(vec![message.clone()], Compression::NoCompression)
+            .await?;
     }
     Ok(())
 }

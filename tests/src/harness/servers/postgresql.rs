@@ -16,7 +16,12 @@ use crate::harness::wait::{run_bounded, wait_for};
 const PROGRAMS: &str = "/usr/lib/postgresql";
 
 /// Runs a program as the user of the server, which refuses to run as root.
-const AS_POSTGRES: [&str; 4] = ["setpriv", "--reuid=postgres", "--regid=postgres", "--clear-groups"];
+const AS_POSTGRES: [&str; 4] = [
+    "setpriv",
+    "--reuid=postgres",
+    "--regid=postgres",
+    "--clear-groups",
+];
 
 /// Time limit of each step, such as the recovery after a kill.
 const TIME_LIMIT: Duration = Duration::from_secs(60);
@@ -39,16 +44,41 @@ impl Postgresql {
     /// Fails if the server does not start.
     pub fn start() -> anyhow::Result<Option<Self>> {
         let versions = fs::read_dir(PROGRAMS).into_iter().flatten().flatten();
-        let Some(programs) = versions.map(|version| version.path().join("bin")).max() else { return Ok(None) };
-        let directory = tempfile::tempdir().context("failed to create a directory for PostgreSQL")?;
+        let Some(programs) = versions.map(|version| version.path().join("bin")).max() else {
+            return Ok(None);
+        };
+        let directory =
+            tempfile::tempdir().context("failed to create a directory for PostgreSQL")?;
         let logs = tempfile::tempdir().context("failed to create a directory for logs")?;
-        let mut server = Self { programs, directory, logs, address: free_address()?, daemon: None };
+        let mut server = Self {
+            programs,
+            directory,
+            logs,
+            address: free_address()?,
+            daemon: None,
+        };
         if nix::unistd::geteuid().is_root() {
-            server.run(Command::new("chown").arg("postgres").arg(server.directory.path()))?;
+            server.run(
+                Command::new("chown")
+                    .arg("postgres")
+                    .arg(server.directory.path()),
+            )?;
         }
         let data = server.data();
         server.run(
-            server.command("initdb").args(["-U", "tiercel", "-A", "trust", "-E", "UTF8", "--locale=C", "-D"]).arg(data),
+            server
+                .command("initdb")
+                .args([
+                    "-U",
+                    "tiercel",
+                    "-A",
+                    "trust",
+                    "-E",
+                    "UTF8",
+                    "--locale=C",
+                    "-D",
+                ])
+                .arg(data),
         )?;
         server.restart()?;
         Ok(Some(server))
@@ -64,7 +94,9 @@ impl Postgresql {
     /// # Errors
     /// Fails if the signal cannot be sent.
     pub fn kill(&mut self) -> anyhow::Result<()> {
-        self.daemon.take().map_or(Ok(()), |mut daemon| daemon.kill())
+        self.daemon
+            .take()
+            .map_or(Ok(()), |mut daemon| daemon.kill())
     }
 
     /// Starts the server again and waits until it responds.
@@ -79,8 +111,12 @@ impl Postgresql {
         let command = self.command("postgres");
         let program = command.get_args().filter_map(|argument| argument.to_str());
         let arguments: Vec<&str> = program.chain(options).collect();
-        self.daemon =
-            Some(Daemon::start("postgresql", Path::new(command.get_program()), &arguments, self.logs.path())?);
+        self.daemon = Some(Daemon::start(
+            "postgresql",
+            Path::new(command.get_program()),
+            &arguments,
+            self.logs.path(),
+        )?);
         wait_for("PostgreSQL", TIME_LIMIT, || self.query("SELECT 1").ok())?;
         Ok(())
     }
@@ -98,7 +134,8 @@ impl Postgresql {
     /// # Errors
     /// Fails if the server does not respond or rejects the statement.
     pub fn export(&self, sql: &str, file: &Path) -> anyhow::Result<()> {
-        self.run(self.client().args(["-c", sql, "-o"]).arg(file)).map(drop)
+        self.run(self.client().args(["-c", sql, "-o"]).arg(file))
+            .map(drop)
     }
 
     /// Runs each statement of a file in a transaction of its own.
@@ -106,13 +143,22 @@ impl Postgresql {
     /// # Errors
     /// Fails if a statement fails.
     pub fn execute(&self, file: &Path) -> anyhow::Result<()> {
-        self.run(self.client().args(["-v", "ON_ERROR_STOP=1", "-o", "/dev/null", "-f"]).arg(file)).map(drop)
+        self.run(
+            self.client()
+                .args(["-v", "ON_ERROR_STOP=1", "-o", "/dev/null", "-f"])
+                .arg(file),
+        )
+        .map(drop)
     }
 
     fn client(&self) -> Command {
         let mut client = Command::new(self.programs.join("psql"));
         let port = self.address.port();
-        client.args(["-qAtX", "-d", &format!("host=127.0.0.1 port={port} user=tiercel dbname=postgres")]);
+        client.args([
+            "-qAtX",
+            "-d",
+            &format!("host=127.0.0.1 port={port} user=tiercel dbname=postgres"),
+        ]);
         client
     }
 
@@ -132,7 +178,11 @@ impl Postgresql {
 
     fn run(&self, command: &mut Command) -> anyhow::Result<String> {
         let output = run_bounded(command.current_dir("/"), TIME_LIMIT)?;
-        anyhow::ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr).trim());
+        anyhow::ensure!(
+            output.status.success(),
+            "{}",
+            String::from_utf8_lossy(&output.stderr).trim()
+        );
         Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
     }
 }

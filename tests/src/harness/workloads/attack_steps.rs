@@ -80,7 +80,12 @@ pub(crate) const fn repeated_step(
     rule: &'static str,
     script: &'static str,
 ) -> AttackStep {
-    AttackStep { name: Cow::Borrowed(name), rule, script: Cow::Borrowed(script), times }
+    AttackStep {
+        name: Cow::Borrowed(name),
+        rule,
+        script: Cow::Borrowed(script),
+        times,
+    }
 }
 
 /// Agent that monitors the attack steps of one test.
@@ -97,7 +102,12 @@ impl AttackTest {
     ///
     /// # Errors
     /// Fails if the agent is not ready in time.
-    pub fn start(name: &str, files: Vec<PathBuf>, rules: &str, matching: &str) -> anyhow::Result<Self> {
+    pub fn start(
+        name: &str,
+        files: Vec<PathBuf>,
+        rules: &str,
+        matching: &str,
+    ) -> anyhow::Result<Self> {
         let lock = KernelLock::take()?;
         let scratch = Scratch::new(name)?;
         let scope = Scope::create(name)?;
@@ -106,20 +116,35 @@ impl AttackTest {
         if !rules.is_empty() {
             all.push(scratch.write("99-test.yaml", rules)?);
         }
-        let setup = AgentSetup { rules: all, scope: scope.section(), uplink: None };
+        let setup = AgentSetup {
+            rules: all,
+            scope: scope.section(),
+            uplink: None,
+        };
         let set_matching = |config: &mut Value| config["rules"]["matching"] = matching.into();
         let agent = Agent::start_with(&scratch.join("agent"), &setup, set_matching)?;
-        Ok(Self { agent, scope, scratch, _lock: lock })
+        Ok(Self {
+            agent,
+            scope,
+            scratch,
+            _lock: lock,
+        })
     }
 
     /// Runs steps on the host and returns all alerts.
     ///
     /// # Errors
     /// Fails if the steps or the alerts exceed their time limit.
-    pub fn run<'a>(&self, steps: impl IntoIterator<Item = (&'a str, &'a str)>) -> anyhow::Result<Vec<Value>> {
+    pub fn run<'a>(
+        &self,
+        steps: impl IntoIterator<Item = (&'a str, &'a str)>,
+    ) -> anyhow::Result<Vec<Value>> {
         let script = self.scratch.join("actions.sh");
         write_script(&script, steps)?;
-        print_errors(&run_bounded(self.scope.command(&script).arg(self.scratch.join("steps")), STEPS_LIMIT)?);
+        print_errors(&run_bounded(
+            self.scope.command(&script).arg(self.scratch.join("steps")),
+            STEPS_LIMIT,
+        )?);
         self.wait_for_alerts()
     }
 
@@ -136,7 +161,13 @@ impl AttackTest {
         rootfs.copy_python()?;
         write_script(&rootfs.inside(Path::new("/usr/bin/actions.sh")), steps)?;
         let command = ["/usr/bin/actions.sh", "/tmp/steps"];
-        let container = Container::prepare(&self.scratch.join("bundle"), CONTAINER_ID, &rootfs, &self.scope, &command)?;
+        let container = Container::prepare(
+            &self.scratch.join("bundle"),
+            CONTAINER_ID,
+            &rootfs,
+            &self.scope,
+            &command,
+        )?;
         print_errors(&container.run(STEPS_LIMIT)?);
         self.wait_for_alerts()
     }
@@ -152,7 +183,10 @@ impl AttackTest {
 
 /// Prints the error output of a script, which explains missing alerts.
 pub fn print_errors(output: &Output) {
-    #[expect(clippy::print_stderr, reason = "the message is for the person who reads the test run")]
+    #[expect(
+        clippy::print_stderr,
+        reason = "the message is for the person who reads the test run"
+    )]
     {
         eprintln!("{}", String::from_utf8_lossy(&output.stderr));
     }
@@ -160,14 +194,18 @@ pub fn print_errors(output: &Output) {
 
 /// `named PROGRAM NAME ARGUMENT...` runs a program under another name, so that a rule about `nmap` matches without a
 /// scan.
-const NAMED: &str = r#"named() { local name=$2; cp -f "$(type -P "$1")" "$T/$name"; shift 2; "$T/$name" "$@"; }"#;
+const NAMED: &str =
+    r#"named() { local name=$2; cp -f "$(type -P "$1")" "$T/$name"; shift 2; "$T/$name" "$@"; }"#;
 
 /// Writes steps, pairs of name and script, as one bash script, whose argument is the scratch directory `$T`. `$P1` and
 /// `$P2` are free ports.
 ///
 /// # Errors
 /// Fails if the file cannot be written.
-pub fn write_script<'a>(path: &Path, steps: impl IntoIterator<Item = (&'a str, &'a str)>) -> anyhow::Result<()> {
+pub fn write_script<'a>(
+    path: &Path,
+    steps: impl IntoIterator<Item = (&'a str, &'a str)>,
+) -> anyhow::Result<()> {
     let first = free_address()?.port();
     let second = free_address()?.port();
     let mut script = format!(
@@ -203,7 +241,10 @@ pub fn alerts_of<'a>(step: &str, alerts: &'a [Value]) -> Vec<&'a Value> {
 
 /// Returns the sorted names of the rules that reported a step, including duplicates.
 pub fn rules_of<'a>(step: &str, alerts: &'a [Value]) -> Vec<&'a str> {
-    let mut rules: Vec<&str> = alerts_of(step, alerts).iter().filter_map(|alert| alert["rule"].as_str()).collect();
+    let mut rules: Vec<&str> = alerts_of(step, alerts)
+        .iter()
+        .filter_map(|alert| alert["rule"].as_str())
+        .collect();
     rules.sort_unstable();
     rules
 }
@@ -221,7 +262,9 @@ pub fn missed(steps: &[AttackStep], alerts: &[Value]) -> Vec<String> {
 }
 
 fn mark(alert: &Value) -> Option<&str> {
-    (alert["rule"] == "Mark").then(|| alert["output_fields"]["fd.filename"].as_str()).flatten()
+    (alert["rule"] == "Mark")
+        .then(|| alert["output_fields"]["fd.filename"].as_str())
+        .flatten()
 }
 
 #[cfg(test)]
@@ -233,9 +276,16 @@ mod tests {
     #[test]
     fn alerts_belong_to_the_next_marker() {
         let alert = |rule: &str| json!({ "rule": rule, "source": "syscall" });
-        let mark =
-            |name: &str| json!({ "rule": "Mark", "source": "syscall", "output_fields": { "fd.filename": name } });
-        let stream = [alert("early"), mark("start"), alert("b"), alert("a"), mark("A1"), mark("A2"), mark("end")];
+        let mark = |name: &str| json!({ "rule": "Mark", "source": "syscall", "output_fields": { "fd.filename": name } });
+        let stream = [
+            alert("early"),
+            mark("start"),
+            alert("b"),
+            alert("a"),
+            mark("A1"),
+            mark("A2"),
+            mark("end"),
+        ];
         assert!(is_complete(&stream) && !is_complete(&stream[..6]));
         assert_eq!(
             ["A1", "A2", "end", "absent"].map(|step| rules_of(step, &stream)),

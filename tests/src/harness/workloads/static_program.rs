@@ -14,8 +14,14 @@ const BASE: u64 = 0x40_0000;
 /// Size of ELF header and one program header.
 const HEADER_BYTES: u64 = 64 + 56;
 /// Prefix and opcode of `mov register, immediate` for the arguments of a system call: rdi, rsi, rdx, r10, r8, r9.
-const MOVE_ARGUMENT: [[u8; 2]; 6] =
-    [[0x48, 0xbf], [0x48, 0xbe], [0x48, 0xba], [0x49, 0xba], [0x49, 0xb8], [0x49, 0xb9]];
+const MOVE_ARGUMENT: [[u8; 2]; 6] = [
+    [0x48, 0xbf],
+    [0x48, 0xbe],
+    [0x48, 0xba],
+    [0x49, 0xba],
+    [0x49, 0xb8],
+    [0x49, 0xb9],
+];
 
 /// Builder of a program. The program exits with status 0.
 #[derive(Debug, Default)]
@@ -44,7 +50,10 @@ impl StaticProgram {
 
     /// Adds a null-terminated array of addresses, as for execve, and returns its address.
     pub fn list(&mut self, addresses: &[u64]) -> u64 {
-        let ended = addresses.iter().chain(&[0]).flat_map(|address| address.to_le_bytes());
+        let ended = addresses
+            .iter()
+            .chain(&[0])
+            .flat_map(|address| address.to_le_bytes());
         self.bytes(&ended.collect::<Vec<_>>())
     }
 
@@ -53,7 +62,8 @@ impl StaticProgram {
         for (move_argument, value) in MOVE_ARGUMENT.iter().zip(arguments) {
             self.code.move_immediate(*move_argument, *value);
         }
-        self.code.move_immediate([0x48, 0xb8], number.unsigned_abs());
+        self.code
+            .move_immediate([0x48, 0xb8], number.unsigned_abs());
         self.code.0.extend([0x0f, 0x05]);
     }
 
@@ -80,7 +90,9 @@ impl StaticProgram {
         // fork, which libc does not define on arm64.
         self.call(57, &[]);
         // test rax, rax; jnz past the child
-        self.code.0.extend([0x48, 0x85, 0xc0, 0x0f, 0x85, 0, 0, 0, 0]);
+        self.code
+            .0
+            .extend([0x48, 0x85, 0xc0, 0x0f, 0x85, 0, 0, 0, 0]);
         let at = self.code.0.len();
         body(self);
         self.call(libc::SYS_exit_group, &[0]);
@@ -90,7 +102,10 @@ impl StaticProgram {
 
     /// Waits for one child to exit; with `WNOHANG` only if one has exited already.
     pub fn wait_for_child(&mut self, options: libc::c_int) {
-        self.call(libc::SYS_wait4, &[u64::MAX, 0, u64::from(options.unsigned_abs()), 0]);
+        self.call(
+            libc::SYS_wait4,
+            &[u64::MAX, 0, u64::from(options.unsigned_abs()), 0],
+        );
     }
 
     /// Writes the program to an executable file.
@@ -103,7 +118,8 @@ impl StaticProgram {
         let bytes = HEADER_BYTES + (self.data.len() + self.code.0.len()) as u64;
         let file = [header(entry, bytes), self.data, self.code.0].concat();
         fs::write(path, file).with_context(|| format!("failed to write {}", path.display()))?;
-        fs::set_permissions(path, fs::Permissions::from_mode(0o755)).context("failed to make the program executable")
+        fs::set_permissions(path, fs::Permissions::from_mode(0o755))
+            .context("failed to make the program executable")
     }
 }
 
@@ -126,12 +142,16 @@ fn header(entry: u64, bytes: u64) -> Vec<u8> {
     // An executable for x86-64, version 1.
     header.extend([2, 0, 0x3e, 0, 1, 0, 0, 0]);
     // Entry point, offset of the program header, no sections.
-    [entry, 64, 0].iter().for_each(|word| header.extend(word.to_le_bytes()));
+    [entry, 64, 0]
+        .iter()
+        .for_each(|word| header.extend(word.to_le_bytes()));
     // No flags; sizes of ELF header and program header; one program header; no section headers.
     header.extend([0, 0, 0, 0, 64, 0, 56, 0, 1, 0, 0, 0, 0, 0, 0, 0]);
     // PT_LOAD; readable, writable, executable.
     header.extend([1, 0, 0, 0, 7, 0, 0, 0]);
-    [0, BASE, BASE, bytes, bytes, 0x1000].iter().for_each(|word| header.extend(word.to_le_bytes()));
+    [0, BASE, BASE, bytes, bytes, 0x1000]
+        .iter()
+        .for_each(|word| header.extend(word.to_le_bytes()));
     header
 }
 

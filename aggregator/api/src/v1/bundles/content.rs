@@ -22,8 +22,15 @@ pub(super) fn check(bundle: &Bundle) -> Result<RuleBundleAdded, Vec<String>> {
     if let Some(file) = bundle.files.iter().find(|file| !names.insert(&file.name)) {
         return Err(vec![format!("two files have the name {}", file.name)]);
     }
-    let mut files = if bundle.builtin { builtin() } else { Vec::new() };
-    files.extend(bundle.files.iter().map(|file| RuleFile { name: file.name.clone(), text: file.text.clone() }));
+    let mut files = if bundle.builtin {
+        builtin()
+    } else {
+        Vec::new()
+    };
+    files.extend(bundle.files.iter().map(|file| RuleFile {
+        name: file.name.clone(),
+        text: file.text.clone(),
+    }));
     let (rules, report) = RuleSet::load(&files, &LoadOptions::default());
     if !report.is_ok() {
         return Err(report.errors().map(ToString::to_string).collect());
@@ -37,32 +44,72 @@ pub(super) fn check(bundle: &Bundle) -> Result<RuleBundleAdded, Vec<String>> {
         return Err(failures.iter().map(ToString::to_string).collect());
     }
     let warnings = report.warnings().map(ToString::to_string).collect();
-    Ok(RuleBundleAdded { rules: report.rules_enabled, examples, warnings, ..RuleBundleAdded::default() })
+    Ok(RuleBundleAdded {
+        rules: report.rules_enabled,
+        examples,
+        warnings,
+        ..RuleBundleAdded::default()
+    })
 }
 
 fn builtin() -> Vec<RuleFile> {
-    let files = BUILTIN.files().filter(|file| file.path().extension().is_some_and(|extension| extension == "yaml"));
-    let files: BTreeMap<_, _> = files.filter_map(|file| Some((file.path(), file.contents_utf8()?))).collect();
+    let files = BUILTIN.files().filter(|file| {
+        file.path()
+            .extension()
+            .is_some_and(|extension| extension == "yaml")
+    });
+    let files: BTreeMap<_, _> = files
+        .filter_map(|file| Some((file.path(), file.contents_utf8()?)))
+        .collect();
     let files = files.into_iter();
-    files.map(|(path, text)| RuleFile { name: format!("built-in/{}", path.display()), text: text.to_owned() }).collect()
+    files
+        .map(|(path, text)| RuleFile {
+            name: format!("built-in/{}", path.display()),
+            text: text.to_owned(),
+        })
+        .collect()
 }
 
 /// Returns the changes of the files and of their order, as `diff -u`.
 pub(super) fn diff(before: &Bundle, after: &Bundle) -> String {
     let compare = |name: &str, before: &str, after: &str| {
-        let lines = TextDiff::configure().timeout(DIFF_TIMEOUT).diff_lines(before, after);
-        lines.unified_diff().missing_newline_hint(false).header(name, name).to_string()
+        let lines = TextDiff::configure()
+            .timeout(DIFF_TIMEOUT)
+            .diff_lines(before, after);
+        lines
+            .unified_diff()
+            .missing_newline_hint(false)
+            .header(name, name)
+            .to_string()
     };
-    let names: BTreeSet<_> = before.files.iter().chain(&after.files).map(|file| &file.name).collect();
-    let files = names.into_iter().map(|name| compare(name, text_of(before, name), text_of(after, name)));
-    [compare("(files)", &order(before), &order(after))].into_iter().chain(files).collect()
+    let names: BTreeSet<_> = before
+        .files
+        .iter()
+        .chain(&after.files)
+        .map(|file| &file.name)
+        .collect();
+    let files = names
+        .into_iter()
+        .map(|name| compare(name, text_of(before, name), text_of(after, name)));
+    [compare("(files)", &order(before), &order(after))]
+        .into_iter()
+        .chain(files)
+        .collect()
 }
 
 fn text_of<'a>(bundle: &'a Bundle, name: &str) -> &'a str {
-    bundle.files.iter().find(|file| file.name == name).map_or("", |file| &file.text)
+    bundle
+        .files
+        .iter()
+        .find(|file| file.name == name)
+        .map_or("", |file| &file.text)
 }
 
 fn order(bundle: &Bundle) -> String {
     let builtin = bundle.builtin.then_some("(built-in rules)");
-    builtin.into_iter().chain(bundle.files.iter().map(|file| &*file.name)).flat_map(|name| [name, "\n"]).collect()
+    builtin
+        .into_iter()
+        .chain(bundle.files.iter().map(|file| &*file.name))
+        .flat_map(|name| [name, "\n"])
+        .collect()
 }

@@ -9,8 +9,8 @@ use tiercel_detection::Matcher;
 use tiercel_proto::v1;
 use tiercel_rest as rest;
 use tiercel_state::{
-    Bundle, BundleChange, BundleReport, BundleResult, Matchers, Rollout, RuleBundles, Stage, UnixMillis, UserAction,
-    UserActionError, rfc3339,
+    Bundle, BundleChange, BundleReport, BundleResult, Matchers, Rollout, RuleBundles, Stage,
+    UnixMillis, UserAction, UserActionError, rfc3339,
 };
 
 use crate::auth::Sender;
@@ -37,7 +37,11 @@ pub(crate) async fn list(
     api.view.read(&mut |state| {
         let bundles = state.rule_bundles();
         let reports: Vec<_> = bundles.reports(state.agents()).collect();
-        found.bundles.extend(bundles.iter().map(|rollout| describe(rollout, bundles, &reports, now)));
+        found.bundles.extend(
+            bundles
+                .iter()
+                .map(|rollout| describe(rollout, bundles, &reports, now)),
+        );
     });
     Ok(web::Json(found))
 }
@@ -52,9 +56,16 @@ pub(crate) async fn diff(
         let bundle = open(&api, |bundles| bundles.get(version)).ok_or_else(not_found)?;
         let before = open(&api, |bundles| bundles.get(bundles.get(version)?.previous?));
         let previous = before.as_ref().map(|before| before.version);
-        Ok(rest::RuleBundleDiff { version, previous, diff: content::diff(&before.unwrap_or_default(), &bundle) })
+        Ok(rest::RuleBundleDiff {
+            version,
+            previous,
+            diff: content::diff(&before.unwrap_or_default(), &bundle),
+        })
     };
-    web::block(compare).await.map_err(|_| STOPPING)?.map(web::Json)
+    web::block(compare)
+        .await
+        .map_err(|_| STOPPING)?
+        .map(web::Json)
 }
 
 /// Validates a bundle and starts its rollout. Only agents know which keys are trusted.
@@ -66,9 +77,17 @@ pub(crate) async fn push(
     api.operations.catch_up().await?;
     let dry_run = body.dry_run;
     let reader = api.clone();
-    let (bundle, added) = web::block(move || validate(&reader, &body)).await.map_err(|_| STOPPING)??;
+    let (bundle, added) = web::block(move || validate(&reader, &body))
+        .await
+        .map_err(|_| STOPPING)??;
     if !dry_run && !added.unchanged {
-        apply(&api, &sender, BundleChange::Push(bundle), "another bundle was pushed meanwhile; push again").await?;
+        apply(
+            &api,
+            &sender,
+            BundleChange::Push(bundle),
+            "another bundle was pushed meanwhile; push again",
+        )
+        .await?;
     }
     Ok(web::Json(added))
 }
@@ -80,7 +99,14 @@ pub(crate) async fn release(
     version: web::Path<u64>,
 ) -> Result<web::Json<rest::Empty>, ApiError> {
     let change = BundleChange::Release { version: *version };
-    apply(&api, &sender, change, "the bundle is already released or withdrawn").await.map(web::Json)
+    apply(
+        &api,
+        &sender,
+        change,
+        "the bundle is already released or withdrawn",
+    )
+    .await
+    .map(web::Json)
 }
 
 /// Withdraws a bundle.
@@ -90,36 +116,65 @@ pub(crate) async fn rollback(
     version: web::Path<u64>,
     body: web::Json<rest::Rollback>,
 ) -> Result<web::Json<rest::Empty>, ApiError> {
-    let change = BundleChange::Withdraw { version: *version, pool: body.pool };
-    apply(&api, &sender, change, "the bundle is already withdrawn").await.map(web::Json)
+    let change = BundleChange::Withdraw {
+        version: *version,
+        pool: body.pool,
+    };
+    apply(&api, &sender, change, "the bundle is already withdrawn")
+        .await
+        .map(web::Json)
 }
 
 /// Commits a change. `outdated` is the message if it does not fit the state.
-async fn apply(api: &Api, sender: &Sender, change: BundleChange, outdated: &str) -> Result<rest::Empty, ApiError> {
-    let rejected = |message: &str, hint: &str| ApiError::Rejected { message: message.into(), hint: hint.into() };
-    match api.view.apply_user_action(sender.confirmed_author(api)?, UserAction::ChangeBundles(change)).await? {
+async fn apply(
+    api: &Api,
+    sender: &Sender,
+    change: BundleChange,
+    outdated: &str,
+) -> Result<rest::Empty, ApiError> {
+    let rejected = |message: &str, hint: &str| ApiError::Rejected {
+        message: message.into(),
+        hint: hint.into(),
+    };
+    match api
+        .view
+        .apply_user_action(
+            sender.confirmed_author(api)?,
+            UserAction::ChangeBundles(change),
+        )
+        .await?
+    {
         Ok(()) => Ok(rest::Empty {}),
         Err(UserActionError::Unknown) => Err(not_found()),
         Err(UserActionError::Outdated) => Err(rejected(outdated, STATUS_HINT)),
-        Err(UserActionError::TooMany) => {
-            Err(rejected("there are too many pools", "remove one with `tiercelctl rules rollback VERSION --pool`"))
-        }
+        Err(UserActionError::TooMany) => Err(rejected(
+            "there are too many pools",
+            "remove one with `tiercelctl rules rollback VERSION --pool`",
+        )),
         Err(error) => Err(error.into()),
     }
 }
 
 fn not_found() -> ApiError {
-    ApiError::NotFound { message: "this version is not stored".to_owned(), hint: STATUS_HINT }
+    ApiError::NotFound {
+        message: "this version is not stored".to_owned(),
+        hint: STATUS_HINT,
+    }
 }
 
 /// Returns the content of a stored bundle.
 fn open(api: &Api, find: impl Fn(&RuleBundles) -> Option<&Rollout>) -> Option<v1::Bundle> {
     let mut signed = None;
-    api.view.read(&mut |state| signed = find(state.rule_bundles()).map(|rollout| rollout.bundle.signed()));
+    api.view.read(&mut |state| {
+        signed = find(state.rule_bundles()).map(|rollout| rollout.bundle.signed())
+    });
     signed?.open().ok().map(|(bundle, _)| bundle)
 }
 
-fn validate(api: &Api, new: &rest::NewRuleBundle) -> Result<(Bundle, rest::RuleBundleAdded), ApiError> {
+fn validate(
+    api: &Api,
+    new: &rest::NewRuleBundle,
+) -> Result<(Bundle, rest::RuleBundleAdded), ApiError> {
     let (bundle, content) = parse(new)?;
     let checked = content::check(&content).map_err(|errors| ApiError::InvalidParameter {
         message: format!("the bundle is invalid:\n{}", errors.join("\n")),
@@ -127,7 +182,12 @@ fn validate(api: &Api, new: &rest::NewRuleBundle) -> Result<(Bundle, rest::RuleB
             .to_owned(),
     })?;
     let latest = open(api, |bundles| bundles.of_pool(&bundle.selector).next());
-    let equal = latest.filter(|latest| v1::Bundle { version: content.version, ..latest.clone() } == content);
+    let equal = latest.filter(|latest| {
+        v1::Bundle {
+            version: content.version,
+            ..latest.clone()
+        } == content
+    });
     let current = open(api, |bundles| bundles.current(&bundle.selector)).unwrap_or_default();
     let added = rest::RuleBundleAdded {
         version: equal.as_ref().unwrap_or(&content).version,
@@ -139,13 +199,18 @@ fn validate(api: &Api, new: &rest::NewRuleBundle) -> Result<(Bundle, rest::RuleB
 }
 
 fn parse(new: &rest::NewRuleBundle) -> Result<(Bundle, v1::Bundle), ApiError> {
-    let decode = |name, text| BASE64_STANDARD.decode(text).map_err(|error| ApiError::parameter(name, error, "Base64"));
+    let decode = |name, text| {
+        BASE64_STANDARD
+            .decode(text)
+            .map_err(|error| ApiError::parameter(name, error, "Base64"))
+    };
     let signed = v1::SignedBundle {
         content: decode("content", &new.content)?.into(),
         signature: decode("signature", &new.signature)?.into(),
     };
-    let (content, _) =
-        signed.open().map_err(|error| ApiError::parameter("content", error, "use `tiercelctl rules push`"))?;
+    let (content, _) = signed
+        .open()
+        .map_err(|error| ApiError::parameter("content", error, "use `tiercelctl rules push`"))?;
     check_length("comment", &new.comment)?;
     let bundle = Bundle {
         version: content.version,
@@ -163,14 +228,19 @@ fn parse(new: &rest::NewRuleBundle) -> Result<(Bundle, v1::Bundle), ApiError> {
 fn parse_selector(name: &str, texts: &[String]) -> Result<Matchers, ApiError> {
     check_length(name, &texts.concat())?;
     let matchers: Result<Vec<_>, _> = texts.iter().map(|text| Matcher::parse(text)).collect();
-    let mut matchers = matchers.map_err(|error| ApiError::parameter(name, error, "a matcher such as pool=gpu"))?;
+    let mut matchers =
+        matchers.map_err(|error| ApiError::parameter(name, error, "a matcher such as pool=gpu"))?;
     matchers.sort_by(|left, right| left.parts().cmp(&right.parts()));
     Ok(Matchers::new(matchers))
 }
 
 fn check_length(name: &str, text: &str) -> Result<(), ApiError> {
     if text.len() > TEXT_BYTES_MAX {
-        return Err(ApiError::parameter(name, "too long", format!("at most {TEXT_BYTES_MAX} bytes")));
+        return Err(ApiError::parameter(
+            name,
+            "too long",
+            format!("at most {TEXT_BYTES_MAX} bytes"),
+        ));
     }
     Ok(())
 }
@@ -181,9 +251,21 @@ fn describe(
     reports: &[(&Text, &BundleReport)],
     now: UnixMillis,
 ) -> rest::RuleBundle {
-    let Bundle { version, selector, canary, comment, .. } = &rollout.bundle;
-    let assigned: Vec<_> = reports.iter().copied().filter(|(_, report)| report.assigned == *version).collect();
-    let is_current = bundles.current(selector).is_some_and(|current| current.bundle.version == *version);
+    let Bundle {
+        version,
+        selector,
+        canary,
+        comment,
+        ..
+    } = &rollout.bundle;
+    let assigned: Vec<_> = reports
+        .iter()
+        .copied()
+        .filter(|(_, report)| report.assigned == *version)
+        .collect();
+    let is_current = bundles
+        .current(selector)
+        .is_some_and(|current| current.bundle.version == *version);
     let (state, remark) = match &rollout.stage {
         Stage::Canary => ("canary", progress(&assigned)),
         Stage::Released(_) if !is_current => ("replaced", String::new()),
@@ -191,10 +273,12 @@ fn describe(
         Stage::Released(_) => ("active", progress(&assigned)),
         Stage::Withdrawn(reason) => ("withdrawn", reason.to_string()),
     };
-    let failures = assigned.iter().filter_map(|(agent, report)| match &report.result {
-        BundleResult::Failed(reason) => Some((agent.to_string(), reason.to_string())),
-        BundleResult::Pending | BundleResult::Passed => None,
-    });
+    let failures = assigned
+        .iter()
+        .filter_map(|(agent, report)| match &report.result {
+            BundleResult::Failed(reason) => Some((agent.to_string(), reason.to_string())),
+            BundleResult::Pending | BundleResult::Passed => None,
+        });
     rest::RuleBundle {
         version: *version,
         selector: selector.to_string(),
@@ -204,16 +288,27 @@ fn describe(
         at: rfc3339(rollout.at),
         author: rollout.author.to_string(),
         comment: comment.to_string(),
-        agents: reports.iter().filter(|(_, report)| report.active == *version).count(),
+        agents: reports
+            .iter()
+            .filter(|(_, report)| report.active == *version)
+            .count(),
         failures: failures.take(AGENTS_MAX).collect(),
     }
 }
 
 /// Names the agents on which a bundle has failed, or else those without a result.
 fn progress(assigned: &[(&Text, &BundleReport)]) -> String {
-    let open = assigned.iter().filter(|(_, report)| report.result != BundleResult::Passed).copied();
-    let (pending, failed): (Vec<_>, Vec<_>) = open.partition(|(_, report)| report.result == BundleResult::Pending);
-    let (verb, agents) = if failed.is_empty() { ("waiting for", pending) } else { ("failed on", failed) };
+    let open = assigned
+        .iter()
+        .filter(|(_, report)| report.result != BundleResult::Passed)
+        .copied();
+    let (pending, failed): (Vec<_>, Vec<_>) =
+        open.partition(|(_, report)| report.result == BundleResult::Pending);
+    let (verb, agents) = if failed.is_empty() {
+        ("waiting for", pending)
+    } else {
+        ("failed on", failed)
+    };
     match &agents[..] {
         [] if assigned.is_empty() => "assigned to no agent".to_owned(),
         [] => String::new(),

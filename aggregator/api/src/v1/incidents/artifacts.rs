@@ -14,7 +14,14 @@ use crate::resources::search;
 use crate::{Api, ApiError};
 
 /// The fields that name artifacts.
-const FIELDS: [&str; 6] = ["proc.exepath", "proc.script", "fd.name", "fs.path.written", "fs.path.removed", "fd.sip"];
+const FIELDS: [&str; 6] = [
+    "proc.exepath",
+    "proc.script",
+    "fd.name",
+    "fs.path.written",
+    "fs.path.removed",
+    "fd.sip",
+];
 
 /// Limit for the artifacts of each kind.
 const KIND_MAX: usize = 20;
@@ -37,9 +44,13 @@ pub(super) enum Kind {
 /// Returns what the value of one of [`FIELDS`] names.
 fn artifact<'v>(field: &str, value: &'v str) -> Option<(Kind, &'v str)> {
     match field {
-        "proc.exepath" | "proc.script" => Some((Kind::Program, value)).filter(|_| value.starts_with('/')),
+        "proc.exepath" | "proc.script" => {
+            Some((Kind::Program, value)).filter(|_| value.starts_with('/'))
+        }
         _ if value.starts_with('/') => Some((Kind::File, value)),
-        "fd.sip" => Some((Kind::Address, value)).filter(|_| value.parse::<std::net::IpAddr>().is_ok()),
+        "fd.sip" => {
+            Some((Kind::Address, value)).filter(|_| value.parse::<std::net::IpAddr>().is_ok())
+        }
         "fd.name" => value
             .rsplit_once('>')
             .filter(|(client, server)| client.ends_with('-') && server.contains(':'))
@@ -51,7 +62,11 @@ fn artifact<'v>(field: &str, value: &'v str) -> Option<(Kind, &'v str)> {
 /// Returns the condition for the alerts that name an artifact.
 fn condition(kind: Kind, value: &str) -> String {
     let any = |fields: &[&str]| {
-        fields.iter().map(|field| format!("{field} = {}", quote(value))).collect::<Vec<_>>().join(" or ")
+        fields
+            .iter()
+            .map(|field| format!("{field} = {}", quote(value)))
+            .collect::<Vec<_>>()
+            .join(" or ")
     };
     match kind {
         Kind::Program => any(&FIELDS[..2]),
@@ -63,7 +78,12 @@ fn condition(kind: Kind, value: &str) -> String {
 
 fn of_alert(alert: &Alert) -> impl Iterator<Item = (Kind, &str, bool)> {
     FIELDS.into_iter().filter_map(|field| {
-        let (kind, value) = artifact(field, alert.text(field).filter(|value| value.len() <= VALUE_BYTES_MAX)?)?;
+        let (kind, value) = artifact(
+            field,
+            alert
+                .text(field)
+                .filter(|value| value.len() <= VALUE_BYTES_MAX)?,
+        )?;
         Some((kind, value, field.starts_with("fs.path")))
     })
 }
@@ -75,53 +95,100 @@ pub(super) async fn find(
     only: Option<Kind>,
 ) -> Result<rest::Artifacts, ApiError> {
     let mut named: Vec<(Kind, String, bool)> = Vec::new();
-    for (kind, value, is_written) in report.entries.iter().flat_map(|entry| of_alert(&entry.alert)) {
+    for (kind, value, is_written) in report
+        .entries
+        .iter()
+        .flat_map(|entry| of_alert(&entry.alert))
+    {
         let has_room = named.iter().filter(|(known, ..)| *known == kind).count() < KIND_MAX;
-        match named.iter_mut().find(|known| known.0 == kind && known.1 == value) {
+        match named
+            .iter_mut()
+            .find(|known| known.0 == kind && known.1 == value)
+        {
             Some(known) => known.2 |= is_written,
             None => named.extend(has_room.then(|| (kind, value.to_owned(), is_written))),
         }
     }
     named.retain(|(kind, ..)| only.is_none_or(|only| only == *kind));
     if named.is_empty() {
-        return Ok(rest::Artifacts { complete: true, ..rest::Artifacts::default() });
+        return Ok(rest::Artifacts {
+            complete: true,
+            ..rest::Artifacts::default()
+        });
     }
     named.sort_by_key(|(kind, ..)| *kind);
-    let conditions: Vec<String> = named.iter().map(|(kind, value, _)| condition(*kind, value)).collect();
+    let conditions: Vec<String> = named
+        .iter()
+        .map(|(kind, value, _)| condition(*kind, value))
+        .collect();
     if api.backend.is_remote() {
         // Otherwise the database would send the values of all alerts. A condition that is too long only makes it slower.
-        filter.conditions.extend(SearchCondition::parse(&conditions.join(" or ")).ok());
+        filter
+            .conditions
+            .extend(SearchCondition::parse(&conditions.join(" or ")).ok());
     }
     let wanted = named.clone();
-    let counted = search::run(api, Query { filter, ..Query::default() }, move |history, query| {
-        let numbers: FxHashMap<_, _> =
-            wanted.iter().enumerate().map(|(number, (kind, value, _))| ((*kind, &**value), number)).collect();
-        let fields = if only == Some(Kind::Program) { &FIELDS[..2] } else { &FIELDS };
-        history.occurrences(query, fields, &|field, value| numbers.get(&artifact(field, value)?).copied())
-    });
+    let counted = search::run(
+        api,
+        Query {
+            filter,
+            ..Query::default()
+        },
+        move |history, query| {
+            let numbers: FxHashMap<_, _> = wanted
+                .iter()
+                .enumerate()
+                .map(|(number, (kind, value, _))| ((*kind, &**value), number))
+                .collect();
+            let fields = if only == Some(Kind::Program) {
+                &FIELDS[..2]
+            } else {
+                &FIELDS
+            };
+            history.occurrences(query, fields, &|field, value| {
+                numbers.get(&artifact(field, value)?).copied()
+            })
+        },
+    );
     let (mut counted, complete) = counted.await?;
-    let describe = |(number, ((kind, value, written), condition)): (usize, ((Kind, String, bool), String))| {
-        let mut found = counted.remove(&number)?;
-        let [first_at, _] = found.times?;
-        found.hostnames.retain(|name| report.record.places.iter().all(|(hostname, _)| **hostname != **name));
-        found.workloads.remove(&*report.record.name);
-        let margin_ms = if found.hostnames.is_empty() && found.workloads.is_empty() { NEW_MS } else { 0 };
-        Some(rest::Artifact {
-            kind: format!("{kind:?}").to_lowercase(),
-            value,
-            written,
-            condition,
-            alerts: found.alerts,
-            first_seen: rfc3339(first_at),
-            new: complete && first_at.plus_ms(margin_ms) >= report.record.first_at,
-            other_hosts: found.hostnames.len(),
-            other_hostnames: found.hostnames.into_iter().take(NAMES_MAX).collect(),
-            other_workloads: found.workloads.len(),
-            other_workload_names: found.workloads.into_iter().take(NAMES_MAX).collect(),
-        })
-    };
+    let describe =
+        |(number, ((kind, value, written), condition)): (usize, ((Kind, String, bool), String))| {
+            let mut found = counted.remove(&number)?;
+            let [first_at, _] = found.times?;
+            found.hostnames.retain(|name| {
+                report
+                    .record
+                    .places
+                    .iter()
+                    .all(|(hostname, _)| **hostname != **name)
+            });
+            found.workloads.remove(&*report.record.name);
+            let margin_ms = if found.hostnames.is_empty() && found.workloads.is_empty() {
+                NEW_MS
+            } else {
+                0
+            };
+            Some(rest::Artifact {
+                kind: format!("{kind:?}").to_lowercase(),
+                value,
+                written,
+                condition,
+                alerts: found.alerts,
+                first_seen: rfc3339(first_at),
+                new: complete && first_at.plus_ms(margin_ms) >= report.record.first_at,
+                other_hosts: found.hostnames.len(),
+                other_hostnames: found.hostnames.into_iter().take(NAMES_MAX).collect(),
+                other_workloads: found.workloads.len(),
+                other_workload_names: found.workloads.into_iter().take(NAMES_MAX).collect(),
+            })
+        };
     Ok(rest::Artifacts {
-        artifacts: named.into_iter().zip(conditions).enumerate().filter_map(describe).collect(),
+        artifacts: named
+            .into_iter()
+            .zip(conditions)
+            .enumerate()
+            .filter_map(describe)
+            .collect(),
         complete,
     })
 }

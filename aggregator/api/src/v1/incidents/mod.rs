@@ -17,7 +17,9 @@ use self::markdown::Markdown;
 use self::report::Report;
 use crate::auth::Sender;
 use crate::resources::audit::apply_user_action;
-use crate::resources::findings::{UNTIL_RESOLVED_MS, check_reach, new_status, parse_status, unresolved};
+use crate::resources::findings::{
+    UNTIL_RESOLVED_MS, check_reach, new_status, parse_status, unresolved,
+};
 use crate::resources::incidents::{self, describe};
 use crate::server::consistency::Consistency;
 use crate::server::query;
@@ -42,24 +44,50 @@ pub(crate) async fn list(
     consistency: web::Query<Consistency>,
 ) -> Result<web::Json<rest::Incidents>, ApiError> {
     consistency.wait(&api).await?;
-    let status = own.status.as_deref().filter(|text| !text.is_empty()).map(parse_status).transpose()?;
+    let status = own
+        .status
+        .as_deref()
+        .filter(|text| !text.is_empty())
+        .map(parse_status)
+        .transpose()?;
     let (skipped, now) = (query::parse_offset(own.cursor.as_deref())?, api.view.now());
-    let query = query::parse_page(pairs.into_inner(), &["status", "cursor", "consistency"], now, principal.scope()?)?;
+    let query = query::parse_page(
+        pairs.into_inner(),
+        &["status", "cursor", "consistency"],
+        now,
+        principal.scope()?,
+    )?;
     let (mut found, complete) = incidents::within(&api, &query).await?;
     let (mut incidents, mut format) = (Vec::new(), 0);
     api.view.read(&mut |state| {
-        found.retain(|it| status.is_none_or(|status| state.status_of_incident(&it.findings, now) == status));
-        incidents.extend(found.iter().skip(skipped).take(query.limit).map(|it| describe(state, it, now)));
+        found.retain(|it| {
+            status.is_none_or(|status| state.status_of_incident(&it.findings, now) == status)
+        });
+        incidents.extend(
+            found
+                .iter()
+                .skip(skipped)
+                .take(query.limit)
+                .map(|it| describe(state, it, now)),
+        );
         format = state.format();
     });
     // An empty list would say that nothing has happened.
     if (1..INCIDENTS_FORMAT).contains(&format) {
         let message = format!("the cluster has format {format}, which has no incidents");
-        return Err(ApiError::Rejected { message, hint: "run `tiercelctl cluster finalize-upgrade`".to_owned() });
+        return Err(ApiError::Rejected {
+            message,
+            hint: "run `tiercelctl cluster finalize-upgrade`".to_owned(),
+        });
     }
     let end = skipped.saturating_add(incidents.len());
     let next_cursor = (end < found.len()).then(|| end.to_string());
-    Ok(web::Json(rest::Incidents { incidents, total: found.len(), next_cursor, complete }))
+    Ok(web::Json(rest::Incidents {
+        incidents,
+        total: found.len(),
+        next_cursor,
+        complete,
+    }))
 }
 
 /// Shows an incident with its timeline and its processes. The ID of a running record with one finding is accepted too.
@@ -91,7 +119,9 @@ pub(crate) async fn list_artifacts(
 ) -> Result<web::Json<rest::Artifacts>, ApiError> {
     consistency.wait(&api).await?;
     let report = Report::read(&api, &principal, &id).await?;
-    Ok(web::Json(artifacts::find(&api, principal.filter()?, &report, own.kind).await?))
+    Ok(web::Json(
+        artifacts::find(&api, principal.filter()?, &report, own.kind).await?,
+    ))
 }
 
 /// Exports an incident as Markdown, for a ticket.
@@ -104,7 +134,10 @@ pub(crate) async fn export(
     consistency.wait(&api).await?;
     let report = Report::read(&api, &principal, &id).await?;
     let artifacts = artifacts::find(&api, principal.filter()?, &report, None).await?;
-    Ok(Markdown::of(&report.details(&api, &principal).await?, &artifacts))
+    Ok(Markdown::of(
+        &report.details(&api, &principal).await?,
+        &artifacts,
+    ))
 }
 
 /// Acknowledges, resolves or reopens the present findings of an incident.
@@ -114,10 +147,15 @@ pub(crate) async fn set_status(
     id: web::Path<String>,
     posted: web::Json<rest::IncidentStatus>,
 ) -> Result<web::Json<rest::ChangedFindings>, ApiError> {
-    let rest::IncidentStatus { status, classification, note } = posted.into_inner();
+    let rest::IncidentStatus {
+        status,
+        classification,
+        note,
+    } = posted.into_inner();
     let new_status = new_status(&status, classification, note, UNTIL_RESOLVED_MS)?;
     api.operations.catch_up().await?;
-    let mut fingerprints = incidents::fingerprints(&api, &*find(&api, &id)?, principal.filter()?).await?;
+    let mut fingerprints =
+        incidents::fingerprints(&api, &*find(&api, &id)?, principal.filter()?).await?;
     if fingerprints.is_empty() {
         return Err(not_found(&id));
     }
@@ -126,24 +164,43 @@ pub(crate) async fn set_status(
     }
     if fingerprints.is_empty() {
         let hint = "reopen it first: `tiercelctl incidents reopen`".to_owned();
-        return Err(ApiError::Rejected { message: "the incident is already resolved".to_owned(), hint });
+        return Err(ApiError::Rejected {
+            message: "the incident is already resolved".to_owned(),
+            hint,
+        });
     }
     check_reach(&api, principal.filter()?, &fingerprints, &new_status).await?;
     let mut rules = Vec::new();
     api.view.read(&mut |state| {
-        rules.extend(fingerprints.iter().filter_map(|it| Some(state.tracked_finding(*it)?.rule.to_string())));
+        rules.extend(
+            fingerprints
+                .iter()
+                .filter_map(|it| Some(state.tracked_finding(*it)?.rule.to_string())),
+        );
     });
-    apply_user_action(&api, &principal, UserAction::SetStatus { fingerprints, status: new_status }).await?;
+    apply_user_action(
+        &api,
+        &principal,
+        UserAction::SetStatus {
+            fingerprints,
+            status: new_status,
+        },
+    )
+    .await?;
     tracing::info!(status, incident = id.as_str(), author = %principal.author, "status of incident changed");
     Ok(web::Json(rest::ChangedFindings { rules }))
 }
 
 fn find(api: &Api, id: &str) -> Result<Arc<Incident>, ApiError> {
-    let invalid = |error| ApiError::parameter("id", error, "`tiercelctl incidents list` shows the IDs");
+    let invalid =
+        |error| ApiError::parameter("id", error, "`tiercelctl incidents list` shows the IDs");
     incidents::record(api, id.parse::<AlertId>().map_err(invalid)?).ok_or_else(|| not_found(id))
 }
 
 fn not_found(id: &str) -> ApiError {
     let hint = "an incident needs two findings, and is kept for 30 days; GET /api/v1/alerts/ID shows its first alert";
-    ApiError::NotFound { message: format!("no incident {id}"), hint }
+    ApiError::NotFound {
+        message: format!("no incident {id}"),
+        hint,
+    }
 }

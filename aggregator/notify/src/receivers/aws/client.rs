@@ -9,7 +9,9 @@ use ring::digest::{SHA256, digest};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::Value;
-use tiercel_http_client::{HttpClient, HttpOptions, Method, OptionError, RequestBuilder, Response, Url, read_text};
+use tiercel_http_client::{
+    HttpClient, HttpOptions, Method, OptionError, RequestBuilder, Response, Url, read_text,
+};
 
 use super::credentials::{CredentialSource, Role};
 use crate::DeliveryError;
@@ -20,7 +22,12 @@ use crate::receivers::cloud::{Environment, Ring};
 const REGION_OF_OTHERS: &str = "us-east-1";
 
 /// Headers of the signature.
-const OWN_HEADERS: [&str; 4] = ["authorization", "x-amz-content-sha256", "x-amz-date", "x-amz-security-token"];
+const OWN_HEADERS: [&str; 4] = [
+    "authorization",
+    "x-amz-content-sha256",
+    "x-amz-date",
+    "x-amz-security-token",
+];
 
 #[derive(Debug, Clone, Default, Deserialize, JsonSchema)]
 pub(super) struct AwsOptions {
@@ -55,7 +62,10 @@ fn endpoint(service: &str, region: &str) -> String {
 }
 
 pub(super) fn region_of(arn: &str) -> Option<&str> {
-    arn.strip_prefix("arn:")?.split(':').nth(2).filter(|region| !region.is_empty())
+    arn.strip_prefix("arn:")?
+        .split(':')
+        .nth(2)
+        .filter(|region| !region.is_empty())
 }
 
 impl AwsOptions {
@@ -67,17 +77,33 @@ impl AwsOptions {
         is_aws: bool,
     ) -> Result<CredentialSource, OptionError> {
         let region = self.region.as_deref().or(region);
-        let region = region.or(environment.variable("AWS_REGION")).or(environment.variable("AWS_DEFAULT_REGION"));
-        let region = region.or((!is_aws).then_some(REGION_OF_OTHERS)).map(str::to_owned);
+        let region = region
+            .or(environment.variable("AWS_REGION"))
+            .or(environment.variable("AWS_DEFAULT_REGION"));
+        let region = region
+            .or((!is_aws).then_some(REGION_OF_OTHERS))
+            .map(str::to_owned);
         let region = region.ok_or_else(|| OptionError {
             key: "region",
-            reason: "expected a region such as eu-central-1; AWS_REGION is not set either".to_owned(),
+            reason: "expected a region such as eu-central-1; AWS_REGION is not set either"
+                .to_owned(),
         })?;
         if self.external_id.is_some() && self.role_arn.is_none() {
-            return Err(OptionError { key: "external_id", reason: "requires `role_arn`".to_owned() });
+            return Err(OptionError {
+                key: "external_id",
+                reason: "requires `role_arn`".to_owned(),
+            });
         }
-        let role = self.role_arn.map(|arn| Role { arn, external_id: self.external_id });
-        Ok(CredentialSource::new(environment, self.credentials_file.as_deref(), role, region))
+        let role = self.role_arn.map(|arn| Role {
+            arn,
+            external_id: self.external_id,
+        });
+        Ok(CredentialSource::new(
+            environment,
+            self.credentials_file.as_deref(),
+            role,
+            region,
+        ))
     }
 
     /// Builds the client of a service. `url` in the options replaces the URL of AWS. `bucket` becomes part of the host name.
@@ -88,9 +114,10 @@ impl AwsOptions {
         bucket: Option<&str>,
         mut http: HttpOptions,
     ) -> Result<AwsClient, OptionError> {
-        for (key, is_set) in
-            [("basic_auth", http.basic_auth.is_some()), ("bearer_token_file", http.bearer_token_file.is_some())]
-        {
+        for (key, is_set) in [
+            ("basic_auth", http.basic_auth.is_some()),
+            ("bearer_token_file", http.bearer_token_file.is_some()),
+        ] {
             if is_set {
                 let reason = "requests to AWS are signed; use `credentials_file`".to_owned();
                 return Err(OptionError { key, reason });
@@ -105,16 +132,29 @@ impl AwsOptions {
         let mut url = http.url()?;
         if let Some(bucket) = bucket {
             let host = format!("{bucket}.{}", url.host_str().unwrap_or_default());
-            url.set_host(Some(&host))
-                .map_err(|_| OptionError { key: "bucket", reason: "expected the name of a bucket".to_owned() })?;
+            url.set_host(Some(&host)).map_err(|_| OptionError {
+                key: "bucket",
+                reason: "expected the name of a bucket".to_owned(),
+            })?;
         }
         (http.url, http.url_file) = (Some(url.to_string()), None);
         let client = http.client(&OWN_HEADERS)?;
         let url = url.to_string().trim_end_matches('/').to_owned();
         // Only S3 signs the path as it is sent.
-        let encoding = if service == "s3" { PercentEncodingMode::Single } else { PercentEncodingMode::Double };
+        let encoding = if service == "s3" {
+            PercentEncodingMode::Single
+        } else {
+            PercentEncodingMode::Double
+        };
         let signer = RequestSigner::new(service, region).with_percent_encoding_mode(encoding);
-        Ok(AwsClient { http: client, url, headers: http.headers, service, signer, credentials })
+        Ok(AwsClient {
+            http: client,
+            url,
+            headers: http.headers,
+            service,
+            signer,
+            credentials,
+        })
     }
 }
 
@@ -137,7 +177,10 @@ impl AwsClient {
         body: Vec<u8>,
     ) -> Result<Response, DeliveryError> {
         let request = self.sign(method, path, headers, body).await;
-        self.http.send(request.map_err(|error| DeliveryError::retryable(false, error))?).await.map_err(retryable)
+        self.http
+            .send(request.map_err(|error| DeliveryError::retryable(false, error))?)
+            .await
+            .map_err(retryable)
     }
 
     async fn sign(
@@ -148,27 +191,52 @@ impl AwsClient {
         body: Vec<u8>,
     ) -> anyhow::Result<RequestBuilder> {
         let url: Url = format!("{}{path}", self.url).parse()?;
-        let (mut head, ()) = http::Request::builder().method(method).uri(url.as_str()).body(())?.into_parts();
+        let (mut head, ()) = http::Request::builder()
+            .method(method)
+            .uri(url.as_str())
+            .body(())?
+            .into_parts();
         let hash = hex::encode(digest(&SHA256, &body));
-        let configured = self.headers.iter().map(|(name, value)| (name.as_str(), value.as_str()));
-        for (name, value) in configured.chain(headers.iter().copied()).chain([("x-amz-content-sha256", &*hash)]) {
-            head.headers.insert(http::HeaderName::try_from(name)?, value.parse()?);
+        let configured = self
+            .headers
+            .iter()
+            .map(|(name, value)| (name.as_str(), value.as_str()));
+        for (name, value) in configured
+            .chain(headers.iter().copied())
+            .chain([("x-amz-content-sha256", &*hash)])
+        {
+            head.headers
+                .insert(http::HeaderName::try_from(name)?, value.parse()?);
         }
         let credential = self.credentials.get().await?;
         self.signer
-            .sign_request(&Context::new().with_crypto(Ring::default()), &mut head, Some(&credential), None)
+            .sign_request(
+                &Context::new().with_crypto(Ring::default()),
+                &mut head,
+                Some(&credential),
+                None,
+            )
             .await?;
         // The client sets it, also after a redirect.
         head.headers.remove("host");
-        Ok(self.http.request(head.method, url).headers(head.headers).body(body))
+        Ok(self
+            .http
+            .request(head.method, url)
+            .headers(head.headers)
+            .body(body))
     }
 
     /// Calls an operation of a service with the JSON protocol.
     pub(super) async fn call(&self, operation: &str, body: &Value) -> Result<Value, DeliveryError> {
         let version = if self.service == "sqs" { "1.0" } else { "1.1" };
         let content_type = format!("application/x-amz-json-{version}");
-        let headers = [("content-type", content_type.as_str()), ("x-amz-target", operation)];
-        let response = self.send(Method::POST, "/", &headers, body.to_string().into_bytes()).await?;
+        let headers = [
+            ("content-type", content_type.as_str()),
+            ("x-amz-target", operation),
+        ];
+        let response = self
+            .send(Method::POST, "/", &headers, body.to_string().into_bytes())
+            .await?;
         let text = read_text(response).await?;
         if text.is_empty() {
             return Ok(Value::Null);

@@ -47,15 +47,23 @@ impl ReceiverConfig for CloudWatchLogsConfig {
 
     fn build(self, http: HttpOptions, context: &Context<'_>) -> Result<BuiltReceiver, OptionError> {
         let client = self.aws.client("logs", None, None, http)?;
-        let stream = LogStream { client, group: self.log_group, stream: self.log_stream };
+        let stream = LogStream {
+            client,
+            group: self.log_group,
+            stream: self.log_stream,
+        };
         Ok(BatchReceiver::build(stream, context.mode))
     }
 }
 
 impl LogStream {
     async fn put(&self, items: &[Item]) -> Result<Value, DeliveryError> {
-        let events: Vec<_> = items.iter().map(|item| json!({"timestamp": item.at.0, "message": item.json})).collect();
-        let body = json!({"logGroupName": self.group, "logStreamName": self.stream, "logEvents": events});
+        let events: Vec<_> = items
+            .iter()
+            .map(|item| json!({"timestamp": item.at.0, "message": item.json}))
+            .collect();
+        let body =
+            json!({"logGroupName": self.group, "logStreamName": self.stream, "logEvents": events});
         self.client.call("Logs_20140328.PutLogEvents", &body).await
     }
 }
@@ -70,24 +78,45 @@ impl Service for LogStream {
         format!("{} {}", self.group, self.stream)
     }
 
-    fn send<'a>(&'a self, items: &'a [Item]) -> BoxFuture<'a, Result<Vec<ItemError>, DeliveryError>> {
+    fn send<'a>(
+        &'a self,
+        items: &'a [Item],
+    ) -> BoxFuture<'a, Result<Vec<ItemError>, DeliveryError>> {
         Box::pin(async {
             let response = match self.put(items).await {
                 Err(error) if error.to_string().contains("ResourceNotFoundException") => {
                     let body = json!({"logGroupName": self.group, "logStreamName": self.stream});
-                    self.client.call("Logs_20140328.CreateLogStream", &body).await?;
+                    self.client
+                        .call("Logs_20140328.CreateLogStream", &body)
+                        .await?;
                     self.put(items).await?
                 }
                 response => response?,
             };
             // Events are in order of time: the first ones can be too old, and the last ones too new.
             let rejected = &response["rejectedLogEventsInfo"];
-            let index = |key: &str| rejected[key].as_u64().and_then(|index| usize::try_from(index).ok());
-            let old = index("tooOldLogEventEndIndex").max(index("expiredLogEventEndIndex")).unwrap_or(0);
+            let index = |key: &str| {
+                rejected[key]
+                    .as_u64()
+                    .and_then(|index| usize::try_from(index).ok())
+            };
+            let old = index("tooOldLogEventEndIndex")
+                .max(index("expiredLogEventEndIndex"))
+                .unwrap_or(0);
             let new = index("tooNewLogEventStartIndex").unwrap_or(items.len());
-            let error = |index, reason: &str| ItemError { index, reason: reason.to_owned(), retryable: false };
-            let old = (0..old).map(|index| error(index, "older than 14 days or the retention time of the log group"));
-            let new = (new..items.len()).map(|index| error(index, "more than two hours in the future"));
+            let error = |index, reason: &str| ItemError {
+                index,
+                reason: reason.to_owned(),
+                retryable: false,
+            };
+            let old = (0..old).map(|index| {
+                error(
+                    index,
+                    "older than 14 days or the retention time of the log group",
+                )
+            });
+            let new =
+                (new..items.len()).map(|index| error(index, "more than two hours in the future"));
             Ok(old.chain(new).collect())
         })
     }

@@ -5,9 +5,9 @@ use std::path::Path;
 
 use anyhow::Context as _;
 use reqsign_aws_v4::{
-    AssumeRoleCredentialProvider, AssumeRoleWithWebIdentityCredentialProvider, Credential, DefaultCredentialProvider,
-    ECSCredentialProvider, EnvCredentialProvider, IMDSv2CredentialProvider, RequestSigner, SharedConfig,
-    StaticCredentialProvider,
+    AssumeRoleCredentialProvider, AssumeRoleWithWebIdentityCredentialProvider, Credential,
+    DefaultCredentialProvider, ECSCredentialProvider, EnvCredentialProvider,
+    IMDSv2CredentialProvider, RequestSigner, SharedConfig, StaticCredentialProvider,
 };
 use reqsign_core::{Signer, SigningCredential as _};
 use tokio::sync::Mutex;
@@ -18,8 +18,13 @@ use crate::receivers::cloud::Environment;
 const SESSION_NAME: &str = "tiercel";
 
 /// A profile with one of these keys names an identity. Others have only settings, such as the region.
-const IDENTITY_KEYS: [&str; 5] =
-    ["aws_access_key_id", "role_arn", "credential_process", "sso_session", "sso_start_url"];
+const IDENTITY_KEYS: [&str; 5] = [
+    "aws_access_key_id",
+    "role_arn",
+    "credential_process",
+    "sso_session",
+    "sso_start_url",
+];
 
 #[derive(Debug)]
 pub(super) struct CredentialSource {
@@ -46,20 +51,35 @@ impl CredentialSource {
         let variables = &mut environment.variables;
         if let Some(path) = credentials_file {
             // The file replaces all other sources.
-            variables.retain(|name, _| name == "AWS_PROFILE" || name.starts_with("AWS_ENDPOINT_URL"));
-            variables.insert("AWS_SHARED_CREDENTIALS_FILE".to_owned(), path.display().to_string());
+            variables
+                .retain(|name, _| name == "AWS_PROFILE" || name.starts_with("AWS_ENDPOINT_URL"));
+            variables.insert(
+                "AWS_SHARED_CREDENTIALS_FILE".to_owned(),
+                path.display().to_string(),
+            );
         }
         variables.insert("AWS_REGION".to_owned(), region.clone());
-        Self { environment, role, region, cached: Mutex::default() }
+        Self {
+            environment,
+            role,
+            region,
+            cached: Mutex::default(),
+        }
     }
 
     /// Keeps temporary credentials until two minutes before they expire. Files with keys are read again each time.
     pub(super) async fn get(&self) -> anyhow::Result<Credential> {
         let mut cached = self.cached.lock().await;
-        if let Some(credential) = cached.as_ref().filter(|it| it.expires_in.is_some() && it.is_valid()) {
+        if let Some(credential) = cached
+            .as_ref()
+            .filter(|it| it.expires_in.is_some() && it.is_valid())
+        {
             return Ok(credential.clone());
         }
-        let mut credential = self.load().await.context("failed to load AWS credentials")?;
+        let mut credential = self
+            .load()
+            .await
+            .context("failed to load AWS credentials")?;
         if let Some(role) = &self.role {
             let assumed = self.assume(role, &credential).await;
             credential = assumed.with_context(|| format!("failed to assume {}", role.arn))?;
@@ -76,54 +96,93 @@ impl CredentialSource {
             return loaded.context("key in AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY");
         }
         if is_set("AWS_WEB_IDENTITY_TOKEN_FILE") {
-            let provider = AssumeRoleWithWebIdentityCredentialProvider::new().with_regional_sts_endpoint();
-            let loaded = environment.load(provider.with_role_session_name(SESSION_NAME.to_owned())).await;
+            let provider =
+                AssumeRoleWithWebIdentityCredentialProvider::new().with_regional_sts_endpoint();
+            let loaded = environment
+                .load(provider.with_role_session_name(SESSION_NAME.to_owned()))
+                .await;
             return loaded.context("web identity in AWS_WEB_IDENTITY_TOKEN_FILE and AWS_ROLE_ARN");
         }
         if let Some(profile) = self.profile().await? {
-            let provider = DefaultCredentialProvider::builder().no_env().no_sso().no_process();
-            return environment.load(provider.no_web_identity().no_ecs().no_imds().build()).await.context(profile);
+            let provider = DefaultCredentialProvider::builder()
+                .no_env()
+                .no_sso()
+                .no_process();
+            return environment
+                .load(provider.no_web_identity().no_ecs().no_imds().build())
+                .await
+                .context(profile);
         }
         let environment = environment.without_proxy_url();
-        if is_set("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI") || is_set("AWS_CONTAINER_CREDENTIALS_FULL_URI") {
-            return environment.load(ECSCredentialProvider::new()).await.context("role of the container");
+        if is_set("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI")
+            || is_set("AWS_CONTAINER_CREDENTIALS_FULL_URI")
+        {
+            return environment
+                .load(ECSCredentialProvider::new())
+                .await
+                .context("role of the container");
         }
         let mut provider = IMDSv2CredentialProvider::new();
         if let Some(url) = environment.variable("AWS_EC2_METADATA_SERVICE_ENDPOINT") {
             provider = provider.with_endpoint(url.trim_end_matches('/'));
         }
-        environment.load(provider).await.context("role of the instance")
+        environment
+            .load(provider)
+            .await
+            .context("role of the instance")
     }
 
     /// Describes the profile for errors, if it is the source. `reqsign` would ignore files that it cannot read.
     async fn profile(&self) -> anyhow::Result<Option<String>> {
         let context = self.environment.context();
         let file = |variable, default| {
-            context.env_var(variable).or_else(|| context.expand_home_dir(default).filter(|it| Path::new(it).exists()))
+            context.env_var(variable).or_else(|| {
+                context
+                    .expand_home_dir(default)
+                    .filter(|it| Path::new(it).exists())
+            })
         };
         let credentials_file = file("AWS_SHARED_CREDENTIALS_FILE", "~/.aws/credentials");
         let is_chosen = credentials_file.is_some() || context.env_var("AWS_PROFILE").is_some();
-        let files: Vec<_> = credentials_file.into_iter().chain(file("AWS_CONFIG_FILE", "~/.aws/config")).collect();
+        let files: Vec<_> = credentials_file
+            .into_iter()
+            .chain(file("AWS_CONFIG_FILE", "~/.aws/config"))
+            .collect();
         for path in &files {
             context.file_read(path).await?;
         }
-        let files = if files.is_empty() { "~/.aws".to_owned() } else { files.join(" and ") };
-        let profile = SharedConfig::new().load(&context).await.with_context(|| files.clone())?;
+        let files = if files.is_empty() {
+            "~/.aws".to_owned()
+        } else {
+            files.join(" and ")
+        };
+        let profile = SharedConfig::new()
+            .load(&context)
+            .await
+            .with_context(|| files.clone())?;
         let is_source = is_chosen || IDENTITY_KEYS.iter().any(|key| profile.get(key).is_some());
         Ok(is_source.then(|| format!("key or role of profile `{}` in {files}", profile.name())))
     }
 
     async fn assume(&self, role: &Role, credential: &Credential) -> anyhow::Result<Credential> {
-        let mut source = StaticCredentialProvider::new(&credential.access_key_id, &credential.secret_access_key);
+        let mut source =
+            StaticCredentialProvider::new(&credential.access_key_id, &credential.secret_access_key);
         if let Some(token) = &credential.session_token {
             source = source.with_session_token(token);
         }
-        let signer = Signer::new(self.environment.context(), source, RequestSigner::new("sts", &self.region));
-        let mut provider = AssumeRoleCredentialProvider::new(role.arn.clone(), signer).with_region(self.region.clone());
+        let signer = Signer::new(
+            self.environment.context(),
+            source,
+            RequestSigner::new("sts", &self.region),
+        );
+        let mut provider = AssumeRoleCredentialProvider::new(role.arn.clone(), signer)
+            .with_region(self.region.clone());
         if let Some(id) = &role.external_id {
             provider = provider.with_external_id(id.clone());
         }
-        let provider = provider.with_regional_sts_endpoint().with_role_session_name(SESSION_NAME.to_owned());
+        let provider = provider
+            .with_regional_sts_endpoint()
+            .with_role_session_name(SESSION_NAME.to_owned());
         self.environment.load(provider).await
     }
 }

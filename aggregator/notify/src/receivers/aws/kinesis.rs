@@ -38,7 +38,13 @@ impl ReceiverConfig for KinesisConfig {
 
     fn build(self, http: HttpOptions, context: &Context<'_>) -> Result<BuiltReceiver, OptionError> {
         let client = self.aws.client("kinesis", None, None, http)?;
-        Ok(BatchReceiver::build(DataStream { client, name: self.stream_name }, context.mode))
+        Ok(BatchReceiver::build(
+            DataStream {
+                client,
+                name: self.stream_name,
+            },
+            context.mode,
+        ))
     }
 }
 
@@ -52,17 +58,36 @@ impl Service for DataStream {
         self.name.clone()
     }
 
-    fn send<'a>(&'a self, items: &'a [Item]) -> BoxFuture<'a, Result<Vec<ItemError>, DeliveryError>> {
+    fn send<'a>(
+        &'a self,
+        items: &'a [Item],
+    ) -> BoxFuture<'a, Result<Vec<ItemError>, DeliveryError>> {
         Box::pin(async {
-            let records =
-                items.iter().map(|item| json!({"Data": STANDARD.encode(&item.json), "PartitionKey": item.id}));
+            let records = items
+                .iter()
+                .map(|item| json!({"Data": STANDARD.encode(&item.json), "PartitionKey": item.id}));
             let body = json!({"StreamName": self.name, "Records": records.collect::<Vec<_>>()});
-            let response = self.client.call("Kinesis_20131202.PutRecords", &body).await?;
-            let results = response["Records"].as_array().into_iter().flatten().enumerate();
+            let response = self
+                .client
+                .call("Kinesis_20131202.PutRecords", &body)
+                .await?;
+            let results = response["Records"]
+                .as_array()
+                .into_iter()
+                .flatten()
+                .enumerate();
             let failed = results.filter_map(|(index, result)| {
-                let reason = format!("{}: {}", result["ErrorCode"].as_str()?, result["ErrorMessage"]);
+                let reason = format!(
+                    "{}: {}",
+                    result["ErrorCode"].as_str()?,
+                    result["ErrorMessage"]
+                );
                 // Either the stream is throttled or the service has an internal error.
-                Some(ItemError { index, reason, retryable: true })
+                Some(ItemError {
+                    index,
+                    reason,
+                    retryable: true,
+                })
             });
             Ok(failed.collect())
         })

@@ -42,15 +42,24 @@ impl ReceiverConfig for LambdaConfig {
     const MODES: &'static [Mode] = &[Mode::Archive, Mode::Notify];
 
     fn build(self, http: HttpOptions, context: &Context<'_>) -> Result<BuiltReceiver, OptionError> {
-        let client = self.aws.client("lambda", region_of(&self.function_name), None, http)?;
+        let client = self
+            .aws
+            .client("lambda", region_of(&self.function_name), None, http)?;
         let batch_size = match (context.mode, self.batch_size) {
             (Mode::Archive, size) => request_size(size, Batching::default().alerts_max)?,
             (Mode::Notify, None) => 1,
             (Mode::Notify, Some(_)) => {
-                return Err(OptionError { key: "batch_size", reason: "only archives have batches".to_owned() });
+                return Err(OptionError {
+                    key: "batch_size",
+                    reason: "only archives have batches".to_owned(),
+                });
             }
         };
-        let function = Function { client, name: self.function_name, batch_size };
+        let function = Function {
+            client,
+            name: self.function_name,
+            batch_size,
+        };
         Ok(BatchReceiver::build(function, context.mode))
     }
 }
@@ -67,15 +76,33 @@ impl Service for Function {
         self.batch_size
     }
 
-    fn send<'a>(&'a self, items: &'a [Item]) -> BoxFuture<'a, Result<Vec<ItemError>, DeliveryError>> {
+    fn send<'a>(
+        &'a self,
+        items: &'a [Item],
+    ) -> BoxFuture<'a, Result<Vec<ItemError>, DeliveryError>> {
         Box::pin(async {
-            let path = format!("/2015-03-31/functions/{}/invocations", percent_encode(&self.name));
-            let headers = [("content-type", "application/json"), ("x-amz-invocation-type", "RequestResponse")];
-            let event = documents(&items.iter().map(Item::json_with_uuid).collect::<Vec<_>>(), self.batch_size);
-            let response = self.client.send(Method::POST, &path, &headers, event.into_bytes()).await?;
+            let path = format!(
+                "/2015-03-31/functions/{}/invocations",
+                percent_encode(&self.name)
+            );
+            let headers = [
+                ("content-type", "application/json"),
+                ("x-amz-invocation-type", "RequestResponse"),
+            ];
+            let event = documents(
+                &items.iter().map(Item::json_with_uuid).collect::<Vec<_>>(),
+                self.batch_size,
+            );
+            let response = self
+                .client
+                .send(Method::POST, &path, &headers, event.into_bytes())
+                .await?;
             if response.headers().contains_key("x-amz-function-error") {
                 let reason = read_text(response).await.unwrap_or_default();
-                return Err(DeliveryError::retryable(true, anyhow::anyhow!("function {} failed: {reason}", self.name)));
+                return Err(DeliveryError::retryable(
+                    true,
+                    anyhow::anyhow!("function {} failed: {reason}", self.name),
+                ));
             }
             Ok(Vec::new())
         })

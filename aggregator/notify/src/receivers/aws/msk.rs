@@ -30,9 +30,20 @@ pub(crate) struct MskTokenSource(CredentialSource);
 impl MskOptions {
     /// `broker` is a host name such as `b-1.alerts.a1b2c3.c2.kafka.eu-central-1.amazonaws.com`.
     pub(crate) fn source(self, broker: &str) -> Result<MskTokenSource, OptionError> {
-        let region = broker.split_once(".amazonaws.com").and_then(|(start, _)| start.rsplit('.').next());
-        let credentials = self.aws.credentials(Environment::of_receiver(&HttpOptions::default()), region, true);
-        credentials.map(MskTokenSource).map_err(|error| OptionError { key: "aws", reason: error.to_string() })
+        let region = broker
+            .split_once(".amazonaws.com")
+            .and_then(|(start, _)| start.rsplit('.').next());
+        let credentials = self.aws.credentials(
+            Environment::of_receiver(&HttpOptions::default()),
+            region,
+            true,
+        );
+        credentials
+            .map(MskTokenSource)
+            .map_err(|error| OptionError {
+                key: "aws",
+                reason: error.to_string(),
+            })
     }
 }
 
@@ -41,9 +52,18 @@ impl MskTokenSource {
         let region = &self.0.region;
         let url = format!("https://kafka.{region}.amazonaws.com/?Action=kafka-cluster%3AConnect");
         let (mut head, ()) = http::Request::get(url).body(())?.into_parts();
-        let context = Context::new().with_crypto(Ring { signs_empty_payload: true });
+        let context = Context::new().with_crypto(Ring {
+            signs_empty_payload: true,
+        });
         let signer = RequestSigner::new("kafka-cluster", region);
-        signer.sign_request(&context, &mut head, Some(&self.0.get().await?), Some(VALIDITY)).await?;
+        signer
+            .sign_request(
+                &context,
+                &mut head,
+                Some(&self.0.get().await?),
+                Some(VALIDITY),
+            )
+            .await?;
         Ok(URL_SAFE_NO_PAD.encode(format!("{}&User-Agent=tiercel", head.uri)))
     }
 }

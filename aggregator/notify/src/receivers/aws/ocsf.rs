@@ -45,21 +45,39 @@ const CLOCK_ERROR_MAX_MS: u64 = 30 * 24 * 3_600_000;
 
 /// Returns the time of the event, in milliseconds.
 pub(super) fn time(item: &Item) -> i64 {
-    let time = Some(item.alert.time.0 / 1_000_000).filter(|time| time.abs_diff(item.at.0) <= CLOCK_ERROR_MAX_MS);
+    let time = Some(item.alert.time.0 / 1_000_000)
+        .filter(|time| time.abs_diff(item.at.0) <= CLOCK_ERROR_MAX_MS);
     i64::try_from(time.unwrap_or(item.at.0)).unwrap_or_default()
 }
 
 pub(super) fn parquet(items: &[&Item]) -> Result<Vec<u8>> {
-    let properties = WriterProperties::builder().set_compression(Compression::SNAPPY).build();
-    let mut file = SerializedFileWriter::new(Vec::new(), Arc::new(parse_message_type(SCHEMA)?), Arc::new(properties))?;
+    let properties = WriterProperties::builder()
+        .set_compression(Compression::SNAPPY)
+        .build();
+    let mut file = SerializedFileWriter::new(
+        Vec::new(),
+        Arc::new(parse_message_type(SCHEMA)?),
+        Arc::new(properties),
+    )?;
     let mut rows = file.next_row_group()?;
     let same = |number: i32| vec![number; items.len()];
-    let severities = items.iter().map(|item| severity(item.alert.priority)).collect();
+    let severities = items
+        .iter()
+        .map(|item| severity(item.alert.priority))
+        .collect();
     for numbers in [same(ACTIVITY), same(CATEGORY), same(CLASS), severities] {
         write::<Int32Type>(&mut rows, &numbers, None)?;
     }
-    write::<Int64Type>(&mut rows, &vec![i64::from(CLASS * 100 + ACTIVITY); items.len()], None)?;
-    write::<Int64Type>(&mut rows, &items.iter().map(|item| time(item)).collect::<Vec<_>>(), None)?;
+    write::<Int64Type>(
+        &mut rows,
+        &vec![i64::from(CLASS * 100 + ACTIVITY); items.len()],
+        None,
+    )?;
+    write::<Int64Type>(
+        &mut rows,
+        &items.iter().map(|item| time(item)).collect::<Vec<_>>(),
+        None,
+    )?;
     let texts: [fn(&Item) -> &str; _] = [
         |item| &item.alert.output,
         |item| &item.json,
@@ -72,12 +90,20 @@ pub(super) fn parquet(items: &[&Item]) -> Result<Vec<u8>> {
         |item| &item.alert.hostname,
     ];
     for text in texts {
-        write::<ByteArrayType>(&mut rows, &items.iter().map(|item| text(item).into()).collect::<Vec<_>>(), None)?;
+        write::<ByteArrayType>(
+            &mut rows,
+            &items
+                .iter()
+                .map(|item| text(item).into())
+                .collect::<Vec<_>>(),
+            None,
+        )?;
     }
     write::<Int32Type>(&mut rows, &same(UNKNOWN_DEVICE), None)?;
     let entries = items.iter().flat_map(|item| unmapped(item).enumerate());
-    let (repetitions, (keys, values)): (Vec<_>, (Vec<_>, Vec<_>)) =
-        entries.map(|(index, entry)| (i16::from(index > 0), entry)).unzip();
+    let (repetitions, (keys, values)): (Vec<_>, (Vec<_>, Vec<_>)) = entries
+        .map(|(index, entry)| (i16::from(index > 0), entry))
+        .unzip();
     for texts in [keys, values] {
         write::<ByteArrayType>(&mut rows, &texts, Some(&repetitions))?;
     }
@@ -93,15 +119,27 @@ fn write<T: DataType>(
 ) -> Result<()> {
     let mut column = rows.next_column()?.expect("the schema has each column");
     let definitions = repetitions.map(|_| vec![1; values.len()]);
-    column.typed::<T>().write_batch(values, definitions.as_deref(), repetitions)?;
+    column
+        .typed::<T>()
+        .write_batch(values, definitions.as_deref(), repetitions)?;
     column.close()
 }
 
 fn unmapped(item: &Item) -> impl Iterator<Item = (ByteArray, ByteArray)> {
-    let own = [("source", item.alert.source.to_string()), ("tags", item.alert.tags.join(","))];
-    let fields = item.alert.fields.iter().map(|(name, value)| (&**name, value.texts().join(",")));
-    let fields = fields.filter(|(name, value)| !value.is_empty() && !["source", "tags"].contains(name));
-    own.into_iter().chain(fields).map(|(name, value)| (name.into(), value.into_bytes().into()))
+    let own = [
+        ("source", item.alert.source.to_string()),
+        ("tags", item.alert.tags.join(",")),
+    ];
+    let fields = item
+        .alert
+        .fields
+        .iter()
+        .map(|(name, value)| (&**name, value.texts().join(",")));
+    let fields =
+        fields.filter(|(name, value)| !value.is_empty() && !["source", "tags"].contains(name));
+    own.into_iter()
+        .chain(fields)
+        .map(|(name, value)| (name.into(), value.into_bytes().into()))
 }
 
 /// From Informational to Fatal, as falcosidekick.

@@ -62,8 +62,19 @@ impl ReceiverConfig for S3Config {
 
     fn build(self, http: HttpOptions, context: &Context<'_>) -> Result<BuiltReceiver, OptionError> {
         let bucket = Bucket::new(&self.bucket, self.force_path_style, self.aws, http)?;
-        let batching = object_batching((self.batch_size, self.batch_interval), OBJECT_INTERVAL_DEFAULT, context.mode)?;
-        Ok(BatchReceiver::build(JsonObjects { bucket, prefix: self.prefix, batching }, context.mode))
+        let batching = object_batching(
+            (self.batch_size, self.batch_interval),
+            OBJECT_INTERVAL_DEFAULT,
+            context.mode,
+        )?;
+        Ok(BatchReceiver::build(
+            JsonObjects {
+                bucket,
+                prefix: self.prefix,
+                batching,
+            },
+            context.mode,
+        ))
     }
 }
 
@@ -78,19 +89,46 @@ impl Bucket {
         // The certificate of AWS is not valid for host names with more dots.
         let is_in_path = is_in_path.unwrap_or(!is_aws || name.contains('.'));
         let client = aws.client("s3", None, (!is_in_path).then_some(name), http)?;
-        Ok(Self { client, path: if is_in_path { format!("/{}", percent_encode(name)) } else { String::new() } })
+        Ok(Self {
+            client,
+            path: if is_in_path {
+                format!("/{}", percent_encode(name))
+            } else {
+                String::new()
+            },
+        })
     }
 
     pub(super) fn target(&self) -> String {
         format!("{}{}", self.client.target(), self.path)
     }
 
-    pub(super) async fn put(&self, key: &str, content_type: &str, content: Vec<u8>) -> Result<(), DeliveryError> {
-        let key = key.split('/').map(percent_encode).collect::<Vec<_>>().join("/");
+    pub(super) async fn put(
+        &self,
+        key: &str,
+        content_type: &str,
+        content: Vec<u8>,
+    ) -> Result<(), DeliveryError> {
+        let key = key
+            .split('/')
+            .map(percent_encode)
+            .collect::<Vec<_>>()
+            .join("/");
         // Buckets with Object Lock reject objects without a checksum.
         let checksum = STANDARD.encode(digest(&SHA256, &content));
-        let headers = [("content-type", content_type), ("x-amz-checksum-sha256", &*checksum)];
-        self.client.send(Method::PUT, &format!("{}/{key}", self.path), &headers, content).await.map(drop)
+        let headers = [
+            ("content-type", content_type),
+            ("x-amz-checksum-sha256", &*checksum),
+        ];
+        self.client
+            .send(
+                Method::PUT,
+                &format!("{}/{key}", self.path),
+                &headers,
+                content,
+            )
+            .await
+            .map(drop)
     }
 }
 
@@ -105,7 +143,10 @@ impl Service for JsonObjects {
         self.batching
     }
 
-    fn send<'a>(&'a self, items: &'a [Item]) -> BoxFuture<'a, Result<Vec<ItemError>, DeliveryError>> {
+    fn send<'a>(
+        &'a self,
+        items: &'a [Item],
+    ) -> BoxFuture<'a, Result<Vec<ItemError>, DeliveryError>> {
         Box::pin(async {
             let (key, content) = object(&self.prefix, items);
             self.bucket.put(&key, "application/gzip", content).await?;

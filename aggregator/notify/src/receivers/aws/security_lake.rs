@@ -57,9 +57,24 @@ impl ReceiverConfig for SecurityLakeConfig {
     fn build(self, http: HttpOptions, context: &Context<'_>) -> Result<BuiltReceiver, OptionError> {
         let bucket = Bucket::new(&self.bucket, None, self.aws, http)?;
         let prefix = self.prefix.trim_matches('/');
-        let partition = format!("{prefix}/region={}/accountId={}", bucket.client.region(), self.account_id);
-        let batching = object_batching((self.batch_size, self.batch_interval), INTERVAL_DEFAULT, context.mode)?;
-        Ok(BatchReceiver::build(Source { bucket, partition, batching }, context.mode))
+        let partition = format!(
+            "{prefix}/region={}/accountId={}",
+            bucket.client.region(),
+            self.account_id
+        );
+        let batching = object_batching(
+            (self.batch_size, self.batch_interval),
+            INTERVAL_DEFAULT,
+            context.mode,
+        )?;
+        Ok(BatchReceiver::build(
+            Source {
+                bucket,
+                partition,
+                batching,
+            },
+            context.mode,
+        ))
     }
 }
 
@@ -74,18 +89,29 @@ impl Service for Source {
         self.batching
     }
 
-    fn send<'a>(&'a self, items: &'a [Item]) -> BoxFuture<'a, Result<Vec<ItemError>, DeliveryError>> {
+    fn send<'a>(
+        &'a self,
+        items: &'a [Item],
+    ) -> BoxFuture<'a, Result<Vec<ItemError>, DeliveryError>> {
         Box::pin(async move {
             let mut days: BTreeMap<String, Vec<&Item>> = BTreeMap::new();
             for item in items {
-                let day = rfc3339(UnixMillis(ocsf::time(item).unsigned_abs()))[..10].replace('-', "");
+                let day =
+                    rfc3339(UnixMillis(ocsf::time(item).unsigned_abs()))[..10].replace('-', "");
                 days.entry(day).or_default().push(item);
             }
             for (day, mut items) in days {
-                let key = format!("{}/eventDay={day}/{}.parquet", self.partition, items[0].object_name());
+                let key = format!(
+                    "{}/eventDay={day}/{}.parquet",
+                    self.partition,
+                    items[0].object_name()
+                );
                 items.sort_by_key(|item| ocsf::time(item));
-                let content = ocsf::parquet(&items).map_err(|error| DeliveryError::retryable(false, error))?;
-                self.bucket.put(&key, "application/vnd.apache.parquet", content).await?;
+                let content = ocsf::parquet(&items)
+                    .map_err(|error| DeliveryError::retryable(false, error))?;
+                self.bucket
+                    .put(&key, "application/vnd.apache.parquet", content)
+                    .await?;
             }
             Ok(Vec::new())
         })

@@ -53,24 +53,48 @@ impl ReceiverConfig for SnsConfig {
     const MODES: &'static [Mode] = &[Mode::Notify, Mode::Archive];
 
     fn build(self, http: HttpOptions, context: &Context<'_>) -> Result<BuiltReceiver, OptionError> {
-        let client = self.aws.client("sns", region_of(&self.topic_arn), None, http)?;
-        Ok(BatchReceiver::build(Topic { client, arn: self.topic_arn, format: self.format }, context.mode))
+        let client = self
+            .aws
+            .client("sns", region_of(&self.topic_arn), None, http)?;
+        Ok(BatchReceiver::build(
+            Topic {
+                client,
+                arn: self.topic_arn,
+                format: self.format,
+            },
+            context.mode,
+        ))
     }
 }
 
 impl Topic {
     fn form(&self, items: &[Item]) -> String {
         let mut form = form_urlencoded::Serializer::new(String::new());
-        form.extend_pairs([("Action", "PublishBatch"), ("Version", "2010-03-31"), ("TopicArn", &self.arn)]);
+        form.extend_pairs([
+            ("Action", "PublishBatch"),
+            ("Version", "2010-03-31"),
+            ("TopicArn", &self.arn),
+        ]);
         for (index, item) in items.iter().enumerate() {
-            let key = |name: &str| format!("PublishBatchRequestEntries.member.{}.{name}", index + 1);
+            let key =
+                |name: &str| format!("PublishBatchRequestEntries.member.{}.{name}", index + 1);
             let is_text = self.format == Format::Text;
-            let text = if is_text { printable(&item.alert.output) } else { message(&item.json) };
-            form.append_pair(&key("Id"), &index.to_string()).append_pair(&key("Message"), &text);
-            for (index, (name, (kind, value))) in is_text.then(|| attributes(&item.alert)).iter().flatten().enumerate()
+            let text = if is_text {
+                printable(&item.alert.output)
+            } else {
+                message(&item.json)
+            };
+            form.append_pair(&key("Id"), &index.to_string())
+                .append_pair(&key("Message"), &text);
+            for (index, (name, (kind, value))) in is_text
+                .then(|| attributes(&item.alert))
+                .iter()
+                .flatten()
+                .enumerate()
             {
                 let key = |name| key(&format!("MessageAttributes.entry.{}.{name}", index + 1));
-                form.append_pair(&key("Name"), name).append_pair(&key("Value.DataType"), kind);
+                form.append_pair(&key("Name"), name)
+                    .append_pair(&key("Value.DataType"), kind);
                 form.append_pair(&key("Value.StringValue"), value);
             }
             if self.arn.ends_with(".fifo") {
@@ -88,20 +112,48 @@ fn attributes(alert: &Alert) -> BTreeMap<String, (&'static str, String)> {
     let fields = alert.fields.iter().map(|(name, value)| {
         let is_number = matches!(value, FieldValue::Signed(_) | FieldValue::Unsigned(_));
         let name = name.replace('[', ".").replace(']', "");
-        (name, (if is_number { "Number" } else { "String" }, printable(&value.texts().join(","))))
+        (
+            name,
+            (
+                if is_number { "Number" } else { "String" },
+                printable(&value.texts().join(",")),
+            ),
+        )
     });
     let tags = alert.tags.join(",");
-    let own = [alert.priority.name(), &alert.rule, &alert.source, &tags, &alert.hostname];
-    let own = ["priority", "rule", "source", "tags", "hostname"].into_iter().zip(own);
-    let is_word = |it: &str| !it.is_empty() && it.bytes().all(|it| it.is_ascii_alphanumeric() || b"_-".contains(&it));
-    let is_reserved = |name: &str| ["aws.", "amazon."].iter().any(|start| name.to_ascii_lowercase().starts_with(start));
-    let all = fields.chain(own.map(|(name, value)| (name.to_owned(), ("String", printable(value)))));
-    all.filter(|(name, (_, value))| !value.is_empty() && name.split('.').all(is_word) && !is_reserved(name)).collect()
+    let own = [
+        alert.priority.name(),
+        &alert.rule,
+        &alert.source,
+        &tags,
+        &alert.hostname,
+    ];
+    let own = ["priority", "rule", "source", "tags", "hostname"]
+        .into_iter()
+        .zip(own);
+    let is_word = |it: &str| {
+        !it.is_empty()
+            && it
+                .bytes()
+                .all(|it| it.is_ascii_alphanumeric() || b"_-".contains(&it))
+    };
+    let is_reserved = |name: &str| {
+        ["aws.", "amazon."]
+            .iter()
+            .any(|start| name.to_ascii_lowercase().starts_with(start))
+    };
+    let all =
+        fields.chain(own.map(|(name, value)| (name.to_owned(), ("String", printable(value)))));
+    all.filter(|(name, (_, value))| {
+        !value.is_empty() && name.split('.').all(is_word) && !is_reserved(name)
+    })
+    .collect()
 }
 
 /// Replaces the characters that XML cannot contain.
 fn printable(text: &str) -> String {
-    let is_invalid = |it: char| it < ' ' && !"\t\n\r".contains(it) || matches!(it, '\u{fffe}' | '\u{ffff}');
+    let is_invalid =
+        |it: char| it < ' ' && !"\t\n\r".contains(it) || matches!(it, '\u{fffe}' | '\u{ffff}');
     text.replace(is_invalid, "?")
 }
 
@@ -114,17 +166,33 @@ impl Service for Topic {
         self.arn.clone()
     }
 
-    fn send<'a>(&'a self, items: &'a [Item]) -> BoxFuture<'a, Result<Vec<ItemError>, DeliveryError>> {
+    fn send<'a>(
+        &'a self,
+        items: &'a [Item],
+    ) -> BoxFuture<'a, Result<Vec<ItemError>, DeliveryError>> {
         Box::pin(async {
-            let headers = [("content-type", "application/x-www-form-urlencoded; charset=utf-8")];
-            let response = self.client.send(Method::POST, "/", &headers, self.form(items).into_bytes()).await?;
+            let headers = [(
+                "content-type",
+                "application/x-www-form-urlencoded; charset=utf-8",
+            )];
+            let response = self
+                .client
+                .send(Method::POST, "/", &headers, self.form(items).into_bytes())
+                .await?;
             let text = read_text(response).await?;
-            let failed = element(&text, "Failed").unwrap_or_default().split("</member>").filter_map(|failed| {
-                let index = element(failed, "Id")?.parse().ok()?;
-                let value = |name| element(failed, name).unwrap_or_default();
-                let reason = format!("{}: {}", value("Code"), value("Message"));
-                Some(ItemError { index, reason, retryable: value("SenderFault") != "true" })
-            });
+            let failed = element(&text, "Failed")
+                .unwrap_or_default()
+                .split("</member>")
+                .filter_map(|failed| {
+                    let index = element(failed, "Id")?.parse().ok()?;
+                    let value = |name| element(failed, name).unwrap_or_default();
+                    let reason = format!("{}: {}", value("Code"), value("Message"));
+                    Some(ItemError {
+                        index,
+                        reason,
+                        retryable: value("SenderFault") != "true",
+                    })
+                });
             Ok(failed.collect())
         })
     }

@@ -32,22 +32,40 @@ struct Queue {
 
 impl ReceiverConfig for SqsConfig {
     const KIND: &'static str = "sqs";
-    const EXAMPLE: &'static str = "queue_url: https://sqs.eu-central-1.amazonaws.com/123456789012/alerts.fifo";
+    const EXAMPLE: &'static str =
+        "queue_url: https://sqs.eu-central-1.amazonaws.com/123456789012/alerts.fifo";
     type Shared = HttpOptions;
 
     const MODES: &'static [Mode] = &[Mode::Archive, Mode::Notify];
 
-    fn build(self, mut http: HttpOptions, context: &Context<'_>) -> Result<BuiltReceiver, OptionError> {
-        let url = self.queue_url.parse::<Url>().ok().filter(Url::has_host).ok_or_else(|| OptionError {
-            key: "queue_url",
-            reason: "expected https://sqs.REGION.amazonaws.com/ACCOUNT/QUEUE".to_owned(),
-        })?;
-        let region = url.host_str().and_then(|host| host.strip_prefix("sqs.")?.split('.').next());
+    fn build(
+        self,
+        mut http: HttpOptions,
+        context: &Context<'_>,
+    ) -> Result<BuiltReceiver, OptionError> {
+        let url = self
+            .queue_url
+            .parse::<Url>()
+            .ok()
+            .filter(Url::has_host)
+            .ok_or_else(|| OptionError {
+                key: "queue_url",
+                reason: "expected https://sqs.REGION.amazonaws.com/ACCOUNT/QUEUE".to_owned(),
+            })?;
+        let region = url
+            .host_str()
+            .and_then(|host| host.strip_prefix("sqs.")?.split('.').next());
         if http.url.is_none() && http.url_file.is_none() {
             http.url = Some(url.origin().ascii_serialization());
         }
         let client = self.aws.client("sqs", region, None, http)?;
-        Ok(BatchReceiver::build(Queue { client, url: self.queue_url }, context.mode))
+        Ok(BatchReceiver::build(
+            Queue {
+                client,
+                url: self.queue_url,
+            },
+            context.mode,
+        ))
     }
 }
 
@@ -61,11 +79,15 @@ impl Service for Queue {
         self.url.clone()
     }
 
-    fn send<'a>(&'a self, items: &'a [Item]) -> BoxFuture<'a, Result<Vec<ItemError>, DeliveryError>> {
+    fn send<'a>(
+        &'a self,
+        items: &'a [Item],
+    ) -> BoxFuture<'a, Result<Vec<ItemError>, DeliveryError>> {
         Box::pin(async {
             let is_fifo = self.url.ends_with(".fifo");
             let entries = items.iter().enumerate().map(|(index, item)| {
-                let mut entry = json!({"Id": index.to_string(), "MessageBody": message(&item.json)});
+                let mut entry =
+                    json!({"Id": index.to_string(), "MessageBody": message(&item.json)});
                 if is_fifo {
                     entry["MessageGroupId"] = MESSAGE_GROUP.into();
                     entry["MessageDeduplicationId"] = item.id.as_str().into();
@@ -73,12 +95,23 @@ impl Service for Queue {
                 entry
             });
             let body = json!({"QueueUrl": self.url, "Entries": entries.collect::<Vec<_>>()});
-            let response = self.client.call("AmazonSQS.SendMessageBatch", &body).await?;
-            let failed = response["Failed"].as_array().into_iter().flatten().filter_map(|failed| {
-                let index = failed["Id"].as_str()?.parse().ok()?;
-                let reason = format!("{}: {}", failed["Code"], failed["Message"]);
-                Some(ItemError { index, reason, retryable: failed["SenderFault"] != true })
-            });
+            let response = self
+                .client
+                .call("AmazonSQS.SendMessageBatch", &body)
+                .await?;
+            let failed = response["Failed"]
+                .as_array()
+                .into_iter()
+                .flatten()
+                .filter_map(|failed| {
+                    let index = failed["Id"].as_str()?.parse().ok()?;
+                    let reason = format!("{}: {}", failed["Code"], failed["Message"]);
+                    Some(ItemError {
+                        index,
+                        reason,
+                        retryable: failed["SenderFault"] != true,
+                    })
+                });
             Ok(failed.collect())
         })
     }
@@ -86,5 +119,6 @@ impl Service for Queue {
 
 /// Escapes the two characters that JSON can contain, but messages of SQS and SNS cannot.
 pub(super) fn message(json: &str) -> String {
-    json.replace('\u{fffe}', "\\ufffe").replace('\u{ffff}', "\\uffff")
+    json.replace('\u{fffe}', "\\ufffe")
+        .replace('\u{ffff}', "\\uffff")
 }

@@ -39,18 +39,30 @@ struct Aws {
 
 impl Aws {
     async fn start(port: u16) -> Option<Self> {
-        let server = Server::start("moto_server", ["-H", "127.0.0.1", "-p", &port.to_string()], port)?;
-        let aws = Self { server, port, directory: tempfile::tempdir().unwrap() };
+        let server = Server::start(
+            "moto_server",
+            ["-H", "127.0.0.1", "-p", &port.to_string()],
+            port,
+        )?;
+        let aws = Self {
+            server,
+            port,
+            directory: tempfile::tempdir().unwrap(),
+        };
         aws.write_credentials("anyone", "anything");
         let iam = aws.client("iam");
         let policy = json!({"Version": "2012-10-17", "Statement": {"Effect": "Allow", "Action": "*", "Resource": "*"}});
         let policy = percent_encode(&policy.to_string());
         query(&iam, "CreateUser&UserName=tiercel&Version=2010-05-08").await;
-        let policy =
-            format!("PutUserPolicy&UserName=tiercel&PolicyName=all&PolicyDocument={policy}&Version=2010-05-08");
+        let policy = format!(
+            "PutUserPolicy&UserName=tiercel&PolicyName=all&PolicyDocument={policy}&Version=2010-05-08"
+        );
         query(&iam, &policy).await;
         let key = query(&iam, "CreateAccessKey&UserName=tiercel&Version=2010-05-08").await;
-        aws.write_credentials(element(&key, "AccessKeyId").unwrap(), element(&key, "SecretAccessKey").unwrap());
+        aws.write_credentials(
+            element(&key, "AccessKeyId").unwrap(),
+            element(&key, "SecretAccessKey").unwrap(),
+        );
         aws.check_signatures(true).await;
         Some(aws)
     }
@@ -58,11 +70,16 @@ impl Aws {
     async fn check_signatures(&self, is_on: bool) {
         let unchecked_requests = if is_on { "0" } else { "inf" };
         let body = unchecked_requests.into();
-        self.client("moto").send(Method::POST, "/moto-api/reset-auth", &[], body).await.unwrap();
+        self.client("moto")
+            .send(Method::POST, "/moto-api/reset-auth", &[], body)
+            .await
+            .unwrap();
     }
 
     fn write_credentials(&self, id: &str, secret: &str) {
-        let text = format!("[other]\n[default]\naws_access_key_id = {id}\naws_secret_access_key={secret}\n");
+        let text = format!(
+            "[other]\n[default]\naws_access_key_id = {id}\naws_secret_access_key={secret}\n"
+        );
         fs::write(self.directory.path().join("credentials"), text).unwrap();
     }
 
@@ -72,8 +89,16 @@ impl Aws {
 
     fn client(&self, service: &'static str) -> AwsClient {
         let credentials_file = Some(self.directory.path().join("credentials"));
-        let options = AwsOptions { region: Some("eu-central-1".to_owned()), credentials_file, ..AwsOptions::default() };
-        let http = HttpOptions { url: Some(self.url()), timeout: Some(TIMEOUT.to_owned()), ..HttpOptions::default() };
+        let options = AwsOptions {
+            region: Some("eu-central-1".to_owned()),
+            credentials_file,
+            ..AwsOptions::default()
+        };
+        let http = HttpOptions {
+            url: Some(self.url()),
+            timeout: Some(TIMEOUT.to_owned()),
+            ..HttpOptions::default()
+        };
         options.client(service, None, None, http).unwrap()
     }
 
@@ -94,36 +119,66 @@ impl Aws {
     ) {
         // CloudWatch rejects alerts of the last month.
         let received_at = UnixMillis(Timestamp::now().as_millisecond().try_into().unwrap());
-        let alerts = [1, 2, 3].map(|sequence| ArchiveAlert { received_at, ..examples::archived(sequence) });
+        let alerts = [1, 2, 3].map(|sequence| ArchiveAlert {
+            received_at,
+            ..examples::archived(sequence)
+        });
         let archive = self.archive(kind, options.clone());
         let error = archive.store(&alerts).await.unwrap_err();
-        assert!(matches!(error, DeliveryError::Retryable { .. }), "{kind}: {error:?}");
+        assert!(
+            matches!(error, DeliveryError::Retryable { .. }),
+            "{kind}: {error:?}"
+        );
         create().await;
         assert_eq!(archive.store(&alerts).await.unwrap(), [], "{kind}");
         assert_eq!(archive.store(&alerts).await.unwrap(), [], "{kind}");
         if detects_duplicates {
             // As after a failure of the leader.
-            assert_eq!(self.archive(kind, options).store(&alerts).await.unwrap(), [], "{kind}");
+            assert_eq!(
+                self.archive(kind, options).store(&alerts).await.unwrap(),
+                [],
+                "{kind}"
+            );
         }
         let mut stored = read().await;
         stored.sort();
-        assert_eq!(stored, alerts.each_ref().map(tiercel_state::ArchiveAlert::to_json), "{kind}");
+        assert_eq!(
+            stored,
+            alerts.each_ref().map(tiercel_state::ArchiveAlert::to_json),
+            "{kind}"
+        );
     }
 
     async fn read_queue(&self, url: &str) -> Vec<String> {
         let body = json!({"QueueUrl": url, "MaxNumberOfMessages": 10});
-        let messages = self.client("sqs").call("AmazonSQS.ReceiveMessage", &body).await.unwrap();
+        let messages = self
+            .client("sqs")
+            .call("AmazonSQS.ReceiveMessage", &body)
+            .await
+            .unwrap();
         texts(&messages["Messages"], "Body")
     }
 
     async fn read_bucket(&self) -> Vec<String> {
         let s3 = self.client("s3");
-        let get = async |path: &str| s3.send(Method::GET, path, &[], Vec::new()).await.unwrap().bytes().await.unwrap();
+        let get = async |path: &str| {
+            s3.send(Method::GET, path, &[], Vec::new())
+                .await
+                .unwrap()
+                .bytes()
+                .await
+                .unwrap()
+        };
         let list = String::from_utf8(get("/alerts").await.to_vec()).unwrap();
         let mut lines = Vec::new();
-        for key in list.split("<Contents>").skip(1).map(|object| element(object, "Key").unwrap()) {
+        for key in list
+            .split("<Contents>")
+            .skip(1)
+            .map(|object| element(object, "Key").unwrap())
+        {
             assert!(
-                key.starts_with("a b/20") && key.ends_with("/abababababababababababababababab-3-1-1.json.gz"),
+                key.starts_with("a b/20")
+                    && key.ends_with("/abababababababababababababababab-3-1-1.json.gz"),
                 "{key}"
             );
             let object = get(&format!("/alerts/{}", key.replace(' ', "%20"))).await;
@@ -137,39 +192,88 @@ impl Aws {
 
 async fn query(client: &AwsClient, action: &str) -> String {
     let form = [("content-type", "application/x-www-form-urlencoded")];
-    let response = client.send(Method::POST, "/", &form, format!("Action={action}").into_bytes()).await;
+    let response = client
+        .send(
+            Method::POST,
+            "/",
+            &form,
+            format!("Action={action}").into_bytes(),
+        )
+        .await;
     response.unwrap().text().await.unwrap()
 }
 
 fn texts(values: &Value, key: &str) -> Vec<String> {
-    values.as_array().into_iter().flatten().map(|value| value[key].as_str().unwrap().to_owned()).collect()
+    values
+        .as_array()
+        .into_iter()
+        .flatten()
+        .map(|value| value[key].as_str().unwrap().to_owned())
+        .collect()
 }
 
 /// Tests `cloudwatch_logs`, `kinesis`, `s3`, `sns`, `sqs` against an emulator (moto).
 #[tokio::test]
 async fn each_service_stores_alerts_once_with_server() {
-    let Some(aws) = Aws::start(free_port()).await else { return };
+    let Some(aws) = Aws::start(free_port()).await else {
+        return;
+    };
     let s3 = aws.client("s3");
-    let create = async || drop(s3.send(Method::PUT, "/alerts", &[], BUCKET.into()).await.unwrap());
+    let create = async || {
+        drop(
+            s3.send(Method::PUT, "/alerts", &[], BUCKET.into())
+                .await
+                .unwrap(),
+        )
+    };
     let options = json!({"bucket": "alerts", "prefix": "/a b/", "headers": {"X-Amz-Storage-Class": "STANDARD_IA"}});
-    aws.check(("s3", options, true), create, async || aws.read_bucket().await).await;
+    aws.check(("s3", options, true), create, async || {
+        aws.read_bucket().await
+    })
+    .await;
 
     let logs = aws.client("logs");
     let group = json!({"logGroupName": "alerts"});
-    let create = async || drop(logs.call("Logs_20140328.CreateLogGroup", &group).await.unwrap());
-    let read = async || {
-        let stream = json!({"logGroupName": "alerts", "logStreamName": "tiercel", "startFromHead": true});
-        texts(&logs.call("Logs_20140328.GetLogEvents", &stream).await.unwrap()["events"], "message")
+    let create = async || {
+        drop(
+            logs.call("Logs_20140328.CreateLogGroup", &group)
+                .await
+                .unwrap(),
+        )
     };
-    aws.check(("cloudwatch_logs", json!({"log_group": "alerts"}), false), create, read).await;
+    let read = async || {
+        let stream =
+            json!({"logGroupName": "alerts", "logStreamName": "tiercel", "startFromHead": true});
+        texts(
+            &logs
+                .call("Logs_20140328.GetLogEvents", &stream)
+                .await
+                .unwrap()["events"],
+            "message",
+        )
+    };
+    aws.check(
+        ("cloudwatch_logs", json!({"log_group": "alerts"}), false),
+        create,
+        read,
+    )
+    .await;
 
     let sqs = aws.client("sqs");
-    for (name, attributes) in [("plain", json!({})), ("alerts.fifo", json!({"FifoQueue": "true"}))] {
+    for (name, attributes) in [
+        ("plain", json!({})),
+        ("alerts.fifo", json!({"FifoQueue": "true"})),
+    ] {
         let url = format!("{}/123456789012/{name}", aws.url());
         let queue = json!({"QueueName": name, "Attributes": attributes});
         let create = async || drop(sqs.call("AmazonSQS.CreateQueue", &queue).await.unwrap());
         let options = json!({"queue_url": url});
-        aws.check(("sqs", options, name.ends_with(".fifo")), create, async || aws.read_queue(&url).await).await;
+        aws.check(
+            ("sqs", options, name.ends_with(".fifo")),
+            create,
+            async || aws.read_queue(&url).await,
+        )
+        .await;
     }
 
     let sns = aws.client("sns");
@@ -181,24 +285,51 @@ async fn each_service_stores_alerts_once_with_server() {
         let subscriber = percent_encode("arn:aws:sqs:eu-central-1:123456789012:subscriber");
         let topic = percent_encode(arn);
         let raw = "Attributes.entry.1.key=RawMessageDelivery&Attributes.entry.1.value=true";
-        query(&sns, &format!("Subscribe&TopicArn={topic}&Protocol=sqs&Endpoint={subscriber}&{raw}")).await;
+        query(
+            &sns,
+            &format!("Subscribe&TopicArn={topic}&Protocol=sqs&Endpoint={subscriber}&{raw}"),
+        )
+        .await;
     };
-    let read = async || aws.read_queue(&format!("{}/123456789012/subscriber", aws.url())).await;
-    aws.check(("sns", json!({"topic_arn": arn}), false), create, read).await;
+    let read = async || {
+        aws.read_queue(&format!("{}/123456789012/subscriber", aws.url()))
+            .await
+    };
+    aws.check(("sns", json!({"topic_arn": arn}), false), create, read)
+        .await;
 
     let kinesis = aws.client("kinesis");
-    let call =
-        async |operation: &str, body| kinesis.call(&format!("Kinesis_20131202.{operation}"), &body).await.unwrap();
-    let create = async || drop(call("CreateStream", json!({"StreamName": "alerts", "ShardCount": 1})).await);
+    let call = async |operation: &str, body| {
+        kinesis
+            .call(&format!("Kinesis_20131202.{operation}"), &body)
+            .await
+            .unwrap()
+    };
+    let create = async || {
+        drop(
+            call(
+                "CreateStream",
+                json!({"StreamName": "alerts", "ShardCount": 1}),
+            )
+            .await,
+        )
+    };
     let read = async || {
-        let shard =
-            json!({"StreamName": "alerts", "ShardId": "shardId-000000000000", "ShardIteratorType": "TRIM_HORIZON"});
+        let shard = json!({"StreamName": "alerts", "ShardId": "shardId-000000000000", "ShardIteratorType": "TRIM_HORIZON"});
         let iterator = call("GetShardIterator", shard).await["ShardIterator"].clone();
         let records = call("GetRecords", json!({"ShardIterator": iterator})).await;
         let decode = |data: String| String::from_utf8(STANDARD.decode(data).unwrap()).unwrap();
-        texts(&records["Records"], "Data").into_iter().map(decode).collect()
+        texts(&records["Records"], "Data")
+            .into_iter()
+            .map(decode)
+            .collect()
     };
-    aws.check(("kinesis", json!({"stream_name": "alerts"}), false), create, read).await;
+    aws.check(
+        ("kinesis", json!({"stream_name": "alerts"}), false),
+        create,
+        read,
+    )
+    .await;
 }
 
 /// Tests `s3` against a real server (MinIO).
@@ -207,41 +338,83 @@ async fn minio_stores_each_batch_once_with_server() {
     let (port, directory) = (free_port(), tempfile::tempdir().unwrap());
     let data = directory.path().join("data");
     let [address, console] = [port, free_port()].map(|port| format!("127.0.0.1:{port}"));
-    let options =
-        format!("server --quiet --address {address} --console-address {console} --certs-dir {0} {0}", data.display());
-    let Some(server) = Server::start("minio", options.split(' '), port) else { return };
-    let minio = Aws { server, port, directory };
+    let options = format!(
+        "server --quiet --address {address} --console-address {console} --certs-dir {0} {0}",
+        data.display()
+    );
+    let Some(server) = Server::start("minio", options.split(' '), port) else {
+        return;
+    };
+    let minio = Aws {
+        server,
+        port,
+        directory,
+    };
     // It accepts connections before it is ready.
-    while testing::get(format!("http://{address}/minio/health/cluster")).await.is_err() {
+    while testing::get(format!("http://{address}/minio/health/cluster"))
+        .await
+        .is_err()
+    {
         tokio::time::sleep(std::time::Duration::from_millis(50)).await;
     }
     minio.write_credentials("minioadmin", "wrong");
-    let error = testing::store(&*minio.archive("s3", json!({"bucket": "alerts"})), [1]).await.unwrap_err();
+    let error = testing::store(&*minio.archive("s3", json!({"bucket": "alerts"})), [1])
+        .await
+        .unwrap_err();
     assert!(error.contains("SignatureDoesNotMatch"), "{error}");
 
     // The account of a new server.
     minio.write_credentials("minioadmin", "minioadmin");
-    let create = async || drop(minio.client("s3").send(Method::PUT, "/alerts", &[], Vec::new()).await.unwrap());
-    let options = json!({"bucket": "alerts", "prefix": "a b", "headers": {"X-Amz-Meta-Source": "tiercel"}});
-    minio.check(("s3", options, true), create, async || minio.read_bucket().await).await;
+    let create = async || {
+        drop(
+            minio
+                .client("s3")
+                .send(Method::PUT, "/alerts", &[], Vec::new())
+                .await
+                .unwrap(),
+        )
+    };
+    let options =
+        json!({"bucket": "alerts", "prefix": "a b", "headers": {"X-Amz-Meta-Source": "tiercel"}});
+    minio
+        .check(("s3", options, true), create, async || {
+            minio.read_bucket().await
+        })
+        .await;
 }
 
 /// Tests `lambda` against an emulator (moto).
 #[tokio::test]
 async fn function_is_invoked_with_server() {
-    let Some(aws) = Aws::start(free_port()).await else { return };
+    let Some(aws) = Aws::start(free_port()).await else {
+        return;
+    };
     let lambda = aws.client("lambda");
     let post = async |path: &str, body: Value| {
-        lambda.send(Method::POST, path, &[("content-type", "application/json")], body.to_string().into()).await.unwrap()
+        lambda
+            .send(
+                Method::POST,
+                path,
+                &[("content-type", "application/json")],
+                body.to_string().into(),
+            )
+            .await
+            .unwrap()
     };
-    let archive =
-        aws.archive("lambda", json!({"function_name": "arn:aws:lambda:eu-central-1:123456789012:function:alerts"}));
+    let archive = aws.archive(
+        "lambda",
+        json!({"function_name": "arn:aws:lambda:eu-central-1:123456789012:function:alerts"}),
+    );
     let alerts = [1, 2].map(examples::archived);
     let error = archive.store(&alerts).await.unwrap_err();
     assert!(error.to_string().contains("returned 404"), "{error}");
 
     post("/moto-api/config", json!({"lambda": {"use_docker": false}})).await;
-    query(&aws.client("iam"), "CreateRole&RoleName=alerts&AssumeRolePolicyDocument=%7B%7D&Version=2010-05-08").await;
+    query(
+        &aws.client("iam"),
+        "CreateRole&RoleName=alerts&AssumeRolePolicyDocument=%7B%7D&Version=2010-05-08",
+    )
+    .await;
     let empty_zip = "UEsFBgAAAAAAAAAAAAAAAAAAAAAAAA==";
     let function = json!({
         "FunctionName": "alerts", "Runtime": "python3.12", "Handler": "alerts.handle", "Code": {"ZipFile": empty_zip},
@@ -251,67 +424,126 @@ async fn function_is_invoked_with_server() {
     assert_eq!(archive.store(&alerts).await.unwrap(), []);
 }
 
-const BUCKET: &str =
-    "<CreateBucketConfiguration><LocationConstraint>eu-central-1</LocationConstraint></CreateBucketConfiguration>";
+const BUCKET: &str = "<CreateBucketConfiguration><LocationConstraint>eu-central-1</LocationConstraint></CreateBucketConfiguration>";
 
 #[tokio::test]
 async fn alerts_wait_for_the_server_and_valid_credentials_with_server() {
     let port = free_port();
-    let Some(aws) = Aws::start(port).await else { return };
-    let create =
-        async |aws: &Aws| drop(aws.client("s3").send(Method::PUT, "/alerts", &[], BUCKET.into()).await.unwrap());
+    let Some(aws) = Aws::start(port).await else {
+        return;
+    };
+    let create = async |aws: &Aws| {
+        drop(
+            aws.client("s3")
+                .send(Method::PUT, "/alerts", &[], BUCKET.into())
+                .await
+                .unwrap(),
+        )
+    };
     create(&aws).await;
     let archive = aws.archive("s3", json!({"bucket": "alerts", "prefix": "a b"}));
     let alerts = [examples::archived(1)];
     let credentials = fs::read_to_string(aws.directory.path().join("credentials")).unwrap();
-    for invalid in [credentials.replace("access_key=", "access_key=x"), credentials.replace("key_id = ", "key_id = x")]
-    {
+    for invalid in [
+        credentials.replace("access_key=", "access_key=x"),
+        credentials.replace("key_id = ", "key_id = x"),
+    ] {
         fs::write(aws.directory.path().join("credentials"), invalid).unwrap();
         let error = archive.store(&alerts).await.unwrap_err();
-        assert!(matches!(error, DeliveryError::Retryable { .. }), "{error:?}");
-        assert!(error.to_string().contains("returned 403 Forbidden"), "{error}");
+        assert!(
+            matches!(error, DeliveryError::Retryable { .. }),
+            "{error:?}"
+        );
+        assert!(
+            error.to_string().contains("returned 403 Forbidden"),
+            "{error}"
+        );
     }
-    let Aws { server, directory, .. } = aws;
+    let Aws {
+        server, directory, ..
+    } = aws;
     drop(server);
     let error = archive.store(&alerts).await.unwrap_err();
-    assert!(matches!(error, DeliveryError::Retryable { may_have_arrived: false, .. }), "{error:?}");
+    assert!(
+        matches!(
+            error,
+            DeliveryError::Retryable {
+                may_have_arrived: false,
+                ..
+            }
+        ),
+        "{error:?}"
+    );
 
     let aws = Aws::start(port).await.unwrap();
     create(&aws).await;
-    fs::copy(aws.directory.path().join("credentials"), directory.path().join("credentials")).unwrap();
+    fs::copy(
+        aws.directory.path().join("credentials"),
+        directory.path().join("credentials"),
+    )
+    .unwrap();
     assert_eq!(archive.store(&alerts).await.unwrap(), []);
-    assert_eq!(aws.read_bucket().await, alerts.each_ref().map(tiercel_state::ArchiveAlert::to_json));
+    assert_eq!(
+        aws.read_bucket().await,
+        alerts.each_ref().map(tiercel_state::ArchiveAlert::to_json)
+    );
 }
 
-fn source(environment: Environment, credentials_file: Option<&Path>, role: Option<&str>) -> CredentialSource {
-    let role = role.map(|arn| Role { arn: arn.to_owned(), external_id: None });
-    CredentialSource::new(environment, credentials_file, role, "eu-central-1".to_owned())
+fn source(
+    environment: Environment,
+    credentials_file: Option<&Path>,
+    role: Option<&str>,
+) -> CredentialSource {
+    let role = role.map(|arn| Role {
+        arn: arn.to_owned(),
+        external_id: None,
+    });
+    CredentialSource::new(
+        environment,
+        credentials_file,
+        role,
+        "eu-central-1".to_owned(),
+    )
 }
 
 /// Returns the credentials after checking that they are temporary, and not requested again.
 async fn temporary(source: CredentialSource) -> Credential {
     let credential = source.get().await.unwrap();
-    assert!(credential.session_token.is_some() && credential.expires_in.is_some(), "{credential:?}");
-    assert_eq!(source.get().await.unwrap().access_key_id, credential.access_key_id);
+    assert!(
+        credential.session_token.is_some() && credential.expires_in.is_some(),
+        "{credential:?}"
+    );
+    assert_eq!(
+        source.get().await.unwrap().access_key_id,
+        credential.access_key_id
+    );
     credential
 }
 
 #[tokio::test]
 async fn roles_are_assumed_with_a_key_or_a_web_identity_with_server() {
-    let Some(aws) = Aws::start(free_port()).await else { return };
+    let Some(aws) = Aws::start(free_port()).await else {
+        return;
+    };
     let (url, path) = (aws.url(), aws.directory.path().join("credentials"));
     let sts = ("AWS_ENDPOINT_URL_STS", &*url);
     temporary(source(environment(&[sts]), Some(&path), Some(ROLE))).await;
     // Requests with a web identity have no signature.
     aws.check_signatures(false).await;
-    let pod = [sts, ("AWS_WEB_IDENTITY_TOKEN_FILE", "/proc/self/comm"), ("AWS_ROLE_ARN", ROLE)];
+    let pod = [
+        sts,
+        ("AWS_WEB_IDENTITY_TOKEN_FILE", "/proc/self/comm"),
+        ("AWS_ROLE_ARN", ROLE),
+    ];
     temporary(source(environment(&pod), None, None)).await;
     temporary(source(environment(&pod), None, Some(ROLE))).await;
 }
 
 #[tokio::test]
 async fn role_of_a_profile_is_assumed_with_its_external_id_through_the_proxy_with_server() {
-    let Some(aws) = Aws::start(free_port()).await else { return };
+    let Some(aws) = Aws::start(free_port()).await else {
+        return;
+    };
     let trust = json!({"Version": "2012-10-17", "Statement": [{
         "Effect": "Allow", "Action": "sts:AssumeRole", "Principal": {"AWS": "arn:aws:iam::123456789012:user/tiercel"},
         "Condition": {"StringEquals": {"sts:ExternalId": "agreed"}},
@@ -325,22 +557,43 @@ async fn role_of_a_profile_is_assumed_with_its_external_id_through_the_proxy_wit
     let home = aws.directory.path();
     fs::create_dir(home.join(".aws")).unwrap();
     fs::copy(home.join("credentials"), home.join(".aws/credentials")).unwrap();
-    let profile = |name| format!("[profile {name}]\nrole_arn={ROLE}\nsource_profile=default\nexternal_id={name}\n");
-    fs::write(home.join(".aws/config"), profile("agreed") + &profile("guessed")).unwrap();
+    let profile = |name| {
+        format!("[profile {name}]\nrole_arn={ROLE}\nsource_profile=default\nexternal_id={name}\n")
+    };
+    fs::write(
+        home.join(".aws/config"),
+        profile("agreed") + &profile("guessed"),
+    )
+    .unwrap();
     let http = testing::proxy_with_tls(home, "sts.eu-central-1.amazonaws.com", aws.port).await;
     let source = |profile| {
         let variables = environment(&[("HOME", home.to_str().unwrap()), ("AWS_PROFILE", profile)]);
-        source(Environment { http: http.clone(), ..variables }, None, None)
+        source(
+            Environment {
+                http: http.clone(),
+                ..variables
+            },
+            None,
+            None,
+        )
     };
     temporary(source("agreed")).await;
     let error = format!("{:#}", source("guessed").get().await.unwrap_err());
-    assert!(error.contains("profile `guessed`") && error.contains("returned 403 Forbidden"), "{error}");
+    assert!(
+        error.contains("profile `guessed`") && error.contains("returned 403 Forbidden"),
+        "{error}"
+    );
 
     let with_option = |id: &str| {
         let options = json!({"credentials_file": home.join("credentials"), "role_arn": ROLE, "external_id": id});
-        let environment = Environment { http: http.clone(), ..environment(&[]) };
+        let environment = Environment {
+            http: http.clone(),
+            ..environment(&[])
+        };
         let options: AwsOptions = serde_json::from_value(options).unwrap();
-        options.credentials(environment, Some("eu-central-1"), true).unwrap()
+        options
+            .credentials(environment, Some("eu-central-1"), true)
+            .unwrap()
     };
     temporary(with_option("agreed")).await;
     let error = format!("{:#}", with_option("guessed").get().await.unwrap_err());
@@ -350,7 +603,12 @@ async fn role_of_a_profile_is_assumed_with_its_external_id_through_the_proxy_wit
 /// Serves the credentials of a container and of an instance. Each has a new ID, and `/soon` expires in a minute.
 fn serve_metadata() -> String {
     testing::serve(0, |request, _| {
-        let has = |name, value: &str| request.headers().get(name).is_some_and(|found| found == value);
+        let has = |name, value: &str| {
+            request
+                .headers()
+                .get(name)
+                .is_some_and(|found| found == value)
+        };
         let credentials = |owner: &str, minutes| {
             HttpResponse::Ok().json(json!({
                 "Code": "Success", "AccessKeyId": format!("{owner}-{}", uuid::Uuid::new_v4()), "SecretAccessKey": "s",
@@ -361,7 +619,9 @@ fn serve_metadata() -> String {
             "/container" if has("authorization", "of-pod") => credentials("container", 60),
             "/soon" => credentials("container", 1),
             "/latest/api/token" if request.method() == "PUT" => HttpResponse::Ok().body("session"),
-            _ if !has("x-aws-ec2-metadata-token", "session") => HttpResponse::Unauthorized().finish(),
+            _ if !has("x-aws-ec2-metadata-token", "session") => {
+                HttpResponse::Unauthorized().finish()
+            }
             "/latest/meta-data/iam/security-credentials/" => HttpResponse::Ok().body("node"),
             "/latest/meta-data/iam/security-credentials/node" => credentials("instance", 60),
             _ => HttpResponse::NotFound().finish(),
@@ -372,9 +632,21 @@ fn serve_metadata() -> String {
 #[actix_web::test]
 async fn temporary_credentials_are_kept_until_shortly_before_they_expire() {
     let url = serve_metadata();
-    temporary(source(environment(&[("AWS_EC2_METADATA_SERVICE_ENDPOINT", &url)]), None, None)).await;
-    let soon = source(environment(&[("AWS_CONTAINER_CREDENTIALS_FULL_URI", &format!("{url}/soon"))]), None, None);
-    assert_ne!(soon.get().await.unwrap().access_key_id, soon.get().await.unwrap().access_key_id);
+    temporary(source(
+        environment(&[("AWS_EC2_METADATA_SERVICE_ENDPOINT", &url)]),
+        None,
+        None,
+    ))
+    .await;
+    let soon = source(
+        environment(&[("AWS_CONTAINER_CREDENTIALS_FULL_URI", &format!("{url}/soon"))]),
+        None,
+        None,
+    );
+    assert_ne!(
+        soon.get().await.unwrap().access_key_id,
+        soon.get().await.unwrap().access_key_id
+    );
 }
 
 /// The role of the instance is always available, so each error shows that it was not used instead.
@@ -382,16 +654,30 @@ async fn temporary_credentials_are_kept_until_shortly_before_they_expire() {
 async fn first_configured_source_is_used_and_no_other() {
     let (url, directory) = (serve_metadata(), tempfile::tempdir().unwrap());
     let directory = directory.path().to_str().unwrap();
-    let key = |section, id| format!("[{section}]\naws_access_key_id = {id}\naws_secret_access_key = SECRET\n");
+    let key = |section, id| {
+        format!("[{section}]\naws_access_key_id = {id}\naws_secret_access_key = SECRET\n")
+    };
     for (name, text) in [
         ("keys", key("default", "file") + &key("other", "other")),
-        ("indented", key("default", "indented").replace("\naws", "\n  aws")),
+        (
+            "indented",
+            key("default", "indented").replace("\naws", "\n  aws"),
+        ),
         ("token", "of-pod\n".to_owned()),
-        ("broken", "[default\naws_secret_access_key = SECRET".to_owned()),
+        (
+            "broken",
+            "[default\naws_secret_access_key = SECRET".to_owned(),
+        ),
         ("shared/.aws/credentials", key("default", "shared")),
         ("config/.aws/config", key("default", "config")),
-        ("region/.aws/config", "[default]\nregion = eu-west-1\n".to_owned()),
-        ("process/.aws/config", "[default]\ncredential_process = /bin/true\n".to_owned()),
+        (
+            "region/.aws/config",
+            "[default]\nregion = eu-west-1\n".to_owned(),
+        ),
+        (
+            "process/.aws/config",
+            "[default]\ncredential_process = /bin/true\n".to_owned(),
+        ),
     ] {
         let path = Path::new(directory).join(name);
         fs::create_dir_all(path.parent().unwrap()).unwrap();
@@ -423,16 +709,38 @@ async fn first_configured_source_is_used_and_no_other() {
         "credentials_file=DIR/keys role_arn=ROLE AWS_ENDPOINT_URL_STS=http://127.0.0.1:1",
     ] {
         let text = format!("AWS_EC2_METADATA_SERVICE_ENDPOINT=URL/ {case}");
-        let text =
-            text.replace("DIR", directory).replace("=URL", &format!("={url}")).replace("=ROLE", &format!("={ROLE}"));
-        let given = environment(&text.split_whitespace().map(|it| it.split_once('=').unwrap()).collect::<Vec<_>>());
-        let source =
-            source(given.clone(), given.variable("credentials_file").map(Path::new), given.variable("role_arn"));
+        let text = text
+            .replace("DIR", directory)
+            .replace("=URL", &format!("={url}"))
+            .replace("=ROLE", &format!("={ROLE}"));
+        let given = environment(
+            &text
+                .split_whitespace()
+                .map(|it| it.split_once('=').unwrap())
+                .collect::<Vec<_>>(),
+        );
+        let source = source(
+            given.clone(),
+            given.variable("credentials_file").map(Path::new),
+            given.variable("role_arn"),
+        );
         let result = match source.get().await {
-            Ok(credential) => credential.access_key_id.split('-').next().unwrap().to_owned(),
-            Err(error) => format!("{error:#}").replace(directory, "DIR").replace(&url, "URL"),
+            Ok(credential) => credential
+                .access_key_id
+                .split('-')
+                .next()
+                .unwrap()
+                .to_owned(),
+            Err(error) => format!("{error:#}")
+                .replace(directory, "DIR")
+                .replace(&url, "URL"),
         };
-        assert!(!format!("{result} {source:?}").replace("_SECRET_", "").contains("SECRET"), "{case}");
+        assert!(
+            !format!("{result} {source:?}")
+                .replace("_SECRET_", "")
+                .contains("SECRET"),
+            "{case}"
+        );
         results += &format!("[{case}]\n  {result}\n");
     }
     expect![[r#"
@@ -485,36 +793,82 @@ async fn first_configured_source_is_used_and_no_other() {
 
 /// Runs a script with the packages of `dev/setup.sh`, and returns what it prints.
 fn python(script: &str, argument: &str) -> String {
-    let output = testing::command("python3").args(["-c", script, argument]).output().unwrap();
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let output = testing::command("python3")
+        .args(["-c", script, argument])
+        .output()
+        .unwrap();
+    assert!(
+        output.status.success(),
+        "{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
     String::from_utf8(output.stdout).unwrap()
 }
 
 /// Tests `security_lake` against an emulator (moto), and Apache Arrow as the reader.
 #[tokio::test]
 async fn each_day_is_a_parquet_file_with_server() {
-    let Some(aws) = Aws::start(free_port()).await else { return };
+    let Some(aws) = Aws::start(free_port()).await else {
+        return;
+    };
     let s3 = aws.client("s3");
-    s3.send(Method::PUT, "/lake", &[], BUCKET.into()).await.unwrap();
+    s3.send(Method::PUT, "/lake", &[], BUCKET.into())
+        .await
+        .unwrap();
     let at = |sequence, seconds: i64| {
         let alert = examples::archived(sequence);
-        let time = tiercel_alert::Timestamp(alert.alert.time.0.saturating_add_signed(seconds * 1_000_000_000));
-        ArchiveAlert { alert: tiercel_alert::Alert { time, ..(*alert.alert).clone() }.into(), ..alert }
+        let time = tiercel_alert::Timestamp(
+            alert
+                .alert
+                .time
+                .0
+                .saturating_add_signed(seconds * 1_000_000_000),
+        );
+        ArchiveAlert {
+            alert: tiercel_alert::Alert {
+                time,
+                ..(*alert.alert).clone()
+            }
+            .into(),
+            ..alert
+        }
     };
     // The clock of the last sender is wrong by a year.
     let alerts = [at(1, 0), at(2, -5), at(3, -86_400), at(4, -365 * 86_400)];
-    let options = json!({"bucket": "lake", "prefix": "/ext/tiercel/", "account_id": "012345678901"});
+    let options =
+        json!({"bucket": "lake", "prefix": "/ext/tiercel/", "account_id": "012345678901"});
     for _ in 0..2 {
-        assert_eq!(aws.archive("security_lake", options.clone()).store(&alerts).await.unwrap(), []);
+        assert_eq!(
+            aws.archive("security_lake", options.clone())
+                .store(&alerts)
+                .await
+                .unwrap(),
+            []
+        );
     }
-    let get = async |path: &str| s3.send(Method::GET, path, &[], Vec::new()).await.unwrap().bytes().await.unwrap();
+    let get = async |path: &str| {
+        s3.send(Method::GET, path, &[], Vec::new())
+            .await
+            .unwrap()
+            .bytes()
+            .await
+            .unwrap()
+    };
     let list = String::from_utf8(get("/lake").await.to_vec()).unwrap();
     let script = "import sys, pyarrow.parquet as p\nrows = p.read_table(sys.argv[1]).to_pylist()\n\
         print([(row['metadata']['uid'][-1], row['time']) for row in rows])\n\
         print({**rows[0], 'raw_data': len(rows[0]['raw_data']) > 400})";
     let (mut text, file) = (String::new(), aws.directory.path().join("object"));
-    for key in list.split("<Contents>").skip(1).map(|object| element(object, "Key").unwrap()) {
-        fs::write(&file, get(&format!("/lake/{}", key.replace('=', "%3D"))).await).unwrap();
+    for key in list
+        .split("<Contents>")
+        .skip(1)
+        .map(|object| element(object, "Key").unwrap())
+    {
+        fs::write(
+            &file,
+            get(&format!("/lake/{}", key.replace('=', "%3D"))).await,
+        )
+        .unwrap();
         text += &format!("{key}\n{}", python(script, file.to_str().unwrap()));
     }
     expect![[r#"
@@ -529,46 +883,81 @@ async fn each_day_is_a_parquet_file_with_server() {
 
 #[tokio::test]
 async fn text_for_sns_has_attributes_for_filter_policies_with_server() {
-    let Some(aws) = Aws::start(free_port()).await else { return };
+    let Some(aws) = Aws::start(free_port()).await else {
+        return;
+    };
     let (sns, sqs) = (aws.client("sns"), aws.client("sqs"));
     let arn = "arn:aws:sns:eu-central-1:123456789012:topic";
     query(&sns, "CreateTopic&Name=topic").await;
     for priority in ["Warning", "Critical"] {
-        sqs.call("AmazonSQS.CreateQueue", &json!({"QueueName": priority})).await.unwrap();
-        let policy =
-            json!({"priority": [priority], "user.loginuid": [{"numeric": ["=", 1000]}], "proc.aname.2": ["sh"]});
+        sqs.call("AmazonSQS.CreateQueue", &json!({"QueueName": priority}))
+            .await
+            .unwrap();
+        let policy = json!({"priority": [priority], "user.loginuid": [{"numeric": ["=", 1000]}], "proc.aname.2": ["sh"]});
         let queue = format!("arn:aws:sqs:eu-central-1:123456789012:{priority}");
         let [topic, queue, policy] = [arn, &queue, &policy.to_string()].map(percent_encode);
-        let policy = format!("Attributes.entry.1.key=FilterPolicy&Attributes.entry.1.value={policy}");
-        query(&sns, &format!("Subscribe&TopicArn={topic}&Protocol=sqs&Endpoint={queue}&{policy}")).await;
+        let policy =
+            format!("Attributes.entry.1.key=FilterPolicy&Attributes.entry.1.value={policy}");
+        query(
+            &sns,
+            &format!("Subscribe&TopicArn={topic}&Protocol=sqs&Endpoint={queue}&{policy}"),
+        )
+        .await;
     }
     let mut alert = examples::archived(1);
-    let fields = [("proc.aname[2]", "sh"), ("a b", "c"), ("aws.region", "d"), ("empty", ""), ("control", "\x1b")];
-    let fields = fields.map(|(name, value)| (name.into(), tiercel_alert::FieldValue::Text(value.into())));
+    let fields = [
+        ("proc.aname[2]", "sh"),
+        ("a b", "c"),
+        ("aws.region", "d"),
+        ("empty", ""),
+        ("control", "\x1b"),
+    ];
+    let fields =
+        fields.map(|(name, value)| (name.into(), tiercel_alert::FieldValue::Text(value.into())));
     Arc::make_mut(&mut alert.alert).fields.extend(fields);
     let archive = aws.archive("sns", json!({"topic_arn": arn, "format": "text"}));
-    assert_eq!(archive.store(std::slice::from_ref(&alert)).await.unwrap(), []);
-    let read = async |name| aws.read_queue(&format!("{}/123456789012/{name}", aws.url())).await;
+    assert_eq!(
+        archive.store(std::slice::from_ref(&alert)).await.unwrap(),
+        []
+    );
+    let read = async |name| {
+        aws.read_queue(&format!("{}/123456789012/{name}", aws.url()))
+            .await
+    };
     assert_eq!(read("Critical").await, [""; 0]);
     let message: Value = serde_json::from_str(&read("Warning").await[0]).unwrap();
     assert_eq!(message["Message"], *alert.alert.output);
-    let names: Vec<_> = message["MessageAttributes"].as_object().unwrap().keys().cloned().collect();
-    expect!["container.id control fd.name hostname priority proc.aname.2 rule source tags user.loginuid"]
-        .assert_eq(&names.join(" "));
+    let names: Vec<_> = message["MessageAttributes"]
+        .as_object()
+        .unwrap()
+        .keys()
+        .cloned()
+        .collect();
+    expect![
+        "container.id control fd.name hostname priority proc.aname.2 rule source tags user.loginuid"
+    ]
+    .assert_eq(&names.join(" "));
 }
 
 #[actix_web::test]
 async fn function_gets_one_alert_or_an_array() {
-    for (more, expected) in [(&[][..], &["[{\"uuid\""][..]), (&["batch_size: 1"], &["{\"uuid\":"; 2])] {
+    for (more, expected) in [
+        (&[][..], &["[{\"uuid\""][..]),
+        (&["batch_size: 1"], &["{\"uuid\":"; 2]),
+    ] {
         let bodies = Arc::new(std::sync::Mutex::new(Vec::new()));
         let keep = bodies.clone();
         let url = testing::serve(0, move |_, body| {
             keep.lock().unwrap().push(body[..8].to_owned());
             HttpResponse::Ok().finish()
         });
-        let kind = crate::registry::kinds().find(|kind| kind.name() == "lambda").unwrap();
+        let kind = crate::registry::kinds()
+            .find(|kind| kind.name() == "lambda")
+            .unwrap();
         let (_secrets, receivers) = testing::from_example(kind, &url, more);
-        testing::store(&**receivers.archive("test").unwrap(), [1, 2]).await.unwrap();
+        testing::store(&**receivers.archive("test").unwrap(), [1, 2])
+            .await
+            .unwrap();
         assert_eq!(*bodies.lock().unwrap(), expected);
     }
 }
@@ -577,14 +966,24 @@ async fn function_gets_one_alert_or_an_array() {
 #[cfg(feature = "kafka")]
 #[tokio::test]
 async fn token_for_msk_has_the_signature_of_botocore() {
-    if !testing::command("python3").args(["-c", "import botocore"]).output().is_ok_and(|it| it.status.success()) {
+    if !testing::command("python3")
+        .args(["-c", "import botocore"])
+        .output()
+        .is_ok_and(|it| it.status.success())
+    {
         return tiercel_skip::skip("botocore is not installed; `dev/setup.sh test` installs it");
     }
     let file = tempfile::NamedTempFile::new().unwrap();
     fs::write(&file, "[default]\naws_access_key_id = id\naws_secret_access_key = key\naws_session_token = a/b+c=\n")
         .unwrap();
-    let options: super::MskOptions = serde_json::from_value(json!({"credentials_file": file.path()})).unwrap();
-    let token = options.source("b-1.alerts.a1b2c3.c2.kafka.eu-west-3.amazonaws.com").unwrap().get().await.unwrap();
+    let options: super::MskOptions =
+        serde_json::from_value(json!({"credentials_file": file.path()})).unwrap();
+    let token = options
+        .source("b-1.alerts.a1b2c3.c2.kafka.eu-west-3.amazonaws.com")
+        .unwrap()
+        .get()
+        .await
+        .unwrap();
     let script = "
 import base64, sys
 from urllib.parse import parse_qs, urlsplit
@@ -599,5 +998,8 @@ text = signer.string_to_sign(request, signer.canonical_request(request))
 signer._inject_signature_to_request(request, signer.signature(text, request))
 theirs = parse_qs(urlsplit(request.url).query)
 print(url.netloc, {key: value for key, value in ours.items() if theirs.get(key) != value}, theirs.keys() - ours.keys())";
-    assert_eq!(python(script, &token), "kafka.eu-west-3.amazonaws.com {'User-Agent': ['tiercel']} set()\n");
+    assert_eq!(
+        python(script, &token),
+        "kafka.eu-west-3.amazonaws.com {'User-Agent': ['tiercel']} set()\n"
+    );
 }

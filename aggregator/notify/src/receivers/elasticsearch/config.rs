@@ -40,13 +40,23 @@ impl ReceiverConfig for ElasticsearchConfig {
         let index = match (self.index, self.data_stream) {
             (index, None) => Index::dated(index.as_deref().unwrap_or("falco-%Y.%m.%d")),
             (None, Some(name)) => Index::data_stream(&name),
-            (Some(_), Some(_)) => Err(OptionError { key: "data_stream", reason: "`index` is set too".to_owned() }),
+            (Some(_), Some(_)) => Err(OptionError {
+                key: "data_stream",
+                reason: "`index` is set too".to_owned(),
+            }),
         }?;
         if let Some(path) = &self.api_key_file {
             let is_unused = http.basic_auth.is_none() && http.bearer_token_file.is_none();
             let other = "`basic_auth` or `bearer_token_file` is set too".to_owned();
-            let checked = if is_unused { read_secret(path).map(drop) } else { Err(other) };
-            checked.map_err(|reason| OptionError { key: "api_key_file", reason })?;
+            let checked = if is_unused {
+                read_secret(path).map(drop)
+            } else {
+                Err(other)
+            };
+            checked.map_err(|reason| OptionError {
+                key: "api_key_file",
+                reason,
+            })?;
         }
         let client = http.client(&["content-type"])?;
         let mut bulk_url = client.url_below("_bulk");
@@ -55,7 +65,8 @@ impl ReceiverConfig for ElasticsearchConfig {
         }
         let creates_template = self.create_index_template.unwrap_or(true);
         let api_key_file = self.api_key_file;
-        let archive = ElasticsearchArchive::new(client, bulk_url, api_key_file, index, creates_template);
+        let archive =
+            ElasticsearchArchive::new(client, bulk_url, api_key_file, index, creates_template);
         Ok(BuiltReceiver::Archive(Arc::new(archive)))
     }
 }

@@ -23,23 +23,41 @@ pub(super) struct Index {
 impl Index {
     pub(super) fn dated(name: &str) -> Result<Self, OptionError> {
         let example = strtime::format(name, Timestamp::UNIX_EPOCH);
-        let checked = example.map_err(|error| error.to_string()).and_then(|example| check(&example));
-        checked.map_err(|reason| OptionError { key: "index", reason })?;
-        Ok(Self { name: name.to_owned(), is_data_stream: false })
+        let checked = example
+            .map_err(|error| error.to_string())
+            .and_then(|example| check(&example));
+        checked.map_err(|reason| OptionError {
+            key: "index",
+            reason,
+        })?;
+        Ok(Self {
+            name: name.to_owned(),
+            is_data_stream: false,
+        })
     }
 
     pub(super) fn data_stream(name: &str) -> Result<Self, OptionError> {
-        check(name).map_err(|reason| OptionError { key: "data_stream", reason })?;
-        Ok(Self { name: name.replace('%', "%%"), is_data_stream: true })
+        check(name).map_err(|reason| OptionError {
+            key: "data_stream",
+            reason,
+        })?;
+        Ok(Self {
+            name: name.replace('%', "%%"),
+            is_data_stream: true,
+        })
     }
 
     /// Returns the name of the index for an alert.
     pub(super) fn name(&self, time: Timestamp) -> String {
-        strtime::format(&self.name, time).expect("the format was checked when the receiver was built")
+        strtime::format(&self.name, time)
+            .expect("the format was checked when the receiver was built")
     }
 
     pub(super) fn template_name(&self) -> String {
-        format!("tiercel-{}", self.prefix().trim_end_matches(['-', '.', '_']))
+        format!(
+            "tiercel-{}",
+            self.prefix().trim_end_matches(['-', '.', '_'])
+        )
     }
 
     fn prefix(&self) -> &str {
@@ -48,20 +66,29 @@ impl Index {
 
     /// Returns the pattern for the names of all its indices.
     pub(super) fn pattern(&self) -> String {
-        if self.name.contains('%') { format!("{}*", self.prefix()) } else { self.name.clone() }
+        if self.name.contains('%') {
+            format!("{}*", self.prefix())
+        } else {
+            self.name.clone()
+        }
     }
 
     /// Whether an existing index is one of these, and not one with a longer name such as `falco-audit-2026.01.31`.
     pub(super) fn has(&self, index: &str) -> bool {
         let date = index.strip_prefix(self.prefix());
-        !self.name.contains('%') || date.is_some_and(|date| date.starts_with(|next: char| next.is_ascii_digit()))
+        !self.name.contains('%')
+            || date.is_some_and(|date| date.starts_with(|next: char| next.is_ascii_digit()))
     }
 
     /// Whether ours could take indices from another template. Two of ours can coexist: the longer prefix wins.
     pub(super) fn competes_with(&self, template: &str, pattern: &str) -> bool {
         let start = pattern.split('*').next().unwrap_or_default();
-        let is_wider = self.prefix().starts_with(start) && (pattern.contains('*') || pattern == self.name);
-        is_wider || (self.name.contains('%') && start.starts_with(self.prefix()) && !template.starts_with("tiercel-"))
+        let is_wider =
+            self.prefix().starts_with(start) && (pattern.contains('*') || pattern == self.name);
+        is_wider
+            || (self.name.contains('%')
+                && start.starts_with(self.prefix())
+                && !template.starts_with("tiercel-"))
     }
 
     /// Returns the index template. `object_type` is the type of an object whose fields are all keywords: their names
@@ -98,8 +125,10 @@ fn check(name: &str) -> Result<(), String> {
     let is_valid = !name.is_empty()
         && name.len() <= 255
         && !name.starts_with(['-', '_', '+', '.'])
-        && !name.chars().any(|letter| letter.is_uppercase() || FORBIDDEN.contains(letter));
-    is_valid
-        .then_some(())
-        .ok_or_else(|| format!("`{name}` is not a valid name of an index: use lower case letters, `-` and `.`"))
+        && !name
+            .chars()
+            .any(|letter| letter.is_uppercase() || FORBIDDEN.contains(letter));
+    is_valid.then_some(()).ok_or_else(|| {
+        format!("`{name}` is not a valid name of an index: use lower case letters, `-` and `.`")
+    })
 }

@@ -13,7 +13,8 @@ use serde_json::{Map, Value, json};
 use tiercel_alert::FieldValue;
 use tiercel_http_client::header::{AUTHORIZATION, CONTENT_TYPE};
 use tiercel_http_client::{
-    HttpClient, OptionError, RequestBuilder, RequestError, Response, StatusCode, Url, read_secret, read_text,
+    HttpClient, OptionError, RequestBuilder, RequestError, Response, StatusCode, Url, read_secret,
+    read_text,
 };
 use tiercel_state::ArchiveAlert;
 use tokio::sync::OnceCell;
@@ -53,13 +54,26 @@ impl ElasticsearchArchive {
         index: Index,
         creates_template: bool,
     ) -> Self {
-        let template = if creates_template { OnceCell::new() } else { OnceCell::new_with(Some(())) };
-        Self { client, bulk_url, api_key_file, index, template }
+        let template = if creates_template {
+            OnceCell::new()
+        } else {
+            OnceCell::new_with(Some(()))
+        };
+        Self {
+            client,
+            bulk_url,
+            api_key_file,
+            index,
+            template,
+        }
     }
 
     async fn send(&self, mut request: RequestBuilder) -> Result<Response, RequestError> {
         if let Some(path) = &self.api_key_file {
-            let api_key = read_secret(path).map_err(|reason| OptionError { key: "api_key_file", reason })?;
+            let api_key = read_secret(path).map_err(|reason| OptionError {
+                key: "api_key_file",
+                reason,
+            })?;
             request = request.header(AUTHORIZATION, format!("ApiKey {api_key}"));
         }
         self.client.send(request).await
@@ -71,24 +85,44 @@ impl ElasticsearchArchive {
             let mut url = self.client.url_below(path);
             url.set_query(Some(query));
             let text = read_text(self.send(self.client.get(url)).await?).await?;
-            let invalid = |_| OptionError { key: "url", reason: format!("the response to GET {path} is not JSON") };
+            let invalid = |_| OptionError {
+                key: "url",
+                reason: format!("the response to GET {path} is not JSON"),
+            };
             Ok::<Map<_, _>, RequestError>(serde_json::from_str(&text).map_err(invalid)?)
         };
-        let filter = "filter_path=index_templates.name,index_templates.index_template.index_patterns";
+        let filter =
+            "filter_path=index_templates.name,index_templates.index_template.index_patterns";
         let composable = get("_index_template", filter).await?;
         let composable = composable.values().filter_map(Value::as_array).flatten();
-        let composable = composable.map(|it| (it["name"].as_str().unwrap_or_default(), &it["index_template"]));
+        let composable = composable.map(|it| {
+            (
+                it["name"].as_str().unwrap_or_default(),
+                &it["index_template"],
+            )
+        });
         // Any composable template disables all of these for its indices.
         let legacy = get("_template", "filter_path=*.index_patterns").await?;
         let competes = |(name, template): &(&str, &Value)| {
-            let mut patterns = template["index_patterns"].as_array().into_iter().flatten().filter_map(Value::as_str);
+            let mut patterns = template["index_patterns"]
+                .as_array()
+                .into_iter()
+                .flatten()
+                .filter_map(Value::as_str);
             patterns.any(|pattern| self.index.competes_with(name, pattern))
         };
-        if let Some((name, _)) = composable.chain(legacy.iter().map(|(name, it)| (&**name, it))).find(competes) {
+        if let Some((name, _)) = composable
+            .chain(legacy.iter().map(|(name, it)| (&**name, it)))
+            .find(competes)
+        {
             return Ok(Some(name.to_owned()));
         }
         let path = format!("{}/_settings", self.index.pattern());
-        let indices = get(&path, "ignore_unavailable=true&filter_path=*.settings.index.uuid").await?;
+        let indices = get(
+            &path,
+            "ignore_unavailable=true&filter_path=*.settings.index.uuid",
+        )
+        .await?;
         Ok(indices.keys().find(|name| self.index.has(name)).cloned())
     }
 
@@ -103,11 +137,21 @@ impl ElasticsearchArchive {
             );
             return Ok(());
         }
-        let url = self.client.url_below(&format!("_index_template/{}", self.index.template_name()));
-        let create = |object_type| self.send(self.client.post_to(url.clone()).json(&self.index.template(object_type)));
+        let url = self
+            .client
+            .url_below(&format!("_index_template/{}", self.index.template_name()));
+        let create = |object_type| {
+            self.send(
+                self.client
+                    .post_to(url.clone())
+                    .json(&self.index.template(object_type)),
+            )
+        };
         let [elasticsearch, opensearch] = OBJECT_TYPES;
         match create(elasticsearch).await {
-            Err(error) if error.status == Some(StatusCode::BAD_REQUEST) => create(opensearch).await.map(drop),
+            Err(error) if error.status == Some(StatusCode::BAD_REQUEST) => {
+                create(opensearch).await.map(drop)
+            }
             created => created.map(drop),
         }
     }
@@ -115,8 +159,11 @@ impl ElasticsearchArchive {
     /// Sends alerts and returns the result of each.
     async fn create(&self, alerts: &[&ArchiveAlert]) -> Result<Vec<ItemResult>, DeliveryError> {
         let body: String = alerts.iter().map(|alert| self.lines(alert)).collect();
-        let request =
-            self.client.post_to(self.bulk_url.clone()).header(CONTENT_TYPE, "application/x-ndjson").body(body);
+        let request = self
+            .client
+            .post_to(self.bulk_url.clone())
+            .header(CONTENT_TYPE, "application/x-ndjson")
+            .body(body);
         let response = read_text(self.send(request).await?).await?;
         let results = serde_json::from_str::<BulkResponse>(&response)
             .map_err(|error| DeliveryError::retryable(true, error))?
@@ -124,16 +171,23 @@ impl ElasticsearchArchive {
         if results.len() == alerts.len() {
             return Ok(results.into_iter().map(|item| item.create).collect());
         }
-        let error = anyhow!("the response has {} results for {} alerts", results.len(), alerts.len());
+        let error = anyhow!(
+            "the response has {} results for {} alerts",
+            results.len(),
+            alerts.len()
+        );
         Err(DeliveryError::retryable(true, error))
     }
 
     /// Renders the action and the document of an alert.
     fn lines(&self, alert: &ArchiveAlert) -> String {
         let time = Timestamp::from_nanosecond(alert.alert.time.0.into()).unwrap_or_default();
-        let action = json!({"create": {"_index": self.index.name(time), "_id": alert.alert_id.to_string()}});
+        let action =
+            json!({"create": {"_index": self.index.name(time), "_id": alert.alert_id.to_string()}});
         // Kibana and data streams expect this name.
-        let document = alert.to_json().replacen('{', &format!("{{\"@timestamp\":\"{time}\","), 1);
+        let document = alert
+            .to_json()
+            .replacen('{', &format!("{{\"@timestamp\":\"{time}\","), 1);
         format!("{action}\n{document}\n")
     }
 
@@ -141,9 +195,16 @@ impl ElasticsearchArchive {
     async fn store(&self, alerts: &[ArchiveAlert]) -> Result<Vec<RejectedAlert>, DeliveryError> {
         let mut rejected = self.store_unchanged(alerts).await?;
         let mut shortened = Vec::new();
-        for alert in alerts.iter().filter(|it| it.alert.fields.iter().any(|(_, value)| is_long(value))) {
+        for alert in alerts
+            .iter()
+            .filter(|it| it.alert.fields.iter().any(|(_, value)| is_long(value)))
+        {
             let alert_id = alert.alert_id.to_string();
-            shortened.extend(rejected.extract_if(.., |it| it.alert_id == alert_id).map(|_| with_short_fields(alert)));
+            shortened.extend(
+                rejected
+                    .extract_if(.., |it| it.alert_id == alert_id)
+                    .map(|_| with_short_fields(alert)),
+            );
         }
         if !shortened.is_empty() {
             rejected.extend(self.store_unchanged(&shortened).await?);
@@ -151,10 +212,19 @@ impl ElasticsearchArchive {
         Ok(rejected)
     }
 
-    async fn store_unchanged(&self, alerts: &[ArchiveAlert]) -> Result<Vec<RejectedAlert>, DeliveryError> {
-        let template = self.template.get_or_try_init(|| self.create_template()).await;
+    async fn store_unchanged(
+        &self,
+        alerts: &[ArchiveAlert],
+    ) -> Result<Vec<RejectedAlert>, DeliveryError> {
+        let template = self
+            .template
+            .get_or_try_init(|| self.create_template())
+            .await;
         template.map_err(|error| {
-            DeliveryError::retryable(false, anyhow::Error::new(error).context("failed to create the index template"))
+            DeliveryError::retryable(
+                false,
+                anyhow::Error::new(error).context("failed to create the index template"),
+            )
         })?;
         let mut rejected = Vec::new();
         let mut pending: Vec<&ArchiveAlert> = alerts.iter().collect();
@@ -167,17 +237,28 @@ impl ElasticsearchArchive {
                 if result.is_stored() {
                     continue;
                 }
-                let reason = result.error.as_ref().map(ItemError::to_string).unwrap_or_default();
+                let reason = result
+                    .error
+                    .as_ref()
+                    .map(ItemError::to_string)
+                    .unwrap_or_default();
                 if result.is_retryable() {
                     retried.push(alert);
                     failure = Some(reason);
                 } else {
-                    rejected.push(RejectedAlert { alert_id: alert.alert_id.to_string(), reason });
+                    rejected.push(RejectedAlert {
+                        alert_id: alert.alert_id.to_string(),
+                        reason,
+                    });
                 }
             }
             let Some(reason) = failure else { break };
             if request == REQUESTS_MAX {
-                let error = anyhow!("{} of {} alerts were not stored: {reason}", retried.len(), alerts.len());
+                let error = anyhow!(
+                    "{} of {} alerts were not stored: {reason}",
+                    retried.len(),
+                    alerts.len()
+                );
                 return Err(DeliveryError::retryable(false, error));
             }
             pending = retried;
@@ -200,7 +281,10 @@ impl Receiver for ElasticsearchArchive {
 }
 
 impl Archive for ElasticsearchArchive {
-    fn store<'a>(&'a self, alerts: &'a [ArchiveAlert]) -> BoxFuture<'a, Result<Vec<RejectedAlert>, DeliveryError>> {
+    fn store<'a>(
+        &'a self,
+        alerts: &'a [ArchiveAlert],
+    ) -> BoxFuture<'a, Result<Vec<RejectedAlert>, DeliveryError>> {
         Box::pin(self.store(alerts))
     }
 }
@@ -240,15 +324,27 @@ impl ItemResult {
     /// Whether the alert can be stored when the service is less busy, or after an operator has corrected privileges, a
     /// missing index or pipeline, or a full disk.
     fn is_retryable(&self) -> bool {
-        let reason = self.error.as_ref().and_then(|error| error.reason.as_deref()).unwrap_or_default();
-        matches!(self.status, 401 | 403 | 404 | 429 | 500..) || reason.starts_with("pipeline with id [")
+        let reason = self
+            .error
+            .as_ref()
+            .and_then(|error| error.reason.as_deref())
+            .unwrap_or_default();
+        matches!(self.status, 401 | 403 | 404 | 429 | 500..)
+            || reason.starts_with("pipeline with id [")
     }
 }
 
 impl fmt::Display for ItemError {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "{}: {}", self.kind, self.reason.as_deref().unwrap_or("no reason given"))?;
-        self.caused_by.as_ref().map_or(Ok(()), |cause| write!(formatter, ": {cause}"))
+        write!(
+            formatter,
+            "{}: {}",
+            self.kind,
+            self.reason.as_deref().unwrap_or("no reason given")
+        )?;
+        self.caused_by
+            .as_ref()
+            .map_or(Ok(()), |cause| write!(formatter, ": {cause}"))
     }
 }
 
@@ -268,6 +364,9 @@ fn with_short_fields(archived: &ArchiveAlert) -> ArchiveAlert {
         }
     }
     let mut archived = archived.clone();
-    Arc::make_mut(&mut archived.alert).fields.iter_mut().for_each(|(_, value)| shorten(value));
+    Arc::make_mut(&mut archived.alert)
+        .fields
+        .iter_mut()
+        .for_each(|(_, value)| shorten(value));
     archived
 }

@@ -28,7 +28,12 @@ type Shared = Arc<Mutex<Content>>;
 
 impl Content {
     fn respond(&mut self, request: &HttpRequest, body: &str) -> (u16, Value) {
-        let header = |name: &str| request.headers().get(name).map(|value| value.to_str().unwrap().to_owned());
+        let header = |name: &str| {
+            request
+                .headers()
+                .get(name)
+                .map(|value| value.to_str().unwrap().to_owned())
+        };
         if self.authorization.is_some() && header("authorization") != self.authorization {
             return error(401, "security_exception", "unable to authenticate");
         }
@@ -39,9 +44,12 @@ impl Content {
             ("GET", ["_index_template" | "_template"] | [_, "_settings"]) => (200, json!({})),
             ("POST", ["_index_template", name]) if content_type == "application/json" => {
                 let template: Value = serde_json::from_str(body).unwrap();
-                let object_type = &template["template"]["mappings"]["properties"]["output_fields"]["type"];
+                let object_type =
+                    &template["template"]["mappings"]["properties"]["output_fields"]["type"];
                 if object_type != "flattened" {
-                    let reason = format!("No handler for type [{object_type}] declared on field [output_fields]");
+                    let reason = format!(
+                        "No handler for type [{object_type}] declared on field [output_fields]"
+                    );
                     return error(400, "mapper_parsing_exception", &reason);
                 }
                 self.templates.insert((*name).to_owned(), template);
@@ -54,9 +62,16 @@ impl Content {
 
     fn bulk(&mut self, body: &str) -> (u16, Value) {
         if !body.ends_with('\n') {
-            return error(400, "illegal_argument_exception", "The bulk request must be terminated by a newline [\\n]");
+            return error(
+                400,
+                "illegal_argument_exception",
+                "The bulk request must be terminated by a newline [\\n]",
+            );
         }
-        let lines: Vec<Value> = body.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+        let lines: Vec<Value> = body
+            .lines()
+            .map(|line| serde_json::from_str(line).unwrap())
+            .collect();
         self.requests.push(lines.len() / 2);
         let items = lines.chunks(2).map(|lines| {
             let [action, document] = lines else { panic!("an action without a document") };
@@ -85,7 +100,10 @@ impl Content {
 }
 
 fn error(status: u16, kind: &str, reason: &str) -> (u16, Value) {
-    (status, json!({"error": {"type": kind, "reason": reason}, "status": status}))
+    (
+        status,
+        json!({"error": {"type": kind, "reason": reason}, "status": status}),
+    )
 }
 
 fn serve(port: u16, content: &Shared) -> String {
@@ -110,55 +128,123 @@ fn id(sequence: u64) -> String {
 async fn repeated_batch_is_stored_once_by_the_date_of_its_alerts() {
     let (url, content) = start(Content::default());
     let mut alerts = [examples::archived(1), examples::archived(2)];
-    alerts[1].alert = Arc::new(Alert { time: Timestamp(1_000_000_000), ..Alert::clone(&alerts[1].alert) });
+    alerts[1].alert = Arc::new(Alert {
+        time: Timestamp(1_000_000_000),
+        ..Alert::clone(&alerts[1].alert)
+    });
     let archive = archive("elasticsearch", &url);
     for _ in 0..2 {
         assert_eq!(archive.store(&alerts).await.unwrap(), []);
     }
     let content = content.lock().unwrap();
-    let stored: Vec<_> = content.documents.iter().map(|((index, id), alert)| (&**index, id.clone(), alert)).collect();
-    let [(index, first, _), (today, second, alert)] = &stored[..] else { panic!("{stored:?}") };
-    assert_eq!((*index, first, *today, second), ("falco-1970.01.01", &id(2), "falco-2026.11.23", &id(1)));
+    let stored: Vec<_> = content
+        .documents
+        .iter()
+        .map(|((index, id), alert)| (&**index, id.clone(), alert))
+        .collect();
+    let [(index, first, _), (today, second, alert)] = &stored[..] else {
+        panic!("{stored:?}")
+    };
+    assert_eq!(
+        (*index, first, *today, second),
+        ("falco-1970.01.01", &id(2), "falco-2026.11.23", &id(1))
+    );
     assert_eq!(alert["@timestamp"], alert["time"]);
     assert_eq!(alert["output_fields"]["fd.name"], "/etc/shadow");
-    let [(name, template)] = &content.templates.iter().collect::<Vec<_>>()[..] else { panic!("one template") };
-    assert_eq!((&***name, &template["index_patterns"]), ("tiercel-falco", &json!(["falco-*"])));
+    let [(name, template)] = &content.templates.iter().collect::<Vec<_>>()[..] else {
+        panic!("one template")
+    };
+    assert_eq!(
+        (&***name, &template["index_patterns"]),
+        ("tiercel-falco", &json!(["falco-*"]))
+    );
 }
 
 #[actix_web::test]
 async fn only_alerts_that_can_still_be_stored_are_sent_again() {
     let busy = (429, "es_rejected_execution_exception", "queue is full");
     let errors = [
-        (id(1), [busy, (503, "unavailable_shards_exception", "primary shard is not active")].into()),
-        (id(2), [(400, "document_parsing_exception", "failed to parse field [time]")].into()),
+        (
+            id(1),
+            [
+                busy,
+                (
+                    503,
+                    "unavailable_shards_exception",
+                    "primary shard is not active",
+                ),
+            ]
+            .into(),
+        ),
+        (
+            id(2),
+            [(
+                400,
+                "document_parsing_exception",
+                "failed to parse field [time]",
+            )]
+            .into(),
+        ),
         (id(4), [busy].into()),
     ];
-    let (url, content) = start(Content { errors: errors.into(), ..Content::default() });
+    let (url, content) = start(Content {
+        errors: errors.into(),
+        ..Content::default()
+    });
     let alerts = [1, 2, 3, 4].map(examples::archived);
     let rejected = archive("elasticsearch", &url).store(&alerts).await.unwrap();
-    let [rejected] = &rejected[..] else { panic!("{rejected:?}") };
+    let [rejected] = &rejected[..] else {
+        panic!("{rejected:?}")
+    };
     let reason = "document_parsing_exception: failed to parse field [time]: cause: details";
     assert_eq!((&rejected.alert_id, &*rejected.reason), (&id(2), reason));
     let content = content.lock().unwrap();
-    assert_eq!((content.documents.len(), &*content.requests), (3, &[4, 2, 1][..]));
+    assert_eq!(
+        (content.documents.len(), &*content.requests),
+        (3, &[4, 2, 1][..])
+    );
 }
 
 #[actix_web::test]
 async fn errors_that_an_operator_can_correct_reject_no_alert() {
     let check = async |(status, kind, reason): (u16, &'static str, &'static str)| {
         let errors = [(id(1), [(status, kind, reason); 4].into())].into();
-        let (url, content) = start(Content { errors, ..Content::default() });
-        let archive = archive("elasticsearch", &format!("{url}, data_stream: falco, pipeline: enrich"));
+        let (url, content) = start(Content {
+            errors,
+            ..Content::default()
+        });
+        let archive = archive(
+            "elasticsearch",
+            &format!("{url}, data_stream: falco, pipeline: enrich"),
+        );
         let error = archive.store(&[examples::archived(1)]).await.unwrap_err();
-        assert!(matches!(error, DeliveryError::Retryable { .. }) && error.to_string().contains(reason), "{error}");
+        assert!(
+            matches!(error, DeliveryError::Retryable { .. }) && error.to_string().contains(reason),
+            "{error}"
+        );
         assert_eq!(archive.store(&[examples::archived(1)]).await.unwrap(), []);
-        assert_eq!(content.lock().unwrap().templates["tiercel-falco"]["data_stream"], json!({}));
+        assert_eq!(
+            content.lock().unwrap().templates["tiercel-falco"]["data_stream"],
+            json!({})
+        );
     };
     let errors = [
-        (400, "illegal_argument_exception", "pipeline with id [enrich] does not exist"),
-        (403, "cluster_block_exception", "index [falco] blocked by: [FORBIDDEN/12/index read-only]"),
+        (
+            400,
+            "illegal_argument_exception",
+            "pipeline with id [enrich] does not exist",
+        ),
+        (
+            403,
+            "cluster_block_exception",
+            "index [falco] blocked by: [FORBIDDEN/12/index read-only]",
+        ),
         (404, "index_not_found_exception", "no such index [falco]"),
-        (429, "cluster_block_exception", "disk usage exceeded flood-stage watermark"),
+        (
+            429,
+            "cluster_block_exception",
+            "disk usage exceeded flood-stage watermark",
+        ),
     ];
     futures::future::join_all(errors.map(check)).await;
 }
@@ -169,18 +255,34 @@ async fn alerts_wait_for_the_server_and_for_valid_credentials() {
     let key_file = directory.path().join("key");
     std::fs::write(&key_file, "old\n").unwrap();
     let port = free_port();
-    let options = format!("url: http://127.0.0.1:{port}, api_key_file: {}", key_file.display());
+    let options = format!(
+        "url: http://127.0.0.1:{port}, api_key_file: {}",
+        key_file.display()
+    );
     let archive = archive("elasticsearch", &options);
     let alerts: [ArchiveAlert; 1] = [examples::archived(1)];
     let check = |error: DeliveryError, expected: &str| {
-        assert!(matches!(error, DeliveryError::Retryable { .. }) && error.to_string().contains(expected), "{error}");
+        assert!(
+            matches!(error, DeliveryError::Retryable { .. })
+                && error.to_string().contains(expected),
+            "{error}"
+        );
     };
-    check(archive.store(&alerts).await.unwrap_err(), "Connection refused");
+    check(
+        archive.store(&alerts).await.unwrap_err(),
+        "Connection refused",
+    );
 
-    let content = Content { authorization: Some("ApiKey new".to_owned()), ..Content::default() };
+    let content = Content {
+        authorization: Some("ApiKey new".to_owned()),
+        ..Content::default()
+    };
     let content = Arc::new(Mutex::new(content));
     serve(port, &content);
-    check(archive.store(&alerts).await.unwrap_err(), "unable to authenticate");
+    check(
+        archive.store(&alerts).await.unwrap_err(),
+        "unable to authenticate",
+    );
     std::fs::write(&key_file, "new\n").unwrap();
     assert_eq!(archive.store(&alerts).await.unwrap(), []);
     assert_eq!(content.lock().unwrap().documents.len(), 1);
@@ -191,45 +293,89 @@ async fn alerts_wait_for_the_server_and_for_valid_credentials() {
 async fn opensearch_stores_each_alert_once_with_server() {
     let (directory, port) = (tempfile::tempdir().unwrap(), free_port());
     let arguments = [directory.path().display().to_string(), port.to_string()];
-    let Some(_server) = Server::start("opensearch", arguments, port) else { return };
+    let Some(_server) = Server::start("opensearch", arguments, port) else {
+        return;
+    };
     let url = format!("http://127.0.0.1:{port}");
     // Names that are a prefix of another one, values of different types, and one that is too long for a term of Lucene.
-    let values = [FieldValue::Unsigned(1), FieldValue::Missing, FieldValue::Text("x".repeat(40_000).into())];
+    let values = [
+        FieldValue::Unsigned(1),
+        FieldValue::Missing,
+        FieldValue::Text("x".repeat(40_000).into()),
+    ];
     let alerts = (1..).zip(values).map(|(sequence, value)| {
         let example = examples::archived(sequence);
-        let fields =
-            vec![("container.image".into(), value), ("container.image.tag".into(), FieldValue::Text("v1".into()))];
-        ArchiveAlert { alert: Arc::new(Alert { fields, ..Alert::clone(&example.alert) }), ..example }
+        let fields = vec![
+            ("container.image".into(), value),
+            ("container.image.tag".into(), FieldValue::Text("v1".into())),
+        ];
+        ArchiveAlert {
+            alert: Arc::new(Alert {
+                fields,
+                ..Alert::clone(&example.alert)
+            }),
+            ..example
+        }
     });
     let alerts: Vec<_> = alerts.collect();
-    testing::get(format!("{url}/_cluster/health?wait_for_status=yellow")).await.unwrap();
+    testing::get(format!("{url}/_cluster/health?wait_for_status=yellow"))
+        .await
+        .unwrap();
     for (option, name) in [("index", "security"), ("data_stream", "alerts")] {
-        let archive = archive("elasticsearch", &format!("url: {url}, timeout: 60s, {option}: {name}"));
+        let archive = archive(
+            "elasticsearch",
+            &format!("url: {url}, timeout: 60s, {option}: {name}"),
+        );
         for _ in 0..2 {
             assert_eq!(archive.store(&alerts).await.unwrap(), []);
         }
-        testing::get(format!("{url}/{name}/_refresh")).await.unwrap();
-        let found = testing::get(format!("{url}/{name}/_count?q=output_fields.container.image.tag:v1")).await.unwrap();
+        testing::get(format!("{url}/{name}/_refresh"))
+            .await
+            .unwrap();
+        let found = testing::get(format!(
+            "{url}/{name}/_count?q=output_fields.container.image.tag:v1"
+        ))
+        .await
+        .unwrap();
         assert!(found.starts_with(r#"{"count":3,"#), "{name}: {found}");
         let stored = testing::get(format!("{url}/{name}/_search")).await.unwrap();
-        assert!(stored.contains("x…"), "{name}: OpenSearch has accepted the long value");
+        assert!(
+            stored.contains("x…"),
+            "{name}: OpenSearch has accepted the long value"
+        );
     }
 
     // What an operator has, and the index of a receiver. The last two overlap only with our own templates.
     let own = |pattern| json!({"index_patterns": [pattern], "priority": 1, "template": {"aliases": {"mine": {}}}});
-    let client = tiercel_http_client::HttpOptions { url: Some(url.clone()), ..Default::default() }.client(&[]).unwrap();
+    let client = tiercel_http_client::HttpOptions {
+        url: Some(url.clone()),
+        ..Default::default()
+    }
+    .client(&[])
+    .unwrap();
     for (path, body) in [
         ("_index_template/composable", own("a-*")),
-        ("_template/legacy", json!({"index_patterns": ["b-*"], "aliases": {"mine": {}}})),
+        (
+            "_template/legacy",
+            json!({"index_patterns": ["b-*"], "aliases": {"mine": {}}}),
+        ),
         ("c-2026.11.22/_doc", json!({"rule": "yesterday"})),
         ("_index_template/longer", own("d-audit-*")),
     ] {
-        client.send(client.post_to(client.url_below(path)).json(&body)).await.unwrap();
+        client
+            .send(client.post_to(client.url_below(path)).json(&body))
+            .await
+            .unwrap();
     }
     for prefix in ["a", "b", "c", "d", "e", "e-audit", "f-audit", "f"] {
-        let archive = archive("elasticsearch", &format!("url: {url}, timeout: 60s, index: {prefix}-%Y.%m.%d"));
+        let archive = archive(
+            "elasticsearch",
+            &format!("url: {url}, timeout: 60s, index: {prefix}-%Y.%m.%d"),
+        );
         assert_eq!(archive.store(&[examples::archived(1)]).await.unwrap(), []);
-        let index = testing::get(format!("{url}/{prefix}-2026.11.23")).await.unwrap();
+        let index = testing::get(format!("{url}/{prefix}-2026.11.23"))
+            .await
+            .unwrap();
         let found = (index.contains("\"mine\""), index.contains("flat_object"));
         assert_eq!(found, (prefix <= "b", prefix >= "e"), "{prefix}: {index}");
     }

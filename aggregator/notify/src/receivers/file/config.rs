@@ -29,7 +29,10 @@ impl ReceiverConfig for FileConfig {
     const MODES: &'static [Mode] = &[Mode::Archive, Mode::Notify];
 
     fn build(self, _: NoOptions, context: &Context<'_>) -> Result<BuiltReceiver, OptionError> {
-        check(&self.path).map_err(|reason| OptionError { key: "path", reason })?;
+        check(&self.path).map_err(|reason| OptionError {
+            key: "path",
+            reason,
+        })?;
         let file = LineFile::new(self.path);
         Ok(match context.mode {
             Mode::Archive => BuiltReceiver::Archive(Arc::new(file)),
@@ -45,7 +48,11 @@ fn check(path: &Path) -> Result<(), String> {
         Ok(_) => Ok(()),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             let directory = directory_of(path);
-            if directory.is_dir() { Ok(()) } else { Err(format!("directory {} does not exist", directory.display())) }
+            if directory.is_dir() {
+                Ok(())
+            } else {
+                Err(format!("directory {} does not exist", directory.display()))
+            }
         }
         Err(error) => Err(format!("failed to open {}: {error}", path.display())),
     }

@@ -31,7 +31,10 @@ pub(crate) struct LineFile {
 
 impl LineFile {
     pub(crate) fn new(path: PathBuf) -> Self {
-        Self { path: path.into(), turn: Arc::default() }
+        Self {
+            path: path.into(),
+            turn: Arc::default(),
+        }
     }
 
     async fn append(&self, lines: String) -> Result<(), DeliveryError> {
@@ -49,7 +52,10 @@ impl LineFile {
             Err(error) => (true, anyhow::Error::new(error)),
         };
         let context = format!("failed to append to {}", self.path.display());
-        Err(DeliveryError::retryable(may_have_arrived, error.context(context)))
+        Err(DeliveryError::retryable(
+            may_have_arrived,
+            error.context(context),
+        ))
     }
 }
 
@@ -64,14 +70,20 @@ impl Receiver for LineFile {
 }
 
 impl Notifier for LineFile {
-    fn deliver<'a>(&'a self, notification: &'a Notification) -> BoxFuture<'a, Result<Option<Text>, DeliveryError>> {
+    fn deliver<'a>(
+        &'a self,
+        notification: &'a Notification,
+    ) -> BoxFuture<'a, Result<Option<Text>, DeliveryError>> {
         let line = document::render(notification) + "\n";
         Box::pin(async { self.append(line).await.map(|()| None) })
     }
 }
 
 impl Archive for LineFile {
-    fn store<'a>(&'a self, alerts: &'a [ArchiveAlert]) -> BoxFuture<'a, Result<Vec<RejectedAlert>, DeliveryError>> {
+    fn store<'a>(
+        &'a self,
+        alerts: &'a [ArchiveAlert],
+    ) -> BoxFuture<'a, Result<Vec<RejectedAlert>, DeliveryError>> {
         let lines = alerts.iter().map(|alert| alert.to_json() + "\n").collect();
         Box::pin(async { self.append(lines).await.map(|()| Vec::new()) })
     }
@@ -88,12 +100,19 @@ enum WriteError {
 
 /// Returns the directory that contains a file.
 pub(super) fn directory_of(path: &Path) -> &Path {
-    path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
+    path.parent()
+        .filter(|parent| !parent.as_os_str().is_empty())
+        .unwrap_or(Path::new("."))
 }
 
 fn open(path: &Path) -> io::Result<File> {
     let is_new = !path.exists();
-    let file = OpenOptions::new().read(true).append(true).create(true).mode(FILE_MODE).open(path)?;
+    let file = OpenOptions::new()
+        .read(true)
+        .append(true)
+        .create(true)
+        .mode(FILE_MODE)
+        .open(path)?;
     if is_new {
         // Otherwise a power cut may remove the name of the file, although its content is on the disk.
         File::open(directory_of(path))?.sync_all()?;
@@ -106,12 +125,16 @@ fn append(path: &Path, lines: &str) -> Result<(), WriteError> {
     let metadata = file.metadata().map_err(WriteError::NotStarted)?;
     if !metadata.is_file() {
         // Pipes and devices can neither be truncated nor synced.
-        return file.write_all(lines.as_bytes()).map_err(WriteError::Started);
+        return file
+            .write_all(lines.as_bytes())
+            .map_err(WriteError::Started);
     }
     let length = metadata.len();
     let is_torn = ends_within_a_line(&file, length).map_err(WriteError::NotStarted)?;
     let start = if is_torn { "\n" } else { "" };
-    let written = file.write_all(format!("{start}{lines}").as_bytes()).and_then(|()| file.sync_data());
+    let written = file
+        .write_all(format!("{start}{lines}").as_bytes())
+        .and_then(|()| file.sync_data());
     if written.is_err() {
         // The retry writes all lines again.
         file.set_len(length).map_err(WriteError::Started)?;
@@ -121,7 +144,9 @@ fn append(path: &Path, lines: &str) -> Result<(), WriteError> {
 
 /// Whether the last line is incomplete, as after a power cut.
 fn ends_within_a_line(file: &File, length: u64) -> io::Result<bool> {
-    let Some(last) = length.checked_sub(1) else { return Ok(false) };
+    let Some(last) = length.checked_sub(1) else {
+        return Ok(false);
+    };
     let mut byte = [0];
     file.read_exact_at(&mut byte, last)?;
     Ok(byte != *b"\n")

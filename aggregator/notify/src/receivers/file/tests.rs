@@ -19,9 +19,15 @@ async fn lines_are_appended_to_a_private_file() {
     notifier(&path).deliver(&examples::finding()).await.unwrap();
     notifier(&path).deliver(&examples::summary()).await.unwrap();
     let text = fs::read_to_string(&path).unwrap();
-    let expected = [document::render(&examples::finding()), document::render(&examples::summary())];
+    let expected = [
+        document::render(&examples::finding()),
+        document::render(&examples::summary()),
+    ];
     assert_eq!(text.lines().collect::<Vec<_>>(), expected);
-    assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
+    assert_eq!(
+        fs::metadata(&path).unwrap().permissions().mode() & 0o777,
+        0o600
+    );
 }
 
 #[tokio::test]
@@ -32,7 +38,10 @@ async fn renamed_file_is_created_again() {
     notifier.deliver(&examples::finding()).await.unwrap();
     fs::rename(&path, directory.path().join("alerts.jsonl.1")).unwrap();
     notifier.deliver(&examples::summary()).await.unwrap();
-    assert_eq!(fs::read_to_string(&path).unwrap(), document::render(&examples::summary()) + "\n");
+    assert_eq!(
+        fs::read_to_string(&path).unwrap(),
+        document::render(&examples::summary()) + "\n"
+    );
 }
 
 #[tokio::test]
@@ -42,7 +51,10 @@ async fn incomplete_line_of_a_crash_is_terminated() {
     fs::write(&path, "{\"half").unwrap();
     notifier(&path).deliver(&examples::finding()).await.unwrap();
     let text = fs::read_to_string(&path).unwrap();
-    assert_eq!(text, format!("{{\"half\n{}\n", document::render(&examples::finding())));
+    assert_eq!(
+        text,
+        format!("{{\"half\n{}\n", document::render(&examples::finding()))
+    );
 }
 
 #[tokio::test]
@@ -63,24 +75,55 @@ async fn concurrent_lines_stay_whole() {
 
 #[tokio::test]
 async fn result_of_a_failed_write_is_unknown() {
-    let error = notifier(Path::new("/dev/full")).deliver(&examples::finding()).await.unwrap_err();
-    assert!(matches!(error, DeliveryError::Retryable { may_have_arrived: true, .. }), "{error}");
+    let error = notifier(Path::new("/dev/full"))
+        .deliver(&examples::finding())
+        .await
+        .unwrap_err();
+    assert!(
+        matches!(
+            error,
+            DeliveryError::Retryable {
+                may_have_arrived: true,
+                ..
+            }
+        ),
+        "{error}"
+    );
 }
 
 #[tokio::test]
 async fn missing_directory_is_retryable() {
-    let error = notifier(Path::new("/nowhere/alerts.jsonl")).deliver(&examples::finding()).await.unwrap_err();
-    assert!(matches!(error, DeliveryError::Retryable { after: None, may_have_arrived: false, .. }), "{error}");
+    let error = notifier(Path::new("/nowhere/alerts.jsonl"))
+        .deliver(&examples::finding())
+        .await
+        .unwrap_err();
+    assert!(
+        matches!(
+            error,
+            DeliveryError::Retryable {
+                after: None,
+                may_have_arrived: false,
+                ..
+            }
+        ),
+        "{error}"
+    );
 }
 
 #[tokio::test]
 async fn archived_alerts_have_the_keys_of_falco_and_their_id() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("alerts.jsonl");
-    let rejected = notifier(&path).store(&[examples::archived(1), examples::archived(2)]).await.unwrap();
+    let rejected = notifier(&path)
+        .store(&[examples::archived(1), examples::archived(2)])
+        .await
+        .unwrap();
     assert_eq!(rejected, []);
     let text = fs::read_to_string(&path).unwrap();
-    let lines: Vec<serde_json::Value> = text.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+    let lines: Vec<serde_json::Value> = text
+        .lines()
+        .map(|line| serde_json::from_str(line).unwrap())
+        .collect();
     assert_eq!(lines.len(), 2);
     assert_eq!(lines[1]["rule"], "Read sensitive file");
     let expected = serde_json::json!({
@@ -94,5 +137,8 @@ async fn archived_alerts_have_the_keys_of_falco_and_their_id() {
         "sender": {"kind": "agent", "name": "web-1"},
     });
     assert_eq!(lines[1]["tiercel"], expected);
-    assert_eq!(crate::ArchiveAlert::from_json(text.lines().last().unwrap()).unwrap(), examples::archived(2));
+    assert_eq!(
+        crate::ArchiveAlert::from_json(text.lines().last().unwrap()).unwrap(),
+        examples::archived(2)
+    );
 }

@@ -7,7 +7,8 @@ use anyhow::Context as _;
 use reqsign_core::SigningCredential as _;
 use reqsign_core::crypto::CryptoProvider as _;
 use reqsign_google::{
-    FileCredentialProvider, ServiceAccount, ServiceAccountTokenCredentialProvider, Token, VmMetadataCredentialProvider,
+    FileCredentialProvider, ServiceAccount, ServiceAccountTokenCredentialProvider, Token,
+    VmMetadataCredentialProvider,
 };
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -59,13 +60,24 @@ pub(super) enum CredentialsFile {
 
 impl GoogleOptions {
     /// Builds the client of a service. `url` in the options replaces the URL of Google.
-    pub(super) fn client(self, url: &str, mut http: HttpOptions) -> Result<GoogleClient, OptionError> {
+    pub(super) fn client(
+        self,
+        url: &str,
+        mut http: HttpOptions,
+    ) -> Result<GoogleClient, OptionError> {
         if http.url_file.is_none() {
             http.url.get_or_insert_with(|| url.to_owned());
         }
         let tokens = TokenSource::new(Environment::of_receiver(&http), self.credentials_file);
-        let tokens = tokens.map_err(|error| OptionError { key: "credentials_file", reason: format!("{error:#}") })?;
-        Ok(GoogleClient { http: http.client(&["authorization"])?, url: http.url()?, tokens })
+        let tokens = tokens.map_err(|error| OptionError {
+            key: "credentials_file",
+            reason: format!("{error:#}"),
+        })?;
+        Ok(GoogleClient {
+            http: http.client(&["authorization"])?,
+            url: http.url()?,
+            tokens,
+        })
     }
 }
 
@@ -78,8 +90,15 @@ impl GoogleClient {
         body: impl Into<Vec<u8>>,
     ) -> Result<(), DeliveryError> {
         let not_sent = |error| DeliveryError::retryable(false, error);
-        let url = self.url.join(path).map_err(|error| not_sent(anyhow::Error::new(error)))?;
-        let mut request = self.http.request(Method::POST, url).header("content-type", content_type).body(body.into());
+        let url = self
+            .url
+            .join(path)
+            .map_err(|error| not_sent(anyhow::Error::new(error)))?;
+        let mut request = self
+            .http
+            .request(Method::POST, url)
+            .header("content-type", content_type)
+            .body(body.into());
         // Emulators have neither TLS nor accounts.
         if self.url.scheme() == "https" {
             request = request.bearer_auth(self.tokens.get().await.map_err(not_sent)?);
@@ -90,11 +109,24 @@ impl GoogleClient {
 
 impl TokenSource {
     /// Fails if the file is invalid. It is read again for each token.
-    pub(super) fn new(environment: Environment, credentials_file: Option<PathBuf>) -> anyhow::Result<Self> {
-        let credentials_file =
-            credentials_file.or_else(|| environment.variable("GOOGLE_APPLICATION_CREDENTIALS").map(PathBuf::from));
-        credentials_file.as_deref().map(CredentialsFile::read).transpose()?;
-        Ok(Self { environment, credentials_file, cached: Mutex::default() })
+    pub(super) fn new(
+        environment: Environment,
+        credentials_file: Option<PathBuf>,
+    ) -> anyhow::Result<Self> {
+        let credentials_file = credentials_file.or_else(|| {
+            environment
+                .variable("GOOGLE_APPLICATION_CREDENTIALS")
+                .map(PathBuf::from)
+        });
+        credentials_file
+            .as_deref()
+            .map(CredentialsFile::read)
+            .transpose()?;
+        Ok(Self {
+            environment,
+            credentials_file,
+            cached: Mutex::default(),
+        })
     }
 
     /// Keeps the access token until two minutes before it expires.
@@ -111,8 +143,13 @@ impl TokenSource {
         let environment = &self.environment;
         let credential = match &self.credentials_file {
             None => {
-                let host = environment.variable("GCE_METADATA_HOST").unwrap_or(METADATA_HOST);
-                environment.without_proxy_url().load(VmMetadataCredentialProvider::new().with_endpoint(host)).await
+                let host = environment
+                    .variable("GCE_METADATA_HOST")
+                    .unwrap_or(METADATA_HOST);
+                environment
+                    .without_proxy_url()
+                    .load(VmMetadataCredentialProvider::new().with_endpoint(host))
+                    .await
             }
             Some(path) => match CredentialsFile::read(path)? {
                 CredentialsFile::ServiceAccount { account, token_uri } => {
@@ -120,7 +157,9 @@ impl TokenSource {
                     environment.load(provider.with_token_uri(token_uri)?).await
                 }
                 CredentialsFile::ExternalAccount { .. } => {
-                    environment.load(FileCredentialProvider::new(path.to_string_lossy())).await
+                    environment
+                        .load(FileCredentialProvider::new(path.to_string_lossy()))
+                        .await
                 }
             },
         };
@@ -134,10 +173,12 @@ impl CredentialsFile {
         let text = fs::read_to_string(path).with_context(|| format!("failed to read {name}"))?;
         // The error of the parser could quote the key.
         let file = serde_json::from_str(&text).ok();
-        let file =
-            file.with_context(|| format!("{name}: expected JSON of type service_account or external_account"))?;
+        let file = file.with_context(|| {
+            format!("{name}: expected JSON of type service_account or external_account")
+        })?;
         if let Self::ServiceAccount { account, .. } = &file {
-            let signed = Ring::default().rsa_pkcs1v15_sha256_sign(account.private_key.as_bytes(), b"");
+            let signed =
+                Ring::default().rsa_pkcs1v15_sha256_sign(account.private_key.as_bytes(), b"");
             signed.with_context(|| name.to_string())?;
         }
         Ok(file)

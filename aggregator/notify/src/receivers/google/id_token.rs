@@ -40,64 +40,131 @@ pub(crate) struct IdTokenSource {
 
 impl IdTokenOptions {
     pub(crate) fn source(self, http: &HttpOptions) -> Result<IdTokenSource, OptionError> {
-        let failed = |reason| OptionError { key: "google_id_token", reason };
-        let has_header = http.headers.keys().any(|name| name.eq_ignore_ascii_case("authorization"));
+        let failed = |reason| OptionError {
+            key: "google_id_token",
+            reason,
+        };
+        let has_header = http
+            .headers
+            .keys()
+            .any(|name| name.eq_ignore_ascii_case("authorization"));
         if has_header || http.basic_auth.is_some() || http.bearer_token_file.is_some() {
             return Err(failed("other credentials are set too".to_owned()));
         }
         let mut url = http.url()?;
         url.set_query(None);
-        let audience = self.audience.unwrap_or_else(|| url.as_str().trim_end_matches('/').to_owned());
+        let audience = self
+            .audience
+            .unwrap_or_else(|| url.as_str().trim_end_matches('/').to_owned());
         let access_tokens = TokenSource::new(Environment::of_receiver(http), self.credentials_file);
-        Ok(IdTokenSource::new(access_tokens.map_err(|error| failed(format!("{error:#}")))?, audience))
+        Ok(IdTokenSource::new(
+            access_tokens.map_err(|error| failed(format!("{error:#}")))?,
+            audience,
+        ))
     }
 }
 
 impl IdTokenSource {
     pub(super) fn new(access_tokens: TokenSource, audience: String) -> Self {
-        Self { access_tokens, audience, cached: TokenCache::default() }
+        Self {
+            access_tokens,
+            audience,
+            cached: TokenCache::default(),
+        }
     }
 
     pub(crate) async fn get(&self) -> anyhow::Result<String> {
-        self.cached.get(async { Ok((self.load().await?, KEPT)) }).await.context("failed to get an ID token")
+        self.cached
+            .get(async { Ok((self.load().await?, KEPT)) })
+            .await
+            .context("failed to get an ID token")
     }
 
     async fn load(&self) -> anyhow::Result<String> {
-        let TokenSource { environment, credentials_file, .. } = &self.access_tokens;
-        let (request, body, key) = match credentials_file.as_deref().map(CredentialsFile::read).transpose()? {
+        let TokenSource {
+            environment,
+            credentials_file,
+            ..
+        } = &self.access_tokens;
+        let (request, body, key) = match credentials_file
+            .as_deref()
+            .map(CredentialsFile::read)
+            .transpose()?
+        {
             None => {
-                let host = environment.variable("GCE_METADATA_HOST").unwrap_or(METADATA_HOST);
+                let host = environment
+                    .variable("GCE_METADATA_HOST")
+                    .unwrap_or(METADATA_HOST);
                 let path = "computeMetadata/v1/instance/service-accounts/default/identity";
-                let request = Request::get(format!("http://{host}/{path}?audience={}", percent_encode(&self.audience)));
-                let request = request.header("metadata-flavor", "Google").body("".into())?;
+                let request = Request::get(format!(
+                    "http://{host}/{path}?audience={}",
+                    percent_encode(&self.audience)
+                ));
+                let request = request
+                    .header("metadata-flavor", "Google")
+                    .body("".into())?;
                 return environment.without_proxy_url().send(request).await;
             }
             Some(CredentialsFile::ServiceAccount { account, token_uri }) => {
                 let grant = percent_encode("urn:ietf:params:oauth:grant-type:jwt-bearer");
-                let form = format!("grant_type={grant}&assertion={}", self.assertion(&account, &token_uri)?);
-                (Request::post(token_uri).header("content-type", "application/x-www-form-urlencoded"), form, "id_token")
+                let form = format!(
+                    "grant_type={grant}&assertion={}",
+                    self.assertion(&account, &token_uri)?
+                );
+                (
+                    Request::post(token_uri)
+                        .header("content-type", "application/x-www-form-urlencoded"),
+                    form,
+                    "id_token",
+                )
             }
-            Some(CredentialsFile::ExternalAccount { service_account_impersonation_url: url }) => {
+            Some(CredentialsFile::ExternalAccount {
+                service_account_impersonation_url: url,
+            }) => {
                 let url = url.context("the credential configuration names no service account")?;
-                let request = Request::post(url.replace(":generateAccessToken", ":generateIdToken"));
-                let request = request.header("authorization", format!("Bearer {}", self.federated_token().await?));
+                let request =
+                    Request::post(url.replace(":generateAccessToken", ":generateIdToken"));
+                let request = request.header(
+                    "authorization",
+                    format!("Bearer {}", self.federated_token().await?),
+                );
                 let body = json!({"audience": self.audience, "includeEmail": true}).to_string();
-                (request.header("content-type", "application/json"), body, "token")
+                (
+                    request.header("content-type", "application/json"),
+                    body,
+                    "token",
+                )
             }
         };
         let response = environment.send(request.body(body.into())?).await?;
         let response: Value = serde_json::from_str(&response).unwrap_or_default();
-        response[key].as_str().map(str::to_owned).context("the response contains none")
+        response[key]
+            .as_str()
+            .map(str::to_owned)
+            .context("the response contains none")
     }
 
     /// Returns the token of the workload itself. The service account may not get ID tokens in its own name.
     async fn federated_token(&self) -> anyhow::Result<String> {
-        let TokenSource { environment, credentials_file, .. } = &self.access_tokens;
-        let file = std::fs::read(credentials_file.as_ref().expect("an external account is from a file"))?;
+        let TokenSource {
+            environment,
+            credentials_file,
+            ..
+        } = &self.access_tokens;
+        let file = std::fs::read(
+            credentials_file
+                .as_ref()
+                .expect("an external account is from a file"),
+        )?;
         let mut file: serde_json::Map<String, Value> = serde_json::from_slice(&file)?;
         file.remove("service_account_impersonation_url");
         let provider = reqsign_google::StaticCredentialProvider::new(Value::from(file).to_string());
-        Ok(environment.load(provider).await?.token.context("the response contains no access token")?.access_token)
+        Ok(environment
+            .load(provider)
+            .await?
+            .token
+            .context("the response contains no access token")?
+            .access_token)
     }
 
     /// RFC 7523.
@@ -107,8 +174,11 @@ impl IdTokenSource {
             "iss": account.client_email, "aud": token_uri, "target_audience": self.audience, "iat": now, "exp": now + 3600,
         });
         let parts = [json!({"alg": "RS256", "typ": "JWT"}), claims];
-        let text = parts.map(|part| URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
-        let signature = Ring::default().rsa_pkcs1v15_sha256_sign(account.private_key.as_bytes(), text.as_bytes())?;
+        let text = parts
+            .map(|part| URL_SAFE_NO_PAD.encode(part.to_string()))
+            .join(".");
+        let signature = Ring::default()
+            .rsa_pkcs1v15_sha256_sign(account.private_key.as_bytes(), text.as_bytes())?;
         Ok(format!("{text}.{}", URL_SAFE_NO_PAD.encode(signature)))
     }
 }

@@ -41,7 +41,11 @@ impl ReceiverConfig for PubSubConfig {
 
     fn build(self, http: HttpOptions, context: &Context<'_>) -> Result<BuiltReceiver, OptionError> {
         let client = self.google.client("https://pubsub.googleapis.com", http)?;
-        let name = format!("projects/{}/topics/{}", percent_encode(&self.project_id), percent_encode(&self.topic));
+        let name = format!(
+            "projects/{}/topics/{}",
+            percent_encode(&self.project_id),
+            percent_encode(&self.topic)
+        );
         Ok(BatchReceiver::build(Topic { client, name }, context.mode))
     }
 }
@@ -55,12 +59,21 @@ impl Service for Topic {
         self.name.clone()
     }
 
-    fn send<'a>(&'a self, items: &'a [Item]) -> BoxFuture<'a, Result<Vec<ItemError>, DeliveryError>> {
+    fn send<'a>(
+        &'a self,
+        items: &'a [Item],
+    ) -> BoxFuture<'a, Result<Vec<ItemError>, DeliveryError>> {
         Box::pin(async {
             let message = |item: &Item| json!({"data": STANDARD.encode(&item.json), "attributes": {"id": item.id}});
             let messages: Vec<_> = items.iter().map(message).collect();
             let path = format!("/v1/{}:publish", self.name);
-            self.client.post(&path, "application/json", json!({"messages": messages}).to_string()).await?;
+            self.client
+                .post(
+                    &path,
+                    "application/json",
+                    json!({"messages": messages}).to_string(),
+                )
+                .await?;
             Ok(Vec::new())
         })
     }

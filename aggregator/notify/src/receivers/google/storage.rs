@@ -51,8 +51,17 @@ impl ReceiverConfig for StorageConfig {
 
     fn build(self, http: HttpOptions, context: &Context<'_>) -> Result<BuiltReceiver, OptionError> {
         let client = self.google.client("https://storage.googleapis.com", http)?;
-        let batching = object_batching((self.batch_size, self.batch_interval), OBJECT_INTERVAL_DEFAULT, context.mode)?;
-        let bucket = Bucket { client, name: self.bucket, prefix: self.prefix, batching };
+        let batching = object_batching(
+            (self.batch_size, self.batch_interval),
+            OBJECT_INTERVAL_DEFAULT,
+            context.mode,
+        )?;
+        let bucket = Bucket {
+            client,
+            name: self.bucket,
+            prefix: self.prefix,
+            batching,
+        };
         Ok(BatchReceiver::build(bucket, context.mode))
     }
 }
@@ -69,7 +78,10 @@ impl Service for Bucket {
         self.batching
     }
 
-    fn send<'a>(&'a self, items: &'a [Item]) -> BoxFuture<'a, Result<Vec<ItemError>, DeliveryError>> {
+    fn send<'a>(
+        &'a self,
+        items: &'a [Item],
+    ) -> BoxFuture<'a, Result<Vec<ItemError>, DeliveryError>> {
         Box::pin(async {
             let (name, content) = object(&self.prefix, items);
             let bucket = percent_encode(&self.name);

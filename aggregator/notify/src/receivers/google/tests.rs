@@ -18,12 +18,17 @@ use crate::message::percent_encode;
 use crate::testing::{Server, environment, free_port};
 use crate::{DeliveryError, examples, testing};
 
-const PUBSUB_EMULATOR: &str = "/usr/lib/google-cloud-sdk/platform/pubsub-emulator/bin/cloud-pubsub-emulator";
+const PUBSUB_EMULATOR: &str =
+    "/usr/lib/google-cloud-sdk/platform/pubsub-emulator/bin/cloud-pubsub-emulator";
 
 async fn call(client: &HttpClient, method: Method, url: String, body: Value) -> Vec<u8> {
     let request = client.request(method, url.parse().unwrap());
     client
-        .send(if body.is_null() { request } else { request.json(&body) })
+        .send(if body.is_null() {
+            request
+        } else {
+            request.json(&body)
+        })
         .await
         .unwrap()
         .bytes()
@@ -35,21 +40,36 @@ async fn call(client: &HttpClient, method: Method, url: String, body: Value) -> 
 /// Creates the key file of a service account and serves its tokens.
 fn serve_tokens(key_file: &Path) {
     let key_path = key_file.with_extension("pem");
-    let openssl =
-        Command::new("openssl").args(["genpkey", "-quiet", "-algorithm", "RSA", "-out"]).arg(&key_path).status();
+    let openssl = Command::new("openssl")
+        .args(["genpkey", "-quiet", "-algorithm", "RSA", "-out"])
+        .arg(&key_path)
+        .status();
     assert!(openssl.unwrap().success());
     let pem = fs::read_to_string(&key_path).unwrap();
-    let der: String = pem.lines().filter(|line| !line.starts_with("---")).collect();
-    let key = RsaKeyPair::from_pkcs8(&STANDARD.decode(der).unwrap()).unwrap().public_key().as_ref().to_vec();
+    let der: String = pem
+        .lines()
+        .filter(|line| !line.starts_with("---"))
+        .collect();
+    let key = RsaKeyPair::from_pkcs8(&STANDARD.decode(der).unwrap())
+        .unwrap()
+        .public_key()
+        .as_ref()
+        .to_vec();
     let url = testing::serve(0, move |_, body| {
         let assertion = body.rsplit_once("&assertion=").unwrap().1;
         let (text, signature) = assertion.rsplit_once('.').unwrap();
         let signature = URL_SAFE_NO_PAD.decode(signature).unwrap();
-        UnparsedPublicKey::new(&RSA_PKCS1_2048_8192_SHA256, &key).verify(text.as_bytes(), &signature).unwrap();
-        let claims = URL_SAFE_NO_PAD.decode(text.split_once('.').unwrap().1).unwrap();
+        UnparsedPublicKey::new(&RSA_PKCS1_2048_8192_SHA256, &key)
+            .verify(text.as_bytes(), &signature)
+            .unwrap();
+        let claims = URL_SAFE_NO_PAD
+            .decode(text.split_once('.').unwrap().1)
+            .unwrap();
         let claims: Value = serde_json::from_slice(&claims).unwrap();
         assert_eq!(claims["iss"], "alerts@project.iam.gserviceaccount.com");
-        let id_token = claims["target_audience"].as_str().map(|audience| format!("for-{audience}"));
+        let id_token = claims["target_audience"]
+            .as_str()
+            .map(|audience| format!("for-{audience}"));
         let token = json!({"access_token": "token", "id_token": id_token, "expires_in": 3600, "token_type": "Bearer"});
         HttpResponse::Ok().json(token)
     });
@@ -70,15 +90,29 @@ async fn token_of_a_key_or_the_machine_is_kept_until_shortly_before_it_expires()
     serve_tokens(&key_file);
     for (expires_in, is_kept) in [(3600, true), (60, false)] {
         let url = testing::serve(0, move |request, _| {
-            assert_eq!(request.path(), "/computeMetadata/v1/instance/service-accounts/default/token");
+            assert_eq!(
+                request.path(),
+                "/computeMetadata/v1/instance/service-accounts/default/token"
+            );
             assert_eq!(request.headers().get("metadata-flavor").unwrap(), "Google");
-            HttpResponse::Ok().json(json!({"access_token": uuid::Uuid::new_v4(), "expires_in": expires_in}))
+            HttpResponse::Ok()
+                .json(json!({"access_token": uuid::Uuid::new_v4(), "expires_in": expires_in}))
         });
         let host = ("GCE_METADATA_HOST", url.trim_start_matches("http://"));
         let machine = TokenSource::new(environment(&[host]), None).unwrap();
-        assert_eq!(machine.get().await.unwrap() == machine.get().await.unwrap(), is_kept);
+        assert_eq!(
+            machine.get().await.unwrap() == machine.get().await.unwrap(),
+            is_kept
+        );
         let variable = ("GOOGLE_APPLICATION_CREDENTIALS", key_file.to_str().unwrap());
-        assert_eq!(TokenSource::new(environment(&[host, variable]), None).unwrap().get().await.unwrap(), "token");
+        assert_eq!(
+            TokenSource::new(environment(&[host, variable]), None)
+                .unwrap()
+                .get()
+                .await
+                .unwrap(),
+            "token"
+        );
     }
 }
 
@@ -87,7 +121,8 @@ async fn token_of_a_key_or_the_machine_is_kept_until_shortly_before_it_expires()
 async fn token_of_a_workload_is_exchanged() {
     let url = testing::serve(0, |_, body| {
         if body.contains("token-exchange") && body.contains("of-pod") {
-            return HttpResponse::Ok().json(json!({"access_token": "federated", "expires_in": 3600}));
+            return HttpResponse::Ok()
+                .json(json!({"access_token": "federated", "expires_in": 3600}));
         }
         HttpResponse::BadRequest().json(json!({"error": "invalid_grant"}))
     });
@@ -101,9 +136,21 @@ async fn token_of_a_workload_is_exchanged() {
     fs::write(&configuration, account.to_string()).unwrap();
     let source = TokenSource::new(environment(&[]), Some(configuration)).unwrap();
     let error = async || format!("{:#}", source.get().await.unwrap_err());
-    assert!(error().await.contains(&format!("failed to read {}", token.display())), "{}", error().await);
+    assert!(
+        error()
+            .await
+            .contains(&format!("failed to read {}", token.display())),
+        "{}",
+        error().await
+    );
     fs::write(&token, "expired").unwrap();
-    assert!(error().await.contains(r#"400 Bad Request: {"error":"invalid_grant"}"#), "{}", error().await);
+    assert!(
+        error()
+            .await
+            .contains(r#"400 Bad Request: {"error":"invalid_grant"}"#),
+        "{}",
+        error().await
+    );
     fs::write(&token, "of-pod").unwrap();
     assert_eq!(source.get().await.unwrap(), "federated");
 }
@@ -118,16 +165,35 @@ async fn errors_of_a_key_file_name_the_cause_and_not_the_key() {
     serve_tokens(&path);
     let valid: Value = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
     for (key, value, expected) in [
-        ("type", "SECRET", "account.json: expected JSON of type service_account or external_account"),
-        ("private_key", "SECRET", "account.json: private_key is not an RSA key"),
-        ("token_uri", "http://127.0.0.1:1", "to http://127.0.0.1:1: Connection refused (os error 111)"),
+        (
+            "type",
+            "SECRET",
+            "account.json: expected JSON of type service_account or external_account",
+        ),
+        (
+            "private_key",
+            "SECRET",
+            "account.json: private_key is not an RSA key",
+        ),
+        (
+            "token_uri",
+            "http://127.0.0.1:1",
+            "to http://127.0.0.1:1: Connection refused (os error 111)",
+        ),
     ] {
         let mut account = valid.clone();
         account[key] = value.into();
         fs::write(&path, account.to_string()).unwrap();
-        let token = async { TokenSource::new(environment(&[]), Some(path.clone()))?.get().await };
+        let token = async {
+            TokenSource::new(environment(&[]), Some(path.clone()))?
+                .get()
+                .await
+        };
         let error = format!("{:#}", token.await.unwrap_err());
-        assert!(error.ends_with(expected) && !error.contains("SECRET"), "{error}");
+        assert!(
+            error.ends_with(expected) && !error.contains("SECRET"),
+            "{error}"
+        );
     }
 }
 
@@ -142,36 +208,94 @@ async fn storage_has_each_batch_once_with_server() {
     serve_tokens(&key_file);
     let port = free_port();
     // The emulator has no TLS.
-    let HttpOptions { ca_file, proxy_url, .. } =
-        testing::proxy_with_tls(directory.path(), "storage.googleapis.com", port).await;
+    let HttpOptions {
+        ca_file, proxy_url, ..
+    } = testing::proxy_with_tls(directory.path(), "storage.googleapis.com", port).await;
     let options = json!({
         "proxy_url": proxy_url, "ca_file": ca_file, "credentials_file": key_file, "bucket": "alerts", "prefix": "a b",
     });
     let archive = testing::archive_of("gcp_storage", &options);
     let alerts = [1, 2].map(examples::archived);
     let error = archive.store(&alerts).await.unwrap_err();
-    assert!(matches!(error, DeliveryError::Retryable { may_have_arrived: false, .. }), "{error:?}");
+    assert!(
+        matches!(
+            error,
+            DeliveryError::Retryable {
+                may_have_arrived: false,
+                ..
+            }
+        ),
+        "{error:?}"
+    );
 
-    let arguments = ["start", "--host", "127.0.0.1", "--in-memory", "--quiet", "--port", &port.to_string()];
-    let Some(_server) = Server::start("gcp-storage-emulator", arguments, port) else { return };
+    let arguments = [
+        "start",
+        "--host",
+        "127.0.0.1",
+        "--in-memory",
+        "--quiet",
+        "--port",
+        &port.to_string(),
+    ];
+    let Some(_server) = Server::start("gcp-storage-emulator", arguments, port) else {
+        return;
+    };
     let error = archive.store(&alerts).await.unwrap_err();
-    assert!(matches!(error, DeliveryError::Retryable { .. }), "{error:?}");
+    assert!(
+        matches!(error, DeliveryError::Retryable { .. }),
+        "{error:?}"
+    );
     let url = format!("http://127.0.0.1:{port}");
-    let client = HttpOptions { url: Some(url.clone()), ..HttpOptions::default() }.client(&[]).unwrap();
-    call(&client, Method::POST, format!("{url}/storage/v1/b?project=p"), json!({"name": "alerts"})).await;
+    let client = HttpOptions {
+        url: Some(url.clone()),
+        ..HttpOptions::default()
+    }
+    .client(&[])
+    .unwrap();
+    call(
+        &client,
+        Method::POST,
+        format!("{url}/storage/v1/b?project=p"),
+        json!({"name": "alerts"}),
+    )
+    .await;
     assert_eq!(archive.store(&alerts).await.unwrap(), []);
-    assert_eq!(testing::archive_of("gcp_storage", &options).store(&alerts).await.unwrap(), []);
+    assert_eq!(
+        testing::archive_of("gcp_storage", &options)
+            .store(&alerts)
+            .await
+            .unwrap(),
+        []
+    );
 
-    let objects = call(&client, Method::GET, format!("{url}/storage/v1/b/alerts/o"), Value::Null).await;
+    let objects = call(
+        &client,
+        Method::GET,
+        format!("{url}/storage/v1/b/alerts/o"),
+        Value::Null,
+    )
+    .await;
     let objects: Value = serde_json::from_slice(&objects).unwrap();
     assert_eq!(objects["items"].as_array().unwrap().len(), 1);
     let name = objects["items"][0]["name"].as_str().unwrap();
-    assert_eq!(name, "a b/2026/11/23/10/abababababababababababababababab-3-1-1.json.gz");
+    assert_eq!(
+        name,
+        "a b/2026/11/23/10/abababababababababababababababab-3-1-1.json.gz"
+    );
     let name = percent_encode(name);
-    let object = call(&client, Method::GET, format!("{url}/storage/v1/b/alerts/o/{name}?alt=media"), Value::Null).await;
+    let object = call(
+        &client,
+        Method::GET,
+        format!("{url}/storage/v1/b/alerts/o/{name}?alt=media"),
+        Value::Null,
+    )
+    .await;
     let mut text = String::new();
     GzDecoder::new(&*object).read_to_string(&mut text).unwrap();
-    assert_eq!(text.lines().collect::<Vec<_>>(), alerts.each_ref().map(tiercel_state::ArchiveAlert::to_json));
+    assert_eq!(
+        text.lines().collect::<Vec<_>>(),
+        alerts.each_ref().map(tiercel_state::ArchiveAlert::to_json)
+    );
 }
 
 /// Tests `gcp_pubsub` against an emulator (Google's).
@@ -184,30 +308,70 @@ async fn topic_gets_each_alert_once_with_server() {
     }
     let port = free_port();
     let url = format!("http://127.0.0.1:{port}");
-    let _server = Server::start(PUBSUB_EMULATOR, ["--host=127.0.0.1".to_owned(), format!("--port={port}")], port);
+    let _server = Server::start(
+        PUBSUB_EMULATOR,
+        ["--host=127.0.0.1".to_owned(), format!("--port={port}")],
+        port,
+    );
     let options = json!({"url": url, "project_id": "p", "topic": "alerts", "timeout": "60s"});
     let archive = testing::archive_of("gcp_pubsub", &options);
     let alerts = [1, 2, 3].map(examples::archived);
     let error = archive.store(&alerts).await.unwrap_err();
-    assert!(matches!(error, DeliveryError::Retryable { .. }), "{error:?}");
+    assert!(
+        matches!(error, DeliveryError::Retryable { .. }),
+        "{error:?}"
+    );
 
-    let client = HttpOptions { url: Some(url.clone()), timeout: Some("60s".to_owned()), ..HttpOptions::default() }
-        .client(&[])
-        .unwrap();
-    let (topic, subscription) = ("projects/p/topics/alerts", format!("{url}/v1/projects/p/subscriptions/archive"));
+    let client = HttpOptions {
+        url: Some(url.clone()),
+        timeout: Some("60s".to_owned()),
+        ..HttpOptions::default()
+    }
+    .client(&[])
+    .unwrap();
+    let (topic, subscription) = (
+        "projects/p/topics/alerts",
+        format!("{url}/v1/projects/p/subscriptions/archive"),
+    );
     call(&client, Method::PUT, format!("{url}/v1/{topic}"), json!({})).await;
-    call(&client, Method::PUT, subscription.clone(), json!({"topic": topic})).await;
+    call(
+        &client,
+        Method::PUT,
+        subscription.clone(),
+        json!({"topic": topic}),
+    )
+    .await;
     assert_eq!(archive.store(&alerts).await.unwrap(), []);
     assert_eq!(archive.store(&alerts).await.unwrap(), []);
-    let pulled = call(&client, Method::POST, format!("{subscription}:pull"), json!({"maxMessages": 100})).await;
+    let pulled = call(
+        &client,
+        Method::POST,
+        format!("{subscription}:pull"),
+        json!({"maxMessages": 100}),
+    )
+    .await;
     let pulled: Value = serde_json::from_slice(&pulled).unwrap();
-    let messages = pulled["receivedMessages"].as_array().unwrap().iter().map(|received| {
-        let data = STANDARD.decode(received["message"]["data"].as_str().unwrap()).unwrap();
-        (received["message"]["attributes"]["id"].as_str().unwrap().to_owned(), String::from_utf8(data).unwrap())
-    });
+    let messages = pulled["receivedMessages"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|received| {
+            let data = STANDARD
+                .decode(received["message"]["data"].as_str().unwrap())
+                .unwrap();
+            (
+                received["message"]["attributes"]["id"]
+                    .as_str()
+                    .unwrap()
+                    .to_owned(),
+                String::from_utf8(data).unwrap(),
+            )
+        });
     let mut messages: Vec<_> = messages.collect();
     messages.sort();
-    let expected = alerts.each_ref().map(|alert| (alert.alert_id.to_string(), alert.to_json()));
+    let expected = alerts
+        .each_ref()
+        .map(|alert| (alert.alert_id.to_string(), alert.to_json()));
     assert_eq!(messages, expected);
 }
 
@@ -218,17 +382,31 @@ async fn id_token_is_from_a_key_a_workload_or_the_machine() {
         return;
     }
     let url = testing::serve(0, |request, body| {
-        let header = |name| request.headers().get(name).map_or("", |value| value.to_str().unwrap());
+        let header = |name| {
+            request
+                .headers()
+                .get(name)
+                .map_or("", |value| value.to_str().unwrap())
+        };
         let service = format!("http://{}/alerts", header("host"));
         match (request.path(), header("authorization")) {
-            ("/alerts", token) if token == format!("Bearer for-{service}") => HttpResponse::Ok().finish(),
-            ("/v1/token", "") => HttpResponse::Ok().json(json!({"access_token": "federated", "expires_in": 3600})),
+            ("/alerts", token) if token == format!("Bearer for-{service}") => {
+                HttpResponse::Ok().finish()
+            }
+            ("/v1/token", "") => {
+                HttpResponse::Ok().json(json!({"access_token": "federated", "expires_in": 3600}))
+            }
             ("/v1/alerts:generateIdToken", "Bearer federated") => {
                 let audience = serde_json::from_str::<Value>(body).unwrap()["audience"].take();
-                HttpResponse::Ok().json(json!({"token": format!("for-{}", audience.as_str().unwrap())}))
+                HttpResponse::Ok()
+                    .json(json!({"token": format!("for-{}", audience.as_str().unwrap())}))
             }
             ("/computeMetadata/v1/instance/service-accounts/default/identity", "") => {
-                HttpResponse::Ok().body(format!("{} {}", header("metadata-flavor"), request.query_string()))
+                HttpResponse::Ok().body(format!(
+                    "{} {}",
+                    header("metadata-flavor"),
+                    request.query_string()
+                ))
             }
             _ => HttpResponse::Forbidden().finish(),
         }
@@ -244,10 +422,21 @@ async fn id_token_is_from_a_key_a_workload_or_the_machine() {
     });
     fs::write(&workload, account.to_string()).unwrap();
     for file in [key, workload] {
-        let options = format!("url: '{url}/alerts?a=b', google_id_token: {{credentials_file: {}}}", file.display());
-        testing::store(&*testing::archive("webhook", &options), [1]).await.unwrap();
+        let options = format!(
+            "url: '{url}/alerts?a=b', google_id_token: {{credentials_file: {}}}",
+            file.display()
+        );
+        testing::store(&*testing::archive("webhook", &options), [1])
+            .await
+            .unwrap();
     }
-    let machine = TokenSource::new(environment(&[("GCE_METADATA_HOST", url.trim_start_matches("http://"))]), None);
+    let machine = TokenSource::new(
+        environment(&[("GCE_METADATA_HOST", url.trim_start_matches("http://"))]),
+        None,
+    );
     let tokens = super::IdTokenSource::new(machine.unwrap(), "https://a".to_owned());
-    assert_eq!(tokens.get().await.unwrap(), "Google audience=https%3A%2F%2Fa");
+    assert_eq!(
+        tokens.get().await.unwrap(),
+        "Google audience=https%3A%2F%2Fa"
+    );
 }

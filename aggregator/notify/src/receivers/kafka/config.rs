@@ -75,7 +75,11 @@ impl ReceiverConfig for KafkaConfig {
     const MODES: &'static [Mode] = &[Mode::Archive];
     type Shared = BrokerOptions;
 
-    fn build(mut self, options: BrokerOptions, _: &Context<'_>) -> Result<BuiltReceiver, OptionError> {
+    fn build(
+        mut self,
+        options: BrokerOptions,
+        _: &Context<'_>,
+    ) -> Result<BuiltReceiver, OptionError> {
         let key = self.key.as_deref().unwrap_or("{{ tiercel.alert_id }}");
         let key = Template::alert(key).map_err(|reason| OptionError { key: "key", reason })?;
         let brokers = options.brokers("brokers", &self.brokers)?;
@@ -96,18 +100,40 @@ impl ReceiverConfig for KafkaConfig {
 impl KafkaConfig {
     fn login(&mut self, brokers: &Brokers) -> Result<Login, OptionError> {
         use SaslMechanism::{AwsMskIam, OAuthBearer, Plain, ScramSha256, ScramSha512};
-        let requires = |key, what: &str| Err(OptionError { key, reason: format!("requires {what}") });
-        let bearer_kvs: Vec<_> = std::mem::take(&mut self.sasl_extensions).into_iter().collect();
+        let requires = |key, what: &str| {
+            Err(OptionError {
+                key,
+                reason: format!("requires {what}"),
+            })
+        };
+        let bearer_kvs: Vec<_> = std::mem::take(&mut self.sasl_extensions)
+            .into_iter()
+            .collect();
         if !bearer_kvs.is_empty() && self.oauth2.is_none() {
             return requires("sasl_extensions", "`oauth2`");
         }
-        let token = |callback| Login::Token(OauthBearerCredentials { callback, authz_id: None, bearer_kvs });
-        match (self.sasl_mechanism, brokers.has_login(), self.oauth2.take(), self.aws.take()) {
-            (None, _, None, None) | (Some(Plain), true, None, None) => Ok(Login::Password(SaslConfig::Plain)),
+        let token = |callback| {
+            Login::Token(OauthBearerCredentials {
+                callback,
+                authz_id: None,
+                bearer_kvs,
+            })
+        };
+        match (
+            self.sasl_mechanism,
+            brokers.has_login(),
+            self.oauth2.take(),
+            self.aws.take(),
+        ) {
+            (None, _, None, None) | (Some(Plain), true, None, None) => {
+                Ok(Login::Password(SaslConfig::Plain))
+            }
             (Some(ScramSha256), true, None, None) => Ok(Login::Password(SaslConfig::ScramSha256)),
             (Some(ScramSha512), true, None, None) => Ok(Login::Password(SaslConfig::ScramSha512)),
             (Some(OAuthBearer), false, Some(oauth), None) => {
-                Ok(token(callback(oauth.source()?, |source| Box::pin(source.get()))))
+                Ok(token(callback(oauth.source()?, |source| {
+                    Box::pin(source.get())
+                })))
             }
             (Some(AwsMskIam), false, None, aws) => {
                 let source = aws.unwrap_or_default().source(&brokers.addresses[0].host)?;
@@ -115,11 +141,15 @@ impl KafkaConfig {
             }
             (None, _, Some(_), _) => requires("oauth2", "`sasl_mechanism: OAUTHBEARER`"),
             (None, _, None, Some(_)) => requires("aws", "`sasl_mechanism: AWS_MSK_IAM`"),
-            (Some(OAuthBearer), ..) => requires("sasl_mechanism", "`oauth2`, and neither `username` nor `aws`"),
+            (Some(OAuthBearer), ..) => requires(
+                "sasl_mechanism",
+                "`oauth2`, and neither `username` nor `aws`",
+            ),
             (Some(AwsMskIam), ..) => requires("sasl_mechanism", "neither `username` nor `oauth2`"),
-            (Some(Plain | ScramSha256 | ScramSha512), ..) => {
-                requires("sasl_mechanism", "`username`, and neither `oauth2` nor `aws`")
-            }
+            (Some(Plain | ScramSha256 | ScramSha512), ..) => requires(
+                "sasl_mechanism",
+                "`username`, and neither `oauth2` nor `aws`",
+            ),
         }
     }
 }
@@ -131,6 +161,10 @@ fn callback<S: Send + Sync + 'static>(
     let source = Arc::new(source);
     Arc::new(move || {
         let source = source.clone();
-        Box::pin(async move { get(&source).await.map_err(|error| format!("{error:#}").into()) })
+        Box::pin(async move {
+            get(&source)
+                .await
+                .map_err(|error| format!("{error:#}").into())
+        })
     })
 }

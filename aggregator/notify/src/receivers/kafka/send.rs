@@ -51,15 +51,27 @@ impl Broker for Kafka {
     }
 
     async fn connect(&self) -> anyhow::Result<Producer> {
-        let addresses = self.brokers.addresses.iter().map(ToString::to_string).collect();
+        let addresses = self
+            .brokers
+            .addresses
+            .iter()
+            .map(ToString::to_string)
+            .collect();
         // Without retries of its own, the client reports the cause at once. Pending alerts are retried anyway.
-        let backoff = BackoffConfig { deadline: Some(Duration::ZERO), ..BackoffConfig::default() };
-        let mut builder = ClientBuilder::new(addresses).client_id("tiercel").backoff_config(backoff);
+        let backoff = BackoffConfig {
+            deadline: Some(Duration::ZERO),
+            ..BackoffConfig::default()
+        };
+        let mut builder = ClientBuilder::new(addresses)
+            .client_id("tiercel")
+            .backoff_config(backoff);
         if let Some(tls) = &self.brokers.tls {
             builder = builder.tls_config(tls.clone());
         }
         match (&self.login, self.brokers.credentials()?) {
-            (Login::Token(token), _) => builder = builder.sasl_config(SaslConfig::Oauthbearer(token.clone())),
+            (Login::Token(token), _) => {
+                builder = builder.sasl_config(SaslConfig::Oauthbearer(token.clone()))
+            }
             (Login::Password(mechanism), Some((username, password))) => {
                 builder = builder.sasl_config(mechanism(Credentials::new(username, password)));
             }
@@ -68,16 +80,25 @@ impl Broker for Kafka {
         let client = builder.build().await?;
         let mut topics = client.list_topics().await?.into_iter();
         let topic = topics.find(|topic| topic.name == self.topic && !topic.partitions.is_empty());
-        let topic = topic.with_context(|| format!("topic `{}` does not exist, or access is denied", self.topic))?;
+        let topic = topic.with_context(|| {
+            format!("topic `{}` does not exist, or access is denied", self.topic)
+        })?;
         let partitions = topic.partitions.into_iter();
-        let partitions =
-            partitions.map(|partition| client.partition_client(&*self.topic, partition, UnknownTopicHandling::Error));
-        Ok(Producer { partitions: try_join_all(partitions).await?, previous: None })
+        let partitions = partitions.map(|partition| {
+            client.partition_client(&*self.topic, partition, UnknownTopicHandling::Error)
+        });
+        Ok(Producer {
+            partitions: try_join_all(partitions).await?,
+            previous: None,
+        })
     }
 
     async fn publish(
         &self,
-        Producer { partitions, previous }: &mut Producer,
+        Producer {
+            partitions,
+            previous,
+        }: &mut Producer,
         messages: Vec<Message>,
     ) -> anyhow::Result<Vec<RejectedAlert>> {
         // A batch is repeated by a new leader, after an error, which closes the connections, or if its cursor was not committed.
@@ -91,25 +112,43 @@ impl Broker for Kafka {
             batches[partition].push(message);
         }
         if may_be_repeated {
-            join_all(partitions.iter().zip(&mut batches).map(|(partition, batch)| remove_stored(partition, batch)))
-                .await;
+            join_all(
+                partitions
+                    .iter()
+                    .zip(&mut batches)
+                    .map(|(partition, batch)| remove_stored(partition, batch)),
+            )
+            .await;
         }
-        let batches = partitions.iter().zip(&batches).map(|(partition, batch)| self.produce(partition, batch));
+        let batches = partitions
+            .iter()
+            .zip(&batches)
+            .map(|(partition, batch)| self.produce(partition, batch));
         Ok(try_join_all(batches).await?.concat())
     }
 }
 
 impl Kafka {
-    async fn produce(&self, partition: &PartitionClient, messages: &[Message]) -> Result<Vec<RejectedAlert>, Error> {
+    async fn produce(
+        &self,
+        partition: &PartitionClient,
+        messages: &[Message],
+    ) -> Result<Vec<RejectedAlert>, Error> {
         let mut rejected = Vec::new();
         // A batch that is too large is halved. The next batch is the last one here.
         let mut batches = vec![messages];
         while let Some(batch) = batches.pop() {
             let bytes: usize = batch.iter().map(|message| message.document.len()).sum();
             if batch.len() < 2 || bytes <= BATCH_BYTES_MAX {
-                match partition.produce(batch.iter().map(record).collect(), self.compression).await {
+                match partition
+                    .produce(batch.iter().map(record).collect(), self.compression)
+                    .await
+                {
                     Ok(_) => continue,
-                    Err(Error::ServerError { protocol_error: ProtocolError::MessageTooLarge, .. }) => {}
+                    Err(Error::ServerError {
+                        protocol_error: ProtocolError::MessageTooLarge,
+                        ..
+                    }) => {}
                     Err(error) => return Err(error),
                 }
             }
@@ -139,10 +178,14 @@ async fn remove_stored(partition: &PartitionClient, messages: &mut Vec<Message>)
 
 async fn last_values(partition: &PartitionClient, count: usize) -> Result<HashSet<Vec<u8>>, Error> {
     let end = partition.get_offset(OffsetAt::Latest).await?;
-    let mut offset = end.saturating_sub_unsigned(count as u64).max(partition.get_offset(OffsetAt::Earliest).await?);
+    let mut offset = end
+        .saturating_sub_unsigned(count as u64)
+        .max(partition.get_offset(OffsetAt::Earliest).await?);
     let mut values = HashSet::new();
     while offset < end {
-        let (records, _) = partition.fetch_records(offset, 1..FETCH_BYTES_MAX, FETCH_WAIT_MS).await?;
+        let (records, _) = partition
+            .fetch_records(offset, 1..FETCH_BYTES_MAX, FETCH_WAIT_MS)
+            .await?;
         offset = records.last().map_or(end, |last| last.offset + 1);
         values.extend(records.into_iter().filter_map(|it| it.record.value));
     }
@@ -150,7 +193,9 @@ async fn last_values(partition: &PartitionClient, count: usize) -> Result<HashSe
 }
 
 fn record(message: &Message) -> Record {
-    let received_at = i64::try_from(message.received_at.0).ok().and_then(DateTime::from_timestamp_millis);
+    let received_at = i64::try_from(message.received_at.0)
+        .ok()
+        .and_then(DateTime::from_timestamp_millis);
     Record {
         key: Some(message.subject.clone().into_bytes()),
         value: Some(message.document.clone().into_bytes()),

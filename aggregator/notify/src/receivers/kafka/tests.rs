@@ -12,28 +12,51 @@ use crate::testing::{Server, archive, certify, command, free_port, store};
 const PARTITIONS: i32 = 2;
 
 fn start(port: u16, advertised: u16) -> Option<Server> {
-    if !command("python3").args(["-c", "import confluent_kafka"]).output().is_ok_and(|output| output.status.success()) {
+    if !command("python3")
+        .args(["-c", "import confluent_kafka"])
+        .output()
+        .is_ok_and(|output| output.status.success())
+    {
         tiercel_skip::skip("confluent-kafka is not installed; `dev/setup.sh test` installs it");
         return None;
     }
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../../dev/kafka.py");
-    Server::start("python3", [script, &port.to_string(), &PARTITIONS.to_string(), &advertised.to_string()], port)
+    Server::start(
+        "python3",
+        [
+            script,
+            &port.to_string(),
+            &PARTITIONS.to_string(),
+            &advertised.to_string(),
+        ],
+        port,
+    )
 }
 
 /// Returns how often each key is in each partition.
 async fn stored(port: u16) -> BTreeMap<(String, i32), usize> {
-    let client = ClientBuilder::new(vec![format!("127.0.0.1:{port}")]).build().await.unwrap();
+    let client = ClientBuilder::new(vec![format!("127.0.0.1:{port}")])
+        .build()
+        .await
+        .unwrap();
     let mut stored = BTreeMap::new();
     for partition in 0..PARTITIONS {
-        let client = client.partition_client("falco", partition, UnknownTopicHandling::Error).await.unwrap();
+        let client = client
+            .partition_client("falco", partition, UnknownTopicHandling::Error)
+            .await
+            .unwrap();
         let mut offset = 0;
         loop {
-            let (records, _) = client.fetch_records(offset, 1..1_000_000, 100).await.unwrap();
+            let (records, _) = client
+                .fetch_records(offset, 1..1_000_000, 100)
+                .await
+                .unwrap();
             let Some(last) = records.last() else { break };
             offset = last.offset + 1;
             for record in records {
                 let key = String::from_utf8(record.record.key.unwrap()).unwrap();
-                let document: serde_json::Value = serde_json::from_slice(&record.record.value.unwrap()).unwrap();
+                let document: serde_json::Value =
+                    serde_json::from_slice(&record.record.value.unwrap()).unwrap();
                 assert_eq!(document["tiercel"]["alert_id"], *key);
                 *stored.entry((key, partition)).or_default() += 1;
             }
@@ -47,12 +70,23 @@ async fn stored(port: u16) -> BTreeMap<(String, i32), usize> {
 async fn repeated_alerts_are_produced_once_with_server() {
     let port = free_port();
     let address = format!("127.0.0.1:{port}");
-    let Some(server) = start(port, port) else { return };
-    let error = store(&*archive("kafka", &format!("brokers: ['{address}'], topic: other")), [1]).await.unwrap_err();
+    let Some(server) = start(port, port) else {
+        return;
+    };
+    let error = store(
+        &*archive("kafka", &format!("brokers: ['{address}'], topic: other")),
+        [1],
+    )
+    .await
+    .unwrap_err();
     assert!(error.contains("topic `other` does not exist"), "{error}");
 
-    let [archive, of_next_leader] =
-        [(); 2].map(|()| archive("kafka", &format!("brokers: ['{address}'], compression: gzip")));
+    let [archive, of_next_leader] = [(); 2].map(|()| {
+        archive(
+            "kafka",
+            &format!("brokers: ['{address}'], compression: gzip"),
+        )
+    });
     // More than one request for each partition.
     for _ in 0..2 {
         store(&*archive, 1..=3_000).await.unwrap();
@@ -76,16 +110,23 @@ async fn connections_to_all_brokers_use_tls_with_server() {
     let directory = tempfile::tempdir().unwrap();
     certify(directory.path());
     let (port, tls_port) = (free_port(), free_port());
-    let Some(_server) = start(port, tls_port) else { return };
+    let Some(_server) = start(port, tls_port) else {
+        return;
+    };
     let directory = directory.path().display();
     let options = format!(
         "--ssl --ssl-cert {directory}/server.crt --ssl-key {directory}/server.key --listen 127.0.0.1 {tls_port} --keep-open"
     );
     let relay = ["--sh-exec".to_owned(), format!("ncat 127.0.0.1 {port}")];
-    let Some(_relay) = Server::start("ncat", options.split(' ').map(str::to_owned).chain(relay), tls_port) else {
+    let Some(_relay) = Server::start(
+        "ncat",
+        options.split(' ').map(str::to_owned).chain(relay),
+        tls_port,
+    ) else {
         return;
     };
-    let options = format!("brokers: ['localhost:{tls_port}'], tls: true, ca_file: {directory}/server.crt");
+    let options =
+        format!("brokers: ['localhost:{tls_port}'], tls: true, ca_file: {directory}/server.crt");
     store(&*archive("kafka", &options), [1]).await.unwrap();
 }
 
@@ -94,7 +135,9 @@ async fn reject_login(listener: TcpListener) -> Vec<u8> {
     let (mut client, _) = listener.accept().await.unwrap();
     let responses: [&[u8]; 3] = [
         // ApiVersions: version 1 of SaslHandshake (17) and version 0 of SaslAuthenticate (36).
-        &[0, 0, 3, 0, 17, 0, 1, 0, 1, 0, 0, 36, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0],
+        &[
+            0, 0, 3, 0, 17, 0, 1, 0, 1, 0, 0, 36, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0,
+        ],
         // SaslHandshake: two mechanisms.
         b"\0\0\0\0\0\x02\0\x0dSCRAM-SHA-512\0\x0bOAUTHBEARER",
         // SaslAuthenticate: SASL_AUTHENTICATION_FAILED.
@@ -105,8 +148,13 @@ async fn reject_login(listener: TcpListener) -> Vec<u8> {
         request = vec![0; client.read_u32().await.unwrap() as usize];
         client.read_exact(&mut request).await.unwrap();
         let correlation_id = &request[4..8];
-        let length = u32::try_from(correlation_id.len() + response.len()).unwrap().to_be_bytes();
-        client.write_all(&[&length, correlation_id, response].concat()).await.unwrap();
+        let length = u32::try_from(correlation_id.len() + response.len())
+            .unwrap()
+            .to_be_bytes();
+        client
+            .write_all(&[&length, correlation_id, response].concat())
+            .await
+            .unwrap();
     }
     request
 }
@@ -132,8 +180,15 @@ async fn token_is_sent_as_in_rfc_7628() {
     let directory = tempfile::tempdir().unwrap();
     let oauth = crate::testing::serve_oauth(directory.path());
     let credentials = directory.path().join("credentials");
-    std::fs::write(&credentials, "[default]\naws_access_key_id = id\naws_secret_access_key = key\n").unwrap();
-    let aws = format!("AWS_MSK_IAM, aws: {{region: eu-west-3, credentials_file: {}}}", credentials.display());
+    std::fs::write(
+        &credentials,
+        "[default]\naws_access_key_id = id\naws_secret_access_key = key\n",
+    )
+    .unwrap();
+    let aws = format!(
+        "AWS_MSK_IAM, aws: {{region: eu-west-3, credentials_file: {}}}",
+        credentials.display()
+    );
     let oauth = format!("OAUTHBEARER, oauth2: {oauth}, sasl_extensions: {{logicalCluster: a}}");
     // The second token is a URL in Base64.
     let expected = [
@@ -142,7 +197,10 @@ async fn token_is_sent_as_in_rfc_7628() {
     ];
     for (options, expected) in [oauth, aws].into_iter().zip(expected) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let options = format!("brokers: ['{}'], sasl_mechanism: {options}", listener.local_addr().unwrap());
+        let options = format!(
+            "brokers: ['{}'], sasl_mechanism: {options}",
+            listener.local_addr().unwrap()
+        );
         let login = tokio::spawn(reject_login(listener));
         let error = store(&*archive("kafka", &options), [1]).await.unwrap_err();
         assert!(error.contains("SaslAuthenticationFailed"), "{error}");

@@ -50,14 +50,24 @@ impl Broker for Mqtt {
             options.set_credentials(username, password);
         }
         if let Some(tls) = &self.brokers.tls {
-            options.set_transport(Transport::tls_with_config(TlsConfiguration::Rustls(tls.clone())));
+            options.set_transport(Transport::tls_with_config(TlsConfiguration::Rustls(
+                tls.clone(),
+            )));
         }
         let (client, mut events) = AsyncClient::new(options, UNACKED_MAX);
         loop {
             if let Event::Incoming(Packet::ConnAck(ack)) = events.poll().await? {
-                let limit = ack.properties.and_then(|properties| properties.max_packet_size);
-                let packet_bytes_max = limit.and_then(|limit| limit.try_into().ok()).unwrap_or(usize::MAX);
-                return Ok(MqttConnection { client, events, packet_bytes_max });
+                let limit = ack
+                    .properties
+                    .and_then(|properties| properties.max_packet_size);
+                let packet_bytes_max = limit
+                    .and_then(|limit| limit.try_into().ok())
+                    .unwrap_or(usize::MAX);
+                return Ok(MqttConnection {
+                    client,
+                    events,
+                    packet_bytes_max,
+                });
             }
         }
     }
@@ -67,22 +77,40 @@ impl Broker for Mqtt {
         connection: &mut MqttConnection,
         messages: Vec<Message>,
     ) -> anyhow::Result<Vec<RejectedAlert>> {
-        let MqttConnection { client, events, packet_bytes_max } = connection;
-        let is_accepted = |message: &Message| message.document.len() + OVERHEAD_BYTES <= *packet_bytes_max;
+        let MqttConnection {
+            client,
+            events,
+            packet_bytes_max,
+        } = connection;
+        let is_accepted =
+            |message: &Message| message.document.len() + OVERHEAD_BYTES <= *packet_bytes_max;
         let (messages, rejected): (Vec<_>, Vec<_>) = messages.into_iter().partition(is_accepted);
         for batch in messages.chunks(UNACKED_MAX) {
             for message in batch {
-                client.try_publish(&*message.subject, QoS::AtLeastOnce, false, message.document.clone())?;
+                client.try_publish(
+                    &*message.subject,
+                    QoS::AtLeastOnce,
+                    false,
+                    message.document.clone(),
+                )?;
             }
             let mut acked = 0;
             while acked < batch.len() {
-                let Event::Incoming(Packet::PubAck(ack)) = events.poll().await? else { continue };
-                if !matches!(ack.reason, PubAckReason::Success | PubAckReason::NoMatchingSubscribers) {
+                let Event::Incoming(Packet::PubAck(ack)) = events.poll().await? else {
+                    continue;
+                };
+                if !matches!(
+                    ack.reason,
+                    PubAckReason::Success | PubAckReason::NoMatchingSubscribers
+                ) {
                     bail!("the broker rejected a message: {:?}", ack.reason);
                 }
                 acked += 1;
             }
         }
-        Ok(rejected.iter().map(|message| message.rejected("larger than the broker accepts")).collect())
+        Ok(rejected
+            .iter()
+            .map(|message| message.rejected("larger than the broker accepts"))
+            .collect())
     }
 }

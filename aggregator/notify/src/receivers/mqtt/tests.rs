@@ -28,12 +28,18 @@ fn start(directory: &Path, port: u16) -> Option<Server> {
 async fn subscribe(directory: &Path, port: u16) -> (AsyncClient, EventLoop) {
     let mut options = MqttOptions::new("subscriber", "localhost", port);
     options.set_credentials("tiercel", "right");
-    let tls = TlsOptions { ca_file: Some(directory.join("server.crt")), ..TlsOptions::default() };
+    let tls = TlsOptions {
+        ca_file: Some(directory.join("server.crt")),
+        ..TlsOptions::default()
+    };
     let tls = TlsConfiguration::Rustls(Arc::new(tls.client_config().unwrap()));
     options.set_transport(Transport::tls_with_config(tls));
     let (client, mut events) = AsyncClient::new(options, 10);
     client.try_subscribe("falco/#", QoS::AtLeastOnce).unwrap();
-    while !matches!(events.poll().await.unwrap(), Event::Incoming(Packet::SubAck(_))) {}
+    while !matches!(
+        events.poll().await.unwrap(),
+        Event::Incoming(Packet::SubAck(_))
+    ) {}
     (client, events)
 }
 
@@ -48,7 +54,9 @@ async fn receive(events: &mut EventLoop, count: usize) {
             }
         }
     };
-    tokio::time::timeout(Duration::from_secs(30), receive).await.unwrap();
+    tokio::time::timeout(Duration::from_secs(30), receive)
+        .await
+        .unwrap();
 }
 
 /// Tests `mqtt` against a real server (Mosquitto).
@@ -58,8 +66,16 @@ async fn alerts_are_acked_by_the_broker_with_server() {
     let (directory, port) = (directory.path(), free_port());
     certify(directory);
     let users = directory.join("users");
-    drop(Command::new("mosquitto_passwd").args(["-b", "-c"]).arg(&users).args(["tiercel", "right"]).status());
-    let Some(server) = start(directory, port) else { return };
+    drop(
+        Command::new("mosquitto_passwd")
+            .args(["-b", "-c"])
+            .arg(&users)
+            .args(["tiercel", "right"])
+            .status(),
+    );
+    let Some(server) = start(directory, port) else {
+        return;
+    };
     let password_file = directory.join("password");
     std::fs::write(&password_file, "wrong\n").unwrap();
     let options = format!(

@@ -29,16 +29,24 @@ pub(crate) struct NatsConfig {
 
 impl ReceiverConfig for NatsConfig {
     const KIND: &'static str = "nats";
-    const EXAMPLE: &'static str =
-        "servers: [nats.example.org:4222]\ntls: true\ncredentials_file: /etc/tiercel/secrets/nats.creds";
+    const EXAMPLE: &'static str = "servers: [nats.example.org:4222]\ntls: true\ncredentials_file: /etc/tiercel/secrets/nats.creds";
     const MODES: &'static [Mode] = &[Mode::Archive];
     type Shared = BrokerOptions;
 
     fn build(self, options: BrokerOptions, _: &Context<'_>) -> Result<BuiltReceiver, OptionError> {
-        let subject = self.subject.as_deref().unwrap_or("falco.{{ priority }}.{{ rule }}");
-        let subject = Template::subject(subject).map_err(|reason| OptionError { key: "subject", reason })?;
+        let subject = self
+            .subject
+            .as_deref()
+            .unwrap_or("falco.{{ priority }}.{{ rule }}");
+        let subject = Template::subject(subject).map_err(|reason| OptionError {
+            key: "subject",
+            reason,
+        })?;
         if let Some(path) = &self.credentials_file {
-            read_secret(path).map_err(|reason| OptionError { key: "credentials_file", reason })?;
+            read_secret(path).map_err(|reason| OptionError {
+                key: "credentials_file",
+                reason,
+            })?;
         }
         let nats = Nats {
             brokers: options.brokers("servers", &self.servers)?,

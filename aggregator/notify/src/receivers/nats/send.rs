@@ -27,21 +27,37 @@ impl Broker for Nats {
 
     async fn connect(&self) -> anyhow::Result<Client> {
         // After an error there is a new client; the task of the old one must not try to connect for ever.
-        let mut options = ConnectOptions::new().name("tiercel").max_reconnects(1_usize);
+        let mut options = ConnectOptions::new()
+            .name("tiercel")
+            .max_reconnects(1_usize);
         if let Some(tls) = &self.brokers.tls {
-            options = options.require_tls(true).tls_client_config(ClientConfig::clone(tls));
+            options = options
+                .require_tls(true)
+                .tls_client_config(ClientConfig::clone(tls));
         }
         if let Some((username, password)) = self.brokers.credentials()? {
             options = options.user_and_password(username, password);
         }
         if let Some(path) = &self.credentials_file {
-            options = options.credentials_file(path).await.context("failed to read credentials_file")?;
+            options = options
+                .credentials_file(path)
+                .await
+                .context("failed to read credentials_file")?;
         }
-        let servers: Vec<String> = self.brokers.addresses.iter().map(ToString::to_string).collect();
+        let servers: Vec<String> = self
+            .brokers
+            .addresses
+            .iter()
+            .map(ToString::to_string)
+            .collect();
         Ok(options.connect(servers).await?)
     }
 
-    async fn publish(&self, client: &mut Client, messages: Vec<Message>) -> anyhow::Result<Vec<RejectedAlert>> {
+    async fn publish(
+        &self,
+        client: &mut Client,
+        messages: Vec<Message>,
+    ) -> anyhow::Result<Vec<RejectedAlert>> {
         let mut rejected = Vec::new();
         let jetstream = jetstream::new(client.clone());
         let mut acks = Vec::new();
@@ -49,7 +65,10 @@ impl Broker for Nats {
             let publish = PublishMessage::build().message_id(&message.alert_id);
             let publish = publish.payload(message.document.clone().into());
             if self.has_jetstream {
-                match jetstream.send_publish(message.subject.clone(), publish).await {
+                match jetstream
+                    .send_publish(message.subject.clone(), publish)
+                    .await
+                {
                     Ok(ack) => acks.push((message.subject, ack)),
                     Err(error) if error.kind() == PublishErrorKind::MaxPayloadExceeded => {
                         rejected.push(message.rejected(error));
@@ -59,7 +78,10 @@ impl Broker for Nats {
             } else {
                 let publish = publish.outbound_message(message.subject.clone());
                 let headers = publish.headers.unwrap_or_default();
-                match client.publish_with_headers(publish.subject, headers, publish.payload).await {
+                match client
+                    .publish_with_headers(publish.subject, headers, publish.payload)
+                    .await
+                {
                     Ok(()) => {}
                     Err(error) if error.kind() == client::PublishErrorKind::MaxPayloadExceeded => {
                         rejected.push(message.rejected(error));

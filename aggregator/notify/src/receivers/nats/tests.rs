@@ -22,7 +22,9 @@ async fn each_alert_is_stored_once_despite_failures_with_server() {
     let directory = tempfile::tempdir().unwrap();
     let (directory, port) = (directory.path(), free_port());
     certify(directory);
-    let Some(server) = start(directory, port) else { return };
+    let Some(server) = start(directory, port) else {
+        return;
+    };
     let (ca_file, password_file) = (directory.join("server.crt"), directory.join("password"));
     std::fs::write(&password_file, "wrong\n").unwrap();
     let options = format!(
@@ -38,11 +40,16 @@ async fn each_alert_is_stored_once_despite_failures_with_server() {
     let error = store(&*archive, [1]).await.unwrap_err();
     assert!(error.contains("no stream found"), "{error}");
 
-    let client = ConnectOptions::new().add_root_certificates(ca_file).require_tls(true);
+    let client = ConnectOptions::new()
+        .add_root_certificates(ca_file)
+        .require_tls(true);
     let client = client.user_and_password("tiercel".to_owned(), "right".to_owned());
     let client = client.connect(format!("localhost:{port}")).await.unwrap();
-    let config =
-        stream::Config { name: "falco".to_owned(), subjects: vec!["falco.>".to_owned()], ..Default::default() };
+    let config = stream::Config {
+        name: "falco".to_owned(),
+        subjects: vec!["falco.>".to_owned()],
+        ..Default::default()
+    };
     let mut stream = jetstream::new(client).create_stream(config).await.unwrap();
     for _ in 0..2 {
         store(&*archive, 1..=1_000).await.unwrap();

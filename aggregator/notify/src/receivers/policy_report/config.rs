@@ -25,18 +25,29 @@ pub(crate) struct PolicyReportConfig {
 
 impl ReceiverConfig for PolicyReportConfig {
     const KIND: &'static str = "policy_report";
-    const EXAMPLE: &'static str =
-        "url: https://kubernetes.example.org:6443\nbearer_token_file: /etc/tiercel/secrets/kubernetes-token";
+    const EXAMPLE: &'static str = "url: https://kubernetes.example.org:6443\nbearer_token_file: /etc/tiercel/secrets/kubernetes-token";
     const MODES: &'static [Mode] = &[Mode::Archive];
     type Shared = HttpOptions;
 
-    fn build(self, mut http: HttpOptions, context: &Context<'_>) -> Result<BuiltReceiver, OptionError> {
+    fn build(
+        self,
+        mut http: HttpOptions,
+        context: &Context<'_>,
+    ) -> Result<BuiltReceiver, OptionError> {
         if http.url.is_none() && http.url_file.is_none() {
             http.url = Some("https://kubernetes.default.svc".to_owned());
-            http.ca_file.get_or_insert_with(|| Path::new(SERVICE_ACCOUNT).join("ca.crt"));
-            http.bearer_token_file.get_or_insert_with(|| Path::new(SERVICE_ACCOUNT).join("token"));
+            http.ca_file
+                .get_or_insert_with(|| Path::new(SERVICE_ACCOUNT).join("ca.crt"));
+            http.bearer_token_file
+                .get_or_insert_with(|| Path::new(SERVICE_ACCOUNT).join("token"));
         }
         let results_max = self.max_results.map_or(1_000, NonZeroUsize::get);
-        Ok(BatchReceiver::build(Reports { client: http.client(&["content-type"])?, results_max }, context.mode))
+        Ok(BatchReceiver::build(
+            Reports {
+                client: http.client(&["content-type"])?,
+                results_max,
+            },
+            context.mode,
+        ))
     }
 }

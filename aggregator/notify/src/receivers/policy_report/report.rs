@@ -20,14 +20,23 @@ const FINGERPRINT: &str = "tiercel.fingerprint";
 /// Returns the namespace of an alert, if it is a valid name.
 pub(super) fn namespace(alert: &Alert) -> Option<String> {
     let name = text(alert, "k8s.ns.name").or_else(|| text(alert, "ka.target.namespace"))?;
-    let is_valid = |part: &str| part.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit());
-    let is_label = name.len() <= 63 && !name.starts_with('-') && !name.ends_with('-') && name.split('-').all(is_valid);
+    let is_valid = |part: &str| {
+        part.bytes()
+            .all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit())
+    };
+    let is_label = name.len() <= 63
+        && !name.starts_with('-')
+        && !name.ends_with('-')
+        && name.split('-').all(is_valid);
     is_label.then_some(name)
 }
 
 /// Adds the results of alerts to a report, and counts all results again.
 pub(super) fn add(report: &mut Value, items: &[&Item], results_max: usize) {
-    let mut results = report["results"].as_array_mut().map(std::mem::take).unwrap_or_default();
+    let mut results = report["results"]
+        .as_array_mut()
+        .map(std::mem::take)
+        .unwrap_or_default();
     for item in items {
         results.retain(|result| result["properties"][FINGERPRINT] != item.key);
         results.push(result(item));
@@ -36,12 +45,26 @@ pub(super) fn add(report: &mut Value, items: &[&Item], results_max: usize) {
     let kept = results.iter().rev().take(results_max).take_while(|result| {
         // The API server stores these characters as `\u003c`.
         let text = result.to_string();
-        bytes += text.len() + 5 * text.matches(['<', '>', '&', '\u{2028}', '\u{2029}']).count();
+        bytes += text.len()
+            + 5 * text
+                .matches(['<', '>', '&', '\u{2028}', '\u{2029}'])
+                .count();
         bytes <= RESULTS_BYTES_MAX
     });
     results.drain(..results.len() - kept.count());
-    let count = |name| (name, results.iter().filter(|result| result["result"] == name).count());
-    report["summary"] = ["pass", "fail", "warn", "error", "skip"].into_iter().map(count).collect();
+    let count = |name| {
+        (
+            name,
+            results
+                .iter()
+                .filter(|result| result["result"] == name)
+                .count(),
+        )
+    };
+    report["summary"] = ["pass", "fail", "warn", "error", "skip"]
+        .into_iter()
+        .map(count)
+        .collect();
     report["results"] = results.into();
 }
 
@@ -54,7 +77,8 @@ fn result(item: &Item) -> Value {
         Priority::Error => ("fail", "high"),
         Priority::Critical | Priority::Alert | Priority::Emergency => ("fail", "critical"),
     };
-    let property = |name: &str| Some((shorten(name, PROPERTY_CHARS_MAX), text(alert, name)?.into()));
+    let property =
+        |name: &str| Some((shorten(name, PROPERTY_CHARS_MAX), text(alert, name)?.into()));
     let fields = alert.fields.iter().filter_map(|(name, _)| property(name));
     let mut properties: Map<String, Value> = fields.take(PROPERTIES_MAX).collect();
     properties.insert("hostname".to_owned(), (*alert.hostname).into());
@@ -77,5 +101,9 @@ fn result(item: &Item) -> Value {
 }
 
 fn text(alert: &Alert, field: &str) -> Option<String> {
-    Some(shorten(&alert.field(field)?.texts().join(","), PROPERTY_CHARS_MAX)).filter(|text| !text.is_empty())
+    Some(shorten(
+        &alert.field(field)?.texts().join(","),
+        PROPERTY_CHARS_MAX,
+    ))
+    .filter(|text| !text.is_empty())
 }

@@ -28,31 +28,62 @@ impl Reports {
     /// Returns false if the namespace does not exist, is being deleted, or may have no further objects.
     async fn add(&self, namespace: Option<&str>, items: &[&Item]) -> Result<bool, DeliveryError> {
         let (kind, path, name) = match namespace {
-            Some(namespace) => ("PolicyReport", format!("namespaces/{namespace}/policyreports"), "falco-policy-report"),
-            None => ("ClusterPolicyReport", "clusterpolicyreports".to_owned(), "falco-cluster-policy-report"),
+            Some(namespace) => (
+                "PolicyReport",
+                format!("namespaces/{namespace}/policyreports"),
+                "falco-policy-report",
+            ),
+            None => (
+                "ClusterPolicyReport",
+                "clusterpolicyreports".to_owned(),
+                "falco-cluster-policy-report",
+            ),
         };
         let all = self.client.url_below(&format!("apis/{API_VERSION}/{path}"));
-        let own = self.client.url_below(&format!("apis/{API_VERSION}/{path}/{name}"));
+        let own = self
+            .client
+            .url_below(&format!("apis/{API_VERSION}/{path}/{name}"));
         let (mut report, request) = match self.client.send(self.client.get(own.clone())).await {
             Ok(response) => {
-                let report =
-                    serde_json::from_str(&read_text(response).await?).ok().filter(|it: &Value| it["kind"] == kind);
-                let nonsense = || DeliveryError::retryable(false, anyhow!("{} returned no {kind}", self.target()));
-                (report.ok_or_else(nonsense)?, self.client.request(Method::PUT, own))
+                let report = serde_json::from_str(&read_text(response).await?)
+                    .ok()
+                    .filter(|it: &Value| it["kind"] == kind);
+                let nonsense = || {
+                    DeliveryError::retryable(false, anyhow!("{} returned no {kind}", self.target()))
+                };
+                (
+                    report.ok_or_else(nonsense)?,
+                    self.client.request(Method::PUT, own),
+                )
             }
             Err(error) if is_missing(&error) => {
-                let metadata = json!({"name": name, "labels": {"app.kubernetes.io/managed-by": "tiercel"}});
-                (json!({"apiVersion": API_VERSION, "kind": kind, "metadata": metadata}), self.client.post_to(all))
+                let metadata =
+                    json!({"name": name, "labels": {"app.kubernetes.io/managed-by": "tiercel"}});
+                (
+                    json!({"apiVersion": API_VERSION, "kind": kind, "metadata": metadata}),
+                    self.client.post_to(all),
+                )
             }
             Err(error) => return Err(retryable(error)),
         };
         report::add(&mut report, items, self.results_max);
-        match self.client.send(request.header("content-type", "application/json").body(report.to_string())).await {
+        match self
+            .client
+            .send(
+                request
+                    .header("content-type", "application/json")
+                    .body(report.to_string()),
+            )
+            .await
+        {
             Ok(_) => Ok(true),
-            Err(error) if namespace.is_some() && (is_missing(&error) || is_closed(&error)) => Ok(false),
-            Err(error) if is_missing(&error) => {
-                Err(DeliveryError::retryable(false, anyhow!("{error}; install the CRDs of {API_VERSION}")))
+            Err(error) if namespace.is_some() && (is_missing(&error) || is_closed(&error)) => {
+                Ok(false)
             }
+            Err(error) if is_missing(&error) => Err(DeliveryError::retryable(
+                false,
+                anyhow!("{error}; install the CRDs of {API_VERSION}"),
+            )),
             // Also after a conflict with another writer.
             Err(error) => Err(retryable(error)),
         }
@@ -64,7 +95,9 @@ fn is_missing(error: &RequestError) -> bool {
 }
 
 fn is_closed(error: &RequestError) -> bool {
-    ["unable to create new content", "exceeded quota"].iter().any(|reason| error.to_string().contains(reason))
+    ["unable to create new content", "exceeded quota"]
+        .iter()
+        .any(|reason| error.to_string().contains(reason))
 }
 
 impl Service for Reports {
@@ -76,17 +109,31 @@ impl Service for Reports {
 
     /// Each write of a report is up to a megabyte in etcd.
     fn batching(&self) -> Batching {
-        Batching { interval: Duration::from_secs(10), ..Batching::default() }
+        Batching {
+            interval: Duration::from_secs(10),
+            ..Batching::default()
+        }
     }
 
-    fn send<'a>(&'a self, items: &'a [Item]) -> BoxFuture<'a, Result<Vec<ItemError>, DeliveryError>> {
+    fn send<'a>(
+        &'a self,
+        items: &'a [Item],
+    ) -> BoxFuture<'a, Result<Vec<ItemError>, DeliveryError>> {
         Box::pin(async {
             let started = Instant::now();
             let mut by_namespace: BTreeMap<Option<String>, Vec<usize>> = BTreeMap::new();
             for (index, item) in items.iter().enumerate() {
-                by_namespace.entry(report::namespace(&item.alert)).or_default().push(index);
+                by_namespace
+                    .entry(report::namespace(&item.alert))
+                    .or_default()
+                    .push(index);
             }
-            let at = |indexes: &[usize]| indexes.iter().map(|index| &items[*index]).collect::<Vec<_>>();
+            let at = |indexes: &[usize]| {
+                indexes
+                    .iter()
+                    .map(|index| &items[*index])
+                    .collect::<Vec<_>>()
+            };
             let mut others = by_namespace.remove(&None).unwrap_or_default();
             let mut deferred = Vec::new();
             for (namespace, indexes) in by_namespace {
@@ -102,7 +149,11 @@ impl Service for Reports {
             let reason = "the API server is too slow for the reports of so many namespaces";
             Ok(deferred
                 .into_iter()
-                .map(|index| ItemError { index, reason: reason.to_owned(), retryable: true })
+                .map(|index| ItemError {
+                    index,
+                    reason: reason.to_owned(),
+                    retryable: true,
+                })
                 .collect())
         })
     }

@@ -31,7 +31,10 @@ fn start(directory: &Path, port: u16) -> Option<[Server; 2]> {
          --tls-cert-file={path}/server.crt --tls-private-key-file={path}/server.key --service-account-issuer=test \
          --service-account-key-file={path}/server.crt --service-account-signing-key-file={path}/server.key"
     );
-    Some([Server::start("kube-apiserver", options.split(' '), port)?, etcd])
+    Some([
+        Server::start("kube-apiserver", options.split(' '), port)?,
+        etcd,
+    ])
 }
 
 /// The real definitions have a schema, and are not ours to copy.
@@ -44,9 +47,17 @@ fn definition(kind: &str, scope: &str) -> Value {
 }
 
 fn alert(sequence: u64, finding: u128, namespace: &str) -> ArchiveAlert {
-    let mut alert = ArchiveAlert { fingerprint: Fingerprint(finding), ..examples::archived(sequence) };
-    let fields = [("k8s.ns.name", namespace.to_owned()), ("k8s.pod.name", format!("pod-{sequence}"))];
-    Arc::make_mut(&mut alert.alert).fields = fields.map(|(name, it)| (name.into(), FieldValue::Text(it.into()))).into();
+    let mut alert = ArchiveAlert {
+        fingerprint: Fingerprint(finding),
+        ..examples::archived(sequence)
+    };
+    let fields = [
+        ("k8s.ns.name", namespace.to_owned()),
+        ("k8s.pod.name", format!("pod-{sequence}")),
+    ];
+    Arc::make_mut(&mut alert.alert).fields = fields
+        .map(|(name, it)| (name.into(), FieldValue::Text(it.into())))
+        .into();
     alert
 }
 
@@ -65,32 +76,69 @@ async fn eventually<T, E: std::fmt::Debug>(step: impl AsyncFn() -> Result<T, E>)
 #[tokio::test]
 async fn reports_keep_the_results_of_others_and_have_each_finding_once_with_server() {
     let (directory, port) = (tempfile::tempdir().unwrap(), free_port());
-    let Some(_servers) = start(directory.path(), port) else { return };
+    let Some(_servers) = start(directory.path(), port) else {
+        return;
+    };
     let [ca, token] = ["server.crt", "token"].map(|name| directory.path().join(name));
     let mut options = json!({"url": format!("https://localhost:{port}"), "ca_file": ca, "bearer_token_file": token, "timeout": "30s"});
-    let client = serde_json::from_value::<HttpOptions>(options.clone()).unwrap().client(&[]).unwrap();
+    let client = serde_json::from_value::<HttpOptions>(options.clone())
+        .unwrap()
+        .client(&[])
+        .unwrap();
     let call = async |method: Method, path: &str, body: Value| {
-        let request = || client.request(method.clone(), client.url_below(path)).json(&body);
-        eventually(async || client.send(request()).await).await.json::<Value>().await.unwrap()
+        let request = || {
+            client
+                .request(method.clone(), client.url_below(path))
+                .json(&body)
+        };
+        eventually(async || client.send(request()).await)
+            .await
+            .json::<Value>()
+            .await
+            .unwrap()
     };
     for name in ["shop", "deleted"] {
-        call(Method::POST, "api/v1/namespaces", json!({"metadata": {"name": name}})).await;
+        call(
+            Method::POST,
+            "api/v1/namespaces",
+            json!({"metadata": {"name": name}}),
+        )
+        .await;
     }
     call(Method::DELETE, "api/v1/namespaces/deleted", json!({})).await;
     options["max_results"] = 3.into();
-    let store = async |alerts: &[ArchiveAlert]| testing::archive_of("policy_report", &options).store(alerts).await;
+    let store = async |alerts: &[ArchiveAlert]| {
+        testing::archive_of("policy_report", &options)
+            .store(alerts)
+            .await
+    };
     let error = store(&[alert(1, 1, "shop")]).await.unwrap_err().to_string();
     assert!(error.contains("install the CRDs"), "{error}");
 
-    for (kind, scope) in [("PolicyReport", "Namespaced"), ("ClusterPolicyReport", "Cluster")] {
-        call(Method::POST, "apis/apiextensions.k8s.io/v1/customresourcedefinitions", definition(kind, scope)).await;
+    for (kind, scope) in [
+        ("PolicyReport", "Namespaced"),
+        ("ClusterPolicyReport", "Cluster"),
+    ] {
+        call(
+            Method::POST,
+            "apis/apiextensions.k8s.io/v1/customresourcedefinitions",
+            definition(kind, scope),
+        )
+        .await;
     }
     let reports = "apis/wgpolicyk8s.io/v1alpha2/namespaces/shop/policyreports";
     let results = json!([{"rule": "oldest", "result": "fail"}, {"rule": "of falcosidekick", "result": "fail"}]);
     let metadata = json!({"name": "falco-policy-report", "labels": {"team": "shop"}});
     let earlier = json!({"apiVersion": "wgpolicyk8s.io/v1alpha2", "kind": "PolicyReport", "metadata": metadata, "results": results});
     call(Method::POST, reports, earlier).await;
-    let alerts = [(1, 1, "shop"), (2, 2, "shop"), (3, 1, "shop"), (4, 4, "gone"), (5, 5, "deleted"), (6, 6, "../a")];
+    let alerts = [
+        (1, 1, "shop"),
+        (2, 2, "shop"),
+        (3, 1, "shop"),
+        (4, 4, "gone"),
+        (5, 5, "deleted"),
+        (6, 6, "../a"),
+    ];
     let alerts = alerts.map(|(sequence, finding, namespace)| alert(sequence, finding, namespace));
     for _ in 0..2 {
         assert_eq!(eventually(async || store(&alerts).await).await, []);
@@ -98,8 +146,18 @@ async fn reports_keep_the_results_of_others_and_have_each_finding_once_with_serv
     let mut text = String::new();
     for path in [reports, "apis/wgpolicyk8s.io/v1alpha2/clusterpolicyreports"] {
         let report = &call(Method::GET, path, json!({})).await["items"][0];
-        let name = |result: &Value| result["properties"].get("k8s.pod.name").unwrap_or(&result["rule"]).to_string();
-        let names: Vec<_> = report["results"].as_array().unwrap().iter().map(name).collect();
+        let name = |result: &Value| {
+            result["properties"]
+                .get("k8s.pod.name")
+                .unwrap_or(&result["rule"])
+                .to_string()
+        };
+        let names: Vec<_> = report["results"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .map(name)
+            .collect();
         text += &format!(
             "{} {} {}\n{}\n",
             report["metadata"]["labels"],
@@ -121,18 +179,26 @@ async fn reports_keep_the_results_of_others_and_have_each_finding_once_with_serv
         alert
     });
     assert_eq!(store(&large).await.unwrap(), []);
-    assert_eq!(call(Method::GET, reports, json!({})).await["items"][0]["summary"]["warn"], 3);
+    assert_eq!(
+        call(Method::GET, reports, json!({})).await["items"][0]["summary"]["warn"],
+        3
+    );
 }
 
 #[actix_web::test]
 async fn slow_server_gets_the_report_of_each_namespace_once() {
-    let (written, now) = (Arc::new(Mutex::new(Vec::new())), Arc::new(tokio::sync::Notify::new()));
+    let (written, now) = (
+        Arc::new(Mutex::new(Vec::new())),
+        Arc::new(tokio::sync::Notify::new()),
+    );
     let (keep, slow_down) = (written.clone(), now.clone());
     let url = testing::serve(0, move |request, _| {
         if request.method() == "GET" {
             return HttpResponse::NotFound().finish();
         }
-        keep.lock().unwrap().push(request.path().split('/').nth(5).unwrap().to_owned());
+        keep.lock()
+            .unwrap()
+            .push(request.path().split('/').nth(5).unwrap().to_owned());
         slow_down.notify_one();
         HttpResponse::Created().finish()
     });

@@ -39,10 +39,15 @@ impl ReceiverConfig for PostgresqlConfig {
 
     fn build(self, tls: TlsOptions, _: &Context<'_>) -> Result<BuiltReceiver, OptionError> {
         if let Some(path) = &self.password_file {
-            read_secret(path).map_err(|reason| OptionError { key: "password_file", reason })?;
+            read_secret(path).map_err(|reason| OptionError {
+                key: "password_file",
+                reason,
+            })?;
         }
         let table = self.table.as_deref().unwrap_or("falco_alerts");
-        let parts = table.split('.').map(|part| format!("\"{}\"", part.replace('"', "\"\"")));
+        let parts = table
+            .split('.')
+            .map(|part| format!("\"{}\"", part.replace('"', "\"\"")));
         Ok(BuiltReceiver::Archive(Arc::new(PostgresqlArchive {
             server: Endpoint::parse("address", &self.address)?.with_tls(&tls, self.tls)?,
             tls: self.tls,

@@ -44,7 +44,10 @@ pub(super) struct PostgresqlArchive {
 impl PostgresqlArchive {
     async fn connect(&self) -> anyhow::Result<Client> {
         let mut config = Config::new();
-        config.user(&self.user).dbname(&self.database).application_name("tiercel");
+        config
+            .user(&self.user)
+            .dbname(&self.database)
+            .application_name("tiercel");
         if let Some(path) = &self.password_file {
             config.password(read_secret(path).map_err(anyhow::Error::msg)?);
         }
@@ -54,7 +57,10 @@ impl PostgresqlArchive {
         }
         // The client does not know that the stream is encrypted.
         let stream = self.server.encrypt(stream).await?;
-        let (client, connection) = config.ssl_mode(SslMode::Disable).connect_raw(stream, NoTls).await?;
+        let (client, connection) = config
+            .ssl_mode(SslMode::Disable)
+            .connect_raw(stream, NoTls)
+            .await?;
         // Ends with the client, which also returns its errors.
         tokio::spawn(connection);
         Ok(client)
@@ -71,7 +77,10 @@ impl PostgresqlArchive {
             ON CONFLICT DO NOTHING",
             self.table
         );
-        client.execute_typed(&statement, &[(&alerts, Type::TEXT)]).await.map(drop)
+        client
+            .execute_typed(&statement, &[(&alerts, Type::TEXT)])
+            .await
+            .map(drop)
     }
 
     async fn create_table(&self, client: &Client) -> Result<(), tokio_postgres::Error> {
@@ -86,17 +95,26 @@ impl PostgresqlArchive {
     }
 
     async fn store(&self, alerts: &[ArchiveAlert]) -> anyhow::Result<()> {
-        let kept = self.client.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let kept = self
+            .client
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .take();
         let client = match kept.filter(|client| !client.is_closed()) {
             Some(client) => client,
             None => self.connect().await?,
         };
-        let alerts: Vec<String> = alerts.iter().map(|alert| without_nul(&alert.to_json())).collect();
+        let alerts: Vec<String> = alerts
+            .iter()
+            .map(|alert| without_nul(&alert.to_json()))
+            .collect();
         let alerts = format!("[{}]", alerts.join(","));
         match self.insert(&client, &alerts).await {
             // Not earlier: a user without the privilege to create tables can insert into an existing one.
             Err(error) if error.code() == Some(&SqlState::UNDEFINED_TABLE) => {
-                self.create_table(&client).await.with_context(|| format!("failed to create table {}", self.table))?;
+                self.create_table(&client)
+                    .await
+                    .with_context(|| format!("failed to create table {}", self.table))?;
                 self.insert(&client, &alerts).await?;
             }
             inserted => inserted?,
@@ -118,13 +136,18 @@ async fn request_tls(stream: &mut TcpStream) -> anyhow::Result<()> {
 /// Replaces NUL in a JSON document: PostgreSQL cannot store it.
 fn without_nul(document: &str) -> String {
     // Between escaped backslashes, each of these sequences is an escape.
-    let parts = document.split(r"\\").map(|part| part.replace(r"\u0000", "\u{fffd}"));
+    let parts = document
+        .split(r"\\")
+        .map(|part| part.replace(r"\u0000", "\u{fffd}"));
     parts.collect::<Vec<_>>().join(r"\\")
 }
 
 impl fmt::Debug for PostgresqlArchive {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.debug_struct("PostgresqlArchive").field("target", &self.target()).finish_non_exhaustive()
+        formatter
+            .debug_struct("PostgresqlArchive")
+            .field("target", &self.target())
+            .finish_non_exhaustive()
     }
 }
 
@@ -139,14 +162,24 @@ impl Receiver for PostgresqlArchive {
 }
 
 impl Archive for PostgresqlArchive {
-    fn store<'a>(&'a self, alerts: &'a [ArchiveAlert]) -> BoxFuture<'a, Result<Vec<RejectedAlert>, DeliveryError>> {
+    fn store<'a>(
+        &'a self,
+        alerts: &'a [ArchiveAlert],
+    ) -> BoxFuture<'a, Result<Vec<RejectedAlert>, DeliveryError>> {
         Box::pin(async {
             let stored = self.store(alerts).await;
             stored.map(|()| Vec::new()).map_err(|error| {
-                let code = error.downcast_ref::<tokio_postgres::Error>().and_then(|error| error.code());
+                let code = error
+                    .downcast_ref::<tokio_postgres::Error>()
+                    .and_then(|error| error.code());
                 let is_permanent = code.is_some_and(|code| code.code().starts_with(DATA_EXCEPTION));
-                let source = error.context(format!("failed to insert alerts into {}", self.target()));
-                if is_permanent { DeliveryError::Permanent { source } } else { DeliveryError::retryable(true, source) }
+                let source =
+                    error.context(format!("failed to insert alerts into {}", self.target()));
+                if is_permanent {
+                    DeliveryError::Permanent { source }
+                } else {
+                    DeliveryError::retryable(true, source)
+                }
             })
         })
     }

@@ -21,26 +21,43 @@ struct Cluster {
 
 impl Cluster {
     fn create() -> Option<Self> {
-        let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
+        let versions = fs::read_dir("/usr/lib/postgresql")
+            .into_iter()
+            .flatten()
+            .flatten();
         let Some(programs) = versions.map(|version| version.path().join("bin")).max() else {
             tiercel_skip::skip("postgresql is not installed; `dev/setup.sh test` installs it");
             return None;
         };
-        let cluster = Self { programs, directory: tempfile::tempdir().unwrap(), port: free_port() };
+        let cluster = Self {
+            programs,
+            directory: tempfile::tempdir().unwrap(),
+            port: free_port(),
+        };
         certify(cluster.path());
         // The server rejects a key that others can read.
         let private = fs::Permissions::from_mode(0o600);
         fs::set_permissions(cluster.path().join("server.key"), private).unwrap();
         fs::write(cluster.path().join("password"), "right\n").unwrap();
         if is_root() {
-            cluster.run("chown", &["-R", "postgres", &cluster.path().display().to_string()]);
+            cluster.run(
+                "chown",
+                &["-R", "postgres", &cluster.path().display().to_string()],
+            );
         }
         let (data, password) = (cluster.path().join("data"), cluster.path().join("password"));
-        let options = format!("-D {} -U tiercel -A scram-sha-256 -E UTF8 --locale=C --no-sync", data.display());
+        let options = format!(
+            "-D {} -U tiercel -A scram-sha-256 -E UTF8 --locale=C --no-sync",
+            data.display()
+        );
         let password = format!("--pwfile={}", password.display());
         let initdb = cluster.command("initdb");
-        let arguments: Vec<&str> =
-            initdb[1..].iter().map(|it| &**it).chain(options.split(' ')).chain([&*password]).collect();
+        let arguments: Vec<&str> = initdb[1..]
+            .iter()
+            .map(|it| &**it)
+            .chain(options.split(' '))
+            .chain([&*password])
+            .collect();
         cluster.run(&initdb[0], &arguments);
         Some(cluster)
     }
@@ -53,18 +70,30 @@ impl Cluster {
     fn command(&self, program: &str) -> Vec<String> {
         let user = "setpriv --reuid=postgres --regid=postgres --clear-groups";
         let user = user.split(' ').filter(|_| is_root()).map(str::to_owned);
-        user.chain([self.programs.join(program).display().to_string()]).collect()
+        user.chain([self.programs.join(program).display().to_string()])
+            .collect()
     }
 
     fn run(&self, program: &str, arguments: &[&str]) -> String {
-        let output =
-            Command::new(program).args(arguments).env("PGPASSWORD", "right").current_dir("/").output().unwrap();
-        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        let output = Command::new(program)
+            .args(arguments)
+            .env("PGPASSWORD", "right")
+            .current_dir("/")
+            .output()
+            .unwrap();
+        assert!(
+            output.status.success(),
+            "{}",
+            String::from_utf8_lossy(&output.stderr)
+        );
         String::from_utf8(output.stdout).unwrap()
     }
 
     fn query(&self, sql: &str) -> String {
-        let database = format!("host=localhost port={} user=tiercel dbname=postgres", self.port);
+        let database = format!(
+            "host=localhost port={} user=tiercel dbname=postgres",
+            self.port
+        );
         self.run("psql", &["-d", &database, "-qAt", "-c", sql])
     }
 
@@ -76,7 +105,10 @@ impl Cluster {
             self.port
         );
         let command = self.command("postgres");
-        let arguments = command[1..].iter().map(|it| &**it).chain(options.split_whitespace());
+        let arguments = command[1..]
+            .iter()
+            .map(|it| &**it)
+            .chain(options.split_whitespace());
         let server = Server::start(&command[0], arguments, self.port).unwrap();
         // It accepts connections before it accepts queries.
         let mut is_ready = Command::new(self.programs.join("pg_isready"));
@@ -90,8 +122,11 @@ impl Cluster {
     fn stop(&self, server: Server) {
         let pg_ctl = self.command("pg_ctl");
         let data = self.path().join("data").display().to_string();
-        let arguments: Vec<&str> =
-            pg_ctl[1..].iter().map(|it| &**it).chain(["stop", "-m", "fast", "-D", &data]).collect();
+        let arguments: Vec<&str> = pg_ctl[1..]
+            .iter()
+            .map(|it| &**it)
+            .chain(["stop", "-m", "fast", "-D", &data])
+            .collect();
         self.run(&pg_ctl[0], &arguments);
         drop(server);
     }
@@ -104,32 +139,48 @@ fn is_root() -> bool {
 /// Tests `postgresql` against the real server.
 #[tokio::test]
 async fn each_alert_is_inserted_once_despite_failures_with_server() {
-    let Some(cluster) = Cluster::create() else { return };
+    let Some(cluster) = Cluster::create() else {
+        return;
+    };
     let server = cluster.start();
     let password_file = cluster.path().join("given");
     fs::write(&password_file, "wrong\n").unwrap();
     let (port, path) = (cluster.port, cluster.path().display());
-    let options = format!("address: 'localhost:{port}', database: postgres, password_file: {path}/given");
-    let encrypted = archive("postgresql", &format!("{options}, user: tiercel, tls: true, ca_file: {path}/server.crt"));
+    let options =
+        format!("address: 'localhost:{port}', database: postgres, password_file: {path}/given");
+    let encrypted = archive(
+        "postgresql",
+        &format!("{options}, user: tiercel, tls: true, ca_file: {path}/server.crt"),
+    );
     let mut alerts = [examples::archived(1), examples::archived(2)];
     let error = store(&*encrypted, 1..=2).await.unwrap_err();
     assert!(error.contains("password authentication failed"), "{error}");
 
     // PostgreSQL cannot store NUL.
     let fields = vec![("fd.name".into(), FieldValue::Text("a\0b".into()))];
-    alerts[1].alert = Arc::new(Alert { fields, ..Alert::clone(&alerts[1].alert) });
+    alerts[1].alert = Arc::new(Alert {
+        fields,
+        ..Alert::clone(&alerts[1].alert)
+    });
     fs::write(&password_file, "right\n").unwrap();
     for _ in 0..2 {
         assert_eq!(encrypted.store(&alerts).await.unwrap(), []);
     }
-    let columns = "time AT TIME ZONE 'UTC', rule, priority, source, output, tags, hostname, alert_id";
+    let columns =
+        "time AT TIME ZONE 'UTC', rule, priority, source, output, tags, hostname, alert_id";
     let names = "alert->'output_fields'->>'fd.name'";
     let common = "2026-11-23 10:33:53.419063|Read sensitive file|Warning|syscall|10:33:53.419063181: Warning Sensitive file opened (file=/etc/shadow)|T1555,host|web-1|abababababababababababababababab/3/1/";
-    let rows = cluster.query(&format!("SELECT {columns}, {names} FROM falco_alerts ORDER BY alert_id"));
-    assert_eq!(rows, format!("{common}1|/etc/shadow\n{common}2|a\u{fffd}b\n"));
+    let rows = cluster.query(&format!(
+        "SELECT {columns}, {names} FROM falco_alerts ORDER BY alert_id"
+    ));
+    assert_eq!(
+        rows,
+        format!("{common}1|/etc/shadow\n{common}2|a\u{fffd}b\n")
+    );
 
     // This user can only insert.
-    cluster.query("CREATE ROLE writer LOGIN PASSWORD 'right'; GRANT INSERT ON falco_alerts TO writer");
+    cluster
+        .query("CREATE ROLE writer LOGIN PASSWORD 'right'; GRANT INSERT ON falco_alerts TO writer");
     let plain = archive("postgresql", &format!("{options}, user: writer"));
     store(&*plain, [3]).await.unwrap();
 

@@ -34,11 +34,18 @@ impl ReceiverConfig for RabbitmqConfig {
 
     fn build(self, options: BrokerOptions, _: &Context<'_>) -> Result<BuiltReceiver, OptionError> {
         let routing_key = Template::subject(self.routing_key.as_deref().unwrap_or("falco"));
-        let routing_key = routing_key.map_err(|reason| OptionError { key: "routing_key", reason })?;
+        let routing_key = routing_key.map_err(|reason| OptionError {
+            key: "routing_key",
+            reason,
+        })?;
         // Limit of AMQP, which the client does not check.
         let short = |key, value: String| {
             let reason = "expected at most 255 bytes".to_owned();
-            if value.len() <= 255 { Ok(value) } else { Err(OptionError { key, reason }) }
+            if value.len() <= 255 {
+                Ok(value)
+            } else {
+                Err(OptionError { key, reason })
+            }
         };
         let rabbitmq = Rabbitmq {
             brokers: options.brokers("address", &[self.address])?,

@@ -52,12 +52,20 @@ impl Broker for Rabbitmq {
 
     async fn connect(&self) -> anyhow::Result<RabbitmqConnection> {
         let server = &self.brokers.addresses[0];
-        let (username, password) =
-            self.brokers.credentials()?.unwrap_or_else(|| ("guest".to_owned(), "guest".to_owned()));
-        let mut arguments = OpenConnectionArguments::new(&server.host, server.port, &username, &password);
-        arguments.virtual_host(&self.vhost).connection_name("tiercel");
+        let (username, password) = self
+            .brokers
+            .credentials()?
+            .unwrap_or_else(|| ("guest".to_owned(), "guest".to_owned()));
+        let mut arguments =
+            OpenConnectionArguments::new(&server.host, server.port, &username, &password);
+        arguments
+            .virtual_host(&self.vhost)
+            .connection_name("tiercel");
         if let Some(tls) = &self.brokers.tls {
-            arguments.tls_adaptor(TlsAdaptor::new(TlsConnector::from(tls.clone()), server.host.clone()));
+            arguments.tls_adaptor(TlsAdaptor::new(
+                TlsConnector::from(tls.clone()),
+                server.host.clone(),
+            ));
         }
         // RabbitMQ closes a connection with wrong credentials without a reason.
         let hint = "failed to open the connection; if it was closed, check username, password_file and vhost";
@@ -65,8 +73,15 @@ impl Broker for Rabbitmq {
         let channel = connection.open_channel(None).await?;
         let (sender, responses) = mpsc::channel(RESPONSES_MAX);
         channel.register_callback(Responses(sender)).await?;
-        channel.confirm_select(ConfirmSelectArguments::default()).await?;
-        Ok(RabbitmqConnection { connection, channel, responses, published: 0 })
+        channel
+            .confirm_select(ConfirmSelectArguments::default())
+            .await?;
+        Ok(RabbitmqConnection {
+            connection,
+            channel,
+            responses,
+            published: 0,
+        })
     }
 
     async fn publish(
@@ -74,9 +89,20 @@ impl Broker for Rabbitmq {
         connection: &mut RabbitmqConnection,
         messages: Vec<Message>,
     ) -> anyhow::Result<Vec<RejectedAlert>> {
-        let RabbitmqConnection { connection, channel, responses, published } = connection;
+        let RabbitmqConnection {
+            connection,
+            channel,
+            responses,
+            published,
+        } = connection;
         let mut unconfirmed = BTreeSet::new();
-        for Message { alert_id, received_at, subject, document } in messages {
+        for Message {
+            alert_id,
+            received_at,
+            subject,
+            document,
+        } in messages
+        {
             let mut properties = BasicProperties::default();
             properties
                 .with_app_id("tiercel")
@@ -86,7 +112,9 @@ impl Broker for Rabbitmq {
                 .with_timestamp(received_at.0 / 1_000);
             let mut arguments = BasicPublishArguments::new(&self.exchange, &subject);
             arguments.mandatory(self.is_mandatory);
-            channel.basic_publish(properties, document.into_bytes(), arguments).await?;
+            channel
+                .basic_publish(properties, document.into_bytes(), arguments)
+                .await?;
             *published += 1;
             unconfirmed.insert(*published);
         }
@@ -96,10 +124,15 @@ impl Broker for Rabbitmq {
                 _ = connection.listen_network_io_failure() => None,
             };
             match response {
-                Some(Response::Confirmed { number, with_earlier: false }) => {
+                Some(Response::Confirmed {
+                    number,
+                    with_earlier: false,
+                }) => {
                     unconfirmed.remove(&number);
                 }
-                Some(Response::Confirmed { number, .. }) => unconfirmed = unconfirmed.split_off(&(number + 1)),
+                Some(Response::Confirmed { number, .. }) => {
+                    unconfirmed = unconfirmed.split_off(&(number + 1))
+                }
                 Some(Response::Failed(reason)) => bail!(reason),
                 None => bail!("the connection was closed"),
             }
@@ -124,8 +157,15 @@ impl Responses {
 
 #[async_trait]
 impl ChannelCallback for Responses {
-    async fn close(&mut self, _: &Channel, close: CloseChannel) -> Result<(), amqprs::error::Error> {
-        self.forward(Response::Failed(format!("the broker closed the channel: {close}"))).await;
+    async fn close(
+        &mut self,
+        _: &Channel,
+        close: CloseChannel,
+    ) -> Result<(), amqprs::error::Error> {
+        self.forward(Response::Failed(format!(
+            "the broker closed the channel: {close}"
+        )))
+        .await;
         Ok(())
     }
 
@@ -138,14 +178,30 @@ impl ChannelCallback for Responses {
     }
 
     async fn publish_ack(&mut self, _: &Channel, ack: Ack) {
-        self.forward(Response::Confirmed { number: ack.delivery_tag(), with_earlier: ack.mutiple() }).await;
+        self.forward(Response::Confirmed {
+            number: ack.delivery_tag(),
+            with_earlier: ack.mutiple(),
+        })
+        .await;
     }
 
     async fn publish_nack(&mut self, _: &Channel, _: Nack) {
-        self.forward(Response::Failed("the broker did not accept a message".to_owned())).await;
+        self.forward(Response::Failed(
+            "the broker did not accept a message".to_owned(),
+        ))
+        .await;
     }
 
-    async fn publish_return(&mut self, _: &Channel, returned: Return, _: BasicProperties, _: Vec<u8>) {
-        self.forward(Response::Failed(format!("no queue receives a message: {returned}"))).await;
+    async fn publish_return(
+        &mut self,
+        _: &Channel,
+        returned: Return,
+        _: BasicProperties,
+        _: Vec<u8>,
+    ) {
+        self.forward(Response::Failed(format!(
+            "no queue receives a message: {returned}"
+        )))
+        .await;
     }
 }

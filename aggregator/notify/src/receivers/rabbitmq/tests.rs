@@ -23,8 +23,14 @@ fn start(directory: &Path, port: u16, epmd_port: u16) -> Option<Server> {
 }
 
 async fn open_channel(port: u16) -> (Connection, Channel) {
-    let connection =
-        Connection::open(&OpenConnectionArguments::new("127.0.0.1", port, "guest", "guest")).await.unwrap();
+    let connection = Connection::open(&OpenConnectionArguments::new(
+        "127.0.0.1",
+        port,
+        "guest",
+        "guest",
+    ))
+    .await
+    .unwrap();
     let channel = connection.open_channel(None).await.unwrap();
     (connection, channel)
 }
@@ -40,7 +46,10 @@ async fn alerts_are_confirmed_by_the_broker_with_server() {
     let (directory, port, epmd_port) = (directory.path(), free_port(), free_port());
     let password_file = directory.join("password");
     std::fs::write(&password_file, "wrong").unwrap();
-    let options = format!("address: '127.0.0.1:{port}', username: guest, password_file: {}", password_file.display());
+    let options = format!(
+        "address: '127.0.0.1:{port}', username: guest, password_file: {}",
+        password_file.display()
+    );
     let archive = archive("rabbitmq", &options);
     store(&*archive, [1]).await.unwrap_err();
 
@@ -55,7 +64,10 @@ async fn alerts_are_confirmed_by_the_broker_with_server() {
     let error = store(&*archive, [1]).await.unwrap_err();
     assert!(error.contains("no queue receives a message"), "{error}");
 
-    channel.queue_declare(QueueDeclareArguments::durable_client_named("falco")).await.unwrap();
+    channel
+        .queue_declare(QueueDeclareArguments::durable_client_named("falco"))
+        .await
+        .unwrap();
     store(&*archive, 1..=1_000).await.unwrap();
     drop(server);
     store(&*archive, [1_001]).await.unwrap_err();
@@ -64,7 +76,10 @@ async fn alerts_are_confirmed_by_the_broker_with_server() {
     let (_connection, channel) = open_channel(port).await;
     store(&*archive, [1_001]).await.unwrap();
     for sequence in 1..=1_001 {
-        let message = channel.basic_get(BasicGetArguments::new("falco").no_ack(true).finish()).await.unwrap();
+        let message = channel
+            .basic_get(BasicGetArguments::new("falco").no_ack(true).finish())
+            .await
+            .unwrap();
         let (_, properties, _) = message.unwrap();
         let id = properties.message_id().unwrap();
         assert!(id.ends_with(&format!("/{sequence}")), "{id}");

@@ -37,14 +37,16 @@ pub(crate) struct RedisConfig {
 
 impl ReceiverConfig for RedisConfig {
     const KIND: &'static str = "redis";
-    const EXAMPLE: &'static str =
-        "address: redis.example.org:6379\npassword_file: /etc/tiercel/secrets/redis-password\ntls: true";
+    const EXAMPLE: &'static str = "address: redis.example.org:6379\npassword_file: /etc/tiercel/secrets/redis-password\ntls: true";
     const MODES: &'static [Mode] = &[Mode::Archive];
     type Shared = TlsOptions;
 
     fn build(self, tls: TlsOptions, _: &Context<'_>) -> Result<BuiltReceiver, OptionError> {
         if let Some(path) = &self.password_file {
-            read_secret(path).map_err(|reason| OptionError { key: "password_file", reason })?;
+            read_secret(path).map_err(|reason| OptionError {
+                key: "password_file",
+                reason,
+            })?;
         }
         Ok(BuiltReceiver::Archive(Arc::new(RedisArchive {
             server: Endpoint::parse("address", &self.address)?.with_tls(&tls, self.tls)?,

@@ -52,12 +52,17 @@ pub(super) type RedisConnection = BufReader<Box<dyn Connection>>;
 
 impl RedisArchive {
     async fn connect(&self) -> anyhow::Result<RedisConnection> {
-        let mut connection = BufReader::new(self.server.encrypt(self.server.connect().await?).await?);
+        let mut connection =
+            BufReader::new(self.server.encrypt(self.server.connect().await?).await?);
         if let Some(path) = &self.password_file {
             let password = read_secret(path).map_err(anyhow::Error::msg)?;
             // Redis 5 has only passwords.
             let command = ["AUTH", &self.username, &password];
-            let command = if self.username == "default" { vec!["AUTH", &password] } else { command.to_vec() };
+            let command = if self.username == "default" {
+                vec!["AUTH", &password]
+            } else {
+                command.to_vec()
+            };
             send(&mut connection, &command).await?;
         }
         send(&mut connection, &["SELECT", &self.database.to_string()]).await?;
@@ -65,12 +70,18 @@ impl RedisArchive {
     }
 
     async fn add(&self, alerts: &[ArchiveAlert]) -> anyhow::Result<()> {
-        let kept = self.connection.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let kept = self
+            .connection
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .take();
         let mut connection = match kept {
             Some(connection) => connection,
             None => self.connect().await?,
         };
-        let documents = alerts.iter().flat_map(|alert| [alert.alert_id.to_string(), alert.to_json()]);
+        let documents = alerts
+            .iter()
+            .flat_map(|alert| [alert.alert_id.to_string(), alert.to_json()]);
         let documents: Vec<String> = documents.collect();
         // In a cluster, the part in braces places both keys on the same node.
         let ids = format!("{{{}}}:last_batch", self.key);
@@ -78,19 +89,27 @@ impl RedisArchive {
         let mut command = vec!["EVAL", ADD_ALERTS, "2", &self.key, &ids, &max_length];
         command.extend(documents.iter().map(String::as_str));
         send(&mut connection, &command).await?;
-        *self.connection.lock().unwrap_or_else(PoisonError::into_inner) = Some(connection);
+        *self
+            .connection
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner) = Some(connection);
         Ok(())
     }
 }
 
 /// Sends a command and reads the response, which is one line for the commands here.
 async fn send(connection: &mut RedisConnection, command: &[&str]) -> anyhow::Result<()> {
-    let arguments = command.iter().map(|argument| format!("${}\r\n{argument}\r\n", argument.len()));
+    let arguments = command
+        .iter()
+        .map(|argument| format!("${}\r\n{argument}\r\n", argument.len()));
     let request = format!("*{}\r\n{}", command.len(), arguments.collect::<String>());
     connection.write_all(request.as_bytes()).await?;
     connection.flush().await?;
     let mut response = String::new();
-    connection.take(RESPONSE_BYTES_MAX).read_line(&mut response).await?;
+    connection
+        .take(RESPONSE_BYTES_MAX)
+        .read_line(&mut response)
+        .await?;
     match response.trim_end().split_at_checked(1) {
         Some(("-", error)) => bail!("{} failed: {error}", command[0]),
         Some(_) => Ok(()),
@@ -100,7 +119,10 @@ async fn send(connection: &mut RedisConnection, command: &[&str]) -> anyhow::Res
 
 impl fmt::Debug for RedisArchive {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.debug_struct("RedisArchive").field("target", &self.target()).finish_non_exhaustive()
+        formatter
+            .debug_struct("RedisArchive")
+            .field("target", &self.target())
+            .finish_non_exhaustive()
     }
 }
 
@@ -115,10 +137,18 @@ impl Receiver for RedisArchive {
 }
 
 impl Archive for RedisArchive {
-    fn store<'a>(&'a self, alerts: &'a [ArchiveAlert]) -> BoxFuture<'a, Result<Vec<RejectedAlert>, DeliveryError>> {
+    fn store<'a>(
+        &'a self,
+        alerts: &'a [ArchiveAlert],
+    ) -> BoxFuture<'a, Result<Vec<RejectedAlert>, DeliveryError>> {
         Box::pin(async {
-            let added = self.add(alerts).await.with_context(|| format!("failed to add alerts to {}", self.target()));
-            added.map(|()| Vec::new()).map_err(|error| DeliveryError::retryable(true, error))
+            let added = self
+                .add(alerts)
+                .await
+                .with_context(|| format!("failed to add alerts to {}", self.target()));
+            added
+                .map(|()| Vec::new())
+                .map_err(|error| DeliveryError::retryable(true, error))
         })
     }
 }

@@ -17,12 +17,20 @@ fn start(directory: &Path, port: u16) -> Option<Server> {
 /// Returns the sequences of the alerts in the stream.
 fn stored(directory: &Path, port: u16) -> Vec<String> {
     let ca_file = directory.join("server.crt");
-    let options = format!("-h localhost -p {port} --tls --cacert {} --no-auth-warning -a right", ca_file.display());
+    let options = format!(
+        "-h localhost -p {port} --tls --cacert {} --no-auth-warning -a right",
+        ca_file.display()
+    );
     let mut client = Command::new("redis-cli");
-    let output = client.args(options.split(' ')).args(["XRANGE", "falco", "-", "+"]).output().unwrap();
+    let output = client
+        .args(options.split(' '))
+        .args(["XRANGE", "falco", "-", "+"])
+        .output()
+        .unwrap();
     let text = String::from_utf8(output.stdout).unwrap();
     let ids = text.lines().filter(|line| line.starts_with("abab"));
-    ids.map(|id| id.rsplit('/').next().unwrap().to_owned()).collect()
+    ids.map(|id| id.rsplit('/').next().unwrap().to_owned())
+        .collect()
 }
 
 /// Tests `redis` against the real server.
@@ -31,7 +39,9 @@ async fn each_alert_is_added_once_despite_failures_with_server() {
     let directory = tempfile::tempdir().unwrap();
     let (directory, port) = (directory.path(), free_port());
     certify(directory);
-    let Some(server) = start(directory, port) else { return };
+    let Some(server) = start(directory, port) else {
+        return;
+    };
     let password_file = directory.join("password");
     std::fs::write(&password_file, "wrong\n").unwrap();
     let (shown, password_file_shown) = (directory.display(), password_file.display());

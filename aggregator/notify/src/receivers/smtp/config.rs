@@ -64,37 +64,71 @@ impl ReceiverConfig for SmtpConfig {
     type Shared = TlsOptions;
 
     fn build(self, tls: TlsOptions, context: &Context<'_>) -> Result<BuiltReceiver, OptionError> {
-        Ok(BuiltReceiver::Notifier(Box::new(self.notifier(&tls, context.external_url)?)))
+        Ok(BuiltReceiver::Notifier(Box::new(
+            self.notifier(&tls, context.external_url)?,
+        )))
     }
 }
 
 impl SmtpConfig {
-    pub(super) fn notifier(self, tls: &TlsOptions, external_url: Option<&str>) -> Result<SmtpNotifier, OptionError> {
+    pub(super) fn notifier(
+        self,
+        tls: &TlsOptions,
+        external_url: Option<&str>,
+    ) -> Result<SmtpNotifier, OptionError> {
         let server = Endpoint::parse("smarthost", &self.smarthost)?;
-        let default = if server.port == SUBMISSIONS_PORT { Encryption::Implicit } else { Encryption::Starttls };
+        let default = if server.port == SUBMISSIONS_PORT {
+            Encryption::Implicit
+        } else {
+            Encryption::Starttls
+        };
         let encryption = self.tls.unwrap_or(default);
         let server = server.with_tls(tls, encryption != Encryption::None)?;
         let credentials = credentials(self.auth_username, self.auth_password_file, self.oauth2)?;
         if credentials.is_some() && encryption == Encryption::None {
-            return Err(OptionError { key: "tls", reason: "a password requires `starttls` or `implicit`".to_owned() });
+            return Err(OptionError {
+                key: "tls",
+                reason: "a password requires `starttls` or `implicit`".to_owned(),
+            });
         }
-        if self.hello.as_ref().is_some_and(|name| name.is_empty() || !name.bytes().all(|byte| byte.is_ascii_graphic()))
-        {
-            return Err(OptionError { key: "hello", reason: "expected a host name".to_owned() });
+        if self.hello.as_ref().is_some_and(|name| {
+            name.is_empty() || !name.bytes().all(|byte| byte.is_ascii_graphic())
+        }) {
+            return Err(OptionError {
+                key: "hello",
+                reason: "expected a host name".to_owned(),
+            });
         }
         if self.to.is_empty() {
-            return Err(OptionError { key: "to", reason: "expected at least one address".to_owned() });
+            return Err(OptionError {
+                key: "to",
+                reason: "expected at least one address".to_owned(),
+            });
         }
         let subject = self.subject.as_deref().unwrap_or(DEFAULT_SUBJECT);
         let templates = MailTemplates {
             from: parse_mailbox("from", &self.from)?,
-            to: self.to.iter().map(|address| parse_mailbox("to", address)).collect::<Result<_, _>>()?,
-            subject: Template::text(subject).map_err(|reason| OptionError { key: "subject", reason })?,
+            to: self
+                .to
+                .iter()
+                .map(|address| parse_mailbox("to", address))
+                .collect::<Result<_, _>>()?,
+            subject: Template::text(subject).map_err(|reason| OptionError {
+                key: "subject",
+                reason,
+            })?,
             text: Template::text(include_str!("mail.txt")).expect("a test renders this template"),
             html: Template::html(include_str!("mail.html")).expect("a test renders this template"),
             external_url: external_url.map(str::to_owned),
         };
-        Ok(SmtpNotifier { server, hello: self.hello, encryption, credentials, templates, warning: Default::default() })
+        Ok(SmtpNotifier {
+            server,
+            hello: self.hello,
+            encryption,
+            credentials,
+            templates,
+            warning: Default::default(),
+        })
     }
 }
 
@@ -106,14 +140,25 @@ fn credentials(
     let (key, reason) = match (username, password_file, oauth) {
         (None, None, None) => return Ok(None),
         (Some(username), Some(path), None) => match read_password(&path) {
-            Ok(_) => return Ok(Some(Credentials { username, secret: Secret::PasswordFile(path) })),
+            Ok(_) => {
+                return Ok(Some(Credentials {
+                    username,
+                    secret: Secret::PasswordFile(path),
+                }));
+            }
             Err(error) => ("auth_password_file", format!("{error:#}")),
         },
         (Some(username), None, Some(oauth)) => {
-            return Ok(Some(Credentials { username, secret: Secret::Token(oauth.source()?.into()) }));
+            return Ok(Some(Credentials {
+                username,
+                secret: Secret::Token(oauth.source()?.into()),
+            }));
         }
         (_, Some(_), Some(_)) => ("oauth2", "`auth_password_file` is set too".to_owned()),
-        (Some(_), None, None) => ("auth_username", "requires `auth_password_file` or `oauth2`".to_owned()),
+        (Some(_), None, None) => (
+            "auth_username",
+            "requires `auth_password_file` or `oauth2`".to_owned(),
+        ),
         (None, Some(_), None) => ("auth_password_file", "requires `auth_username`".to_owned()),
         (None, None, Some(_)) => ("oauth2", "requires `auth_username`".to_owned()),
     };
@@ -122,7 +167,10 @@ fn credentials(
 
 /// Addresses with other characters need SMTPUTF8, which many servers do not support.
 fn parse_mailbox(key: &'static str, text: &str) -> Result<Mailbox, OptionError> {
-    let mailbox = text.parse::<Mailbox>().ok().filter(|mailbox| mailbox.email.to_string().is_ascii());
+    let mailbox = text
+        .parse::<Mailbox>()
+        .ok()
+        .filter(|mailbox| mailbox.email.to_string().is_ascii());
     mailbox.ok_or_else(|| OptionError {
         key,
         reason: format!("expected an address such as `Name <name@example.org>`, found `{text}`"),

@@ -29,8 +29,14 @@ impl MailTemplates {
     /// same message, which does not exist: this is sufficient for mail programs to connect them.
     pub(super) fn render(&self, notification: &Notification) -> lettre::Message {
         let message = Message::new(notification, self.external_url.as_deref());
-        let subject = self.subject.render_or_warn("subject", &message).unwrap_or_else(|| message.title.clone());
-        let text = self.text.render_or_warn("text", &message).unwrap_or_else(|| message.text.clone());
+        let subject = self
+            .subject
+            .render_or_warn("subject", &message)
+            .unwrap_or_else(|| message.title.clone());
+        let text = self
+            .text
+            .render_or_warn("text", &message)
+            .unwrap_or_else(|| message.text.clone());
         let mut body = MultiPart::alternative().singlepart(SinglePart::plain(text));
         if let Some(html) = self.html.render_or_warn("html", &message) {
             body = body.singlepart(SinglePart::html(html));
@@ -48,13 +54,23 @@ impl MailTemplates {
                 HeaderName::new_from_ascii_str("Auto-Submitted"),
                 "auto-generated".to_owned(),
             ));
-        let mail = self.to.iter().fold(mail, |mail, recipient| mail.to(recipient.clone()));
-        mail.multipart(body).expect("a mail with sender and recipients is complete")
+        let mail = self
+            .to
+            .iter()
+            .fold(mail, |mail, recipient| mail.to(recipient.clone()));
+        mail.multipart(body)
+            .expect("a mail with sender and recipients is complete")
     }
 }
 
 /// Whoever triggers an alert chooses its text: control characters could add headers.
 fn one_line(text: &str) -> String {
     let printable = text.replace(char::is_control, " ");
-    printable.split_whitespace().collect::<Vec<_>>().join(" ").chars().take(SUBJECT_CHARS_MAX).collect()
+    printable
+        .split_whitespace()
+        .collect::<Vec<_>>()
+        .join(" ")
+        .chars()
+        .take(SUBJECT_CHARS_MAX)
+        .collect()
 }

@@ -55,8 +55,14 @@ impl SmtpNotifier {
     }
 
     /// Opens a connection and announces a mail.
-    async fn prepare(&self, envelope: &Envelope) -> Result<Session<Box<dyn Connection>>, DeliveryError> {
-        let mut session = self.connect().await.map_err(|error| DeliveryError::retryable(false, error))?;
+    async fn prepare(
+        &self,
+        envelope: &Envelope,
+    ) -> Result<Session<Box<dyn Connection>>, DeliveryError> {
+        let mut session = self
+            .connect()
+            .await
+            .map_err(|error| DeliveryError::retryable(false, error))?;
         let sender = envelope.from().map(ToString::to_string).unwrap_or_default();
         let reply = session.command(&format!("MAIL FROM:<{sender}>")).await;
         check(reply, false, &format!("sender {sender}"))?;
@@ -67,7 +73,8 @@ impl SmtpNotifier {
             rejected.extend(check(reply, false, &format!("recipient {recipient}")).err());
         }
         if rejected.len() == envelope.to().len() {
-            let is_retryable = |error: &DeliveryError| matches!(error, DeliveryError::Retryable { .. });
+            let is_retryable =
+                |error: &DeliveryError| matches!(error, DeliveryError::Retryable { .. });
             let decisive = rejected.iter().position(is_retryable).unwrap_or_default();
             return Err(rejected.swap_remove(decisive));
         }
@@ -81,7 +88,11 @@ impl SmtpNotifier {
 }
 
 /// Converts the reply to a command of a mail.
-fn check(reply: io::Result<Reply>, may_have_arrived: bool, subject: &str) -> Result<(), DeliveryError> {
+fn check(
+    reply: io::Result<Reply>,
+    may_have_arrived: bool,
+    subject: &str,
+) -> Result<(), DeliveryError> {
     match reply {
         Ok(reply) if reply.is_positive() => Ok(()),
         Ok(reply) => {
@@ -92,9 +103,10 @@ fn check(reply: io::Result<Reply>, may_have_arrived: bool, subject: &str) -> Res
                 DeliveryError::retryable(false, source)
             })
         }
-        Err(error) => {
-            Err(DeliveryError::retryable(may_have_arrived, anyhow!(error).context(format!("no reply to {subject}"))))
-        }
+        Err(error) => Err(DeliveryError::retryable(
+            may_have_arrived,
+            anyhow!(error).context(format!("no reply to {subject}")),
+        )),
     }
 }
 
@@ -109,12 +121,19 @@ impl Receiver for SmtpNotifier {
 }
 
 impl Notifier for SmtpNotifier {
-    fn deliver<'a>(&'a self, notification: &'a Notification) -> BoxFuture<'a, Result<Option<Text>, DeliveryError>> {
+    fn deliver<'a>(
+        &'a self,
+        notification: &'a Notification,
+    ) -> BoxFuture<'a, Result<Option<Text>, DeliveryError>> {
         Box::pin(async {
             let mail = self.templates.render(notification);
-            let prepared = tokio::time::timeout(PREPARE_TIMEOUT, self.prepare(mail.envelope())).await;
+            let prepared =
+                tokio::time::timeout(PREPARE_TIMEOUT, self.prepare(mail.envelope())).await;
             let mut session = prepared.unwrap_or_else(|_| {
-                Err(DeliveryError::retryable(false, anyhow!("{} did not respond in time", self.server)))
+                Err(DeliveryError::retryable(
+                    false,
+                    anyhow!("{} did not respond in time", self.server),
+                ))
             })?;
             check(session.content(&mail.formatted()).await, true, "mail")?;
             // The mail is sent, whatever the server replies.
@@ -124,7 +143,16 @@ impl Notifier for SmtpNotifier {
     }
 
     fn take_warning(&self) -> Option<String> {
-        let MailTemplates { subject, text, html, .. } = &self.templates;
-        self.warning.take().or_else(|| [subject, text, html].into_iter().find_map(Template::take_warning))
+        let MailTemplates {
+            subject,
+            text,
+            html,
+            ..
+        } = &self.templates;
+        self.warning.take().or_else(|| {
+            [subject, text, html]
+                .into_iter()
+                .find_map(Template::take_warning)
+        })
     }
 }

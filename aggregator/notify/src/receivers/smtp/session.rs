@@ -53,7 +53,9 @@ pub(super) struct Reply {
 impl<S: Connection> Session<S> {
     /// Reads the greeting.
     pub(super) async fn start(stream: S) -> anyhow::Result<Self> {
-        let mut session = Self { stream: BufStream::new(stream) };
+        let mut session = Self {
+            stream: BufStream::new(stream),
+        };
         session.read_reply().await?.expect("connection")?;
         Ok(session)
     }
@@ -67,25 +69,46 @@ impl<S: Connection> Session<S> {
 
     /// Continues after STARTTLS, without a greeting.
     pub(super) fn resume(stream: S) -> Self {
-        Self { stream: BufStream::new(stream) }
+        Self {
+            stream: BufStream::new(stream),
+        }
     }
 
     /// Introduces the client and authenticates it.
-    pub(super) async fn log_in(&mut self, hello: &str, credentials: Option<&Credentials>) -> anyhow::Result<()> {
+    pub(super) async fn log_in(
+        &mut self,
+        hello: &str,
+        credentials: Option<&Credentials>,
+    ) -> anyhow::Result<()> {
         let extensions = self.command(hello).await?.expect("EHLO")?;
-        let Some(Credentials { username, secret }) = credentials else { return Ok(()) };
+        let Some(Credentials { username, secret }) = credentials else {
+            return Ok(());
+        };
         let password = match secret {
             Secret::PasswordFile(path) => read_password(path)?,
-            Secret::Token(source) => return self.log_in_with_token(username, &source.get().await?).await,
+            Secret::Token(source) => {
+                return self.log_in_with_token(username, &source.get().await?).await;
+            }
         };
-        let mechanisms = extensions.lines.iter().find(|line| line.starts_with("AUTH"));
-        let supports = |name| mechanisms.is_some_and(|line| line.split([' ', '=']).any(|mechanism| mechanism == name));
+        let mechanisms = extensions
+            .lines
+            .iter()
+            .find(|line| line.starts_with("AUTH"));
+        let supports = |name| {
+            mechanisms.is_some_and(|line| line.split([' ', '=']).any(|mechanism| mechanism == name))
+        };
         let reply = if supports("LOGIN") && !supports("PLAIN") {
             self.command("AUTH LOGIN").await?.expect("AUTH LOGIN")?;
-            self.command(&STANDARD.encode(username)).await?.expect("user name")?;
+            self.command(&STANDARD.encode(username))
+                .await?
+                .expect("user name")?;
             self.command(&STANDARD.encode(password)).await?
         } else {
-            self.command(&format!("AUTH PLAIN {}", STANDARD.encode(format!("\0{username}\0{password}")))).await?
+            self.command(&format!(
+                "AUTH PLAIN {}",
+                STANDARD.encode(format!("\0{username}\0{password}"))
+            ))
+            .await?
         };
         reply.expect("user name or password").map(drop)
     }
@@ -104,7 +127,9 @@ impl<S: Connection> Session<S> {
     }
 
     pub(super) async fn command(&mut self, command: &str) -> io::Result<Reply> {
-        self.stream.write_all(format!("{command}\r\n").as_bytes()).await?;
+        self.stream
+            .write_all(format!("{command}\r\n").as_bytes())
+            .await?;
         self.stream.flush().await?;
         self.read_reply().await
     }
@@ -134,12 +159,21 @@ impl<S: Connection> Session<S> {
             let mut line = Vec::new();
             input.read_until(b'\n', &mut line).await?;
             if !line.ends_with(b"\n") {
-                return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the server closed the connection"));
+                return Err(io::Error::new(
+                    io::ErrorKind::UnexpectedEof,
+                    "the server closed the connection",
+                ));
             }
             let line = String::from_utf8_lossy(&line);
-            let parts = line.trim_end().split_at_checked(3).and_then(|(code, text)| Some((code.parse().ok()?, text)));
+            let parts = line
+                .trim_end()
+                .split_at_checked(3)
+                .and_then(|(code, text)| Some((code.parse().ok()?, text)));
             let Some((code, text)) = parts else {
-                return Err(io::Error::new(io::ErrorKind::InvalidData, "the server does not use SMTP"));
+                return Err(io::Error::new(
+                    io::ErrorKind::InvalidData,
+                    "the server does not use SMTP",
+                ));
             };
             lines.push(text.get(1..).unwrap_or_default().to_owned());
             if !text.starts_with('-') {

@@ -21,13 +21,19 @@ const LINK: Option<&str> = Some("https://tiercel.example.org");
 const PYTHON: &str = "/usr/bin/python3";
 
 fn start(directory: &Path, port: u16, tls: &str) -> Option<Server> {
-    let import = Command::new(PYTHON).args(["-c", "import aiosmtpd"]).output();
+    let import = Command::new(PYTHON)
+        .args(["-c", "import aiosmtpd"])
+        .output();
     if !import.is_ok_and(|output| output.status.success()) {
         tiercel_skip::skip("python3-aiosmtpd is not installed; `dev/setup.sh test` installs it");
         return None;
     }
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/src/receivers/smtp/server.py");
-    Server::start(PYTHON, [script, directory.to_str().unwrap(), &port.to_string(), tls], port)
+    Server::start(
+        PYTHON,
+        [script, directory.to_str().unwrap(), &port.to_string(), tls],
+        port,
+    )
 }
 
 /// A folder with a self-signed certificate and the password.
@@ -49,7 +55,9 @@ fn config(port: u16, to: &[&str]) -> SmtpConfig {
 }
 
 fn plain(port: u16, to: &[&str]) -> SmtpNotifier {
-    config(port, to).notifier(&TlsOptions::default(), LINK).unwrap()
+    config(port, to)
+        .notifier(&TlsOptions::default(), LINK)
+        .unwrap()
 }
 
 /// A mail, with its recipients in the first line.
@@ -59,8 +67,14 @@ fn read(directory: &Path, number: usize) -> String {
 
 fn with_output(output: &str) -> Notification {
     let mut notification = examples::finding();
-    let Content::Finding(finding) = &mut notification.content else { unreachable!("the example is a finding") };
-    let alert = tiercel_alert::Alert { output: output.into(), rule: output.into(), ..(*finding.alert).clone() };
+    let Content::Finding(finding) = &mut notification.content else {
+        unreachable!("the example is a finding")
+    };
+    let alert = tiercel_alert::Alert {
+        output: output.into(),
+        rule: output.into(),
+        ..(*finding.alert).clone()
+    };
     finding.alert = alert.into();
     notification
 }
@@ -68,26 +82,42 @@ fn with_output(output: &str) -> Notification {
 #[tokio::test]
 async fn notifications_of_a_finding_are_one_conversation_with_server() {
     let (directory, port) = (directory(), free_port());
-    let Some(_server) = start(directory.path(), port, "none") else { return };
-    let notifier = plain(port, &["security@example.org", "On call <oncall@example.org>"]);
-    let again = Notification { key: uuid::Uuid::from_u128(0x5678), ..examples::finding() };
+    let Some(_server) = start(directory.path(), port, "none") else {
+        return;
+    };
+    let notifier = plain(
+        port,
+        &["security@example.org", "On call <oncall@example.org>"],
+    );
+    let again = Notification {
+        key: uuid::Uuid::from_u128(0x5678),
+        ..examples::finding()
+    };
     notifier.deliver(&examples::finding()).await.unwrap();
     notifier.deliver(&again).await.unwrap();
 
     let [first, second] = [0, 1].map(|number| read(directory.path(), number));
     let header = |mail: &str, name: &str| {
-        let line = mail.lines().find_map(|line| line.strip_prefix(name)).unwrap_or_default();
+        let line = mail
+            .lines()
+            .find_map(|line| line.strip_prefix(name))
+            .unwrap_or_default();
         line.trim_start_matches(": ").to_owned()
     };
     for name in ["Subject", "In-Reply-To", "References"] {
         assert!(!header(&first, name).is_empty(), "{first}");
         assert_eq!(header(&first, name), header(&second, name));
     }
-    assert_eq!(header(&first, "Message-ID"), "<00000000-0000-0000-0000-000000001234@example.org>");
+    assert_eq!(
+        header(&first, "Message-ID"),
+        "<00000000-0000-0000-0000-000000001234@example.org>"
+    );
     assert_ne!(header(&first, "Message-ID"), header(&second, "Message-ID"));
     let head: Vec<_> = first.lines().take_while(|line| !line.is_empty()).collect();
-    let head: Vec<_> =
-        head.into_iter().filter(|line| !line.starts_with("Date") && !line.contains("boundary")).collect();
+    let head: Vec<_> = head
+        .into_iter()
+        .filter(|line| !line.starts_with("Date") && !line.contains("boundary"))
+        .collect();
     expect![[r#"
         security@example.org oncall@example.org
         From: Tiercel <tiercel@example.org>
@@ -106,19 +136,33 @@ async fn notifications_of_a_finding_are_one_conversation_with_server() {
 async fn greeting_has_the_configured_name_with_server() {
     let (directory, port) = (directory(), free_port());
     let notifier = |hello: &str| {
-        let config = SmtpConfig { hello: Some(hello.to_owned()), ..config(port, &["security@example.org"]) };
+        let config = SmtpConfig {
+            hello: Some(hello.to_owned()),
+            ..config(port, &["security@example.org"])
+        };
         config.notifier(&TlsOptions::default(), LINK)
     };
     assert_eq!(notifier("a\r\nQUIT").unwrap_err().key, "hello");
-    let Some(_server) = start(directory.path(), port, "none") else { return };
-    notifier("tiercel.example.org").unwrap().deliver(&examples::finding()).await.unwrap();
-    assert_eq!(fs::read_to_string(directory.path().join("0.hello")).unwrap(), "tiercel.example.org");
+    let Some(_server) = start(directory.path(), port, "none") else {
+        return;
+    };
+    notifier("tiercel.example.org")
+        .unwrap()
+        .deliver(&examples::finding())
+        .await
+        .unwrap();
+    assert_eq!(
+        fs::read_to_string(directory.path().join("0.hello")).unwrap(),
+        "tiercel.example.org"
+    );
 }
 
 #[tokio::test]
 async fn texts_of_alerts_stay_texts_with_server() {
     let (directory, port) = (directory(), free_port());
-    let Some(_server) = start(directory.path(), port, "none") else { return };
+    let Some(_server) = start(directory.path(), port, "none") else {
+        return;
+    };
     let attacks = [
         "x\r\nBcc: victim@example.org\r\n\r\nbody",
         "x\r\n.\r\nMAIL FROM:<forged@example.org>\r\n",
@@ -127,36 +171,71 @@ async fn texts_of_alerts_stay_texts_with_server() {
         "é\u{2028}\u{0}\u{1b}[31m",
     ];
     for (number, attack) in attacks.into_iter().enumerate() {
-        plain(port, &["security@example.org"]).deliver(&with_output(attack)).await.unwrap();
+        plain(port, &["security@example.org"])
+            .deliver(&with_output(attack))
+            .await
+            .unwrap();
         let mail = read(directory.path(), number);
         let (head, body) = mail.split_once("\r\n\r\n").unwrap();
         assert!(head.starts_with("security@example.org\r\n"), "{head}");
-        assert!(!head.contains("\r\nBcc") && head.contains("multipart/alternative"), "{head}");
+        assert!(
+            !head.contains("\r\nBcc") && head.contains("multipart/alternative"),
+            "{head}"
+        );
         let (_, html) = body.split_once("text/html").unwrap();
-        assert!(!html.contains("<script") && !html.contains("<img"), "{html}");
-        assert!(body.trim_end().ends_with("--"), "the mail is incomplete: {body}");
+        assert!(
+            !html.contains("<script") && !html.contains("<img"),
+            "{html}"
+        );
+        assert!(
+            body.trim_end().ends_with("--"),
+            "the mail is incomplete: {body}"
+        );
     }
-    assert!(!directory.path().join("5.eml").exists(), "an alert has sent a mail of its own");
+    assert!(
+        !directory.path().join("5.eml").exists(),
+        "an alert has sent a mail of its own"
+    );
 }
 
 #[tokio::test]
 async fn a_reply_decides_about_the_next_attempt_with_server() {
     let (directory, port) = (directory(), free_port());
-    let unreachable = plain(port, &["security@example.org"]).deliver(&examples::finding()).await.unwrap_err();
+    let unreachable = plain(port, &["security@example.org"])
+        .deliver(&examples::finding())
+        .await
+        .unwrap_err();
     let mut results = format!("no server: {}\n", describe(&unreachable, port));
-    let Some(_server) = start(directory.path(), port, "none") else { return };
+    let Some(_server) = start(directory.path(), port, "none") else {
+        return;
+    };
     for (name, to, notification) in [
         (
             "some rejected",
-            &["reject@example.org", "defer@example.org", "security@example.org"][..],
+            &[
+                "reject@example.org",
+                "defer@example.org",
+                "security@example.org",
+            ][..],
             examples::finding(),
         ),
         ("all rejected", &["reject@example.org"], examples::finding()),
-        ("one deferred", &["reject@example.org", "defer@example.org"], examples::finding()),
-        ("content", &["security@example.org"], with_output("TOO LARGE")),
+        (
+            "one deferred",
+            &["reject@example.org", "defer@example.org"],
+            examples::finding(),
+        ),
+        (
+            "content",
+            &["security@example.org"],
+            with_output("TOO LARGE"),
+        ),
     ] {
         let result = plain(port, to).deliver(&notification).await;
-        results += &format!("{name}: {}\n", result.map_or_else(|error| describe(&error, port), |_| "sent".to_owned()));
+        results += &format!(
+            "{name}: {}\n",
+            result.map_or_else(|error| describe(&error, port), |_| "sent".to_owned())
+        );
     }
     expect![[r#"
         no server: retry, may_have_arrived=false: failed to connect to localhost:PORT: Connection refused (os error 111)
@@ -169,7 +248,9 @@ async fn a_reply_decides_about_the_next_attempt_with_server() {
 
 fn describe(error: &DeliveryError, port: u16) -> String {
     let kind = match error {
-        DeliveryError::Retryable { may_have_arrived, .. } => format!("retry, may_have_arrived={may_have_arrived}"),
+        DeliveryError::Retryable {
+            may_have_arrived, ..
+        } => format!("retry, may_have_arrived={may_have_arrived}"),
         DeliveryError::Permanent { .. } => "permanent".to_owned(),
     };
     format!("{kind}: {error}").replace(&port.to_string(), "PORT")
@@ -178,9 +259,14 @@ fn describe(error: &DeliveryError, port: u16) -> String {
 #[tokio::test]
 async fn connections_are_encrypted_and_authenticated_with_server() {
     let mut results = String::new();
-    for (name, encryption) in [("starttls", Encryption::Starttls), ("implicit", Encryption::Implicit)] {
+    for (name, encryption) in [
+        ("starttls", Encryption::Starttls),
+        ("implicit", Encryption::Implicit),
+    ] {
         let (directory, port) = (directory(), free_port());
-        let Some(_server) = start(directory.path(), port, name) else { return };
+        let Some(_server) = start(directory.path(), port, name) else {
+            return;
+        };
         let ca_file = Some(directory.path().join("server.crt"));
         let notifier = |tls: &TlsOptions, username: &str| {
             let config = SmtpConfig {
@@ -191,7 +277,10 @@ async fn connections_are_encrypted_and_authenticated_with_server() {
             };
             config.notifier(tls, None).unwrap()
         };
-        let trusting = TlsOptions { ca_file, ..TlsOptions::default() };
+        let trusting = TlsOptions {
+            ca_file,
+            ..TlsOptions::default()
+        };
         for (case, notifier) in [
             ("valid", notifier(&trusting, "tiercel")),
             ("wrong user", notifier(&trusting, "falcon")),
@@ -223,26 +312,50 @@ async fn mailpit_decodes_the_mail_with_server() {
          --smtp-tls-cert {0}/server.crt --smtp-tls-key {0}/server.key --smtp-require-starttls --smtp-auth-file {0}/users",
         directory.path().display()
     );
-    let Some(_server) = Server::start("mailpit", options.split(' '), port) else { return };
+    let Some(_server) = Server::start("mailpit", options.split(' '), port) else {
+        return;
+    };
     let config = SmtpConfig {
         tls: Some(Encryption::Starttls),
         auth_username: Some("tiercel".to_owned()),
         auth_password_file: Some(directory.path().join("password")),
         ..config(port, &["security@example.org"])
     };
-    let tls = TlsOptions { ca_file: Some(directory.path().join("server.crt")), ..TlsOptions::default() };
-    config.notifier(&tls, LINK).unwrap().deliver(&with_output("Geöffnet <a>")).await.unwrap();
+    let tls = TlsOptions {
+        ca_file: Some(directory.path().join("server.crt")),
+        ..TlsOptions::default()
+    };
+    config
+        .notifier(&tls, LINK)
+        .unwrap()
+        .deliver(&with_output("Geöffnet <a>"))
+        .await
+        .unwrap();
 
     // It opens this port independently of the other.
-    while tokio::net::TcpStream::connect(("127.0.0.1", api_port)).await.is_err() {
+    while tokio::net::TcpStream::connect(("127.0.0.1", api_port))
+        .await
+        .is_err()
+    {
         tokio::time::sleep(std::time::Duration::from_millis(20)).await;
     }
-    let mail = get(format!("http://127.0.0.1:{api_port}/api/v1/message/latest")).await.unwrap();
+    let mail = get(format!("http://127.0.0.1:{api_port}/api/v1/message/latest"))
+        .await
+        .unwrap();
     let mail: serde_json::Value = serde_json::from_str(&mail).unwrap();
     assert_eq!(mail["To"][0]["Address"], "security@example.org");
     assert_eq!(mail["Subject"], "Warning: Geöffnet <a> on web-1");
-    assert!(mail["Text"].as_str().unwrap().contains("Geöffnet <a>"), "{mail}");
-    assert!(mail["HTML"].as_str().unwrap().contains("Geöffnet &lt;a&gt;"), "{mail}");
+    assert!(
+        mail["Text"].as_str().unwrap().contains("Geöffnet <a>"),
+        "{mail}"
+    );
+    assert!(
+        mail["HTML"]
+            .as_str()
+            .unwrap()
+            .contains("Geöffnet &lt;a&gt;"),
+        "{mail}"
+    );
 }
 
 /// Writes the HTML of all examples to `TIERCEL_MAIL_PREVIEW`, to look at them in a browser.
@@ -252,9 +365,21 @@ fn html_contains_the_message() {
     for (number, notification) in examples::all().iter().enumerate() {
         let message = crate::message::Message::new(notification, LINK);
         let html = notifier.templates.html.render(&message).unwrap();
-        assert!(html.contains(&message.title) && html.contains(message.color) && html.contains(">Open</a>"), "{html}");
-        let backticks = serde_json::json!(message)["summary"].to_string().matches('`').count();
-        assert_eq!((html.matches("</code>").count(), html.contains('`')), (backticks / 2, false), "{html}");
+        assert!(
+            html.contains(&message.title)
+                && html.contains(message.color)
+                && html.contains(">Open</a>"),
+            "{html}"
+        );
+        let backticks = serde_json::json!(message)["summary"]
+            .to_string()
+            .matches('`')
+            .count();
+        assert_eq!(
+            (html.matches("</code>").count(), html.contains('`')),
+            (backticks / 2, false),
+            "{html}"
+        );
         if let Some(folder) = std::env::var_os("TIERCEL_MAIL_PREVIEW") {
             fs::write(Path::new(&folder).join(format!("{number}.html")), html).unwrap();
         }
@@ -264,12 +389,21 @@ fn html_contains_the_message() {
 #[actix_web::test]
 async fn token_is_kept_and_renewed_with_server() {
     let (directory, port) = (directory(), free_port());
-    let Some(_server) = start(directory.path(), port, "starttls") else { return };
-    let tls = TlsOptions { ca_file: Some(directory.path().join("server.crt")), ..TlsOptions::default() };
+    let Some(_server) = start(directory.path(), port, "starttls") else {
+        return;
+    };
+    let tls = TlsOptions {
+        ca_file: Some(directory.path().join("server.crt")),
+        ..TlsOptions::default()
+    };
     let notifier = |oauth: &serde_json::Value| {
         let oauth2 = Some(serde_json::from_value(oauth.clone()).unwrap());
-        let config =
-            SmtpConfig { auth_username: Some("ada".to_owned()), oauth2, tls: None, ..config(port, &["a@b.org"]) };
+        let config = SmtpConfig {
+            auth_username: Some("ada".to_owned()),
+            oauth2,
+            tls: None,
+            ..config(port, &["a@b.org"])
+        };
         config.notifier(&tls, LINK).unwrap()
     };
     let login = || fs::read_to_string(directory.path().join("xoauth2")).unwrap();
@@ -277,24 +411,56 @@ async fn token_is_kept_and_renewed_with_server() {
     let application = notifier(&oauth);
     for _ in 0..2 {
         application.deliver(&examples::finding()).await.unwrap();
-        assert_eq!(login(), "user=ada\x01auth=Bearer client_credentials-send-0\x01\x01");
+        assert_eq!(
+            login(),
+            "user=ada\x01auth=Bearer client_credentials-send-0\x01\x01"
+        );
     }
     let refresh_token = directory.path().join("refresh-token");
     fs::write(&refresh_token, "expired").unwrap();
     oauth["refresh_token_file"] = refresh_token.to_str().into();
-    let error = async || notifier(&oauth).deliver(&examples::finding()).await.unwrap_err().to_string();
-    assert!(error().await.starts_with("the server rejected user name or token: 535"), "{}", error().await);
-    assert!(login().contains("Bearer refresh_tokenexpired-send-"), "{}", login());
+    let error = async || {
+        notifier(&oauth)
+            .deliver(&examples::finding())
+            .await
+            .unwrap_err()
+            .to_string()
+    };
+    assert!(
+        error()
+            .await
+            .starts_with("the server rejected user name or token: 535"),
+        "{}",
+        error().await
+    );
+    assert!(
+        login().contains("Bearer refresh_tokenexpired-send-"),
+        "{}",
+        login()
+    );
     fs::write(directory.path().join("client-secret"), "wrong").unwrap();
-    assert!(error().await.contains("401 Unauthorized: {\"error\":\"invalid_client\"}"), "{}", error().await);
+    assert!(
+        error()
+            .await
+            .contains("401 Unauthorized: {\"error\":\"invalid_client\"}"),
+        "{}",
+        error().await
+    );
 }
 
 #[tokio::test]
 async fn rejected_recipient_is_a_warning_with_server() {
     let (directory, port) = (directory(), free_port());
-    let Some(_server) = start(directory.path(), port, "none") else { return };
+    let Some(_server) = start(directory.path(), port, "none") else {
+        return;
+    };
     let notifier = plain(port, &["reject@example.org", "oncall@example.org"]);
     notifier.deliver(&examples::finding()).await.unwrap();
-    assert!(notifier.take_warning().unwrap().contains("recipient reject@example.org: 550"));
+    assert!(
+        notifier
+            .take_warning()
+            .unwrap()
+            .contains("recipient reject@example.org: 550")
+    );
     assert_eq!(notifier.take_warning(), None);
 }

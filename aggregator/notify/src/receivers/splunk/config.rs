@@ -24,23 +24,40 @@ pub(crate) struct SplunkConfig {
 
 impl ReceiverConfig for SplunkConfig {
     const KIND: &'static str = "splunk";
-    const EXAMPLE: &'static str = "url: https://splunk.example.org:8088\ntoken_file: /etc/tiercel/secrets/splunk-token";
+    const EXAMPLE: &'static str =
+        "url: https://splunk.example.org:8088\ntoken_file: /etc/tiercel/secrets/splunk-token";
     const MODES: &'static [Mode] = &[Mode::Archive];
     type Shared = HttpOptions;
 
     fn build(self, mut http: HttpOptions, _: &Context<'_>) -> Result<BuiltReceiver, OptionError> {
-        let token = read_secret(&self.token_file).map_err(|reason| OptionError { key: "token_file", reason })?;
-        http.headers.insert("Authorization".to_owned(), format!("Splunk {token}"));
-        http.headers.insert("X-Splunk-Request-Channel".to_owned(), Uuid::new_v4().to_string());
+        let token = read_secret(&self.token_file).map_err(|reason| OptionError {
+            key: "token_file",
+            reason,
+        })?;
+        http.headers
+            .insert("Authorization".to_owned(), format!("Splunk {token}"));
+        http.headers.insert(
+            "X-Splunk-Request-Channel".to_owned(),
+            Uuid::new_v4().to_string(),
+        );
         let mut event_url = http.url()?;
         if event_url.path() == "/" {
             event_url.set_path("/services/collector/event");
         }
         // A proxy may add a prefix.
-        let prefix = event_url.path().split_once("/services/collector").unwrap_or_default().0;
+        let prefix = event_url
+            .path()
+            .split_once("/services/collector")
+            .unwrap_or_default()
+            .0;
         let mut ack_url = event_url.clone();
         ack_url.set_path(&format!("{prefix}/services/collector/ack"));
         let client = http.client(&["content-type"])?;
-        Ok(BuiltReceiver::Archive(Arc::new(SplunkArchive { client, event_url, ack_url, index: self.index })))
+        Ok(BuiltReceiver::Archive(Arc::new(SplunkArchive {
+            client,
+            event_url,
+            ack_url,
+            index: self.index,
+        })))
     }
 }

@@ -36,11 +36,21 @@ impl Receiver for SplunkArchive {
 }
 
 impl Archive for SplunkArchive {
-    fn store<'a>(&'a self, alerts: &'a [ArchiveAlert]) -> BoxFuture<'a, Result<Vec<RejectedAlert>, DeliveryError>> {
+    fn store<'a>(
+        &'a self,
+        alerts: &'a [ArchiveAlert],
+    ) -> BoxFuture<'a, Result<Vec<RejectedAlert>, DeliveryError>> {
         Box::pin(async {
-            let response = self.post(&self.event_url, alerts.iter().map(|alert| self.line(alert)).collect()).await?;
+            let response = self
+                .post(
+                    &self.event_url,
+                    alerts.iter().map(|alert| self.line(alert)).collect(),
+                )
+                .await?;
             if let Some(id) = response["ackId"].as_u64() {
-                self.wait_until_indexed(id).await.map_err(|error| DeliveryError::retryable(true, error))?;
+                self.wait_until_indexed(id)
+                    .await
+                    .map_err(|error| DeliveryError::retryable(true, error))?;
             }
             Ok(Vec::new())
         })
@@ -52,8 +62,10 @@ impl SplunkArchive {
         let event: Value = serde_json::from_str(&archived.to_json()).expect("the document is JSON");
         let seconds = (archived.alert.time.0 / 1_000_000) as f64 / 1_000.0;
         let mut line = json!({"time": seconds, "source": "tiercel", "sourcetype": "falcosidekick", "event": event});
-        for (key, value) in [("host", &*archived.alert.hostname), ("index", self.index.as_deref().unwrap_or_default())]
-        {
+        for (key, value) in [
+            ("host", &*archived.alert.hostname),
+            ("index", self.index.as_deref().unwrap_or_default()),
+        ] {
             if !value.is_empty() {
                 line[key] = value.into();
             }
@@ -65,14 +77,22 @@ impl SplunkArchive {
     async fn wait_until_indexed(&self, id: u64) -> Result<(), RequestError> {
         loop {
             tokio::time::sleep(ACK_INTERVAL).await;
-            if self.post(&self.ack_url, json!({"acks": [id]}).to_string()).await?["acks"][id.to_string()] == true {
+            if self
+                .post(&self.ack_url, json!({"acks": [id]}).to_string())
+                .await?["acks"][id.to_string()]
+                == true
+            {
                 return Ok(());
             }
         }
     }
 
     async fn post(&self, url: &Url, body: String) -> Result<Value, RequestError> {
-        let request = self.client.post_to(url.clone()).header(CONTENT_TYPE, "application/json").body(body);
+        let request = self
+            .client
+            .post_to(url.clone())
+            .header(CONTENT_TYPE, "application/json")
+            .body(body);
         let response = read_text(self.client.send(request).await?).await?;
         Ok(serde_json::from_str(&response).unwrap_or_default())
     }

@@ -15,23 +15,41 @@ async fn batch_is_stored_when_the_indexer_has_confirmed_it() {
     let url = serve(0, move |request, body| {
         let header = |name| request.headers().get(name).unwrap().to_str().unwrap();
         assert_eq!(header("authorization"), "Splunk secret");
-        header("x-splunk-request-channel").parse::<uuid::Uuid>().unwrap();
+        header("x-splunk-request-channel")
+            .parse::<uuid::Uuid>()
+            .unwrap();
         let body: Value = serde_json::from_str(body).unwrap();
         if request.path() == "/splunk/services/collector" {
-            assert_eq!(json!([body["time"], body["host"], body["index"]]), json!([1_795_430_033.419, "web-1", "soc"]));
+            assert_eq!(
+                json!([body["time"], body["host"], body["index"]]),
+                json!([1_795_430_033.419, "web-1", "soc"])
+            );
             return HttpResponse::Ok().json(json!({"text": "Success", "code": 0, "ackId": 7}));
         }
-        assert_eq!((request.path(), body), ("/splunk/services/collector/ack", json!({"acks": [7]})));
+        assert_eq!(
+            (request.path(), body),
+            ("/splunk/services/collector/ack", json!({"acks": [7]}))
+        );
         match answers.lock().unwrap().pop().unwrap() {
             Some(is_indexed) => HttpResponse::Ok().json(json!({"acks": {"7": is_indexed}})),
-            None => HttpResponse::BadRequest().json(json!({"text": "Invalid data channel", "code": 11})),
+            None => {
+                HttpResponse::BadRequest().json(json!({"text": "Invalid data channel", "code": 11}))
+            }
         }
     });
     let token = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&token, "secret").unwrap();
-    let options = format!("url: {url}/splunk/services/collector, index: soc, token_file: {}", token.path().display());
+    let options = format!(
+        "url: {url}/splunk/services/collector, index: soc, token_file: {}",
+        token.path().display()
+    );
     let archive = archive("splunk", &options);
-    assert!(store(&*archive, [1]).await.unwrap_err().contains("Invalid data channel"));
+    assert!(
+        store(&*archive, [1])
+            .await
+            .unwrap_err()
+            .contains("Invalid data channel")
+    );
     store(&*archive, [1]).await.unwrap();
     assert_eq!(*remaining.lock().unwrap(), []);
 }

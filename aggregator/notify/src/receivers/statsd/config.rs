@@ -33,6 +33,10 @@ impl ReceiverConfig for StatsdConfig {
     fn build(self, _: NoOptions, _: &Context<'_>) -> Result<BuiltReceiver, OptionError> {
         let server = Endpoint::parse("address", &self.address)?;
         let metric = self.metric.unwrap_or_else(|| "falco.alerts".to_owned());
-        Ok(BuiltReceiver::Archive(Arc::new(Statsd { server, metric, has_tags: self.tags })))
+        Ok(BuiltReceiver::Archive(Arc::new(Statsd {
+            server,
+            metric,
+            has_tags: self.tags,
+        })))
     }
 }

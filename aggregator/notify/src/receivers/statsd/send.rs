@@ -29,14 +29,20 @@ impl Statsd {
         if !self.has_tags {
             return format!("{metric}.{priority}.{}:{count}|c", word(&alert.rule));
         }
-        let [rule, source, hostname] = [&alert.rule, &alert.source, &alert.hostname].map(|text| tag(text));
-        format!("{metric}:{count}|c|#rule:{rule},priority:{priority},source:{source},hostname:{hostname}")
+        let [rule, source, hostname] =
+            [&alert.rule, &alert.source, &alert.hostname].map(|text| tag(text));
+        format!(
+            "{metric}:{count}|c|#rule:{rule},priority:{priority},source:{source},hostname:{hostname}"
+        )
     }
 }
 
 /// Replaces what separates tags, fields and metrics.
 fn tag(text: &str) -> String {
-    text.replace(|letter: char| letter.is_control() || ",|#".contains(letter), "_")
+    text.replace(
+        |letter: char| letter.is_control() || ",|#".contains(letter),
+        "_",
+    )
 }
 
 impl Receiver for Statsd {
@@ -50,15 +56,24 @@ impl Receiver for Statsd {
 }
 
 impl Archive for Statsd {
-    fn store<'a>(&'a self, alerts: &'a [ArchiveAlert]) -> BoxFuture<'a, Result<Vec<RejectedAlert>, DeliveryError>> {
+    fn store<'a>(
+        &'a self,
+        alerts: &'a [ArchiveAlert],
+    ) -> BoxFuture<'a, Result<Vec<RejectedAlert>, DeliveryError>> {
         Box::pin(async move {
             let mut counts: BTreeMap<_, (&Alert, u64)> = BTreeMap::new();
             for ArchiveAlert { alert, .. } in alerts {
                 let series = (&alert.rule, alert.priority, &alert.source, &alert.hostname);
                 counts.entry(series).or_insert((&**alert, 0)).1 += 1;
             }
-            let lines: Vec<String> = counts.into_values().map(|(alert, count)| self.line(alert, count)).collect();
-            self.server.send_datagrams(&lines).await.map(|()| Vec::new())
+            let lines: Vec<String> = counts
+                .into_values()
+                .map(|(alert, count)| self.line(alert, count))
+                .collect();
+            self.server
+                .send_datagrams(&lines)
+                .await
+                .map(|()| Vec::new())
         })
     }
 }

@@ -12,10 +12,26 @@ async fn alerts_are_counted_by_name_or_tags() {
     let server = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     let address = server.local_addr().unwrap();
     let alert = examples::archived(3);
-    let other = Alert { rule: "a|b, c:d\n".into(), ..(*alert.alert).clone() };
-    let alerts = [examples::archived(1), ArchiveAlert { alert: other.into(), ..alert }, examples::archived(2)];
+    let other = Alert {
+        rule: "a|b, c:d\n".into(),
+        ..(*alert.alert).clone()
+    };
+    let alerts = [
+        examples::archived(1),
+        ArchiveAlert {
+            alert: other.into(),
+            ..alert
+        },
+        examples::archived(2),
+    ];
     for (tags, expected) in [
-        (false, ["falco.alerts.warning.read_sensitive_file:2|c", "falco.alerts.warning.a_b_c_d:1|c"]),
+        (
+            false,
+            [
+                "falco.alerts.warning.read_sensitive_file:2|c",
+                "falco.alerts.warning.a_b_c_d:1|c",
+            ],
+        ),
         (
             true,
             [
@@ -33,5 +49,8 @@ async fn alerts_are_counted_by_name_or_tags() {
         }
     }
     drop(server);
-    archive("statsd", &format!("address: '{address}'")).store(&alerts).await.unwrap_err();
+    archive("statsd", &format!("address: '{address}'"))
+        .store(&alerts)
+        .await
+        .unwrap_err();
 }

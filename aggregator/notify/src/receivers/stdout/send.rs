@@ -30,13 +30,22 @@ impl StdoutNotifier {
 
 impl<W: AsyncWrite + Unpin + Send> StdoutNotifier<W> {
     pub(super) fn to(writer: W, timeout: Duration) -> Self {
-        Self { writer: Mutex::new(writer), timeout }
+        Self {
+            writer: Mutex::new(writer),
+            timeout,
+        }
     }
 
     async fn write(&self, line: &str) -> anyhow::Result<()> {
         let mut writer = self.writer.lock().await;
-        writer.write_all(line.as_bytes()).await.context("failed to write to standard output")?;
-        writer.flush().await.context("failed to flush standard output")
+        writer
+            .write_all(line.as_bytes())
+            .await
+            .context("failed to write to standard output")?;
+        writer
+            .flush()
+            .await
+            .context("failed to flush standard output")
     }
 }
 
@@ -57,14 +66,20 @@ impl<W: AsyncWrite + Unpin + Send> Receiver for StdoutNotifier<W> {
 }
 
 impl<W: AsyncWrite + Unpin + Send> Notifier for StdoutNotifier<W> {
-    fn deliver<'a>(&'a self, notification: &'a Notification) -> BoxFuture<'a, Result<Option<Text>, DeliveryError>> {
+    fn deliver<'a>(
+        &'a self,
+        notification: &'a Notification,
+    ) -> BoxFuture<'a, Result<Option<Text>, DeliveryError>> {
         Box::pin(async move {
             let line = document::render(notification) + "\n";
             match tokio::time::timeout(self.timeout, self.write(&line)).await {
-                Ok(written) => written.map(|()| None).map_err(|error| DeliveryError::retryable(true, error)),
+                Ok(written) => written
+                    .map(|()| None)
+                    .map_err(|error| DeliveryError::retryable(true, error)),
                 Err(elapsed) => Err(DeliveryError::retryable(
                     true,
-                    anyhow::Error::new(elapsed).context("failed to write to standard output in time"),
+                    anyhow::Error::new(elapsed)
+                        .context("failed to write to standard output in time"),
                 )),
             }
         })

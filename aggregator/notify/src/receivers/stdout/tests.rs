@@ -20,7 +20,10 @@ async fn each_notification_is_one_line() {
     drop(notifier);
     let mut text = String::new();
     reader.read_to_string(&mut text).await.unwrap();
-    let expected = [document::render(&examples::finding()), document::render(&examples::summary())];
+    let expected = [
+        document::render(&examples::finding()),
+        document::render(&examples::summary()),
+    ];
     assert_eq!(text.lines().collect::<Vec<_>>(), expected);
 }
 
@@ -28,13 +31,22 @@ async fn each_notification_is_one_line() {
 async fn closed_pipe_is_retryable() {
     let (writer, reader) = tokio::io::duplex(16);
     drop(reader);
-    let error = StdoutNotifier::to(writer, TIMEOUT).deliver(&examples::finding()).await.unwrap_err();
-    assert!(matches!(error, DeliveryError::Retryable { after: None, .. }), "{error}");
+    let error = StdoutNotifier::to(writer, TIMEOUT)
+        .deliver(&examples::finding())
+        .await
+        .unwrap_err();
+    assert!(
+        matches!(error, DeliveryError::Retryable { after: None, .. }),
+        "{error}"
+    );
 }
 
 #[tokio::test]
 async fn full_pipe_times_out() {
     let (writer, _reader) = tokio::io::duplex(16);
-    let error = StdoutNotifier::to(writer, TIMEOUT).deliver(&examples::finding()).await.unwrap_err();
+    let error = StdoutNotifier::to(writer, TIMEOUT)
+        .deliver(&examples::finding())
+        .await
+        .unwrap_err();
     assert!(error.to_string().contains("in time"), "{error}");
 }

@@ -30,9 +30,17 @@ pub(super) fn render(alert: &Alert, id: &str) -> String {
     push("dvchost", &alert.hostname);
     push("msg", &alert.output);
     push("tags", &alert.tags.join(","));
-    for (name, value) in alert.fields.iter().filter(|(_, value)| *value != FieldValue::Missing) {
-        let key = KEYS.iter().find(|(field, _)| **field == **name).map(|(_, key)| (*key).to_owned());
-        let key = key.unwrap_or_else(|| name.replace(|letter: char| !letter.is_ascii_alphanumeric(), "_"));
+    for (name, value) in alert
+        .fields
+        .iter()
+        .filter(|(_, value)| *value != FieldValue::Missing)
+    {
+        let key = KEYS
+            .iter()
+            .find(|(field, _)| **field == **name)
+            .map(|(_, key)| (*key).to_owned());
+        let key = key
+            .unwrap_or_else(|| name.replace(|letter: char| !letter.is_ascii_alphanumeric(), "_"));
         push(&key, &value.to_string());
     }
     line
@@ -53,10 +61,16 @@ fn severity(priority: Priority) -> u8 {
 }
 
 fn escape_header(text: &str) -> String {
-    text.replace('\\', "\\\\").replace('|', "\\|").replace(char::is_control, " ")
+    text.replace('\\', "\\\\")
+        .replace('|', "\\|")
+        .replace(char::is_control, " ")
 }
 
 fn escape(text: &str) -> String {
-    let text = text.replace('\\', "\\\\").replace('=', "\\=").replace('\n', "\\n").replace('\r', "\\r");
+    let text = text
+        .replace('\\', "\\\\")
+        .replace('=', "\\=")
+        .replace('\n', "\\n")
+        .replace('\r', "\\r");
     text.replace(char::is_control, " ")
 }

@@ -39,17 +39,42 @@ impl ReceiverConfig for SyslogConfig {
     const MODES: &'static [Mode] = &[Mode::Archive, Mode::Notify];
 
     fn build(self, tls: TlsOptions, context: &Context<'_>) -> Result<BuiltReceiver, OptionError> {
-        let Self { address, protocol, framing, format, facility, app_name } = self;
+        let Self {
+            address,
+            protocol,
+            framing,
+            format,
+            facility,
+            app_name,
+        } = self;
         let app_name = app_name.unwrap_or_else(|| "tiercel".to_owned());
-        if !(1..=48).contains(&app_name.len()) || !app_name.bytes().all(|byte| byte.is_ascii_graphic()) {
-            return Err(OptionError { key: "app_name", reason: "expected one word of at most 48 letters".to_owned() });
+        if !(1..=48).contains(&app_name.len())
+            || !app_name.bytes().all(|byte| byte.is_ascii_graphic())
+        {
+            return Err(OptionError {
+                key: "app_name",
+                reason: "expected one word of at most 48 letters".to_owned(),
+            });
         }
         if protocol == Protocol::Udp && framing.is_some() {
-            return Err(OptionError { key: "framing", reason: "has no effect with UDP; remove it".to_owned() });
+            return Err(OptionError {
+                key: "framing",
+                reason: "has no effect with UDP; remove it".to_owned(),
+            });
         }
-        let server = Endpoint::parse("address", &address)?.with_tls(&tls, protocol == Protocol::Tls)?;
+        let server =
+            Endpoint::parse("address", &address)?.with_tls(&tls, protocol == Protocol::Tls)?;
         let framing = framing.unwrap_or(Framing::OctetCounting);
-        let syslog = Syslog { server, protocol, framing, layout: Layout { facility, app_name, format } };
+        let syslog = Syslog {
+            server,
+            protocol,
+            framing,
+            layout: Layout {
+                facility,
+                app_name,
+                format,
+            },
+        };
         Ok(match context.mode {
             Mode::Archive => BuiltReceiver::Archive(Arc::new(syslog)),
             Mode::Notify => BuiltReceiver::Notifier(Box::new(syslog)),

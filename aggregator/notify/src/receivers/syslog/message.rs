@@ -58,13 +58,27 @@ impl Layout {
             Format::Cef => cef::render(alert, id),
         };
         let time = rfc3339(UnixMillis(alert.time.0 / 1_000_000));
-        format!("<{priority}>1 {time} {} {} - - - {content}", hostname(&alert.hostname), self.app_name)
+        format!(
+            "<{priority}>1 {time} {} {} - - - {content}",
+            hostname(&alert.hostname),
+            self.app_name
+        )
     }
 }
 
 /// The host as it reported itself. Other characters would begin another field.
 fn hostname(name: &str) -> String {
-    let graphic = |character: char| if character.is_ascii_graphic() { character } else { '_' };
+    let graphic = |character: char| {
+        if character.is_ascii_graphic() {
+            character
+        } else {
+            '_'
+        }
+    };
     let name: String = name.chars().take(HOSTNAME_CHARS_MAX).map(graphic).collect();
-    if name.is_empty() { "-".to_owned() } else { name }
+    if name.is_empty() {
+        "-".to_owned()
+    } else {
+        name
+    }
 }

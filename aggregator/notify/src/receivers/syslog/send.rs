@@ -66,7 +66,9 @@ impl Syslog {
     /// everything, and resets it if it stops before.
     async fn send_stream(&self, messages: &[String]) -> Result<(), DeliveryError> {
         let connect = async { self.server.encrypt(self.server.connect().await?).await };
-        let mut stream = connect.await.map_err(|error| DeliveryError::retryable(false, error))?;
+        let mut stream = connect
+            .await
+            .map_err(|error| DeliveryError::retryable(false, error))?;
         let frame = |message: &String| match self.framing {
             Framing::OctetCounting => format!("{} {message}", message.len()),
             // Otherwise a command line could forge a message.
@@ -105,13 +107,20 @@ impl Receiver for Syslog {
 }
 
 impl Notifier for Syslog {
-    fn deliver<'a>(&'a self, notification: &'a Notification) -> BoxFuture<'a, Result<Option<Text>, DeliveryError>> {
+    fn deliver<'a>(
+        &'a self,
+        notification: &'a Notification,
+    ) -> BoxFuture<'a, Result<Option<Text>, DeliveryError>> {
         Box::pin(async {
             let alert = document::as_alert(notification);
             let id = notification.key.to_string();
-            let message = self.layout.render(&alert, &id, document::render(notification));
+            let message = self
+                .layout
+                .render(&alert, &id, document::render(notification));
             if self.is_too_long(&message) {
-                return Err(DeliveryError::Permanent { source: anyhow::Error::msg(TOO_LONG) });
+                return Err(DeliveryError::Permanent {
+                    source: anyhow::Error::msg(TOO_LONG),
+                });
             }
             self.send(&[message]).await.map(|()| None)
         })
@@ -119,7 +128,10 @@ impl Notifier for Syslog {
 }
 
 impl Archive for Syslog {
-    fn store<'a>(&'a self, alerts: &'a [ArchiveAlert]) -> BoxFuture<'a, Result<Vec<RejectedAlert>, DeliveryError>> {
+    fn store<'a>(
+        &'a self,
+        alerts: &'a [ArchiveAlert],
+    ) -> BoxFuture<'a, Result<Vec<RejectedAlert>, DeliveryError>> {
         Box::pin(async move {
             let mut messages = Vec::new();
             let mut rejected = Vec::new();
@@ -128,7 +140,10 @@ impl Archive for Syslog {
                 let json = alert.to_json();
                 let message = self.layout.render(&alert.alert, &alert_id, json);
                 if self.is_too_long(&message) {
-                    rejected.push(RejectedAlert { alert_id, reason: TOO_LONG.to_owned() });
+                    rejected.push(RejectedAlert {
+                        alert_id,
+                        reason: TOO_LONG.to_owned(),
+                    });
                 } else {
                     messages.push(message);
                 }

@@ -23,13 +23,14 @@ fn start(directory: &TempDir, port: u16, protocol: Protocol) -> Option<Server> {
         Protocol::Udp => format!(
             "module(load=\"imudp\")\ninput(type=\"imudp\" rcvbufSize=\"8m\" address=\"127.0.0.1\" port=\"{port}\")\nmodule(load=\"imtcp\")\ninput(type=\"imtcp\" address=\"127.0.0.1\" port=\"{port}\")"
         ),
-        Protocol::Tcp => format!("module(load=\"imtcp\")\ninput(type=\"imtcp\" address=\"127.0.0.1\" port=\"{port}\")"),
+        Protocol::Tcp => format!(
+            "module(load=\"imtcp\")\ninput(type=\"imtcp\" address=\"127.0.0.1\" port=\"{port}\")"
+        ),
         Protocol::Tls => format!(
             "global(defaultNetstreamDriver=\"ossl\" defaultNetstreamDriverCAFile=\"{path}/server.crt\" defaultNetstreamDriverCertFile=\"{path}/server.crt\" defaultNetstreamDriverKeyFile=\"{path}/server.key\")\nmodule(load=\"imtcp\" streamDriver.name=\"ossl\" streamDriver.mode=\"1\" streamDriver.authMode=\"anon\")\ninput(type=\"imtcp\" address=\"127.0.0.1\" port=\"{port}\")"
         ),
     };
-    let template =
-        "%syslogfacility-text%.%syslogseverity-text% %timestamp:::date-rfc3339% %hostname% %app-name% %msg%\\n";
+    let template = "%syslogfacility-text%.%syslogseverity-text% %timestamp:::date-rfc3339% %hostname% %app-name% %msg%\\n";
     let text = format!(
         "global(workDirectory=\"{path}\" maxMessageSize=\"64k\")\n{input}\ntemplate(name=\"line\" type=\"string\" string=\"{template}\")\n*.* action(type=\"omfile\" file=\"{path}/messages\" template=\"line\")\n"
     );
@@ -37,7 +38,13 @@ fn start(directory: &TempDir, port: u16, protocol: Protocol) -> Option<Server> {
     let [config, pid_file] = ["rsyslog.conf", "pid"].map(|name| directory.path().join(name));
     Server::start(
         "rsyslogd",
-        ["-n".as_ref(), "-f".as_ref(), config.as_os_str(), "-i".as_ref(), pid_file.as_os_str()],
+        [
+            "-n".as_ref(),
+            "-f".as_ref(),
+            config.as_os_str(),
+            "-i".as_ref(),
+            pid_file.as_os_str(),
+        ],
         port,
     )
 }
@@ -51,13 +58,23 @@ fn directory() -> TempDir {
 fn syslog(directory: &TempDir, port: u16, protocol: Protocol) -> Syslog {
     let is_tls = protocol == Protocol::Tls;
     let ca_file = is_tls.then(|| directory.path().join("server.crt"));
-    let options = TlsOptions { ca_file, ..TlsOptions::default() };
-    let server = Endpoint::parse("address", &format!("localhost:{port}")).unwrap().with_tls(&options, is_tls).unwrap();
+    let options = TlsOptions {
+        ca_file,
+        ..TlsOptions::default()
+    };
+    let server = Endpoint::parse("address", &format!("localhost:{port}"))
+        .unwrap()
+        .with_tls(&options, is_tls)
+        .unwrap();
     Syslog {
         server,
         protocol,
         framing: super::send::Framing::OctetCounting,
-        layout: Layout { facility: Facility::Local0, app_name: "tiercel".to_owned(), format: Format::Json },
+        layout: Layout {
+            facility: Facility::Local0,
+            app_name: "tiercel".to_owned(),
+            format: Format::Json,
+        },
     }
 }
 
@@ -66,7 +83,11 @@ async fn messages(directory: &Path, count: usize) -> Vec<String> {
     let deadline = Instant::now() + Duration::from_secs(20);
     loop {
         let text = fs::read_to_string(directory.join("messages")).unwrap_or_default();
-        let lines: Vec<_> = text.lines().filter(|line| line.contains(" tiercel ")).map(str::to_owned).collect();
+        let lines: Vec<_> = text
+            .lines()
+            .filter(|line| line.contains(" tiercel "))
+            .map(str::to_owned)
+            .collect();
         if lines.len() >= count || Instant::now() > deadline {
             return lines;
         }
@@ -82,29 +103,52 @@ async fn every_protocol_delivers_complete_batches_also_after_a_restart_with_serv
         let syslog = syslog(&directory, port, protocol);
         let batch: Vec<ArchiveAlert> = (1..=1000).map(examples::archived).collect();
         let error = syslog.store(&batch).await.unwrap_err();
-        assert!(matches!(error, DeliveryError::Retryable { .. }), "{protocol:?}: {error}");
-        let Some(server) = start(&directory, port, protocol) else { return };
+        assert!(
+            matches!(error, DeliveryError::Retryable { .. }),
+            "{protocol:?}: {error}"
+        );
+        let Some(server) = start(&directory, port, protocol) else {
+            return;
+        };
         assert_eq!(syslog.store(&batch).await.unwrap(), []);
         let lines = messages(directory.path(), batch.len()).await;
         assert_eq!(lines.len(), batch.len(), "{protocol:?}");
         for (alert, line) in batch.iter().zip(&lines) {
             let id = format!("\"alert_id\":\"{}\"", alert.alert_id);
-            assert!(line.contains(&id) && line.ends_with("}}"), "{protocol:?}: {line}");
+            assert!(
+                line.contains(&id) && line.ends_with("}}"),
+                "{protocol:?}: {line}"
+            );
         }
         drop(server);
         syslog.store(&batch[..1]).await.unwrap_err();
-        let Some(_server) = start(&directory, port, protocol) else { return };
+        let Some(_server) = start(&directory, port, protocol) else {
+            return;
+        };
         syslog.deliver(&examples::finding()).await.unwrap();
-        assert_eq!(messages(directory.path(), batch.len() + 1).await.len(), batch.len() + 1, "{protocol:?}");
+        assert_eq!(
+            messages(directory.path(), batch.len() + 1).await.len(),
+            batch.len() + 1,
+            "{protocol:?}"
+        );
     }
 }
 
 #[tokio::test]
 async fn alert_that_does_not_fit_into_a_datagram_is_rejected() {
     let alert = examples::archived(1);
-    let long = Alert { output: "x".repeat(70_000).into(), ..(*alert.alert).clone() };
-    let long = ArchiveAlert { alert: long.into(), ..alert };
-    let rejected = syslog(&directory(), free_port(), Protocol::Udp).store(std::slice::from_ref(&long)).await.unwrap();
+    let long = Alert {
+        output: "x".repeat(70_000).into(),
+        ..(*alert.alert).clone()
+    };
+    let long = ArchiveAlert {
+        alert: long.into(),
+        ..alert
+    };
+    let rejected = syslog(&directory(), free_port(), Protocol::Udp)
+        .store(std::slice::from_ref(&long))
+        .await
+        .unwrap();
     assert_eq!(rejected.len(), 1);
     assert_eq!(rejected[0].alert_id, long.alert_id.to_string());
 }
@@ -123,14 +167,19 @@ fn texts_cannot_add_fields() {
         ],
         ..(*alert).clone()
     };
-    let json = Layout { facility: Facility::Authpriv, app_name: "tiercel".to_owned(), format: Format::Json }.render(
-        &alert,
-        "id",
-        "{}".to_owned(),
-    );
-    let cef = Layout { facility: Facility::Local7, app_name: "Falco".to_owned(), format: Format::Cef }
-        .render(&alert, "id", String::new())
-        .replace(env!("CARGO_PKG_VERSION"), "VERSION");
+    let json = Layout {
+        facility: Facility::Authpriv,
+        app_name: "tiercel".to_owned(),
+        format: Format::Json,
+    }
+    .render(&alert, "id", "{}".to_owned());
+    let cef = Layout {
+        facility: Facility::Local7,
+        app_name: "Falco".to_owned(),
+        format: Format::Cef,
+    }
+    .render(&alert, "id", String::new())
+    .replace(env!("CARGO_PKG_VERSION"), "VERSION");
     expect![[r#"
         <84>1 2026-11-23T10:33:53.419Z web_1_<0> tiercel - - - {}
         <188>1 2026-11-23T10:33:53.419Z web_1_<0> Falco - - - CEF:0|Tiercel|Tiercel|VERSION|a\|b\\c=d e|a\|b\\c=d e|5|externalId=id start=1795430033419 cat=syscall dvchost=web 1\n<0> msg=a|b\\c\=d\ne tags=T1555,host proc_args_1_=a|b\\c\=d\ne sproc=sh"#]].assert_eq(&format!("{json}\n{cef}"));
@@ -139,16 +188,24 @@ fn texts_cannot_add_fields() {
 #[tokio::test]
 async fn messages_can_end_with_line_breaks() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let options = format!("address: '{}', framing: line_break", listener.local_addr().unwrap());
+    let options = format!(
+        "address: '{}', framing: line_break",
+        listener.local_addr().unwrap()
+    );
     let archive = crate::testing::archive("syslog", &options);
     let receive = async {
         let mut text = String::new();
-        tokio::io::AsyncReadExt::read_to_string(&mut listener.accept().await.unwrap().0, &mut text).await.unwrap();
+        tokio::io::AsyncReadExt::read_to_string(&mut listener.accept().await.unwrap().0, &mut text)
+            .await
+            .unwrap();
         text
     };
     let alerts = [1, 2].map(crate::examples::archived);
     let (stored, text) = tokio::join!(archive.store(&alerts), receive);
     assert_eq!(stored.unwrap(), []);
-    let lines: Vec<_> = text.split_inclusive('\n').map(|line| line.starts_with('<') && line.ends_with("}\n")).collect();
+    let lines: Vec<_> = text
+        .split_inclusive('\n')
+        .map(|line| line.starts_with('<') && line.ends_with("}\n"))
+        .collect();
     assert_eq!(lines, [true, true], "{text}");
 }

@@ -34,19 +34,36 @@ impl Service for AlertWebhook {
         self.batch_size
     }
 
-    fn send<'a>(&'a self, items: &'a [Item]) -> BoxFuture<'a, Result<Vec<ItemError>, DeliveryError>> {
+    fn send<'a>(
+        &'a self,
+        items: &'a [Item],
+    ) -> BoxFuture<'a, Result<Vec<ItemError>, DeliveryError>> {
         Box::pin(async {
             let render = |item: &Item| match &self.body {
                 Some(body) => body.render(&parse(&item.json)),
                 None => Ok(item.json_with_uuid()),
             };
             let bodies = items.iter().map(render).collect::<Result<Vec<_>, _>>();
-            let bodies = bodies.map_err(|reason| DeliveryError::Permanent { source: anyhow::Error::msg(reason) })?;
+            let bodies = bodies.map_err(|reason| DeliveryError::Permanent {
+                source: anyhow::Error::msg(reason),
+            })?;
             let body = documents(&bodies, self.batch_size);
-            let id = uuid(&items.iter().map(|item| &*item.id).collect::<Vec<_>>().join(","));
-            let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-            let Request { headers, body } = Request::signed(&id.to_string(), body, self.signer.as_ref(), now);
-            self.destination.send(self.destination.client.post().headers(headers).body(body)).await?;
+            let id = uuid(
+                &items
+                    .iter()
+                    .map(|item| &*item.id)
+                    .collect::<Vec<_>>()
+                    .join(","),
+            );
+            let now = SystemTime::now()
+                .duration_since(UNIX_EPOCH)
+                .unwrap_or_default()
+                .as_secs();
+            let Request { headers, body } =
+                Request::signed(&id.to_string(), body, self.signer.as_ref(), now);
+            self.destination
+                .send(self.destination.client.post().headers(headers).body(body))
+                .await?;
             Ok(Vec::new())
         })
     }

@@ -18,8 +18,14 @@ use crate::receivers::batches::{BatchReceiver, request_size};
 use crate::receivers::google::IdTokenOptions;
 
 /// Headers of every notification.
-const OWN_HEADERS: [&str; 6] =
-    ["content-type", "webhook-id", "webhook-timestamp", "webhook-signature", "x-attempt", "x-possible-duplicate"];
+const OWN_HEADERS: [&str; 6] = [
+    "content-type",
+    "webhook-id",
+    "webhook-timestamp",
+    "webhook-signature",
+    "x-attempt",
+    "x-possible-duplicate",
+];
 
 /// Posts JSON to a URL. For programs such as response engines, set `mode: archive`: they then get every alert in order, from
 /// the time at which the receiver is added.
@@ -49,7 +55,8 @@ pub(crate) struct WebhookConfig {
 
 impl ReceiverConfig for WebhookConfig {
     const KIND: &'static str = "webhook";
-    const EXAMPLE: &'static str = "url: https://example.org/alerts\nsecret_file: /etc/tiercel/secrets/webhook-secret";
+    const EXAMPLE: &'static str =
+        "url: https://example.org/alerts\nsecret_file: /etc/tiercel/secrets/webhook-secret";
     const MODES: &'static [Mode] = &[Mode::Notify, Mode::Archive];
     type Shared = HttpOptions;
 
@@ -65,12 +72,25 @@ impl ReceiverConfig for WebhookConfig {
             });
         }
         if context.mode == Mode::Notify {
-            return Ok(BuiltReceiver::Notifier(Box::new(self.notifier(&http, context.external_url)?)));
+            return Ok(BuiltReceiver::Notifier(Box::new(
+                self.notifier(&http, context.external_url)?,
+            )));
         }
         let batch_size = request_size(self.batch_size, 1)?;
-        let body = self.body.as_deref().map(|source| Template::archive_one(source, &Globals::default()));
-        let body = body.transpose().map_err(|reason| OptionError { key: "body", reason })?;
-        let webhook = AlertWebhook { destination: self.destination(&http)?, signer: self.signer()?, body, batch_size };
+        let body = self
+            .body
+            .as_deref()
+            .map(|source| Template::archive_one(source, &Globals::default()));
+        let body = body.transpose().map_err(|reason| OptionError {
+            key: "body",
+            reason,
+        })?;
+        let webhook = AlertWebhook {
+            destination: self.destination(&http)?,
+            signer: self.signer()?,
+            body,
+            batch_size,
+        };
         Ok(BatchReceiver::build(webhook, context.mode))
     }
 }
@@ -83,39 +103,77 @@ impl WebhookConfig {
     ) -> Result<Webhook<Notifications>, OptionError> {
         let destination = self.destination(http)?;
         let signer = self.signer()?;
-        let body = Notifications { signer, templates: self.templates(external_url)?, updates: None, webhook_key: None };
+        let body = Notifications {
+            signer,
+            templates: self.templates(external_url)?,
+            updates: None,
+            webhook_key: None,
+        };
         Ok(Webhook { destination, body })
     }
 
     fn destination(&self, http: &HttpOptions) -> Result<Destination, OptionError> {
         let client = http.client(&OWN_HEADERS)?;
-        let id_tokens = self.google_id_token.clone().map(|options| options.source(http)).transpose()?;
-        Ok(Destination { client, content_type: "application/json".to_owned(), id_tokens, error: None })
+        let id_tokens = self
+            .google_id_token
+            .clone()
+            .map(|options| options.source(http))
+            .transpose()?;
+        Ok(Destination {
+            client,
+            content_type: "application/json".to_owned(),
+            id_tokens,
+            error: None,
+        })
     }
 
     fn signer(&self) -> Result<Option<Signer>, OptionError> {
         let signer = self.secret_file.as_deref().map(read_secrets).transpose();
-        signer.map_err(|reason| OptionError { key: "secret_file", reason })
+        signer.map_err(|reason| OptionError {
+            key: "secret_file",
+            reason,
+        })
     }
 
-    fn templates(&self, external_url: Option<&str>) -> Result<Option<MessageTemplates>, OptionError> {
+    fn templates(
+        &self,
+        external_url: Option<&str>,
+    ) -> Result<Option<MessageTemplates>, OptionError> {
         let Some(body) = &self.body else {
-            let key = self.message_keys().find_map(|(key, is_set)| is_set.then_some(key));
-            return key
-                .map_or(Ok(None), |key| Err(OptionError { key, reason: "expected `body`, which uses it".to_owned() }));
+            let key = self
+                .message_keys()
+                .find_map(|(key, is_set)| is_set.then_some(key));
+            return key.map_or(Ok(None), |key| {
+                Err(OptionError {
+                    key,
+                    reason: "expected `body`, which uses it".to_owned(),
+                })
+            });
         };
         let texts = [self.title.as_deref(), self.text.as_deref()];
-        MessageTemplates::compile(body, texts, &Globals::default(), self.markup.unwrap_or_default(), external_url)
-            .map(Some)
+        MessageTemplates::compile(
+            body,
+            texts,
+            &Globals::default(),
+            self.markup.unwrap_or_default(),
+            external_url,
+        )
+        .map(Some)
     }
 
     /// The keys for the body of a notification, each with whether it is set.
     fn message_keys(&self) -> impl Iterator<Item = (&'static str, bool)> {
-        [("title", self.title.is_some()), ("text", self.text.is_some()), ("markup", self.markup.is_some())].into_iter()
+        [
+            ("title", self.title.is_some()),
+            ("text", self.text.is_some()),
+            ("markup", self.markup.is_some()),
+        ]
+        .into_iter()
     }
 }
 
 fn read_secrets(path: &Path) -> Result<Signer, String> {
-    let text = fs::read_to_string(path).map_err(|error| format!("failed to read {}: {error}", path.display()))?;
+    let text = fs::read_to_string(path)
+        .map_err(|error| format!("failed to read {}: {error}", path.display()))?;
     Signer::parse(&text).map_err(|reason| format!("{}: {reason}", path.display()))
 }

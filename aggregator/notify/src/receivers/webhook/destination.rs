@@ -25,25 +25,57 @@ impl Destination {
     /// Sends a request once, and returns the response if it is JSON. An error in it is a rejection, as status 400 is.
     pub(super) async fn send(&self, mut request: RequestBuilder) -> Result<Value, DeliveryError> {
         if let Some(tokens) = &self.id_tokens {
-            request = request.bearer_auth(tokens.get().await.map_err(|error| DeliveryError::retryable(false, error))?);
+            request = request.bearer_auth(
+                tokens
+                    .get()
+                    .await
+                    .map_err(|error| DeliveryError::retryable(false, error))?,
+            );
         }
-        let response = self.client.send(request.header(CONTENT_TYPE, &self.content_type)).await?;
-        let Some(error) = &self.error else { return Ok(Value::Null) };
+        let response = self
+            .client
+            .send(request.header(CONTENT_TYPE, &self.content_type))
+            .await?;
+        let Some(error) = &self.error else {
+            return Ok(Value::Null);
+        };
         let text = read_text(response).await?;
-        let start = text.trim_start().chars().take("<!doctype html".len()).collect::<String>().to_ascii_lowercase();
+        let start = text
+            .trim_start()
+            .chars()
+            .take("<!doctype html".len())
+            .collect::<String>()
+            .to_ascii_lowercase();
         if start == "<!doctype html" || start.starts_with("<html") {
             let target = self.client.target();
-            let error = anyhow!("{target} returned a web page; check the path of the URL, and proxies with a login");
+            let error = anyhow!(
+                "{target} returned a web page; check the path of the URL, and proxies with a login"
+            );
             return Err(DeliveryError::retryable(false, error));
         }
         let body: Value = serde_json::from_str(&text).unwrap_or_default();
-        let error = error.render(&json!({"response": body, "text": text})).map_err(|error| {
-            DeliveryError::retryable(true, anyhow!("{} returned an unexpected response: {error}", self.client.target()))
-        })?;
-        let error: String = error.trim().chars().filter(|it| !it.is_control()).take(ERROR_CHARS_MAX).collect();
+        let error = error
+            .render(&json!({"response": body, "text": text}))
+            .map_err(|error| {
+                DeliveryError::retryable(
+                    true,
+                    anyhow!(
+                        "{} returned an unexpected response: {error}",
+                        self.client.target()
+                    ),
+                )
+            })?;
+        let error: String = error
+            .trim()
+            .chars()
+            .filter(|it| !it.is_control())
+            .take(ERROR_CHARS_MAX)
+            .collect();
         if error.is_empty() {
             return Ok(body);
         }
-        Err(DeliveryError::Permanent { source: anyhow!("{} reported: {error}", self.client.target()) })
+        Err(DeliveryError::Permanent {
+            source: anyhow!("{} reported: {error}", self.client.target()),
+        })
     }
 }

@@ -25,25 +25,45 @@ pub(super) struct Request {
 
 impl Request {
     /// Adds the headers of this attempt to a body.
-    pub(super) fn new(notification: &Notification, body: String, signer: Option<&Signer>, unix_seconds: u64) -> Self {
+    pub(super) fn new(
+        notification: &Notification,
+        body: String,
+        signer: Option<&Signer>,
+        unix_seconds: u64,
+    ) -> Self {
         let mut request = Self::signed(&notification.key.to_string(), body, signer, unix_seconds);
         request.set("x-attempt", notification.attempt.to_string());
-        request.set("x-possible-duplicate", notification.possible_duplicate.to_string());
+        request.set(
+            "x-possible-duplicate",
+            notification.possible_duplicate.to_string(),
+        );
         request
     }
 
-    pub(super) fn signed(id: &str, body: String, signer: Option<&Signer>, unix_seconds: u64) -> Self {
-        let mut request = Self { headers: HeaderMap::new(), body };
+    pub(super) fn signed(
+        id: &str,
+        body: String,
+        signer: Option<&Signer>,
+        unix_seconds: u64,
+    ) -> Self {
+        let mut request = Self {
+            headers: HeaderMap::new(),
+            body,
+        };
         request.set("webhook-id", id.to_owned());
         request.set("webhook-timestamp", unix_seconds.to_string());
         if let Some(signer) = signer {
-            request.set("webhook-signature", signer.sign(&format!("{id}.{unix_seconds}.{}", request.body)));
+            request.set(
+                "webhook-signature",
+                signer.sign(&format!("{id}.{unix_seconds}.{}", request.body)),
+            );
         }
         request
     }
 
     fn set(&mut self, name: &'static str, value: String) {
-        let value = HeaderValue::try_from(value).expect("ids, numbers and base64 are visible ASCII");
+        let value =
+            HeaderValue::try_from(value).expect("ids, numbers and base64 are visible ASCII");
         self.headers.insert(HeaderName::from_static(name), value);
     }
 }
@@ -60,7 +80,10 @@ impl Signer {
         let secrets = text.lines().map(str::trim).filter(|line| !line.is_empty());
         let keys = secrets.map(parse_key).collect::<Result<Vec<_>, _>>()?;
         if keys.is_empty() || keys.len() > SECRETS_MAX {
-            return Err(format!("expected one secret, or two during a rotation; found {}", keys.len()));
+            return Err(format!(
+                "expected one secret, or two during a rotation; found {}",
+                keys.len()
+            ));
         }
         Ok(Self { keys })
     }
@@ -73,11 +96,16 @@ impl Signer {
 
 fn parse_key(line: &str) -> Result<hmac::Key, String> {
     let secret = match line.strip_prefix(ENCODED_SECRET_PREFIX) {
-        Some(encoded) => STANDARD.decode(encoded).map_err(|_| "the secret after `whsec_` is not base64")?,
+        Some(encoded) => STANDARD
+            .decode(encoded)
+            .map_err(|_| "the secret after `whsec_` is not base64")?,
         None => line.as_bytes().to_vec(),
     };
     if secret.len() < SECRET_BYTES_MIN {
-        return Err(format!("expected a secret of at least {SECRET_BYTES_MIN} bytes, found {}", secret.len()));
+        return Err(format!(
+            "expected a secret of at least {SECRET_BYTES_MIN} bytes, found {}",
+            secret.len()
+        ));
     }
     Ok(hmac::Key::new(hmac::HMAC_SHA256, &secret))
 }
@@ -91,7 +119,10 @@ mod tests {
         // The example of the Standard Webhooks specification.
         let signer = Signer::parse("whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw\n").unwrap();
         let signed = "msg_p5jXN8AQM9LWM0D4loKWxJek.1614265330.{\"test\": 2432232314}";
-        assert_eq!(signer.sign(signed), "v1,g0hM9SsE+OTPJTGt/tmIKtSyZlE3uFJELVlNIOLJ1OE=");
+        assert_eq!(
+            signer.sign(signed),
+            "v1,g0hM9SsE+OTPJTGt/tmIKtSyZlE3uFJELVlNIOLJ1OE="
+        );
     }
 
     #[test]
@@ -110,7 +141,10 @@ mod tests {
             "0123456789abcdef\n0123456789abcdef\n0123456789abcdef",
         ] {
             let error = Signer::parse(text).unwrap_err();
-            assert!(!error.contains("short-one") && !error.contains("abcdef"), "{error}");
+            assert!(
+                !error.contains("short-one") && !error.contains("abcdef"),
+                "{error}"
+            );
         }
     }
 }

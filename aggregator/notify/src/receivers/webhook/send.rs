@@ -44,37 +44,74 @@ impl<B: fmt::Debug + Send + Sync> Receiver for Webhook<B> {
 }
 
 impl Webhook<Notifications> {
-    async fn request(&self, request: RequestBuilder, notification: &Notification) -> Result<Value, DeliveryError> {
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-        let Notifications { signer, templates, .. } = &self.body;
-        let body = templates.as_ref().and_then(|templates| templates.render(notification));
+    async fn request(
+        &self,
+        request: RequestBuilder,
+        notification: &Notification,
+    ) -> Result<Value, DeliveryError> {
+        let now = SystemTime::now()
+            .duration_since(UNIX_EPOCH)
+            .unwrap_or_default()
+            .as_secs();
+        let Notifications {
+            signer, templates, ..
+        } = &self.body;
+        let body = templates
+            .as_ref()
+            .and_then(|templates| templates.render(notification));
         let body = body.unwrap_or_else(|| document::render(notification));
         let Request { headers, body } = Request::new(notification, body, signer.as_ref(), now);
-        self.destination.send(request.headers(headers).body(body)).await
+        self.destination
+            .send(request.headers(headers).body(body))
+            .await
     }
 
     /// Changes the earlier message about the finding.
-    async fn update(&self, updates: &Updates, notification: &Notification) -> Result<(), DeliveryError> {
+    async fn update(
+        &self,
+        updates: &Updates,
+        notification: &Notification,
+    ) -> Result<(), DeliveryError> {
         let client = &self.destination.client;
         let url = updates.url(client, notification);
-        let url = url.map_err(|reason| DeliveryError::Permanent { source: anyhow::Error::msg(reason) })?;
-        let first = Notification { thread: None, ..notification.clone() };
+        let url = url.map_err(|reason| DeliveryError::Permanent {
+            source: anyhow::Error::msg(reason),
+        })?;
+        let first = Notification {
+            thread: None,
+            ..notification.clone()
+        };
         self.request(client.post_to(url), &first).await.map(drop)
     }
 
     /// Sends a new message, in a thread if the notification has one, and returns its reference.
     async fn create(&self, notification: &Notification) -> Result<Option<Text>, DeliveryError> {
-        let new = Notification { reference: None, ..notification.clone() };
+        let new = Notification {
+            reference: None,
+            ..notification.clone()
+        };
         let response = self.request(self.destination.client.post(), &new).await?;
-        Ok(self.body.updates.as_ref().and_then(|updates| updates.reference(&response)))
+        Ok(self
+            .body
+            .updates
+            .as_ref()
+            .and_then(|updates| updates.reference(&response)))
     }
 }
 
 impl Notifier for Webhook<Notifications> {
-    fn deliver<'a>(&'a self, notification: &'a Notification) -> BoxFuture<'a, Result<Option<Text>, DeliveryError>> {
+    fn deliver<'a>(
+        &'a self,
+        notification: &'a Notification,
+    ) -> BoxFuture<'a, Result<Option<Text>, DeliveryError>> {
         Box::pin(async {
             let Some(updates) = &self.body.updates else {
-                return self.create(&Notification { thread: None, ..notification.clone() }).await;
+                return self
+                    .create(&Notification {
+                        thread: None,
+                        ..notification.clone()
+                    })
+                    .await;
             };
             let is_alert = notification.event == NotificationEvent::Alert;
             if notification.reference.is_some() && updates.supports(notification) {
@@ -82,7 +119,10 @@ impl Notifier for Webhook<Notifications> {
                     // The message was deleted, or is too old to be changed.
                     Err(DeliveryError::Permanent { .. }) if is_alert => {}
                     Ok(()) if updates.has_reply(notification) => {
-                        return self.create(notification).await.map(|_| notification.thread.clone());
+                        return self
+                            .create(notification)
+                            .await
+                            .map(|_| notification.thread.clone());
                     }
                     result => return result.map(|()| notification.reference.clone()),
                 }
@@ -93,13 +133,22 @@ impl Notifier for Webhook<Notifications> {
                     result => return result.map(|_| notification.thread.clone()),
                 }
             }
-            self.create(&Notification { thread: None, ..notification.clone() }).await
+            self.create(&Notification {
+                thread: None,
+                ..notification.clone()
+            })
+            .await
         })
     }
 
     fn sends(&self, notification: &Notification) -> bool {
-        let is_supported = self.body.updates.as_ref().is_some_and(|updates| updates.supports(notification));
-        notification.event == NotificationEvent::Alert || (is_supported && notification.reference.is_some())
+        let is_supported = self
+            .body
+            .updates
+            .as_ref()
+            .is_some_and(|updates| updates.supports(notification));
+        notification.event == NotificationEvent::Alert
+            || (is_supported && notification.reference.is_some())
     }
 
     fn take_warning(&self) -> Option<String> {
@@ -113,11 +162,18 @@ impl Notifier for Webhook<Notifications> {
 
 /// The template has the variable `alerts`.
 impl Archive for Webhook<Template> {
-    fn store<'a>(&'a self, alerts: &'a [ArchiveAlert]) -> BoxFuture<'a, Result<Vec<RejectedAlert>, DeliveryError>> {
+    fn store<'a>(
+        &'a self,
+        alerts: &'a [ArchiveAlert],
+    ) -> BoxFuture<'a, Result<Vec<RejectedAlert>, DeliveryError>> {
         Box::pin(async {
             let body = self.body.render(&Alerts::new(alerts));
-            let body = body.map_err(|reason| DeliveryError::Permanent { source: anyhow::Error::msg(reason) })?;
-            self.destination.send(self.destination.client.post().body(body)).await?;
+            let body = body.map_err(|reason| DeliveryError::Permanent {
+                source: anyhow::Error::msg(reason),
+            })?;
+            self.destination
+                .send(self.destination.client.post().body(body))
+                .await?;
             Ok(Vec::new())
         })
     }

@@ -17,7 +17,11 @@ use crate::{DeliveryError, DeliveryGuarantee, Notifier, Receivers, examples, tes
 type Seen = Arc<Mutex<Vec<(Vec<(String, String)>, String)>>>;
 
 fn http(url: &str) -> HttpOptions {
-    HttpOptions { url: Some(url.to_owned()), timeout: Some("2s".to_owned()), ..HttpOptions::default() }
+    HttpOptions {
+        url: Some(url.to_owned()),
+        timeout: Some("2s".to_owned()),
+        ..HttpOptions::default()
+    }
 }
 
 fn notifier(url: &str) -> Webhook<Notifications> {
@@ -30,8 +34,11 @@ fn serve(answer: fn() -> HttpResponse) -> (String, Seen) {
     let keep = seen.clone();
     let url = testing::serve(0, move |request, body| {
         let headers = request.headers().iter();
-        let headers = headers.map(|(name, value)| (name.to_string(), value.to_str().unwrap().to_owned()));
-        keep.lock().unwrap().push((headers.collect(), body.to_owned()));
+        let headers =
+            headers.map(|(name, value)| (name.to_string(), value.to_str().unwrap().to_owned()));
+        keep.lock()
+            .unwrap()
+            .push((headers.collect(), body.to_owned()));
         answer()
     });
     (format!("{url}/hook?token=hidden"), seen)
@@ -45,14 +52,26 @@ async fn the_endpoint_gets_body_and_headers() {
     let (url, seen) = serve(|| HttpResponse::NoContent().finish());
     let mut http = http(&url);
     http.headers.insert("X-Team".to_owned(), "blue".to_owned());
-    let notifier =
-        WebhookConfig { secret_file: Some(secret), ..WebhookConfig::default() }.notifier(&http, None).unwrap();
+    let notifier = WebhookConfig {
+        secret_file: Some(secret),
+        ..WebhookConfig::default()
+    }
+    .notifier(&http, None)
+    .unwrap();
     notifier.deliver(&examples::finding()).await.unwrap();
 
     let (headers, body) = seen.lock().unwrap().pop().unwrap();
     assert_eq!(body, document::render(&examples::finding()));
-    let header = |name: &str| headers.iter().find(|(key, _)| key == name).map(|(_, value)| value.as_str());
-    assert_eq!(header("webhook-id"), Some("00000000-0000-0000-0000-000000001234"));
+    let header = |name: &str| {
+        headers
+            .iter()
+            .find(|(key, _)| key == name)
+            .map(|(_, value)| value.as_str())
+    };
+    assert_eq!(
+        header("webhook-id"),
+        Some("00000000-0000-0000-0000-000000001234")
+    );
     assert_eq!(header("x-attempt"), Some("2"));
     assert_eq!(header("x-possible-duplicate"), Some("true"));
     assert_eq!(header("content-type"), Some("application/json"));
@@ -63,10 +82,22 @@ async fn the_endpoint_gets_body_and_headers() {
 
 #[actix_web::test]
 async fn a_response_decides_about_the_next_attempt() {
-    let busy = || HttpResponse::TooManyRequests().insert_header(("retry-after", "7")).body("slow down");
+    let busy = || {
+        HttpResponse::TooManyRequests()
+            .insert_header(("retry-after", "7"))
+            .body("slow down")
+    };
     let (url, _) = serve(busy);
-    let error = notifier(&url).deliver(&examples::finding()).await.unwrap_err();
-    assert!(error.to_string().ends_with("returned 429 Too Many Requests: slow down"), "{error}");
+    let error = notifier(&url)
+        .deliver(&examples::finding())
+        .await
+        .unwrap_err();
+    assert!(
+        error
+            .to_string()
+            .ends_with("returned 429 Too Many Requests: slow down"),
+        "{error}"
+    );
     let seven_seconds = Some(Duration::from_secs(7));
     assert!(
         matches!(error, DeliveryError::Retryable { after, may_have_arrived: false, .. } if after == seven_seconds),
@@ -74,8 +105,14 @@ async fn a_response_decides_about_the_next_attempt() {
     );
 
     let (url, _) = serve(|| HttpResponse::Gone().finish());
-    let error = notifier(&url).deliver(&examples::finding()).await.unwrap_err();
-    assert!(matches!(error, DeliveryError::Permanent { .. }), "{error:?}");
+    let error = notifier(&url)
+        .deliver(&examples::finding())
+        .await
+        .unwrap_err();
+    assert!(
+        matches!(error, DeliveryError::Permanent { .. }),
+        "{error:?}"
+    );
 }
 
 #[actix_web::test]
@@ -96,18 +133,48 @@ async fn body_can_be_a_template() {
 #[actix_web::test]
 async fn links_with_actions_can_be_omitted_and_updates_are_not_sent() {
     let (url, seen) = serve(|| HttpResponse::NoContent().finish());
-    let notification = Notification { link_key: Some(LinkKey([7; 32])), ..examples::finding() };
+    let notification = Notification {
+        link_key: Some(LinkKey([7; 32])),
+        ..examples::finding()
+    };
     for action_links in [true, false] {
-        let config = WebhookConfig { body: Some(r#"{"links": {{ links }}}"#.to_owned()), ..WebhookConfig::default() };
+        let config = WebhookConfig {
+            body: Some(r#"{"links": {{ links }}}"#.to_owned()),
+            ..WebhookConfig::default()
+        };
         let notifier = Box::new(config.notifier(&http(&url), Some("https://ui")).unwrap());
         let mut receivers = Receivers::default();
-        receivers.insert_with("test".to_owned(), notifier, DeliveryGuarantee::AtLeastOnce, action_links);
-        receivers.get("test").unwrap().deliver(&notification).await.unwrap();
+        receivers.insert_with(
+            "test".to_owned(),
+            notifier,
+            DeliveryGuarantee::AtLeastOnce,
+            action_links,
+        );
+        receivers
+            .get("test")
+            .unwrap()
+            .deliver(&notification)
+            .await
+            .unwrap();
         let (_, body) = seen.lock().unwrap().pop().unwrap();
-        assert!(body.contains("https://ui/alerts/") && body.contains("/actions/") == action_links, "{body}");
+        assert!(
+            body.contains("https://ui/alerts/") && body.contains("/actions/") == action_links,
+            "{body}"
+        );
 
-        let update = Notification { event: NotificationEvent::Open, ..notification.clone() };
-        receivers.get("test").unwrap().deliver(&update).await.unwrap();
-        assert!(seen.lock().unwrap().is_empty(), "its messages cannot be updated");
+        let update = Notification {
+            event: NotificationEvent::Open,
+            ..notification.clone()
+        };
+        receivers
+            .get("test")
+            .unwrap()
+            .deliver(&update)
+            .await
+            .unwrap();
+        assert!(
+            seen.lock().unwrap().is_empty(),
+            "its messages cannot be updated"
+        );
     }
 }

@@ -40,11 +40,17 @@ pub(crate) struct Updates {
 
 impl Updates {
     pub(crate) fn new(options: &UpdateOptions) -> Result<Self, String> {
-        Ok(Self { url: Template::text(&options.url)?, options: options.clone() })
+        Ok(Self {
+            url: Template::text(&options.url)?,
+            options: options.clone(),
+        })
     }
 
     pub(super) fn supports(&self, notification: &Notification) -> bool {
-        self.options.on.iter().any(|it| it == event(&notification.event))
+        self.options
+            .on
+            .iter()
+            .any(|it| it == event(&notification.event))
     }
 
     /// Whether people notice a notification in a thread.
@@ -52,9 +58,15 @@ impl Updates {
         self.options.threads && notification.thread.is_some()
     }
 
-    pub(super) fn url(&self, client: &HttpClient, notification: &Notification) -> Result<Url, String> {
+    pub(super) fn url(
+        &self,
+        client: &HttpClient,
+        notification: &Notification,
+    ) -> Result<Url, String> {
         let url = self.url.render(&Message::new(notification, None))?;
-        client.url_relative(&url).ok_or_else(|| format!("`{url}` is no relative URL"))
+        client
+            .url_relative(&url)
+            .ok_or_else(|| format!("`{url}` is no relative URL"))
     }
 
     /// Returns the reference to a new message. If the response has none, as that of incoming webhooks, it cannot be updated.
@@ -63,7 +75,9 @@ impl Updates {
         if pointers.is_empty() {
             return Some(Text::default());
         }
-        let values = pointers.iter().map(|(name, pointer)| Some((name, response.pointer(pointer)?)));
+        let values = pointers
+            .iter()
+            .map(|(name, pointer)| Some((name, response.pointer(pointer)?)));
         let values = serde_json::to_string(&values.collect::<Option<BTreeMap<_, _>>>()?).ok()?;
         (values.len() <= REFERENCE_BYTES_MAX).then(|| values.into())
     }

@@ -112,7 +112,10 @@ pub struct RuleBundles {
 impl Bundle {
     /// Returns the bundle as agents receive it.
     pub fn signed(&self) -> SignedBundle {
-        SignedBundle { content: self.content.clone(), signature: self.signature.clone() }
+        SignedBundle {
+            content: self.content.clone(),
+            signature: self.signature.clone(),
+        }
     }
 }
 
@@ -154,21 +157,30 @@ impl RuleBundles {
 
     /// Returns the bundles of a pool that are not withdrawn, the latest first.
     pub fn of_pool(&self, selector: &Matchers) -> impl Iterator<Item = &Rollout> {
-        self.iter().filter(move |rollout| rollout.bundle.selector == *selector && !rollout.is_withdrawn())
+        self.iter()
+            .filter(move |rollout| rollout.bundle.selector == *selector && !rollout.is_withdrawn())
     }
 
     /// Returns the latest released bundle of a pool.
     pub fn current(&self, selector: &Matchers) -> Option<&Rollout> {
-        self.of_pool(selector).find(|rollout| rollout.stage != Stage::Canary)
+        self.of_pool(selector)
+            .find(|rollout| rollout.stage != Stage::Canary)
     }
 
     /// Returns the bundle that a node must use. Its pool is the one with the most matchers, then the first in the alphabet,
     /// so that a new version never moves nodes between two pools.
     pub fn assigned_to(&self, labels: &Labels) -> Option<&Rollout> {
-        self.iter().filter(|rollout| rollout.is_for(labels)).min_by_key(|rollout| {
-            let matchers: Vec<_> = rollout.bundle.selector.iter().map(|matcher| matcher.parts()).collect();
-            (std::cmp::Reverse(matchers.len()), matchers)
-        })
+        self.iter()
+            .filter(|rollout| rollout.is_for(labels))
+            .min_by_key(|rollout| {
+                let matchers: Vec<_> = rollout
+                    .bundle
+                    .selector
+                    .iter()
+                    .map(|matcher| matcher.parts())
+                    .collect();
+                (std::cmp::Reverse(matchers.len()), matchers)
+            })
     }
 
     pub fn report_of(&self, agent: &str) -> BundleReport {
@@ -177,7 +189,11 @@ impl RuleBundles {
 
     /// Returns the reports of the agents that are connected or offline. A bundle may be the reason why an agent is offline.
     pub fn reports(&self, agents: &Agents) -> impl Iterator<Item = (&Text, &BundleReport)> {
-        self.reports.iter().filter(|(name, _)| agents.get(name).is_some_and(|it| it.state != AgentState::Stopped))
+        self.reports.iter().filter(|(name, _)| {
+            agents
+                .get(name)
+                .is_some_and(|it| it.state != AgentState::Stopped)
+        })
     }
 
     /// Applies a change. Returns its entry for the audit log, if it has one.
@@ -191,7 +207,10 @@ impl RuleBundles {
         match change {
             BundleChange::Push(bundle) => self.push(bundle, author, now).map(Some),
             BundleChange::Release { version } => {
-                let rollout = self.rollouts.get_mut(&version).ok_or(UserActionError::Unknown)?;
+                let rollout = self
+                    .rollouts
+                    .get_mut(&version)
+                    .ok_or(UserActionError::Unknown)?;
                 if rollout.stage != Stage::Canary {
                     return Err(UserActionError::Outdated);
                 }
@@ -199,12 +218,27 @@ impl RuleBundles {
                 Ok(Some(audit("release", version, "")))
             }
             BundleChange::Withdraw { version, pool } => {
-                let selector = self.get(version).ok_or(UserActionError::Unknown)?.bundle.selector.clone();
-                let is_meant = |it: &Rollout| it.bundle.version == version || pool && it.bundle.selector == selector;
+                let selector = self
+                    .get(version)
+                    .ok_or(UserActionError::Unknown)?
+                    .bundle
+                    .selector
+                    .clone();
+                let is_meant = |it: &Rollout| {
+                    it.bundle.version == version || pool && it.bundle.selector == selector
+                };
                 if self.withdraw(is_meant, &format!("rolled back by {author}")) == 0 {
                     return Err(UserActionError::Outdated);
                 }
-                Ok(Some(audit("withdraw", version, if pool { "with all bundles of its pool" } else { "" })))
+                Ok(Some(audit(
+                    "withdraw",
+                    version,
+                    if pool {
+                        "with all bundles of its pool"
+                    } else {
+                        ""
+                    },
+                )))
             }
             BundleChange::Report(report) => self.set_report(&author.name, report, agents, now),
         }
@@ -213,13 +247,24 @@ impl RuleBundles {
     /// Releases the bundles that have passed the trial on all of their canary nodes, of which there must be one.
     pub(crate) fn release_passed(&mut self, agents: &Agents, now: UnixMillis) {
         let has_passed = |version: &u64| {
-            let mut canaries = self.reports(agents).filter(|(_, report)| report.assigned == *version).peekable();
-            canaries.peek().is_some() && canaries.all(|(_, report)| report.result == BundleResult::Passed)
+            let mut canaries = self
+                .reports(agents)
+                .filter(|(_, report)| report.assigned == *version)
+                .peekable();
+            canaries.peek().is_some()
+                && canaries.all(|(_, report)| report.result == BundleResult::Passed)
         };
-        let due = self.iter().filter(|it| it.stage == Stage::Canary && now >= it.at.plus_ms(it.bundle.trial_ms));
-        let passed: Vec<u64> = due.map(|rollout| rollout.bundle.version).filter(has_passed).collect();
+        let due = self
+            .iter()
+            .filter(|it| it.stage == Stage::Canary && now >= it.at.plus_ms(it.bundle.trial_ms));
+        let passed: Vec<u64> = due
+            .map(|rollout| rollout.bundle.version)
+            .filter(has_passed)
+            .collect();
         for version in passed {
-            self.rollouts.entry(version).and_modify(|rollout| rollout.stage = Stage::Released(now));
+            self.rollouts
+                .entry(version)
+                .and_modify(|rollout| rollout.stage = Stage::Released(now));
         }
     }
 
@@ -228,33 +273,66 @@ impl RuleBundles {
         self.reports.retain(|name, _| agents.get(name).is_some());
     }
 
-    fn push(&mut self, bundle: Bundle, author: &Author, now: UnixMillis) -> Result<Change, UserActionError> {
+    fn push(
+        &mut self,
+        bundle: Bundle,
+        author: &Author,
+        now: UnixMillis,
+    ) -> Result<Change, UserActionError> {
         let version = bundle.version;
         if version != self.iter().next().map_or(0, |latest| latest.bundle.version) + 1 {
             return Err(UserActionError::Outdated);
         }
         if self.rollouts.len() >= BUNDLES_MAX {
-            let evicted = self.rollouts.values().find(|rollout| !self.is_needed(&rollout.bundle));
+            let evicted = self
+                .rollouts
+                .values()
+                .find(|rollout| !self.is_needed(&rollout.bundle));
             let evicted = evicted.ok_or(UserActionError::TooMany)?.bundle.version;
             self.rollouts.remove(&evicted);
         }
-        let is_unfinished = |it: &Rollout| it.stage == Stage::Canary && it.bundle.selector == bundle.selector;
-        self.withdraw(is_unfinished, &format!("version {version} was pushed before its release"));
-        let previous = self.current(&bundle.selector).map(|rollout| rollout.bundle.version);
-        let stage = if bundle.canary.iter().next().is_some() { Stage::Canary } else { Stage::Released(now) };
+        let is_unfinished =
+            |it: &Rollout| it.stage == Stage::Canary && it.bundle.selector == bundle.selector;
+        self.withdraw(
+            is_unfinished,
+            &format!("version {version} was pushed before its release"),
+        );
+        let previous = self
+            .current(&bundle.selector)
+            .map(|rollout| rollout.bundle.version);
+        let stage = if bundle.canary.iter().next().is_some() {
+            Stage::Canary
+        } else {
+            Stage::Released(now)
+        };
         let change = audit("push", version, &bundle.comment);
-        self.rollouts.insert(version, Rollout { bundle, previous, at: now, author: author.clone(), stage });
+        self.rollouts.insert(
+            version,
+            Rollout {
+                bundle,
+                previous,
+                at: now,
+                author: author.clone(),
+                stage,
+            },
+        );
         Ok(change)
     }
 
     fn is_needed(&self, bundle: &Bundle) -> bool {
-        self.of_pool(&bundle.selector).take(NEEDED_PER_POOL).any(|needed| needed.bundle.version == bundle.version)
+        self.of_pool(&bundle.selector)
+            .take(NEEDED_PER_POOL)
+            .any(|needed| needed.bundle.version == bundle.version)
     }
 
     /// Returns the number of bundles that were not withdrawn before.
     fn withdraw(&mut self, is_meant: impl Fn(&Rollout) -> bool, reason: &str) -> usize {
         let mut count = 0;
-        for rollout in self.rollouts.values_mut().filter(|rollout| is_meant(rollout) && !rollout.is_withdrawn()) {
+        for rollout in self
+            .rollouts
+            .values_mut()
+            .filter(|rollout| is_meant(rollout) && !rollout.is_withdrawn())
+        {
             rollout.stage = Stage::Withdrawn(reason.into());
             count += 1;
         }
@@ -272,13 +350,17 @@ impl RuleBundles {
             return Err(UserActionError::TooMany);
         }
         self.reports.insert(agent.clone(), report.clone());
-        let Some(rollout) = self.rollouts.get_mut(&report.assigned) else { return Ok(None) };
+        let Some(rollout) = self.rollouts.get_mut(&report.assigned) else {
+            return Ok(None);
+        };
         match report.result {
             BundleResult::Failed(reason) if rollout.is_on_trial(now) => {
                 rollout.stage = Stage::Withdrawn(format!("failed on {agent}: {reason}").into());
                 return Ok(Some(audit("withdraw", report.assigned, &reason)));
             }
-            BundleResult::Passed if rollout.stage == Stage::Canary => self.release_passed(agents, now),
+            BundleResult::Passed if rollout.stage == Stage::Canary => {
+                self.release_passed(agents, now)
+            }
             BundleResult::Pending | BundleResult::Passed | BundleResult::Failed(_) => {}
         }
         Ok(None)
@@ -286,5 +368,10 @@ impl RuleBundles {
 }
 
 fn audit(verb: &str, version: u64, details: &str) -> Change {
-    Change::new(&format!("{verb} rule bundle"), format_args!("version {version}"), "", details)
+    Change::new(
+        &format!("{verb} rule bundle"),
+        format_args!("version {version}"),
+        "",
+        details,
+    )
 }

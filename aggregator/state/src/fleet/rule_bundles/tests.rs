@@ -8,12 +8,23 @@ use crate::{AuthorKind, Command, Reply, State, UserAction};
 pub(crate) fn command(at: UnixMillis, verb: &str, words: &[&str]) -> Command {
     let number = |position: usize| words[position].parse().unwrap();
     let matchers = |position: usize| {
-        let texts = words.get(position).into_iter().filter(|text| **text != "all").flat_map(|text| text.split(','));
+        let texts = words
+            .get(position)
+            .into_iter()
+            .filter(|text| **text != "all")
+            .flat_map(|text| text.split(','));
         Matchers::new(texts.map(|text| text.parse().unwrap()).collect())
     };
     let report = |result| {
-        let report = BundleReport { active: number(1), assigned: number(1), result };
-        (Author::new(AuthorKind::Agent, words[0]), BundleChange::Report(report))
+        let report = BundleReport {
+            active: number(1),
+            assigned: number(1),
+            result,
+        };
+        (
+            Author::new(AuthorKind::Agent, words[0]),
+            BundleChange::Report(report),
+        )
     };
     let (author, change) = match verb {
         "push" => {
@@ -29,13 +40,23 @@ pub(crate) fn command(at: UnixMillis, verb: &str, words: &[&str]) -> Command {
             (ada(), BundleChange::Push(bundle))
         }
         "release" => (ada(), BundleChange::Release { version: number(0) }),
-        "withdraw" => (ada(), BundleChange::Withdraw { version: number(0), pool: words.contains(&"pool") }),
+        "withdraw" => (
+            ada(),
+            BundleChange::Withdraw {
+                version: number(0),
+                pool: words.contains(&"pool"),
+            },
+        ),
         "trying" => report(BundleResult::Pending),
         "passed" => report(BundleResult::Passed),
         "flooded" => report(BundleResult::Failed("too many alerts".into())),
         _ => return crate::tests::command(at, verb, words),
     };
-    Command::UserAction { at, author, action: UserAction::ChangeBundles(change) }
+    Command::UserAction {
+        at,
+        author,
+        action: UserAction::ChangeBundles(change),
+    }
 }
 
 /// Runs lines that begin with their time in seconds. `node LABEL... => VERSION` checks the bundle of a node, and
@@ -43,15 +64,27 @@ pub(crate) fn command(at: UnixMillis, verb: &str, words: &[&str]) -> Command {
 #[track_caller]
 fn check(script: &str) -> State {
     let mut state = State::default();
-    for line in script.lines().map(str::trim).filter(|line| !line.is_empty()) {
+    for line in script
+        .lines()
+        .map(str::trim)
+        .filter(|line| !line.is_empty())
+    {
         let (words, expected) = line.split_once(" => ").unwrap_or((line, ""));
         let words: Vec<_> = words.split(' ').collect();
         let at = UnixMillis(words[0].parse::<u64>().unwrap() * 1000);
         let found = if words[1] == "node" {
             let labels = words.iter().filter_map(|label| label.split_once('='));
-            let labels = labels.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
-            state.rule_bundles().assigned_to(&labels).map_or(0, |rollout| rollout.bundle.version).to_string()
-        } else if let Reply::UserAction(Err(error)) = state.apply(command(at, words[1], &words[2..])).reply {
+            let labels = labels
+                .map(|(name, value)| (name.to_owned(), value.to_owned()))
+                .collect();
+            state
+                .rule_bundles()
+                .assigned_to(&labels)
+                .map_or(0, |rollout| rollout.bundle.version)
+                .to_string()
+        } else if let Reply::UserAction(Err(error)) =
+            state.apply(command(at, words[1], &words[2..])).reply
+        {
             format!("{error:?}")
         } else {
             String::new()
@@ -107,8 +140,14 @@ fn failure_withdraws_a_bundle_only_during_its_trial() {
          900 flooded a 3
          900 node canary=yes => 1",
     );
-    assert_eq!(state.rule_bundles().get(3).unwrap().stage, Stage::Withdrawn("failed on a: too many alerts".into()));
-    assert_eq!(state.audit_log().next().unwrap().author.to_string(), "agent a");
+    assert_eq!(
+        state.rule_bundles().get(3).unwrap().stage,
+        Stage::Withdrawn("failed on a: too many alerts".into())
+    );
+    assert_eq!(
+        state.audit_log().next().unwrap().author.to_string(),
+        "agent a"
+    );
 }
 
 #[test]
@@ -145,10 +184,14 @@ fn rollback_skips_a_bundle_that_was_never_released() {
 
 #[test]
 fn bundles_that_a_pool_needs_are_not_evicted() {
-    let pushes: String = (2..200).map(|version| format!("0 push {version}\n")).collect();
+    let pushes: String = (2..200)
+        .map(|version| format!("0 push {version}\n"))
+        .collect();
     let state = check(&format!("0 push 1 gpu=yes\n{pushes}0 node gpu=yes => 1"));
     assert_eq!(state.rule_bundles().iter().count(), BUNDLES_MAX);
 
-    let pools: String = (1..=BUNDLES_MAX).map(|version| format!("0 push {version} pool={version}\n")).collect();
+    let pools: String = (1..=BUNDLES_MAX)
+        .map(|version| format!("0 push {version} pool={version}\n"))
+        .collect();
     check(&format!("{pools}0 push {} => TooMany", BUNDLES_MAX + 1));
 }

@@ -66,7 +66,8 @@ impl ParameterKind {
             I32 | U32 | Fd32 | Pid32 | Bool | Ipv4 | Flags32 | Enum32 | Uid | Gid | Mode => 4,
             I64 | U64 | Errno | Fd | Pid | Duration | Time => 8,
             Ipv6 => 16,
-            Empty | Text | Bytes | Address | Tuple | FdList | Path | RelativePath | Dynamic | TextList => 0,
+            Empty | Text | Bytes | Address | Tuple | FdList | Path | RelativePath | Dynamic
+            | TextList => 0,
         }
     }
 }
@@ -153,20 +154,29 @@ pub fn event(code: u16) -> Option<&'static EventRow> {
 
 /// Returns the name of a system call, given Falco's system call code.
 pub fn call(code: u16) -> Option<&'static str> {
-    calls::CALLS.get(usize::from(code)).copied().filter(|name| !name.is_empty())
+    calls::CALLS
+        .get(usize::from(code))
+        .copied()
+        .filter(|name| !name.is_empty())
 }
 
 /// Returns the kind of events of a system call, given Falco's system call code.
 pub fn call_kind(code: u16) -> Option<EventKind> {
-    static KINDS: LazyLock<Vec<Option<EventKind>>> =
-        LazyLock::new(|| calls::CALLS.iter().map(|name| EventKind::from_name(name)).collect());
+    static KINDS: LazyLock<Vec<Option<EventKind>>> = LazyLock::new(|| {
+        calls::CALLS
+            .iter()
+            .map(|name| EventKind::from_name(name))
+            .collect()
+    });
     *KINDS.get(usize::from(code))?
 }
 
 /// Returns the conversion for events with this code and number of parameters.
 pub(super) fn conversion(code: u16, parameters: usize) -> Option<&'static Conversion> {
     let first = *FIRST_CONVERSIONS.get(usize::from(code))?;
-    let mut of_code = conversions::CONVERSIONS[first..].iter().take_while(|row| row.code == code);
+    let mut of_code = conversions::CONVERSIONS[first..]
+        .iter()
+        .take_while(|row| row.code == code);
     of_code.find(|row| usize::from(row.parameters) == parameters)
 }
 
@@ -176,12 +186,29 @@ static FIRST_CONVERSIONS: LazyLock<Vec<usize>> = LazyLock::new(|| {
     (0..events::EVENTS.len()).map(first).collect()
 });
 
-const fn event_row(name: &'static str, flags: u16, syscall: bool, parameters: &'static [ParameterRow]) -> EventRow {
-    EventRow { name, flags, syscall, parameters }
+const fn event_row(
+    name: &'static str,
+    flags: u16,
+    syscall: bool,
+    parameters: &'static [ParameterRow],
+) -> EventRow {
+    EventRow {
+        name,
+        flags,
+        syscall,
+        parameters,
+    }
 }
 
 const fn parameter(name: &'static str, kind: ParameterKind, format: Format) -> ParameterRow {
-    ParameterRow { name, kind, format, names: None, choices: &[], base: None }
+    ParameterRow {
+        name,
+        kind,
+        format,
+        names: None,
+        choices: &[],
+        base: None,
+    }
 }
 
 const fn with_names(
@@ -190,13 +217,26 @@ const fn with_names(
     format: Format,
     names: &'static FlagTable,
 ) -> ParameterRow {
-    ParameterRow { names: Some(names), ..parameter(name, kind, format) }
+    ParameterRow {
+        names: Some(names),
+        ..parameter(name, kind, format)
+    }
 }
 
-const fn with_choice(name: &'static str, format: Format, choices: &'static [ParameterRow]) -> ParameterRow {
-    ParameterRow { choices, ..parameter(name, ParameterKind::Dynamic, format) }
+const fn with_choice(
+    name: &'static str,
+    format: Format,
+    choices: &'static [ParameterRow],
+) -> ParameterRow {
+    ParameterRow {
+        choices,
+        ..parameter(name, ParameterKind::Dynamic, format)
+    }
 }
 
 const fn with_base(name: &'static str, base: usize) -> ParameterRow {
-    ParameterRow { base: Some(base), ..parameter(name, ParameterKind::RelativePath, Format::Decimal) }
+    ParameterRow {
+        base: Some(base),
+        ..parameter(name, ParameterKind::RelativePath, Format::Decimal)
+    }
 }

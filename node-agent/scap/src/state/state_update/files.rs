@@ -31,13 +31,23 @@ const UPPER_LAYER: u32 = 0x8000;
 const LOWER_LAYER: u32 = 0x1_0000;
 
 pub(super) fn opened(state: &mut CaptureState, call: Call<'_>, entry: Option<&CapturedEvent>) {
-    let Some(fd) = call.result().filter(|fd| *fd >= 0) else { return };
+    let Some(fd) = call.result().filter(|fd| *fd >= 0) else {
+        return;
+    };
     let request = OpenRequest::new(call, entry);
-    let kind = if request.flags & OPEN_DIRECTORY != 0 { FdKind::Directory } else { FdKind::File };
+    let kind = if request.flags & OPEN_DIRECTORY != 0 {
+        FdKind::Directory
+    } else {
+        FdKind::File
+    };
     let path = joined(directory_of(state, call, &request), &request.name);
     let mut descriptor = Descriptor::named(kind, path.into());
     let raw_name = tiercel_detection::event::path::without_repeated_slashes(&request.name);
-    descriptor.raw_name = if *raw_name == *descriptor.name { descriptor.name.clone() } else { raw_name.into() };
+    descriptor.raw_name = if *raw_name == *descriptor.name {
+        descriptor.name.clone()
+    } else {
+        raw_name.into()
+    };
     descriptor.open_flags = request.flags;
     descriptor.device = call.unsigned("dev").unwrap_or(0);
     descriptor.inode = call.unsigned("ino").unwrap_or(0);
@@ -54,14 +64,23 @@ struct OpenRequest<'a> {
 
 impl<'a> OpenRequest<'a> {
     fn new(call: Call<'a>, entry: Option<&'a CapturedEvent>) -> Self {
-        let name = call.text("name").or_else(|| call.text("path")).unwrap_or_default();
+        let name = call
+            .text("name")
+            .or_else(|| call.text("path"))
+            .unwrap_or_default();
         let flags = match call.row.name {
             "creat" => layers(call.word("creat_flags").unwrap_or(0)),
             _ => call.word("flags").unwrap_or(0),
         };
-        let given = Self { name, flags, dirfd: call.number("dirfd") };
+        let given = Self {
+            name,
+            flags,
+            dirfd: call.number("dirfd"),
+        };
         let entry = entry.and_then(Call::new);
-        let Some(entry) = entry.filter(|entry| entry.bytes("name").is_some()) else { return given };
+        let Some(entry) = entry.filter(|entry| entry.bytes("name").is_some()) else {
+            return given;
+        };
         match entry.text("name") {
             Some(name) if name != NO_PATH => Self {
                 name,
@@ -96,13 +115,22 @@ fn directory_of<'a>(state: &'a CaptureState, call: Call<'_>, request: &OpenReque
 }
 
 /// Returns the directory to which a path is relative.
-pub(super) fn directory<'a>(state: &'a CaptureState, call: Call<'_>, path: &str, base: Option<i64>) -> &'a str {
+pub(super) fn directory<'a>(
+    state: &'a CaptureState,
+    call: Call<'_>,
+    path: &str,
+    base: Option<i64>,
+) -> &'a str {
     const AT_FDCWD: i64 = -100;
     let tid = call.event.tid;
     match base {
         _ if path.starts_with('/') => "",
         None | Some(AT_FDCWD) => state.threads.cwd(tid),
-        Some(fd) => match state.threads.descriptors(tid).and_then(|table| table.get(fd)) {
+        Some(fd) => match state
+            .threads
+            .descriptors(tid)
+            .and_then(|table| table.get(fd))
+        {
             Some(directory) => &directory.name,
             None => UNKNOWN_DIRECTORY,
         },
@@ -120,7 +148,11 @@ pub(in super::super) fn absolute<'a>(
 }
 
 fn joined<'a>(directory: &str, path: &'a str) -> Cow<'a, str> {
-    if directory == UNKNOWN_DIRECTORY { format!("{directory}/{path}").into() } else { join(directory, path) }
+    if directory == UNKNOWN_DIRECTORY {
+        format!("{directory}/{path}").into()
+    } else {
+        join(directory, path)
+    }
 }
 
 pub(super) fn directory_changed(state: &mut CaptureState, call: Call<'_>) {
@@ -132,8 +164,14 @@ pub(super) fn directory_changed(state: &mut CaptureState, call: Call<'_>) {
 }
 
 pub(super) fn directory_changed_by_descriptor(state: &mut CaptureState, call: Call<'_>) {
-    let Some(fd) = call.number("fd").filter(|_| call.result() == Some(0)) else { return };
-    let name = state.threads.descriptors(call.event.tid).and_then(|table| table.get(fd)).map(|it| it.name.clone());
+    let Some(fd) = call.number("fd").filter(|_| call.result() == Some(0)) else {
+        return;
+    };
+    let name = state
+        .threads
+        .descriptors(call.event.tid)
+        .and_then(|table| table.get(fd))
+        .map(|it| it.name.clone());
     if let Some(name) = name {
         change_directory(state, call, &name);
     }
@@ -156,7 +194,10 @@ fn change_directory(state: &mut CaptureState, call: Call<'_>, directory: &str) {
 
 /// The file descriptor is removed before the next event.
 pub(super) fn closed(state: &mut CaptureState, call: Call<'_>) {
-    if let Some(fd) = call.number("fd").filter(|_| call.result().is_some_and(|result| result >= 0)) {
+    if let Some(fd) = call
+        .number("fd")
+        .filter(|_| call.result().is_some_and(|result| result >= 0))
+    {
         state.pending_removal.descriptor = Some((call.event.tid, fd));
     }
 }
@@ -175,8 +216,14 @@ pub(super) fn controlled(state: &mut CaptureState, call: Call<'_>) {
 }
 
 fn duplicate(state: &mut CaptureState, call: Call<'_>, old: Option<i64>, close_on_exec: u32) {
-    let (Some(new), Some(old)) = (call.result().filter(|fd| *fd >= 0), old) else { return };
-    let known = state.threads.descriptors(call.event.tid).and_then(|table| table.get(old)).cloned();
+    let (Some(new), Some(old)) = (call.result().filter(|fd| *fd >= 0), old) else {
+        return;
+    };
+    let known = state
+        .threads
+        .descriptors(call.event.tid)
+        .and_then(|table| table.get(old))
+        .cloned();
     if let Some(mut descriptor) = known {
         descriptor.open_flags = descriptor.open_flags & !CLOSE_ON_EXEC | close_on_exec;
         add(state, call, new, descriptor);
@@ -185,7 +232,9 @@ fn duplicate(state: &mut CaptureState, call: Call<'_>, old: Option<i64>, close_o
 
 /// Adds a pidfd, through which file descriptors of that process can be duplicated.
 pub(super) fn process_opened(state: &mut CaptureState, call: Call<'_>) {
-    let (Some(fd), Some(pid)) = (call.result(), call.number("pid")) else { return };
+    let (Some(fd), Some(pid)) = (call.result(), call.number("pid")) else {
+        return;
+    };
     let mut descriptor = Descriptor::named(FdKind::Pidfd, format!("{PIDFD_PREFIX}{pid}").into());
     descriptor.open_flags = call.word("flags").unwrap_or(0);
     add(state, call, fd, descriptor);
@@ -196,7 +245,9 @@ pub(super) fn copied_from_process(state: &mut CaptureState, call: Call<'_>) {
     let known = |tid: i64, fd: Option<i64>| state.threads.descriptors(tid)?.get(fd?);
     let owner = known(call.event.tid, call.number("pid_fd")).filter(|it| it.kind == FdKind::Pidfd);
     let owner = owner.and_then(|it| it.name.strip_prefix(PIDFD_PREFIX)?.parse().ok());
-    let source = owner.and_then(|owner| known(owner, call.number("target_fd"))).cloned();
+    let source = owner
+        .and_then(|owner| known(owner, call.number("target_fd")))
+        .cloned();
     if let (Some(fd), Some(descriptor)) = (call.result(), source) {
         add(state, call, fd, descriptor);
     }

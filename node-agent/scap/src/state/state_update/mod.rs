@@ -17,7 +17,9 @@ pub(super) use files::absolute as absolute_name;
 
 /// Updates the state. `entry` is the enter event, which may contain data that the exit event lacks.
 pub(super) fn update(state: &mut CaptureState, call: Call<'_>, entry: Option<&CapturedEvent>) {
-    let Some(kind) = call.event_type.kind else { return };
+    let Some(kind) = call.event_type.kind else {
+        return;
+    };
     match kind {
         kinds::CLONE | kinds::CLONE3 | kinds::FORK | kinds::VFORK => process::created(state, call),
         kinds::EXECVE | kinds::EXECVEAT => process::executed(state, call, entry),
@@ -28,8 +30,12 @@ pub(super) fn update(state: &mut CaptureState, call: Call<'_>, entry: Option<&Ca
         kinds::CAPSET => process::capabilities_changed(state, call),
         kinds::UNSHARE | kinds::SETNS => process::namespace_changed(state, call),
         kinds::SWITCH => process::switched(state, call),
-        kinds::BRK | kinds::MMAP | kinds::MMAP2 | kinds::MUNMAP => process::memory_changed(state, call),
-        kinds::SETRLIMIT | kinds::GETRLIMIT | kinds::PRLIMIT => process::limit_reported(state, call),
+        kinds::BRK | kinds::MMAP | kinds::MMAP2 | kinds::MUNMAP => {
+            process::memory_changed(state, call)
+        }
+        kinds::SETRLIMIT | kinds::GETRLIMIT | kinds::PRLIMIT => {
+            process::limit_reported(state, call)
+        }
         kinds::CONTAINER => add_container(state, call),
         kinds::USERADDED | kinds::USERDELETED | kinds::GROUPADDED | kinds::GROUPDELETED => {
             process::account_changed(state, call)

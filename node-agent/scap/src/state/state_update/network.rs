@@ -21,7 +21,9 @@ const TYPE_DATAGRAM: i64 = 2;
 const TYPE_RAW: i64 = 3;
 
 pub(super) fn created(state: &mut CaptureState, call: Call<'_>) {
-    let Some(fd) = call.result().filter(|fd| *fd >= 0) else { return };
+    let Some(fd) = call.result().filter(|fd| *fd >= 0) else {
+        return;
+    };
     let kind = match call.number("domain") {
         Some(1) => FdKind::Unix,
         Some(2) => FdKind::Ipv4,
@@ -31,7 +33,10 @@ pub(super) fn created(state: &mut CaptureState, call: Call<'_>) {
     };
     let mut socket = Descriptor::of(kind);
     if socket.is_ip() {
-        socket.l4 = protocol(call.number("type").unwrap_or(0), call.number("proto").unwrap_or(0));
+        socket.l4 = protocol(
+            call.number("type").unwrap_or(0),
+            call.number("proto").unwrap_or(0),
+        );
     }
     add(state, call, fd, socket);
 }
@@ -55,7 +60,12 @@ pub(super) fn paired(state: &mut CaptureState, call: Call<'_>) {
         return;
     }
     for end in ["fd1", "fd2"] {
-        add(state, call, call.number(end).unwrap_or(-1), Descriptor::of(FdKind::Unix));
+        add(
+            state,
+            call,
+            call.number(end).unwrap_or(-1),
+            Descriptor::of(FdKind::Unix),
+        );
     }
 }
 
@@ -68,8 +78,12 @@ pub(super) fn bound(state: &mut CaptureState, call: Call<'_>) {
     if call.result().is_none_or(|result| result < 0) {
         return;
     }
-    let Some(address) = call.bytes("addr").and_then(address::address) else { return };
-    let Some(socket) = socket(state, call) else { return };
+    let Some(address) = call.bytes("addr").and_then(address::address) else {
+        return;
+    };
+    let Some(socket) = socket(state, call) else {
+        return;
+    };
     socket.name = address.to_string().into();
     if let Address::Ip(end) = address
         && end.port > 0
@@ -81,7 +95,11 @@ pub(super) fn bound(state: &mut CaptureState, call: Call<'_>) {
 }
 
 fn family(end: Endpoint) -> FdKind {
-    if end.address.is_ipv4() { FdKind::Ipv4 } else { FdKind::Ipv6 }
+    if end.address.is_ipv4() {
+        FdKind::Ipv4
+    } else {
+        FdKind::Ipv6
+    }
 }
 
 pub(super) fn connected(state: &mut CaptureState, call: Call<'_>, entry: Option<&CapturedEvent>) {
@@ -89,10 +107,16 @@ pub(super) fn connected(state: &mut CaptureState, call: Call<'_>, entry: Option<
     if result < 0 && result != EINPROGRESS {
         return;
     }
-    let Some(socket) = socket(state, call) else { return };
+    let Some(socket) = socket(state, call) else {
+        return;
+    };
     socket.connected = true;
     match call.bytes("tuple").and_then(address::tuple) {
-        Some(Tuple::Ip { source, destination, v6 }) => {
+        Some(Tuple::Ip {
+            source,
+            destination,
+            v6,
+        }) => {
             let changed = !has_ends(socket, v6, source, destination);
             set_family(socket, v6);
             socket.ends = match (socket.role, socket.reported_l4()) {
@@ -102,7 +126,9 @@ pub(super) fn connected(state: &mut CaptureState, call: Call<'_>, entry: Option<
             };
             update_name(socket);
         }
-        Some(unix @ Tuple::Unix { .. }) if socket.kind == FdKind::Unix => socket.name = unix.to_string().into(),
+        Some(unix @ Tuple::Unix { .. }) if socket.kind == FdKind::Unix => {
+            socket.name = unix.to_string().into()
+        }
         Some(Tuple::Unix { .. }) => return,
         None => return set_requested_peer(socket, entry),
     }
@@ -115,15 +141,26 @@ pub(super) fn connected(state: &mut CaptureState, call: Call<'_>, entry: Option<
 fn set_requested_peer(socket: &mut Descriptor, entry: Option<&CapturedEvent>) {
     let address = entry.and_then(|entry| address::address(entry.values.get(1)?));
     if let Some(Address::Ip(destination)) = address {
-        let unknown = Endpoint { address: unspecified(destination), port: 0 };
-        let source = if let Ends::Pair(source, _) = socket.ends { source } else { unknown };
+        let unknown = Endpoint {
+            address: unspecified(destination),
+            port: 0,
+        };
+        let source = if let Ends::Pair(source, _) = socket.ends {
+            source
+        } else {
+            unknown
+        };
         set_family(socket, destination.address.is_ipv6());
         socket.ends = Ends::Pair(source, destination);
     }
 }
 
 fn unspecified(like: Endpoint) -> IpAddr {
-    if like.address.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() }
+    if like.address.is_ipv4() {
+        Ipv4Addr::UNSPECIFIED.into()
+    } else {
+        Ipv6Addr::UNSPECIFIED.into()
+    }
 }
 
 fn set_family(socket: &mut Descriptor, v6: bool) {
@@ -143,12 +180,21 @@ fn update_name(socket: &mut Descriptor) {
 }
 
 pub(super) fn accepted(state: &mut CaptureState, call: Call<'_>) {
-    let Some(fd) = call.result().filter(|fd| *fd >= 0) else { return };
-    let Some(tuple) = call.bytes("tuple").and_then(address::tuple) else { return };
+    let Some(fd) = call.result().filter(|fd| *fd >= 0) else {
+        return;
+    };
+    let Some(tuple) = call.bytes("tuple").and_then(address::tuple) else {
+        return;
+    };
     let mut socket = Descriptor::named(FdKind::Unix, tuple.to_string().into());
     socket.role = Role::Server;
     socket.connected = true;
-    if let Tuple::Ip { source, destination, v6 } = tuple {
+    if let Tuple::Ip {
+        source,
+        destination,
+        v6,
+    } = tuple
+    {
         set_family(&mut socket, v6);
         socket.l4 = L4Protocol::Tcp;
         socket.ends = Ends::Pair(source, destination);
@@ -172,7 +218,9 @@ pub(super) fn transferred(state: &mut CaptureState, call: Call<'_>, direction: D
     if socket(state, call).is_none() {
         infer_socket(state, call, direction, tuple.as_ref());
     }
-    let Some(socket) = socket(state, call) else { return };
+    let Some(socket) = socket(state, call) else {
+        return;
+    };
     if socket.is_ip() && !matches!(socket.ends, Ends::Bound(_)) {
         socket.connected = true;
     }
@@ -180,7 +228,11 @@ pub(super) fn transferred(state: &mut CaptureState, call: Call<'_>, direction: D
         return;
     }
     match tuple {
-        Some(Tuple::Ip { source, destination, v6 }) if socket.is_ip() => {
+        Some(Tuple::Ip {
+            source,
+            destination,
+            v6,
+        }) if socket.is_ip() => {
             let mut updated = socket.clone();
             match set_ends(&mut updated, source, destination, v6) {
                 true => set_peer(state, call, direction, updated),
@@ -196,8 +248,14 @@ pub(super) fn transferred(state: &mut CaptureState, call: Call<'_>, direction: D
 }
 
 /// A socket from before the capture is assumed to use UDP if it sends to an address.
-fn infer_socket(state: &mut CaptureState, call: Call<'_>, direction: Direction, tuple: Option<&Tuple>) {
-    let sends = direction == Direction::Out && matches!(call.row.name, "send" | "sendto" | "sendmsg");
+fn infer_socket(
+    state: &mut CaptureState,
+    call: Call<'_>,
+    direction: Direction,
+    tuple: Option<&Tuple>,
+) {
+    let sends =
+        direction == Direction::Out && matches!(call.row.name, "send" | "sendto" | "sendmsg");
     if let Some(Tuple::Ip { v6, .. }) = tuple.filter(|_| sends) {
         let mut socket = Descriptor::of(if *v6 { FdKind::Ipv6 } else { FdKind::Ipv4 });
         socket.l4 = L4Protocol::Udp;
@@ -213,7 +271,10 @@ fn set_ends(socket: &mut Descriptor, source: Endpoint, destination: Endpoint, v6
     if let (Ends::Bound(_), IpAddr::V6(peer)) = (socket.ends, destination.address) {
         // Falco stores the port of a bound socket at the same position as the peer address of other sockets.
         let [low, high, ..] = peer.octets();
-        socket.ends = Ends::Bound(Endpoint { port: u16::from_le_bytes([low, high]), ..source });
+        socket.ends = Ends::Bound(Endpoint {
+            port: u16::from_le_bytes([low, high]),
+            ..source
+        });
         socket.l4 = L4Protocol::Unknown;
         socket.name = ends_text(source, destination).into();
         return false;
@@ -224,18 +285,27 @@ fn set_ends(socket: &mut Descriptor, source: Endpoint, destination: Endpoint, v6
 }
 
 /// Sets the peer and the role of a socket without TCP after a message.
-fn set_peer(state: &mut CaptureState, call: Call<'_>, direction: Direction, mut updated: Descriptor) {
+fn set_peer(
+    state: &mut CaptureState,
+    call: Call<'_>,
+    direction: Direction,
+    mut updated: Descriptor,
+) {
     if updated.l4 == L4Protocol::Unknown {
         updated.l4 = L4Protocol::Udp;
     }
-    let Ends::Pair(source, destination) = updated.ends else { return };
+    let Ends::Pair(source, destination) = updated.ends else {
+        return;
+    };
     let (source, destination) = state.interfaces.complete(source, destination);
     if updated.role == Role::Unknown {
         updated.role = infer_role(state, call.event.tid, source, direction);
     }
     // The source of a message to a client, and the destination of a message from a server, is the other side.
     updated.ends = match (direction, updated.role) {
-        (Direction::In, Role::Client) | (Direction::Out, Role::Server) => Ends::Pair(destination, source),
+        (Direction::In, Role::Client) | (Direction::Out, Role::Server) => {
+            Ends::Pair(destination, source)
+        }
         _ => Ends::Pair(source, destination),
     };
     update_name(&mut updated);
@@ -247,12 +317,23 @@ fn set_peer(state: &mut CaptureState, call: Call<'_>, direction: Direction, mut 
 /// The side that receives first is a server, the side that sends first a client. For IPv6, Falco compares parts of the
 /// address with the ports of IPv4 sockets.
 fn infer_role(state: &CaptureState, tid: i64, source: Endpoint, direction: Direction) -> Role {
-    let by_direction = if direction == Direction::In { Role::Server } else { Role::Client };
-    let IpAddr::V6(address) = source.address else { return by_direction };
+    let by_direction = if direction == Direction::In {
+        Role::Server
+    } else {
+        Role::Client
+    };
+    let IpAddr::V6(address) = source.address else {
+        return by_direction;
+    };
     let octets = address.octets();
     let [first, second] = [8, 10].map(|at| u16::from_le_bytes([octets[at], octets[at + 1]]));
     let table = state.threads.descriptors(tid);
-    let sockets = || table.iter().flat_map(|table| table.iter()).filter(|it| it.kind == FdKind::Ipv4);
+    let sockets = || {
+        table
+            .iter()
+            .flat_map(|table| table.iter())
+            .filter(|it| it.kind == FdKind::Ipv4)
+    };
     let ports = |it: &Descriptor| match it.ends {
         Ends::None => (Some(0), 0),
         Ends::Bound(own) => (None, own.port),

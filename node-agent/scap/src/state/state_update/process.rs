@@ -35,22 +35,35 @@ fn parent_returned(state: &mut CaptureState, call: Call<'_>, child: i64) {
     if !known {
         link_caller(state, call);
     }
-    let Some(caller) = state.threads.get(tid) else { return };
+    let Some(caller) = state.threads.get(tid) else {
+        return;
+    };
     // In a PID namespace, the return value is not the ID on the host.
-    let namespaced = flags & (clone::CHILD_IN_PIDNS | clone::NEWPID | clone::PARENT) != 0 || tid != caller.vtid;
+    let namespaced =
+        flags & (clone::CHILD_IN_PIDNS | clone::NEWPID | clone::PARENT) != 0 || tid != caller.vtid;
     // After vfork, the parent continues only when the child has executed a program or exited.
     if namespaced || flags & clone::VFORK != 0 || call.row.name == "vfork" {
         return;
     }
-    if state.threads.get(child).is_some_and(|it| it.flags & clone::INVERTED != 0) {
+    if state
+        .threads
+        .get(child)
+        .is_some_and(|it| it.flags & clone::INVERTED != 0)
+    {
         return;
     }
     state.threads.remove(child);
-    let Some(caller) = state.threads.get(tid) else { return };
+    let Some(caller) = state.threads.get(tid) else {
+        return;
+    };
     let thread = flags & clone::THREAD != 0;
     let mut new = inherit(caller, known, child);
     new.flags = flags;
-    (new.pid, new.ptid) = if thread { (caller.pid, caller.ptid) } else { (child, caller.tid) };
+    (new.pid, new.ptid) = if thread {
+        (caller.pid, caller.ptid)
+    } else {
+        (child, caller.tid)
+    };
     new.vtid = child;
     new.process.virtual_pid = new.pid;
     add_thread(state, call, new, known);
@@ -64,7 +77,10 @@ fn track(state: &mut CaptureState, tid: i64) -> bool {
     if state.threads.get(tid).is_none() {
         state.threads.insert(Thread::unknown(tid));
     }
-    state.threads.get(tid).is_some_and(|thread| !thread.is_unplaced())
+    state
+        .threads
+        .get(tid)
+        .is_some_and(|thread| !thread.is_unplaced())
 }
 
 /// Sets the process and the parent of a caller that was unknown.
@@ -72,10 +88,17 @@ fn link_caller(state: &mut CaptureState, call: Call<'_>) {
     let tid = call.event.tid;
     if let Some(caller) = state.threads.get_mut(tid) {
         let virtual_pid = call.number("vpid");
-        caller.vtid = call.number("vtid").filter(|_| virtual_pid.is_some()).unwrap_or(tid);
+        caller.vtid = call
+            .number("vtid")
+            .filter(|_| virtual_pid.is_some())
+            .unwrap_or(tid);
         caller.process.virtual_pid = virtual_pid.unwrap_or(-1);
     }
-    state.threads.move_to(tid, call.number("pid").unwrap_or(0), call.number("ptid").unwrap_or(0));
+    state.threads.move_to(
+        tid,
+        call.number("pid").unwrap_or(0),
+        call.number("ptid").unwrap_or(0),
+    );
 }
 
 /// Handles the return of clone in the child.
@@ -94,13 +117,18 @@ fn child_returned(state: &mut CaptureState, call: Call<'_>) {
     let pid = call.number("pid").unwrap_or(0);
     let ptid = call.number("ptid").unwrap_or(0);
     let virtual_pid = call.number("vpid");
-    let vtid = call.number("vtid").filter(|_| virtual_pid.is_some()).unwrap_or(tid);
+    let vtid = call
+        .number("vtid")
+        .filter(|_| virtual_pid.is_some())
+        .unwrap_or(tid);
     let source = if thread { pid } else { ptid };
     let known = track(state, source);
     if !known && thread {
         link_main(state, call, source, [pid, ptid, virtual_pid.unwrap_or(-1)]);
     }
-    let Some(parent) = state.threads.get(source) else { return };
+    let Some(parent) = state.threads.get(source) else {
+        return;
+    };
     let mut new = inherit(parent, known, tid);
     new.flags = flags | clone::INVERTED;
     (new.pid, new.ptid) = (pid, ptid);
@@ -110,7 +138,12 @@ fn child_returned(state: &mut CaptureState, call: Call<'_>) {
 }
 
 /// Sets the process and the parent of a main thread that was unknown.
-fn link_main(state: &mut CaptureState, call: Call<'_>, tid: i64, [pid, ptid, virtual_pid]: [i64; 3]) {
+fn link_main(
+    state: &mut CaptureState,
+    call: Call<'_>,
+    tid: i64,
+    [pid, ptid, virtual_pid]: [i64; 3],
+) {
     if let Some(main) = state.threads.get_mut(tid) {
         main.vtid = virtual_pid;
         main.process.virtual_pid = virtual_pid;
@@ -124,7 +157,10 @@ fn inherit(parent: &Thread, known: bool, tid: i64) -> Thread {
     if !known {
         return Thread::unknown(tid);
     }
-    Thread { login_uid: parent.login_uid, ..Thread::new(tid, parent.process.clone()) }
+    Thread {
+        login_uid: parent.login_uid,
+        ..Thread::new(tid, parent.process.clone())
+    }
 }
 
 /// Adds a thread. Threads use the file descriptors and the current directory of their main thread, processes get
@@ -143,7 +179,11 @@ fn add_thread(state: &mut CaptureState, call: Call<'_>, mut new: Thread, known: 
     if new.flags & clone::THREAD != 0 {
         new.flags |= clone::FILES;
     } else if known {
-        new.descriptors = state.threads.descriptors(new.ptid).cloned().unwrap_or_default();
+        new.descriptors = state
+            .threads
+            .descriptors(new.ptid)
+            .cloned()
+            .unwrap_or_default();
         state.threads.cwd(new.ptid).clone_into(&mut new.cwd);
     }
     state.threads.insert(new);
@@ -177,8 +217,10 @@ fn set_program(thread: &mut Thread, call: Call<'_>, containers: &mut Containers)
 /// Memory and page faults are either all present or all missing.
 fn set_resources(activity: &mut Activity, call: Call<'_>) {
     if call.bytes("vm_swap").is_some() {
-        activity.memory_kib = ["vm_size", "vm_rss", "vm_swap"].map(|name| call.unsigned(name).unwrap_or(0));
-        activity.page_faults = ["pgft_maj", "pgft_min"].map(|name| call.unsigned(name).unwrap_or(0));
+        activity.memory_kib =
+            ["vm_size", "vm_rss", "vm_swap"].map(|name| call.unsigned(name).unwrap_or(0));
+        activity.page_faults =
+            ["pgft_maj", "pgft_min"].map(|name| call.unsigned(name).unwrap_or(0));
     }
 }
 
@@ -188,8 +230,12 @@ pub(super) fn executed(state: &mut CaptureState, call: Call<'_>, entry: Option<&
         return;
     }
     link_executed(state, call);
-    let exe_path = call.text("trusted_exepath").or_else(|| given_path(state, call, entry?).map(Cow::from));
-    let Some(thread) = state.threads.get_mut(tid) else { return };
+    let exe_path = call
+        .text("trusted_exepath")
+        .or_else(|| given_path(state, call, entry?).map(Cow::from));
+    let Some(thread) = state.threads.get_mut(tid) else {
+        return;
+    };
     thread.has_exited = false;
     set_program(thread, call, &mut state.containers);
     if let Some(path) = exe_path {
@@ -206,17 +252,30 @@ pub(super) fn executed(state: &mut CaptureState, call: Call<'_>, entry: Option<&
     process.group_id = call.number("pgid").unwrap_or(-1);
     set_executable(call, process);
     set_capabilities(call, &mut process.capabilities);
-    thread.descriptors.retain(|descriptor| !closes_on_exec(descriptor));
-    let others =
-        state.threads.get(tid).map(|thread| thread.pid).into_iter().flat_map(|pid| state.threads.of_process(pid));
-    let others: Vec<i64> = others.filter(|it| !it.is_main() && it.tid != tid).map(|it| it.tid).collect();
-    others.into_iter().for_each(|other| state.threads.remove(other));
+    thread
+        .descriptors
+        .retain(|descriptor| !closes_on_exec(descriptor));
+    let others = state
+        .threads
+        .get(tid)
+        .map(|thread| thread.pid)
+        .into_iter()
+        .flat_map(|pid| state.threads.of_process(pid));
+    let others: Vec<i64> = others
+        .filter(|it| !it.is_main() && it.tid != tid)
+        .map(|it| it.tid)
+        .collect();
+    others
+        .into_iter()
+        .for_each(|other| state.threads.remove(other));
 }
 
 /// Sets the process and the parent of a thread if they were unknown.
 fn link_executed(state: &mut CaptureState, call: Call<'_>) {
     let tid = call.event.tid;
-    let Some(thread) = state.threads.get_mut(tid) else { return };
+    let Some(thread) = state.threads.get_mut(tid) else {
+        return;
+    };
     let pid = call.number("pid").unwrap_or(0);
     if thread.ptid >= 0 && pid >= 0 {
         let parent = thread.ptid;
@@ -229,7 +288,9 @@ fn link_executed(state: &mut CaptureState, call: Call<'_>) {
         thread.vtid = tid;
         thread.process.virtual_pid = pid;
     }
-    state.threads.move_to(tid, pid, call.number("ptid").unwrap_or(0));
+    state
+        .threads
+        .move_to(tid, pid, call.number("ptid").unwrap_or(0));
 }
 
 /// Returns the path of the executable from the enter event, the only source in older files.
@@ -240,17 +301,23 @@ fn given_path(state: &CaptureState, call: Call<'_>, entry: &CapturedEvent) -> Op
     let name = |name: &str| entry.text(name).unwrap_or_default();
     if entry.row.name == "execve" {
         let name = name("filename");
-        return Some(if name == NONE { name.into() } else { join(state.threads.cwd(call.event.tid), &name).into() });
+        return Some(if name == NONE {
+            name.into()
+        } else {
+            join(state.threads.cwd(call.event.tid), &name).into()
+        });
     }
     let name = name("pathname");
     let dirfd = entry.number("dirfd").unwrap_or(0);
     let directory = directory(state, call, &name, Some(dirfd));
-    Some(match entry.word("flags").unwrap_or(0) & AT_EMPTY_PATH != 0 {
-        _ if directory == UNKNOWN_DIRECTORY => NONE.to_owned(),
-        true => join("", directory).into(),
-        false if name == NONE => name.into(),
-        false => join(directory, &name).into(),
-    })
+    Some(
+        match entry.word("flags").unwrap_or(0) & AT_EMPTY_PATH != 0 {
+            _ if directory == UNKNOWN_DIRECTORY => NONE.to_owned(),
+            true => join("", directory).into(),
+            false if name == NONE => name.into(),
+            false => join(directory, &name).into(),
+        },
+    )
 }
 
 /// Sets the attributes of the executable, which are missing in older files.
@@ -269,7 +336,9 @@ fn set_executable(call: Call<'_>, process: &mut Process) {
 }
 
 fn set_capabilities(call: Call<'_>, known: &mut Capabilities) {
-    known.inheritable = call.unsigned("cap_inheritable").unwrap_or(known.inheritable);
+    known.inheritable = call
+        .unsigned("cap_inheritable")
+        .unwrap_or(known.inheritable);
     known.permitted = call.unsigned("cap_permitted").unwrap_or(known.permitted);
     known.effective = call.unsigned("cap_effective").unwrap_or(known.effective);
 }
@@ -286,7 +355,10 @@ pub(super) fn exited(state: &mut CaptureState, call: Call<'_>) {
 
 fn thread_on_success<'a>(state: &'a mut CaptureState, call: Call<'_>) -> Option<&'a mut Thread> {
     let has_succeeded = call.result().is_some_and(|result| result >= 0);
-    state.threads.get_mut(call.event.tid).filter(|_| has_succeeded)
+    state
+        .threads
+        .get_mut(call.event.tid)
+        .filter(|_| has_succeeded)
 }
 
 pub(super) fn user_changed(state: &mut CaptureState, call: Call<'_>) {
@@ -317,10 +389,17 @@ pub(super) fn capabilities_changed(state: &mut CaptureState, call: Call<'_>) {
 }
 
 pub(super) fn namespace_changed(state: &mut CaptureState, call: Call<'_>) {
-    let flags = call.word("flags").or_else(|| call.word("nstype")).unwrap_or(0);
+    let flags = call
+        .word("flags")
+        .or_else(|| call.word("nstype"))
+        .unwrap_or(0);
     if let Some(thread) = thread_on_success(state, call).filter(|_| flags & clone::NEWUSER != 0) {
         let all = CAPABILITIES_ALL;
-        thread.process.capabilities = Capabilities { permitted: all, effective: all, inheritable: all };
+        thread.process.capabilities = Capabilities {
+            permitted: all,
+            effective: all,
+            inheritable: all,
+        };
     }
 }
 
@@ -333,8 +412,12 @@ pub(super) fn switched(state: &mut CaptureState, call: Call<'_>) {
 /// The memory belongs to the process, whichever thread has allocated it.
 pub(super) fn memory_changed(state: &mut CaptureState, call: Call<'_>) {
     let thread = state.threads.get(call.event.tid);
-    let main = thread.and_then(|thread| state.threads.main_of(thread)).map_or(call.event.tid, |main| main.tid);
-    let Some(activity) = state.threads.activity_mut(main) else { return };
+    let main = thread
+        .and_then(|thread| state.threads.main_of(thread))
+        .map_or(call.event.tid, |main| main.tid);
+    let Some(activity) = state.threads.activity_mut(main) else {
+        return;
+    };
     activity.memory_kib[0] = call.unsigned("vm_size").unwrap_or(activity.memory_kib[0]);
     if let Some(swap) = call.unsigned("vm_swap") {
         activity.memory_kib[1] = call.unsigned("vm_rss").unwrap_or(0);
@@ -347,12 +430,26 @@ const RLIMIT_NOFILE: i64 = 7;
 
 /// The limit applies to the process; prlimit may refer to another one.
 pub(super) fn limit_reported(state: &mut CaptureState, call: Call<'_>) {
-    let limit = call.number("newcur").or_else(|| call.number("cur")).filter(|limit| *limit != -1);
-    let about = call.number("pid").filter(|pid| *pid != 0).unwrap_or(call.event.tid);
-    let is_open_files = call.number("resource") == Some(RLIMIT_NOFILE) && call.result().is_some_and(|it| it >= 0);
-    let main = state.threads.get(about).filter(|_| is_open_files).and_then(|thread| state.threads.main_of(thread));
+    let limit = call
+        .number("newcur")
+        .or_else(|| call.number("cur"))
+        .filter(|limit| *limit != -1);
+    let about = call
+        .number("pid")
+        .filter(|pid| *pid != 0)
+        .unwrap_or(call.event.tid);
+    let is_open_files =
+        call.number("resource") == Some(RLIMIT_NOFILE) && call.result().is_some_and(|it| it >= 0);
+    let main = state
+        .threads
+        .get(about)
+        .filter(|_| is_open_files)
+        .and_then(|thread| state.threads.main_of(thread));
     let main = main.map(|main| main.tid);
-    if let (Some(main), Some(limit)) = (main.and_then(|main| state.threads.activity_mut(main)), limit) {
+    if let (Some(main), Some(limit)) = (
+        main.and_then(|main| state.threads.activity_mut(main)),
+        limit,
+    ) {
         main.fd_limit = limit;
     }
 }
@@ -361,11 +458,19 @@ pub(super) fn limit_reported(state: &mut CaptureState, call: Call<'_>) {
 pub(super) fn controlled(state: &mut CaptureState, call: Call<'_>) {
     const SET_CHILD_SUBREAPER: u32 = 36;
     const GET_CHILD_SUBREAPER: u32 = 37;
-    let is_subreaper = matches!(call.word("option"), Some(SET_CHILD_SUBREAPER | GET_CHILD_SUBREAPER));
+    let is_subreaper = matches!(
+        call.word("option"),
+        Some(SET_CHILD_SUBREAPER | GET_CHILD_SUBREAPER)
+    );
     let has_succeeded = call.result().is_some_and(|result| result >= 0);
-    let thread = state.threads.get(call.event.tid).filter(|it| is_subreaper && has_succeeded && !it.is_unplaced());
+    let thread = state
+        .threads
+        .get(call.event.tid)
+        .filter(|it| is_subreaper && has_succeeded && !it.is_unplaced());
     if let Some(pid) = thread.map(|it| it.pid) {
-        state.threads.set_reaper(pid, call.number("arg2_int").unwrap_or(0) != 0);
+        state
+            .threads
+            .set_reaper(pid, call.number("arg2_int").unwrap_or(0) != 0);
     }
 }
 
@@ -375,7 +480,13 @@ pub(super) fn account_changed(state: &mut CaptureState, call: Call<'_>) {
     let user = call.word("uid").unwrap_or(u32::MAX);
     let group = call.word("gid").unwrap_or(u32::MAX);
     match call.row.name {
-        "useradded" => state.accounts.add_user(&container, user, &text("name"), &text("home"), &text("shell")),
+        "useradded" => state.accounts.add_user(
+            &container,
+            user,
+            &text("name"),
+            &text("home"),
+            &text("shell"),
+        ),
         "userdeleted" => state.accounts.remove_user(&container, user),
         "groupadded" => state.accounts.add_group(&container, group, &text("name")),
         _ => state.accounts.remove_group(&container, group),

@@ -8,8 +8,8 @@ use tiercel_detection::kernel_filter::{
     DESCRIPTOR_KINDS, KernelTest, KindFilter, PathPatterns, PathSubject, Quantity, Ranges,
 };
 use tiercel_ebpf::abi::{
-    ARGUMENT_NONE, BIT_NO_DIRECTORY, BitTest, CHOICE_MESSAGE_ADDRESS, CHOICE_RESULT, HANDLER_DUP, HANDLER_NETWORK,
-    HANDLER_OPEN, PLAN_TASK, PathTrigrams, PortRange, ValueFilter,
+    ARGUMENT_NONE, BIT_NO_DIRECTORY, BitTest, CHOICE_MESSAGE_ADDRESS, CHOICE_RESULT, HANDLER_DUP,
+    HANDLER_NETWORK, HANDLER_OPEN, PLAN_TASK, PathTrigrams, PortRange, ValueFilter,
 };
 
 use super::trigrams;
@@ -58,9 +58,15 @@ pub(super) fn compile(
         return None;
     }
     let width = BITS_MAX / filter.terms().len();
-    let mut builder = FilterBuilder::new(call, width * filter.terms().len(), updates_state(call, tracks_sockets));
+    let mut builder = FilterBuilder::new(
+        call,
+        width * filter.terms().len(),
+        updates_state(call, tracks_sockets),
+    );
     for (at, term) in filter.terms().iter().enumerate() {
-        term.tests().iter().for_each(|test| builder.add(((1 << width) - 1) << (at * width), test));
+        term.tests()
+            .iter()
+            .for_each(|test| builder.add(((1 << width) - 1) << (at * width), test));
     }
     builder.finish()
 }
@@ -71,8 +77,15 @@ impl<'a> FilterBuilder<'a> {
         let filter = ValueFilter {
             by_errno: [all; 160],
             by_choice: [all; 64],
-            bits: [BitTest { any: u32::MAX, otherwise: all }; 4],
-            ports: [PortRange { first: 0, last: 0, alternatives: 0 }; 16],
+            bits: [BitTest {
+                any: u32::MAX,
+                otherwise: all,
+            }; 4],
+            ports: [PortRange {
+                first: 0,
+                last: 0,
+                alternatives: 0,
+            }; 16],
             without_port: all,
             in_containers: 0,
             without_path: all,
@@ -80,17 +93,35 @@ impl<'a> FilterBuilder<'a> {
             bits_argument: ARGUMENT_NONE,
             trigrams: 0,
         };
-        let paths = PathTrigrams { alternatives: [0; 4096] };
-        Self { call, updates_state, all, filter, bit_tests: 0, port_ranges: 0, by_port: 0, paths, by_path: 0 }
+        let paths = PathTrigrams {
+            alternatives: [0; 4096],
+        };
+        Self {
+            call,
+            updates_state,
+            all,
+            filter,
+            bit_tests: 0,
+            port_ranges: 0,
+            by_port: 0,
+            paths,
+            by_path: 0,
+        }
     }
 
     fn add(&mut self, alternative: u32, test: &KernelTest) {
         match test {
-            KernelTest::Number(Quantity::Result, ranges) => self.restrict_results(alternative, ranges),
-            KernelTest::Number(Quantity::Renamed, ranges) if !ranges.contains(0) => self.require_address(alternative),
+            KernelTest::Number(Quantity::Result, ranges) => {
+                self.restrict_results(alternative, ranges)
+            }
+            KernelTest::Number(Quantity::Renamed, ranges) if !ranges.contains(0) => {
+                self.require_address(alternative)
+            }
             // Successful calls update state, so they pass whatever their values are.
             _ if self.updates_state => {}
-            KernelTest::Number(Quantity::Port, ranges) if self.call.handler() == HANDLER_NETWORK => {
+            KernelTest::Number(Quantity::Port, ranges)
+                if self.call.handler() == HANDLER_NETWORK =>
+            {
                 self.require_port(alternative, ranges);
             }
             KernelTest::Number(Quantity::Descriptor, ranges) if creates_descriptor(self.call) => {
@@ -102,21 +133,35 @@ impl<'a> FilterBuilder<'a> {
             KernelTest::Number(Quantity::Contained, ranges) if !ranges.contains(0) => {
                 self.filter.in_containers |= alternative;
             }
-            KernelTest::Number(Quantity::Choice(name, _), ranges) => self.restrict_choice(alternative, name, ranges),
-            KernelTest::Bits { parameter: "flags", table, any }
-                if is_open(self.call) && table.is_none_or(|table| table == FILE_FLAGS) =>
-            {
+            KernelTest::Number(Quantity::Choice(name, _), ranges) => {
+                self.restrict_choice(alternative, name, ranges)
+            }
+            KernelTest::Bits {
+                parameter: "flags",
+                table,
+                any,
+            } if is_open(self.call) && table.is_none_or(|table| table == FILE_FLAGS) => {
                 if let Some(bits) = open_bits(*any) {
                     self.require_bits(alternative, self.call.open_flags(), bits);
                 }
             }
-            KernelTest::Bits { parameter: "mode", table: Some(table), any } if *table == CHMOD_MODE => {
-                let position = if self.call.kind == kinds::FCHMODAT { 2 } else { 1 };
+            KernelTest::Bits {
+                parameter: "mode",
+                table: Some(table),
+                any,
+            } if *table == CHMOD_MODE => {
+                let position = if self.call.kind == kinds::FCHMODAT {
+                    2
+                } else {
+                    1
+                };
                 if let Ok(any) = u32::try_from(*any) {
                     self.require_bits(alternative, position, any);
                 }
             }
-            KernelTest::Path(PathSubject::Given | PathSubject::Descriptor, patterns) if is_open(self.call) => {
+            KernelTest::Path(PathSubject::Given | PathSubject::Descriptor, patterns)
+                if is_open(self.call) =>
+            {
                 self.require_path(alternative, patterns);
             }
             KernelTest::Number(..) | KernelTest::Bits { .. } | KernelTest::Path(..) => {}
@@ -125,7 +170,11 @@ impl<'a> FilterBuilder<'a> {
 
     fn restrict_results(&mut self, alternative: u32, ranges: &Ranges) {
         for (error, passing) in (0..).zip(&mut self.filter.by_errno) {
-            let possible = if error == 0 { reaches(ranges, 0) } else { ranges.contains(-error) };
+            let possible = if error == 0 {
+                reaches(ranges, 0)
+            } else {
+                ranges.contains(-error)
+            };
             if !possible {
                 *passing &= !alternative;
             }
@@ -143,16 +192,24 @@ impl<'a> FilterBuilder<'a> {
             *success &= !alternative;
         }
         if !ranges.contains(-1) {
-            errors.iter_mut().for_each(|passing| *passing &= !alternative);
+            errors
+                .iter_mut()
+                .for_each(|passing| *passing &= !alternative);
         }
     }
 
     /// The type of the file is unknown if the open failed.
     fn restrict_kind(&mut self, alternative: u32, ranges: &Ranges) {
-        let has = |kind| (0..).zip(DESCRIPTOR_KINDS).any(|(place, known)| known == kind && ranges.contains(place));
+        let has = |kind| {
+            (0..)
+                .zip(DESCRIPTOR_KINDS)
+                .any(|(place, known)| known == kind && ranges.contains(place))
+        };
         match (has(FdKind::File), has(FdKind::Directory)) {
             (false, false) => self.filter.by_errno[0] &= !alternative,
-            (true, false) => self.require_bits(alternative, self.call.open_flags(), BIT_NO_DIRECTORY),
+            (true, false) => {
+                self.require_bits(alternative, self.call.open_flags(), BIT_NO_DIRECTORY)
+            }
             (_, true) => {}
         }
     }
@@ -187,7 +244,9 @@ impl<'a> FilterBuilder<'a> {
 
     /// Equal tests share an entry. Tests beyond the limit are omitted.
     fn require_bits(&mut self, alternative: u32, position: i8, any: u32) {
-        if position == ARGUMENT_NONE || ![ARGUMENT_NONE, position].contains(&self.filter.bits_argument) {
+        if position == ARGUMENT_NONE
+            || ![ARGUMENT_NONE, position].contains(&self.filter.bits_argument)
+        {
             return;
         }
         self.filter.bits_argument = position;
@@ -195,7 +254,10 @@ impl<'a> FilterBuilder<'a> {
         if let Some(known) = used.iter_mut().find(|test| test.any == any) {
             known.otherwise &= !alternative;
         } else if let Some(free) = self.filter.bits.get_mut(self.bit_tests) {
-            *free = BitTest { any, otherwise: self.all & !alternative };
+            *free = BitTest {
+                any,
+                otherwise: self.all & !alternative,
+            };
             self.bit_tests += 1;
         }
     }
@@ -213,12 +275,17 @@ impl<'a> FilterBuilder<'a> {
 
     fn require_port(&mut self, alternative: u32, ranges: &Ranges) {
         let bound = |port: i64| u16::try_from(port.clamp(0, u16::MAX.into())).unwrap_or(u16::MAX);
-        let intervals = ranges.intervals().iter().filter(|(low, high)| *low <= u16::MAX.into() && *high >= 0);
+        let intervals = ranges
+            .intervals()
+            .iter()
+            .filter(|(low, high)| *low <= u16::MAX.into() && *high >= 0);
         // A connection that was closed before `connect` returned has no port any more, but it can match by the
         // requested one.
         let closed = (self.call.kind == kinds::CONNECT).then_some((0, 0));
-        let intervals: Vec<(u16, u16)> =
-            intervals.map(|(low, high)| (bound(*low), bound(*high))).chain(closed).collect();
+        let intervals: Vec<(u16, u16)> = intervals
+            .map(|(low, high)| (bound(*low), bound(*high)))
+            .chain(closed)
+            .collect();
         let free = &mut self.filter.ports[self.port_ranges..];
         if self.by_port & alternative != 0 || intervals.len() > free.len() {
             return;
@@ -226,7 +293,11 @@ impl<'a> FilterBuilder<'a> {
         self.by_port |= alternative;
         self.port_ranges += intervals.len();
         for (entry, (first, last)) in free.iter_mut().zip(intervals) {
-            *entry = PortRange { first, last, alternatives: alternative };
+            *entry = PortRange {
+                first,
+                last,
+                alternatives: alternative,
+            };
         }
     }
 
@@ -237,8 +308,14 @@ impl<'a> FilterBuilder<'a> {
         if let Some(trigrams) = trigrams::of_patterns(patterns) {
             self.by_path |= alternative;
             // A path passes with trigrams of two patterns that share a bit, so as few as possible do.
-            let bits = (0..BITS_MAX).map(|at| 1 << at).filter(|bit| bit & alternative != 0).cycle();
-            trigrams.into_iter().zip(bits).for_each(|(pair, bit)| trigrams::add(&mut self.paths, pair, bit));
+            let bits = (0..BITS_MAX)
+                .map(|at| 1 << at)
+                .filter(|bit| bit & alternative != 0)
+                .cycle();
+            trigrams
+                .into_iter()
+                .zip(bits)
+                .for_each(|(pair, bit)| trigrams::add(&mut self.paths, pair, bit));
         }
     }
 
@@ -251,22 +328,37 @@ impl<'a> FilterBuilder<'a> {
             // The event describes these results as a connection in progress.
             let in_progress = self.filter.by_errno[IN_PROGRESS];
             let rows = (0..).zip(&mut self.filter.by_errno);
-            let continuing = rows.filter(|(error, _): &(i64, _)| CONNECT_CONTINUES.contains(&-error));
+            let continuing =
+                rows.filter(|(error, _): &(i64, _)| CONNECT_CONTINUES.contains(&-error));
             continuing.for_each(|(_, passing)| *passing |= in_progress);
         }
         self.filter.without_path = self.all & !self.by_path;
         self.filter.without_port = self.all & !self.by_port;
-        if self.filter.by_choice.iter().all(|passing| *passing == self.all) {
+        if self
+            .filter
+            .by_choice
+            .iter()
+            .all(|passing| *passing == self.all)
+        {
             self.filter.choice = ARGUMENT_NONE;
         }
         let filters = self.filter.by_errno.contains(&0)
-            || self.filter.by_choice.iter().any(|passing| *passing != self.all)
+            || self
+                .filter
+                .by_choice
+                .iter()
+                .any(|passing| *passing != self.all)
             || self.bit_tests > 0
             || self.by_port != 0
             || self.filter.in_containers != 0
             || self.by_path != 0;
         // Paths are tested only if every alternative requires one.
-        filters.then(|| (self.filter, (self.by_path != 0).then(|| Box::new(self.paths))))
+        filters.then(|| {
+            (
+                self.filter,
+                (self.by_path != 0).then(|| Box::new(self.paths)),
+            )
+        })
     }
 }
 
@@ -275,14 +367,22 @@ impl<'a> FilterBuilder<'a> {
 /// A new socket has no state yet. The state of a closed socket with the same inode number need not be removed here:
 /// inode numbers repeat only after four billion sockets.
 fn updates_state(call: &Call, tracks_sockets: bool) -> bool {
-    tracks_sockets && call.handler() == HANDLER_NETWORK && call.kind != kinds::SOCKET || call.has_flag(PLAN_TASK)
+    tracks_sockets && call.handler() == HANDLER_NETWORK && call.kind != kinds::SOCKET
+        || call.has_flag(PLAN_TASK)
 }
 
 /// Returns whether the event of a system call depends on earlier calls on its socket.
 pub(super) fn uses_socket_state(call: &Call) -> bool {
-    const OTHERS: [EventKind; 6] =
-        [kinds::SOCKET, kinds::CONNECT, kinds::ACCEPT, kinds::ACCEPT4, kinds::BIND, kinds::LISTEN];
-    call.handler() == HANDLER_DUP || (call.handler() == HANDLER_NETWORK && !OTHERS.contains(&call.kind))
+    const OTHERS: [EventKind; 6] = [
+        kinds::SOCKET,
+        kinds::CONNECT,
+        kinds::ACCEPT,
+        kinds::ACCEPT4,
+        kinds::BIND,
+        kinds::LISTEN,
+    ];
+    call.handler() == HANDLER_DUP
+        || (call.handler() == HANDLER_NETWORK && !OTHERS.contains(&call.kind))
 }
 
 fn is_open(call: &Call) -> bool {
@@ -296,7 +396,10 @@ fn creates_descriptor(call: &Call) -> bool {
 
 /// Returns whether the set contains a number not less than `least`.
 fn reaches(ranges: &Ranges, least: i64) -> bool {
-    ranges.intervals().last().is_some_and(|(_, high)| *high >= least)
+    ranges
+        .intervals()
+        .last()
+        .is_some_and(|(_, high)| *high >= least)
 }
 
 /// Returns the bits of an open of which at least one must be set so that one of the given flags of Falco can be set.
@@ -306,11 +409,16 @@ fn open_bits(any: u64) -> Option<u32> {
         return None;
     }
     let has = |flags: u32| ppm_open_flags(flags, false, false, false) & any;
-    let access = (0..ACCESS_MODES).filter(|mode| has(*mode) & 3 != 0).fold(0, |bits, mode| bits | 1 << mode);
+    let access = (0..ACCESS_MODES)
+        .filter(|mode| has(*mode) & 3 != 0)
+        .fold(0, |bits, mode| bits | 1 << mode);
     let every = !0o3;
     // A flag that consists of several bits requires each of them.
     let matters = |bit: &u32| has(*bit) & !3 != 0 || has(every) & !3 != has(every & !bit) & !3;
-    let flags = (ACCESS_MODES + 1..u32::BITS).map(|at| 1 << at).filter(matters).fold(0, |bits, bit| bits | bit);
+    let flags = (ACCESS_MODES + 1..u32::BITS)
+        .map(|at| 1 << at)
+        .filter(matters)
+        .fold(0, |bits, bit| bits | bit);
     Some(access | flags | if any & CREATED != 0 { CREATING } else { 0 })
 }
 
@@ -323,9 +431,18 @@ mod tests {
         const READ: u64 = 1;
         const WRITE: u64 = 2;
         // O_RDONLY and O_RDWR; O_WRONLY and O_RDWR.
-        assert_eq!((open_bits(READ), open_bits(WRITE)), (Some(0b101), Some(0b110)));
+        assert_eq!(
+            (open_bits(READ), open_bits(WRITE)),
+            (Some(0b101), Some(0b110))
+        );
         // O_CREAT; O_TMPFILE has the bit of O_DIRECTORY too.
-        assert_eq!((open_bits(0x4), open_bits(0x2000)), (Some(0o100), Some(0o20_200_000)));
-        assert_eq!((open_bits(CREATED), open_bits(LAYERS)), (Some(CREATING), None));
+        assert_eq!(
+            (open_bits(0x4), open_bits(0x2000)),
+            (Some(0o100), Some(0o20_200_000))
+        );
+        assert_eq!(
+            (open_bits(CREATED), open_bits(LAYERS)),
+            (Some(CREATING), None)
+        );
     }
 }

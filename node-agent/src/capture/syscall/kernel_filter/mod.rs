@@ -34,9 +34,14 @@ impl SyscallFilters {
         // The event of `connect` depends on earlier calls on the socket if a rule tests whether its name has changed.
         let tracks_sockets = calls.iter().any(|call| compile::uses_socket_state(call))
             || rules.reads(|field| field == FieldId::FdNameChanged);
-        let mut all = Self { paths: rules.literal_paths().into_iter().collect(), ..Self::default() };
+        let mut all = Self {
+            paths: rules.literal_paths().into_iter().collect(),
+            ..Self::default()
+        };
         for call in calls {
-            if let Some((filter, trigrams)) = compile::compile(call, of_kinds.of(call.kind), tracks_sockets) {
+            if let Some((filter, trigrams)) =
+                compile::compile(call, of_kinds.of(call.kind), tracks_sockets)
+            {
                 all.add(call.number, filter, trigrams);
             }
         }
@@ -45,7 +50,10 @@ impl SyscallFilters {
 
     /// Returns no filters, but the same paths: their files also have a reserve in the ring buffers.
     pub(crate) fn only_paths(&self) -> Self {
-        Self { paths: self.paths.clone(), ..Self::default() }
+        Self {
+            paths: self.paths.clone(),
+            ..Self::default()
+        }
     }
 
     fn add(&mut self, number: u16, mut filter: ValueFilter, trigrams: Option<Box<PathTrigrams>>) {
@@ -57,7 +65,9 @@ impl SyscallFilters {
             });
             filter.trigrams = u16::try_from(index + 1).unwrap_or_default();
         }
-        if self.filters.len() < VALUE_FILTERS_MAX as usize / 2 && self.trigrams.len() <= TRIGRAMS_MAX as usize / 2 {
+        if self.filters.len() < VALUE_FILTERS_MAX as usize / 2
+            && self.trigrams.len() <= TRIGRAMS_MAX as usize / 2
+        {
             self.numbers.push(number);
             self.filters.push(filter);
         }
@@ -65,13 +75,25 @@ impl SyscallFilters {
 
     /// Returns the index of the filter of a system call.
     pub(crate) fn index_of(&self, number: u16) -> Option<u16> {
-        self.numbers.iter().position(|known| *known == number).and_then(|index| u16::try_from(index).ok())
+        self.numbers
+            .iter()
+            .position(|known| *known == number)
+            .and_then(|index| u16::try_from(index).ok())
     }
 
     /// Returns the filters; the indices of their trigrams start at `first_trigrams`.
     pub(crate) fn filters(&self, first_trigrams: u16) -> impl Iterator<Item = ValueFilter> {
-        let shifted = move |index: u16| if index == 0 { 0 } else { index + first_trigrams };
-        self.filters.iter().map(move |filter| ValueFilter { trigrams: shifted(filter.trigrams), ..*filter })
+        let shifted = move |index: u16| {
+            if index == 0 {
+                0
+            } else {
+                index + first_trigrams
+            }
+        };
+        self.filters.iter().map(move |filter| ValueFilter {
+            trigrams: shifted(filter.trigrams),
+            ..*filter
+        })
     }
 
     pub(crate) fn trigrams(&self) -> &[Box<PathTrigrams>] {

@@ -13,8 +13,14 @@ const COMMON: &[u8] = b"/usr/lib/x86_64-linux-gnu/libc.so.6/libstdc++.so/usr/sha
     /app/config.yaml/private/archive/";
 
 /// How often each byte occurs in [`COMMON`]. It decides between trigrams that do not occur there.
-static BYTE_COUNTS: LazyLock<[usize; 256]> =
-    LazyLock::new(|| std::array::from_fn(|byte| COMMON.iter().filter(|known| usize::from(**known) == byte).count()));
+static BYTE_COUNTS: LazyLock<[usize; 256]> = LazyLock::new(|| {
+    std::array::from_fn(|byte| {
+        COMMON
+            .iter()
+            .filter(|known| usize::from(**known) == byte)
+            .count()
+    })
+});
 
 /// Three bytes within one path component and its slashes. BPF programs read the components from the leaf to the root,
 /// so a trigram cannot span two of them.
@@ -26,8 +32,17 @@ pub(super) fn of_patterns(patterns: &PathPatterns) -> Option<Vec<[Trigram; 2]>> 
     if patterns.has_top_level() {
         return None;
     }
-    let lists = [patterns.exact_texts(), patterns.beginnings(), patterns.endings(), patterns.contained()];
-    lists.into_iter().flatten().map(|text| rarest(text.as_bytes())).collect()
+    let lists = [
+        patterns.exact_texts(),
+        patterns.beginnings(),
+        patterns.endings(),
+        patterns.contained(),
+    ];
+    lists
+        .into_iter()
+        .flatten()
+        .map(|text| rarest(text.as_bytes()))
+        .collect()
 }
 
 /// Returns the two trigrams of a text that are rarest in common paths; twice the same if it has only one.
@@ -36,12 +51,25 @@ fn rarest(text: &[u8]) -> Option<[Trigram; 2]> {
     if text.windows(3).any(|three| three == "\u{fffd}".as_bytes()) {
         return None;
     }
-    let candidates = text.windows(3).filter(|three| three[1] != b'/' && !three.contains(&0));
+    let candidates = text
+        .windows(3)
+        .filter(|three| three[1] != b'/' && !three.contains(&0));
     let count = |part: &[u8]| COMMON.windows(3).filter(|known| *known == part).count();
-    let frequency =
-        |three: &&[u8]| (count(three), three.iter().map(|byte| BYTE_COUNTS[usize::from(*byte)]).sum::<usize>());
+    let frequency = |three: &&[u8]| {
+        (
+            count(three),
+            three
+                .iter()
+                .map(|byte| BYTE_COUNTS[usize::from(*byte)])
+                .sum::<usize>(),
+        )
+    };
     let first = candidates.clone().min_by_key(frequency)?;
-    let second = candidates.rev().filter(|three| *three != first).min_by_key(frequency).unwrap_or(first);
+    let second = candidates
+        .rev()
+        .filter(|three| *three != first)
+        .min_by_key(frequency)
+        .unwrap_or(first);
     Some([first.try_into().ok()?, second.try_into().ok()?])
 }
 
@@ -50,7 +78,10 @@ fn rarest(text: &[u8]) -> Option<[Trigram; 2]> {
 pub(super) fn add(table: &mut PathTrigrams, trigrams: [Trigram; 2], alternative: u32) {
     let forms = |byte| [byte, if byte == b'/' { 0 } else { byte }];
     for ([first, second, third], shift) in trigrams.into_iter().zip([0, u32::BITS]) {
-        for bytes in forms(first).into_iter().flat_map(|first| forms(third).map(|third| [first, second, third])) {
+        for bytes in forms(first)
+            .into_iter()
+            .flat_map(|first| forms(third).map(|third| [first, second, third]))
+        {
             table.alternatives[hash(bytes)] |= u64::from(alternative) << shift;
         }
     }
@@ -68,11 +99,21 @@ mod tests {
     /// The official rules search for it, and it has no second trigram that would make up for a collision.
     #[test]
     fn parent_directory_collides_with_no_common_trigram() {
-        let mut table = PathTrigrams { alternatives: [0; 4096] };
+        let mut table = PathTrigrams {
+            alternatives: [0; 4096],
+        };
         add(&mut table, [*b"../"; 2], 1);
-        let from_kernel: Vec<u8> = COMMON.iter().map(|byte| if *byte == b'/' { 0 } else { *byte }).collect();
+        let from_kernel: Vec<u8> = COMMON
+            .iter()
+            .map(|byte| if *byte == b'/' { 0 } else { *byte })
+            .collect();
         for three in COMMON.windows(3).chain(from_kernel.windows(3)) {
-            assert_eq!(table.alternatives[hash(three.try_into().unwrap())], 0, "{}", three.escape_ascii());
+            assert_eq!(
+                table.alternatives[hash(three.try_into().unwrap())],
+                0,
+                "{}",
+                three.escape_ascii()
+            );
         }
     }
 
@@ -80,7 +121,11 @@ mod tests {
     fn rarest_trigrams_are_selected() {
         assert_eq!(rarest(b"/etc/shadow"), Some([*b"dow", *b"had"]));
         assert_eq!(rarest(b"../"), Some([*b"../"; 2]));
-        assert_eq!(rarest(b"a/b"), None, "the only trigram spans two components");
+        assert_eq!(
+            rarest(b"a/b"),
+            None,
+            "the only trigram spans two components"
+        );
         assert_eq!(rarest(b"/"), None);
     }
 }

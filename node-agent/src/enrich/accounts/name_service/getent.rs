@@ -20,34 +20,57 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 const PATH: &str = "/usr/bin:/bin:/run/current-system/sw/bin";
 
 /// From a database and an ID to the output of `getent`, or why there is none.
-pub(in crate::enrich) const GETENT: Lookup<(String, u32), Result<String, String>> = Lookup { name: "getent", run };
+pub(in crate::enrich) const GETENT: Lookup<(String, u32), Result<String, String>> = Lookup {
+    name: "getent",
+    run,
+};
 
 /// Returns the account with this ID, if there is one. Replaces the worker if it has exited or does not answer.
-pub(super) fn look_up(worker: &mut io::Result<Worker>, account: AccountId) -> Result<Option<User>, String> {
+pub(super) fn look_up(
+    worker: &mut io::Result<Worker>,
+    account: AccountId,
+) -> Result<Option<User>, String> {
     let (database, id, parse): (_, _, fn(&str) -> _) = match account {
         AccountId::User(id) => ("passwd", id, parse_passwd),
         AccountId::Group(id) => ("group", id, parse_group),
     };
     let call = |worker: &io::Result<Worker>| {
-        let worker = worker.as_ref().map_err(|error| format!("failed to start tiercel-names: {error}"))?;
+        let worker = worker
+            .as_ref()
+            .map_err(|error| format!("failed to start tiercel-names: {error}"))?;
         let answer = worker.call(&GETENT, &(database.to_owned(), id), TIMEOUT * 2);
-        answer.map(|(output, _)| output).map_err(|error| format!("tiercel-names did not answer: {error}"))
+        answer
+            .map(|(output, _)| output)
+            .map_err(|error| format!("tiercel-names did not answer: {error}"))
     };
     let output = call(worker).or_else(|_| {
         *worker = Worker::start(Role::Names);
         call(worker)
     });
-    Ok(parse(&output??).into_iter().find(|account| account.id == id).map(User::from))
+    Ok(parse(&output??)
+        .into_iter()
+        .find(|account| account.id == id)
+        .map(User::from))
 }
 
 fn run((database, id): (String, u32)) -> Result<String, String> {
     if !has_entered_host() {
-        return Err("failed to enter the root directory of the host; add the capability SYS_CHROOT".to_owned());
+        return Err(
+            "failed to enter the root directory of the host; add the capability SYS_CHROOT"
+                .to_owned(),
+        );
     }
-    let runtime =
-        tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|error| error.to_string())?;
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .map_err(|error| error.to_string())?;
     let mut command = tokio::process::Command::new("getent");
-    command.args([&database, &id.to_string()]).env_clear().env("PATH", PATH).stdin(Stdio::piped()).kill_on_drop(true);
+    command
+        .args([&database, &id.to_string()])
+        .env_clear()
+        .env("PATH", PATH)
+        .stdin(Stdio::piped())
+        .kill_on_drop(true);
     match runtime.block_on(async { tokio::time::timeout(TIMEOUT, command.output()).await }) {
         Ok(Ok(output)) => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
         Ok(Err(_)) if !std::path::Path::new("/bin").exists() => {

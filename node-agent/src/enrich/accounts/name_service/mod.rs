@@ -57,7 +57,11 @@ impl NameService {
     /// Starts the thread. A failure is logged: the agent then knows only the files of the host.
     pub fn start() {
         let (requests, requested) = sync_channel(REQUESTS_MAX);
-        let service = INSTANCE.get_or_init(|| Self { entries: Mutex::default(), requests, pending: 0.into() });
+        let service = INSTANCE.get_or_init(|| Self {
+            entries: Mutex::default(),
+            requests,
+            pending: 0.into(),
+        });
         let thread = std::thread::Builder::new().name("name-service".to_owned());
         if let Err(error) = thread.spawn(move || service.run(&requested)) {
             warn!(%error, "failed to start the name service: users that are not in /etc/passwd have no name");
@@ -76,7 +80,9 @@ impl NameService {
         }
         let mut entries = self.entries();
         if let Some(entry) = entries.get_mut(&id) {
-            entry.expires_at.take_if(|at| *at <= Instant::now() && self.requests.try_send(id).is_ok());
+            entry
+                .expires_at
+                .take_if(|at| *at <= Instant::now() && self.requests.try_send(id).is_ok());
             return entry.user.clone();
         }
         if self.requests.try_send(id).is_ok() {
@@ -96,7 +102,9 @@ impl NameService {
 
     /// Returns whether the first answer for this ID is pending.
     pub(in crate::enrich) fn is_pending(&self, id: AccountId) -> bool {
-        self.entries().get(&id).is_some_and(|entry| !entry.has_answer)
+        self.entries()
+            .get(&id)
+            .is_some_and(|entry| !entry.has_answer)
     }
 
     /// Returns whether the first answer for any ID is pending.
@@ -115,9 +123,18 @@ impl NameService {
             failed = answer.is_err().then_some(id);
             report_problem(
                 "name_service",
-                answer.as_ref().err().map(|error| format!("users can lack their names: {error}")),
+                answer
+                    .as_ref()
+                    .err()
+                    .map(|error| format!("users can lack their names: {error}")),
             );
-            count(answer.as_ref().map_or("failed", |user| if user.is_some() { "found" } else { "unknown" }), 1);
+            count(
+                answer.as_ref().map_or(
+                    "failed",
+                    |user| if user.is_some() { "found" } else { "unknown" },
+                ),
+                1,
+            );
             self.store(id, answer.ok().flatten());
         }
     }
@@ -126,12 +143,31 @@ impl NameService {
     fn store(&self, id: AccountId, user: Option<User>) {
         let mut entries = self.entries();
         if entries.len() > ENTRIES_MAX {
-            count("evicted", entries.extract_if(|_, entry| entry.expires_at.is_some()).count());
+            count(
+                "evicted",
+                entries
+                    .extract_if(|_, entry| entry.expires_at.is_some())
+                    .count(),
+            );
         }
-        let Some(entry) = entries.get_mut(&id) else { return };
-        self.pending.fetch_sub(usize::from(!entry.has_answer), Ordering::Relaxed);
-        let expires_at = Some(Instant::now() + if user.is_some() { FOUND_LIFETIME } else { MISSING_LIFETIME });
-        *entry = Entry { user: user.map(Arc::new).or(entry.user.take()), has_answer: true, expires_at };
+        let Some(entry) = entries.get_mut(&id) else {
+            return;
+        };
+        self.pending
+            .fetch_sub(usize::from(!entry.has_answer), Ordering::Relaxed);
+        let expires_at = Some(
+            Instant::now()
+                + if user.is_some() {
+                    FOUND_LIFETIME
+                } else {
+                    MISSING_LIFETIME
+                },
+        );
+        *entry = Entry {
+            user: user.map(Arc::new).or(entry.user.take()),
+            has_answer: true,
+            expires_at,
+        };
     }
 
     fn entries(&self) -> MutexGuard<'_, FxHashMap<AccountId, Entry>> {
@@ -141,5 +177,10 @@ impl NameService {
 
 fn count(result: &'static str, lookups: usize) {
     let description = "Lookups of users and groups in the name service of the host, by result.";
-    counter_with("tiercel_agent_name_lookups_total", description, &[("result", result)]).increment(lookups as u64);
+    counter_with(
+        "tiercel_agent_name_lookups_total",
+        description,
+        &[("result", result)],
+    )
+    .increment(lookups as u64);
 }

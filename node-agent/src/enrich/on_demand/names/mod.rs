@@ -63,9 +63,12 @@ impl HostNames {
         self.0.publish(&state.table);
         if !state.table.is_empty() && !state.has_worker {
             let shared = self.0.clone();
-            let worker = std::thread::Builder::new().name("host-names".to_owned()).spawn(move || shared.work());
-            state.has_worker =
-                worker.inspect_err(|error| error!(%error, "failed to start resolving host names")).is_ok();
+            let worker = std::thread::Builder::new()
+                .name("host-names".to_owned())
+                .spawn(move || shared.work());
+            state.has_worker = worker
+                .inspect_err(|error| error!(%error, "failed to start resolving host names"))
+                .is_ok();
         }
         drop(state);
         self.0.changed.notify_all();
@@ -73,7 +76,13 @@ impl HostNames {
 
     /// Returns the host names that currently resolve to the address.
     pub(super) fn of(&self, address: IpAddr) -> Option<Arc<[Text]>> {
-        let names = self.0.names.read().unwrap_or_else(PoisonError::into_inner).get(&address.to_canonical()).cloned();
+        let names = self
+            .0
+            .names
+            .read()
+            .unwrap_or_else(PoisonError::into_inner)
+            .get(&address.to_canonical())
+            .cloned();
         // If the lock is not available, the next event records the use.
         if let Ok(mut state) = self.0.state.try_lock()
             && state.table.mark_used(self.0.started.elapsed())
@@ -111,7 +120,12 @@ impl Shared {
                     let waited = self.changed.wait_timeout(state, time);
                     state = waited.unwrap_or_else(PoisonError::into_inner).0;
                 }
-                Next::Wait(None) => state = self.changed.wait(state).unwrap_or_else(PoisonError::into_inner),
+                Next::Wait(None) => {
+                    state = self
+                        .changed
+                        .wait(state)
+                        .unwrap_or_else(PoisonError::into_inner)
+                }
             }
         }
     }

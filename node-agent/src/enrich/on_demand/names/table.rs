@@ -59,10 +59,17 @@ impl NameTable {
         let mut previous = std::mem::take(&mut self.names);
         for name in names {
             if self.names.len() == NAMES_MAX {
-                warn!(limit = NAMES_MAX, "rules contain too many host names, ignoring the rest");
+                warn!(
+                    limit = NAMES_MAX,
+                    "rules contain too many host names, ignoring the rest"
+                );
                 break;
             }
-            let new = HostName { addresses: Vec::new(), refresh: REFRESH_MIN, due_at: now };
+            let new = HostName {
+                addresses: Vec::new(),
+                refresh: REFRESH_MIN,
+                due_at: now,
+            };
             let host_name = previous.remove(&name).unwrap_or(new);
             self.names.insert(name, host_name);
         }
@@ -82,11 +89,19 @@ impl NameTable {
         if now.saturating_sub(self.used_at) >= EXPIRED_AFTER {
             self.expired = true;
             for host_name in self.names.values_mut() {
-                *host_name = HostName { addresses: Vec::new(), refresh: REFRESH_MIN, due_at: now };
+                *host_name = HostName {
+                    addresses: Vec::new(),
+                    refresh: REFRESH_MIN,
+                    due_at: now,
+                };
             }
             return Next::Expired;
         }
-        match self.names.iter().min_by_key(|(_, host_name)| host_name.due_at) {
+        match self
+            .names
+            .iter()
+            .min_by_key(|(_, host_name)| host_name.due_at)
+        {
             Some((name, host_name)) if host_name.due_at <= now => Next::Resolve(name.clone()),
             Some((_, host_name)) => Next::Wait(Some(host_name.due_at - now)),
             None => Next::Wait(None),
@@ -94,16 +109,29 @@ impl NameTable {
     }
 
     /// Sets the result for a name; a failed resolution keeps the previous addresses. Returns whether they have changed.
-    pub(super) fn update(&mut self, name: &Text, found: Option<Vec<IpAddr>>, now: Duration) -> bool {
-        let Some(host_name) = self.names.get_mut(name) else { return false };
+    pub(super) fn update(
+        &mut self,
+        name: &Text,
+        found: Option<Vec<IpAddr>>,
+        now: Duration,
+    ) -> bool {
+        let Some(host_name) = self.names.get_mut(name) else {
+            return false;
+        };
         let found = found.map(|mut addresses| {
             addresses.sort_unstable();
             addresses.dedup();
             addresses.truncate(ADDRESSES_MAX);
             addresses
         });
-        let changed = found.as_ref().is_some_and(|addresses| *addresses != host_name.addresses);
-        host_name.refresh = if changed { REFRESH_MIN } else { (host_name.refresh * 2).min(REFRESH_MAX) };
+        let changed = found
+            .as_ref()
+            .is_some_and(|addresses| *addresses != host_name.addresses);
+        host_name.refresh = if changed {
+            REFRESH_MIN
+        } else {
+            (host_name.refresh * 2).min(REFRESH_MAX)
+        };
         host_name.due_at = now + host_name.refresh;
         if changed {
             host_name.addresses = found.unwrap_or_default();
@@ -119,7 +147,10 @@ impl NameTable {
                 lists.entry(*address).or_default().push(name.clone());
             }
         }
-        lists.into_iter().map(|(address, names)| (address, names.into())).collect()
+        lists
+            .into_iter()
+            .map(|(address, names)| (address, names.into()))
+            .collect()
     }
 }
 
@@ -144,14 +175,19 @@ mod tests {
         for _ in 0..8 {
             assert_eq!(table.next(now), Next::Resolve(name.clone()));
             table.update(&name, Some(vec![address("192.0.2.1")]), now);
-            let Next::Wait(Some(wait)) = table.next(now) else { panic!("nothing to wait for") };
+            let Next::Wait(Some(wait)) = table.next(now) else {
+                panic!("nothing to wait for")
+            };
             waits.push(wait.as_secs());
             now += wait;
         }
         assert_eq!(waits, [10, 20, 40, 80, 160, 320, 320, 320]);
         assert!(table.update(&name, Some(vec![address("192.0.2.2")]), now));
         assert_eq!(table.next(now), Next::Wait(Some(seconds(10))));
-        assert!(!table.update(&name, None, now), "a failed resolution changes nothing");
+        assert!(
+            !table.update(&name, None, now),
+            "a failed resolution changes nothing"
+        );
         assert_eq!(&*table.by_address()[&address("192.0.2.2")], [name]);
     }
 
@@ -170,13 +206,19 @@ mod tests {
     #[test]
     fn address_can_have_several_names_up_to_a_limit() {
         let mut table = NameTable::default();
-        table.set((0..2 * NAMES_MAX).map(|number| Text::from(format!("n{number}"))), seconds(0));
+        table.set(
+            (0..2 * NAMES_MAX).map(|number| Text::from(format!("n{number}"))),
+            seconds(0),
+        );
         assert_eq!(table.names.len(), NAMES_MAX);
         for name in ["n1", "n2"] {
             table.update(&name.into(), Some(vec![address("10.0.0.1"); 2]), seconds(0));
         }
         assert_eq!(table.by_address()[&address("10.0.0.1")].len(), 2);
         table.set([Text::from("n2")], seconds(1));
-        assert_eq!(&*table.by_address()[&address("10.0.0.1")], [Text::from("n2")]);
+        assert_eq!(
+            &*table.by_address()[&address("10.0.0.1")],
+            [Text::from("n2")]
+        );
     }
 }

@@ -19,9 +19,18 @@ use crate::uplink::spool::{SkipReason, Spool, SpoolOptions, record};
 #[test]
 fn second_agent_in_the_same_directory_is_rejected() {
     let simulation = Simulation::new(1024 * 1024);
-    let options = SpoolOptions { directory: simulation.directory.path().to_owned(), bytes_max: 1024 * 1024 };
+    let options = SpoolOptions {
+        directory: simulation.directory.path().to_owned(),
+        bytes_max: 1024 * 1024,
+    };
     let error = Spool::open(options).unwrap_err().to_string();
-    assert_eq!(error, format!("spool {} is in use by another process", simulation.directory.path().display()));
+    assert_eq!(
+        error,
+        format!(
+            "spool {} is in use by another process",
+            simulation.directory.path().display()
+        )
+    );
 }
 
 #[test]
@@ -30,7 +39,10 @@ fn every_run_has_a_new_generation() {
     let id = simulation.spool().id();
     for generation in 2..5 {
         simulation.open();
-        assert_eq!((simulation.spool().id(), simulation.spool().generation()), (id, Generation(generation)));
+        assert_eq!(
+            (simulation.spool().id(), simulation.spool().generation()),
+            (id, Generation(generation))
+        );
     }
 }
 
@@ -39,12 +51,22 @@ fn damaged_identity_is_replaced_and_alerts_are_kept() {
     let mut simulation = Simulation::new(1024 * 1024);
     simulation.append(Priority::Critical, 3, 10);
     let id = simulation.spool().id();
-    fs::write(simulation.directory.path().join("identity"), "tiercel spool 1\nid 00").unwrap();
+    fs::write(
+        simulation.directory.path().join("identity"),
+        "tiercel spool 1\nid 00",
+    )
+    .unwrap();
     simulation.open();
     assert_ne!(simulation.spool().id(), id);
     assert_eq!(simulation.spool().counts().recovered, 3);
     simulation.drain();
-    assert!(simulation.cluster.counted.values().all(|(stream, _)| stream.spool == id));
+    assert!(
+        simulation
+            .cluster
+            .counted
+            .values()
+            .all(|(stream, _)| stream.spool == id)
+    );
     assert_eq!(simulation.cluster.counted.len(), 3);
 }
 
@@ -54,12 +76,18 @@ fn render(simulation: &mut Simulation) -> String {
     for lane in Lane::ALL {
         simulation.spool().rewind(lane);
         while let Some(batch) = simulation.spool().next_batch(lane, LIMITS, Instant::now()) {
-            text += &format!("{}/{} {}..{}:", batch.stream.generation, lane, batch.first, batch.end);
+            text += &format!(
+                "{}/{} {}..{}:",
+                batch.stream.generation, lane, batch.first, batch.end
+            );
             for item in &batch.items {
                 match item.kind.as_ref().unwrap() {
                     v1::item::Kind::Alert(alert) => text += &format!(" #{}", alert.time_unix_nanos),
                     v1::item::Kind::SkippedRange(skip) => {
-                        text += &format!(" skip {} {} {:?}", skip.count, skip.reason, skip.alerts_by_rule);
+                        text += &format!(
+                            " skip {} {} {:?}",
+                            skip.count, skip.reason, skip.alerts_by_rule
+                        );
                     }
                 }
             }
@@ -104,10 +132,15 @@ fn evicted_alerts_are_reported_by_rule() {
     "#]],
     );
     let counts = simulation.spool().counts();
-    assert_eq!(counts.skipped, BTreeMap::from([(SkipReason::OverQuota, 32)]));
+    assert_eq!(
+        counts.skipped,
+        BTreeMap::from([(SkipReason::OverQuota, 32)])
+    );
     // The range is in the checkpoint before the file is deleted.
     simulation.open();
-    assert!(render(&mut simulation).starts_with("1/rest 1..39: skip 32 over_quota {\"rule 0\": 11"));
+    assert!(
+        render(&mut simulation).starts_with("1/rest 1..39: skip 32 over_quota {\"rule 0\": 11")
+    );
 }
 
 #[test]
@@ -126,7 +159,10 @@ fn damaged_record_loses_one_alert() {
         1/critical 1..6: #0 #1 skip 1 damaged {} #3 #4
     "#]],
     );
-    assert_eq!(simulation.spool().counts().skipped, BTreeMap::from([(SkipReason::Damaged, 1)]));
+    assert_eq!(
+        simulation.spool().counts().skipped,
+        BTreeMap::from([(SkipReason::Damaged, 1)])
+    );
 }
 
 #[test]
@@ -135,7 +171,12 @@ fn incomplete_record_is_truncated_and_its_sequence_is_not_reused() {
     simulation.append(Priority::Critical, 3, 10);
     let path = simulation.segments().remove(0);
     let length = fs::metadata(&path).unwrap().len();
-    fs::OpenOptions::new().write(true).open(&path).unwrap().set_len(length - 5).unwrap();
+    fs::OpenOptions::new()
+        .write(true)
+        .open(&path)
+        .unwrap()
+        .set_len(length - 5)
+        .unwrap();
     simulation.open();
     assert!(simulation.spool().counts().torn_bytes > 0);
     simulation.append(Priority::Critical, 1, 10);
@@ -156,7 +197,12 @@ fn alerts_lost_after_the_checkpoint_are_reported() {
     simulation.spool().checkpoint();
     let path = simulation.segments().remove(0);
     let length = fs::metadata(&path).unwrap().len();
-    fs::OpenOptions::new().write(true).open(&path).unwrap().set_len(length - 5).unwrap();
+    fs::OpenOptions::new()
+        .write(true)
+        .open(&path)
+        .unwrap()
+        .set_len(length - 5)
+        .unwrap();
     simulation.open();
     check(
         &mut simulation,
@@ -178,14 +224,23 @@ fn spool_with_an_unwritable_identity_uses_a_temporary_id() {
     for _ in 0..2 {
         simulation.open();
         simulation.append(Priority::Critical, 1, 10);
-        assert!(!ids.contains(&simulation.spool().id()), "a reused ID would cause duplicate sequences");
+        assert!(
+            !ids.contains(&simulation.spool().id()),
+            "a reused ID would cause duplicate sequences"
+        );
         ids.push(simulation.spool().id());
     }
     fs::remove_dir(obstacle).unwrap();
     simulation.open();
-    assert_eq!((simulation.spool().id(), simulation.spool().generation()), (id, Generation(2)));
+    assert_eq!(
+        (simulation.spool().id(), simulation.spool().generation()),
+        (id, Generation(2))
+    );
     simulation.drain();
-    assert_eq!((simulation.cluster.counted.len(), simulation.cluster.skipped), (4, 0));
+    assert_eq!(
+        (simulation.cluster.counted.len(), simulation.cluster.skipped),
+        (4, 0)
+    );
 }
 
 #[test]
@@ -218,19 +273,34 @@ fn unreadable_segment_is_retried_until_a_timeout() {
         // A directory can be opened, but not read.
         fs::create_dir(&file).unwrap();
         let now = Instant::now();
-        assert_eq!(simulation.spool().next_batch(Lane::Critical, LIMITS, now), None);
+        assert_eq!(
+            simulation.spool().next_batch(Lane::Critical, LIMITS, now),
+            None
+        );
         assert!(!simulation.spool().has_unsent(Lane::Critical, now));
         let later = now + READ_RETRY_INTERVAL;
         assert!(simulation.spool().has_unsent(Lane::Critical, later));
-        assert_eq!(simulation.spool().next_batch(Lane::Critical, LIMITS, later), None);
+        assert_eq!(
+            simulation.spool().next_batch(Lane::Critical, LIMITS, later),
+            None
+        );
         if recovers {
             fs::remove_dir(&file).unwrap();
             fs::rename(&aside, &file).unwrap();
         }
         let last = now + READ_TIMEOUT;
-        let batch = simulation.spool().next_batch(Lane::Critical, LIMITS, last).unwrap();
-        assert_eq!((batch.alerts, batch.items.len()), if recovers { (3, 3) } else { (0, 1) });
-        assert_eq!(simulation.spool().counts().skipped.values().sum::<u64>(), if recovers { 0 } else { 3 });
+        let batch = simulation
+            .spool()
+            .next_batch(Lane::Critical, LIMITS, last)
+            .unwrap();
+        assert_eq!(
+            (batch.alerts, batch.items.len()),
+            if recovers { (3, 3) } else { (0, 1) }
+        );
+        assert_eq!(
+            simulation.spool().counts().skipped.values().sum::<u64>(),
+            if recovers { 0 } else { 3 }
+        );
     }
 }
 
@@ -253,7 +323,11 @@ fn oversized_alert_is_truncated() {
 fn expected_later_sequence_counts_as_an_ack() {
     let mut simulation = Simulation::new(1024 * 1024);
     simulation.append(Priority::Critical, 5, 10);
-    let stream = simulation.spool().next_batch(Lane::Critical, LIMITS, Instant::now()).unwrap().stream;
+    let stream = simulation
+        .spool()
+        .next_batch(Lane::Critical, LIMITS, Instant::now())
+        .unwrap()
+        .stream;
     simulation.spool().expect(stream, Sequence(4));
     check(
         &mut simulation,
@@ -268,7 +342,11 @@ fn expected_later_sequence_counts_as_an_ack() {
 fn acked_alerts_are_reported_as_skipped_to_a_cluster_that_lost_them() {
     let mut simulation = Simulation::new(1024 * 1024);
     simulation.append(Priority::Critical, 5, 10);
-    let stream = simulation.spool().next_batch(Lane::Critical, LIMITS, Instant::now()).unwrap().stream;
+    let stream = simulation
+        .spool()
+        .next_batch(Lane::Critical, LIMITS, Instant::now())
+        .unwrap()
+        .stream;
     simulation.spool().ack(stream, Sequence(3));
     simulation.spool().expect(stream, Sequence(1));
     check(
@@ -306,16 +384,27 @@ fn alerts_are_kept_in_memory_up_to_a_limit_while_the_disk_fails() {
         assert!(simulation.spool().counts().memory_bytes <= MEMORY_BYTES_MAX);
     }
     let lost = simulation.spool().counts().skipped[&SkipReason::DiskFailed];
-    assert!((100..150).contains(&lost), "{lost} of 202 alerts of 100 kB did not fit into 8 MiB");
+    assert!(
+        (100..150).contains(&lost),
+        "{lost} of 202 alerts of 100 kB did not fit into 8 MiB"
+    );
     fs::rename(&moved, simulation.directory.path()).unwrap();
     let late = [alert(simulation.produced, Priority::Warning, 10)];
     simulation.produced += 1;
-    simulation.spool().append(&late, now + DISK_RETRY_INTERVAL * 2);
-    assert!(simulation.spool().counts().is_degraded, "a write without a sync does not prove that the disk works");
+    simulation
+        .spool()
+        .append(&late, now + DISK_RETRY_INTERVAL * 2);
+    assert!(
+        simulation.spool().counts().is_degraded,
+        "a write without a sync does not prove that the disk works"
+    );
     simulation.spool().sync(Lane::Important, now);
     assert!(!simulation.spool().counts().is_degraded);
     simulation.drain();
-    assert_eq!(simulation.cluster.counted.len() as u64 + simulation.cluster.skipped, simulation.produced);
+    assert_eq!(
+        simulation.cluster.counted.len() as u64 + simulation.cluster.skipped,
+        simulation.produced
+    );
 }
 
 #[test]
@@ -329,12 +418,27 @@ fn alerts_in_memory_are_dropped_at_the_end_if_the_disk_still_fails() {
     fs::rename(&moved, simulation.directory.path()).unwrap();
     simulation.spool().checkpoint();
     assert_eq!(simulation.spool().counts().memory_bytes, 0);
-    assert_eq!(simulation.spool().counts().skipped[&SkipReason::DiskFailed], 3);
+    assert_eq!(
+        simulation.spool().counts().skipped[&SkipReason::DiskFailed],
+        3
+    );
     simulation.open();
-    let skipped = simulation.spool().counts().skipped.get(&SkipReason::Damaged).copied().unwrap_or_default();
+    let skipped = simulation
+        .spool()
+        .counts()
+        .skipped
+        .get(&SkipReason::Damaged)
+        .copied()
+        .unwrap_or_default();
     assert_eq!(skipped, 0, "no alert on disk is damaged");
     simulation.drain();
-    assert_eq!((simulation.cluster.counted.len() as u64, simulation.cluster.skipped), (1, 3));
+    assert_eq!(
+        (
+            simulation.cluster.counted.len() as u64,
+            simulation.cluster.skipped
+        ),
+        (1, 3)
+    );
 }
 
 #[test]
@@ -345,18 +449,26 @@ fn alerts_in_memory_are_written_at_the_end_if_the_disk_has_recovered() {
     simulation.append(Priority::Warning, 3, 10);
     fs::rename(&moved, simulation.directory.path()).unwrap();
     simulation.append(Priority::Warning, 1, 10);
-    assert!(simulation.segments().is_empty(), "the disk is not retried immediately");
+    assert!(
+        simulation.segments().is_empty(),
+        "the disk is not retried immediately"
+    );
     simulation.spool().save_memory();
     simulation.spool().checkpoint();
     simulation.open();
     simulation.drain();
-    assert_eq!((simulation.cluster.counted.len(), simulation.cluster.skipped), (4, 0));
+    assert_eq!(
+        (simulation.cluster.counted.len(), simulation.cluster.skipped),
+        (4, 0)
+    );
 }
 
 #[test]
 fn full_disk_loses_no_alert_below_the_memory_limit() {
     if !nix::unistd::geteuid().is_root() {
-        tiercel_skip::skip("full_disk_loses_no_alert_below_the_memory_limit: mounting a small disk needs root");
+        tiercel_skip::skip(
+            "full_disk_loses_no_alert_below_the_memory_limit: mounting a small disk needs root",
+        );
         return;
     }
     let mut simulation = Simulation::new(64 * 1024 * 1024);
@@ -364,18 +476,34 @@ fn full_disk_loses_no_alert_below_the_memory_limit() {
     simulation.open();
     let now = Instant::now();
     simulation.append(Priority::Warning, 100, 3000);
-    assert!(simulation.spool().counts().is_degraded, "300 kB do not fit into 128 KiB");
+    assert!(
+        simulation.spool().counts().is_degraded,
+        "300 kB do not fit into 128 KiB"
+    );
     for second in 1..60 {
         let late = [alert(simulation.produced, Priority::Warning, 10)];
         simulation.produced += 1;
-        simulation.spool().append(&late, now + Duration::from_secs(second));
-        simulation.spool().sync(Lane::Important, now + Duration::from_secs(second));
+        simulation
+            .spool()
+            .append(&late, now + Duration::from_secs(second));
+        simulation
+            .spool()
+            .sync(Lane::Important, now + Duration::from_secs(second));
         simulation.check_sums();
     }
     let files = simulation.segments().len();
-    assert!(files <= 3, "{files} files: failed attempts on a full disk leave no files");
+    assert!(
+        files <= 3,
+        "{files} files: failed attempts on a full disk leave no files"
+    );
     simulation.drain();
-    assert_eq!((simulation.cluster.counted.len() as u64, simulation.cluster.skipped), (simulation.produced, 0));
+    assert_eq!(
+        (
+            simulation.cluster.counted.len() as u64,
+            simulation.cluster.skipped
+        ),
+        (simulation.produced, 0)
+    );
     simulation.spool = None;
     drop(disk);
 }
@@ -393,21 +521,45 @@ fn alerts_in_memory_are_reported_after_a_kill_on_a_full_disk() {
     simulation.open();
     let mut lost = 0;
     // The disk remains full, so the second run has to report the loss of the first one if that has not been sent.
-    for (priority, count) in [(Priority::Warning, 100), (Priority::Critical, 40), (Priority::Notice, 20)] {
+    for (priority, count) in [
+        (Priority::Warning, 100),
+        (Priority::Critical, 40),
+        (Priority::Notice, 20),
+    ] {
         simulation.append(priority, count, 3000);
         assert!(simulation.spool().counts().is_degraded);
         let before = simulation.spool().counts().pending;
         simulation.open();
         let counts = simulation.spool().counts();
         lost += counts.skipped[&SkipReason::DiskFailed];
-        assert_eq!(counts.pending + counts.skipped[&SkipReason::DiskFailed], before);
+        assert_eq!(
+            counts.pending + counts.skipped[&SkipReason::DiskFailed],
+            before
+        );
         simulation.check_sums();
     }
-    assert!((120..160).contains(&lost), "{lost} of 160 alerts of 3 kB did not fit on a disk of 128 KiB");
+    assert!(
+        (120..160).contains(&lost),
+        "{lost} of 160 alerts of 3 kB did not fit on a disk of 128 KiB"
+    );
     simulation.drain();
-    assert_eq!((simulation.cluster.counted.len() as u64, simulation.cluster.skipped), (160 - lost, lost));
+    assert_eq!(
+        (
+            simulation.cluster.counted.len() as u64,
+            simulation.cluster.skipped
+        ),
+        (160 - lost, lost)
+    );
     simulation.open();
-    assert_eq!(simulation.spool().counts().skipped.get(&SkipReason::DiskFailed), None, "reported once");
+    assert_eq!(
+        simulation
+            .spool()
+            .counts()
+            .skipped
+            .get(&SkipReason::DiskFailed),
+        None,
+        "reported once"
+    );
     simulation.spool = None;
     drop(disk);
 }
@@ -418,7 +570,14 @@ struct SmallDisk(PathBuf);
 impl SmallDisk {
     fn mount(at: &Path) -> Self {
         let none = None::<&str>;
-        nix::mount::mount(none, at, Some("tmpfs"), nix::mount::MsFlags::empty(), Some("size=128k")).unwrap();
+        nix::mount::mount(
+            none,
+            at,
+            Some("tmpfs"),
+            nix::mount::MsFlags::empty(),
+            Some("size=128k"),
+        )
+        .unwrap();
         Self(at.to_owned())
     }
 }
@@ -434,9 +593,17 @@ fn error_names_the_unusable_directory() {
     let directory = TempDir::new().unwrap();
     let file = directory.path().join("file");
     fs::write(&file, "").unwrap();
-    let error = Spool::open(SpoolOptions { directory: file.join("spool"), bytes_max: 1 }).unwrap_err().to_string();
+    let error = Spool::open(SpoolOptions {
+        directory: file.join("spool"),
+        bytes_max: 1,
+    })
+    .unwrap_err()
+    .to_string();
     assert!(
-        error.starts_with(&format!("failed to create spool {}: ", Path::new(&file).join("spool").display())),
+        error.starts_with(&format!(
+            "failed to create spool {}: ",
+            Path::new(&file).join("spool").display()
+        )),
         "{error}"
     );
 }

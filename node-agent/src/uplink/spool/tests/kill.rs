@@ -19,23 +19,41 @@ const BYTES_MAX: u64 = 64 * 1024 * 1024;
 /// Appends alerts until it is killed, and processes some acks. Prints a line after each append.
 #[test]
 fn process_to_kill() {
-    let Some(directory) = env::var_os(DIRECTORY) else { return };
-    let mut spool = Spool::open(SpoolOptions { directory: directory.into(), bytes_max: BYTES_MAX }).unwrap();
+    let Some(directory) = env::var_os(DIRECTORY) else {
+        return;
+    };
+    let mut spool = Spool::open(SpoolOptions {
+        directory: directory.into(),
+        bytes_max: BYTES_MAX,
+    })
+    .unwrap();
     let first: u64 = env::var("FIRST").unwrap().parse().unwrap();
     let mut output = std::io::stdout();
     for number in first.. {
-        let priority = [Priority::Critical, Priority::Error, Priority::Notice][usize::try_from(number % 3).unwrap()];
+        let priority = [Priority::Critical, Priority::Error, Priority::Notice]
+            [usize::try_from(number % 3).unwrap()];
         spool.append(&[alert(number, priority, 300)], Instant::now());
         writeln!(output, "appended {number}").unwrap();
         output.flush().unwrap();
         if number % 100 == 50 {
-            let batch = spool.next_batch(Lane::Critical, LIMITS, Instant::now()).unwrap();
+            let batch = spool
+                .next_batch(Lane::Critical, LIMITS, Instant::now())
+                .unwrap();
             // The cluster counts the alerts before the spool processes the ack.
             for (index, item) in batch.items.iter().enumerate() {
-                let StreamId { spool, generation, lane } = batch.stream;
+                let StreamId {
+                    spool,
+                    generation,
+                    lane,
+                } = batch.stream;
                 let sequence = batch.first.plus(index as u64);
-                writeln!(output, "counted {spool}/{generation}/{}/{sequence} {}", lane.number(), number_of(item))
-                    .unwrap();
+                writeln!(
+                    output,
+                    "counted {spool}/{generation}/{}/{sequence} {}",
+                    lane.number(),
+                    number_of(item)
+                )
+                .unwrap();
             }
             output.flush().unwrap();
             spool.ack(batch.stream, Sequence(batch.end.0 - 1));
@@ -59,7 +77,12 @@ fn killed_process_loses_no_appended_alert() {
     let mut appended = 0;
     for run in 0..RUNS {
         let goal = appended + 60 + 37 * run;
-        appended = run_and_kill(&mut simulation, appended, goal, Duration::from_micros(100 * run));
+        appended = run_and_kill(
+            &mut simulation,
+            appended,
+            goal,
+            Duration::from_micros(100 * run),
+        );
         // The next alert may have been appended before the kill, so its number is not reused.
         appended += 1;
     }
@@ -68,14 +91,21 @@ fn killed_process_loses_no_appended_alert() {
     // `drain` has checked that every alert was counted once.
     let counted = simulation.cluster.counted.len() as u64;
     assert_eq!(simulation.cluster.skipped, 0);
-    assert!((appended - RUNS..=appended).contains(&counted), "{counted} of {appended}");
+    assert!(
+        (appended - RUNS..=appended).contains(&counted),
+        "{counted} of {appended}"
+    );
 }
 
 /// Starts a process that appends alerts from `first` on, kills it after `goal`, and counts the alerts that it has sent.
 /// Returns the first number that the process did not report as appended.
 fn run_and_kill(simulation: &mut Simulation, first: u64, goal: u64, delay: Duration) -> u64 {
     let mut child = Command::new(env::current_exe().unwrap())
-        .args(["--exact", "uplink::spool::tests::kill::process_to_kill", "--nocapture"])
+        .args([
+            "--exact",
+            "uplink::spool::tests::kill::process_to_kill",
+            "--nocapture",
+        ])
         .env(DIRECTORY, simulation.directory.path())
         .env("FIRST", first.to_string())
         .stdout(Stdio::piped())
@@ -87,7 +117,9 @@ fn run_and_kill(simulation: &mut Simulation, first: u64, goal: u64, delay: Durat
     for line in lines.map_while(Result::ok) {
         match line.split_whitespace().collect::<Vec<_>>()[..] {
             ["appended", number] => appended = number.parse::<u64>().unwrap() + 1,
-            ["counted", id, number] => count(simulation, id.parse().unwrap(), number.parse().unwrap()),
+            ["counted", id, number] => {
+                count(simulation, id.parse().unwrap(), number.parse().unwrap())
+            }
             _ => {}
         }
         if appended >= goal && !is_killed {
@@ -102,10 +134,24 @@ fn run_and_kill(simulation: &mut Simulation, first: u64, goal: u64, delay: Durat
 }
 
 fn count(simulation: &mut Simulation, id: AlertId, number: u64) {
-    let stream = StreamId { spool: id.spool, generation: id.generation, lane: id.lane };
-    let next = simulation.cluster.next.entry(stream).or_insert(Sequence::FIRST);
+    let stream = StreamId {
+        spool: id.spool,
+        generation: id.generation,
+        lane: id.lane,
+    };
+    let next = simulation
+        .cluster
+        .next
+        .entry(stream)
+        .or_insert(Sequence::FIRST);
     if id.sequence == *next {
         *next = next.plus(1);
-        assert_eq!(simulation.cluster.counted.insert(number, (stream, id.sequence)), None);
+        assert_eq!(
+            simulation
+                .cluster
+                .counted
+                .insert(number, (stream, id.sequence)),
+            None
+        );
     }
 }

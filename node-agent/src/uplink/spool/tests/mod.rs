@@ -17,7 +17,10 @@ use tiercel_proto::{Lane, Sequence, v1};
 
 use super::{Batch, BatchLimits, Spool, SpoolOptions, StreamId};
 
-const LIMITS: BatchLimits = BatchLimits { items_max: 7, bytes_max: 16 * 1024 };
+const LIMITS: BatchLimits = BatchLimits {
+    items_max: 7,
+    bytes_max: 16 * 1024,
+};
 
 /// Returns an alert that is identified by its time, with a text of this size.
 fn alert(number: u64, priority: Priority, size: usize) -> Alert {
@@ -49,14 +52,25 @@ impl Cluster {
     /// Adds a batch and returns the acked sequence.
     fn add(&mut self, batch: &Batch) -> Sequence {
         let next = self.next.entry(batch.stream).or_insert(Sequence::FIRST);
-        assert!(batch.first <= *next, "gap in {}: {} after {next}", batch.stream, batch.first);
+        assert!(
+            batch.first <= *next,
+            "gap in {}: {} after {next}",
+            batch.stream,
+            batch.first
+        );
         let mut sequence = batch.first;
         for item in &batch.items {
             match item.kind.as_ref().expect("every item has a kind") {
                 v1::item::Kind::Alert(alert) => {
                     if sequence >= *next {
-                        let earlier = self.counted.insert(alert.time_unix_nanos, (batch.stream, sequence));
-                        assert_eq!(earlier, None, "alert {} counted twice", alert.time_unix_nanos);
+                        let earlier = self
+                            .counted
+                            .insert(alert.time_unix_nanos, (batch.stream, sequence));
+                        assert_eq!(
+                            earlier, None,
+                            "alert {} counted twice",
+                            alert.time_unix_nanos
+                        );
                     }
                     sequence = sequence.plus(1);
                 }
@@ -91,14 +105,23 @@ struct Simulation {
 impl Simulation {
     fn new(bytes_max: u64) -> Self {
         let directory = TempDir::new().unwrap();
-        let mut simulation = Self { directory, bytes_max, spool: None, cluster: Cluster::default(), produced: 0 };
+        let mut simulation = Self {
+            directory,
+            bytes_max,
+            spool: None,
+            cluster: Cluster::default(),
+            produced: 0,
+        };
         simulation.open();
         simulation
     }
 
     fn open(&mut self) {
         self.spool = None;
-        let options = SpoolOptions { directory: self.directory.path().to_owned(), bytes_max: self.bytes_max };
+        let options = SpoolOptions {
+            directory: self.directory.path().to_owned(),
+            bytes_max: self.bytes_max,
+        };
         self.spool = Some(Spool::open(options).unwrap());
     }
 
@@ -107,14 +130,23 @@ impl Simulation {
     }
 
     fn append(&mut self, priority: Priority, count: u64, size: usize) {
-        let alerts: Vec<_> = (0..count).map(|index| alert(self.produced + index, priority, size)).collect();
+        let alerts: Vec<_> = (0..count)
+            .map(|index| alert(self.produced + index, priority, size))
+            .collect();
         self.produced += count;
         self.spool().append(&alerts, Instant::now());
     }
 
     /// Sends one batch of the lane. Without `is_acked`, the ack is lost.
     fn send(&mut self, lane: Lane, is_acked: bool) -> bool {
-        let Some(batch) = self.spool.as_mut().unwrap().next_batch(lane, LIMITS, Instant::now()) else { return false };
+        let Some(batch) = self
+            .spool
+            .as_mut()
+            .unwrap()
+            .next_batch(lane, LIMITS, Instant::now())
+        else {
+            return false;
+        };
         let through = self.cluster.add(&batch);
         if is_acked {
             self.spool().ack(batch.stream, through);
@@ -134,12 +166,20 @@ impl Simulation {
     fn check_sums(&self) {
         let counts = self.spool.as_ref().unwrap().counts();
         let skipped: u64 = counts.skipped.values().sum();
-        assert_eq!(counts.recovered + counts.spooled, counts.acked + skipped + counts.pending, "{counts:?}");
+        assert_eq!(
+            counts.recovered + counts.spooled,
+            counts.acked + skipped + counts.pending,
+            "{counts:?}"
+        );
     }
 
     fn segments(&self) -> Vec<PathBuf> {
-        let files = fs::read_dir(self.directory.path()).unwrap().map(|file| file.unwrap().path());
-        let mut files: Vec<_> = files.filter(|file| file.extension().is_some_and(|end| end == "segment")).collect();
+        let files = fs::read_dir(self.directory.path())
+            .unwrap()
+            .map(|file| file.unwrap().path());
+        let mut files: Vec<_> = files
+            .filter(|file| file.extension().is_some_and(|end| end == "segment"))
+            .collect();
         files.sort();
         files
     }

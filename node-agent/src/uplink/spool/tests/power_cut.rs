@@ -35,14 +35,28 @@ struct Expectation {
 }
 
 fn simulation(directory: TempDir, cluster: Cluster, produced: u64) -> Simulation {
-    Simulation { directory, bytes_max: BYTES_MAX, spool: None, cluster, produced }
+    Simulation {
+        directory,
+        bytes_max: BYTES_MAX,
+        spool: None,
+        cluster,
+        produced,
+    }
 }
 
 /// Performs random operations. Returns the expected state after each one.
-fn run(simulation: &mut Simulation, steps: &dyn Fn() -> usize, random: &mut StdRng) -> Vec<Expectation> {
+fn run(
+    simulation: &mut Simulation,
+    steps: &dyn Fn() -> usize,
+    random: &mut StdRng,
+) -> Vec<Expectation> {
     let mut unsynced = [(); 3].map(|()| Vec::new());
     let mut synced = BTreeSet::new();
-    let mut expectations = vec![Expectation { steps: 0, cluster: Cluster::default(), synced: synced.clone() }];
+    let mut expectations = vec![Expectation {
+        steps: 0,
+        cluster: Cluster::default(),
+        synced: synced.clone(),
+    }];
     simulation.open();
     for _ in 0..OPERATIONS {
         let priority = *PRIORITIES.choose(random).unwrap();
@@ -50,7 +64,11 @@ fn run(simulation: &mut Simulation, steps: &dyn Fn() -> usize, random: &mut StdR
         match random.random_range(0..10) {
             0..4 => {
                 let first = simulation.produced;
-                simulation.append(priority, random.random_range(1..5), random.random_range(0..900));
+                simulation.append(
+                    priority,
+                    random.random_range(1..5),
+                    random.random_range(0..900),
+                );
                 unsynced[lane.index()].extend(first..simulation.produced);
             }
             4 | 5 => {
@@ -63,7 +81,11 @@ fn run(simulation: &mut Simulation, steps: &dyn Fn() -> usize, random: &mut StdR
             8 => simulation.spool().checkpoint(),
             _ => simulation.open(),
         }
-        expectations.push(Expectation { steps: steps(), cluster: simulation.cluster.clone(), synced: synced.clone() });
+        expectations.push(Expectation {
+            steps: steps(),
+            cluster: simulation.cluster.clone(),
+            synced: synced.clone(),
+        });
     }
     simulation.spool = None;
     expectations
@@ -77,9 +99,17 @@ fn power_failure_loses_no_synced_alert_and_reuses_no_sequence() {
         let path = directory.path().to_owned();
         let mut simulation = simulation(directory, Cluster::default(), 0);
         let mut expectations = Vec::new();
-        let journal = Journal::record(&path, |steps| expectations = run(&mut simulation, steps, random));
-        for steps in (0..=journal.steps()).filter(|_| random.random_ratio(1, STEPS_PER_FAILURE)).collect::<Vec<_>>() {
-            let expected_state = expectations.iter().rfind(|expected_state| expected_state.steps <= steps).unwrap();
+        let journal = Journal::record(&path, |steps| {
+            expectations = run(&mut simulation, steps, random)
+        });
+        for steps in (0..=journal.steps())
+            .filter(|_| random.random_ratio(1, STEPS_PER_FAILURE))
+            .collect::<Vec<_>>()
+        {
+            let expected_state = expectations
+                .iter()
+                .rfind(|expected_state| expected_state.steps <= steps)
+                .unwrap();
             check_restart(&journal, steps, expected_state, simulation.produced, random);
         }
     }
@@ -96,23 +126,49 @@ fn alerts_of_a_killed_run_are_synced_by_the_next_one() {
         simulation.append(Priority::Error, 5, 300);
         simulation.open();
     });
-    let expected_state = Expectation { steps: 0, cluster: Cluster::default(), synced: (0..5).collect() };
+    let expected_state = Expectation {
+        steps: 0,
+        cluster: Cluster::default(),
+        synced: (0..5).collect(),
+    };
     let random = &mut StdRng::seed_from_u64(1);
     for _ in 0..20 {
-        check_restart(&journal, journal.steps(), &expected_state, simulation.produced, random);
+        check_restart(
+            &journal,
+            journal.steps(),
+            &expected_state,
+            simulation.produced,
+            random,
+        );
     }
 }
 
 /// Restarts the agent after a power failure. All synced and all new alerts must reach the cluster.
-fn check_restart(journal: &Journal, steps: usize, expected_state: &Expectation, produced: u64, random: &mut StdRng) {
+fn check_restart(
+    journal: &Journal,
+    steps: usize,
+    expected_state: &Expectation,
+    produced: u64,
+    random: &mut StdRng,
+) {
     let directory = TempDir::new().unwrap();
     journal.replay(steps, directory.path(), random).unwrap();
     let mut simulation = simulation(directory, expected_state.cluster.clone(), produced);
     simulation.open();
-    PRIORITIES.iter().for_each(|priority| simulation.append(*priority, 3, 10));
+    PRIORITIES
+        .iter()
+        .for_each(|priority| simulation.append(*priority, 3, 10));
     simulation.drain();
-    let expected: BTreeSet<_> = expected_state.synced.iter().copied().chain(produced..simulation.produced).collect();
+    let expected: BTreeSet<_> = expected_state
+        .synced
+        .iter()
+        .copied()
+        .chain(produced..simulation.produced)
+        .collect();
     let counted: BTreeSet<_> = simulation.cluster.counted.keys().copied().collect();
     let lost: Vec<_> = expected.difference(&counted).collect();
-    assert!(lost.is_empty(), "lost after a power failure at step {steps}: {lost:?}");
+    assert!(
+        lost.is_empty(),
+        "lost after a power failure at step {steps}: {lost:?}"
+    );
 }

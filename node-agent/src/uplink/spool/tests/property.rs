@@ -14,15 +14,28 @@ use crate::uplink::spool::append::SEGMENT_BYTES_MIN;
 
 #[derive(Debug, Clone)]
 enum Operation {
-    Append { priority: Priority, count: u64, size: usize },
-    Send { lane: Lane, is_acked: bool },
+    Append {
+        priority: Priority,
+        count: u64,
+        size: usize,
+    },
+    Send {
+        lane: Lane,
+        is_acked: bool,
+    },
     Rewind(Lane),
     Checkpoint,
     Sync(Lane),
     Kill,
     DeleteCheckpoint,
-    Truncate { file: prop::sample::Index, bytes: u64 },
-    FlipBit { file: prop::sample::Index, place: prop::sample::Index },
+    Truncate {
+        file: prop::sample::Index,
+        bytes: u64,
+    },
+    FlipBit {
+        file: prop::sample::Index,
+        place: prop::sample::Index,
+    },
 }
 
 fn priorities() -> impl Strategy<Value = Priority> {
@@ -58,7 +71,11 @@ fn destructive_operations() -> BoxedStrategy<Operation> {
 
 fn perform(simulation: &mut Simulation, operation: &Operation) {
     match operation {
-        Operation::Append { priority, count, size } => simulation.append(*priority, *count, *size),
+        Operation::Append {
+            priority,
+            count,
+            size,
+        } => simulation.append(*priority, *count, *size),
         Operation::Send { lane, is_acked } => {
             simulation.send(*lane, *is_acked);
         }
@@ -68,11 +85,15 @@ fn perform(simulation: &mut Simulation, operation: &Operation) {
         Operation::Kill => simulation.open(),
         Operation::DeleteCheckpoint => {
             simulation.spool = None;
-            drop(fs::remove_file(simulation.directory.path().join("checkpoint")));
+            drop(fs::remove_file(
+                simulation.directory.path().join("checkpoint"),
+            ));
             simulation.open();
         }
         Operation::Truncate { file, bytes } => damage(simulation, *file, |bytes_on_disk| {
-            let length = bytes_on_disk.len().saturating_sub(usize::try_from(*bytes).unwrap());
+            let length = bytes_on_disk
+                .len()
+                .saturating_sub(usize::try_from(*bytes).unwrap());
             bytes_on_disk.truncate(length);
         }),
         Operation::FlipBit { file, place } => damage(simulation, *file, |bytes_on_disk| {
@@ -86,7 +107,11 @@ fn perform(simulation: &mut Simulation, operation: &Operation) {
 }
 
 /// Changes a segment while the agent is stopped.
-fn damage(simulation: &mut Simulation, file: prop::sample::Index, change: impl FnOnce(&mut Vec<u8>)) {
+fn damage(
+    simulation: &mut Simulation,
+    file: prop::sample::Index,
+    change: impl FnOnce(&mut Vec<u8>),
+) {
     simulation.spool = None;
     let files = simulation.segments();
     if !files.is_empty() {
@@ -143,14 +168,32 @@ proptest! {
 #[test]
 fn acked_segments_count_towards_the_limit() {
     let mut simulation = Simulation::new(128 * 1024);
-    let priorities = [Priority::Critical, Priority::Warning, Priority::Warning, Priority::Debug];
+    let priorities = [
+        Priority::Critical,
+        Priority::Warning,
+        Priority::Warning,
+        Priority::Debug,
+    ];
     for _ in 0..20 {
         for priority in priorities {
-            perform(&mut simulation, &Operation::Append { priority, count: 20, size: 500 });
+            perform(
+                &mut simulation,
+                &Operation::Append {
+                    priority,
+                    count: 20,
+                    size: 500,
+                },
+            );
             assert!(simulation.spool().counts().disk_bytes <= 128 * 1024 + 3 * SEGMENT_BYTES_MIN);
         }
         for lane in [Lane::ALL; 2].concat() {
-            perform(&mut simulation, &Operation::Send { lane, is_acked: true });
+            perform(
+                &mut simulation,
+                &Operation::Send {
+                    lane,
+                    is_acked: true,
+                },
+            );
         }
     }
 }
