@@ -13,21 +13,21 @@ use tiercel_state::{
     RateLimitSummary, Sender, UnixMillis, rfc3339,
 };
 
-/// Event source of groups and summaries.
+/// The event source of the alerts that stand for a group or for a rate-limit summary.
 const SOURCE: &str = "tiercel";
 
 const SUMMARY_TAG: &str = "tiercel_rate_limit_summary";
 
-/// Starts the key of a message about a group.
+/// The prefix of the key of a message about a group.
 pub const GROUP_KEY_PREFIX: &str = "group ";
 
 const GROUP_TAG: &str = "tiercel_group";
 
-/// The object `tiercel`.
+/// The object `tiercel` in the document: what the cluster adds to the keys of Falco.
 #[derive(Debug, Serialize)]
 struct Envelope<'a> {
     kind: &'static str,
-    /// The same for all attempts, so that receivers can recognise duplicates.
+    /// This ID is the same in all attempts, so that receivers can recognise duplicates.
     notification_id: String,
     /// The number in `tiercelctl notifications list`.
     notification_number: u64,
@@ -41,7 +41,7 @@ struct Envelope<'a> {
     last_seen: String,
     /// Number of alerts in this notification.
     alerts: u64,
-    /// For receivers that get one thread for an incident.
+    /// The incident, if the receiver gets one thread for each incident.
     #[serde(skip_serializing_if = "Option::is_none")]
     incident: Option<Value>,
     #[serde(flatten)]
@@ -54,7 +54,7 @@ enum EnvelopeContent<'a> {
     Finding {
         alert_id: String,
         fingerprint: String,
-        /// Where it happened.
+        /// The workload or host of the finding.
         resource: String,
         /// Duplicates within the deduplication window, until this attempt.
         duplicates: u64,
@@ -69,7 +69,7 @@ enum EnvelopeContent<'a> {
         /// Labels that the findings have in common.
         group: BTreeMap<String, String>,
         findings: Vec<GroupMember<'a>>,
-        /// Further findings, which are only counted.
+        /// The number of further findings, which are not listed.
         omitted: u64,
     },
 }
@@ -80,7 +80,7 @@ struct GroupMember<'a> {
     rule: &'a str,
     priority: &'static str,
     resources: Vec<&'a str>,
-    /// One of the findings; absent beyond a limit.
+    /// One of the findings in full. Only a limited number of members have an example.
     #[serde(flatten)]
     example: Option<Example>,
 }
@@ -98,14 +98,32 @@ struct Example {
     alert: Value,
 }
 
+/// The parts of an [`Envelope`] that depend on the kind of notification.
+struct ContentParts<'a> {
+    kind: &'static str,
+    first_seen: UnixMillis,
+    last_seen: UnixMillis,
+    alerts: u64,
+    content: EnvelopeContent<'a>,
+}
+
+/// The findings of one rule within a group.
+struct RuleFindings<'a> {
+    priority: Priority,
+    findings: u64,
+    resources: BTreeSet<&'a str>,
+}
+
 /// Identifies the thread, finding, group or rule of a notification for its receiver.
 pub(crate) fn key(notification: &Notification) -> String {
     if let Some(thread) = &notification.incident {
         return Fingerprint(thread.root).to_string();
     }
+
     match &notification.content {
         Content::Finding(finding) => finding.fingerprint.to_string(),
-        // Nothing resolves a summary, so its incident would swallow those of all later storms.
+        // The key of a summary contains the hour. Nothing resolves a summary, so with a constant
+        // key the service would add all later summaries of the rule to its first incident.
         Content::RateLimitSummary(summary) => format!(
             "rate limit {} {}",
             &rfc3339(summary.since)[..13],
@@ -130,13 +148,14 @@ pub(crate) fn as_alert(notification: &Notification) -> Cow<'_, Alert> {
 }
 
 fn envelope(notification: &Notification) -> Envelope<'_> {
-    let (kind, first_seen, last_seen, alerts, content) = match &notification.content {
+    let parts = match &notification.content {
         Content::Finding(finding) => finding_content(finding),
         Content::RateLimitSummary(summary) => summary_content(summary),
         Content::Group(group) => group_content(group),
     };
+
     Envelope {
-        kind,
+        kind: parts.kind,
         notification_id: notification.key.to_string(),
         notification_number: notification.id.0,
         receiver: &notification.receiver,
@@ -144,25 +163,24 @@ fn envelope(notification: &Notification) -> Envelope<'_> {
         possible_duplicate: notification.possible_duplicate,
         without_quorum: notification.without_quorum,
         created_at: rfc3339(notification.created_at),
-        first_seen: rfc3339(first_seen),
-        last_seen: rfc3339(last_seen),
-        alerts,
-        incident: notification.incident.as_ref().map(|IncidentThread { record, is_reply, .. }| {
-            json!({"id": record.id.to_string(), "name": &*record.name, "findings": record.findings.len(), "reply": is_reply})
-        }),
-        content,
+        first_seen: rfc3339(parts.first_seen),
+        last_seen: rfc3339(parts.last_seen),
+        alerts: parts.alerts,
+        incident: notification.incident.as_ref().map(incident_json),
+        content: parts.content,
     }
 }
 
-fn finding_content(
-    finding: &Finding,
-) -> (
-    &'static str,
-    UnixMillis,
-    UnixMillis,
-    u64,
-    EnvelopeContent<'_>,
-) {
+fn incident_json(thread: &IncidentThread) -> Value {
+    json!({
+        "id": thread.record.id.to_string(),
+        "name": &*thread.record.name,
+        "findings": thread.record.findings.len(),
+        "reply": thread.is_reply,
+    })
+}
+
+fn finding_content(finding: &Finding) -> ContentParts<'_> {
     let content = EnvelopeContent::Finding {
         alert_id: finding.alert_id.to_string(),
         fingerprint: finding.fingerprint.to_string(),
@@ -171,49 +189,35 @@ fn finding_content(
         suppressed_before: finding.suppressed_before,
         sender: sender_json(&finding.sender),
     };
-    (
-        "alert",
-        finding.received_at,
-        finding.last_at,
-        1 + finding.duplicates,
+
+    ContentParts {
+        kind: "alert",
+        first_seen: finding.received_at,
+        last_seen: finding.last_at,
+        alerts: 1 + finding.duplicates,
         content,
-    )
+    }
 }
 
-fn summary_content(
-    summary: &RateLimitSummary,
-) -> (
-    &'static str,
-    UnixMillis,
-    UnixMillis,
-    u64,
-    EnvelopeContent<'_>,
-) {
+fn summary_content(summary: &RateLimitSummary) -> ContentParts<'_> {
     let samples = summary.samples.iter().map(ToString::to_string).collect();
-    (
-        "rate_limit_summary",
-        summary.since,
-        summary.until,
-        summary.alerts,
-        EnvelopeContent::RateLimitSummary { samples },
-    )
+    ContentParts {
+        kind: "rate_limit_summary",
+        first_seen: summary.since,
+        last_seen: summary.until,
+        alerts: summary.alerts,
+        content: EnvelopeContent::RateLimitSummary { samples },
+    }
 }
 
-fn group_content(
-    group: &FindingGroup,
-) -> (
-    &'static str,
-    UnixMillis,
-    UnixMillis,
-    u64,
-    EnvelopeContent<'_>,
-) {
+fn group_content(group: &FindingGroup) -> ContentParts<'_> {
     let duplicates = group
         .spreads
         .iter()
         .filter_map(|spread| spread.example.as_ref())
         .map(|finding| finding.duplicates);
     let alerts = group.findings_len() + duplicates.sum::<u64>();
+
     let content = EnvelopeContent::Group {
         group: group
             .labels
@@ -223,7 +227,14 @@ fn group_content(
         findings: group.spreads.iter().map(group_member).collect(),
         omitted: group.omitted,
     };
-    ("group", group.since, group.until, alerts, content)
+
+    ContentParts {
+        kind: "group",
+        first_seen: group.since,
+        last_seen: group.until,
+        alerts,
+        content,
+    }
 }
 
 fn group_member(spread: &FindingSpread) -> GroupMember<'_> {
@@ -253,12 +264,13 @@ fn example(finding: &Finding) -> Example {
     }
 }
 
-/// The sender as the cluster knows it. Everything else in an alert is what the sender says.
+/// Returns the sender as the cluster has authenticated it. Everything else in an alert is only
+/// what the sender claims.
 fn sender_json(sender: &Sender) -> Value {
     json!({"kind": sender.kind.name(), "name": &*sender.name})
 }
 
-/// A group as an alert, for programs that read only the keys of Falco.
+/// Returns an alert that describes a group, for programs that read only the keys of Falco.
 fn group_alert(group: &FindingGroup) -> Alert {
     let time = Timestamp(group.until.0.saturating_mul(1_000_000));
     let labels = group
@@ -267,58 +279,24 @@ fn group_alert(group: &FindingGroup) -> Alert {
         .map(|(name, value)| format!("{name}={value}"))
         .collect::<Vec<_>>()
         .join(" ");
-    let mut rules: BTreeMap<&str, (Priority, u64, BTreeSet<&str>)> = BTreeMap::new();
-    for spread in &group.spreads {
-        let first = || (spread.priority, 0, BTreeSet::new());
-        let (_, findings, resources) = rules.entry(&spread.rule).or_insert_with(first);
-        *findings += spread.resources.values().sum::<u64>();
-        resources.extend(spread.resources.keys().map(|resource| &**resource));
-    }
-    let mut rules: Vec<_> = rules.into_iter().collect();
-    rules.sort_by_key(|(_, (priority, _, _))| *priority);
-    let named: Vec<String> = rules
-        .into_iter()
-        .map(|(rule, (_, findings, on))| format!("{rule}: {findings} on {}", names(on)))
-        .collect();
-    let omitted = if group.omitted == 0 {
-        String::new()
-    } else {
-        format!(", and {} more", group.omitted)
-    };
-    // What happened is the same on all resources of a spread. The first is the most severe.
-    let examples = group
-        .spreads
-        .iter()
-        .filter_map(|spread| Some(spread.example.as_ref()?.alert.message()));
-    let examples = examples.take(EXAMPLES_MAX).collect::<Vec<_>>();
-    let message = match examples.len() {
-        0 => String::new(),
-        shown if shown == group.spreads.len() => format!(": {}", examples.join("\n")),
-        _ => format!(", for example: {}", examples.join("\n")),
-    };
-    let resources = group.resources();
-    let mut hosts = group
-        .spreads
-        .iter()
-        .filter_map(|spread| Some(&spread.example.as_ref()?.alert.hostname));
-    let first = hosts.next().cloned().unwrap_or_default();
-    let is_one_host =
-        group.omitted == 0 && resources.len() == 1 && hosts.all(|host| *host == first);
+    let resources = names(group.resources().into_iter().map(|resource| &**resource));
+
     let moment = group.until.timestamp().strftime("%H:%M:%S.%9f");
-    let priority = group.priority;
     let findings = group.findings_len();
-    let named = named.join(", ");
+    let output = format!(
+        "{moment}: {} {findings} findings ({}) {labels}{}",
+        group.priority.name(),
+        list_rules(group),
+        quote_examples(group),
+    );
+
     Alert {
         time,
         rule: group.rule().into(),
-        priority,
+        priority: group.priority,
         source: SOURCE.into(),
-        hostname: if is_one_host { first } else { "".into() },
-        output: format!(
-            "{moment}: {} {findings} findings ({named}{omitted}) {labels}{message}",
-            priority.name()
-        )
-        .into(),
+        hostname: only_host_of_group(group),
+        output: output.into(),
         fields: vec![
             ("evt.time".into(), FieldValue::Unsigned(time.0)),
             (
@@ -331,7 +309,7 @@ fn group_alert(group: &FindingGroup) -> Alert {
             ),
             (
                 "tiercel.group.resources".into(),
-                FieldValue::Text(names(resources.into_iter().map(|it| &**it)).into()),
+                FieldValue::Text(resources.into()),
             ),
         ],
         tags: [GROUP_TAG.into()].into(),
@@ -339,12 +317,72 @@ fn group_alert(group: &FindingGroup) -> Alert {
     }
 }
 
-/// Outputs that the text of a group quotes.
+/// Lists the rules of a group, the most severe first, each as `RULE: 3 on web-1, web-2`.
+fn list_rules(group: &FindingGroup) -> String {
+    let mut by_rule: BTreeMap<&str, RuleFindings<'_>> = BTreeMap::new();
+    for spread in &group.spreads {
+        let total = by_rule.entry(&spread.rule).or_insert_with(|| RuleFindings {
+            priority: spread.priority,
+            findings: 0,
+            resources: BTreeSet::new(),
+        });
+        let resources = spread.resources.keys().map(|resource| &**resource);
+        total.findings += spread.resources.values().sum::<u64>();
+        total.resources.extend(resources);
+    }
+
+    let mut rules: Vec<_> = by_rule.into_iter().collect();
+    rules.sort_by_key(|(_, total)| total.priority);
+    let entries: Vec<String> = rules
+        .into_iter()
+        .map(|(rule, total)| format!("{rule}: {} on {}", total.findings, names(total.resources)))
+        .collect();
+
+    let list = entries.join(", ");
+    match group.omitted {
+        0 => list,
+        omitted => format!("{list}, and {omitted} more"),
+    }
+}
+
+/// The text of a group quotes the outputs of at most this many alerts.
 const EXAMPLES_MAX: usize = 5;
 
-/// Resources that a text names. The document contains all.
+/// Returns the end of the text of a group, which quotes its first alerts.
+fn quote_examples(group: &FindingGroup) -> String {
+    // One example is enough for a spread, because the same happened on all of its resources. The
+    // first spread is the most severe.
+    let examples: Vec<_> = group
+        .spreads
+        .iter()
+        .filter_map(|spread| Some(spread.example.as_ref()?.alert.message()))
+        .take(EXAMPLES_MAX)
+        .collect();
+
+    match examples.len() {
+        0 => String::new(),
+        shown if shown == group.spreads.len() => format!(": {}", examples.join("\n")),
+        _ => format!(", for example: {}", examples.join("\n")),
+    }
+}
+
+/// Returns the host name if the whole group is about one resource on one host, else an empty text.
+fn only_host_of_group(group: &FindingGroup) -> Text {
+    let mut hosts = group
+        .spreads
+        .iter()
+        .filter_map(|spread| Some(&spread.example.as_ref()?.alert.hostname));
+    let first = hosts.next().cloned().unwrap_or_default();
+
+    let is_one_host =
+        group.omitted == 0 && group.resources().len() == 1 && hosts.all(|host| *host == first);
+    if is_one_host { first } else { "".into() }
+}
+
+/// A text names at most this many resources. The JSON document contains all of them.
 const RESOURCES_NAMED_MAX: usize = 30;
 
+/// Joins names with commas. A long list ends with `and 12 more`.
 pub(super) fn names<'a>(resources: impl IntoIterator<Item = &'a str>) -> String {
     let mut resources = resources.into_iter();
     let named: Vec<&str> = resources.by_ref().take(RESOURCES_NAMED_MAX).collect();
@@ -355,7 +393,8 @@ pub(super) fn names<'a>(resources: impl IntoIterator<Item = &'a str>) -> String 
     }
 }
 
-/// A summary as an alert, with the rule and priority of its alerts.
+/// Returns an alert that describes a rate-limit summary. It has the rule and the priority of the
+/// alerts that exceeded the limit.
 fn summary_alert(summary: &RateLimitSummary) -> Alert {
     let time = Timestamp(summary.until.0.saturating_mul(1_000_000));
     let hosts = summary.hosts.len();
@@ -363,17 +402,14 @@ fn summary_alert(summary: &RateLimitSummary) -> Alert {
         "{} alerts of rule \"{}\" on {}{hosts} host{} between {} and {} exceeded the rate limit (hosts={})",
         summary.alerts,
         summary.rule,
-        if summary.alerts_of_other_hosts == 0 {
-            ""
-        } else {
-            "at least "
-        },
+        at_least(summary),
         if hosts == 1 { "" } else { "s" },
         rfc3339(summary.since),
         rfc3339(summary.until),
         top_hosts(summary),
     );
     let moment = summary.until.timestamp().strftime("%H:%M:%S.%9f");
+
     Alert {
         time,
         rule: summary.rule.clone(),
@@ -405,13 +441,18 @@ fn summary_alert(summary: &RateLimitSummary) -> Alert {
     }
 }
 
-/// Hosts that a summary names.
+/// A rate-limit summary names at most this many hosts.
 const HOSTS_NAMED_MAX: usize = 10;
 
-/// Names one host of each sender before the others, so that a sender that invents host names cannot hide other senders.
-/// Hosts without a notification of their own are first.
+/// Lists the hosts of a rate-limit summary with their numbers of alerts: `web-2:1200 web-1:34`.
+///
+/// The list has one host of each sender before the second host of any sender, so that a sender that
+/// invents host names cannot hide other senders.
 pub(super) fn top_hosts(summary: &RateLimitSummary) -> String {
+    // Hosts without a notification of their own come first, and then those with the most alerts.
     let order = |host: &HostAlerts| (host.is_notified, Reverse(host.alerts));
+
+    // The rank of a host is its position among the hosts of its sender.
     let mut hosts: Vec<_> = summary.hosts.iter().collect();
     hosts.sort_by_key(|((sender, _), host)| (sender, order(host)));
     let by_sender = hosts.chunk_by(|((left, _), _), ((right, _), _)| left == right);
@@ -419,22 +460,29 @@ pub(super) fn top_hosts(summary: &RateLimitSummary) -> String {
         .flat_map(|hosts| hosts.iter().enumerate())
         .collect();
     ranked.sort_by_key(|(rank, (_, host))| (*rank, order(host)));
+
     let named = ranked
         .iter()
         .take(HOSTS_NAMED_MAX)
         .map(|(_, ((_, name), host))| format!("{name}:{}", host.alerts));
     let named = named.collect::<Vec<_>>().join(" ");
-    let at_least = if summary.alerts_of_other_hosts == 0 {
-        ""
-    } else {
-        "at least "
-    };
+
     match hosts.len().saturating_sub(HOSTS_NAMED_MAX) {
         0 => named,
-        rest => format!("{named} and {at_least}{rest} more"),
+        rest => format!("{named} and {}{rest} more", at_least(summary)),
     }
 }
 
+/// Returns the words before a number of hosts, if the summary could not track all hosts.
+fn at_least(summary: &RateLimitSummary) -> &'static str {
+    if summary.alerts_of_other_hosts == 0 {
+        ""
+    } else {
+        "at least "
+    }
+}
+
+/// Returns the host name if all alerts of the summary are from one host, else an empty text.
 fn only_host(summary: &RateLimitSummary) -> Text {
     let mut names = summary.hosts.keys().map(|(_, name)| name);
     match (names.next(), names.next()) {

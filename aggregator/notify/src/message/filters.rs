@@ -9,17 +9,20 @@ use tiercel_state::{UnixMillis, rfc3339};
 
 use super::markup::{Markup, escape_html};
 
-/// Output fields in JSON.
+/// The output fields of an alert, as a JSON object.
 type Fields = serde_json::Map<String, serde_json::Value>;
 
 /// Adds all filters and functions.
 pub(super) fn add(environment: &mut Environment<'_>) {
+    // Limits for lengths.
     environment.add_filter("shorten", |text: String, chars_max: usize| {
         shorten(&text, chars_max)
     });
     environment.add_filter("shorten_bytes", |text: String, bytes_max: usize| {
         shorten_bytes(&text, bytes_max)
     });
+
+    // Escapes for the formats of services.
     environment.add_filter("escape_slack", |text: String| escape_html(&text));
     environment.add_filter("escape_html", |text: String| escape_html(&text));
     environment.add_filter("escape_markdown", |text: String| {
@@ -27,6 +30,8 @@ pub(super) fn add(environment: &mut Environment<'_>) {
     });
     environment.add_filter("escape_tag", |text: String| escape_tag(&text));
     environment.add_filter("mute_mentions", |text: String| mute_mentions(&text));
+
+    // Conversions.
     environment.add_filter("format_links", |links: Value, format: String| {
         format_links(&links, &format)
     });
@@ -42,6 +47,8 @@ pub(super) fn add(environment: &mut Environment<'_>) {
         after(&time, &duration)
     });
     environment.add_filter("severity", |priority: String| severity(&priority));
+
+    // Filters that compare several alerts.
     environment.add_filter("common", |Serde(all): Serde<Vec<Fields>>| {
         Value::from(Serde(common(all)))
     });
@@ -49,6 +56,7 @@ pub(super) fn add(environment: &mut Environment<'_>) {
         "label",
         |Serde(alerts): Serde<serde_json::Value>, name: String| label(&alerts, &name),
     );
+
     environment.add_function("now", || rfc3339(SystemTime::now().into()));
 }
 
@@ -61,18 +69,19 @@ fn severity(priority: &str) -> &'static str {
     }
 }
 
-/// The entries that all mappings have.
+/// `mappings | common`: keeps the entries that have the same value in all mappings.
 fn common(all: Vec<Fields>) -> Fields {
-    let both = |left: Fields, right: Fields| {
-        left.into_iter()
-            .filter(|(key, it)| right.get(key) == Some(it))
-            .collect()
-    };
-    all.into_iter().reduce(both).unwrap_or_default()
+    all.into_iter().reduce(intersection).unwrap_or_default()
 }
 
-/// `alert | label("k8s.ns.name")`: a key or output field of an alert as a text, or its severity. For a list of alerts, it is
-/// empty unless all have the same.
+fn intersection(left: Fields, right: Fields) -> Fields {
+    left.into_iter()
+        .filter(|(key, value)| right.get(key) == Some(value))
+        .collect()
+}
+
+/// `alert | label("k8s.ns.name")`: returns a key, an output field or the `severity` of an alert as
+/// a text. For a list of alerts, the text is empty unless all alerts have the same value.
 fn label(alerts: &serde_json::Value, name: &str) -> String {
     if let Some(alerts) = alerts.as_array() {
         let labels = alerts.iter().map(|alert| label(alert, name));
@@ -80,9 +89,11 @@ fn label(alerts: &serde_json::Value, name: &str) -> String {
             .reduce(|left, right| if left == right { left } else { String::new() })
             .unwrap_or_default();
     }
+
     if name == "severity" {
         return severity(&label(alerts, "priority")).to_owned();
     }
+
     let value = alerts.get(name).unwrap_or(&alerts["output_fields"][name]);
     FieldValue::from_json(value, LIST_DEPTH_MAX)
         .texts()
@@ -101,15 +112,12 @@ pub(crate) fn shorten(text: &str, chars_max: usize) -> String {
 /// `shorten_bytes(100)`: limits the size of a text in a JSON body, for services that count bytes: `漢` has three, a line break
 /// two, and other control characters have six.
 fn shorten_bytes(text: &str, bytes_max: usize) -> String {
-    let size = |letter: char| match letter {
-        '"' | '\\' | '\n' | '\r' | '\t' => 2,
-        '\0'..' ' => 6,
-        _ => letter.len_utf8(),
-    };
+    // The size of the text up to and including each character.
     let sizes = text.chars().scan(0, |sum, letter| {
-        *sum += size(letter);
+        *sum += size_in_json(letter);
         Some(*sum)
     });
+
     match sizes.clone().last() {
         Some(bytes) if bytes > bytes_max => {
             let kept = sizes
@@ -121,34 +129,42 @@ fn shorten_bytes(text: &str, bytes_max: usize) -> String {
     }
 }
 
-/// The value of a tag in the line protocol of InfluxDB. A backslash cannot be escaped there, and a tag cannot be empty.
+fn size_in_json(letter: char) -> usize {
+    match letter {
+        '"' | '\\' | '\n' | '\r' | '\t' => 2,
+        '\0'..' ' => 6,
+        _ => letter.len_utf8(),
+    }
+}
+
+/// Escapes the value of a tag for the line protocol of InfluxDB. That protocol has no escape for a
+/// backslash, and does not allow an empty tag.
 fn escape_tag(text: &str) -> String {
-    let escape = |letter: char| match letter {
+    if text.is_empty() {
+        "_".to_owned()
+    } else {
+        text.chars().map(escape_in_tag).collect()
+    }
+}
+
+fn escape_in_tag(letter: char) -> String {
+    match letter {
         ',' | '=' | ' ' => format!("\\{letter}"),
         '\\' => "/".to_owned(),
         _ if letter.is_control() => "_".to_owned(),
         _ => letter.to_string(),
-    };
-    if text.is_empty() {
-        "_".to_owned()
-    } else {
-        text.chars().map(escape).collect()
     }
 }
 
 /// `format_links("{text}: {url}")`: all links in one line.
 fn format_links(links: &Value, format: &str) -> Result<String, Error> {
-    let format_link = |link: Value| {
-        let [text, url] = ["text", "url"].map(|name| link.get_attr(name));
-        Ok(format
-            .replace("{text}", &text?.to_string())
-            .replace("{url}", &url?.to_string()))
-    };
-    Ok(links
-        .try_iter()?
-        .map(format_link)
-        .collect::<Result<Vec<_>, Error>>()?
-        .join(" | "))
+    let mut formatted = Vec::new();
+    for link in links.try_iter()? {
+        let text = link.get_attr("text")?.to_string();
+        let url = link.get_attr("url")?.to_string();
+        formatted.push(format.replace("{text}", &text).replace("{url}", &url));
+    }
+    Ok(formatted.join(" | "))
 }
 
 /// Adds an invisible character to `@all`, `@channel` and names, so that nobody is notified because of them.
@@ -156,7 +172,8 @@ fn mute_mentions(text: &str) -> String {
     text.replace('@', "@\u{200b}")
 }
 
-/// A text as one word of letters, digits and `_`: the separators and wildcards of subjects must not come from alerts.
+/// Turns a text into one word of letters, digits and `_`, so that an alert cannot add separators or
+/// wildcards to the subject or topic of a message broker.
 pub(crate) fn word(text: &str) -> String {
     let words = text
         .split(|letter: char| !letter.is_ascii_alphanumeric())
@@ -191,7 +208,7 @@ fn texts(fields: &Fields) -> Value {
     Value::from_pairs(values.map(|(name, value)| (name, Value::from(Serde(value.texts())))))
 }
 
-/// `after("1h")`: a later time.
+/// `time | after("1h")`: adds a duration to a time.
 fn after(time: &str, duration: &str) -> Result<String, Error> {
     let tiercel_config::TimeSpan(duration) = duration.to_owned().try_into().map_err(invalid)?;
     let milliseconds = u64::try_from(parse(time)?.as_millisecond()).unwrap_or_default();

@@ -20,7 +20,7 @@ const VALID_MS: u64 = 7 * 24 * 3_600_000;
 /// Limit for URLs. Services reject messages with longer ones, and whoever triggers an alert chooses its host name.
 const URL_CHARS_MAX: usize = 600;
 
-/// Output field with the URL of a runbook, as the annotation of Prometheus alerts.
+/// The output field with the URL of a runbook. Prometheus alerts have an annotation of this name.
 const RUNBOOK_FIELD: &str = "runbook_url";
 
 /// Limit for the name of an incident in a link.
@@ -42,9 +42,9 @@ pub struct ActionLink {
     /// Receiver of the notification.
     pub receiver: Text,
     pub notification: NotificationId,
-    /// End of its validity.
+    /// The link is rejected from this time on.
     pub expires_at: UnixMillis,
-    /// What it does.
+    /// What the link does.
     pub action: LinkAction,
 }
 
@@ -54,7 +54,7 @@ pub enum LinkAction {
     Acknowledge {
         fingerprint: u128,
         rule: Text,
-        /// Where it happened.
+        /// The workload or host of the finding.
         resource: Text,
     },
     /// Silences a rule for two hours.
@@ -63,9 +63,11 @@ pub enum LinkAction {
         /// The host; empty for all.
         hostname: Text,
     },
-    /// The findings of a message about a group. A message with more than about 15 has no room for this link.
+    /// Acknowledges the findings of a message about a group. With more than about 15 findings the
+    /// URL is too long, and the message has no such link.
     AcknowledgeGroup { fingerprints: Vec<u128> },
-    /// The findings that an incident has when the link is used, or else the one that has begun its thread.
+    /// Acknowledges the findings that an incident has when the link is used. If the incident is
+    /// gone, it acknowledges `root`, the finding whose message began the thread.
     AcknowledgeIncident { id: AlertId, root: u128, name: Text },
 }
 
@@ -75,7 +77,7 @@ pub enum LinkError {
     /// The signature does not match.
     #[error("This link is not valid for this cluster.")]
     Invalid,
-    /// It is too old.
+    /// The link is too old.
     #[error("This link has expired.")]
     Expired,
 }
@@ -99,6 +101,7 @@ impl ActionLink {
             .ok_or(LinkError::Invalid)?;
         let key = hmac::Key::new(hmac::HMAC_SHA256, &key.0);
         hmac::verify(&key, content, tag).map_err(|_| LinkError::Invalid)?;
+
         let link: Self = postcard::from_bytes(content).map_err(|_| LinkError::Invalid)?;
         if now < link.expires_at {
             Ok(link)
@@ -111,16 +114,17 @@ impl ActionLink {
 /// Returns the URL of the incident or the alert in the web UI, or that of a search for several alerts.
 pub(super) fn web_ui(external_url: &str, notification: &Notification, alert: &Alert) -> String {
     let external_url = external_url.trim_end_matches('/');
-    // The first message is read when further findings have arrived. Without them, the page shows the first alert.
+
+    // People read the first message of a thread later, when further findings may have arrived, so
+    // it links to the incident as well. Without further findings, that page shows the first alert.
     let is_first =
         |id| matches!(&notification.content, Content::Finding(finding) if finding.alert_id == id);
-    if let Some(thread) = notification
-        .incident
-        .as_ref()
-        .filter(|it| it.record.is_incident() || is_first(it.record.id))
+    if let Some(thread) = &notification.incident
+        && (thread.record.is_incident() || is_first(thread.record.id))
     {
         return format!("{external_url}/incidents/{}", thread.record.id);
     }
+
     if let Content::Finding(finding) = &notification.content
         // Notifications without quorum and watchdogs are not in the history.
         && !notification.without_quorum
@@ -128,6 +132,7 @@ pub(super) fn web_ui(external_url: &str, notification: &Notification, alert: &Al
     {
         return format!("{external_url}/alerts/{}", finding.alert_id);
     }
+
     let terms = [("rule", &*alert.rule), ("hostname", &*alert.hostname)];
     let terms = terms.into_iter().filter(|(_, value)| !value.is_empty());
     let condition: Vec<String> = terms
@@ -139,6 +144,7 @@ pub(super) fn web_ui(external_url: &str, notification: &Notification, alert: &Al
     )
 }
 
+/// Returns the links of a notification: to the web UI, to the actions, and to the runbook.
 pub(super) fn all(
     notification: &Notification,
     alert: &Alert,
@@ -146,34 +152,18 @@ pub(super) fn all(
 ) -> Vec<Link> {
     let mut links = Vec::new();
     if let Some(external_url) = external_url {
-        let actions = notification.link_key.iter().flat_map(|key| {
-            let sign = |(text, action)| {
-                let link = ActionLink {
-                    receiver: notification.receiver.clone(),
-                    notification: notification.id,
-                    expires_at: notification.created_at.plus_ms(VALID_MS),
-                    action,
-                };
-                Link {
-                    text,
-                    url: format!(
-                        "{}/actions/{}",
-                        external_url.trim_end_matches('/'),
-                        link.sign(key)
-                    ),
-                }
-            };
-            actions(notification, alert)
-                .into_iter()
-                .map(sign)
-                .collect::<Vec<_>>()
-        });
         links.push(Link {
             text: "Open",
             url: web_ui(external_url, notification, alert),
         });
-        links.extend(actions);
+        if let Some(key) = &notification.link_key {
+            for (text, action) in actions(notification, alert) {
+                let url = signed_url(external_url, notification, action, key);
+                links.push(Link { text, url });
+            }
+        }
     }
+
     let runbook = alert
         .fields
         .iter()
@@ -184,32 +174,54 @@ pub(super) fn all(
             url: url.to_string(),
         });
     }
+
     links.retain(|link| link.url.len() <= URL_CHARS_MAX);
     links
 }
 
-fn is_web_url(value: &FieldValue) -> bool {
-    let is_printable = |url: &str| {
-        url.bytes()
-            .all(|byte| byte.is_ascii_graphic() && !b"\"'<>|()[]\\`".contains(&byte))
+fn signed_url(
+    external_url: &str,
+    notification: &Notification,
+    action: LinkAction,
+    key: &LinkKey,
+) -> String {
+    let link = ActionLink {
+        receiver: notification.receiver.clone(),
+        notification: notification.id,
+        expires_at: notification.created_at.plus_ms(VALID_MS),
+        action,
     };
-    matches!(value, FieldValue::Text(url) if (url.starts_with("https://") || url.starts_with("http://")) && is_printable(url))
+    format!(
+        "{}/actions/{}",
+        external_url.trim_end_matches('/'),
+        link.sign(key)
+    )
 }
 
-/// Returns the actions that make sense, each with its text.
+/// Whether a value is an HTTP URL without characters that could end a link in some markup.
+fn is_web_url(value: &FieldValue) -> bool {
+    let FieldValue::Text(url) = value else {
+        return false;
+    };
+    let is_harmless = |byte: u8| byte.is_ascii_graphic() && !b"\"'<>|()[]\\`".contains(&byte);
+
+    (url.starts_with("https://") || url.starts_with("http://")) && url.bytes().all(is_harmless)
+}
+
+/// Returns the actions that a notification offers, each with the text of its link.
 fn actions(notification: &Notification, alert: &Alert) -> Vec<(&'static str, LinkAction)> {
     let mut actions = Vec::new();
+
+    // Only what is still open can be acknowledged.
     let is_open = matches!(
         notification.event,
         NotificationEvent::Alert | NotificationEvent::Open
     );
     match &notification.content {
         _ if let Some(thread) = notification.incident.as_ref().filter(|_| is_open) => {
-            let (id, root, name) = (
-                thread.record.id,
-                thread.root,
-                shorten(&thread.record.name, NAME_CHARS_MAX).into(),
-            );
+            let id = thread.record.id;
+            let root = thread.root;
+            let name = shorten(&thread.record.name, NAME_CHARS_MAX).into();
             actions.push((
                 "Acknowledge",
                 LinkAction::AcknowledgeIncident { id, root, name },
@@ -233,6 +245,8 @@ fn actions(notification: &Notification, alert: &Alert) -> Vec<(&'static str, Lin
         }
         Content::Finding(_) | Content::Group(_) | Content::RateLimitSummary(_) => {}
     }
+
+    // A silence is for one rule. The alert of a group with several rules has a placeholder instead.
     let has_one_rule = match &notification.content {
         Content::Group(group) => group.spreads.iter().any(|spread| spread.rule == alert.rule),
         Content::Finding(_) | Content::RateLimitSummary(_) => true,
@@ -244,6 +258,7 @@ fn actions(notification: &Notification, alert: &Alert) -> Vec<(&'static str, Lin
         };
         actions.push(("Silence for 2 h", silence));
     }
+
     actions
 }
 

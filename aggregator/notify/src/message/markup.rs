@@ -11,7 +11,7 @@ pub(crate) enum Markup {
     #[default]
     Plain,
     Markdown,
-    /// Also for Slack, whose links and mentions are in angle brackets.
+    /// HTML escapes also serve for Slack, whose links and mentions are in angle brackets.
     Html,
 }
 
@@ -53,23 +53,25 @@ pub fn escape_markdown(text: &str) -> String {
             '\\' | '`' | '*' | '_' | '~' | '[' | ']' | '<' | '>' | '#' | '|' | '&' | '{' | '$' => {
                 true
             }
-            // Lists, rules and headings.
+            // At the start of a line, these characters make lists, horizontal rules and headings.
             '-' | '+' | '=' => line.is_empty(),
             ':' => line.is_empty() || text[index..].starts_with("://"),
             '.' | ')' if !line.is_empty() && line.bytes().all(|byte| byte.is_ascii_digit()) => true,
-            // Some services make links of addresses.
+            // Some services turn `www.` addresses into links.
             '.' => line.ends_with("www"),
             _ => false,
         };
         if is_markup {
             escaped.push('\\');
         }
-        // An indented line would be code.
+
+        // An indented line would be shown as code, so its first space becomes a no-break space.
         escaped.push(if line.is_empty() && matches!(letter, ' ' | '\t') {
             '\u{a0}'
         } else {
             letter
         });
+
         if matches!(letter, '\n' | '\r') {
             line_start = index + 1;
         }

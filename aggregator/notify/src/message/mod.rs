@@ -34,7 +34,7 @@ const ADVICE_CHARS_MAX: usize = 300;
 pub(crate) struct Message {
     /// One line: priority, rule, place and number of alerts.
     pub(crate) title: String,
-    /// The same without the number; for a reply, that of the first message.
+    /// The title without the number of alerts. A reply repeats the subject of the first message.
     subject: String,
     /// Who did what, where and when; for several findings, a line for each.
     summary: String,
@@ -44,25 +44,26 @@ pub(crate) struct Message {
     pub(crate) text: String,
     /// Rule, priority, source, host, tags, sender and the output fields.
     pub(crate) fields: Vec<Field>,
-    /// The same for all notifications of a finding or group, so that services can connect them.
+    /// A key that all notifications of a finding or group share, so that services can connect them.
     pub(crate) key: String,
     /// Colour of the priority, such as `#d73a49`.
     pub(crate) color: &'static str,
     /// URL of the alerts in the web UI, if `external_url` is configured.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) link: Option<String>,
-    /// This link and others, each with `text` and `url`: to acknowledge and silence the finding, and to the runbook.
+    /// All links, each with `text` and `url`: to the web UI, to acknowledge and silence the finding,
+    /// and to the runbook.
     links: Vec<Link>,
     /// `alert`, or what has changed since the last alert: `open`, `acknowledged` or `resolved`.
     event: &'static str,
     /// Who acknowledged or resolved the finding.
     status: Option<String>,
-    /// Values from the response to the earlier message about the finding, if this one updates it.
+    /// Values from the service's response to the earlier message, if this message updates that one.
     reference: serde_json::Value,
-    /// The same, if this message is a reply to it.
+    /// Values from the service's response to the first message of the thread, if this is a reply.
     thread: serde_json::Value,
     external_url: Option<String>,
-    /// The document as one value.
+    /// The whole JSON document as one variable.
     alert: serde_json::Value,
     /// The documents of the findings of a group, one for each resource; otherwise only `alert`.
     alerts: Vec<serde_json::Value>,
@@ -86,7 +87,9 @@ impl Message {
         let alert = document::as_alert(notification);
         let document = parse(&document::render(notification));
         let subject = wording::title(notification, &alert);
-        // The summary of a reply lists its findings, so the details are those of the one in its title.
+
+        // The summary of a reply lists all its findings. Text and fields are those of the finding
+        // that the title names.
         let headline = match (&notification.content, &notification.incident) {
             (Content::Group(group), Some(_)) => {
                 wording::headline(group).and_then(|spread| spread.example.as_ref())
@@ -94,15 +97,16 @@ impl Message {
             _ => None,
         };
         let details = headline.map_or(&*alert, |finding| &finding.alert);
+        let advice = notification
+            .advice
+            .as_ref()
+            .map(|advice| format!("What to do: {}", shorten(advice, ADVICE_CHARS_MAX)));
+
         Self {
-            title: format!("{subject}{}", count(notification, &document)),
+            title: format!("{subject}{}", count_suffix(notification, &document)),
             subject: wording::reply_subject(notification).unwrap_or(subject),
             summary: wording::summary(notification),
-            advice: notification
-                .advice
-                .as_ref()
-                .map(|it| format!("What to do: {}", shorten(it, ADVICE_CHARS_MAX)))
-                .unwrap_or_default(),
+            advice: advice.unwrap_or_default(),
             text: details.output.to_string(),
             fields: fields(details, &document),
             key: document::key(notification),
@@ -111,8 +115,8 @@ impl Message {
             links: links::all(notification, &alert, external_url),
             event: event(&notification.event),
             status: status(&notification.event),
-            reference: values(notification.reference.as_ref()),
-            thread: values(notification.thread.as_ref()),
+            reference: response_values(notification.reference.as_ref()),
+            thread: response_values(notification.thread.as_ref()),
             external_url: external_url.map(str::to_owned),
             alert: document.clone(),
             alerts: alerts(&document),
@@ -127,27 +131,24 @@ impl Message {
             .fields
             .iter_mut()
             .flat_map(|field| [&mut field.name, &mut field.value]);
-        for text in fields
-            .chain([
-                &mut self.title,
-                &mut self.subject,
-                &mut self.summary,
-                &mut self.advice,
-                &mut self.text,
-            ])
-            .chain(&mut self.status)
-        {
+        let texts = [
+            &mut self.title,
+            &mut self.subject,
+            &mut self.summary,
+            &mut self.advice,
+            &mut self.text,
+        ];
+        for text in fields.chain(texts).chain(&mut self.status) {
             *text = markup.escape(text);
         }
-        self.document
-            .pointer_mut("/tiercel/incident/name")
-            .into_iter()
-            .for_each(|name| markup.escape_all(name));
+
+        if let Some(name) = self.document.pointer_mut("/tiercel/incident/name") {
+            markup.escape_all(name);
+        }
         for key in ["output", "output_fields", "hostname"] {
-            self.document
-                .get_mut(key)
-                .into_iter()
-                .for_each(|value| markup.escape_all(value));
+            if let Some(value) = self.document.get_mut(key) {
+                markup.escape_all(value);
+            }
         }
     }
 }
@@ -156,42 +157,27 @@ pub(crate) fn parse(document: &str) -> serde_json::Value {
     serde_json::from_str(document).expect("the document is JSON")
 }
 
+/// Returns the variable `alerts`: for a group, a document for each rule and resource; for other
+/// notifications, only their own document.
 fn alerts(document: &serde_json::Value) -> Vec<serde_json::Value> {
-    let (envelope, mut alerts) = (&document["tiercel"], Vec::new());
+    let envelope = &document["tiercel"];
+
+    let mut alerts = Vec::new();
     for spread in envelope["findings"].as_array().into_iter().flatten() {
         for resource in spread["resources"].as_array().into_iter().flatten() {
             if *resource == spread["resource"] {
                 let mut alert = spread["alert"].clone();
-                alert["tiercel"] = json!({"fingerprint": spread["fingerprint"], "first_seen": spread["received_at"]});
+                alert["tiercel"] = json!({
+                    "fingerprint": spread["fingerprint"],
+                    "first_seen": spread["received_at"],
+                });
                 alerts.push(alert);
-                continue;
+            } else {
+                alerts.push(substitute_alert(envelope, spread, resource));
             }
-            // Of the others, the notification has only rule, resource and the labels of the group. Custom fields, which have no
-            // class in their names, are part of what all findings of a spread say.
-            let fields = spread["alert"]["output_fields"]
-                .as_object()
-                .into_iter()
-                .flatten();
-            let fields = fields
-                .filter(|(name, _)| !name.contains('.'))
-                .chain(envelope["group"].as_object().into_iter().flatten());
-            let fields: serde_json::Map<_, _> = fields
-                .map(|(name, value)| (name.clone(), value.clone()))
-                .collect();
-            let output = [&spread["rule"], resource]
-                .map(|text| text.as_str().unwrap_or_default())
-                .join(" on ");
-            let id = Uuid::new_v5(&Uuid::nil(), output.as_bytes())
-                .simple()
-                .to_string();
-            alerts.push(json!({
-                "rule": spread["rule"], "priority": spread["priority"], "source": spread["alert"]["source"],
-                "hostname": envelope["group"]["hostname"], "tags": spread["alert"].get("tags").unwrap_or(&json!([])),
-                "output": output, "output_fields": fields,
-                "tiercel": {"fingerprint": id, "first_seen": envelope["first_seen"]},
-            }));
         }
     }
+
     if alerts.is_empty() {
         vec![document.clone()]
     } else {
@@ -199,8 +185,47 @@ fn alerts(document: &serde_json::Value) -> Vec<serde_json::Value> {
     }
 }
 
-/// Returns the end of the title. That of a reply has the number of findings.
-fn count(notification: &Notification, document: &serde_json::Value) -> String {
+/// Builds a document for a finding of a group whose alert is not in the notification.
+///
+/// A group contains one example alert for each `spread`, which is a set of findings that differ only
+/// in their resources. For the other resources it has only the rule and the labels of the group.
+fn substitute_alert(
+    envelope: &serde_json::Value,
+    spread: &serde_json::Value,
+    resource: &serde_json::Value,
+) -> serde_json::Value {
+    let example = &spread["alert"];
+
+    // Custom fields, which have no dot in their names, are the same in all findings of a spread.
+    let example_fields = example["output_fields"].as_object().into_iter().flatten();
+    let custom_fields = example_fields.filter(|(name, _)| !name.contains('.'));
+    let labels = envelope["group"].as_object().into_iter().flatten();
+    let fields: serde_json::Map<_, _> = custom_fields
+        .chain(labels)
+        .map(|(name, value)| (name.clone(), value.clone()))
+        .collect();
+
+    let rule = spread["rule"].as_str().unwrap_or_default();
+    let output = format!("{rule} on {}", resource.as_str().unwrap_or_default());
+    let fingerprint = Uuid::new_v5(&Uuid::nil(), output.as_bytes())
+        .simple()
+        .to_string();
+
+    json!({
+        "rule": spread["rule"],
+        "priority": spread["priority"],
+        "source": example["source"],
+        "hostname": envelope["group"]["hostname"],
+        "tags": example.get("tags").unwrap_or(&json!([])),
+        "output": output,
+        "output_fields": fields,
+        "tiercel": {"fingerprint": fingerprint, "first_seen": envelope["first_seen"]},
+    })
+}
+
+/// Returns the end of the title, such as ` (5 alerts)`. It is empty for a single alert, and for a
+/// reply, whose title already counts the findings.
+fn count_suffix(notification: &Notification, document: &serde_json::Value) -> String {
     let is_reply = notification
         .incident
         .as_ref()
@@ -213,16 +238,20 @@ fn count(notification: &Notification, document: &serde_json::Value) -> String {
         .unwrap_or_default()
 }
 
+/// Returns the table of a message: the keys of the alert, and then its output fields with a value.
 fn fields(alert: &Alert, document: &serde_json::Value) -> Vec<Field> {
     let sender = &document["tiercel"]["sender"];
     let [kind, name] = ["kind", "name"].map(|key| sender[key].as_str().unwrap_or_default());
-    // Most alerts are from the agent of their node. Internal alerts may also be from the cluster, or pretend to be.
+
+    // Most alerts are from the agent of their own node, which needs no mention. An internal alert
+    // always shows its sender: it may be from the cluster, or only pretend to be.
     let is_known = kind == "agent" && name == &*alert.hostname && &*alert.source != "internal";
     let sender = if is_known {
         String::new()
     } else {
         format!("{kind} {name}").trim().to_owned()
     };
+
     let own = [
         ("rule", alert.rule.to_string()),
         ("priority", alert.priority.name().to_owned()),
@@ -234,22 +263,22 @@ fn fields(alert: &Alert, document: &serde_json::Value) -> Vec<Field> {
     let output = alert
         .fields
         .iter()
-        .map(|(name, value)| (&**name, value.to_string()));
-    let all = own
-        .into_iter()
-        .chain(output.filter(|(name, _)| *name != "evt.time"));
-    let field = |(name, value): (&str, String)| Field {
-        name: name.to_owned(),
-        key: name.to_owned(),
-        short: value.chars().count() <= SHORT_CHARS_MAX,
-        value,
-    };
-    all.filter(|(_, value)| !value.is_empty() && value != "<NA>")
-        .map(field)
+        .map(|(name, value)| (&**name, value.to_string()))
+        .filter(|(name, _)| *name != "evt.time");
+
+    own.into_iter()
+        .chain(output)
+        .filter(|(_, value)| !value.is_empty() && value != "<NA>")
+        .map(|(name, value)| Field {
+            name: name.to_owned(),
+            key: name.to_owned(),
+            short: value.chars().count() <= SHORT_CHARS_MAX,
+            value,
+        })
         .collect()
 }
 
-/// The colours of falcosidekick.
+/// Returns the colour that falcosidekick uses for a priority.
 fn color(priority: Priority) -> &'static str {
     match priority {
         Priority::Emergency | Priority::Error => "#e20b0b",
@@ -271,7 +300,8 @@ pub(crate) fn event(event: &NotificationEvent) -> &'static str {
     }
 }
 
-fn values(reference: Option<&Text>) -> serde_json::Value {
+/// Parses the values that were kept from a response of the service. Without any, it returns null.
+fn response_values(reference: Option<&Text>) -> serde_json::Value {
     reference
         .and_then(|reference| serde_json::from_str(reference).ok())
         .unwrap_or_default()

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use minijinja::value::{Serde, Value};
-use minijinja::{Environment, UndefinedBehavior, escape_formatter};
+use minijinja::{Environment, Output, State, UndefinedBehavior, escape_formatter};
 use serde::Serialize;
 use serde::de::IgnoredAny;
 use tiercel_alert::Alert;
@@ -19,10 +19,12 @@ use tracing::warn;
 use super::{Alerts, Markup, Message, filters};
 use crate::examples;
 
-/// Instructions of one rendering. A body with a thousand fields needs about ten thousand.
+/// The limit for the instructions that one rendering executes. A body with a thousand fields needs
+/// about ten thousand.
 const FUEL: u64 = 1_000_000;
 
-/// The extension selects how values are escaped.
+// The name of a template selects how its values are escaped: see `print_value`. For the names with
+// an extension, minijinja chooses the escapes.
 const TEXT: &str = "text.txt";
 const JSON: &str = "body.json";
 #[cfg(feature = "smtp")]
@@ -31,7 +33,7 @@ const SUBJECT: &str = "subject";
 const MARKDOWN_TEXT: &str = "markdown";
 const HTML_TEXT: &str = "markup";
 
-/// The error for a template that `body` leaves out.
+/// The error message for a configured template whose variable the template `body` does not print.
 pub(crate) const UNUSED: &str = "has no effect, because `body` does not use it";
 
 /// A compiled template.
@@ -42,7 +44,8 @@ pub(crate) struct Template {
     warning: Warning,
 }
 
-/// The last thing that went wrong although a message was sent, until the health model takes it. Clones share it.
+/// The last problem that did not prevent a message, such as a failed template for its title. It is
+/// kept until the health check takes it. Clones share the value.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Warning(Arc<Mutex<Option<String>>>);
 
@@ -55,15 +58,18 @@ impl Warning {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
 
-    /// Returns the result of a template, or keeps its error.
-    fn unless_rendered(&self, name: &str, rendered: Result<String, String>) -> Option<String> {
-        let keep = |error| {
-            warn!(name, error, "failed to render template");
-            self.set(format!(
-                "the template for `{name}` has failed, and was not used: {error}"
-            ));
-        };
-        rendered.map_err(keep).ok()
+    /// Returns the text of a rendered template. If rendering failed, the error becomes the warning.
+    fn keep_error(&self, name: &str, rendered: Result<String, String>) -> Option<String> {
+        match rendered {
+            Ok(text) => Some(text),
+            Err(error) => {
+                warn!(name, error, "failed to render template");
+                self.set(format!(
+                    "the template for `{name}` has failed, and was not used: {error}"
+                ));
+                None
+            }
+        }
     }
 }
 
@@ -111,12 +117,8 @@ impl Template {
     /// Compiles a template for a body with several alerts: plain text, or one or several JSON values.
     pub(crate) fn archive(source: &str, globals: &Globals, is_text: bool) -> Result<Self, String> {
         let alerts = Alerts::new(&[examples::archived(1), examples::archived(2)]);
-        Self::compile(
-            if is_text { TEXT } else { JSON },
-            source,
-            globals,
-            &[alerts],
-        )
+        let name = if is_text { TEXT } else { JSON };
+        Self::compile(name, source, globals, &[alerts])
     }
 
     /// Compiles a template for a JSON body with one archived alert, whose keys are the variables.
@@ -156,6 +158,7 @@ impl Template {
     pub(crate) fn subject(source: &str) -> Result<Self, String> {
         let alerts = Alerts::new(&[examples::archived(1)]).alerts;
         let template = Self::compile(SUBJECT, source, &Globals::default(), &alerts)?;
+
         let subject = template.render(&alerts[0])?;
         if subject.is_empty()
             || subject.contains(|letter: char| letter.is_whitespace() || "*>+#".contains(letter))
@@ -164,10 +167,12 @@ impl Template {
                 "expected a name without spaces and wildcards, found `{subject}`"
             ));
         }
+
         Ok(template)
     }
 
-    /// Also renders examples, which finds misspelt variables and filters, and bodies that are not JSON.
+    /// Compiles a template and renders the examples with it. This finds misspelt variables and
+    /// filters, and bodies that are not JSON, when the configuration is read.
     fn compile<E: Serialize>(
         name: &'static str,
         source: &str,
@@ -176,23 +181,10 @@ impl Template {
     ) -> Result<Self, String> {
         let mut environment = Environment::new();
         environment.set_fuel(Some(FUEL));
-        // A field without a value is an empty text, not "none".
-        environment.set_formatter(|output, state, value| {
-            let value = if value.is_none() {
-                &Value::UNDEFINED
-            } else {
-                value
-            };
-            let text = match state.name() {
-                SUBJECT => filters::word(&value.to_string()),
-                MARKDOWN_TEXT if !value.is_safe() => Markup::Markdown.escape(&value.to_string()),
-                HTML_TEXT if !value.is_safe() => Markup::Html.escape(&value.to_string()),
-                _ => return escape_formatter(output, state, value),
-            };
-            Ok(output.write_str(&text)?)
-        });
+        environment.set_formatter(print_value);
         filters::add(&mut environment);
         environment.add_global("options", Serde(&globals.options));
+
         let warning = Warning::default();
         for (name, templates) in globals.mappings.clone() {
             let warning = warning.clone();
@@ -200,6 +192,7 @@ impl Template {
                 render_each(&templates, &alert, &warning)
             });
         }
+
         environment
             .add_template_owned(name, source.to_owned())
             .map_err(|error| error.to_string())?;
@@ -208,6 +201,7 @@ impl Template {
             name,
             warning,
         };
+
         for example in examples {
             template.check_variables(example)?;
             template.render(example)?;
@@ -224,6 +218,7 @@ impl Template {
             .unwrap_or_default()
     }
 
+    /// Fails, with a hint, if the template uses a variable that is neither in `example` nor global.
     fn check_variables(&self, example: &impl Serialize) -> Result<(), String> {
         let example = serde_json::to_value(example).expect("an example has only text keys");
         let known: Vec<&str> = example
@@ -232,6 +227,7 @@ impl Template {
             .flatten()
             .map(|(name, _)| name.as_str())
             .collect();
+
         let used = self
             .environment
             .get_template(self.name)
@@ -243,6 +239,7 @@ impl Template {
         let Some(name) = unknown.first() else {
             return Ok(());
         };
+
         let hint = closest(name, &known).map_or_else(
             || format!("expected one of {}", known.join(", ")),
             |similar| format!("did you mean `{similar}`?"),
@@ -258,6 +255,7 @@ impl Template {
         let text = template
             .render(Serde(variables))
             .map_err(|error| error.to_string())?;
+
         if self.name == JSON {
             let mut values = serde_json::Deserializer::from_str(&text).into_iter::<IgnoredAny>();
             values
@@ -267,9 +265,10 @@ impl Template {
         Ok(text)
     }
 
-    /// As [`Self::render`], for a part that a message can do without. `name` is its key in the configuration.
+    /// Renders an optional part of a message. A failure only sets the warning, which calls the
+    /// template by `name`, its key in the configuration.
     pub(crate) fn render_or_warn(&self, name: &str, variables: &impl Serialize) -> Option<String> {
-        self.warning.unless_rendered(name, self.render(variables))
+        self.warning.keep_error(name, self.render(variables))
     }
 
     /// Returns, once, why the template or one of its labels was not used.
@@ -278,13 +277,36 @@ impl Template {
     }
 }
 
+/// Prints the value of a `{{ ... }}`, with the escapes that the name of the template selects.
+fn print_value(
+    output: &mut Output<'_>,
+    state: &mut State<'_, '_>,
+    value: &Value,
+) -> Result<(), minijinja::Error> {
+    // A field without a value is an empty text, not "none".
+    let value = if value.is_none() {
+        &Value::UNDEFINED
+    } else {
+        value
+    };
+
+    let text = match state.name() {
+        SUBJECT => filters::word(&value.to_string()),
+        MARKDOWN_TEXT if !value.is_safe() => Markup::Markdown.escape(&value.to_string()),
+        HTML_TEXT if !value.is_safe() => Markup::Html.escape(&value.to_string()),
+        _ => return escape_formatter(output, state, value),
+    };
+    Ok(output.write_str(&text)?)
+}
+
+/// Renders labels or annotations for an alert, and leaves out those that fail or are empty.
 fn render_each(
     templates: &BTreeMap<String, Template>,
     alert: &serde_json::Value,
     warning: &Warning,
 ) -> Value {
     let values = templates.iter().filter_map(|(name, template)| {
-        let value = warning.unless_rendered(name, template.render(alert))?;
+        let value = warning.keep_error(name, template.render(alert))?;
         (!value.is_empty()).then_some((name.as_str(), value))
     });
     Value::from_pairs(values)
@@ -332,12 +354,14 @@ pub(crate) fn output_fields(source: &str) -> Vec<&str> {
         .collect()
 }
 
+/// Returns the name in `.name`, `['name']` or `["name"]` at the start of `rest`.
 fn name_at_start(rest: &str) -> Option<&str> {
     if let Some(name) = rest.strip_prefix('.') {
         return name
             .split(|letter: char| !letter.is_alphanumeric() && letter != '_')
             .next();
     }
+
     let index = rest.trim_start().strip_prefix('[')?.trim_start();
     let quote = index
         .chars()
@@ -362,7 +386,7 @@ pub(crate) struct MessageTemplates {
     text: Option<Template>,
     /// The format of the service.
     markup: Markup,
-    /// For links to the web UI.
+    /// The URL of the web UI, for links.
     external_url: Option<String>,
 }
 
@@ -379,17 +403,10 @@ impl MessageTemplates {
             key: "body",
             reason,
         })?;
-        let compile = |key, source: Option<&str>| match source {
-            Some(_) if !used.contains(key) => Err(OptionError {
-                key,
-                reason: UNUSED.to_owned(),
-            }),
-            _ => source
-                .map(|it| Template::markup(it, markup))
-                .transpose()
-                .map_err(|reason| OptionError { key, reason }),
-        };
-        let (title, text) = (compile("title", title)?, compile("text", text)?);
+
+        let title = Self::compile_part("title", title, &used, markup)?;
+        let text = Self::compile_part("text", text, &used, markup)?;
+
         Ok(Self {
             body,
             title,
@@ -399,12 +416,36 @@ impl MessageTemplates {
         })
     }
 
+    /// Compiles the template for the variable `key`, which must be among those that the body uses.
+    fn compile_part(
+        key: &'static str,
+        source: Option<&str>,
+        used_by_body: &HashSet<String>,
+        markup: Markup,
+    ) -> Result<Option<Template>, OptionError> {
+        let Some(source) = source else {
+            return Ok(None);
+        };
+        if !used_by_body.contains(key) {
+            let reason = UNUSED.to_owned();
+            return Err(OptionError { key, reason });
+        }
+
+        let template =
+            Template::markup(source, markup).map_err(|reason| OptionError { key, reason })?;
+        Ok(Some(template))
+    }
+
     /// Returns the body; `None` if its template fails.
     pub(crate) fn render(&self, notification: &Notification) -> Option<String> {
         let mut message = Message::new(notification, self.external_url.as_deref());
+
+        // These two templates escape what they print, so they get the message before it is escaped.
         let render =
             |name, template: &Option<Template>| template.as_ref()?.render_or_warn(name, &message);
-        let (title, text) = (render("title", &self.title), render("text", &self.text));
+        let title = render("title", &self.title);
+        let text = render("text", &self.text);
+
         message.escape(self.markup);
         message.title = title.unwrap_or(message.title);
         message.text = text.unwrap_or(message.text);

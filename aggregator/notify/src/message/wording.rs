@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 
 use tiercel_alert::{Alert, Scope};
 use tiercel_state::{
-    Content, Finding, FindingGroup, FindingSpread, Notification, RateLimitSummary, UnixMillis,
+    Content, Finding, FindingGroup, FindingSpread, IncidentThread, Notification, RateLimitSummary,
+    UnixMillis,
 };
 
 use super::document::{names, top_hosts};
@@ -15,12 +16,20 @@ use super::shorten;
 const COMMAND_CHARS_MAX: usize = 160;
 const VALUE_CHARS_MAX: usize = 80;
 
-/// Findings that a summary lists.
+/// Limit for the longer parts of a summary: a list of rules or hosts, or the output of a rule.
+const LONG_TEXT_CHARS_MAX: usize = 2 * COMMAND_CHARS_MAX;
+
+/// The summary of a group has a line for at most this many findings.
 const LINES_MAX: usize = 8;
 
-/// Returns what has happened and where. `alert` stands for the whole notification.
+/// The time of an alert is shown with its date if the cluster received it this much later.
+const DATE_AFTER_MS: u64 = 3_600_000;
+
+/// Returns the title: what has happened and where. `alert` describes the whole notification.
 pub(super) fn title(notification: &Notification, alert: &Alert) -> String {
-    let (priority, rule) = (alert.priority.name(), &alert.rule);
+    let priority = alert.priority.name();
+    let rule = &alert.rule;
+
     let title = match (&notification.content, &notification.incident) {
         (Content::Group(group), Some(thread)) => {
             let rule = headline(group).map_or(&**rule, |spread| &spread.rule);
@@ -43,13 +52,17 @@ pub(super) fn title(notification: &Notification, alert: &Alert) -> String {
                 group.resources().len()
             )
         }
-        (Content::Finding(finding), _) => format!("{priority}: {rule}{}", in_or_on(finding)),
-        _ => format!("{priority}: {rule}{}", on(&alert.hostname)),
+        (Content::Finding(finding), _) => {
+            format!("{priority}: {rule}{}", in_pod_or_on_host(finding))
+        }
+        _ => format!("{priority}: {rule}{}", on_host(&alert.hostname)),
     };
+
     one_line(&title)
 }
 
-/// Returns the subject of a reply. It repeats that of the first message, or Gmail would begin another conversation.
+/// Returns the subject of a reply. It repeats the subject of the first message, because Gmail would
+/// otherwise begin another conversation.
 pub(super) fn reply_subject(notification: &Notification) -> Option<String> {
     let (priority, rule) = notification.incident.as_ref()?.subject.as_ref()?;
     let finding = match &notification.content {
@@ -63,23 +76,19 @@ pub(super) fn reply_subject(notification: &Notification) -> Option<String> {
     Some(one_line(&format!(
         "Re: {}: {rule}{}",
         priority.name(),
-        in_or_on(finding)
+        in_pod_or_on_host(finding)
     )))
 }
 
-fn in_or_on(
-    Finding {
-        alert, resource, ..
-    }: &Finding,
-) -> String {
-    if alert.pod().is_some() {
-        format!(" in {resource}")
+fn in_pod_or_on_host(finding: &Finding) -> String {
+    if finding.alert.pod().is_some() {
+        format!(" in {}", finding.resource)
     } else {
-        on(&alert.hostname)
+        on_host(&finding.alert.hostname)
     }
 }
 
-fn on(hostname: &str) -> String {
+fn on_host(hostname: &str) -> String {
     if hostname.is_empty() {
         String::new()
     } else {
@@ -87,7 +96,8 @@ fn on(hostname: &str) -> String {
     }
 }
 
-/// Returns the latest of the most severe findings: the first ones often repeat the rule of the thread.
+/// Returns the finding that the title of a reply names: the latest of the most severe findings.
+/// Earlier findings often only repeat the rule that began the thread.
 pub(super) fn headline(group: &FindingGroup) -> Option<&FindingSpread> {
     group
         .spreads
@@ -97,64 +107,66 @@ pub(super) fn headline(group: &FindingGroup) -> Option<&FindingSpread> {
 
 /// Returns who did what: two sentences about a finding, or a line for each finding of a group.
 pub(super) fn summary(notification: &Notification) -> String {
-    // Of one finding in several places, a message has only the latest alert.
-    let places = notification
-        .incident
-        .as_ref()
-        .map_or(0, |thread| thread.record.places.len());
-    let spread = |gap| {
-        if places > 1 {
-            format!("{gap}It has reached at least {places} pods or hosts.")
-        } else {
-            String::new()
-        }
-    };
+    let thread = notification.incident.as_ref();
     match &notification.content {
         Content::Finding(finding) => {
-            let record = notification
-                .incident
-                .as_ref()
-                .map(|thread| &thread.record)
-                .filter(|it| it.is_incident());
-            let incident = record.map(|it| {
-                format!(
-                    " Part of an incident with {} findings, up to {}.",
-                    it.findings.len(),
-                    it.priority.name()
-                )
-            });
-            let login = notification
-                .incident
-                .as_ref()
-                .and_then(|thread| Scope::login(&thread.record.name));
-            let login = login.map(|login| format!(" Login of {}.", value(login)));
-            let [login, incident] = [login, incident].map(Option::unwrap_or_default);
-            format!(
-                "{} {}{login}{incident}{}",
-                action(&finding.alert),
-                place(finding),
-                spread(' ')
-            )
+            describe_finding(finding, thread) + &describe_reach(thread, ' ')
         }
-        Content::Group(group) => list(group, notification.incident.is_some()) + &spread('\n'),
-        Content::RateLimitSummary(summary) => storm(summary),
+        Content::Group(group) => {
+            list_findings(group, thread.is_some()) + &describe_reach(thread, '\n')
+        }
+        Content::RateLimitSummary(summary) => describe_rate_limit(summary),
     }
 }
 
-fn action(alert: &Alert) -> String {
+/// Returns who did what and where, followed by the login and the incident, if there are any.
+fn describe_finding(finding: &Finding, thread: Option<&IncidentThread>) -> String {
+    let mut sentences = vec![describe_action(&finding.alert), describe_place(finding)];
+
+    if let Some(IncidentThread { record, .. }) = thread {
+        if let Some(login) = Scope::login(&record.name) {
+            sentences.push(format!("Login of {}.", value(login)));
+        }
+        if record.is_incident() {
+            sentences.push(format!(
+                "Part of an incident with {} findings, up to {}.",
+                record.findings.len(),
+                record.priority.name()
+            ));
+        }
+    }
+
+    sentences.join(" ")
+}
+
+/// Returns `separator` and a sentence with the number of places of an incident, if it has several.
+/// The rest of a message does not show them, because it has only the latest alert of each finding.
+fn describe_reach(thread: Option<&IncidentThread>, separator: char) -> String {
+    let places = thread.map_or(0, |thread| thread.record.places.len());
+    if places > 1 {
+        format!("{separator}It has reached at least {places} pods or hosts.")
+    } else {
+        String::new()
+    }
+}
+
+/// Returns a sentence such as "root ran `cat` on /etc/shadow, started by bash."
+fn describe_action(alert: &Alert) -> String {
     let actor = alert.actor().map(|actor| value(&actor));
     let Some(command) = alert.command() else {
-        let message = shorten(&one_line(&alert.activity()), 2 * COMMAND_CHARS_MAX);
+        let message = long_text(&alert.activity());
         return format!("{}.", message.trim_end_matches('.'));
     };
+
     let object = alert
         .object()
         .filter(|object| !command.contains(object))
-        .map(|it| format!(" on {}", value(it)));
+        .map(|object| format!(" on {}", value(object)));
     let parent = alert
         .text("proc.pname")
         .map(|parent| format!(", started by {}", value(parent)));
     let actor = actor.as_deref().unwrap_or("A process");
+
     format!(
         "{actor} ran {}{}{}.",
         code(command),
@@ -163,68 +175,36 @@ fn action(alert: &Alert) -> String {
     )
 }
 
-fn place(
-    Finding {
-        alert, received_at, ..
-    }: &Finding,
-) -> String {
-    let within = match (
-        alert.pod().or_else(|| alert.target_pod()),
-        alert.container(),
-    ) {
+/// Returns a sentence such as "Pod web-7 on node-1, 10:33 UTC."
+fn describe_place(finding: &Finding) -> String {
+    let alert = &finding.alert;
+    let pod = alert.pod().or_else(|| alert.target_pod());
+    let within = match (pod, alert.container()) {
         (Some((_, pod)), _) => format!("Pod {} on", value(pod)),
         (None, Some(container)) => format!("Container {} on", value(container)),
         (None, None) => "On".to_owned(),
     };
-    // The alert may have waited in the spool of its agent.
-    let at = UnixMillis(alert.time.0 / 1_000_000);
-    let format = if received_at.0.abs_diff(at.0) < 3_600_000 {
+
+    // An alert that has waited in the spool of its agent may be from another day.
+    let happened_at = UnixMillis(alert.time.0 / 1_000_000);
+    let format = if finding.received_at.0.abs_diff(happened_at.0) < DATE_AFTER_MS {
         "%H:%M UTC"
     } else {
         "%-d %b %H:%M UTC"
     };
+    let time = happened_at.timestamp().strftime(format);
+
     match &*alert.hostname {
-        "" => format!("At {}.", at.timestamp().strftime(format)),
-        hostname => format!(
-            "{within} {}, {}.",
-            value(hostname),
-            at.timestamp().strftime(format)
-        ),
+        "" => format!("At {time}."),
+        hostname => format!("{within} {}, {time}.", value(hostname)),
     }
 }
 
-fn list(group: &FindingGroup, is_one_incident: bool) -> String {
-    let line = |FindingSpread {
-                    rule,
-                    resources,
-                    example,
-                    ..
-                }: &FindingSpread| {
-        let alert = example.as_ref().map(|finding| &*finding.alert);
-        let actor = alert
-            .and_then(Alert::actor)
-            .map(|actor| format!("{}, ", value(&actor)))
-            .unwrap_or_default();
-        let activity = alert
-            .map(|alert| format!(": {actor}{}", code(&alert.activity())))
-            .unwrap_or_default();
-        let place = match alert.and_then(|alert| Some((alert.pod()?.1, &alert.hostname))) {
-            Some((pod, hostname)) if is_one_incident => {
-                format!(" in pod {} on {}", value(pod), value(hostname))
-            }
-            _ if is_one_incident => String::new(),
-            _ => format!(
-                " ({})",
-                shorten(
-                    &one_line(&names(resources.keys().map(|it| &**it))),
-                    COMMAND_CHARS_MAX
-                )
-            ),
-        };
-        format!("• {}{activity}{place}", value(rule))
-    };
+/// Returns a line for each of the first findings of a group, and a last line that counts the rest.
+fn list_findings(group: &FindingGroup, is_one_incident: bool) -> String {
     let mut shown = Vec::from_iter(group.spreads.iter().take(LINES_MAX));
     if is_one_incident {
+        // The findings of an incident are listed in the order in which they happened.
         shown.sort_by_key(|spread| {
             spread
                 .example
@@ -232,27 +212,61 @@ fn list(group: &FindingGroup, is_one_incident: bool) -> String {
                 .map_or(u64::MAX, |finding| finding.alert.time.0)
         });
     }
-    let mut lines: Vec<String> = shown.into_iter().map(line).collect();
-    let rest = group.spreads.get(LINES_MAX..).unwrap_or_default();
-    let more = rest
-        .iter()
-        .flat_map(|spread| spread.resources.values())
-        .sum::<u64>()
-        + group.omitted;
-    let rules: BTreeSet<&str> = rest.iter().map(|spread| &*spread.rule).collect();
-    let rules = if rules.is_empty() {
-        String::new()
-    } else {
-        format!(
-            ": {}",
-            shorten(&one_line(&names(rules)), 2 * COMMAND_CHARS_MAX)
-        )
-    };
-    lines.extend((more > 0).then(|| format!("• {more} more{rules}")));
+
+    let mut lines: Vec<String> = shown
+        .into_iter()
+        .map(|spread| finding_line(spread, is_one_incident))
+        .collect();
+    lines.extend(remainder_line(group));
     lines.join("\n")
 }
 
-fn storm(summary: &RateLimitSummary) -> String {
+/// Returns a line with the rule, the actor, the activity and the place of a finding.
+fn finding_line(spread: &FindingSpread, is_one_incident: bool) -> String {
+    let alert = spread.example.as_ref().map(|finding| &*finding.alert);
+    let actor = alert
+        .and_then(Alert::actor)
+        .map(|actor| format!("{}, ", value(&actor)))
+        .unwrap_or_default();
+    let activity = alert
+        .map(|alert| format!(": {actor}{}", code(&alert.activity())))
+        .unwrap_or_default();
+
+    let place = if !is_one_incident {
+        let resources = names(spread.resources.keys().map(|resource| &**resource));
+        format!(" ({})", shorten(&one_line(&resources), COMMAND_CHARS_MAX))
+    } else if let Some(alert) = alert
+        && let Some((_, pod)) = alert.pod()
+    {
+        format!(" in pod {} on {}", value(pod), value(&alert.hostname))
+    } else {
+        String::new()
+    };
+
+    format!("• {}{activity}{place}", value(&spread.rule))
+}
+
+/// Returns the line that counts the findings without a line of their own, if there are any.
+fn remainder_line(group: &FindingGroup) -> Option<String> {
+    let rest = group.spreads.get(LINES_MAX..).unwrap_or_default();
+    let findings_in_rest: u64 = rest
+        .iter()
+        .flat_map(|spread| spread.resources.values())
+        .sum();
+    let more = findings_in_rest + group.omitted;
+    if more == 0 {
+        return None;
+    }
+
+    let rules: BTreeSet<&str> = rest.iter().map(|spread| &*spread.rule).collect();
+    if rules.is_empty() {
+        Some(format!("• {more} more"))
+    } else {
+        Some(format!("• {more} more: {}", long_text(&names(rules))))
+    }
+}
+
+fn describe_rate_limit(summary: &RateLimitSummary) -> String {
     let examples: Vec<String> = summary
         .examples
         .iter()
@@ -263,7 +277,8 @@ fn storm(summary: &RateLimitSummary) -> String {
     } else {
         format!(", such as {}", examples.join(", "))
     };
-    let hosts = shorten(&one_line(&top_hosts(summary)), 2 * COMMAND_CHARS_MAX);
+
+    let hosts = long_text(&top_hosts(summary));
     format!(
         "{} alerts were above the rate limit{examples}. Hosts: {hosts}.",
         summary.alerts
@@ -278,8 +293,14 @@ fn value(text: &str) -> String {
     shorten(&one_line(text), VALUE_CHARS_MAX)
 }
 
-/// Whoever triggers an alert chooses its text, and could add lines that look like ours. A backtick would end the quotation of a
-/// command, or begin one so that the command looks like our words.
+fn long_text(text: &str) -> String {
+    shorten(&one_line(text), LONG_TEXT_CHARS_MAX)
+}
+
+/// Replaces line breaks and backticks in a text from an alert.
+///
+/// Whoever triggers an alert chooses its text, and could add lines that look like ours. A backtick
+/// would end the quotation of a command, or begin one so that the command looks like our words.
 fn one_line(text: &str) -> String {
     text.replace(
         |letter: char| letter.is_control() || letter.is_whitespace(),
