@@ -1,6 +1,7 @@
-//! Tells alerts that an archive never accepts from an archive that accepts nothing.
+//! Finds out whether an archive rejects single alerts or accepts nothing at all.
 //!
-//! Services answer 400 to both: to a value that is too long, and to a typo in the name of an index.
+//! Services respond with status 400 in both cases: to a value that is too long, and to a typo in
+//! the name of an index. Only in the first case may the alerts be skipped.
 
 use std::collections::BTreeSet;
 use std::time::SystemTime;
@@ -16,16 +17,19 @@ use crate::{Archive, DeliveryError, RejectedAlert};
 
 const TEST_RULE: &str = "Tiercel internal: archive test";
 
-/// Those of the default rules of Falco and of the agent.
+/// The output fields of the test alert. Most default rules of Falco and of the agent have them.
 const COMMON_TEXTS: &str = "container.id container.name evt.type fd.name k8s.ns.name k8s.pod.name proc.cmdline proc.exepath \
     proc.name proc.pname user.name";
 const COMMON_NUMBERS: &str = "proc.tty user.loginuid user.uid";
 
-/// Stores the alerts that the archive selects, and returns those that are given up: it has rejected them twice, and accepted
-/// a test alert in between. Later alerts would be no use for this test, because they must not overtake earlier ones.
+/// Stores the alerts that the archive selects, and returns the alerts that must be skipped.
+///
+/// An alert is skipped if the archive has rejected it twice, and has accepted a test alert in
+/// between. Later alerts cannot serve as this test, because they must not overtake earlier ones.
 ///
 /// # Errors
-/// [`DeliveryError::Permanent`] if it rejects several alerts as a whole: a smaller batch may succeed.
+/// [`DeliveryError::Permanent`] if the archive rejects a batch of several alerts as a whole. A
+/// smaller batch may succeed.
 pub async fn store_or_give_up(
     archive: &dyn Archive,
     alerts: &[ArchiveAlert],
@@ -39,18 +43,21 @@ pub async fn store_or_give_up(
     let Some(RejectedAlert { alert_id, reason }) = rejected.first() else {
         return Ok(rejected);
     };
-    if store_out_of_order(archive, &test_alert(&alerts[0], alert_id))
-        .await?
-        .is_some()
-    {
+
+    // If the archive also rejects the test alert, the fault is not in the alerts.
+    let test = test_alert(&alerts[0], alert_id);
+    if store_out_of_order(archive, &test).await?.is_some() {
         return Err(DeliveryError::retryable(false, anyhow!("{reason}")));
     }
+
+    // The archive works, so the rejected alerts get their second and last attempt.
     let ids: BTreeSet<_> = rejected.iter().map(|alert| &alert.alert_id).collect();
     alerts.retain(|alert| ids.contains(&alert.alert_id.to_string()));
     store_once(archive, &alerts).await
 }
 
-/// Sends an alert that does not continue the last batch, once. Returns it if it is rejected.
+/// Makes one attempt to store an alert that does not continue the last batch. Returns the rejection,
+/// if the archive rejects the alert.
 ///
 /// # Errors
 /// [`DeliveryError::Retryable`] if the archive has neither accepted nor rejected it.
@@ -58,13 +65,9 @@ pub async fn store_out_of_order(
     archive: &dyn Archive,
     alert: &ArchiveAlert,
 ) -> Result<Option<RejectedAlert>, DeliveryError> {
-    Ok(rejected_by(
-        archive,
-        std::slice::from_ref(alert),
-        archive.store_out_of_order(alert),
-    )
-    .await?
-    .pop())
+    let attempt = archive.store_out_of_order(alert);
+    let mut rejected = rejected_by(archive, std::slice::from_ref(alert), attempt).await?;
+    Ok(rejected.pop())
 }
 
 async fn store_once(
@@ -84,19 +87,20 @@ async fn rejected_by(
     alerts: &[ArchiveAlert],
     attempt: impl Future<Output = Result<Vec<RejectedAlert>, DeliveryError>>,
 ) -> Result<Vec<RejectedAlert>, DeliveryError> {
-    match (
-        tokio::time::timeout(archive.timeout(), attempt).await,
-        alerts,
-    ) {
-        (Err(_), _) => Err(DeliveryError::retryable(
+    let Ok(result) = tokio::time::timeout(archive.timeout(), attempt).await else {
+        return Err(DeliveryError::retryable(
             true,
             anyhow!("the archive did not respond in time"),
-        )),
-        (Ok(Err(DeliveryError::Permanent { source })), [alert]) => Ok(vec![RejectedAlert {
+        ));
+    };
+
+    match (result, alerts) {
+        // If a batch of one alert fails for good, that alert is the rejected one.
+        (Err(DeliveryError::Permanent { source }), [alert]) => Ok(vec![RejectedAlert {
             alert_id: alert.alert_id.to_string(),
             reason: format!("{source:#}"),
         }]),
-        (Ok(result), _) => result,
+        (result, _) => result,
     }
 }
 
@@ -110,6 +114,7 @@ fn test_alert(first: &ArchiveAlert, rejected: &str) -> ArchiveAlert {
     );
     let now = UnixMillis::from(SystemTime::now());
     let mut alert = internal_alert(TEST_RULE, Priority::Informational, &message, now);
+
     let fields = &mut alert.fields;
     fields.extend(
         COMMON_TEXTS
@@ -123,7 +128,9 @@ fn test_alert(first: &ArchiveAlert, rejected: &str) -> ArchiveAlert {
     );
     fields.push(("evt.time".into(), FieldValue::Unsigned(alert.time.0)));
     fields.sort_by(|(left, _), (right, _)| left.cmp(right));
-    (alert.hostname, alert.tags) = ("tiercel".into(), ["test".into()].into());
+    alert.hostname = "tiercel".into();
+    alert.tags = ["test".into()].into();
+
     ArchiveAlert {
         incident: None,
         alert_id: AlertId {

@@ -15,22 +15,26 @@ use crate::{Archive, Batching, DeliveryError, Receiver, RejectedAlert};
 pub fn read_matchers(texts: &[Located<String>], document: &mut Document) -> Vec<Matcher> {
     let mut matchers = Vec::new();
     for text in texts {
-        match Matcher::parse(&text.value) {
-            Ok(matcher) => {
-                let (label, operator, _) = matcher.parts();
-                check_label(text, label, document);
-                if let Some((_, pattern)) = text
-                    .value
-                    .split_once('~')
-                    .filter(|_| operator.ends_with('~'))
-                {
-                    let start = text.value.len() - pattern.trim_start().len();
-                    document.warn_of_folding(text, start..text.value.trim_end().len());
-                }
-                matchers.push(matcher);
+        let matcher = match Matcher::parse(&text.value) {
+            Ok(matcher) => matcher,
+            Err(error) => {
+                document.error(text, error.to_string());
+                continue;
             }
-            Err(error) => document.error(text, error.to_string()),
+        };
+
+        let (label, operator, _) = matcher.parts();
+        check_label(text, label, document);
+
+        // YAML turns a line break within a regular expression into a space.
+        if operator.ends_with('~')
+            && let Some((_, pattern)) = text.value.split_once('~')
+        {
+            let start = text.value.len() - pattern.trim_start().len();
+            document.warn_of_folding(text, start..text.value.trim_end().len());
         }
+
+        matchers.push(matcher);
     }
     matchers
 }

@@ -4,6 +4,10 @@
 //! There are two modes. A [`Notifier`] gets what people have to see: notifications after deduplication, grouping, silences
 //! and limits. An [`Archive`] gets every accepted alert in batches, without a route. Some kinds support both.
 //!
+//! Start with these two traits, which are in this file. [`build`] in `registry.rs` turns the
+//! configuration into [`Receivers`]. `message/` renders what a notification says, and `receivers/`
+//! and `presets/` send it.
+//!
 //! # A new receiver
 //!
 //! If the service takes JSON over HTTP, write a preset: see `presets/mod.rs`. Otherwise copy `receivers/webhook/` and add a
@@ -86,12 +90,14 @@ pub trait Notifier: Receiver {
         notification.event == NotificationEvent::Alert
     }
 
-    /// Returns, once, what went wrong although a notification was delivered: a recipient was rejected, or a template failed.
+    /// Takes the last problem that did not prevent a delivery, such as a rejected recipient or a
+    /// failed template.
     fn take_warning(&self) -> Option<String> {
         None
     }
 
-    /// Verifies webhooks of the service, if it reports what people do with its messages.
+    /// The key that verifies calls from the service, if the service reports what people do with
+    /// their messages.
     fn webhook_key(&self) -> Option<&hmac::Key> {
         None
     }
@@ -106,7 +112,8 @@ pub trait Archive: Receiver {
         alerts: &'a [ArchiveAlert],
     ) -> BoxFuture<'a, Result<Vec<RejectedAlert>, DeliveryError>>;
 
-    /// As [`Self::store`], for an alert that does not continue the last batch. It must not replace or skip anything.
+    /// Stores one alert that does not continue the last batch. The implementation must not
+    /// overwrite or skip other alerts because of it.
     fn store_out_of_order<'a>(
         &'a self,
         alert: &'a ArchiveAlert,
@@ -118,17 +125,17 @@ pub trait Archive: Receiver {
         Batching::default()
     }
 
-    /// Returns, once, what a stored alert lacks.
+    /// Takes the last problem that did not prevent storing an alert, such as a failed label.
     fn take_warning(&self) -> Option<String> {
         None
     }
 
-    /// Whether it is to get this alert.
+    /// Whether this archive should get the alert.
     fn selects(&self, _: &ArchiveAlert) -> bool {
         true
     }
 
-    /// Whether it starts with the oldest alert of the history when it is added to the configuration.
+    /// Whether a newly configured archive starts with the oldest alert of the history.
     fn gets_earlier_alerts(&self) -> bool {
         true
     }
@@ -144,7 +151,7 @@ pub struct Batching {
 }
 
 impl Default for Batching {
-    /// About 2 MiB, at once.
+    /// Batches of up to about 2 MiB, which are sent without waiting.
     fn default() -> Self {
         Self {
             alerts_max: 1_000,
@@ -179,7 +186,7 @@ pub enum DeliveryError {
 }
 
 impl DeliveryError {
-    /// A retry may succeed, at any time.
+    /// Returns an error after which a retry may succeed, and for which no pause was requested.
     pub(crate) fn retryable(may_have_arrived: bool, source: impl Into<anyhow::Error>) -> Self {
         Self::Retryable {
             after: None,
@@ -196,6 +203,7 @@ impl From<RequestError> for DeliveryError {
                 source: error.into(),
             };
         }
+
         let RequestError {
             retry_after,
             may_have_arrived,

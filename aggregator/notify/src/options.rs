@@ -25,7 +25,8 @@ pub(crate) trait ReceiverConfig: DeserializeOwned + JsonSchema {
     /// Supported modes, the default first.
     const MODES: &'static [Mode] = &[Mode::Notify];
 
-    /// Whether people read its messages, not programs. Routes then send one thread for an incident.
+    /// Whether people read the messages of this kind, not programs. Routes then send one thread for
+    /// each incident.
     const IS_FOR_PEOPLE: bool = false;
 
     /// Builds the receiver in one of its modes. Reads files, but opens no connection.
@@ -38,7 +39,7 @@ pub(crate) trait ReceiverConfig: DeserializeOwned + JsonSchema {
 
 /// A kind of receiver.
 pub(crate) trait Kind: Sync {
-    /// The key of its section.
+    /// The key of the section with the options of this kind.
     fn name(&self) -> &str;
 
     /// Supported modes, the default first.
@@ -55,10 +56,10 @@ pub(crate) trait Kind: Sync {
         context: &Context<'_>,
     ) -> Option<BuiltReceiver>;
 
-    /// The JSON schema of its section.
+    /// The JSON schema of the options of this kind.
     fn schema(&self, generator: &mut SchemaGenerator) -> Schema;
 
-    /// An example of its section.
+    /// An example of the options of this kind, in YAML.
     fn example(&self) -> &str;
 }
 
@@ -105,6 +106,7 @@ pub enum DeliveryGuarantee {
     AtMostOnce,
 }
 
+/// Returns the `properties` of a schema, and adds them if they are missing.
 pub(crate) fn properties(schema: &mut Schema) -> &mut serde_json::Map<String, Value> {
     let properties = schema
         .ensure_object()

@@ -81,11 +81,13 @@ struct CommonOptions {
 
 const COMMON_KEYS: [&str; 5] = ["name", "delivery", "mode", "action_links", "matchers"];
 
-/// A kind whose options are a type.
+/// A kind of receiver that is written in Rust, not as a preset. `C` is the type of its options.
 struct Coded<C>(PhantomData<fn() -> C>);
 
-/// Builds the receivers of a configuration and reports all errors to `document`. Also returns the names of all entries,
-/// with those that could not be built. `external_url` is the URL of the web UI for links.
+/// Builds the receivers of a configuration and reports all errors to `document`.
+///
+/// Also returns the names of all entries, including those that could not be built. `external_url`
+/// is the URL of the web UI, for links.
 pub fn build(
     document: &mut Document,
     entries: &[Section],
@@ -104,15 +106,18 @@ pub fn build(
         else {
             continue;
         };
+
         if name.value.is_empty() {
             document.error(&name, "expected a name");
         } else if names.contains(&name.value) {
             document.error(&name, format!("receiver `{}` is defined twice", name.value));
         }
+
         let built = build_entry(document, entry, &name, mode, external_url);
         if let Some((kind, _)) = &built {
             receivers.set_kind(&name.value, kind.name(), kind.is_for_people());
         }
+
         match built.and_then(|(_, receiver)| receiver) {
             Some(BuiltReceiver::Notifier(notifier)) => {
                 if let Some(matcher) = matchers.iter().flatten().next() {
@@ -146,6 +151,7 @@ pub fn build(
             }
             None => receivers.insert_unavailable(name.value.clone()),
         }
+
         names.push(name.value);
         check_fields(document, entry);
     }
@@ -169,7 +175,8 @@ fn check_fields(document: &mut Document, entry: &Section) {
     }
 }
 
-/// Returns the kind also if the receiver cannot be built, because all members have to route alike.
+/// Finds the kind of an entry and builds its receiver. The kind is returned even if the receiver
+/// cannot be built, because routing depends on the kind and must be the same on all members.
 fn build_entry(
     document: &mut Document,
     entry: &Section,
@@ -177,12 +184,14 @@ fn build_entry(
     mode: Option<Located<Mode>>,
     external_url: Option<&str>,
 ) -> Option<(&'static dyn Kind, Option<BuiltReceiver>)> {
+    // Besides the common keys, an entry must have exactly one key: the name of its kind.
     let mut sections: BTreeMap<String, Section> = document.read(entry)?;
     sections.retain(|key, _| !COMMON_KEYS.contains(&key.as_str()));
     let known: Vec<&str> = COMMON_KEYS
         .into_iter()
         .chain(kinds().map(Kind::name))
         .collect();
+
     let mut found = None;
     for (key, section) in &sections {
         match kinds().find(|kind| kind.name() == key) {
@@ -204,6 +213,7 @@ fn build_entry(
         );
     }
     let (kind, section) = found?;
+
     if let Some(mode) = mode
         .as_ref()
         .filter(|mode| !kind.modes().contains(&mode.value))
@@ -219,6 +229,7 @@ fn build_entry(
     let mode = mode
         .map(|mode| mode.value)
         .or(kind.modes().first().copied())?;
+
     Some((
         kind,
         kind.build(document, section, &Context { mode, external_url }),
@@ -276,6 +287,7 @@ pub fn schema(generator: &mut SchemaGenerator) -> Schema {
         (kind.name().to_owned(), Value::from(schema))
     });
     properties(&mut schema).extend(kinds);
+
     schema.insert("additionalProperties".to_owned(), json!(false));
     schema.insert(
         "description".to_owned(),

@@ -100,7 +100,7 @@ pub(crate) struct Preset {
 #[serde(deny_unknown_fields)]
 struct PresetFile {
     about: String,
-    /// Where the service describes the request.
+    /// The URL of the service's documentation of the request.
     api: String,
     #[serde(default)]
     mode: PresetMode,
@@ -138,9 +138,10 @@ fn json_type() -> String {
 enum PresetMode {
     #[default]
     Notify,
-    /// Many alerts in a request.
+    /// The preset is an archive that sends many alerts in one request.
     Archive,
-    /// Notifications or, with `mode: archive`, each alert in a request of its own. The body uses only keys of the document.
+    /// The preset sends notifications or, with `mode: archive`, each alert in a request of its own.
+    /// Its body may therefore use only the keys of the JSON document.
     Both,
 }
 
@@ -149,7 +150,7 @@ enum PresetMode {
 struct PresetOption {
     about: String,
     default: Option<String>,
-    /// The permitted values. Default: all.
+    /// The permitted values. If the list is empty, every value is permitted.
     #[serde(default)]
     values: Vec<String>,
     /// The value is read from a file.
@@ -220,6 +221,7 @@ impl Preset {
             .collect()
     }
 
+    /// Returns `labels` and `annotations` with their default templates, if the preset has any.
     fn mappings(&self) -> impl Iterator<Item = (&'static str, &BTreeMap<String, String>)> {
         let all = [
             ("labels", &self.file.labels),
@@ -253,62 +255,63 @@ impl Preset {
                     continue;
                 }
             };
+
             match value {
                 Ok(value) => drop(values.insert(name.clone(), value)),
                 Err(reason) => document.error_in(section, &key, reason),
             }
         }
+
         (values.len() == self.file.options.len()).then_some(values)
     }
 
-    /// Completes the configured URL and headers.
+    /// Builds the HTTP client. The preset supplies what the configuration leaves out: the URL or
+    /// its path, headers, and the query.
     fn client(&self, mut http: HttpOptions, globals: &Globals) -> Result<HttpClient, OptionError> {
-        let render = |key, template: &str| {
-            let rendered =
-                Template::options(template, globals).and_then(|template| template.render(&()));
-            rendered.map_err(|reason| OptionError { key, reason })
-        };
         if http.url.is_none() && http.url_file.is_none() {
-            let options = globals
-                .options
-                .iter()
-                .map(|(name, value)| (name.clone(), percent_encode(value)))
-                .collect();
-            let encoded = Globals {
-                options,
-                ..Globals::default()
-            };
-            let url = self
-                .file
-                .url
-                .as_deref()
-                .map(|url| Template::options(url, &encoded)?.render(&()));
-            http.url = url
-                .transpose()
-                .map_err(|reason| OptionError { key: "url", reason })?;
+            http.url = self.default_url(globals)?;
         }
         if let Some(mut url) = http.url.as_deref().and_then(|url| Url::parse(url).ok()) {
             if let Some(path) = self.file.path.as_deref().filter(|_| url.path() == "/") {
-                url.set_path(&render("url", path)?);
+                url.set_path(&render_with_options("url", path, globals)?);
             }
             http.url = Some(url.to_string());
         }
+
         for (name, template) in &self.file.headers {
-            let value = render("headers", template)?;
+            let value = render_with_options("headers", template, globals)?;
             if !value.is_empty() {
                 http.headers.entry(name.clone()).or_insert(value);
             }
         }
+
         let mut client = http.client(&["content-type"])?;
-        let query = self
-            .file
-            .query
-            .iter()
-            .map(|(name, template)| Ok((name.clone(), render("url", template)?)));
+        let query = self.file.query.iter().map(|(name, template)| {
+            Ok((name.clone(), render_with_options("url", template, globals)?))
+        });
         client.add_query(&query.collect::<Result<_, _>>()?);
         Ok(client)
     }
 
+    /// Returns the URL of a service that has only one address. Options in it are percent-encoded.
+    fn default_url(&self, globals: &Globals) -> Result<Option<String>, OptionError> {
+        let Some(template) = &self.file.url else {
+            return Ok(None);
+        };
+
+        let options = globals
+            .options
+            .iter()
+            .map(|(name, value)| (name.clone(), percent_encode(value)))
+            .collect();
+        let encoded = Globals {
+            options,
+            ..Globals::default()
+        };
+        render_with_options("url", template, &encoded).map(Some)
+    }
+
+    /// Builds the receiver in the mode of `context`. `given` has the configured keys of the preset.
     fn receiver(
         &self,
         http: HttpOptions,
@@ -327,6 +330,7 @@ impl Preset {
             key: "body",
             reason,
         };
+
         match (self.file.mode, context.mode) {
             (PresetMode::Archive, _) => {
                 let body = Template::archive(source, globals, self.is_text()).map_err(in_body)?;
@@ -369,24 +373,25 @@ impl Preset {
         self.file.content_type.starts_with("text/")
     }
 
-    /// Whether a body is rendered without the filter `name`.
-    fn does_without(&self, name: &str, body: &str, globals: &Globals) -> bool {
+    /// Whether the template `body` still works if the filter `name` does not exist.
+    fn works_without_filter(&self, name: &str, body: &str, globals: &Globals) -> bool {
         let mut globals = globals.clone();
         globals.mappings.remove(name);
         Template::json(body, &globals).is_ok()
             || Template::archive(body, &globals, self.is_text()).is_ok()
     }
 
+    /// Adds to the templates what the options enable: updates of earlier messages, and the key for
+    /// calls from the service.
     fn notifications(
         &self,
         templates: MessageTemplates,
         options: &BTreeMap<String, String>,
     ) -> Result<Notifications, OptionError> {
-        let updates = self
-            .file
-            .update
-            .as_ref()
-            .filter(|_| options.get("send_resolved").is_none_or(|it| it == "true"));
+        let sends_updates = options
+            .get("send_resolved")
+            .is_none_or(|value| value == "true");
+        let updates = self.file.update.as_ref().filter(|_| sends_updates);
         let updates = updates
             .map(Updates::new)
             .transpose()
@@ -394,10 +399,12 @@ impl Preset {
                 key: "update",
                 reason,
             })?;
+
         let secret = options
             .get("webhook_secret")
             .filter(|secret| !secret.is_empty());
         let webhook_key = secret.map(|secret| hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes()));
+
         Ok(Notifications {
             signer: None,
             templates: Some(templates),
@@ -405,6 +412,17 @@ impl Preset {
             webhook_key,
         })
     }
+}
+
+/// Renders a template whose only variable is `options`. An error is reported for the option `key`.
+fn render_with_options(
+    key: &'static str,
+    source: &str,
+    globals: &Globals,
+) -> Result<String, OptionError> {
+    Template::options(source, globals)
+        .and_then(|template| template.render(&()))
+        .map_err(|reason| OptionError { key, reason })
 }
 
 /// Compiles the templates of labels or annotations, and reports errors in those that are `given`.
@@ -418,6 +436,7 @@ fn mapping(
         .iter()
         .map(|(name, source)| (name.clone(), compile(source)))
         .collect();
+
     let given =
         given.and_then(|section| document.read::<BTreeMap<String, Located<String>>>(&section));
     for (name, source) in given.unwrap_or_default() {
@@ -430,11 +449,13 @@ fn mapping(
                 format!("expected a name of letters, digits and `_`, found `{name}`"),
             );
         }
+
         match Template::alert(&source.value) {
             Ok(template) => drop(templates.insert(name, template)),
             Err(reason) => document.error(&source, reason),
         }
     }
+
     templates
 }
 
@@ -474,6 +495,8 @@ impl Kind for Preset {
         let keys = self.keys();
         let names: Vec<&str> = keys.iter().map(|(name, _)| name.as_str()).collect();
         let (http, mut given) = document.read_with_further_keys::<HttpOptions>(section, &names)?;
+
+        // The configured labels and annotations are added to those of the preset.
         let overridden: Vec<_> = self
             .mappings()
             .map(|(name, _)| name)
@@ -483,6 +506,8 @@ impl Kind for Preset {
             .mappings()
             .map(|(name, own)| (name, Arc::new(mapping(own, given.remove(name), document))));
         let mappings = mappings.collect();
+
+        // All remaining keys have texts as their values.
         let given: BTreeMap<String, String> = given
             .into_iter()
             .filter_map(|(key, text)| Some((key, document.read(&text)?)))
@@ -491,10 +516,12 @@ impl Kind for Preset {
             options: self.values(document, section, &given)?,
             mappings,
         };
+
+        // Configured labels are useless with a configured body that does not print them.
         for name in overridden {
             if given
                 .get("body")
-                .is_some_and(|body| self.does_without(name, body, &globals))
+                .is_some_and(|body| self.works_without_filter(name, body, &globals))
             {
                 document.error_in(
                     section,
@@ -503,6 +530,7 @@ impl Kind for Preset {
                 );
             }
         }
+
         let built = self.receiver(http, &globals, &given, context);
         built
             .map_err(|OptionError { key, reason }| document.error_in(section, key, reason))
@@ -520,12 +548,14 @@ impl Kind for Preset {
                 json!({"$ref": format!("#/$defs/HttpOptions/properties/{key}")}),
             )
         });
+
         let mut schema = json_schema!({
             "type": "object",
             "description": format!("{} ({})", self.file.about, self.file.api),
             "additionalProperties": false,
         });
         properties(&mut schema).extend(shared);
+
         let options = self.keys().into_iter().map(|(name, about)| {
             let is_mapping = self.mappings().any(|(mapping, _)| mapping == name);
             let types = if is_mapping {
