@@ -24,27 +24,28 @@ use crate::{Archive, Batching, DeliveryError, Notifier, Receiver, RejectedAlert}
 /// Time limit of a batch. Each request has a limit of its own.
 const BATCH_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Limit for the requests of a batch, if only the number of items limits a request.
+/// A batch is small enough for this many requests, if each request has its maximum of items.
 const BATCH_REQUESTS_MAX: usize = 100;
 
 /// Alerts in one object: about 20 MiB in memory by default, and five times as much at most.
 const OBJECT_ALERTS_DEFAULT: usize = 10_000;
 const OBJECT_ALERTS_MAX: usize = 50_000;
 
-/// A failure of an object store shows only when an object is written, and has to show within a minute.
+/// How long alerts wait for an object by default. A failure of an object store shows only when an
+/// object is written, and operators should see it within a minute.
 pub(crate) const OBJECT_INTERVAL_DEFAULT: Duration = Duration::from_secs(30);
 const OBJECT_INTERVAL_MAX: Duration = Duration::from_secs(3_600);
 
-/// An alert or a notification.
+/// An alert or a notification, in the form in which a [`Service`] sends it.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Item {
     pub(crate) id: String,
     pub(crate) at: UnixMillis,
     pub(crate) json: String,
     pub(crate) alert: Arc<Alert>,
-    /// The same for all alerts of a finding.
+    /// A key that all alerts of a finding share.
     pub(crate) key: String,
-    /// As for [`Archive::store_out_of_order`].
+    /// Whether the item comes from [`Archive::store_out_of_order`].
     is_out_of_order: bool,
 }
 
@@ -71,14 +72,15 @@ impl Item {
         }
     }
 
-    /// Consumers of falcosidekick expect this key.
+    /// Returns the JSON document with the additional key `uuid`, which consumers of falcosidekick
+    /// expect.
     pub(crate) fn json_with_uuid(&self) -> String {
         self.json
             .replacen('{', &format!("{{\"uuid\":\"{}\",", uuid(&self.id)), 1)
     }
 
-    /// The name of an object that starts with this item. A batch that is sent again starts with the same one, even if its
-    /// size differs, and replaces the object.
+    /// Returns the name of the object that starts with this item. A repeated batch starts with the
+    /// same item, even if its size differs, and so replaces the object of the first attempt.
     pub(crate) fn object_name(&self) -> String {
         format!(
             "{}{}",
@@ -88,12 +90,12 @@ impl Item {
     }
 }
 
-/// The same for all attempts and members.
+/// Derives a UUID from the IDs of items, so that it is the same in all attempts and on all members.
 pub(crate) fn uuid(ids: &str) -> Uuid {
     Uuid::new_v5(&Uuid::nil(), ids.as_bytes())
 }
 
-/// Returns an array, unless a request never has more than one document.
+/// Joins JSON documents to an array. If `items_max` is 1, it returns the only document as it is.
 pub(crate) fn documents(documents: &[String], items_max: usize) -> String {
     if items_max > 1 {
         format!("[{}]", documents.join(","))
@@ -105,26 +107,26 @@ pub(crate) fn documents(documents: &[String], items_max: usize) -> String {
 /// An item that the service did not accept, although it accepted the request.
 #[derive(Debug)]
 pub(crate) struct ItemError {
-    /// Place in the request.
+    /// The position of the item in the request.
     pub(crate) index: usize,
     pub(crate) reason: String,
     pub(crate) retryable: bool,
 }
 
-/// A service and the limits of a request.
+/// A service that accepts several items in a request, within the limits that its constants give.
 pub(crate) trait Service: fmt::Debug + Send + Sync + 'static {
     const ITEMS_MAX: usize = usize::MAX;
     /// Limit for the JSON of all items.
     const BYTES_MAX: usize;
     /// Longest time between the first and the last item.
     const SPAN_MS_MAX: u64 = u64::MAX;
-    /// As [`Archive::gets_earlier_alerts`].
+    /// The value of [`Archive::gets_earlier_alerts`].
     const GETS_EARLIER_ALERTS: bool = true;
 
     /// The destination without secrets.
     fn target(&self) -> String;
 
-    /// For services with an option for [`Self::ITEMS_MAX`].
+    /// The most items in one request. A service overrides this if the number is configurable.
     fn items_max(&self) -> usize {
         Self::ITEMS_MAX
     }
@@ -147,12 +149,13 @@ pub(crate) trait Service: fmt::Debug + Send + Sync + 'static {
     ) -> BoxFuture<'a, Result<Vec<ItemError>, DeliveryError>>;
 }
 
-/// A receiver that uses a service.
+/// A receiver that divides alerts and notifications into requests to a [`Service`].
 #[derive(Debug)]
 pub(crate) struct BatchReceiver<S> {
     service: S,
-    /// Alerts that the service has accepted, from the start of the last batch on. If they are sent again, also in smaller
-    /// batches, they are left out, because most services do not detect duplicates.
+    /// The time and ID of each alert that the service has accepted since the start of the last
+    /// batch. A repeated batch leaves these alerts out, because most services do not detect
+    /// duplicates.
     accepted: Mutex<BTreeSet<(UnixMillis, String)>>,
 }
 
@@ -168,12 +171,15 @@ impl<S: Service> BatchReceiver<S> {
         }
     }
 
+    /// Sends items in as many requests as necessary, and adds the accepted ones to `accepted`.
+    /// Returns the items that were rejected for good, or fails if any item should be sent again.
     async fn send(
         &self,
         mut items: Vec<Item>,
         accepted: &mut BTreeSet<(UnixMillis, String)>,
     ) -> Result<Vec<RejectedAlert>, DeliveryError> {
         items.sort_by_key(|item| item.at);
+
         let (items, too_large): (Vec<_>, Vec<_>) = items
             .into_iter()
             .partition(|item| item.json.len() <= S::BYTES_MAX);
@@ -188,15 +194,13 @@ impl<S: Service> BatchReceiver<S> {
             }
         });
         let mut rejected: Vec<_> = too_large.collect();
+
         let mut failure = None;
         for request in requests::<S>(&items, self.service.items_max()) {
             let mut errors = self.service.send(request).await?;
             for (index, item) in request.iter().enumerate() {
-                match errors
-                    .iter()
-                    .position(|error| error.index == index)
-                    .map(|found| errors.swap_remove(found))
-                {
+                let position = errors.iter().position(|error| error.index == index);
+                match position.map(|position| errors.swap_remove(position)) {
                     None => {
                         accepted.insert((item.at, item.id.clone()));
                     }
@@ -214,6 +218,7 @@ impl<S: Service> BatchReceiver<S> {
                 }
             }
         }
+
         match failure {
             Some(reason) => Err(DeliveryError::retryable(false, anyhow::Error::msg(reason))),
             None => Ok(rejected),
@@ -221,7 +226,7 @@ impl<S: Service> BatchReceiver<S> {
     }
 }
 
-/// Splits items at the limits of a request.
+/// Splits items, which are in order of time, at the limits of a request.
 fn requests<S: Service>(mut items: &[Item], items_max: usize) -> impl Iterator<Item = &[Item]> {
     std::iter::from_fn(move || {
         let first = items.first()?;
@@ -230,8 +235,9 @@ fn requests<S: Service>(mut items: &[Item], items_max: usize) -> impl Iterator<I
             bytes += item.json.len();
             bytes <= S::BYTES_MAX && item.at.0 - first.at.0 <= S::SPAN_MS_MAX
         };
-        let (request, rest) =
-            items.split_at(items.iter().take(items_max).take_while(fits).count().max(1));
+        let count = items.iter().take(items_max).take_while(fits).count();
+
+        let (request, rest) = items.split_at(count.max(1));
         items = rest;
         Some(request)
     })
@@ -253,9 +259,11 @@ impl<S: Service> Archive for BatchReceiver<S> {
         alerts: &'a [ArchiveAlert],
     ) -> BoxFuture<'a, Result<Vec<RejectedAlert>, DeliveryError>> {
         Box::pin(async {
+            // Alerts from before this batch will not be sent again, so they need not be remembered.
             let start = alerts.iter().map(|alert| alert.received_at).min();
             let mut accepted = self.accepted.lock().await;
             accepted.retain(|(at, _)| Some(*at) >= start);
+
             let items = alerts
                 .iter()
                 .map(Item::of)
@@ -270,14 +278,11 @@ impl<S: Service> Archive for BatchReceiver<S> {
         alert: &'a ArchiveAlert,
     ) -> BoxFuture<'a, Result<Vec<RejectedAlert>, DeliveryError>> {
         Box::pin(async {
-            self.send(
-                vec![Item {
-                    is_out_of_order: true,
-                    ..Item::of(alert)
-                }],
-                &mut BTreeSet::new(),
-            )
-            .await
+            let item = Item {
+                is_out_of_order: true,
+                ..Item::of(alert)
+            };
+            self.send(vec![item], &mut BTreeSet::new()).await
         })
     }
 
@@ -296,14 +301,9 @@ impl<S: Service> Notifier for BatchReceiver<S> {
         notification: &'a Notification,
     ) -> BoxFuture<'a, Result<Option<Text>, DeliveryError>> {
         Box::pin(async {
-            match self
-                .send(
-                    vec![Item::of_notification(notification)],
-                    &mut BTreeSet::new(),
-                )
-                .await?
-                .pop()
-            {
+            let item = Item::of_notification(notification);
+            let mut rejected = self.send(vec![item], &mut BTreeSet::new()).await?;
+            match rejected.pop() {
                 Some(rejected) => Err(DeliveryError::Permanent {
                     source: anyhow::Error::msg(rejected.reason),
                 }),
@@ -313,7 +313,8 @@ impl<S: Service> Notifier for BatchReceiver<S> {
     }
 }
 
-/// These services answer 400 to wrong credentials and throttled requests too, so that a retry may always succeed.
+/// Makes any failed request retryable. This is for cloud services, which also respond with status
+/// 400 to wrong credentials and to throttled requests.
 pub(crate) fn retryable(error: RequestError) -> DeliveryError {
     let RequestError {
         retry_after,
@@ -327,60 +328,64 @@ pub(crate) fn retryable(error: RequestError) -> DeliveryError {
     }
 }
 
-/// Checks the option `batch_size` of a service that gets alerts at once.
+/// Checks the option `batch_size` of a service for which it is the number of alerts in a request.
 pub(crate) fn request_size(
     size: Option<NonZeroUsize>,
     default: usize,
 ) -> Result<usize, OptionError> {
-    let (size, alerts_max) = (
-        size.map_or(default, NonZeroUsize::get),
-        Batching::default().alerts_max,
-    );
-    let too_large = || OptionError {
-        key: "batch_size",
-        reason: format!("expected at most {alerts_max}"),
-    };
-    (size <= alerts_max).then_some(size).ok_or_else(too_large)
+    let size = size.map_or(default, NonZeroUsize::get);
+    let alerts_max = Batching::default().alerts_max;
+    if size > alerts_max {
+        return Err(OptionError {
+            key: "batch_size",
+            reason: format!("expected at most {alerts_max}"),
+        });
+    }
+    Ok(size)
 }
 
 /// Checks the options `batch_size` and `batch_interval` of an object store.
 pub(crate) fn object_batching(
-    (size, interval): (Option<NonZeroUsize>, Option<TimeSpan>),
+    size: Option<NonZeroUsize>,
+    interval: Option<TimeSpan>,
     default_interval: Duration,
     mode: Mode,
 ) -> Result<Batching, OptionError> {
+    if mode == Mode::Notify && (size.is_some() || interval.is_some()) {
+        let key = if size.is_some() {
+            "batch_size"
+        } else {
+            "batch_interval"
+        };
+        let reason = "only archives have batches".to_owned();
+        return Err(OptionError { key, reason });
+    }
+
     let alerts_max = size.map_or(OBJECT_ALERTS_DEFAULT, NonZeroUsize::get);
-    let batching = Batching {
+    if alerts_max > OBJECT_ALERTS_MAX {
+        return Err(OptionError {
+            key: "batch_size",
+            reason: format!("expected at most {OBJECT_ALERTS_MAX}"),
+        });
+    }
+
+    let interval = interval.map_or(default_interval, |TimeSpan(interval)| interval);
+    if interval > OBJECT_INTERVAL_MAX {
+        return Err(OptionError {
+            key: "batch_interval",
+            reason: format!("expected at most {}", TimeSpan(OBJECT_INTERVAL_MAX)),
+        });
+    }
+
+    Ok(Batching {
         alerts_max,
-        interval: interval.map_or(default_interval, |TimeSpan(interval)| interval),
-    };
-    let (key, reason) = if mode == Mode::Notify && (size.is_some() || interval.is_some()) {
-        (
-            if size.is_some() {
-                "batch_size"
-            } else {
-                "batch_interval"
-            },
-            "only archives have batches".to_owned(),
-        )
-    } else if alerts_max > OBJECT_ALERTS_MAX {
-        (
-            "batch_size",
-            format!("expected at most {OBJECT_ALERTS_MAX}"),
-        )
-    } else if batching.interval > OBJECT_INTERVAL_MAX {
-        (
-            "batch_interval",
-            format!("expected at most {}", TimeSpan(OBJECT_INTERVAL_MAX)),
-        )
-    } else {
-        return Ok(batching);
-    };
-    Err(OptionError { key, reason })
+        interval,
+    })
 }
 
 /// Returns the key of the object with a batch, and its content: compressed JSON lines.
 pub(crate) fn object(prefix: &str, items: &[Item]) -> (String, Vec<u8>) {
+    // A key looks like `PREFIX/2026/11/23/10/ID.json.gz`.
     let first = items.first().expect("a request has an item");
     let date = tiercel_state::rfc3339(first.at);
     let hour = &date[11..13];
@@ -391,6 +396,7 @@ pub(crate) fn object(prefix: &str, items: &[Item]) -> (String, Vec<u8>) {
         "{prefix}{separator}{date}/{hour}/{}.json.gz",
         first.object_name()
     );
+
     let mut content = GzEncoder::new(Vec::new(), Compression::default());
     for item in items {
         writeln!(content, "{}", item.json).expect("memory can be written to");

@@ -21,7 +21,8 @@ use tiercel_state::{ArchiveAlert, UnixMillis};
 /// Time limit of a batch, with a new connection.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Without a connection the broker has received nothing, so this limit is shorter.
+/// Time limit for connecting. It is shorter than that of a batch, so that this failure is known to
+/// have delivered nothing.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Connections that were unused for longer are replaced, because brokers and firewalls close them without notice.
@@ -80,16 +81,15 @@ impl BrokerOptions {
             key,
             reason: "expected at least one address".to_owned(),
         })?;
-        let tls = first
-            .with_tls(
-                &TlsOptions {
-                    ca_file,
-                    cert_file,
-                    key_file,
-                },
-                tls,
-            )?
-            .tls_config();
+
+        // The configuration of TLS is the same for all brokers.
+        let tls_options = TlsOptions {
+            ca_file,
+            cert_file,
+            key_file,
+        };
+        let tls = first.with_tls(&tls_options, tls)?.tls_config();
+
         let login = match (username, password_file) {
             (None, None) => None,
             (Some(username), Some(path)) => {
@@ -112,6 +112,7 @@ impl BrokerOptions {
                 });
             }
         };
+
         Ok(Brokers {
             addresses,
             tls,
@@ -128,12 +129,11 @@ impl Brokers {
 
     /// Reads the user name and the password.
     pub(super) fn credentials(&self) -> anyhow::Result<Option<(String, String)>> {
-        let read = |(username, path): &(String, PathBuf)| {
-            read_secret(path)
-                .map(|password| (username.clone(), password))
-                .map_err(anyhow::Error::msg)
+        let Some((username, path)) = &self.login else {
+            return Ok(None);
         };
-        self.login.as_ref().map(read).transpose()
+        let password = read_secret(path).map_err(anyhow::Error::msg)?;
+        Ok(Some((username.clone(), password)))
     }
 }
 
@@ -156,10 +156,12 @@ pub(super) struct Message {
 impl Message {
     fn new(alert: &ArchiveAlert, subject: &Template) -> Result<Self, String> {
         let document = alert.to_json();
+
         let mut subject = subject.render(&parse(&document))?;
         let end = subject.floor_char_boundary(SUBJECT_BYTES_MAX);
-        // NATS has no subjects that end with a separator.
+        // NATS rejects a subject that ends with a dot, which cutting it could leave.
         subject.truncate(subject[..end].trim_end_matches('.').len());
+
         let alert_id = alert.alert_id.to_string();
         let received_at = alert.received_at;
         Ok(Self {
@@ -186,7 +188,8 @@ pub(super) trait Broker: Send + Sync + 'static {
 
     fn connect(&self) -> impl Future<Output = anyhow::Result<Self::Connection>> + Send;
 
-    /// Returns when the broker has confirmed all messages, with those that it will never accept.
+    /// Publishes messages and waits until the broker has confirmed them. Returns the messages that
+    /// the broker will never accept.
     fn publish(
         &self,
         connection: &mut Self::Connection,
@@ -198,7 +201,7 @@ pub(super) trait Broker: Send + Sync + 'static {
 pub(super) struct BrokerArchive<B: Broker> {
     broker: B,
     subject: Template,
-    /// Kept after a success, with the time.
+    /// The connection of the last successful batch, and the time when it was used.
     connection: Mutex<Option<(B::Connection, Instant)>>,
 }
 
@@ -230,6 +233,8 @@ impl<B: Broker> BrokerArchive<B> {
                 }),
             }
         }
+
+        // The connection is put back only after a success, so every failure leads to a new one.
         let kept = self
             .connection
             .lock()
@@ -242,10 +247,12 @@ impl<B: Broker> BrokerArchive<B> {
                 .await
                 .map_err(|error| DeliveryError::retryable(false, error))?,
         };
+
         let published = self.broker.publish(&mut connection, messages).await;
         let published =
             published.with_context(|| format!("failed to publish to {}", self.broker.brokers()));
         rejected.extend(published.map_err(|error| DeliveryError::retryable(true, error))?);
+
         *self
             .connection
             .lock()

@@ -22,7 +22,7 @@ use tiercel_http_client::{HttpOptions, read_text};
 pub(crate) struct Environment {
     /// Environment variables that are not empty. Some are secrets.
     pub(crate) variables: HashMap<String, String>,
-    /// CAs, proxy and time limit for the servers of tokens.
+    /// The CAs, proxy and time limit for requests to token servers.
     pub(crate) http: HttpOptions,
 }
 
@@ -30,6 +30,7 @@ impl Environment {
     pub(super) fn of_receiver(options: &HttpOptions) -> Self {
         let variables = env::vars_os()
             .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
+
         let HttpOptions {
             ca_file,
             proxy_url,
@@ -42,6 +43,7 @@ impl Environment {
             timeout,
             ..HttpOptions::default()
         };
+
         Self {
             variables: variables.filter(|(_, value)| !value.is_empty()).collect(),
             http,
@@ -52,7 +54,8 @@ impl Environment {
         self.variables.get(name).map(String::as_str)
     }
 
-    /// For metadata services, which only this host can reach.
+    /// Returns this environment without the configured proxy. Metadata services need that, because
+    /// only this host can reach them.
     pub(super) fn without_proxy_url(&self) -> Self {
         Self {
             http: HttpOptions {
@@ -63,7 +66,8 @@ impl Environment {
         }
     }
 
-    /// Returns a context with variables and files, but no HTTP. No context runs programs.
+    /// Returns a context of `reqsign` that reads variables and files. It cannot send HTTP requests
+    /// or run programs.
     pub(super) fn context(&self) -> Context {
         let variables = StaticEnv {
             home_dir: self.variable("HOME").map(Into::into),
@@ -75,7 +79,7 @@ impl Environment {
             .with_crypto(Ring::default())
     }
 
-    /// Sends a request to a server of tokens. Every status other than 2xx is an error.
+    /// Sends a request to a token server. Every status other than 2xx is an error.
     pub(super) async fn send(&self, request: http::Request<Bytes>) -> anyhow::Result<String> {
         let (head, body) = request.into_parts();
         let options = HttpOptions {
@@ -90,7 +94,8 @@ impl Environment {
         Ok(read_text(client.send(request).await?).await?)
     }
 
-    /// Asks one provider. The default chains of `reqsign` would continue with another identity after an error.
+    /// Loads credentials from exactly one provider. The default chains of `reqsign` would continue
+    /// with another identity after an error.
     pub(super) async fn load<P: ProvideCredential>(
         &self,
         provider: P,
@@ -102,6 +107,8 @@ impl Environment {
         let loaded = provider
             .provide_credential(&self.context().with_http_send(http.clone()))
             .await;
+
+        // The error of a failed request says more than the error that the provider makes of it.
         let failure = http
             .failure
             .lock()
@@ -126,7 +133,8 @@ impl fmt::Debug for Environment {
 pub(super) struct TokenCache(tokio::sync::Mutex<Option<(AccessToken, Instant)>>);
 
 impl TokenCache {
-    /// `load` returns a new token, and how long to keep it.
+    /// Returns the cached token, or else awaits `load`, which returns a new token and how long to
+    /// keep it.
     pub(super) async fn get(
         &self,
         load: impl Future<Output = anyhow::Result<(String, Duration)>>,
@@ -149,6 +157,7 @@ impl FileRead for Files {
         let text = fs::read_to_string(path);
         let text =
             text.map_err(|error| Error::config_invalid(format!("failed to read {path}: {error}")))?;
+
         // The AWS command line accepts indented keys. For `reqsign` they would continue the previous value.
         let lines = text.split_inclusive('\n');
         let lines = lines.map(|line| {
@@ -162,6 +171,7 @@ impl FileRead for Files {
     }
 }
 
+/// The HTTP client of a provider of credentials.
 #[derive(Debug)]
 struct Http {
     environment: Environment,
@@ -185,6 +195,7 @@ impl HttpSend for Http {
     }
 }
 
+/// The cryptography of `reqsign`, implemented with `ring`.
 #[derive(Debug, Default)]
 pub(super) struct Ring {
     /// `reqsign` presigns every URL as S3 expects it. Other services expect the hash of an empty payload at the end of the
@@ -194,13 +205,13 @@ pub(super) struct Ring {
 
 impl CryptoProvider for Ring {
     fn sha256(&self, input: &[u8]) -> Result<[u8; 32], Error> {
-        if let Some(start) = input
-            .strip_suffix(b"\nUNSIGNED-PAYLOAD")
-            .filter(|_| self.signs_empty_payload)
+        if self.signs_empty_payload
+            && let Some(start) = input.strip_suffix(b"\nUNSIGNED-PAYLOAD")
         {
-            return self
-                .sha256(&[start, b"\n", hex::encode(self.sha256(b"")?).as_bytes()].concat());
+            let empty_hash = hex::encode(self.sha256(b"")?);
+            return self.sha256(&[start, b"\n", empty_hash.as_bytes()].concat());
         }
+
         Ok(digest::digest(&digest::SHA256, input)
             .as_ref()
             .try_into()
@@ -216,6 +227,7 @@ impl CryptoProvider for Ring {
         let der = PrivatePkcs8KeyDer::from_pem_slice(pem).ok();
         let key = der.and_then(|der| RsaKeyPair::from_pkcs8(der.secret_pkcs8_der()).ok());
         let key = key.ok_or_else(|| Error::config_invalid("private_key is not an RSA key"))?;
+
         let mut signature = vec![0; key.public().modulus_len()];
         let signed = key.sign(
             &RSA_PKCS1_SHA256,

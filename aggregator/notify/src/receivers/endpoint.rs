@@ -15,15 +15,17 @@ use tokio_rustls::rustls::ClientConfig;
 
 use crate::DeliveryError;
 
-/// Without a connection the server has received nothing, so this limit is shorter than that of an attempt.
+/// Time limit for connecting. It is shorter than that of an attempt, so that this failure is known
+/// to have delivered nothing.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Datagrams in a row, and the pause after them: the usual receive buffer of a server has 208 KiB, and what does not fit is
-/// lost.
+/// After this many bytes of datagrams, the sender pauses. The usual receive buffer of a server has
+/// 208 KiB, and what does not fit into it is lost.
 const BURST_BYTES_MAX: usize = 32 * 1024;
 const BURST_PAUSE: Duration = Duration::from_millis(2);
 
-/// A host reports that no server uses the port, unless a firewall prevents it. This is the only error that UDP has.
+/// How long to wait for the ICMP message with which a host reports that nothing listens on the
+/// port. This is the only error that UDP has, and a firewall may suppress it.
 const ICMP_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// A TCP connection, with or without TLS.
@@ -31,7 +33,7 @@ pub(super) trait Connection: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> Connection for S {}
 
-/// A server.
+/// The address of a server, and the configuration of TLS if connections to it use TLS.
 #[derive(Clone)]
 pub(super) struct Endpoint {
     pub(super) host: String,
@@ -42,19 +44,20 @@ pub(super) struct Endpoint {
 impl Endpoint {
     /// Parses `host:port`, which is the value of `key`.
     pub(super) fn parse(key: &'static str, text: &str) -> Result<Self, OptionError> {
-        let parts = text
-            .rsplit_once(':')
-            .and_then(|(host, port)| Some((host, port.parse().ok()?)));
-        let parts =
-            parts.map(|(host, port)| (host.trim_start_matches('[').trim_end_matches(']'), port));
-        let valid = parts
-            .filter(|(host, port)| !host.is_empty() && !host.contains(['/', ' ']) && *port > 0);
-        let (host, port) = valid.ok_or_else(|| OptionError {
+        let invalid = || OptionError {
             key,
             reason: format!(
                 "expected a host and a port, such as server.example.org:1234, found `{text}`"
             ),
-        })?;
+        };
+
+        let (host, port) = text.rsplit_once(':').ok_or_else(invalid)?;
+        let port: u16 = port.parse().map_err(|_| invalid())?;
+        let host = host.trim_start_matches('[').trim_end_matches(']');
+        if host.is_empty() || host.contains(['/', ' ']) || port == 0 {
+            return Err(invalid());
+        }
+
         Ok(Self {
             host: host.to_owned(),
             port,
@@ -112,6 +115,7 @@ impl Endpoint {
             .clone()
             .try_into()
             .with_context(|| format!("`{}` is not a host name", self.host))?;
+
         let encrypted = tokio::time::timeout(CONNECT_TIMEOUT, tls.connect(name, stream)).await;
         let error = match encrypted {
             Ok(Ok(stream)) => return Ok(Box::new(stream)),
@@ -130,6 +134,7 @@ impl Endpoint {
             .open_socket()
             .await
             .map_err(|error| self.failed(false, error))?;
+
         let mut burst = 0;
         for (sent, message) in messages.iter().enumerate() {
             if burst + message.len() > BURST_BYTES_MAX {
@@ -142,6 +147,7 @@ impl Endpoint {
                 .await
                 .map_err(|error| self.failed(sent > 0, error))?;
         }
+
         match tokio::time::timeout(ICMP_TIMEOUT, socket.recv(&mut [0])).await {
             Ok(Err(error)) => Err(self.failed(messages.len() > 1, error)),
             Ok(Ok(_)) | Err(_) => Ok(()),
@@ -151,12 +157,12 @@ impl Endpoint {
     async fn open_socket(&self) -> io::Result<UdpSocket> {
         let mut addresses = tokio::net::lookup_host((&*self.host, self.port)).await?;
         let address = addresses.next().ok_or(io::ErrorKind::HostUnreachable)?;
-        let socket = UdpSocket::bind(if address.is_ipv4() {
+        let any_address = if address.is_ipv4() {
             "0.0.0.0:0"
         } else {
             "[::]:0"
-        })
-        .await?;
+        };
+        let socket = UdpSocket::bind(any_address).await?;
         socket.connect(address).await?;
         Ok(socket)
     }

@@ -52,7 +52,7 @@ pub struct Receivers {
     notifiers: BTreeMap<String, InstrumentedNotifier>,
     archives: BTreeMap<String, Arc<dyn Archive>>,
     unavailable: BTreeSet<String>,
-    /// With whether people read its messages.
+    /// The kind of each receiver, and whether people read its messages.
     kinds: BTreeMap<String, (&'static str, bool)>,
 }
 
@@ -110,7 +110,7 @@ impl Receivers {
         self.unavailable.contains(name)
     }
 
-    /// Returns the names of those that this node cannot use.
+    /// Returns the names of the receivers that this node cannot use.
     pub fn unavailable(&self) -> impl Iterator<Item = &str> {
         self.unavailable.iter().map(String::as_str)
     }
@@ -157,7 +157,7 @@ pub struct AttemptStats {
     /// Attempts that failed, but a retry may succeed.
     pub retryable: u64,
     pub permanent: u64,
-    /// Attempts that took at most as long as each of [`LATENCY_BUCKETS_SECONDS`].
+    /// For each bound in [`LATENCY_BUCKETS_SECONDS`], the attempts that took at most that long.
     pub at_most: [u64; LATENCY_BUCKETS_SECONDS.len()],
     /// Sum of the durations.
     pub seconds_total: f64,
@@ -192,6 +192,7 @@ impl AttemptStats {
             Err(DeliveryError::Retryable { .. }) => self.retryable += 1,
             Err(DeliveryError::Permanent { .. }) => self.permanent += 1,
         }
+
         let seconds = took.as_secs_f64();
         self.seconds_total += seconds;
         for (count, bound) in self.at_most.iter_mut().zip(LATENCY_BUCKETS_SECONDS) {
@@ -260,6 +261,7 @@ impl Notifier for InstrumentedNotifier {
             if !self.sends(notification) {
                 return Ok(notification.reference.clone());
             }
+
             let started = Instant::now();
             let without_links = (!self.action_links).then(|| Notification {
                 link_key: None,
@@ -269,6 +271,7 @@ impl Notifier for InstrumentedNotifier {
                 .inner
                 .deliver(without_links.as_ref().unwrap_or(notification))
                 .await;
+
             let mut stats = self
                 .stats
                 .lock()

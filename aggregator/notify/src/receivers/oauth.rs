@@ -46,7 +46,8 @@ pub(super) struct OAuthTokenSource {
 }
 
 impl OAuthOptions {
-    /// Fails if a file cannot be read. They are read again for each token.
+    /// Checks the options and returns the source of tokens. Fails if a file cannot be read. The
+    /// files are read again for each token.
     pub(super) fn source(self) -> Result<OAuthTokenSource, OptionError> {
         let failed = |key| move |reason| OptionError { key, reason };
         let http = HttpOptions {
@@ -54,6 +55,7 @@ impl OAuthOptions {
             ca_file: self.ca_file.clone(),
             ..Default::default()
         };
+
         http.url()
             .map_err(|error| error.reason)
             .map_err(failed("oauth2.token_url"))?;
@@ -61,11 +63,10 @@ impl OAuthOptions {
             .map_err(|error| error.reason)
             .map_err(failed("oauth2.ca_file"))?;
         read_secret(&self.client_secret_file).map_err(failed("oauth2.client_secret_file"))?;
-        self.refresh_token_file
-            .as_deref()
-            .map(read_secret)
-            .transpose()
-            .map_err(failed("oauth2.refresh_token_file"))?;
+        if let Some(path) = &self.refresh_token_file {
+            read_secret(path).map_err(failed("oauth2.refresh_token_file"))?;
+        }
+
         Ok(OAuthTokenSource {
             options: self,
             environment: Environment::of_receiver(&http),
@@ -82,22 +83,17 @@ impl OAuthTokenSource {
             .context("failed to get an access token")
     }
 
+    /// Requests a token, and returns it with the time for which it may be cached.
     async fn load(&self) -> anyhow::Result<(String, Duration)> {
-        // Providers support only one of both.
+        // Some providers expect the client's secret in a header, and others in the body.
         let response = match self.request(AuthType::BasicAuth).await {
             Ok(response) => response,
             Err(first) => self
                 .request(AuthType::RequestBody)
                 .await
-                .map_err(|second| {
-                    let [first, second] = [first, second].map(|error| format!("{error:#}"));
-                    if first == second {
-                        anyhow!(first)
-                    } else {
-                        anyhow!("{first}; with the secret in the body: {second}")
-                    }
-                })?,
+                .map_err(|second| combine_errors(&first, &second))?,
         };
+
         let kept = response
             .expires_in()
             .unwrap_or_default()
@@ -122,6 +118,8 @@ impl OAuthTokenSource {
             .set_token_uri(TokenUrl::new(token_url.clone())?)
             .set_auth_type(auth_type);
         let scopes = scopes.iter().cloned().map(Scope::new).collect::<Vec<_>>();
+
+        // The library sends its request with our HTTP client.
         let environment = self.environment.clone();
         let send = move |request: HttpRequest| {
             let environment = environment.clone();
@@ -133,12 +131,13 @@ impl OAuthTokenSource {
                 response.map(|text| HttpResponse::new(text.into_bytes()))
             }
         };
-        let response = match refresh_token_file
+
+        let refresh_token = refresh_token_file
             .as_deref()
             .map(read_secret)
             .transpose()
-            .map_err(anyhow::Error::msg)?
-        {
+            .map_err(anyhow::Error::msg)?;
+        let response = match refresh_token {
             Some(token) => {
                 client
                     .exchange_refresh_token(&RefreshToken::new(token))
@@ -154,6 +153,7 @@ impl OAuthTokenSource {
                     .await
             }
         };
+
         response.map_err(|error| match error {
             RequestTokenError::Request(error) => anyhow!(error),
             // The error of the parser could quote a token.
@@ -163,5 +163,16 @@ impl OAuthTokenSource {
                 anyhow!("the response contains none")
             }
         })
+    }
+}
+
+/// Describes the failures of the requests with the secret in the header and in the body.
+fn combine_errors(in_header: &anyhow::Error, in_body: &anyhow::Error) -> anyhow::Error {
+    let first = format!("{in_header:#}");
+    let second = format!("{in_body:#}");
+    if first == second {
+        anyhow!(first)
+    } else {
+        anyhow!("{first}; with the secret in the body: {second}")
     }
 }

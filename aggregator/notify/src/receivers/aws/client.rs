@@ -18,10 +18,10 @@ use crate::DeliveryError;
 use crate::receivers::batches::retryable;
 use crate::receivers::cloud::{Environment, Ring};
 
-/// Region of compatible services, which have none.
+/// The region in signatures for services that are compatible with AWS, but have no regions.
 const REGION_OF_OTHERS: &str = "us-east-1";
 
-/// Headers of the signature.
+/// The headers that the signature sets. The configuration must not set them.
 const OWN_HEADERS: [&str; 4] = [
     "authorization",
     "x-amz-content-sha256",
@@ -46,9 +46,9 @@ pub(super) struct AwsOptions {
 #[derive(Debug)]
 pub(super) struct AwsClient {
     http: HttpClient,
-    /// Without a slash at the end.
+    /// The URL of the service, without a slash at the end.
     url: String,
-    /// Those of the options, because AWS rejects its own headers if they are not signed.
+    /// The configured headers. They are signed too, because AWS rejects unsigned `x-amz-` headers.
     headers: BTreeMap<String, String>,
     service: &'static str,
     signer: RequestSigner,
@@ -69,18 +69,20 @@ pub(super) fn region_of(arn: &str) -> Option<&str> {
 }
 
 impl AwsOptions {
-    /// `region` is that in the address of the resource.
+    /// Chooses the region and returns the source of credentials for it. `region` is the region in
+    /// the ARN or URL of the resource, if that names one.
     pub(super) fn credentials(
         self,
         environment: Environment,
         region: Option<&str>,
         is_aws: bool,
     ) -> Result<CredentialSource, OptionError> {
-        let region = self.region.as_deref().or(region);
-        let region = region
+        let region = self
+            .region
+            .as_deref()
+            .or(region)
             .or(environment.variable("AWS_REGION"))
-            .or(environment.variable("AWS_DEFAULT_REGION"));
-        let region = region
+            .or(environment.variable("AWS_DEFAULT_REGION"))
             .or((!is_aws).then_some(REGION_OF_OTHERS))
             .map(str::to_owned);
         let region = region.ok_or_else(|| OptionError {
@@ -88,6 +90,7 @@ impl AwsOptions {
             reason: "expected a region such as eu-central-1; AWS_REGION is not set either"
                 .to_owned(),
         })?;
+
         if self.external_id.is_some() && self.role_arn.is_none() {
             return Err(OptionError {
                 key: "external_id",
@@ -98,6 +101,7 @@ impl AwsOptions {
             arn,
             external_id: self.external_id,
         });
+
         Ok(CredentialSource::new(
             environment,
             self.credentials_file.as_deref(),
@@ -123,9 +127,11 @@ impl AwsOptions {
                 return Err(OptionError { key, reason });
             }
         }
+
         let is_aws = http.url.is_none() && http.url_file.is_none();
         let credentials = self.credentials(Environment::of_receiver(&http), region, is_aws)?;
         let region = &credentials.region;
+
         if is_aws {
             http.url = Some(endpoint(service, region));
         }
@@ -137,9 +143,11 @@ impl AwsOptions {
                 reason: "expected the name of a bucket".to_owned(),
             })?;
         }
-        (http.url, http.url_file) = (Some(url.to_string()), None);
+        http.url = Some(url.to_string());
+        http.url_file = None;
         let client = http.client(&OWN_HEADERS)?;
         let url = url.to_string().trim_end_matches('/').to_owned();
+
         // Only S3 signs the path as it is sent.
         let encoding = if service == "s3" {
             PercentEncodingMode::Single
@@ -147,6 +155,7 @@ impl AwsOptions {
             PercentEncodingMode::Double
         };
         let signer = RequestSigner::new(service, region).with_percent_encoding_mode(encoding);
+
         Ok(AwsClient {
             http: client,
             url,
@@ -177,12 +186,11 @@ impl AwsClient {
         body: Vec<u8>,
     ) -> Result<Response, DeliveryError> {
         let request = self.sign(method, path, headers, body).await;
-        self.http
-            .send(request.map_err(|error| DeliveryError::retryable(false, error))?)
-            .await
-            .map_err(retryable)
+        let request = request.map_err(|error| DeliveryError::retryable(false, error))?;
+        self.http.send(request).await.map_err(retryable)
     }
 
+    /// Builds a request with a signature (AWS Signature Version 4) of its headers and body.
     async fn sign(
         &self,
         method: Method,
@@ -196,6 +204,7 @@ impl AwsClient {
             .uri(url.as_str())
             .body(())?
             .into_parts();
+
         let hash = hex::encode(digest(&SHA256, &body));
         let configured = self
             .headers
@@ -208,6 +217,7 @@ impl AwsClient {
             head.headers
                 .insert(http::HeaderName::try_from(name)?, value.parse()?);
         }
+
         let credential = self.credentials.get().await?;
         self.signer
             .sign_request(
@@ -217,7 +227,8 @@ impl AwsClient {
                 None,
             )
             .await?;
-        // The client sets it, also after a redirect.
+
+        // The HTTP client sets the header `host` itself, also after a redirect.
         head.headers.remove("host");
         Ok(self
             .http
@@ -237,6 +248,7 @@ impl AwsClient {
         let response = self
             .send(Method::POST, "/", &headers, body.to_string().into_bytes())
             .await?;
+
         let text = read_text(response).await?;
         if text.is_empty() {
             return Ok(Value::Null);

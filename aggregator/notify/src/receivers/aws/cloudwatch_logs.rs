@@ -84,6 +84,7 @@ impl Service for LogStream {
     ) -> BoxFuture<'a, Result<Vec<ItemError>, DeliveryError>> {
         Box::pin(async {
             let response = match self.put(items).await {
+                // The first request to a new log stream has to create it.
                 Err(error) if error.to_string().contains("ResourceNotFoundException") => {
                     let body = json!({"logGroupName": self.group, "logStreamName": self.stream});
                     self.client
@@ -93,31 +94,34 @@ impl Service for LogStream {
                 }
                 response => response?,
             };
-            // Events are in order of time: the first ones can be too old, and the last ones too new.
-            let rejected = &response["rejectedLogEventsInfo"];
-            let index = |key: &str| {
-                rejected[key]
-                    .as_u64()
-                    .and_then(|index| usize::try_from(index).ok())
-            };
-            let old = index("tooOldLogEventEndIndex")
-                .max(index("expiredLogEventEndIndex"))
-                .unwrap_or(0);
-            let new = index("tooNewLogEventStartIndex").unwrap_or(items.len());
-            let error = |index, reason: &str| ItemError {
-                index,
-                reason: reason.to_owned(),
-                retryable: false,
-            };
-            let old = (0..old).map(|index| {
-                error(
-                    index,
-                    "older than 14 days or the retention time of the log group",
-                )
-            });
-            let new =
-                (new..items.len()).map(|index| error(index, "more than two hours in the future"));
-            Ok(old.chain(new).collect())
+            Ok(rejected_events(&response, items.len()))
         })
     }
+}
+
+/// Reads from the response to `PutLogEvents` which of the `count` events were rejected. Events are
+/// in order of time, so the first ones can be too old, and the last ones too new.
+fn rejected_events(response: &Value, count: usize) -> Vec<ItemError> {
+    let info = &response["rejectedLogEventsInfo"];
+    let index = |key: &str| usize::try_from(info[key].as_u64()?).ok();
+    let old_end = index("tooOldLogEventEndIndex")
+        .max(index("expiredLogEventEndIndex"))
+        .unwrap_or(0);
+    let new_start = index("tooNewLogEventStartIndex").unwrap_or(count);
+
+    let too_old = (0..old_end).map(|index| {
+        (
+            index,
+            "older than 14 days or the retention time of the log group",
+        )
+    });
+    let too_new = (new_start..count).map(|index| (index, "more than two hours in the future"));
+    too_old
+        .chain(too_new)
+        .map(|(index, reason)| ItemError {
+            index,
+            reason: reason.to_owned(),
+            retryable: false,
+        })
+        .collect()
 }

@@ -71,6 +71,8 @@ impl Service for DataStream {
                 .client
                 .call("Kinesis_20131202.PutRecords", &body)
                 .await?;
+
+            // The response has a result for each record. A failed one has an `ErrorCode`.
             let results = response["Records"]
                 .as_array()
                 .into_iter()

@@ -89,14 +89,14 @@ impl Service for Function {
                 ("content-type", "application/json"),
                 ("x-amz-invocation-type", "RequestResponse"),
             ];
-            let event = documents(
-                &items.iter().map(Item::json_with_uuid).collect::<Vec<_>>(),
-                self.batch_size,
-            );
+            let alerts: Vec<_> = items.iter().map(Item::json_with_uuid).collect();
+            let event = documents(&alerts, self.batch_size);
             let response = self
                 .client
                 .send(Method::POST, &path, &headers, event.into_bytes())
                 .await?;
+
+            // Lambda responds with status 200 even if the function has failed.
             if response.headers().contains_key("x-amz-function-error") {
                 let reason = read_text(response).await.unwrap_or_default();
                 return Err(DeliveryError::retryable(

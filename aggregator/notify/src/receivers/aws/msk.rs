@@ -14,7 +14,7 @@ use super::client::AwsOptions;
 use super::credentials::CredentialSource;
 use crate::receivers::cloud::{Environment, Ring};
 
-/// That of the signers of AWS.
+/// How long a token is valid. The signer libraries of AWS use the same time.
 const VALIDITY: Duration = Duration::from_mins(15);
 
 #[derive(Debug, Default, Deserialize, JsonSchema)]
@@ -28,7 +28,8 @@ pub(crate) struct MskOptions {
 pub(crate) struct MskTokenSource(CredentialSource);
 
 impl MskOptions {
-    /// `broker` is a host name such as `b-1.alerts.a1b2c3.c2.kafka.eu-central-1.amazonaws.com`.
+    /// Returns the source of tokens. The default region is taken from `broker`, a host name such as
+    /// `b-1.alerts.a1b2c3.c2.kafka.eu-central-1.amazonaws.com`.
     pub(crate) fn source(self, broker: &str) -> Result<MskTokenSource, OptionError> {
         let region = broker
             .split_once(".amazonaws.com")
@@ -52,6 +53,7 @@ impl MskTokenSource {
         let region = &self.0.region;
         let url = format!("https://kafka.{region}.amazonaws.com/?Action=kafka-cluster%3AConnect");
         let (mut head, ()) = http::Request::get(url).body(())?.into_parts();
+
         let context = Context::new().with_crypto(Ring {
             signs_empty_payload: true,
         });
@@ -64,6 +66,7 @@ impl MskTokenSource {
                 Some(VALIDITY),
             )
             .await?;
+
         Ok(URL_SAFE_NO_PAD.encode(format!("{}&User-Agent=tiercel", head.uri)))
     }
 }

@@ -12,7 +12,7 @@ use tiercel_alert::Priority;
 
 use crate::receivers::batches::Item;
 
-/// `parquet` writes the columns in this order.
+/// The function [`parquet()`] must write the columns in the order of this schema.
 const SCHEMA: &str = "message detection_finding {
     required int32 activity_id;
     required int32 category_uid;
@@ -34,13 +34,14 @@ const SCHEMA: &str = "message detection_finding {
     }
 }";
 
-/// Activity Create of the class, which is in the category Findings.
+/// The IDs of OCSF for the activity Create, the category Findings and the class Detection Finding.
 const ACTIVITY: i32 = 1;
 const CATEGORY: i32 = 2;
 const CLASS: i32 = 2004;
 const UNKNOWN_DEVICE: i32 = 0;
 
-/// An alert may be this much older or newer than its arrival. Otherwise a sender could make each of its alerts an object.
+/// The time of an alert is used only if it is this close to the time of its arrival. Each day has
+/// its own object, so a sender could otherwise cause one object for each of its alerts.
 const CLOCK_ERROR_MAX_MS: u64 = 30 * 24 * 3_600_000;
 
 /// Returns the time of the event, in milliseconds.
@@ -50,6 +51,7 @@ pub(super) fn time(item: &Item) -> i64 {
     i64::try_from(time.unwrap_or(item.at.0)).unwrap_or_default()
 }
 
+/// Returns a Parquet file with a row for each item. It is written column by column.
 pub(super) fn parquet(items: &[&Item]) -> Result<Vec<u8>> {
     let properties = WriterProperties::builder()
         .set_compression(Compression::SNAPPY)
@@ -60,6 +62,8 @@ pub(super) fn parquet(items: &[&Item]) -> Result<Vec<u8>> {
         Arc::new(properties),
     )?;
     let mut rows = file.next_row_group()?;
+
+    // The columns from `activity_id` to `time`.
     let same = |number: i32| vec![number; items.len()];
     let severities = items
         .iter()
@@ -68,16 +72,12 @@ pub(super) fn parquet(items: &[&Item]) -> Result<Vec<u8>> {
     for numbers in [same(ACTIVITY), same(CATEGORY), same(CLASS), severities] {
         write::<Int32Type>(&mut rows, &numbers, None)?;
     }
-    write::<Int64Type>(
-        &mut rows,
-        &vec![i64::from(CLASS * 100 + ACTIVITY); items.len()],
-        None,
-    )?;
-    write::<Int64Type>(
-        &mut rows,
-        &items.iter().map(|item| time(item)).collect::<Vec<_>>(),
-        None,
-    )?;
+    let type_uids = vec![i64::from(CLASS * 100 + ACTIVITY); items.len()];
+    write::<Int64Type>(&mut rows, &type_uids, None)?;
+    let times: Vec<_> = items.iter().map(|item| time(item)).collect();
+    write::<Int64Type>(&mut rows, &times, None)?;
+
+    // The columns from `message` to `device.type_id`.
     let texts: [fn(&Item) -> &str; _] = [
         |item| &item.alert.output,
         |item| &item.json,
@@ -90,28 +90,30 @@ pub(super) fn parquet(items: &[&Item]) -> Result<Vec<u8>> {
         |item| &item.alert.hostname,
     ];
     for text in texts {
-        write::<ByteArrayType>(
-            &mut rows,
-            &items
-                .iter()
-                .map(|item| text(item).into())
-                .collect::<Vec<_>>(),
-            None,
-        )?;
+        let column: Vec<_> = items.iter().map(|item| text(item).into()).collect();
+        write::<ByteArrayType>(&mut rows, &column, None)?;
     }
     write::<Int32Type>(&mut rows, &same(UNKNOWN_DEVICE), None)?;
-    let entries = items.iter().flat_map(|item| unmapped(item).enumerate());
-    let (repetitions, (keys, values)): (Vec<_>, (Vec<_>, Vec<_>)) = entries
-        .map(|(index, entry)| (i16::from(index > 0), entry))
-        .unzip();
+
+    // The map `unmapped` is a column of keys and a column of values.
+    let mut repetitions = Vec::new();
+    let mut keys = Vec::new();
+    let mut values = Vec::new();
+    for (index, (key, value)) in items.iter().flat_map(|item| unmapped(item).enumerate()) {
+        repetitions.push(i16::from(index > 0));
+        keys.push(key);
+        values.push(value);
+    }
     for texts in [keys, values] {
         write::<ByteArrayType>(&mut rows, &texts, Some(&repetitions))?;
     }
+
     rows.close()?;
     file.into_inner()
 }
 
-/// Writes the next column. That of a map has `repetitions`: 0 for the first entry of each row. No map is empty.
+/// Writes the next column. A column of a map needs `repetitions`, which has 0 for the first entry of
+/// each row and 1 for further entries. Every row must have at least one entry.
 fn write<T: DataType>(
     rows: &mut SerializedRowGroupWriter<'_, Vec<u8>>,
     values: &[T::T],
@@ -125,6 +127,7 @@ fn write<T: DataType>(
     column.close()
 }
 
+/// Returns the values of an alert for which OCSF has no attribute: source, tags and output fields.
 fn unmapped(item: &Item) -> impl Iterator<Item = (ByteArray, ByteArray)> {
     let own = [
         ("source", item.alert.source.to_string()),
@@ -142,7 +145,7 @@ fn unmapped(item: &Item) -> impl Iterator<Item = (ByteArray, ByteArray)> {
         .map(|(name, value)| (name.into(), value.into_bytes().into()))
 }
 
-/// From Informational to Fatal, as falcosidekick.
+/// Returns the severity of OCSF, from 1 (Informational) to 6 (Fatal), as falcosidekick does.
 fn severity(priority: Priority) -> i32 {
     match priority {
         Priority::Debug | Priority::Informational => 1,

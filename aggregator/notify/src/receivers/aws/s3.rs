@@ -42,7 +42,7 @@ pub(crate) struct S3Config {
 #[derive(Debug)]
 pub(super) struct Bucket {
     pub(super) client: AwsClient,
-    /// Of the bucket in the URL.
+    /// The path of the bucket in the URL. It is empty if the bucket is part of the host name.
     path: String,
 }
 
@@ -63,7 +63,8 @@ impl ReceiverConfig for S3Config {
     fn build(self, http: HttpOptions, context: &Context<'_>) -> Result<BuiltReceiver, OptionError> {
         let bucket = Bucket::new(&self.bucket, self.force_path_style, self.aws, http)?;
         let batching = object_batching(
-            (self.batch_size, self.batch_interval),
+            self.batch_size,
+            self.batch_interval,
             OBJECT_INTERVAL_DEFAULT,
             context.mode,
         )?;
@@ -86,7 +87,7 @@ impl Bucket {
         http: HttpOptions,
     ) -> Result<Self, OptionError> {
         let is_aws = http.url.is_none() && http.url_file.is_none();
-        // The certificate of AWS is not valid for host names with more dots.
+        // The certificate of AWS is not valid for the host name of a bucket with a dot in its name.
         let is_in_path = is_in_path.unwrap_or(!is_aws || name.contains('.'));
         let client = aws.client("s3", None, (!is_in_path).then_some(name), http)?;
         Ok(Self {
@@ -114,12 +115,14 @@ impl Bucket {
             .map(percent_encode)
             .collect::<Vec<_>>()
             .join("/");
+
         // Buckets with Object Lock reject objects without a checksum.
         let checksum = STANDARD.encode(digest(&SHA256, &content));
         let headers = [
             ("content-type", content_type),
             ("x-amz-checksum-sha256", &*checksum),
         ];
+
         self.client
             .send(
                 Method::PUT,

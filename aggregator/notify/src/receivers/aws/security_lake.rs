@@ -18,7 +18,7 @@ use crate::options::{BuiltReceiver, Context, Mode, ReceiverConfig};
 use crate::receivers::batches::{BatchReceiver, Item, ItemError, Service, object_batching};
 use crate::{Batching, DeliveryError};
 
-/// The shortest that AWS recommends.
+/// The shortest interval between objects that AWS recommends.
 const INTERVAL_DEFAULT: Duration = Duration::from_mins(5);
 
 /// Stores alerts in Amazon Security Lake, as Parquet. Create a custom source with the event class Detection Finding (2004)
@@ -43,7 +43,7 @@ pub(crate) struct SecurityLakeConfig {
 #[derive(Debug)]
 struct Source {
     bucket: Bucket,
-    /// The keys up to the day.
+    /// The start of all object keys: prefix, region and account. The day follows it.
     partition: String,
     batching: Batching,
 }
@@ -63,7 +63,8 @@ impl ReceiverConfig for SecurityLakeConfig {
             self.account_id
         );
         let batching = object_batching(
-            (self.batch_size, self.batch_interval),
+            self.batch_size,
+            self.batch_interval,
             INTERVAL_DEFAULT,
             context.mode,
         )?;
@@ -94,12 +95,14 @@ impl Service for Source {
         items: &'a [Item],
     ) -> BoxFuture<'a, Result<Vec<ItemError>, DeliveryError>> {
         Box::pin(async move {
+            // Security Lake expects a separate object for each day, with its events in order of time.
             let mut days: BTreeMap<String, Vec<&Item>> = BTreeMap::new();
             for item in items {
                 let day =
                     rfc3339(UnixMillis(ocsf::time(item).unsigned_abs()))[..10].replace('-', "");
                 days.entry(day).or_default().push(item);
             }
+
             for (day, mut items) in days {
                 let key = format!(
                     "{}/eventDay={day}/{}.parquet",

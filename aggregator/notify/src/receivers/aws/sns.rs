@@ -68,6 +68,7 @@ impl ReceiverConfig for SnsConfig {
 }
 
 impl Topic {
+    /// Returns the form of a `PublishBatch` request. The ID of each entry is its index.
     fn form(&self, items: &[Item]) -> String {
         let mut form = form_urlencoded::Serializer::new(String::new());
         form.extend_pairs([
@@ -75,6 +76,7 @@ impl Topic {
             ("Version", "2010-03-31"),
             ("TopicArn", &self.arn),
         ]);
+
         for (index, item) in items.iter().enumerate() {
             let key =
                 |name: &str| format!("PublishBatchRequestEntries.member.{}.{name}", index + 1);
@@ -86,74 +88,81 @@ impl Topic {
             };
             form.append_pair(&key("Id"), &index.to_string())
                 .append_pair(&key("Message"), &text);
-            for (index, (name, (kind, value))) in is_text
-                .then(|| attributes(&item.alert))
-                .iter()
-                .flatten()
-                .enumerate()
-            {
-                let key = |name| key(&format!("MessageAttributes.entry.{}.{name}", index + 1));
-                form.append_pair(&key("Name"), name)
-                    .append_pair(&key("Value.DataType"), kind);
-                form.append_pair(&key("Value.StringValue"), value);
+
+            if is_text {
+                for (index, (name, attribute)) in attributes(&item.alert).iter().enumerate() {
+                    let key = |name| key(&format!("MessageAttributes.entry.{}.{name}", index + 1));
+                    form.append_pair(&key("Name"), name);
+                    form.append_pair(&key("Value.DataType"), attribute.data_type);
+                    form.append_pair(&key("Value.StringValue"), &attribute.value);
+                }
             }
+
             if self.arn.ends_with(".fifo") {
                 form.append_pair(&key("MessageGroupId"), MESSAGE_GROUP);
                 form.append_pair(&key("MessageDeduplicationId"), &item.id);
             }
         }
+
         form.finish()
     }
 }
 
-/// Returns type and value by name, without those that SNS rejects
+/// A message attribute, by which subscribers can filter.
+struct Attribute {
+    data_type: &'static str,
+    value: String,
+}
+
+/// Returns the message attributes of an alert by name, without those that SNS rejects
 /// (https://docs.aws.amazon.com/sns/latest/dg/sns-message-attributes.html).
-fn attributes(alert: &Alert) -> BTreeMap<String, (&'static str, String)> {
+fn attributes(alert: &Alert) -> BTreeMap<String, Attribute> {
     let fields = alert.fields.iter().map(|(name, value)| {
         let is_number = matches!(value, FieldValue::Signed(_) | FieldValue::Unsigned(_));
-        let name = name.replace('[', ".").replace(']', "");
-        (
-            name,
-            (
-                if is_number { "Number" } else { "String" },
-                printable(&value.texts().join(",")),
-            ),
-        )
+        let attribute = Attribute {
+            data_type: if is_number { "Number" } else { "String" },
+            value: printable(&value.texts().join(",")),
+        };
+        (name.replace('[', ".").replace(']', ""), attribute)
     });
+
     let tags = alert.tags.join(",");
     let own = [
-        alert.priority.name(),
-        &alert.rule,
-        &alert.source,
-        &tags,
-        &alert.hostname,
+        ("priority", alert.priority.name()),
+        ("rule", &*alert.rule),
+        ("source", &*alert.source),
+        ("tags", &*tags),
+        ("hostname", &*alert.hostname),
     ];
-    let own = ["priority", "rule", "source", "tags", "hostname"]
-        .into_iter()
-        .zip(own);
-    let is_word = |it: &str| {
-        !it.is_empty()
-            && it
-                .bytes()
-                .all(|it| it.is_ascii_alphanumeric() || b"_-".contains(&it))
-    };
-    let is_reserved = |name: &str| {
-        ["aws.", "amazon."]
-            .iter()
-            .any(|start| name.to_ascii_lowercase().starts_with(start))
-    };
-    let all =
-        fields.chain(own.map(|(name, value)| (name.to_owned(), ("String", printable(value)))));
-    all.filter(|(name, (_, value))| {
-        !value.is_empty() && name.split('.').all(is_word) && !is_reserved(name)
-    })
-    .collect()
+    let own = own.map(|(name, value)| {
+        let attribute = Attribute {
+            data_type: "String",
+            value: printable(value),
+        };
+        (name.to_owned(), attribute)
+    });
+
+    fields
+        .chain(own)
+        .filter(|(name, attribute)| !attribute.value.is_empty() && is_attribute_name(name))
+        .collect()
+}
+
+/// Whether SNS accepts a name: words with dots between them, and without a prefix of AWS.
+fn is_attribute_name(name: &str) -> bool {
+    let is_word_byte = |byte: u8| byte.is_ascii_alphanumeric() || b"_-".contains(&byte);
+    let is_word = |part: &str| !part.is_empty() && part.bytes().all(is_word_byte);
+
+    let lower_case = name.to_ascii_lowercase();
+    let is_reserved = lower_case.starts_with("aws.") || lower_case.starts_with("amazon.");
+    name.split('.').all(is_word) && !is_reserved
 }
 
 /// Replaces the characters that XML cannot contain.
 fn printable(text: &str) -> String {
-    let is_invalid =
-        |it: char| it < ' ' && !"\t\n\r".contains(it) || matches!(it, '\u{fffe}' | '\u{ffff}');
+    let is_invalid = |letter: char| {
+        letter < ' ' && !"\t\n\r".contains(letter) || matches!(letter, '\u{fffe}' | '\u{ffff}')
+    };
     text.replace(is_invalid, "?")
 }
 
@@ -179,6 +188,7 @@ impl Service for Topic {
                 .client
                 .send(Method::POST, "/", &headers, self.form(items).into_bytes())
                 .await?;
+
             let text = read_text(response).await?;
             let failed = element(&text, "Failed")
                 .unwrap_or_default()

@@ -52,12 +52,14 @@ impl ReceiverConfig for SqsConfig {
                 key: "queue_url",
                 reason: "expected https://sqs.REGION.amazonaws.com/ACCOUNT/QUEUE".to_owned(),
             })?;
+
         let region = url
             .host_str()
             .and_then(|host| host.strip_prefix("sqs.")?.split('.').next());
         if http.url.is_none() && http.url_file.is_none() {
             http.url = Some(url.origin().ascii_serialization());
         }
+
         let client = self.aws.client("sqs", region, None, http)?;
         Ok(BatchReceiver::build(
             Queue {
@@ -94,11 +96,13 @@ impl Service for Queue {
                 }
                 entry
             });
+
             let body = json!({"QueueUrl": self.url, "Entries": entries.collect::<Vec<_>>()});
             let response = self
                 .client
                 .call("AmazonSQS.SendMessageBatch", &body)
                 .await?;
+
             let failed = response["Failed"]
                 .as_array()
                 .into_iter()

@@ -45,24 +45,26 @@ impl ReceiverConfig for ElasticsearchConfig {
                 reason: "`index` is set too".to_owned(),
             }),
         }?;
+
         if let Some(path) = &self.api_key_file {
-            let is_unused = http.basic_auth.is_none() && http.bearer_token_file.is_none();
-            let other = "`basic_auth` or `bearer_token_file` is set too".to_owned();
-            let checked = if is_unused {
-                read_secret(path).map(drop)
-            } else {
-                Err(other)
-            };
-            checked.map_err(|reason| OptionError {
+            let invalid = |reason| OptionError {
                 key: "api_key_file",
                 reason,
-            })?;
+            };
+            if http.basic_auth.is_some() || http.bearer_token_file.is_some() {
+                return Err(invalid(
+                    "`basic_auth` or `bearer_token_file` is set too".to_owned(),
+                ));
+            }
+            read_secret(path).map_err(invalid)?;
         }
+
         let client = http.client(&["content-type"])?;
         let mut bulk_url = client.url_below("_bulk");
         if let Some(pipeline) = &self.pipeline {
             bulk_url.query_pairs_mut().append_pair("pipeline", pipeline);
         }
+
         let creates_template = self.create_index_template.unwrap_or(true);
         let api_key_file = self.api_key_file;
         let archive =

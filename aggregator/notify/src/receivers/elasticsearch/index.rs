@@ -8,14 +8,14 @@ use tiercel_http_client::OptionError;
 /// Characters that names of indices must not contain.
 const FORBIDDEN: &str = "\\/*?\"<>| ,#:";
 
-/// Longer values are stored, but cannot be searched. Lucene accepts 32,766 bytes, and each of these characters has up to
-/// three.
+/// Longer values are stored, but cannot be searched. Lucene accepts 32,766 bytes for a term, and
+/// Elasticsearch counts UTF-16 units, each of which takes up to three bytes.
 const INDEXED_CHARS_MAX: u32 = 8191;
 
 /// An index or data stream.
 #[derive(Debug)]
 pub(super) struct Index {
-    /// For `strftime`.
+    /// The name, as a format for `strftime`.
     name: String,
     is_data_stream: bool,
 }
@@ -60,11 +60,12 @@ impl Index {
         )
     }
 
+    /// Returns the part of the name before the date.
     fn prefix(&self) -> &str {
         self.name.split('%').next().unwrap_or_default()
     }
 
-    /// Returns the pattern for the names of all its indices.
+    /// Returns a pattern that matches the index of every date.
     pub(super) fn pattern(&self) -> String {
         if self.name.contains('%') {
             format!("{}*", self.prefix())
@@ -73,22 +74,22 @@ impl Index {
         }
     }
 
-    /// Whether an existing index is one of these, and not one with a longer name such as `falco-audit-2026.01.31`.
+    /// Whether an existing index is one for our alerts. An index with a longer name, such as
+    /// `falco-audit-2026.01.31`, is not, although it matches the pattern.
     pub(super) fn has(&self, index: &str) -> bool {
         let date = index.strip_prefix(self.prefix());
         !self.name.contains('%')
             || date.is_some_and(|date| date.starts_with(|next: char| next.is_ascii_digit()))
     }
 
-    /// Whether ours could take indices from another template. Two of ours can coexist: the longer prefix wins.
+    /// Whether our template could take indices away from an existing template with this pattern.
+    /// Two templates of Tiercel can coexist, because the one with the longer prefix wins.
     pub(super) fn competes_with(&self, template: &str, pattern: &str) -> bool {
         let start = pattern.split('*').next().unwrap_or_default();
         let is_wider =
             self.prefix().starts_with(start) && (pattern.contains('*') || pattern == self.name);
-        is_wider
-            || (self.name.contains('%')
-                && start.starts_with(self.prefix())
-                && !template.starts_with("tiercel-"))
+        let is_narrower = self.name.contains('%') && start.starts_with(self.prefix());
+        is_wider || (is_narrower && !template.starts_with("tiercel-"))
     }
 
     /// Returns the index template. `object_type` is the type of an object whose fields are all keywords: their names
@@ -99,9 +100,10 @@ impl Index {
             output_fields["ignore_above"] = json!(INDEXED_CHARS_MAX);
         }
         let keyword = json!({"type": "keyword", "ignore_above": INDEXED_CHARS_MAX});
+
         let mut template = json!({
             "index_patterns": [self.pattern()],
-            // Low, so that a later template of an operator wins.
+            // The priority is low, so that a template that an operator adds later wins.
             "priority": self.prefix().len(),
             "template": {"mappings": {
                 "date_detection": false,
@@ -114,6 +116,7 @@ impl Index {
                 },
             }},
         });
+
         if self.is_data_stream {
             template["data_stream"] = json!({});
         }

@@ -1,4 +1,4 @@
-//! Sends batches, and again those alerts that the service was too busy for.
+//! Sends batches with the bulk API, and repeats the alerts for which the service was too busy.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -22,7 +22,8 @@ use tokio::sync::OnceCell;
 use super::index::Index;
 use crate::{Archive, DeliveryError, Receiver, RejectedAlert};
 
-/// Requests for one batch. If the service is still busy, the whole batch is sent again after a longer pause.
+/// The most bulk requests for one batch. If the service is still busy after them, the whole batch is
+/// sent again after a longer pause.
 const REQUESTS_MAX: u32 = 4;
 
 /// Pause before the second request; it doubles with each further one.
@@ -42,7 +43,7 @@ pub(super) struct ElasticsearchArchive {
     bulk_url: Url,
     api_key_file: Option<PathBuf>,
     index: Index,
-    /// Set when the index template exists, or is not wanted.
+    /// This cell is set once the index template exists, or from the start if none is wanted.
     template: OnceCell<()>,
 }
 
@@ -79,55 +80,58 @@ impl ElasticsearchArchive {
         self.client.send(request).await
     }
 
+    /// Sends a GET request whose response is a JSON object.
+    async fn get_json(&self, path: &str, query: &str) -> Result<Map<String, Value>, RequestError> {
+        let mut url = self.client.url_below(path);
+        url.set_query(Some(query));
+        let text = read_text(self.send(self.client.get(url)).await?).await?;
+
+        let object = serde_json::from_str(&text).map_err(|_| OptionError {
+            key: "url",
+            reason: format!("the response to GET {path} is not JSON"),
+        })?;
+        Ok(object)
+    }
+
+    /// Whether our template could take indices away from an existing template.
+    fn competes_with(&self, name: &str, template: &Value) -> bool {
+        let patterns = template["index_patterns"].as_array().into_iter().flatten();
+        patterns
+            .filter_map(Value::as_str)
+            .any(|pattern| self.index.competes_with(name, pattern))
+    }
+
     /// Returns the name of a template or an index that exists for these alerts.
     async fn find_existing(&self) -> Result<Option<String>, RequestError> {
-        let get = async |path: &str, query| {
-            let mut url = self.client.url_below(path);
-            url.set_query(Some(query));
-            let text = read_text(self.send(self.client.get(url)).await?).await?;
-            let invalid = |_| OptionError {
-                key: "url",
-                reason: format!("the response to GET {path} is not JSON"),
-            };
-            Ok::<Map<_, _>, RequestError>(serde_json::from_str(&text).map_err(invalid)?)
-        };
         let filter =
             "filter_path=index_templates.name,index_templates.index_template.index_patterns";
-        let composable = get("_index_template", filter).await?;
-        let composable = composable.values().filter_map(Value::as_array).flatten();
-        let composable = composable.map(|it| {
-            (
-                it["name"].as_str().unwrap_or_default(),
-                &it["index_template"],
-            )
-        });
-        // Any composable template disables all of these for its indices.
-        let legacy = get("_template", "filter_path=*.index_patterns").await?;
-        let competes = |(name, template): &(&str, &Value)| {
-            let mut patterns = template["index_patterns"]
-                .as_array()
-                .into_iter()
-                .flatten()
-                .filter_map(Value::as_str);
-            patterns.any(|pattern| self.index.competes_with(name, pattern))
-        };
-        if let Some((name, _)) = composable
-            .chain(legacy.iter().map(|(name, it)| (&**name, it)))
-            .find(competes)
-        {
-            return Ok(Some(name.to_owned()));
+        let composable = self.get_json("_index_template", filter).await?;
+        // Legacy templates count too: our composable template would disable them for its indices.
+        let legacy = self
+            .get_json("_template", "filter_path=*.index_patterns")
+            .await?;
+
+        for entry in composable.values().filter_map(Value::as_array).flatten() {
+            let name = entry["name"].as_str().unwrap_or_default();
+            if self.competes_with(name, &entry["index_template"]) {
+                return Ok(Some(name.to_owned()));
+            }
         }
+        for (name, template) in &legacy {
+            if self.competes_with(name, template) {
+                return Ok(Some(name.clone()));
+            }
+        }
+
         let path = format!("{}/_settings", self.index.pattern());
-        let indices = get(
-            &path,
-            "ignore_unavailable=true&filter_path=*.settings.index.uuid",
-        )
-        .await?;
+        let filter = "ignore_unavailable=true&filter_path=*.settings.index.uuid";
+        let indices = self.get_json(&path, filter).await?;
         Ok(indices.keys().find(|name| self.index.has(name)).cloned())
     }
 
-    /// Creates the index template on a server without such indices. Otherwise the next index would lose the aliases, settings
-    /// and fields that dashboards use.
+    /// Creates the index template, unless the server has a template or an index for these alerts.
+    /// In that case ours would make the next index lose aliases, settings and fields that dashboards
+    /// use.
     async fn create_template(&self) -> Result<(), RequestError> {
         if let Some(existing) = self.find_existing().await? {
             tracing::info!(
@@ -137,16 +141,16 @@ impl ElasticsearchArchive {
             );
             return Ok(());
         }
+
         let url = self
             .client
             .url_below(&format!("_index_template/{}", self.index.template_name()));
         let create = |object_type| {
-            self.send(
-                self.client
-                    .post_to(url.clone())
-                    .json(&self.index.template(object_type)),
-            )
+            let template = self.index.template(object_type);
+            self.send(self.client.post_to(url.clone()).json(&template))
         };
+
+        // OpenSearch rejects the template for Elasticsearch, and then gets its own.
         let [elasticsearch, opensearch] = OBJECT_TYPES;
         match create(elasticsearch).await {
             Err(error) if error.status == Some(StatusCode::BAD_REQUEST) => {
@@ -165,12 +169,14 @@ impl ElasticsearchArchive {
             .header(CONTENT_TYPE, "application/x-ndjson")
             .body(body);
         let response = read_text(self.send(request).await?).await?;
+
         let results = serde_json::from_str::<BulkResponse>(&response)
             .map_err(|error| DeliveryError::retryable(true, error))?
             .items;
         if results.len() == alerts.len() {
             return Ok(results.into_iter().map(|item| item.create).collect());
         }
+
         let error = anyhow!(
             "the response has {} results for {} alerts",
             results.len(),
@@ -184,34 +190,38 @@ impl ElasticsearchArchive {
         let time = Timestamp::from_nanosecond(alert.alert.time.0.into()).unwrap_or_default();
         let action =
             json!({"create": {"_index": self.index.name(time), "_id": alert.alert_id.to_string()}});
-        // Kibana and data streams expect this name.
+        // Kibana and data streams expect the time in the key `@timestamp`.
         let document = alert
             .to_json()
             .replacen('{', &format!("{{\"@timestamp\":\"{time}\","), 1);
         format!("{action}\n{document}\n")
     }
 
-    /// Stores alerts. Those that are rejected and have long fields are sent again with shorter ones.
+    /// Stores alerts. A rejected alert with long fields is sent again with shortened fields.
     async fn store(&self, alerts: &[ArchiveAlert]) -> Result<Vec<RejectedAlert>, DeliveryError> {
         let mut rejected = self.store_unchanged(alerts).await?;
+
         let mut shortened = Vec::new();
-        for alert in alerts
-            .iter()
-            .filter(|it| it.alert.fields.iter().any(|(_, value)| is_long(value)))
-        {
+        for alert in alerts.iter().filter(|archived| {
+            archived
+                .alert
+                .fields
+                .iter()
+                .any(|(_, value)| is_long(value))
+        }) {
             let alert_id = alert.alert_id.to_string();
-            shortened.extend(
-                rejected
-                    .extract_if(.., |it| it.alert_id == alert_id)
-                    .map(|_| with_short_fields(alert)),
-            );
+            let rejections = rejected.extract_if(.., |rejection| rejection.alert_id == alert_id);
+            shortened.extend(rejections.map(|_| with_short_fields(alert)));
         }
+
         if !shortened.is_empty() {
             rejected.extend(self.store_unchanged(&shortened).await?);
         }
         Ok(rejected)
     }
 
+    /// Stores alerts as they are. Alerts that fail for a temporary reason are sent again after a
+    /// pause, and the other failed alerts are returned.
     async fn store_unchanged(
         &self,
         alerts: &[ArchiveAlert],
@@ -226,11 +236,13 @@ impl ElasticsearchArchive {
                 anyhow::Error::new(error).context("failed to create the index template"),
             )
         })?;
+
         let mut rejected = Vec::new();
         let mut pending: Vec<&ArchiveAlert> = alerts.iter().collect();
         let mut pause = BUSY_PAUSE;
         for request in 1.. {
             let results = self.create(&pending).await?;
+
             let mut failure = None;
             let mut retried = Vec::new();
             for (alert, result) in pending.into_iter().zip(results) {
@@ -252,6 +264,7 @@ impl ElasticsearchArchive {
                     });
                 }
             }
+
             let Some(reason) = failure else { break };
             if request == REQUESTS_MAX {
                 let error = anyhow!(
@@ -261,6 +274,7 @@ impl ElasticsearchArchive {
                 );
                 return Err(DeliveryError::retryable(false, error));
             }
+
             pending = retried;
             tokio::time::sleep(pause).await;
             pause *= 2;
@@ -353,16 +367,17 @@ fn is_long(value: &FieldValue) -> bool {
         || matches!(value, FieldValue::List(items) if items.iter().any(is_long))
 }
 
-fn with_short_fields(archived: &ArchiveAlert) -> ArchiveAlert {
-    fn shorten(value: &mut FieldValue) {
-        if let FieldValue::List(items) = value {
-            items.iter_mut().for_each(shorten);
-        } else if let FieldValue::Text(text) = value
-            && text.len() > FIELD_BYTES_MAX
-        {
-            *text = format!("{}…", &text[..text.floor_char_boundary(FIELD_BYTES_MAX)]).into();
-        }
+fn shorten(value: &mut FieldValue) {
+    if let FieldValue::List(items) = value {
+        items.iter_mut().for_each(shorten);
+    } else if let FieldValue::Text(text) = value
+        && text.len() > FIELD_BYTES_MAX
+    {
+        *text = format!("{}…", &text[..text.floor_char_boundary(FIELD_BYTES_MAX)]).into();
     }
+}
+
+fn with_short_fields(archived: &ArchiveAlert) -> ArchiveAlert {
     let mut archived = archived.clone();
     Arc::make_mut(&mut archived.alert)
         .fields

@@ -25,7 +25,8 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 #[derive(Debug)]
 pub(crate) struct LineFile {
     path: Arc<Path>,
-    /// One writer at a time: a failed write is cut off, and must not take the lines of another one with it.
+    /// This lock allows one writer at a time. A failed write truncates the file, which must not
+    /// remove the lines of another writer.
     turn: Arc<Mutex<()>>,
 }
 
@@ -44,6 +45,8 @@ impl LineFile {
             let _turn = turn.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
             append(&path, &lines)
         });
+
+        // The three layers of the result are the time limit, the blocking task, and the write.
         let (may_have_arrived, error) = match tokio::time::timeout(WRITE_TIMEOUT, write).await {
             Ok(Ok(Ok(()))) => return Ok(()),
             Ok(Ok(Err(WriteError::NotStarted(error)))) => (false, error.into()),
@@ -129,14 +132,17 @@ fn append(path: &Path, lines: &str) -> Result<(), WriteError> {
             .write_all(lines.as_bytes())
             .map_err(WriteError::Started);
     }
+
     let length = metadata.len();
+    // The new lines must not continue an incomplete last line.
     let is_torn = ends_within_a_line(&file, length).map_err(WriteError::NotStarted)?;
     let start = if is_torn { "\n" } else { "" };
+
     let written = file
         .write_all(format!("{start}{lines}").as_bytes())
         .and_then(|()| file.sync_data());
     if written.is_err() {
-        // The retry writes all lines again.
+        // The lines that were written are removed, because the retry writes all of them again.
         file.set_len(length).map_err(WriteError::Started)?;
     }
     written.map_err(WriteError::Started)

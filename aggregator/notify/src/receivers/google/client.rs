@@ -68,11 +68,13 @@ impl GoogleOptions {
         if http.url_file.is_none() {
             http.url.get_or_insert_with(|| url.to_owned());
         }
+
         let tokens = TokenSource::new(Environment::of_receiver(&http), self.credentials_file);
         let tokens = tokens.map_err(|error| OptionError {
             key: "credentials_file",
             reason: format!("{error:#}"),
         })?;
+
         Ok(GoogleClient {
             http: http.client(&["authorization"])?,
             url: http.url()?,
@@ -99,16 +101,18 @@ impl GoogleClient {
             .request(Method::POST, url)
             .header("content-type", content_type)
             .body(body.into());
+
         // Emulators have neither TLS nor accounts.
         if self.url.scheme() == "https" {
             request = request.bearer_auth(self.tokens.get().await.map_err(not_sent)?);
         }
+
         self.http.send(request).await.map(drop).map_err(retryable)
     }
 }
 
 impl TokenSource {
-    /// Fails if the file is invalid. It is read again for each token.
+    /// Fails if the credentials file is invalid. The file is read again for each token.
     pub(super) fn new(
         environment: Environment,
         credentials_file: Option<PathBuf>,
@@ -118,10 +122,10 @@ impl TokenSource {
                 .variable("GOOGLE_APPLICATION_CREDENTIALS")
                 .map(PathBuf::from)
         });
-        credentials_file
-            .as_deref()
-            .map(CredentialsFile::read)
-            .transpose()?;
+        if let Some(path) = &credentials_file {
+            CredentialsFile::read(path)?;
+        }
+
         Ok(Self {
             environment,
             credentials_file,
@@ -139,6 +143,7 @@ impl TokenSource {
         Ok(cached.insert(token).access_token.clone())
     }
 
+    /// Requests an access token with the credentials file, or else from the metadata service.
     async fn load(&self) -> anyhow::Result<Token> {
         let environment = &self.environment;
         let credential = match &self.credentials_file {
@@ -176,6 +181,8 @@ impl CredentialsFile {
         let file = file.with_context(|| {
             format!("{name}: expected JSON of type service_account or external_account")
         })?;
+
+        // A test signature finds an invalid private key early.
         if let Self::ServiceAccount { account, .. } = &file {
             let signed =
                 Ring::default().rsa_pkcs1v15_sha256_sign(account.private_key.as_bytes(), b"");

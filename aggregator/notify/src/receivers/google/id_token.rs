@@ -6,6 +6,7 @@ use std::time::{Duration, SystemTime};
 use anyhow::Context as _;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use bytes::Bytes;
 use http::Request;
 use reqsign_core::crypto::CryptoProvider as _;
 use reqsign_google::ServiceAccount;
@@ -19,7 +20,8 @@ use super::client::{CredentialsFile, METADATA_HOST, TokenSource};
 use crate::message::percent_encode;
 use crate::receivers::cloud::{Environment, Ring, TokenCache};
 
-/// A token is valid for an hour, but the metadata service keeps it until a few minutes before the end.
+/// How long a token is cached. A new token is valid for an hour, but the metadata service may
+/// return one that has only a few minutes left.
 const KEPT: Duration = Duration::from_mins(3);
 
 #[derive(Debug, Clone, Default, Deserialize, JsonSchema)]
@@ -51,11 +53,13 @@ impl IdTokenOptions {
         if has_header || http.basic_auth.is_some() || http.bearer_token_file.is_some() {
             return Err(failed("other credentials are set too".to_owned()));
         }
+
         let mut url = http.url()?;
         url.set_query(None);
         let audience = self
             .audience
             .unwrap_or_else(|| url.as_str().trim_end_matches('/').to_owned());
+
         let access_tokens = TokenSource::new(Environment::of_receiver(http), self.credentials_file);
         Ok(IdTokenSource::new(
             access_tokens.map_err(|error| failed(format!("{error:#}")))?,
@@ -80,63 +84,68 @@ impl IdTokenSource {
             .context("failed to get an ID token")
     }
 
+    /// Requests an ID token with the credentials file, or else from the metadata service.
     async fn load(&self) -> anyhow::Result<String> {
-        let TokenSource {
-            environment,
-            credentials_file,
-            ..
-        } = &self.access_tokens;
-        let (request, body, key) = match credentials_file
-            .as_deref()
-            .map(CredentialsFile::read)
-            .transpose()?
-        {
-            None => {
-                let host = environment
-                    .variable("GCE_METADATA_HOST")
-                    .unwrap_or(METADATA_HOST);
-                let path = "computeMetadata/v1/instance/service-accounts/default/identity";
-                let request = Request::get(format!(
-                    "http://{host}/{path}?audience={}",
-                    percent_encode(&self.audience)
-                ));
-                let request = request
-                    .header("metadata-flavor", "Google")
-                    .body("".into())?;
-                return environment.without_proxy_url().send(request).await;
-            }
-            Some(CredentialsFile::ServiceAccount { account, token_uri }) => {
-                let grant = percent_encode("urn:ietf:params:oauth:grant-type:jwt-bearer");
-                let form = format!(
-                    "grant_type={grant}&assertion={}",
-                    self.assertion(&account, &token_uri)?
-                );
-                (
-                    Request::post(token_uri)
-                        .header("content-type", "application/x-www-form-urlencoded"),
-                    form,
-                    "id_token",
-                )
-            }
-            Some(CredentialsFile::ExternalAccount {
-                service_account_impersonation_url: url,
-            }) => {
-                let url = url.context("the credential configuration names no service account")?;
-                let request =
-                    Request::post(url.replace(":generateAccessToken", ":generateIdToken"));
-                let request = request.header(
-                    "authorization",
-                    format!("Bearer {}", self.federated_token().await?),
-                );
-                let body = json!({"audience": self.audience, "includeEmail": true}).to_string();
-                (
-                    request.header("content-type", "application/json"),
-                    body,
-                    "token",
-                )
-            }
+        let Some(path) = &self.access_tokens.credentials_file else {
+            return self.load_from_metadata().await;
         };
-        let response = environment.send(request.body(body.into())?).await?;
+
+        match CredentialsFile::read(path)? {
+            CredentialsFile::ServiceAccount { account, token_uri } => {
+                self.load_with_key(&account, token_uri).await
+            }
+            CredentialsFile::ExternalAccount {
+                service_account_impersonation_url: url,
+            } => {
+                let url = url.context("the credential configuration names no service account")?;
+                self.load_by_impersonation(&url).await
+            }
+        }
+    }
+
+    async fn load_from_metadata(&self) -> anyhow::Result<String> {
+        let environment = &self.access_tokens.environment;
+        let host = environment
+            .variable("GCE_METADATA_HOST")
+            .unwrap_or(METADATA_HOST);
+        let path = "computeMetadata/v1/instance/service-accounts/default/identity";
+        let audience = percent_encode(&self.audience);
+
+        let request = Request::get(format!("http://{host}/{path}?audience={audience}"))
+            .header("metadata-flavor", "Google")
+            .body("".into())?;
+        environment.without_proxy_url().send(request).await
+    }
+
+    async fn load_with_key(
+        &self,
+        account: &ServiceAccount,
+        token_uri: String,
+    ) -> anyhow::Result<String> {
+        let grant = percent_encode("urn:ietf:params:oauth:grant-type:jwt-bearer");
+        let assertion = self.assertion(account, &token_uri)?;
+        let form = format!("grant_type={grant}&assertion={assertion}");
+
+        let request = Request::post(token_uri)
+            .header("content-type", "application/x-www-form-urlencoded")
+            .body(form.into())?;
+        self.request_token(request, "id_token").await
+    }
+
+    async fn load_by_impersonation(&self, url: &str) -> anyhow::Result<String> {
+        let access_token = self.federated_token().await?;
+        let body = json!({"audience": self.audience, "includeEmail": true}).to_string();
+
+        let request = Request::post(url.replace(":generateAccessToken", ":generateIdToken"))
+            .header("authorization", format!("Bearer {access_token}"))
+            .header("content-type", "application/json")
+            .body(body.into())?;
+        self.request_token(request, "token").await
+    }
+
+    /// Sends a request, and returns the value of `key` in its JSON response.
+    async fn request_token(&self, request: Request<Bytes>, key: &str) -> anyhow::Result<String> {
+        let response = self.access_tokens.environment.send(request).await?;
         let response: Value = serde_json::from_str(&response).unwrap_or_default();
         response[key]
             .as_str()
@@ -144,7 +153,8 @@ impl IdTokenSource {
             .context("the response contains none")
     }
 
-    /// Returns the token of the workload itself. The service account may not get ID tokens in its own name.
+    /// Returns an access token of the workload itself, without impersonation. The service account
+    /// may lack the permission to request ID tokens for itself.
     async fn federated_token(&self) -> anyhow::Result<String> {
         let TokenSource {
             environment,
@@ -158,6 +168,7 @@ impl IdTokenSource {
         )?;
         let mut file: serde_json::Map<String, Value> = serde_json::from_slice(&file)?;
         file.remove("service_account_impersonation_url");
+
         let provider = reqsign_google::StaticCredentialProvider::new(Value::from(file).to_string());
         Ok(environment
             .load(provider)
@@ -167,12 +178,17 @@ impl IdTokenSource {
             .access_token)
     }
 
-    /// RFC 7523.
+    /// Returns the signed JWT with which a service account requests an ID token (RFC 7523).
     fn assertion(&self, account: &ServiceAccount, token_uri: &str) -> anyhow::Result<String> {
         let now = UnixMillis::from(SystemTime::now()).0 / 1000;
         let claims = json!({
-            "iss": account.client_email, "aud": token_uri, "target_audience": self.audience, "iat": now, "exp": now + 3600,
+            "iss": account.client_email,
+            "aud": token_uri,
+            "target_audience": self.audience,
+            "iat": now,
+            "exp": now + 3600,
         });
+
         let parts = [json!({"alg": "RS256", "typ": "JWT"}), claims];
         let text = parts
             .map(|part| URL_SAFE_NO_PAD.encode(part.to_string()))

@@ -52,7 +52,8 @@ impl ReceiverConfig for StorageConfig {
     fn build(self, http: HttpOptions, context: &Context<'_>) -> Result<BuiltReceiver, OptionError> {
         let client = self.google.client("https://storage.googleapis.com", http)?;
         let batching = object_batching(
-            (self.batch_size, self.batch_interval),
+            self.batch_size,
+            self.batch_interval,
             OBJECT_INTERVAL_DEFAULT,
             context.mode,
         )?;

@@ -98,6 +98,7 @@ impl ReceiverConfig for KafkaConfig {
 }
 
 impl KafkaConfig {
+    /// Returns how to log in, if `sasl_mechanism` fits the other options.
     fn login(&mut self, brokers: &Brokers) -> Result<Login, OptionError> {
         use SaslMechanism::{AwsMskIam, OAuthBearer, Plain, ScramSha256, ScramSha512};
         let requires = |key, what: &str| {
@@ -106,6 +107,7 @@ impl KafkaConfig {
                 reason: format!("requires {what}"),
             })
         };
+
         let bearer_kvs: Vec<_> = std::mem::take(&mut self.sasl_extensions)
             .into_iter()
             .collect();
@@ -119,6 +121,7 @@ impl KafkaConfig {
                 bearer_kvs,
             })
         };
+
         match (
             self.sasl_mechanism,
             brokers.has_login(),
@@ -154,6 +157,7 @@ impl KafkaConfig {
     }
 }
 
+/// Wraps a source of tokens in the callback that the Kafka client calls when it logs in.
 fn callback<S: Send + Sync + 'static>(
     source: S,
     get: fn(&S) -> BoxFuture<'_, anyhow::Result<String>>,

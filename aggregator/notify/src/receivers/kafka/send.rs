@@ -15,10 +15,11 @@ use rskafka::record::Record;
 use crate::RejectedAlert;
 use crate::receivers::broker::{Broker, Brokers, Message};
 
-/// Below the default of `message.max.bytes`, which limits the records of one request to a partition.
+/// The limit for the records of one request to a partition. It is below the default of the broker's
+/// `message.max.bytes`.
 const BATCH_BYTES_MAX: usize = 900_000;
 
-/// Limits of a request for stored records: the defaults of consumers.
+/// Limits of a request that reads stored records. They are the defaults of Kafka's consumers.
 const FETCH_BYTES_MAX: i32 = 1 << 20;
 const FETCH_WAIT_MS: i32 = 500;
 
@@ -31,7 +32,7 @@ pub(super) struct Kafka {
 }
 
 pub(super) enum Login {
-    /// The mechanism, if the brokers have a user name.
+    /// The SASL mechanism for user name and password. Without a user name, there is no login.
     Password(fn(Credentials) -> SaslConfig),
     Token(OauthBearerCredentials),
 }
@@ -39,7 +40,7 @@ pub(super) enum Login {
 /// Connections to all partitions of the topic.
 pub(super) struct Producer {
     partitions: Vec<PartitionClient>,
-    /// The first alert of the previous batch.
+    /// The ID of the first alert of the previous batch.
     previous: Option<String>,
 }
 
@@ -68,6 +69,7 @@ impl Broker for Kafka {
         if let Some(tls) = &self.brokers.tls {
             builder = builder.tls_config(tls.clone());
         }
+
         match (&self.login, self.brokers.credentials()?) {
             (Login::Token(token), _) => {
                 builder = builder.sasl_config(SaslConfig::Oauthbearer(token.clone()))
@@ -78,11 +80,13 @@ impl Broker for Kafka {
             (Login::Password(_), None) => {}
         }
         let client = builder.build().await?;
+
         let mut topics = client.list_topics().await?.into_iter();
         let topic = topics.find(|topic| topic.name == self.topic && !topic.partitions.is_empty());
         let topic = topic.with_context(|| {
             format!("topic `{}` does not exist, or access is denied", self.topic)
         })?;
+
         let partitions = topic.partitions.into_iter();
         let partitions = partitions.map(|partition| {
             client.partition_client(&*self.topic, partition, UnknownTopicHandling::Error)
@@ -95,31 +99,35 @@ impl Broker for Kafka {
 
     async fn publish(
         &self,
-        Producer {
-            partitions,
-            previous,
-        }: &mut Producer,
+        producer: &mut Producer,
         messages: Vec<Message>,
     ) -> anyhow::Result<Vec<RejectedAlert>> {
-        // A batch is repeated by a new leader, after an error, which closes the connections, or if its cursor was not committed.
+        let Producer {
+            partitions,
+            previous,
+        } = producer;
+
+        // The first batch of a connection may be a repetition, by a new leader or after an error.
+        // So is a batch that starts like the previous one, whose cursor was not committed.
         let first = messages.first().map(|message| message.alert_id.clone());
         let may_be_repeated = previous.is_none() || *previous == first;
         *previous = first;
+
         let mut batches: Vec<Vec<Message>> = partitions.iter().map(|_| Vec::new()).collect();
         for message in messages {
-            // As librdkafka does by default.
+            // librdkafka chooses the partition in the same way by default.
             let partition = crc32fast::hash(message.subject.as_bytes()) as usize % batches.len();
             batches[partition].push(message);
         }
+
         if may_be_repeated {
-            join_all(
-                partitions
-                    .iter()
-                    .zip(&mut batches)
-                    .map(|(partition, batch)| remove_stored(partition, batch)),
-            )
-            .await;
+            let removals = partitions
+                .iter()
+                .zip(&mut batches)
+                .map(|(partition, batch)| remove_stored(partition, batch));
+            join_all(removals).await;
         }
+
         let batches = partitions
             .iter()
             .zip(&batches)
@@ -129,13 +137,15 @@ impl Broker for Kafka {
 }
 
 impl Kafka {
+    /// Produces messages to one partition, in order. Returns the messages that are too large for it.
     async fn produce(
         &self,
         partition: &PartitionClient,
         messages: &[Message],
     ) -> Result<Vec<RejectedAlert>, Error> {
         let mut rejected = Vec::new();
-        // A batch that is too large is halved. The next batch is the last one here.
+
+        // This is a stack: a batch that is too large is replaced by its halves, the first on top.
         let mut batches = vec![messages];
         while let Some(batch) = batches.pop() {
             let bytes: usize = batch.iter().map(|message| message.document.len()).sum();
@@ -152,6 +162,7 @@ impl Kafka {
                     Err(error) => return Err(error),
                 }
             }
+
             if let [message] = batch {
                 rejected.push(message.rejected("larger than max.message.bytes of the topic"));
             } else {
@@ -176,18 +187,20 @@ async fn remove_stored(partition: &PartitionClient, messages: &mut Vec<Message>)
     }
 }
 
+/// Reads the values of the last `count` records of a partition.
 async fn last_values(partition: &PartitionClient, count: usize) -> Result<HashSet<Vec<u8>>, Error> {
     let end = partition.get_offset(OffsetAt::Latest).await?;
     let mut offset = end
         .saturating_sub_unsigned(count as u64)
         .max(partition.get_offset(OffsetAt::Earliest).await?);
+
     let mut values = HashSet::new();
     while offset < end {
         let (records, _) = partition
             .fetch_records(offset, 1..FETCH_BYTES_MAX, FETCH_WAIT_MS)
             .await?;
         offset = records.last().map_or(end, |last| last.offset + 1);
-        values.extend(records.into_iter().filter_map(|it| it.record.value));
+        values.extend(records.into_iter().filter_map(|stored| stored.record.value));
     }
     Ok(values)
 }

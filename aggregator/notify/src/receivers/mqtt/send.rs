@@ -10,13 +10,14 @@ use uuid::Uuid;
 use crate::RejectedAlert;
 use crate::receivers::broker::{Broker, Brokers, IDLE_MAX, Message};
 
-/// Messages that wait for their acks. Brokers usually limit them to 20 (Mosquitto) or more.
+/// The most messages that wait for their acks at once. Brokers have their own limit, usually 20
+/// (Mosquitto) or more.
 const UNACKED_MAX: usize = 100;
 
 /// Longest client ID that all brokers must accept.
 const CLIENT_ID_LENGTH_MAX: usize = 23;
 
-/// Header and topic of a message, at most.
+/// The most bytes that header and topic add to the document of a message.
 const OVERHEAD_BYTES: usize = 300;
 
 /// Publishes to topics.
@@ -28,7 +29,7 @@ pub(super) struct Mqtt {
 pub(super) struct MqttConnection {
     client: AsyncClient,
     events: EventLoop,
-    /// Limit of the broker.
+    /// The size of the largest packet that the broker accepts.
     packet_bytes_max: usize,
 }
 
@@ -44,7 +45,8 @@ impl Broker for Mqtt {
         let mut client_id = format!("tiercel{}", Uuid::new_v4().simple());
         client_id.truncate(CLIENT_ID_LENGTH_MAX);
         let mut options = MqttOptions::new(client_id, &server.host, server.port);
-        // Nothing is polled between two batches.
+
+        // The connection is not polled between two batches, so it sends no pings in that time.
         options.set_keep_alive(2 * IDLE_MAX);
         if let Some((username, password)) = self.brokers.credentials()? {
             options.set_credentials(username, password);
@@ -54,6 +56,8 @@ impl Broker for Mqtt {
                 tls.clone(),
             )));
         }
+
+        // The broker announces its limit for packets when it accepts the connection.
         let (client, mut events) = AsyncClient::new(options, UNACKED_MAX);
         loop {
             if let Event::Incoming(Packet::ConnAck(ack)) = events.poll().await? {
@@ -85,6 +89,7 @@ impl Broker for Mqtt {
         let is_accepted =
             |message: &Message| message.document.len() + OVERHEAD_BYTES <= *packet_bytes_max;
         let (messages, rejected): (Vec<_>, Vec<_>) = messages.into_iter().partition(is_accepted);
+
         for batch in messages.chunks(UNACKED_MAX) {
             for message in batch {
                 client.try_publish(
@@ -94,6 +99,7 @@ impl Broker for Mqtt {
                     message.document.clone(),
                 )?;
             }
+
             let mut acked = 0;
             while acked < batch.len() {
                 let Event::Incoming(Packet::PubAck(ack)) = events.poll().await? else {
@@ -108,6 +114,7 @@ impl Broker for Mqtt {
                 acked += 1;
             }
         }
+
         Ok(rejected
             .iter()
             .map(|message| message.rejected("larger than the broker accepts"))

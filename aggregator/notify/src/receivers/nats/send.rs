@@ -26,7 +26,7 @@ impl Broker for Nats {
     }
 
     async fn connect(&self) -> anyhow::Result<Client> {
-        // After an error there is a new client; the task of the old one must not try to connect for ever.
+        // After an error a new client is made, so the task of this one must not reconnect for ever.
         let mut options = ConnectOptions::new()
             .name("tiercel")
             .max_reconnects(1_usize);
@@ -44,6 +44,7 @@ impl Broker for Nats {
                 .await
                 .context("failed to read credentials_file")?;
         }
+
         let servers: Vec<String> = self
             .brokers
             .addresses
@@ -61,9 +62,11 @@ impl Broker for Nats {
         let mut rejected = Vec::new();
         let jetstream = jetstream::new(client.clone());
         let mut acks = Vec::new();
+
         for message in messages {
             let publish = PublishMessage::build().message_id(&message.alert_id);
             let publish = publish.payload(message.document.clone().into());
+
             if self.has_jetstream {
                 match jetstream
                     .send_publish(message.subject.clone(), publish)
@@ -90,6 +93,7 @@ impl Broker for Nats {
                 }
             }
         }
+
         client.flush().await?;
         for (subject, ack) in acks {
             ack.await.with_context(|| format!("subject `{subject}`"))?;

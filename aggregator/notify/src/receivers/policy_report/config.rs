@@ -41,6 +41,7 @@ impl ReceiverConfig for PolicyReportConfig {
             http.bearer_token_file
                 .get_or_insert_with(|| Path::new(SERVICE_ACCOUNT).join("token"));
         }
+
         let results_max = self.max_results.map_or(1_000, NonZeroUsize::get);
         Ok(BatchReceiver::build(
             Reports {

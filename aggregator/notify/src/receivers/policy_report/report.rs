@@ -41,33 +41,36 @@ pub(super) fn add(report: &mut Value, items: &[&Item], results_max: usize) {
         results.retain(|result| result["properties"][FINGERPRINT] != item.key);
         results.push(result(item));
     }
+
+    // The newest results are kept, as many as both limits allow.
     let mut bytes = 0;
     let kept = results.iter().rev().take(results_max).take_while(|result| {
-        // The API server stores these characters as `\u003c`.
-        let text = result.to_string();
-        bytes += text.len()
-            + 5 * text
-                .matches(['<', '>', '&', '\u{2028}', '\u{2029}'])
-                .count();
+        bytes += stored_size(result);
         bytes <= RESULTS_BYTES_MAX
     });
     results.drain(..results.len() - kept.count());
-    let count = |name| {
-        (
-            name,
-            results
-                .iter()
-                .filter(|result| result["result"] == name)
-                .count(),
-        )
-    };
+
     report["summary"] = ["pass", "fail", "warn", "error", "skip"]
         .into_iter()
-        .map(count)
+        .map(|name| {
+            let with_name = results.iter().filter(|result| result["result"] == name);
+            (name, with_name.count())
+        })
         .collect();
     report["results"] = results.into();
 }
 
+/// Returns the size of a result in etcd. The API server escapes some characters, such as `<` to
+/// `\u003c`, which adds up to five bytes to each.
+fn stored_size(result: &Value) -> usize {
+    let text = result.to_string();
+    let escaped = text
+        .matches(['<', '>', '&', '\u{2028}', '\u{2029}'])
+        .count();
+    text.len() + 5 * escaped
+}
+
+/// Converts an alert to an entry of `results`.
 fn result(item: &Item) -> Value {
     let alert = &*item.alert;
     let (result, severity) = match alert.priority {
@@ -77,15 +80,18 @@ fn result(item: &Item) -> Value {
         Priority::Error => ("fail", "high"),
         Priority::Critical | Priority::Alert | Priority::Emergency => ("fail", "critical"),
     };
+
     let property =
         |name: &str| Some((shorten(name, PROPERTY_CHARS_MAX), text(alert, name)?.into()));
     let fields = alert.fields.iter().filter_map(|(name, _)| property(name));
     let mut properties: Map<String, Value> = fields.take(PROPERTIES_MAX).collect();
     properties.insert("hostname".to_owned(), (*alert.hostname).into());
     properties.insert(FINGERPRINT.to_owned(), item.key.as_str().into());
+
     let pod = text(alert, "k8s.pod.name").zip(namespace(alert));
     let pod =
         pod.map(|(name, namespace)| json!({"apiVersion": "v1", "kind": "Pod", "name": name, "namespace": namespace}));
+
     json!({
         "source": "Falco",
         "category": "SI - System and Information Integrity",

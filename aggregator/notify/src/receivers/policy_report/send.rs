@@ -15,7 +15,8 @@ use crate::{Batching, DeliveryError};
 
 const API_VERSION: &str = "wgpolicyk8s.io/v1alpha2";
 
-/// After this time, further namespaces are left to the next attempt. One that times out would start again with the first.
+/// After this time, further namespaces are left to the next attempt. If the attempt timed out
+/// instead, the next one would start again with the first namespace.
 const NAMESPACES_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[derive(Debug)]
@@ -25,7 +26,9 @@ pub(super) struct Reports {
 }
 
 impl Reports {
-    /// Returns false if the namespace does not exist, is being deleted, or may have no further objects.
+    /// Adds alerts to the report of a namespace, or to the report of the cluster for `None`.
+    ///
+    /// Returns false if the namespace does not exist, is being deleted, or has exhausted its quota.
     async fn add(&self, namespace: Option<&str>, items: &[&Item]) -> Result<bool, DeliveryError> {
         let (kind, path, name) = match namespace {
             Some(namespace) => (
@@ -39,43 +42,39 @@ impl Reports {
                 "falco-cluster-policy-report",
             ),
         };
-        let all = self.client.url_below(&format!("apis/{API_VERSION}/{path}"));
-        let own = self
+        let collection_url = self.client.url_below(&format!("apis/{API_VERSION}/{path}"));
+        let report_url = self
             .client
             .url_below(&format!("apis/{API_VERSION}/{path}/{name}"));
-        let (mut report, request) = match self.client.send(self.client.get(own.clone())).await {
+
+        // An existing report is replaced, and a missing one is created.
+        let existing = self.client.send(self.client.get(report_url.clone())).await;
+        let (mut report, request) = match existing {
             Ok(response) => {
                 let report = serde_json::from_str(&read_text(response).await?)
                     .ok()
-                    .filter(|it: &Value| it["kind"] == kind);
-                let nonsense = || {
-                    DeliveryError::retryable(false, anyhow!("{} returned no {kind}", self.target()))
+                    .filter(|report: &Value| report["kind"] == kind);
+                let Some(report) = report else {
+                    let error = anyhow!("{} returned no {kind}", self.target());
+                    return Err(DeliveryError::retryable(false, error));
                 };
-                (
-                    report.ok_or_else(nonsense)?,
-                    self.client.request(Method::PUT, own),
-                )
+                (report, self.client.request(Method::PUT, report_url))
             }
             Err(error) if is_missing(&error) => {
                 let metadata =
                     json!({"name": name, "labels": {"app.kubernetes.io/managed-by": "tiercel"}});
-                (
-                    json!({"apiVersion": API_VERSION, "kind": kind, "metadata": metadata}),
-                    self.client.post_to(all),
-                )
+                let report = json!({"apiVersion": API_VERSION, "kind": kind, "metadata": metadata});
+                (report, self.client.post_to(collection_url))
             }
             Err(error) => return Err(retryable(error)),
         };
+
         report::add(&mut report, items, self.results_max);
-        match self
-            .client
-            .send(
-                request
-                    .header("content-type", "application/json")
-                    .body(report.to_string()),
-            )
-            .await
-        {
+        let request = request
+            .header("content-type", "application/json")
+            .body(report.to_string());
+
+        match self.client.send(request).await {
             Ok(_) => Ok(true),
             Err(error) if namespace.is_some() && (is_missing(&error) || is_closed(&error)) => {
                 Ok(false)
@@ -84,7 +83,7 @@ impl Reports {
                 false,
                 anyhow!("{error}; install the CRDs of {API_VERSION}"),
             )),
-            // Also after a conflict with another writer.
+            // This includes a conflict with another writer.
             Err(error) => Err(retryable(error)),
         }
     }
@@ -94,6 +93,7 @@ fn is_missing(error: &RequestError) -> bool {
     error.status.is_some_and(|status| status == 404)
 }
 
+/// Whether the API server rejects new objects in a namespace.
 fn is_closed(error: &RequestError) -> bool {
     ["unable to create new content", "exceeded quota"]
         .iter()
@@ -107,7 +107,7 @@ impl Service for Reports {
         self.client.target()
     }
 
-    /// Each write of a report is up to a megabyte in etcd.
+    /// Alerts wait for further ones, because each write of a report puts up to a megabyte into etcd.
     fn batching(&self) -> Batching {
         Batching {
             interval: Duration::from_secs(10),
@@ -128,24 +128,24 @@ impl Service for Reports {
                     .or_default()
                     .push(index);
             }
-            let at = |indexes: &[usize]| {
-                indexes
-                    .iter()
-                    .map(|index| &items[*index])
-                    .collect::<Vec<_>>()
-            };
+
+            // Alerts without a usable namespace go to the report of the cluster.
             let mut others = by_namespace.remove(&None).unwrap_or_default();
             let mut deferred = Vec::new();
             for (namespace, indexes) in by_namespace {
                 if started.elapsed() > NAMESPACES_TIMEOUT {
                     deferred.extend(indexes);
-                } else if !self.add(namespace.as_deref(), &at(&indexes)).await? {
+                } else if !self
+                    .add(namespace.as_deref(), &select(items, &indexes))
+                    .await?
+                {
                     others.extend(indexes);
                 }
             }
             if !others.is_empty() {
-                self.add(None, &at(&others)).await?;
+                self.add(None, &select(items, &others)).await?;
             }
+
             let reason = "the API server is too slow for the reports of so many namespaces";
             Ok(deferred
                 .into_iter()
@@ -157,4 +157,8 @@ impl Service for Reports {
                 .collect())
         })
     }
+}
+
+fn select<'a>(items: &'a [Item], indexes: &[usize]) -> Vec<&'a Item> {
+    indexes.iter().map(|index| &items[*index]).collect()
 }

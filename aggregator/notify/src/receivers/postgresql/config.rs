@@ -44,10 +44,13 @@ impl ReceiverConfig for PostgresqlConfig {
                 reason,
             })?;
         }
+
+        // The names of schema and table are quoted as identifiers of SQL.
         let table = self.table.as_deref().unwrap_or("falco_alerts");
         let parts = table
             .split('.')
             .map(|part| format!("\"{}\"", part.replace('"', "\"\"")));
+
         Ok(BuiltReceiver::Archive(Arc::new(PostgresqlArchive {
             server: Endpoint::parse("address", &self.address)?.with_tls(&tls, self.tls)?,
             tls: self.tls,

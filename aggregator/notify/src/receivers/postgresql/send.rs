@@ -35,9 +35,9 @@ pub(super) struct PostgresqlArchive {
     pub(super) user: String,
     pub(super) password_file: Option<PathBuf>,
     pub(super) database: String,
-    /// With quotes.
+    /// The name of the table, quoted for SQL.
     pub(super) table: String,
-    /// Kept after a success.
+    /// The connection of the last successful batch.
     pub(super) client: Mutex<Option<Client>>,
 }
 
@@ -51,17 +51,19 @@ impl PostgresqlArchive {
         if let Some(path) = &self.password_file {
             config.password(read_secret(path).map_err(anyhow::Error::msg)?);
         }
+
         let mut stream = self.server.connect().await?;
         if self.tls {
             request_tls(&mut stream).await?;
         }
-        // The client does not know that the stream is encrypted.
+        // TLS is our layer below the client, which therefore must not start TLS itself.
         let stream = self.server.encrypt(stream).await?;
         let (client, connection) = config
             .ssl_mode(SslMode::Disable)
             .connect_raw(stream, NoTls)
             .await?;
-        // Ends with the client, which also returns its errors.
+
+        // This task ends when the client is dropped. The client reports the errors of the connection.
         tokio::spawn(connection);
         Ok(client)
     }
@@ -104,13 +106,16 @@ impl PostgresqlArchive {
             Some(client) => client,
             None => self.connect().await?,
         };
+
         let alerts: Vec<String> = alerts
             .iter()
             .map(|alert| without_nul(&alert.to_json()))
             .collect();
         let alerts = format!("[{}]", alerts.join(","));
+
         match self.insert(&client, &alerts).await {
-            // Not earlier: a user without the privilege to create tables can insert into an existing one.
+            // The table is created only after an insert has failed, because a user without the
+            // privilege to create tables can still insert into an existing one.
             Err(error) if error.code() == Some(&SqlState::UNDEFINED_TABLE) => {
                 self.create_table(&client)
                     .await
@@ -119,6 +124,7 @@ impl PostgresqlArchive {
             }
             inserted => inserted?,
         }
+
         *self.client.lock().unwrap_or_else(PoisonError::into_inner) = Some(client);
         Ok(())
     }
@@ -126,7 +132,7 @@ impl PostgresqlArchive {
 
 async fn request_tls(stream: &mut TcpStream) -> anyhow::Result<()> {
     stream.write_all(&SSL_REQUEST).await?;
-    // Only one byte: more would be from somebody who is not the server.
+    // Only one byte is read. Anything after it is not encrypted, and could be from an attacker.
     match stream.read_u8().await? {
         b'S' => Ok(()),
         _ => bail!("the server does not support TLS"),
@@ -135,7 +141,7 @@ async fn request_tls(stream: &mut TcpStream) -> anyhow::Result<()> {
 
 /// Replaces NUL in a JSON document: PostgreSQL cannot store it.
 fn without_nul(document: &str) -> String {
-    // Between escaped backslashes, each of these sequences is an escape.
+    // The text is split at escaped backslashes, so that `\\u0000` is not taken for a NUL.
     let parts = document
         .split(r"\\")
         .map(|part| part.replace(r"\u0000", "\u{fffd}"));

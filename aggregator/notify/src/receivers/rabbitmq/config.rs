@@ -38,21 +38,22 @@ impl ReceiverConfig for RabbitmqConfig {
             key: "routing_key",
             reason,
         })?;
-        // Limit of AMQP, which the client does not check.
-        let short = |key, value: String| {
-            let reason = "expected at most 255 bytes".to_owned();
-            if value.len() <= 255 {
-                Ok(value)
-            } else {
-                Err(OptionError { key, reason })
-            }
-        };
+
         let rabbitmq = Rabbitmq {
             brokers: options.brokers("address", &[self.address])?,
-            vhost: short("vhost", self.vhost.unwrap_or_else(|| "/".to_owned()))?,
-            exchange: short("exchange", self.exchange.unwrap_or_default())?,
+            vhost: short_string("vhost", self.vhost.unwrap_or_else(|| "/".to_owned()))?,
+            exchange: short_string("exchange", self.exchange.unwrap_or_default())?,
             is_mandatory: self.mandatory.unwrap_or(true),
         };
         Ok(BrokerArchive::build(rabbitmq, routing_key))
     }
+}
+
+/// Checks the limit of AMQP for names, which the client library does not check.
+fn short_string(key: &'static str, value: String) -> Result<String, OptionError> {
+    if value.len() > 255 {
+        let reason = "expected at most 255 bytes".to_owned();
+        return Err(OptionError { key, reason });
+    }
+    Ok(value)
 }

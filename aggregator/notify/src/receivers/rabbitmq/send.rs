@@ -27,7 +27,7 @@ pub(super) struct RabbitmqConnection {
     /// The channel closes with its connection.
     connection: Connection,
     channel: Channel,
-    /// At most two responses for each message of a batch.
+    /// The responses of the broker: at most two for each message of a batch.
     responses: mpsc::Receiver<Response>,
     /// Messages published on this channel: the broker numbers them in its confirms.
     published: u64,
@@ -67,15 +67,18 @@ impl Broker for Rabbitmq {
                 server.host.clone(),
             ));
         }
+
         // RabbitMQ closes a connection with wrong credentials without a reason.
         let hint = "failed to open the connection; if it was closed, check username, password_file and vhost";
         let connection = Connection::open(&arguments).await.context(hint)?;
+
         let channel = connection.open_channel(None).await?;
         let (sender, responses) = mpsc::channel(RESPONSES_MAX);
         channel.register_callback(Responses(sender)).await?;
         channel
             .confirm_select(ConfirmSelectArguments::default())
             .await?;
+
         Ok(RabbitmqConnection {
             connection,
             channel,
@@ -95,6 +98,7 @@ impl Broker for Rabbitmq {
             responses,
             published,
         } = connection;
+
         let mut unconfirmed = BTreeSet::new();
         for Message {
             alert_id,
@@ -115,9 +119,11 @@ impl Broker for Rabbitmq {
             channel
                 .basic_publish(properties, document.into_bytes(), arguments)
                 .await?;
+
             *published += 1;
             unconfirmed.insert(*published);
         }
+
         while !unconfirmed.is_empty() {
             let response = tokio::select! {
                 response = responses.recv() => response,
@@ -141,8 +147,8 @@ impl Broker for Rabbitmq {
     }
 }
 
-/// Limit for responses that have not been read: two for each alert of the largest batch, which is published before they are
-/// read.
+/// Limit for unread responses. A whole batch is published before any response is read, and each of
+/// its alerts can cause two.
 const RESPONSES_MAX: usize = 2_048;
 
 /// Forwards the responses of the broker.

@@ -11,7 +11,7 @@ use super::send::RedisArchive;
 use crate::options::{BuiltReceiver, Context, Mode, ReceiverConfig};
 use crate::receivers::endpoint::Endpoint;
 
-/// About 200 MB.
+/// A stream with this many alerts takes about 200 MB.
 const MAX_LENGTH_DEFAULT: u64 = 100_000;
 
 /// Adds alerts to a stream of Redis 5 or later, or Valkey.

@@ -20,8 +20,10 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// Limit for the response to a command: a state or an error.
 const RESPONSE_BYTES_MAX: u64 = 4096;
 
-/// Streams do not detect duplicates, and only the last batch can be sent again, completely or in part. Its IDs are in a set
-/// beside the stream, until a batch has only new ones.
+/// The Lua script that adds each alert to the stream once.
+///
+/// Streams do not detect duplicates, but only the last batch can be sent again, completely or in
+/// part. So its IDs are kept in a set beside the stream, until a batch has only new IDs.
 const ADD_ALERTS: &str = "
 local is_repeated = false
 for i = 2, #ARGV, 2 do
@@ -44,7 +46,7 @@ pub(super) struct RedisArchive {
     pub(super) database: u32,
     pub(super) key: String,
     pub(super) max_length: u64,
-    /// Kept after a success.
+    /// The connection of the last successful batch.
     pub(super) connection: Mutex<Option<RedisConnection>>,
 }
 
@@ -54,17 +56,18 @@ impl RedisArchive {
     async fn connect(&self) -> anyhow::Result<RedisConnection> {
         let mut connection =
             BufReader::new(self.server.encrypt(self.server.connect().await?).await?);
+
         if let Some(path) = &self.password_file {
             let password = read_secret(path).map_err(anyhow::Error::msg)?;
-            // Redis 5 has only passwords.
-            let command = ["AUTH", &self.username, &password];
+            // The default user is not named, because Redis 5 accepts only a password.
             let command = if self.username == "default" {
                 vec!["AUTH", &password]
             } else {
-                command.to_vec()
+                vec!["AUTH", &self.username, &password]
             };
             send(&mut connection, &command).await?;
         }
+
         send(&mut connection, &["SELECT", &self.database.to_string()]).await?;
         Ok(connection)
     }
@@ -79,6 +82,7 @@ impl RedisArchive {
             Some(connection) => connection,
             None => self.connect().await?,
         };
+
         let documents = alerts
             .iter()
             .flat_map(|alert| [alert.alert_id.to_string(), alert.to_json()]);
@@ -89,6 +93,7 @@ impl RedisArchive {
         let mut command = vec!["EVAL", ADD_ALERTS, "2", &self.key, &ids, &max_length];
         command.extend(documents.iter().map(String::as_str));
         send(&mut connection, &command).await?;
+
         *self
             .connection
             .lock()
@@ -105,6 +110,7 @@ async fn send(connection: &mut RedisConnection, command: &[&str]) -> anyhow::Res
     let request = format!("*{}\r\n{}", command.len(), arguments.collect::<String>());
     connection.write_all(request.as_bytes()).await?;
     connection.flush().await?;
+
     let mut response = String::new();
     connection
         .take(RESPONSE_BYTES_MAX)

@@ -84,6 +84,7 @@ impl SmtpConfig {
         };
         let encryption = self.tls.unwrap_or(default);
         let server = server.with_tls(tls, encryption != Encryption::None)?;
+
         let credentials = credentials(self.auth_username, self.auth_password_file, self.oauth2)?;
         if credentials.is_some() && encryption == Encryption::None {
             return Err(OptionError {
@@ -91,6 +92,7 @@ impl SmtpConfig {
                 reason: "a password requires `starttls` or `implicit`".to_owned(),
             });
         }
+
         if self.hello.as_ref().is_some_and(|name| {
             name.is_empty() || !name.bytes().all(|byte| byte.is_ascii_graphic())
         }) {
@@ -105,6 +107,7 @@ impl SmtpConfig {
                 reason: "expected at least one address".to_owned(),
             });
         }
+
         let subject = self.subject.as_deref().unwrap_or(DEFAULT_SUBJECT);
         let templates = MailTemplates {
             from: parse_mailbox("from", &self.from)?,
@@ -121,6 +124,7 @@ impl SmtpConfig {
             html: Template::html(include_str!("mail.html")).expect("a test renders this template"),
             external_url: external_url.map(str::to_owned),
         };
+
         Ok(SmtpNotifier {
             server,
             hello: self.hello,
@@ -137,35 +141,35 @@ fn credentials(
     password_file: Option<PathBuf>,
     oauth: Option<OAuthOptions>,
 ) -> Result<Option<Credentials>, OptionError> {
-    let (key, reason) = match (username, password_file, oauth) {
-        (None, None, None) => return Ok(None),
-        (Some(username), Some(path), None) => match read_password(&path) {
-            Ok(_) => {
-                return Ok(Some(Credentials {
-                    username,
-                    secret: Secret::PasswordFile(path),
-                }));
-            }
-            Err(error) => ("auth_password_file", format!("{error:#}")),
-        },
-        (Some(username), None, Some(oauth)) => {
-            return Ok(Some(Credentials {
-                username,
-                secret: Secret::Token(oauth.source()?.into()),
-            }));
-        }
-        (_, Some(_), Some(_)) => ("oauth2", "`auth_password_file` is set too".to_owned()),
-        (Some(_), None, None) => (
-            "auth_username",
-            "requires `auth_password_file` or `oauth2`".to_owned(),
-        ),
-        (None, Some(_), None) => ("auth_password_file", "requires `auth_username`".to_owned()),
-        (None, None, Some(_)) => ("oauth2", "requires `auth_username`".to_owned()),
+    let error = |key, reason: &str| OptionError {
+        key,
+        reason: reason.to_owned(),
     };
-    Err(OptionError { key, reason })
+
+    match (username, password_file, oauth) {
+        (None, None, None) => Ok(None),
+        (Some(username), Some(path), None) => {
+            read_password(&path)
+                .map_err(|cause| error("auth_password_file", &format!("{cause:#}")))?;
+            let secret = Secret::PasswordFile(path);
+            Ok(Some(Credentials { username, secret }))
+        }
+        (Some(username), None, Some(oauth)) => {
+            let secret = Secret::Token(oauth.source()?.into());
+            Ok(Some(Credentials { username, secret }))
+        }
+        (_, Some(_), Some(_)) => Err(error("oauth2", "`auth_password_file` is set too")),
+        (Some(_), None, None) => Err(error(
+            "auth_username",
+            "requires `auth_password_file` or `oauth2`",
+        )),
+        (None, Some(_), None) => Err(error("auth_password_file", "requires `auth_username`")),
+        (None, None, Some(_)) => Err(error("oauth2", "requires `auth_username`")),
+    }
 }
 
-/// Addresses with other characters need SMTPUTF8, which many servers do not support.
+/// Parses an address, which must be ASCII. Other characters need the extension SMTPUTF8, which many
+/// servers do not support.
 fn parse_mailbox(key: &'static str, text: &str) -> Result<Mailbox, OptionError> {
     let mailbox = text
         .parse::<Mailbox>()

@@ -7,10 +7,10 @@ use uuid::Uuid;
 
 use crate::message::{Message, Template};
 
-/// Without the number of alerts, which differs between the notifications of a finding.
+/// The default subject lacks the number of alerts, so that all mails about a finding have the same.
 pub(super) const DEFAULT_SUBJECT: &str = "{{ subject }}";
 
-/// Mail programs show less, and a rule can have a name of any length.
+/// The limit for a subject. The name of a rule can have any length, and mail programs show less.
 const SUBJECT_CHARS_MAX: usize = 200;
 
 /// What is the same in all mails, and how the rest is rendered.
@@ -33,6 +33,7 @@ impl MailTemplates {
             .subject
             .render_or_warn("subject", &message)
             .unwrap_or_else(|| message.title.clone());
+
         let text = self
             .text
             .render_or_warn("text", &message)
@@ -41,6 +42,7 @@ impl MailTemplates {
         if let Some(html) = self.html.render_or_warn("html", &message) {
             body = body.singlepart(SinglePart::html(html));
         }
+
         let id = |id: Uuid| format!("<{id}@{}>", self.from.email.domain());
         let conversation = id(Uuid::new_v5(&Uuid::NAMESPACE_OID, message.key.as_bytes()));
         let mail = lettre::Message::builder()
@@ -54,6 +56,7 @@ impl MailTemplates {
                 HeaderName::new_from_ascii_str("Auto-Submitted"),
                 "auto-generated".to_owned(),
             ));
+
         let mail = self
             .to
             .iter()
@@ -63,7 +66,8 @@ impl MailTemplates {
     }
 }
 
-/// Whoever triggers an alert chooses its text: control characters could add headers.
+/// Makes a subject of one line. Whoever triggers an alert chooses its text, and could otherwise add
+/// headers with control characters.
 fn one_line(text: &str) -> String {
     let printable = text.replace(char::is_control, " ");
     printable

@@ -17,7 +17,8 @@ use crate::message::{Template, Warning};
 use crate::receivers::endpoint::{Connection, Endpoint};
 use crate::{DeliveryError, Notifier, Receiver};
 
-/// Time limit until the server accepts the recipients. Later, it is unknown whether the mail arrived.
+/// Time limit until the server accepts the recipients. Up to then the mail has certainly not
+/// arrived; after a later timeout that is unknown.
 const PREPARE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Time limit of an attempt. Some servers check the content before they reply.
@@ -44,6 +45,7 @@ impl SmtpNotifier {
             None if address.is_ipv4() => format!("EHLO [{address}]"),
             None => format!("EHLO [IPv6:{address}]"),
         };
+
         let mut session = if self.encryption == Encryption::Starttls {
             let stream = Session::start(stream).await?.starttls(&hello).await?;
             Session::resume(self.server.encrypt(stream).await?)
@@ -63,21 +65,26 @@ impl SmtpNotifier {
             .connect()
             .await
             .map_err(|error| DeliveryError::retryable(false, error))?;
+
         let sender = envelope.from().map(ToString::to_string).unwrap_or_default();
         let reply = session.command(&format!("MAIL FROM:<{sender}>")).await;
         check(reply, false, &format!("sender {sender}"))?;
+
         // One recipient that does not exist, or whose mailbox is full, must not prevent the mail to the others.
         let mut rejected = Vec::new();
         for recipient in envelope.to() {
             let reply = session.command(&format!("RCPT TO:<{recipient}>")).await;
             rejected.extend(check(reply, false, &format!("recipient {recipient}")).err());
         }
+
+        // If all recipients are rejected, the mail is retried if any of the rejections is temporary.
         if rejected.len() == envelope.to().len() {
             let is_retryable =
                 |error: &DeliveryError| matches!(error, DeliveryError::Retryable { .. });
             let decisive = rejected.iter().position(is_retryable).unwrap_or_default();
             return Err(rejected.swap_remove(decisive));
         }
+
         check(session.command("DATA").await, false, "DATA")?;
         for error in rejected {
             warn!(server = %self.server, %error, "mail is sent to the other recipients");
@@ -87,7 +94,7 @@ impl SmtpNotifier {
     }
 }
 
-/// Converts the reply to a command of a mail.
+/// Converts a negative or missing reply to an error. `subject` names what the command was about.
 fn check(
     reply: io::Result<Reply>,
     may_have_arrived: bool,
@@ -135,6 +142,7 @@ impl Notifier for SmtpNotifier {
                     anyhow!("{} did not respond in time", self.server),
                 ))
             })?;
+
             check(session.content(&mail.formatted()).await, true, "mail")?;
             // The mail is sent, whatever the server replies.
             drop(session.quit().await);

@@ -60,7 +60,8 @@ impl<S: Connection> Session<S> {
         Ok(session)
     }
 
-    /// Starts TLS after STARTTLS. Whatever the server has sent before is discarded.
+    /// Sends STARTTLS and returns the stream for the handshake. Whatever else the server has sent
+    /// without encryption is discarded.
     pub(super) async fn starttls(mut self, hello: &str) -> anyhow::Result<S> {
         self.command(hello).await?.expect("EHLO")?;
         self.command("STARTTLS").await?.expect("STARTTLS")?;
@@ -90,6 +91,8 @@ impl<S: Connection> Session<S> {
                 return self.log_in_with_token(username, &source.get().await?).await;
             }
         };
+
+        // PLAIN is used unless the server offers only LOGIN.
         let mechanisms = extensions
             .lines
             .iter()
@@ -113,13 +116,13 @@ impl<S: Connection> Session<S> {
         reply.expect("user name or password").map(drop)
     }
 
-    /// https://developers.google.com/workspace/gmail/imap/xoauth2-protocol
+    /// Logs in with XOAUTH2: https://developers.google.com/workspace/gmail/imap/xoauth2-protocol
     async fn log_in_with_token(&mut self, username: &str, token: &str) -> anyhow::Result<()> {
         let response = STANDARD.encode(format!("user={username}\x01auth=Bearer {token}\x01\x01"));
-        // Tokens are longer than a command may be.
+        // The token is sent on its own line, because it is longer than a command may be.
         self.command("AUTH XOAUTH2").await?.expect("AUTH XOAUTH2")?;
         let mut reply = self.command(&response).await?;
-        // A challenge announces the rejection.
+        // A server that rejects the token first sends a challenge, which needs an empty response.
         if reply.code == 334 {
             reply = self.command("").await?;
         }
@@ -142,7 +145,7 @@ impl<S: Connection> Session<S> {
             }
             self.stream.write_all(line).await?;
         }
-        // A mail ends with a complete line.
+        // The mail ends with a line break, so the dot that ends it is on a line of its own.
         self.command(".").await
     }
 
@@ -164,6 +167,8 @@ impl<S: Connection> Session<S> {
                     "the server closed the connection",
                 ));
             }
+
+            // A line is a code of three digits, then `-` if further lines follow, and then a text.
             let line = String::from_utf8_lossy(&line);
             let parts = line
                 .trim_end()
@@ -175,6 +180,7 @@ impl<S: Connection> Session<S> {
                     "the server does not use SMTP",
                 ));
             };
+
             lines.push(text.get(1..).unwrap_or_default().to_owned());
             if !text.starts_with('-') {
                 return Ok(Reply { code, lines });
@@ -189,7 +195,8 @@ impl Reply {
         self.code < 400
     }
 
-    /// Whether repeating the command is useless. Missing authentication (530) can be configured.
+    /// Whether repeating the command is useless. Code 530, missing authentication, does not count,
+    /// because an operator can correct the configuration.
     pub(super) fn is_permanent(&self) -> bool {
         self.code >= 500 && self.code != 530
     }

@@ -40,11 +40,12 @@ impl ReceiverConfig for SplunkConfig {
             "X-Splunk-Request-Channel".to_owned(),
             Uuid::new_v4().to_string(),
         );
+
         let mut event_url = http.url()?;
         if event_url.path() == "/" {
             event_url.set_path("/services/collector/event");
         }
-        // A proxy may add a prefix.
+        // The URL for acks keeps any prefix that a proxy has added to the path.
         let prefix = event_url
             .path()
             .split_once("/services/collector")
@@ -52,6 +53,7 @@ impl ReceiverConfig for SplunkConfig {
             .0;
         let mut ack_url = event_url.clone();
         ack_url.set_path(&format!("{prefix}/services/collector/ack"));
+
         let client = http.client(&["content-type"])?;
         Ok(BuiltReceiver::Archive(Arc::new(SplunkArchive {
             client,

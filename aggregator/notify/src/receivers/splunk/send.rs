@@ -41,12 +41,9 @@ impl Archive for SplunkArchive {
         alerts: &'a [ArchiveAlert],
     ) -> BoxFuture<'a, Result<Vec<RejectedAlert>, DeliveryError>> {
         Box::pin(async {
-            let response = self
-                .post(
-                    &self.event_url,
-                    alerts.iter().map(|alert| self.line(alert)).collect(),
-                )
-                .await?;
+            let lines = alerts.iter().map(|alert| self.line(alert)).collect();
+            let response = self.post(&self.event_url, lines).await?;
+
             if let Some(id) = response["ackId"].as_u64() {
                 self.wait_until_indexed(id)
                     .await
@@ -73,15 +70,14 @@ impl SplunkArchive {
         format!("{line}\n")
     }
 
-    /// The caller limits the time, see [`Receiver::timeout`].
+    /// Polls until Splunk has indexed the batch. The caller limits the time: see
+    /// [`Receiver::timeout`].
     async fn wait_until_indexed(&self, id: u64) -> Result<(), RequestError> {
         loop {
             tokio::time::sleep(ACK_INTERVAL).await;
-            if self
-                .post(&self.ack_url, json!({"acks": [id]}).to_string())
-                .await?["acks"][id.to_string()]
-                == true
-            {
+            let query = json!({"acks": [id]}).to_string();
+            let response = self.post(&self.ack_url, query).await?;
+            if response["acks"][id.to_string()] == true {
                 return Ok(());
             }
         }

@@ -37,7 +37,7 @@ impl Statsd {
     }
 }
 
-/// Replaces what separates tags, fields and metrics.
+/// Replaces the characters that separate tags, fields and metrics in the protocol.
 fn tag(text: &str) -> String {
     text.replace(
         |letter: char| letter.is_control() || ",|#".contains(letter),
@@ -66,6 +66,7 @@ impl Archive for Statsd {
                 let series = (&alert.rule, alert.priority, &alert.source, &alert.hostname);
                 counts.entry(series).or_insert((&**alert, 0)).1 += 1;
             }
+
             let lines: Vec<String> = counts
                 .into_values()
                 .map(|(alert, count)| self.line(alert, count))

@@ -12,6 +12,7 @@ const KEYS: [(&str, &str); 6] = [
     ("user.uid", "suid"),
 ];
 
+/// Renders an alert as one line: the header of CEF, and then `key=value` for each value.
 pub(super) fn render(alert: &Alert, id: &str) -> String {
     let rule = escape_header(&alert.rule);
     let version = env!("CARGO_PKG_VERSION");
@@ -22,6 +23,7 @@ pub(super) fn render(alert: &Alert, id: &str) -> String {
         escape(id),
         escape(&alert.source)
     );
+
     let mut push = |key: &str, value: &str| {
         if !value.is_empty() {
             line += &format!(" {key}={}", escape(value));
@@ -30,23 +32,26 @@ pub(super) fn render(alert: &Alert, id: &str) -> String {
     push("dvchost", &alert.hostname);
     push("msg", &alert.output);
     push("tags", &alert.tags.join(","));
+
     for (name, value) in alert
         .fields
         .iter()
         .filter(|(_, value)| *value != FieldValue::Missing)
     {
-        let key = KEYS
-            .iter()
-            .find(|(field, _)| **field == **name)
-            .map(|(_, key)| (*key).to_owned());
-        let key = key
-            .unwrap_or_else(|| name.replace(|letter: char| !letter.is_ascii_alphanumeric(), "_"));
-        push(&key, &value.to_string());
+        push(&key_of(name), &value.to_string());
     }
     line
 }
 
-/// From 0 to 10; 4 is medium, 7 is high, and 9 is very high.
+/// Returns the key in CEF for an output field.
+fn key_of(name: &str) -> String {
+    match KEYS.iter().find(|(field, _)| *field == name) {
+        Some((_, key)) => (*key).to_owned(),
+        None => name.replace(|letter: char| !letter.is_ascii_alphanumeric(), "_"),
+    }
+}
+
+/// Returns the severity of CEF, from 0 to 10: 4 is medium, 7 is high, and 9 is very high.
 fn severity(priority: Priority) -> u8 {
     match priority {
         Priority::Emergency => 10,

@@ -47,6 +47,7 @@ impl ReceiverConfig for SyslogConfig {
             facility,
             app_name,
         } = self;
+
         let app_name = app_name.unwrap_or_else(|| "tiercel".to_owned());
         if !(1..=48).contains(&app_name.len())
             || !app_name.bytes().all(|byte| byte.is_ascii_graphic())
@@ -62,6 +63,7 @@ impl ReceiverConfig for SyslogConfig {
                 reason: "has no effect with UDP; remove it".to_owned(),
             });
         }
+
         let server =
             Endpoint::parse("address", &address)?.with_tls(&tls, protocol == Protocol::Tls)?;
         let framing = framing.unwrap_or(Framing::OctetCounting);
@@ -75,6 +77,7 @@ impl ReceiverConfig for SyslogConfig {
                 format,
             },
         };
+
         Ok(match context.mode {
             Mode::Archive => BuiltReceiver::Archive(Arc::new(syslog)),
             Mode::Notify => BuiltReceiver::Notifier(Box::new(syslog)),

@@ -66,7 +66,8 @@ impl Layout {
     }
 }
 
-/// The host as it reported itself. Other characters would begin another field.
+/// Returns the field HOSTNAME for the name that a host has reported. Spaces and other invisible
+/// characters are replaced, because they would begin another field.
 fn hostname(name: &str) -> String {
     let graphic = |character: char| {
         if character.is_ascii_graphic() {

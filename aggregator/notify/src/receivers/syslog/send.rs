@@ -69,12 +69,14 @@ impl Syslog {
         let mut stream = connect
             .await
             .map_err(|error| DeliveryError::retryable(false, error))?;
+
         let frame = |message: &String| match self.framing {
             Framing::OctetCounting => format!("{} {message}", message.len()),
-            // Otherwise a command line could forge a message.
+            // A line break in a command line could otherwise forge a message.
             Framing::LineBreak => message.replace(['\n', '\r'], " ") + "\n",
         };
         let frames: String = messages.iter().map(frame).collect();
+
         let sent = async {
             stream.write_all(frames.as_bytes()).await?;
             stream.shutdown().await?;
@@ -82,7 +84,7 @@ impl Syslog {
         };
         match sent.await {
             Ok(_) => Ok(()),
-            // Many servers close a connection without the message that TLS has for this.
+            // Many servers close the connection without the `close_notify` of TLS.
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(()),
             Err(error) => Err(self.server.failed(true, error)),
         }

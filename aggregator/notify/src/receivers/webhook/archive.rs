@@ -14,16 +14,16 @@ use crate::receivers::batches::{Item, ItemError, Service, documents, uuid};
 pub(crate) struct AlertWebhook {
     pub(crate) destination: Destination,
     pub(crate) signer: Option<Signer>,
-    /// Replaces the document of each alert.
+    /// A template whose result is sent instead of the JSON document of each alert.
     pub(crate) body: Option<Template>,
     /// Alerts in one request. With more than one, the body is always an array.
     pub(crate) batch_size: usize,
 }
 
 impl Service for AlertWebhook {
-    /// Below the default limit of nginx for a body.
+    /// This is below the default limit of nginx for a body.
     const BYTES_MAX: usize = 900 << 10;
-    /// A response engine would act on the attacks of last month.
+    /// A new webhook gets no earlier alerts: a response engine would act on the attacks of last month.
     const GETS_EARLIER_ALERTS: bool = false;
 
     fn target(&self) -> String {
@@ -48,19 +48,16 @@ impl Service for AlertWebhook {
                 source: anyhow::Error::msg(reason),
             })?;
             let body = documents(&bodies, self.batch_size);
-            let id = uuid(
-                &items
-                    .iter()
-                    .map(|item| &*item.id)
-                    .collect::<Vec<_>>()
-                    .join(","),
-            );
+
+            let ids: Vec<_> = items.iter().map(|item| &*item.id).collect();
+            let id = uuid(&ids.join(","));
             let now = SystemTime::now()
                 .duration_since(UNIX_EPOCH)
                 .unwrap_or_default()
                 .as_secs();
             let Request { headers, body } =
                 Request::signed(&id.to_string(), body, self.signer.as_ref(), now);
+
             self.destination
                 .send(self.destination.client.post().headers(headers).body(body))
                 .await?;

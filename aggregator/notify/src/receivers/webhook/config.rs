@@ -71,11 +71,13 @@ impl ReceiverConfig for WebhookConfig {
                 reason: "has no effect in this mode; remove it, or change `mode`".to_owned(),
             });
         }
+
         if context.mode == Mode::Notify {
             return Ok(BuiltReceiver::Notifier(Box::new(
                 self.notifier(&http, context.external_url)?,
             )));
         }
+
         let batch_size = request_size(self.batch_size, 1)?;
         let body = self
             .body
@@ -140,16 +142,15 @@ impl WebhookConfig {
         external_url: Option<&str>,
     ) -> Result<Option<MessageTemplates>, OptionError> {
         let Some(body) = &self.body else {
-            let key = self
-                .message_keys()
-                .find_map(|(key, is_set)| is_set.then_some(key));
-            return key.map_or(Ok(None), |key| {
-                Err(OptionError {
+            return match self.message_keys().find(|(_, is_set)| *is_set) {
+                None => Ok(None),
+                Some((key, _)) => Err(OptionError {
                     key,
                     reason: "expected `body`, which uses it".to_owned(),
-                })
-            });
+                }),
+            };
         };
+
         let texts = [self.title.as_deref(), self.text.as_deref()];
         MessageTemplates::compile(
             body,

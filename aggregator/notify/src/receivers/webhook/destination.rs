@@ -17,44 +17,48 @@ pub(crate) struct Destination {
     pub(crate) client: HttpClient,
     pub(crate) content_type: String,
     pub(crate) id_tokens: Option<IdTokenSource>,
-    /// Renders the error in a response with status 2xx, or nothing. Without it, the API is unknown, and no response is read.
+    /// A template that extracts the error from a response with status 2xx; an empty result means
+    /// success. Without this template the API is unknown, and responses are not read.
     pub(crate) error: Option<Template>,
 }
 
 impl Destination {
-    /// Sends a request once, and returns the response if it is JSON. An error in it is a rejection, as status 400 is.
+    /// Sends a request once, and returns the JSON of the response, or null. An error that the
+    /// service reports in the body is a permanent rejection, like status 400.
     pub(super) async fn send(&self, mut request: RequestBuilder) -> Result<Value, DeliveryError> {
         if let Some(tokens) = &self.id_tokens {
-            request = request.bearer_auth(
-                tokens
-                    .get()
-                    .await
-                    .map_err(|error| DeliveryError::retryable(false, error))?,
-            );
+            let token = tokens.get().await;
+            let token = token.map_err(|error| DeliveryError::retryable(false, error))?;
+            request = request.bearer_auth(token);
         }
         let response = self
             .client
             .send(request.header(CONTENT_TYPE, &self.content_type))
             .await?;
-        let Some(error) = &self.error else {
+
+        let Some(error_template) = &self.error else {
             return Ok(Value::Null);
         };
         let text = read_text(response).await?;
-        let start = text
-            .trim_start()
-            .chars()
-            .take("<!doctype html".len())
-            .collect::<String>()
-            .to_ascii_lowercase();
-        if start == "<!doctype html" || start.starts_with("<html") {
+        self.check_response(&text, error_template)
+    }
+
+    /// Parses the body of a response with status 2xx, and fails if it shows that the request failed.
+    fn check_response(
+        &self,
+        text: &str,
+        error_template: &Template,
+    ) -> Result<Value, DeliveryError> {
+        if is_web_page(text) {
             let target = self.client.target();
             let error = anyhow!(
                 "{target} returned a web page; check the path of the URL, and proxies with a login"
             );
             return Err(DeliveryError::retryable(false, error));
         }
-        let body: Value = serde_json::from_str(&text).unwrap_or_default();
-        let error = error
+
+        let body: Value = serde_json::from_str(text).unwrap_or_default();
+        let error = error_template
             .render(&json!({"response": body, "text": text}))
             .map_err(|error| {
                 DeliveryError::retryable(
@@ -68,9 +72,10 @@ impl Destination {
         let error: String = error
             .trim()
             .chars()
-            .filter(|it| !it.is_control())
+            .filter(|letter| !letter.is_control())
             .take(ERROR_CHARS_MAX)
             .collect();
+
         if error.is_empty() {
             return Ok(body);
         }
@@ -78,4 +83,11 @@ impl Destination {
             source: anyhow!("{} reported: {error}", self.client.target()),
         })
     }
+}
+
+fn is_web_page(text: &str) -> bool {
+    const DOCTYPE: &str = "<!doctype html";
+    let start: String = text.trim_start().chars().take(DOCTYPE.len()).collect();
+    let start = start.to_ascii_lowercase();
+    start == DOCTYPE || start.starts_with("<html")
 }

@@ -8,7 +8,7 @@ use tiercel_http_client::header::{HeaderMap, HeaderName, HeaderValue};
 
 use tiercel_state::Notification;
 
-/// Starts a secret in base64.
+/// A secret with this prefix is encoded in base64.
 const ENCODED_SECRET_PREFIX: &str = "whsec_";
 
 /// Shorter secrets can be guessed. Standard Webhooks recommends 24 to 64 bytes.

@@ -27,7 +27,8 @@ pub(crate) struct Webhook<B> {
 #[derive(Debug)]
 pub(crate) struct Notifications {
     pub(crate) signer: Option<Signer>,
-    /// Without them, and if they fail, the body is the JSON document of the notification.
+    /// The templates for the body. If there are none, or if they fail, the body is the JSON document
+    /// of the notification.
     pub(crate) templates: Option<MessageTemplates>,
     pub(crate) updates: Option<Updates>,
     pub(crate) webhook_key: Option<hmac::Key>,
@@ -53,6 +54,7 @@ impl Webhook<Notifications> {
             .duration_since(UNIX_EPOCH)
             .unwrap_or_default()
             .as_secs();
+
         let Notifications {
             signer, templates, ..
         } = &self.body;
@@ -60,6 +62,7 @@ impl Webhook<Notifications> {
             .as_ref()
             .and_then(|templates| templates.render(notification));
         let body = body.unwrap_or_else(|| document::render(notification));
+
         let Request { headers, body } = Request::new(notification, body, signer.as_ref(), now);
         self.destination
             .send(request.headers(headers).body(body))
@@ -77,10 +80,7 @@ impl Webhook<Notifications> {
         let url = url.map_err(|reason| DeliveryError::Permanent {
             source: anyhow::Error::msg(reason),
         })?;
-        let first = Notification {
-            thread: None,
-            ..notification.clone()
-        };
+        let first = outside_thread(notification);
         self.request(client.post_to(url), &first).await.map(drop)
     }
 
@@ -99,6 +99,14 @@ impl Webhook<Notifications> {
     }
 }
 
+/// Returns a copy of the notification that is not a reply in a thread.
+fn outside_thread(notification: &Notification) -> Notification {
+    Notification {
+        thread: None,
+        ..notification.clone()
+    }
+}
+
 impl Notifier for Webhook<Notifications> {
     fn deliver<'a>(
         &'a self,
@@ -106,17 +114,14 @@ impl Notifier for Webhook<Notifications> {
     ) -> BoxFuture<'a, Result<Option<Text>, DeliveryError>> {
         Box::pin(async {
             let Some(updates) = &self.body.updates else {
-                return self
-                    .create(&Notification {
-                        thread: None,
-                        ..notification.clone()
-                    })
-                    .await;
+                return self.create(&outside_thread(notification)).await;
             };
+
+            // An earlier message about the finding is updated, if the service can do that.
             let is_alert = notification.event == NotificationEvent::Alert;
             if notification.reference.is_some() && updates.supports(notification) {
                 match self.update(updates, notification).await {
-                    // The message was deleted, or is too old to be changed.
+                    // The message was deleted or is too old to be changed, so a new one is sent.
                     Err(DeliveryError::Permanent { .. }) if is_alert => {}
                     Ok(()) if updates.has_reply(notification) => {
                         return self
@@ -127,17 +132,16 @@ impl Notifier for Webhook<Notifications> {
                     result => return result.map(|()| notification.reference.clone()),
                 }
             }
+
+            // Otherwise the message is a reply. If the service rejects that, it stands alone.
             if updates.has_reply(notification) {
                 match self.create(notification).await {
                     Err(DeliveryError::Permanent { .. }) => {}
                     result => return result.map(|_| notification.thread.clone()),
                 }
             }
-            self.create(&Notification {
-                thread: None,
-                ..notification.clone()
-            })
-            .await
+
+            self.create(&outside_thread(notification)).await
         })
     }
 
@@ -160,7 +164,7 @@ impl Notifier for Webhook<Notifications> {
     }
 }
 
-/// The template has the variable `alerts`.
+/// A webhook as an archive: its template renders a whole batch, which is the variable `alerts`.
 impl Archive for Webhook<Template> {
     fn store<'a>(
         &'a self,

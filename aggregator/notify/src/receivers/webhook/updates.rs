@@ -20,7 +20,7 @@ pub(crate) struct UpdateOptions {
     /// What the service gets as an update: `alert` if the finding repeats, and the changes `open`, `acknowledged` and
     /// `resolved`.
     on: Vec<String>,
-    /// URL of the request, relative to the first one. Default: the same.
+    /// The URL for updates, relative to the URL for new messages. By default they are the same.
     #[serde(default)]
     url: String,
     /// What identifies the message, with JSON pointers into the response to the first request.
@@ -50,10 +50,10 @@ impl Updates {
         self.options
             .on
             .iter()
-            .any(|it| it == event(&notification.event))
+            .any(|name| name == event(&notification.event))
     }
 
-    /// Whether people notice a notification in a thread.
+    /// Whether the notification is sent as a reply in a thread, so that people notice it.
     pub(super) fn has_reply(&self, notification: &Notification) -> bool {
         self.options.threads && notification.thread.is_some()
     }
@@ -69,12 +69,14 @@ impl Updates {
             .ok_or_else(|| format!("`{url}` is no relative URL"))
     }
 
-    /// Returns the reference to a new message. If the response has none, as that of incoming webhooks, it cannot be updated.
+    /// Extracts the reference to a new message from the response. If the response has none, as with
+    /// incoming webhooks, the message cannot be updated.
     pub(super) fn reference(&self, response: &Value) -> Option<Text> {
         let pointers = &self.options.reference;
         if pointers.is_empty() {
             return Some(Text::default());
         }
+
         let values = pointers
             .iter()
             .map(|(name, pointer)| Some((name, response.pointer(pointer)?)));
