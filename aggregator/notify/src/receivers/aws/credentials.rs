@@ -9,7 +9,7 @@ use reqsign_aws_v4::{
     DefaultCredentialProvider, ECSCredentialProvider, EnvCredentialProvider,
     IMDSv2CredentialProvider, RequestSigner, SharedConfig, StaticCredentialProvider,
 };
-use reqsign_core::{Signer, SigningCredential as _};
+use reqsign_core::{Context, Signer, SigningCredential as _};
 use tokio::sync::Mutex;
 
 use crate::receivers::cloud::Environment;
@@ -17,7 +17,8 @@ use crate::receivers::cloud::Environment;
 /// Name of the sessions in CloudTrail.
 const SESSION_NAME: &str = "tiercel";
 
-/// A profile with one of these keys names an identity. Others have only settings, such as the region.
+/// A profile with one of these keys names an identity. A profile without them has only settings,
+/// such as the region.
 const IDENTITY_KEYS: [&str; 5] = [
     "aws_access_key_id",
     "role_arn",
@@ -67,15 +68,17 @@ impl CredentialSource {
         }
     }
 
-    /// Keeps temporary credentials until two minutes before they expire. Files with keys are read again each time.
+    /// Returns the credentials. Temporary credentials are kept until two minutes before they expire.
+    /// Permanent keys are read again each time.
     pub(super) async fn get(&self) -> anyhow::Result<Credential> {
         let mut cached = self.cached.lock().await;
         if let Some(credential) = cached
             .as_ref()
-            .filter(|it| it.expires_in.is_some() && it.is_valid())
+            .filter(|credential| credential.expires_in.is_some() && credential.is_valid())
         {
             return Ok(credential.clone());
         }
+
         let mut credential = self
             .load()
             .await
@@ -84,17 +87,21 @@ impl CredentialSource {
             let assumed = self.assume(role, &credential).await;
             credential = assumed.with_context(|| format!("failed to assume {}", role.arn))?;
         }
+
         Ok(cached.insert(credential).clone())
     }
 
-    /// Uses the first source that is configured, and no other if it fails.
+    /// Loads credentials from the first source that is configured. If that source fails, no other
+    /// source is tried.
     async fn load(&self) -> anyhow::Result<Credential> {
         let environment = &self.environment;
         let is_set = |name| environment.variable(name).is_some();
+
         if is_set("AWS_ACCESS_KEY_ID") || is_set("AWS_SECRET_ACCESS_KEY") {
             let loaded = environment.load(EnvCredentialProvider::new()).await;
             return loaded.context("key in AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY");
         }
+
         if is_set("AWS_WEB_IDENTITY_TOKEN_FILE") {
             let provider =
                 AssumeRoleWithWebIdentityCredentialProvider::new().with_regional_sts_endpoint();
@@ -103,6 +110,7 @@ impl CredentialSource {
                 .await;
             return loaded.context("web identity in AWS_WEB_IDENTITY_TOKEN_FILE and AWS_ROLE_ARN");
         }
+
         if let Some(profile) = self.profile().await? {
             let provider = DefaultCredentialProvider::builder()
                 .no_env()
@@ -113,6 +121,8 @@ impl CredentialSource {
                 .await
                 .context(profile);
         }
+
+        // The remaining sources are metadata services, which a proxy cannot reach.
         let environment = environment.without_proxy_url();
         if is_set("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI")
             || is_set("AWS_CONTAINER_CREDENTIALS_FULL_URI")
@@ -122,6 +132,7 @@ impl CredentialSource {
                 .await
                 .context("role of the container");
         }
+
         let mut provider = IMDSv2CredentialProvider::new();
         if let Some(url) = environment.variable("AWS_EC2_METADATA_SERVICE_ENDPOINT") {
             provider = provider.with_endpoint(url.trim_end_matches('/'));
@@ -132,25 +143,26 @@ impl CredentialSource {
             .context("role of the instance")
     }
 
-    /// Describes the profile for errors, if it is the source. `reqsign` would ignore files that it cannot read.
+    /// Returns a description of the profile in the shared files of AWS, for error messages, or
+    /// `None` if no profile is the source of the credentials.
     async fn profile(&self) -> anyhow::Result<Option<String>> {
         let context = self.environment.context();
-        let file = |variable, default| {
-            context.env_var(variable).or_else(|| {
-                context
-                    .expand_home_dir(default)
-                    .filter(|it| Path::new(it).exists())
-            })
-        };
-        let credentials_file = file("AWS_SHARED_CREDENTIALS_FILE", "~/.aws/credentials");
+        let credentials_file = shared_file(
+            &context,
+            "AWS_SHARED_CREDENTIALS_FILE",
+            "~/.aws/credentials",
+        );
         let is_chosen = credentials_file.is_some() || context.env_var("AWS_PROFILE").is_some();
         let files: Vec<_> = credentials_file
             .into_iter()
-            .chain(file("AWS_CONFIG_FILE", "~/.aws/config"))
+            .chain(shared_file(&context, "AWS_CONFIG_FILE", "~/.aws/config"))
             .collect();
+
+        // `reqsign` would silently ignore a file that it cannot read.
         for path in &files {
             context.file_read(path).await?;
         }
+
         let files = if files.is_empty() {
             "~/.aws".to_owned()
         } else {
@@ -160,10 +172,12 @@ impl CredentialSource {
             .load(&context)
             .await
             .with_context(|| files.clone())?;
+
         let is_source = is_chosen || IDENTITY_KEYS.iter().any(|key| profile.get(key).is_some());
         Ok(is_source.then(|| format!("key or role of profile `{}` in {files}", profile.name())))
     }
 
+    /// Exchanges `credential` at STS for temporary credentials of the role.
     async fn assume(&self, role: &Role, credential: &Credential) -> anyhow::Result<Credential> {
         let mut source =
             StaticCredentialProvider::new(&credential.access_key_id, &credential.secret_access_key);
@@ -175,6 +189,7 @@ impl CredentialSource {
             source,
             RequestSigner::new("sts", &self.region),
         );
+
         let mut provider = AssumeRoleCredentialProvider::new(role.arn.clone(), signer)
             .with_region(self.region.clone());
         if let Some(id) = &role.external_id {
@@ -183,6 +198,16 @@ impl CredentialSource {
         let provider = provider
             .with_regional_sts_endpoint()
             .with_role_session_name(SESSION_NAME.to_owned());
+
         self.environment.load(provider).await
     }
+}
+
+/// Returns the path in the environment variable, or else the default path if that file exists.
+fn shared_file(context: &Context, variable: &str, default: &str) -> Option<String> {
+    context.env_var(variable).or_else(|| {
+        context
+            .expand_home_dir(default)
+            .filter(|path| Path::new(path).exists())
+    })
 }
