@@ -17,12 +17,12 @@ impl Alert {
             "fs.path.name",
             "fd.sip",
         ])?;
-        Some(
-            object
-                .split_once("->")
-                .filter(|_| !object.starts_with('/'))
-                .map_or(object, |(_, server)| server),
-        )
+
+        // A connection is written as `client->server`.
+        match object.split_once("->") {
+            Some((_, server)) if !object.starts_with('/') => Some(server),
+            _ => Some(object),
+        }
     }
 
     /// The command, followed by the object unless the command names it. Without both, the message of the rule.

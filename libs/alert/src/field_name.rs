@@ -13,9 +13,9 @@ pub(super) struct FieldName(String);
 /// What a value is, as far as it matters for the identity of an alert.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Meaning {
-    /// It changes by itself at every repetition.
+    /// The value changes by itself at every repetition, such as a time or a PID.
     Changing,
-    /// It changes with each instance of the resource.
+    /// The value differs between the instances of a resource, such as the ID of a container.
     Instance,
     /// Name or namespace of a pod.
     Pod,
@@ -38,7 +38,7 @@ fn words(text: &'static str) -> FxHashSet<&'static str> {
     text.split_whitespace().collect()
 }
 
-/// Things that have a new ID each time.
+/// Words for things that have a new ID each time, as in `request.id`.
 static OCCURRENCES: Words = LazyLock::new(|| {
     words(
         "activity alert audit boot cgroup connection correlation delivery event evt execution externalsession flow \
@@ -47,11 +47,11 @@ static OCCURRENCES: Words = LazyLock::new(|| {
     )
 });
 
-/// Times, in addition to all words that end with `time`.
+/// Words that name a time. All words that end with `time` do too.
 static TIMES: Words =
     LazyLock::new(|| words("at date elapsed latency published seen since timestamp ts until"));
 
-/// Numbers that count or measure, or belong to one process.
+/// Words for numbers that count or measure, or that belong to one process.
 static NUMBERS: Words = LazyLock::new(|| {
     words(
         "alerts apid attempt attempts buflen bytes cnt count counter countlast cpu dirfd drops end events evts fd \
@@ -61,7 +61,7 @@ static NUMBERS: Words = LazyLock::new(|| {
     )
 });
 
-/// People, accounts, addresses and machines.
+/// Words for people, accounts, addresses and machines.
 static IDENTIFIERS: Words = LazyLock::new(|| {
     words(
         "account actor address arn customer email group host hostname ip login node owner principal project role \
@@ -78,14 +78,18 @@ static INSTANCE: Words = LazyLock::new(|| {
 });
 
 impl FieldName {
+    /// Splits a name at punctuation and at capital letters: `sourceIPAddress` becomes
+    /// `source.ip.address`.
     pub(super) fn new(name: &str) -> Self {
         let mut words = String::with_capacity(name.len() + 4);
         let mut characters = name.chars().peekable();
         let mut previous = ' ';
         while let Some(character) = characters.next() {
+            // A capital letter after another one continues an acronym, unless a small letter follows.
             let is_acronym = previous.is_uppercase()
                 && !characters.peek().is_some_and(|next| next.is_lowercase());
             let starts_word = character.is_uppercase() && previous.is_alphanumeric() && !is_acronym;
+
             if (starts_word || !character.is_alphanumeric())
                 && !words.is_empty()
                 && !words.ends_with('.')
@@ -97,6 +101,7 @@ impl FieldName {
             }
             previous = character;
         }
+
         words.truncate(words.trim_end_matches('.').len());
         Self(words)
     }
@@ -105,16 +110,19 @@ impl FieldName {
         &self.0
     }
 
-    /// Whether the value identifies an event. Windows and others number the kinds of events instead: 4625 is a failed logon.
+    /// Whether the name says that the value is the ID of an event. Windows and others use such a
+    /// name for the kind of event instead: 4625 is a failed logon.
     pub(super) fn is_event_id(&self) -> bool {
         ["event.id", "eventid"]
             .iter()
             .any(|name| self.0.ends_with(name))
     }
 
-    /// Returns what the value is. Names of counters and of processes are common words, so they need a number.
+    /// Returns what the value of this field is. The names of counters and of process IDs are common
+    /// words, so they count only if the value is a number.
     pub(super) fn meaning(&self, is_number: bool) -> Meaning {
-        // A field of a step of a correlation means the same as that of the event. Senders choose the number of prefixes.
+        // In the alert of a correlation, `step1.proc.pid` means the same as `proc.pid`. All prefixes
+        // are removed in a loop, not by recursion, because a sender can choose how many there are.
         let mut name = self.as_str();
         while let [b's', b't', b'e', b'p', b'0'..=b'9', b'.', ..] = name.as_bytes() {
             name = &name["step1.".len()..];
@@ -122,37 +130,43 @@ impl FieldName {
         if name.len() < self.0.len() {
             return Self(name.to_owned()).meaning(is_number);
         }
-        match self.as_str() {
-            "ct.id" | "fd.uid" | "correlation.steps" => return Meaning::Changing,
-            "fs.key" | "proc.key" | "proc.pkey" | "proc.tree" => return Meaning::Changing,
-            "container.name" => return Meaning::Container,
-            "container.image" | "container.image.name" => return Meaning::Image,
-            "k8s.ns.name" | "k8s.pod.name" | "k8smeta.ns.name" | "k8smeta.pod.name" => {
-                return Meaning::Pod;
-            }
-            // The resource covers them, and they are missing while the API server is down.
+
+        self.meaning_of_known_field()
+            .unwrap_or_else(|| self.meaning_of_words(is_number))
+    }
+
+    /// Returns the meaning of the fields of Falco and of the agent whose words would mislead.
+    fn meaning_of_known_field(&self) -> Option<Meaning> {
+        let meaning = match self.as_str() {
+            "ct.id" | "fd.uid" | "correlation.steps" => Meaning::Changing,
+            "fs.key" | "proc.key" | "proc.pkey" | "proc.tree" => Meaning::Changing,
+            "container.name" => Meaning::Container,
+            "container.image" | "container.image.name" => Meaning::Image,
+            "k8s.ns.name" | "k8s.pod.name" | "k8smeta.ns.name" | "k8smeta.pod.name" => Meaning::Pod,
+            // The resource already names the workload, and these fields change while the API server
+            // is down.
             "k8smeta.workload.kind" | "k8smeta.workload.name" | "evt.is_incomplete" => {
-                return Meaning::Changing;
+                Meaning::Changing
             }
-            name if INSTANCE.contains(name) => return Meaning::Instance,
-            _ => {}
-        }
-        // An index or a unit says nothing about the value.
-        let is_suffix = |word: &&str| {
-            matches!(
-                *word,
-                "s" | "ms" | "us" | "ns" | "seconds" | "iso8601" | "unix" | "utc"
-            ) || word.bytes().all(|byte| byte.is_ascii_digit())
+            name if INSTANCE.contains(name) => Meaning::Instance,
+            _ => return None,
         };
-        let mut words = self.0.rsplit('.').skip_while(is_suffix);
+        Some(meaning)
+    }
+
+    /// Guesses the meaning from the words of the name, mostly from the last two.
+    fn meaning_of_words(&self, is_number: bool) -> Meaning {
+        let mut words = self.0.rsplit('.').skip_while(|word| is_index_or_unit(word));
         let last = words.next().unwrap_or_default();
         let before = words.next().unwrap_or_default();
+
         if is_time(last) || self.0.contains("duration") || is_occurrence(before, last) {
             return Meaning::Changing;
         }
         if is_number && (NUMBERS.contains(last) || self.0.starts_with("n.")) {
             return Meaning::Changing;
         }
+
         match (before, last) {
             ("pod" | "sandbox", "id" | "uid" | "ip") => Meaning::Instance,
             ("request" | "client", "token") => Meaning::Changing,
@@ -174,6 +188,14 @@ impl FieldName {
             _ => Meaning::Other,
         }
     }
+}
+
+/// Whether a word at the end of a name says nothing about what the value is.
+fn is_index_or_unit(word: &str) -> bool {
+    matches!(
+        word,
+        "s" | "ms" | "us" | "ns" | "seconds" | "iso8601" | "unix" | "utc"
+    ) || word.bytes().all(|byte| byte.is_ascii_digit())
 }
 
 fn is_time(word: &str) -> bool {

@@ -1,8 +1,9 @@
 //! The identity of an alert: what tells its finding apart from others.
 //!
-//! All that an alert says counts, except what changes by itself at every repetition. So the output of a rule decides
-//! what a finding is, for every source. In case of doubt an alert is a new finding: too many notifications are limited by
-//! grouping, a hidden attack by nothing.
+//! Everything that an alert says is part of its identity, except what changes by itself at every
+//! repetition. So the output of a rule decides what a finding is, for every source. In case of doubt
+//! an alert is a new finding: grouping limits a surplus of notifications, but nothing reveals an
+//! attack that was taken for a duplicate.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -22,7 +23,7 @@ const FINGERPRINT_VERSION: u64 = 1;
 /// First port that Linux assigns to clients (`net.ipv4.ip_local_port_range`).
 const CLIENT_PORT_MIN: u64 = 32_768;
 
-/// Longest number of a kind of events. Longer ones count the events.
+/// An event ID up to this number names a kind of event, as on Windows. A larger one is a counter.
 const EVENT_KIND_MAX: u64 = 99_999;
 
 /// Limit for nested JSON. Objects below it count as text, with their changing parts.
@@ -49,8 +50,11 @@ pub struct Identity {
 }
 
 impl Alert {
-    /// Returns the identity. Alerts from different kinds of senders never have the same: anybody can post an alert that
-    /// looks like one of an agent. `sender` is the name that the cluster knows, for example from a certificate.
+    /// Returns the identity of the alert. `sender` is the name that the cluster knows, for example
+    /// from a certificate.
+    ///
+    /// Alerts from different kinds of senders never have the same identity, because anybody can post
+    /// an alert that looks like one from an agent.
     pub fn identity(&self, sender_kind: &str, sender: &str) -> Identity {
         let resource = self.resource(sender);
         let is_connection =
@@ -62,14 +66,17 @@ impl Alert {
             said: Parts::default(),
             place: Parts::default(),
         };
+
         description.place.push(&resource);
-        [sender_kind, &self.source, &self.rule]
-            .into_iter()
-            .for_each(|text| description.said.push(text));
-        self.fields
-            .iter()
-            .for_each(|(name, value)| description.add(name, value, 0));
+        for text in [sender_kind, &self.source, &self.rule] {
+            description.said.push(text);
+        }
+        for (name, value) in &self.fields {
+            description.add(name, value, 0);
+        }
         description.add_unnamed_words();
+
+        // The fingerprint covers what happened and where. The spread key covers only what happened.
         let Description {
             said, mut place, ..
         } = description;
@@ -87,7 +94,7 @@ impl Alert {
 struct Description<'a> {
     alert: &'a Alert,
     is_in_pod: bool,
-    /// Whether a field contains both ends of a connection, so that further ports say nothing.
+    /// Whether a field contains both ends of a connection. Separate fields with ports then add nothing.
     is_connected: bool,
     /// What happened: the same on all resources.
     said: Parts,
@@ -116,31 +123,12 @@ impl Description<'_> {
         if is_left_out {
             return;
         }
+
         self.said.push(name.as_str());
         match value {
             FieldValue::Missing => self.said.bytes.push(0),
             FieldValue::List(items) => items.iter().for_each(|item| self.add(key, item, depth + 1)),
-            FieldValue::Text(text) => match json(text).filter(|_| depth < DEPTH_MAX) {
-                Some(Value::Object(members)) => {
-                    let members: BTreeMap<String, Value> = members.into_iter().collect();
-                    for (member, value) in members {
-                        self.add(
-                            &format!("{key}.{member}"),
-                            &FieldValue::from_json(&value, LIST_DEPTH_MAX),
-                            depth + 1,
-                        );
-                    }
-                }
-                Some(items) => self.add(
-                    key,
-                    &FieldValue::from_json(&items, LIST_DEPTH_MAX),
-                    depth + 1,
-                ),
-                None => match text.split_once("->").filter(|(client, _)| is_word(client)) {
-                    Some((client, server)) => self.add_connection(client, server),
-                    None => self.say(&essence(meaning, text)),
-                },
-            },
+            FieldValue::Text(text) => self.add_text(key, meaning, text, depth),
             FieldValue::Bool(_)
             | FieldValue::Signed(_)
             | FieldValue::Unsigned(_)
@@ -150,21 +138,45 @@ impl Description<'_> {
         }
     }
 
-    /// Adds a text without the name of the host, which many commands contain: the resource tells the hosts apart.
-    fn say(&mut self, text: &str) {
+    /// Adds the text of the field `key`. It may be nested JSON, a connection, or any other text.
+    fn add_text(&mut self, key: &str, meaning: Meaning, text: &str, depth: usize) {
+        match json(text).filter(|_| depth < DEPTH_MAX) {
+            Some(Value::Object(members)) => {
+                // The members are sorted, so that their order does not change the fingerprint.
+                let members: BTreeMap<String, Value> = members.into_iter().collect();
+                for (member, value) in members {
+                    let value = FieldValue::from_json(&value, LIST_DEPTH_MAX);
+                    self.add(&format!("{key}.{member}"), &value, depth + 1);
+                }
+            }
+            Some(array) => {
+                let items = FieldValue::from_json(&array, LIST_DEPTH_MAX);
+                self.add(key, &items, depth + 1);
+            }
+            None => match text.split_once("->").filter(|(client, _)| is_word(client)) {
+                Some((client, server)) => self.add_connection(client, server),
+                None => self.add_without_hostname(&essence(meaning, text)),
+            },
+        }
+    }
+
+    /// Adds a text without the name of the host, which many commands contain. The resource already
+    /// tells the hosts apart.
+    fn add_without_hostname(&mut self, text: &str) {
         match &*self.alert.hostname {
             "" => self.said.push(text),
             hostname => self.said.push(&text.replace(hostname, "\0")),
         }
     }
 
-    /// Adds a connection without the port of the client, and without the address of the resource itself. If it is not
-    /// known which end that is, a private address of a client tells findings apart, but not what happened.
+    /// Adds a connection, without the port of the client and without the address of the resource
+    /// itself.
     fn add_connection(&mut self, client: &str, server: &str) {
-        // A Unix socket: two kernel addresses and a path.
+        // A Unix socket is written as two kernel addresses and a path. Only the path is stable.
         if let Some((_, path)) = server.split_once(' ') {
             return self.said.push(&normalise(path));
         }
+
         let client = client
             .rsplit_once(':')
             .map_or(client, |(address, _)| address);
@@ -174,11 +186,17 @@ impl Description<'_> {
                 .field(name)
                 .is_some_and(|value| value.to_string() == port)
         };
+
         match (is_server_port("fd.lport"), is_server_port("fd.rport")) {
-            (true, false) => [client, port]
-                .into_iter()
-                .for_each(|end| self.said.push(end)),
+            // The resource is the server.
+            (true, false) => {
+                self.said.push(client);
+                self.said.push(port);
+            }
+            // The resource is the client.
             (false, true) => self.said.push(server),
+            // It is unknown which end the resource is. A private address of the client may be its
+            // own, so that address counts as a part of the place.
             (true, true) | (false, false) => {
                 self.said.push(server);
                 if is_private(client) {
@@ -199,14 +217,17 @@ impl Description<'_> {
             fields,
             ..
         } = self.alert;
+
         // Falco can leave out the fields. Then the text is all that the alert says, so its numbers count too.
         if fields.is_empty() {
-            return self.say(&normalise(self.alert.message()));
+            return self.add_without_hostname(&normalise(self.alert.message()));
         }
+
         let mut known: FxHashSet<&str> = words(hostname).chain(words(rule)).chain(["NA"]).collect();
         for (_, value) in fields {
             known.extend(texts(value).into_iter().flat_map(words));
         }
+
         for word in words(self.alert.message()).filter(|word| !known.contains(word)) {
             let says_something =
                 word.contains(char::is_alphabetic) || word.parse::<IpAddr>().is_ok();
@@ -217,7 +238,7 @@ impl Description<'_> {
     }
 }
 
-/// Returns the part of a text that counts.
+/// Returns the part of a field's text that belongs to the identity of the alert.
 fn essence(meaning: Meaning, text: &str) -> Cow<'_, str> {
     match meaning {
         Meaning::Identifier => text.into(),
@@ -227,6 +248,7 @@ fn essence(meaning: Meaning, text: &str) -> Cow<'_, str> {
             .and_then(|rest| rest.split('_').next())
             .unwrap_or(text)
             .into(),
+        // An image counts without its digest and tag. A colon before a slash is that of a port.
         Meaning::Image => {
             let image = text.split('@').next().unwrap_or(text);
             image
@@ -236,7 +258,7 @@ fn essence(meaning: Meaning, text: &str) -> Cow<'_, str> {
                 .into()
         }
         Meaning::Command => normalise(text).into(),
-        // One word names an object, so a number or a UUID counts too.
+        // A value of one word names an object, so a number or a UUID is kept here.
         _ if text.bytes().all(|byte| byte.is_ascii_digit()) => text.into(),
         _ if is_word(text) => without_times(without_random_suffix(text).unwrap_or(text)),
         Meaning::Changing | Meaning::Instance | Meaning::Pod | Meaning::Port | Meaning::Other => {
@@ -257,7 +279,7 @@ fn json(text: &str) -> Option<Value> {
     (value.is_object() || value.is_array()).then_some(value)
 }
 
-/// The number, also if it is written as text.
+/// Returns the value as a number without a sign, also if it is written as text.
 fn number(value: &FieldValue) -> Option<u64> {
     match value {
         FieldValue::Unsigned(number) => Some(*number),

@@ -121,12 +121,15 @@ impl Alert {
     pub fn from_falco_value(document: &Value) -> Result<Self, AlertParseError> {
         let document = document.as_object().ok_or(AlertParseError::Object)?;
         let text = |key: &str| document.get(key).map(text_of).unwrap_or_default();
+
         let priority = text("priority");
         let priority = parse_priority(&priority)
             .ok_or_else(|| AlertParseError::Priority(priority.into_owned()))?;
-        let rule = Some(text("rule"))
-            .filter(|rule| !rule.is_empty())
-            .ok_or(AlertParseError::Rule)?;
+        let rule = text("rule");
+        if rule.is_empty() {
+            return Err(AlertParseError::Rule);
+        }
+
         let fields = document
             .get("output_fields")
             .and_then(Value::as_object)
@@ -143,6 +146,7 @@ impl Alert {
             })
             .collect();
         fields.sort_by(|left, right| left.0.cmp(&right.0));
+
         let mut tags: Vec<Text> = match document.get("tags").and_then(Value::as_array) {
             Some(tags) => tags.iter().map(|tag| text_of(tag).into()).collect(),
             None => text("tags")
@@ -153,6 +157,7 @@ impl Alert {
         tags.retain(|tag| !tag.is_empty());
         tags.sort();
         tags.dedup();
+
         Ok(Self {
             time: parse_time(&text("time")),
             rule: rule.into(),
@@ -201,26 +206,27 @@ fn text_of(value: &Value) -> Cow<'_, str> {
     }
 }
 
-/// Also accepts the short names and the numbers of syslog.
+/// The short names of the priorities, in the order of [`Priority::ALL`].
+const SHORT_PRIORITY_NAMES: [&str; 8] = [
+    "emerg",
+    "alert",
+    "crit",
+    "err",
+    "warn",
+    "notice",
+    "information",
+    "debug",
+];
+
+/// Parses the name of a priority, or its short name or number in syslog.
 fn parse_priority(text: &str) -> Option<Priority> {
-    let short = [
-        "emerg",
-        "alert",
-        "crit",
-        "err",
-        "warn",
-        "notice",
-        "information",
-        "debug",
-    ];
     Priority::from_name(text)
         .or_else(|| text.parse().ok().and_then(Priority::from_number))
         .or_else(|| {
-            Some(
-                Priority::ALL[short
-                    .iter()
-                    .position(|name| name.eq_ignore_ascii_case(text))?],
-            )
+            let index = SHORT_PRIORITY_NAMES
+                .iter()
+                .position(|name| name.eq_ignore_ascii_case(text))?;
+            Some(Priority::ALL[index])
         })
 }
 
@@ -283,7 +289,7 @@ fn push_text(line: &mut String, text: &str) {
     line.push_str(&serde_json::to_string(text).expect("a string always has a JSON form"));
 }
 
-/// In UTC with nanoseconds.
+/// Formats a time in UTC, with nanoseconds.
 fn rfc3339(time: Timestamp) -> String {
     let time = jiff::Timestamp::from_nanosecond(i128::from(time.0)).unwrap_or(jiff::Timestamp::MAX);
     time.strftime("%Y-%m-%dT%H:%M:%S.%9fZ").to_string()

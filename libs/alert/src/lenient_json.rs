@@ -16,14 +16,15 @@ const DEPTH_MAX: usize = 100;
 /// Limit for the listed names of corrected members.
 const LISTED_MAX: usize = 16;
 
-/// Strings, brackets, and all other values.
+/// Matches the tokens of JSON: strings, brackets, and all other values. Commas and colons are skipped.
 static TOKENS: LazyLock<Regex> = LazyLock::new(|| {
     Regex::new(r#"(?s)"(?:[^"\\]|\\.)*"|["{}\[\]]|[^\s"{}\[\],:]+"#)
         .expect("the expression is valid")
 });
 
-/// Pairs of surrogates, surrogates without a partner, which Python and JavaScript write for names of files that are not
-/// UTF-8, other escape sequences, and what strings must not contain.
+/// Matches, within a string: pairs of surrogates, single surrogates, other escape sequences, and
+/// characters that lack an escape. Python and JavaScript write single surrogates for file names that
+/// are not UTF-8.
 static ESCAPES: LazyLock<Regex> = LazyLock::new(|| {
     let hex = "[0-9a-fA-F]{2}";
     let surrogates = format!(r"\\u[dD][89abAB]{hex}\\u[dD][c-fC-F]{hex}|\\u[dD][89a-fA-F]{hex}");
@@ -36,7 +37,7 @@ static ESCAPES: LazyLock<Regex> = LazyLock::new(|| {
 pub struct CorrectedJson {
     /// The object or array.
     pub text: String,
-    /// Its length in the original text.
+    /// The length of the object or array in the original text.
     pub original_len: usize,
     /// Names of the members that were corrected, up to a limit.
     pub members: BTreeSet<String>,
@@ -48,13 +49,18 @@ pub struct CorrectedJson {
 /// become texts. If a name occurs twice in an object, the second one gets a suffix.
 pub fn correct(text: &str) -> Option<CorrectedJson> {
     let mut corrected = CorrectedJson::default();
-    // Names of the members of all open objects, except for deeply nested ones.
+    // The names of the members of each open object, except for objects that are nested too deeply.
     let mut known: Vec<FxHashSet<String>> = Vec::new();
+    // The name of the member that is being read.
     let mut name = String::new();
     let mut depth = 0_usize;
+    // Where the open value begins that is nested too deeply.
     let mut deep_from = 0;
+    // The original text has been copied or replaced up to this position.
     let mut copied = 0;
+
     for token in TOKENS.find_iter(text) {
+        // A replacement is for the text from `start` to `end`, which is usually the token.
         let mut start = token.start();
         let mut end = token.end();
         let replacement = match token.as_str() {
@@ -71,12 +77,15 @@ pub fn correct(text: &str) -> Option<CorrectedJson> {
                 depth = depth.checked_sub(1)?;
                 let before = text[..start].trim_end();
                 if depth + 1 == DEPTH_MAX {
+                    // A value that is nested too deeply ends here, and becomes one string.
                     start = deep_from;
                     Some(quoted(&text[start..end]))
                 } else if depth + 1 < DEPTH_MAX {
                     known.pop();
+                    // A comma before the closing bracket is removed.
                     before.ends_with(',').then(|| {
-                        (start, end) = (before.len() - 1, before.len());
+                        start = before.len() - 1;
+                        end = before.len();
                         String::new()
                     })
                 } else {
@@ -88,20 +97,20 @@ pub fn correct(text: &str) -> Option<CorrectedJson> {
             _ if depth >= DEPTH_MAX => None,
             value => {
                 let names = known.last_mut()?;
-                let corrected = corrected_value(value);
+                let valid = corrected_value(value);
                 let is_name = text[end..].trim_start().starts_with(':');
                 if is_name {
-                    name = serde_json::from_str(&corrected).unwrap_or_default();
+                    name = serde_json::from_str(&valid).unwrap_or_default();
                 }
+
                 if is_name && !names.insert(name.clone()) {
                     Some(quoted(&format!("{name} (duplicate)")))
                 } else {
-                    Some(corrected)
-                        .filter(|corrected| corrected != value)
-                        .map(Cow::into_owned)
+                    (valid != value).then(|| valid.into_owned())
                 }
             }
         };
+
         if let Some(replacement) = replacement {
             corrected.text.push_str(&text[copied..start]);
             corrected.text.push_str(&replacement);
@@ -110,6 +119,7 @@ pub fn correct(text: &str) -> Option<CorrectedJson> {
                 corrected.members.insert(name.clone());
             }
         }
+
         if depth == 0 {
             corrected.text.push_str(&text[copied..token.end()]);
             corrected.original_len = token.end();
@@ -125,6 +135,7 @@ fn corrected_value(token: &str) -> Cow<'_, str> {
         return ESCAPES.replace_all(token, |found: &Captures<'_>| match found[0].as_bytes() {
             [b'\\'] => r"\\".to_owned(),
             [control] => format!(r"\u{control:04x}"),
+            // This is a surrogate without a partner.
             [
                 _,
                 b'u',
@@ -136,6 +147,8 @@ fn corrected_value(token: &str) -> Cow<'_, str> {
             _ => found[0].to_owned(),
         });
     }
+
+    // An integer above 64 bits would lose digits as a float, so it becomes a string.
     let is_integer = token
         .bytes()
         .all(|byte| byte.is_ascii_digit() || byte == b'-');

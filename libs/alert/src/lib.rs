@@ -1,4 +1,11 @@
 //! Alerts: the result of a match, with the fields of Falco's outputs.
+//!
+//! Agents, aggregators and the CLI share these types. Start with [`Alert`], [`Priority`] and
+//! [`FieldValue`] in this file; `json.rs` reads and writes an alert in the JSON format of Falco.
+//!
+//! The rest of the crate decides which alerts belong together. [`Alert::identity`] computes the
+//! [`Fingerprint`] that all alerts of a finding share, and [`Alert::scope`] computes the [`Scope`]
+//! that all alerts of an incident share.
 
 mod activity;
 mod field_name;
@@ -42,14 +49,14 @@ pub struct ProcessSummary {
     pub command_line: Text,
     /// Name of the effective user.
     pub user: Text,
-    /// `proc.tree`. Only the process that has caused an alert has it, and not from earlier releases.
+    /// The field `proc.tree`. It is set only for the process that has caused the alert.
     pub tree: Option<Text>,
-    /// Only where `tree` is set.
+    /// What the process belongs to. It is set only if `tree` is set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub origin: Option<Arc<Origin>>,
 }
 
-/// What a process belongs to, however deeply it is nested.
+/// The login or service that a process belongs to, however many parents are between them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Origin {

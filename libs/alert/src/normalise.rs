@@ -16,7 +16,7 @@ const REMOVED: &str = "*";
 
 /// A date with or without a time, or a time with seconds.
 static TIMES: LazyLock<Regex> = LazyLock::new(|| {
-    // `CVE-2026-0105` is no date.
+    // A date has two separators or none, so that `CVE-2026-0105` is not taken for one.
     let month = "(?:0[1-9]|1[0-2])";
     let day = "(?:0[1-9]|[12][0-9]|3[01])";
     let date = format!("(?:19|20)[0-9]{{2}}(?:{month}{day}|[-_./]{month}[-_./]{day})");
@@ -31,8 +31,8 @@ static TIMES: LazyLock<Regex> = LazyLock::new(|| {
     .expect("the expression is valid")
 });
 
-/// A UUID, the port of the client in `client->server`, the mark with which Ansible finds its output, or a word as long as a
-/// hash.
+/// Matches what may be generated: a UUID, the port of the client in `client->server`, the mark with
+/// which Ansible finds its output, or a word as long as a hash.
 static GENERATED: LazyLock<Regex> = LazyLock::new(|| {
     let uuid = r"[0-9a-fA-F]{8}[-_](?:[0-9a-fA-F]{4}[-_]){3}[0-9a-fA-F]{12}";
     Regex::new(&format!(
@@ -41,7 +41,8 @@ static GENERATED: LazyLock<Regex> = LazyLock::new(|| {
     .expect("the expression is valid")
 });
 
-/// Five or more digits, also in several numbers: `4711-913269621787359`. Programs number their temporary files like this.
+/// Matches five or more digits, also with separators: `4711-913269621787359`. Programs number their
+/// temporary files like this.
 static LONG_NUMBERS: LazyLock<Regex> =
     LazyLock::new(|| Regex::new("(?:[0-9*][-._]?){5,}").expect("the expression is valid"));
 
@@ -79,6 +80,7 @@ fn is_delimiter(character: char) -> bool {
 pub(super) fn without_times(text: &str) -> Cow<'_, str> {
     let is_digit =
         |byte: Option<&u8>| byte.is_some_and(|byte| byte.is_ascii_digit() || *byte == b':');
+
     let mut normal = String::new();
     let mut kept = 0;
     for found in TIMES.find_iter(text) {
@@ -97,6 +99,7 @@ pub(super) fn without_times(text: &str) -> Cow<'_, str> {
             kept = found.end();
         }
     }
+
     if kept == 0 {
         text.into()
     } else {
@@ -110,18 +113,15 @@ pub(super) fn normalise(text: &str) -> String {
         let (before, after) = found.get(0).map_or(("", ""), |part| {
             (&text[..part.start()], &text[part.end()..])
         });
-        let is_name =
-            found[0].bytes().all(|byte| byte.is_ascii_alphanumeric()) && !is_hash(&found[0]);
-        let is_kept = is_name
-            || is_label_of_domain(before, after)
-            || (!found[0].ends_with("->") && names_identifier(before));
-        if is_kept {
+        if is_name(before, &found[0], after) {
             found[0].to_owned()
         } else {
             REMOVED.to_owned()
         }
     });
     let text = without_times(&text);
+
+    // Paths and numbers are examined word by word. Each piece is a word with its delimiter.
     let mut normal = String::with_capacity(text.len());
     let mut previous = "";
     for piece in text.split_inclusive(is_delimiter) {
@@ -134,16 +134,24 @@ pub(super) fn normalise(text: &str) -> String {
             normal.push_str(word);
         }
         normal.push_str(&piece[word.len()..]);
-        previous = if word.is_empty() {
-            previous
-        } else {
-            piece.trim_end()
-        };
+
+        if !word.is_empty() {
+            previous = piece.trim_end();
+        }
     }
     normal
 }
 
-/// A number, also with a fraction and a unit of time: `5`, `0.5`, `10m`.
+/// Whether a match of [`GENERATED`] is a name after all: a long word that is no hash, a part of a
+/// domain, or the ID of an account or the like. `before` and `after` are the text around it.
+fn is_name(before: &str, found: &str, after: &str) -> bool {
+    let is_plain_word = found.bytes().all(|byte| byte.is_ascii_alphanumeric()) && !is_hash(found);
+    is_plain_word
+        || is_label_of_domain(before, after)
+        || (!found.ends_with("->") && names_identifier(before))
+}
+
+/// Whether a word is a number, also with a fraction and a unit of time: `5`, `0.5`, `10m`.
 fn is_quantity(word: &str) -> bool {
     let number = word.trim_end_matches(['s', 'm', 'h', 'd']);
     let digits = number.bytes().filter(u8::is_ascii_digit).count();
@@ -161,8 +169,9 @@ fn is_meaningful_after(previous: &str) -> bool {
     if is_option || previous.ends_with('=') {
         return FieldName::new(previous).meaning(true) != Meaning::Changing;
     }
+
     let program = previous.rsplit('/').next().unwrap_or_default();
-    // `pipe:[4711]` has the number of an inode.
+    // The number in `pipe:[4711]` is that of an inode, not the port of a host.
     let is_host = !previous.ends_with('[')
         && !previous.contains('/')
         && previous.contains(['.', ':'])
@@ -190,6 +199,7 @@ fn is_label_of_domain(before: &str, after: &str) -> bool {
     if before.ends_with(['/', '-', '_', '.']) && !before.ends_with("//") {
         return false;
     }
+
     let is_letter = |character: char| character.is_ascii_alphanumeric() || character == '-';
     let next = after
         .strip_prefix('.')
@@ -200,17 +210,21 @@ fn is_label_of_domain(before: &str, after: &str) -> bool {
     })
 }
 
-/// Adds a path. Numbers of processes, their files and devices are removed where the kernel assigns them, generated names in
-/// directories for temporary files.
+/// Appends a path to `normal`, without the parts that change at every repetition: the numbers that
+/// the kernel assigns below `/proc` and `/dev`, and generated names in temporary directories.
 fn push_path(path: &str, normal: &mut String) {
+    // These flags say whether the current name is below `/proc/PID`, below `/dev`, or in a temporary
+    // directory.
     let mut is_process = false;
     let mut is_device = false;
     let mut is_temporary = false;
     let mut parent = "";
+
     for (index, name) in path.split('/').enumerate() {
         if index > 0 {
             normal.push('/');
         }
+
         let is_number = !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_digit());
         let is_of_process =
             parent == "proc" || (is_process && matches!(parent, "task" | "fd" | "fdinfo"));
@@ -224,14 +238,16 @@ fn push_path(path: &str, normal: &mut String) {
         } else {
             normal.push_str(without_random_suffix(name).unwrap_or(name));
         }
-        // `/proc/977/root` is the root directory that the process sees.
+
+        // The flags are updated for the next name. Below `/proc/977/root`, which is the root
+        // directory that the process sees, a new path begins.
         let is_root = is_process && name == "root";
         is_process = if parent == "proc" {
             is_number || name.ends_with("self")
         } else {
             is_process && !is_root
         };
-        // Bash connects to `/dev/tcp/HOST/PORT`.
+        // Host and port in `/dev/tcp/HOST/PORT`, with which Bash connects, must be kept.
         is_device =
             (is_device || (parent.is_empty() && name == "dev")) && !matches!(name, "tcp" | "udp");
         parent = if is_root { "" } else { name };
@@ -239,9 +255,11 @@ fn push_path(path: &str, normal: &mut String) {
     }
 }
 
-/// The fixed part of a name made by `mktemp` and similar functions: `tmp.aB3xY9`, `tmpk3_x9qzw`, `ssh-Zq81pLx`,
-/// `go-build2286495765`, `agent.977`.
+/// Returns the fixed part of a name that `mktemp` or a similar function has made, such as
+/// `tmp.aB3xY9`, `tmpk3_x9qzw`, `ssh-Zq81pLx` or `agent.977`. `is_temporary` says whether the name
+/// is in a temporary directory.
 fn stem_of_temporary(name: &str, is_temporary: bool) -> Option<&str> {
+    // The names of `mktemp` are recognised in any directory.
     if name
         .strip_prefix("tmp.")
         .is_some_and(|rest| rest.len() >= 6)
@@ -251,21 +269,27 @@ fn stem_of_temporary(name: &str, is_temporary: bool) -> Option<&str> {
     if !is_temporary {
         return None;
     }
+
+    // Python's `tempfile` appends eight characters to `tmp`.
     if name.len() == 11 && name.starts_with("tmp") {
         return Some("tmp");
     }
+
+    // Some names end with a PID, such as `agent.977`.
     let stem = name.trim_end_matches(|character: char| character.is_ascii_digit());
     let digits = name.len() - stem.len();
     if (3..5).contains(&digits)
         && stem.ends_with(['.', '-', '_'])
-        && !stem.contains(|it: char| it.is_ascii_digit())
+        && !stem.contains(|character: char| character.is_ascii_digit())
     {
         return Some(stem);
     }
+
+    // Other names end with random characters after a separator. After a dot, mixed case is enough
+    // to show that, because real extensions do not have it.
     let (start, end) = name
         .rfind(['.', '-', '_'])
         .map(|at| name.split_at(at + 1))?;
-    // No file has an extension with capital letters and others.
     let is_extension =
         start.ends_with('.') && end.bytes().skip(1).any(|byte| byte.is_ascii_uppercase());
     let is_mixed = is_extension && end.bytes().any(|byte| !byte.is_ascii_uppercase());
@@ -282,8 +306,8 @@ fn is_random(text: &str) -> bool {
     text.bytes().all(|byte| byte.is_ascii_alphanumeric()) && changes.count() >= 2
 }
 
-/// Whether the text is as long as a hash or an ID of a container, which has 12 digits. Decimal numbers are accounts, and other
-/// lengths may be encoded commands.
+/// Whether the text is hexadecimal and as long as a hash, or as the 12 digits of a container ID.
+/// Decimal numbers are not, because they may be accounts, and other lengths may be encoded commands.
 fn is_hash(text: &str) -> bool {
     matches!(text.len(), 12 | 16 | 24 | 32 | 40 | 64)
         && text.bytes().all(|byte| byte.is_ascii_hexdigit())

@@ -5,7 +5,7 @@ use super::{Alert, FieldValue};
 /// The letters and digits of names that Kubernetes generates: no vowels, so that no words result.
 const RANDOM: &str = "bcdfghjklmnpqrstvwxz2456789";
 
-/// Those of the hash that a Deployment adds to its ReplicaSets: an encoded decimal number.
+/// The characters of the hash that a Deployment adds to the names of its ReplicaSets.
 const TEMPLATE_HASH: &str = "456789bcdf";
 
 /// Adjectives in the names that Docker and Podman give to containers without a name, such as `happy_turing2`.
@@ -19,8 +19,11 @@ const ADJECTIVES: &str = "admiring adoring affectionate agitated amazing angry a
     vibrant vigilant vigorous wizardly wonderful xenodochial youthful zealous zen";
 
 impl Alert {
-    /// Returns the resource: the workload of a pod, so that its replicas are one; a container on a host; or a host. Numbers
-    /// in names of containers are kept: Docker Compose numbers replicas, but people number customers.
+    /// Returns the resource: the workload of a pod, so that all its replicas are one resource; or a
+    /// container on a host; or a host.
+    ///
+    /// Numbers in the names of containers are kept. Docker Compose uses them for replicas, but
+    /// people also use them for different customers.
     pub(super) fn resource(&self, sender: &str) -> String {
         if let Some((namespace, pod)) = self.pod() {
             let owner = self
@@ -28,6 +31,7 @@ impl Alert {
                 .or_else(|| self.text("k8smeta.deployment.name"));
             return format!("{namespace}/{}", owner.unwrap_or_else(|| workload(pod)));
         }
+
         let host = self.host(sender);
         match self.container() {
             Some(container) => format!("{container} on {host}"),
@@ -59,11 +63,12 @@ impl Alert {
         names.iter().find_map(|name| self.text(name))
     }
 
-    /// The host. Two machines can have the same host name, so a different name of the sender is added.
+    /// Returns the name of the host. Two machines can have the same host name, so the name of the
+    /// sender is added if it differs.
     pub(super) fn host(&self, sender: &str) -> String {
         let hostname = &*self.hostname;
         match sender.strip_prefix(hostname) {
-            // The same name, or with a domain; or the alert names no host.
+            // The sender has the same name, perhaps with a domain, or the alert names no host.
             Some(rest) if hostname.is_empty() || rest.is_empty() || rest.starts_with('.') => {
                 sender.to_owned()
             }
@@ -109,7 +114,8 @@ pub(super) fn without_random_suffix(pod: &str) -> Option<&str> {
     (!owner.is_empty() && (is_hash || is_minute)).then_some(owner)
 }
 
-/// Five digits are a number that a person gave.
+/// Whether the end of a name can be the five random characters that Kubernetes appends. Five digits
+/// are more likely a number that a person chose.
 fn is_random(end: &str) -> bool {
     end.len() == 5 && consists_of(end, RANDOM) && !is_number(end)
 }
@@ -122,6 +128,7 @@ fn is_number(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit())
 }
 
+/// Whether Docker or Podman has generated the name of a container.
 fn is_generated(container: &str) -> bool {
     let words = container
         .trim_end_matches(|character: char| character.is_ascii_digit())

@@ -9,7 +9,8 @@ use super::{Alert, Origin, ProcessSummary, Text};
 /// Limit for names in bytes. Senders choose them, and the replicated state keeps them.
 const NAME_BYTES_MAX: usize = 200;
 
-/// The tactics of MITRE ATT&CK in the order of an attack, as tags name them after `mitre_`. Positions are stored: append.
+/// The tactics of MITRE ATT&CK in the order of an attack, as tags name them after `mitre_`. Their
+/// positions are stored, so new tactics must be added at the end.
 const TACTICS: [&str; 14] = [
     "reconnaissance",
     "resource_development",
@@ -31,7 +32,8 @@ const TACTICS: [&str; 14] = [
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Scope {
     pub key: u128,
-    /// For people: `shop/checkout`, `web-3, service nginx`, `db-2, login of carol from 192.0.2.7`.
+    /// The name that people see, such as `shop/checkout`, `web-3, service nginx` or
+    /// `db-2, login of carol from 192.0.2.7`.
     pub name: Text,
     /// The pod within a workload; otherwise empty.
     pub pod: Text,
@@ -43,7 +45,8 @@ impl Scope {
         format!("{namespace}/{}", workload(pod))
     }
 
-    /// Returns user and address if `name` is that of a login, such as `carol from 192.0.2.7`.
+    /// Returns user and address, such as `carol from 192.0.2.7`, if `name` is the name of the scope
+    /// of a login.
     pub fn login(name: &str) -> Option<&str> {
         name.split_once(", ")?.1.strip_prefix("login of ")
     }
@@ -54,7 +57,8 @@ impl Scope {
 pub struct Tactics(u16);
 
 impl Tactics {
-    /// Ignores other names: Falco's rules also have tags such as `mitre_port_knocking`.
+    /// Returns the set of these tactics. Unknown names are ignored, because Falco's rules also have
+    /// tags such as `mitre_port_knocking`.
     pub fn of<'a>(names: impl IntoIterator<Item = &'a str>) -> Self {
         let positions = names
             .into_iter()
@@ -66,7 +70,7 @@ impl Tactics {
         Self(self.0 | other.0)
     }
 
-    /// In the order of an attack.
+    /// Returns the names of the tactics, in the order of an attack.
     pub fn names(self) -> impl Iterator<Item = &'static str> {
         (0..)
             .zip(TACTICS)
@@ -76,32 +80,40 @@ impl Tactics {
 }
 
 impl Alert {
-    /// Returns `None` for internal alerts and those of plugins, whose host says nothing about the event. `sender_kind` and
-    /// `sender` are as for [`Self::identity`], and `process` has caused the alert.
+    /// Returns the scope of the alert: its workload, Kubernetes user, container, login, service or
+    /// host. Internal alerts and alerts of other plugins have none, because their host says nothing
+    /// about the event.
+    ///
+    /// `sender_kind` and `sender` are as for [`Self::identity`]. `process` has caused the alert.
     pub fn scope(
         &self,
         sender_kind: &str,
         sender: &str,
         process: Option<&ProcessSummary>,
     ) -> Option<Scope> {
+        // `kind` and `id` identify a scope, while `name` and `pod` are only shown.
         let scope = |kind: &str, id: &str, name: &str, pod: &str| {
             let key = xxh3_128_with_seed([sender_kind, kind, id].join("\0").as_bytes(), 1);
             let [name, pod] =
                 [name, pod].map(|text| text[..text.floor_char_boundary(NAME_BYTES_MAX)].into());
             Some(Scope { key, name, pod })
         };
+
         let is_audit = match &*self.source {
             "k8s_audit" => true,
-            // The HTTP input names a missing source as falcosidekick does.
+            // The HTTP input fills in `syscalls` for a missing source, as falcosidekick does.
             "syscall" | "syscalls" | "" => false,
             _ => return None,
         };
-        // Audit events do not name the owner of a pod, so it is guessed for both.
-        if let Some((namespace, pod)) = if is_audit {
+
+        // Audit events do not name the workload of a pod. So that they get the same scope as the
+        // system calls of the pod, the workload is always guessed from the pod's name.
+        let pod = if is_audit {
             self.target_pod()
         } else {
             self.pod()
-        } {
+        };
+        if let Some((namespace, pod)) = pod {
             let name = Scope::of_pod(namespace, pod);
             return scope("workload", &name, &name, pod);
         }
@@ -113,10 +125,12 @@ impl Alert {
             let resource = self.resource(sender);
             return scope("container", &resource, &resource, "");
         }
+
+        // Outside of containers, each login and each service of a host has its own scope.
         let host = self.host(sender);
-        let (id, name) = match process
-            .and_then(|process| process.tree.as_ref().zip(process.origin.as_deref()))
-        {
+        let origin =
+            process.and_then(|process| process.tree.as_ref().zip(process.origin.as_deref()));
+        let (id, name) = match origin {
             Some((tree, Origin::Login { user, address })) => {
                 let from = if address.is_empty() { "" } else { " from " };
                 (
