@@ -1,4 +1,12 @@
 //! Configuration of the aggregator: `aggregator.yaml` and environment variables.
+//!
+//! The file has two parts. The sections of one node, such as listeners and certificates, are read
+//! at the start and become a [`Config`]. The sections that all members share, such as routes and
+//! receivers, become a [`SharedConfig`]. The cluster replicates them, and they can change at any
+//! time; [`CurrentConfig`] holds the version in use.
+//!
+//! Start with [`Config::parse`]. `raw.rs` describes the file as it is written, `validate.rs` checks
+//! it and applies the defaults, and [`sync`] keeps the file and the cluster in step.
 
 mod raw;
 mod shared;
@@ -29,7 +37,7 @@ use self::raw::{RawConfig, RawSharedConfig};
 
 pub use shared::{ConfigStatus, CurrentConfig, NoQuorum, SharedConfig, Watchdog};
 
-/// Read if no other file is given.
+/// The configuration file that is read if no other one is given.
 pub const DEFAULT_PATH: &str = "/etc/tiercel/aggregator.yaml";
 
 /// The validated configuration, with defaults.
@@ -67,13 +75,14 @@ pub struct Config {
     pub backups: Option<Schedule>,
     /// Ways to authenticate to the REST API.
     pub api: ApiSettings,
-    /// Warnings for operators, from whoever has written the file.
+    /// Warnings for operators from the author of the file, such as the Helm chart.
     pub notes: Vec<String>,
     /// The whole file.
     pub text: String,
     /// The sections that all members share.
     pub shared: Arc<SharedConfig>,
-    /// To find out which keys of the other sections have changed since the start.
+    /// Hashes of the values in this node's own sections, to find out which keys have changed since
+    /// the start.
     pub keys: KeyHashes,
     /// Values that are valid, but probably mistakes.
     pub warnings: Vec<ConfigWarning>,
@@ -122,7 +131,7 @@ pub struct OidcSettings {
     pub user_claim: Option<String>,
     /// Claim with the groups of the user.
     pub groups_claim: String,
-    /// Permissions; the first entry for a group of the user counts.
+    /// The permissions of groups. A user gets those of the first entry for any of their groups.
     pub roles: Vec<OidcRole>,
 }
 
@@ -138,7 +147,7 @@ pub struct OidcRole {
 /// Reverse proxies whose headers are trusted.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ApiProxy {
-    /// Their addresses.
+    /// The addresses or networks of the proxies.
     pub addresses: Vec<IpNet>,
     /// Header with the user that a proxy has authenticated.
     pub user_header: Option<String>,
@@ -154,7 +163,7 @@ pub struct ApiToken {
     pub token_file: PathBuf,
 }
 
-/// `backup` in the configuration.
+/// When and where backups are written: the section `backup`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Schedule {
     /// `interval`: time between backups.
@@ -178,13 +187,13 @@ pub enum BackupRetention {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Listen {
     pub ingest: String,
-    /// Other members.
+    /// The listener for the other members.
     pub raft: String,
     /// Falco's HTTP output, and metrics.
     pub http_input: String,
     /// REST API and web UI.
     pub api: String,
-    /// The same without TLS.
+    /// REST API and web UI without TLS, for a proxy that terminates TLS.
     pub api_http: Option<String>,
 }
 
@@ -201,7 +210,7 @@ pub struct Cluster {
     pub heartbeat_interval: Duration,
     /// Shortest time without contact to the leader after which a node becomes a candidate.
     pub election_timeout_min: Duration,
-    /// The longest.
+    /// Longest time without contact to the leader after which a node becomes a candidate.
     pub election_timeout_max: Duration,
     /// Time between comparisons of state checksums.
     pub checksum_interval: Duration,
@@ -227,6 +236,7 @@ impl Config {
             "TIERCEL_AGGREGATOR__",
             variables,
         );
+
         let raw = document.read_both(&document.root());
         let config = raw.map(|(raw, shared)| {
             let shared = validate::validate_shared(shared, &mut document);
@@ -243,9 +253,9 @@ impl Config {
         for warning in &self.warnings {
             warn!(warning = warning.line, "configuration has a warning");
         }
-        self.notes
-            .iter()
-            .for_each(|note| warn!(note, "configuration has a note"));
+        for note in &self.notes {
+            warn!(note, "configuration has a note");
+        }
     }
 }
 

@@ -26,11 +26,11 @@ pub struct SharedConfig {
     pub honor_hostnames: Vec<Text>,
     /// The top route.
     pub route: Route,
-    /// Inhibition.
+    /// Rules by which an active alert mutes other alerts.
     pub inhibit_rules: Vec<InhibitRule>,
     /// Receivers of notifications, and archives.
     pub receivers: Receivers,
-    /// Notification at intervals.
+    /// The notification that is sent at intervals to show that the cluster works.
     pub watchdog: Option<Watchdog>,
     /// Notifications while the cluster has no quorum.
     pub no_quorum: NoQuorum,
@@ -99,17 +99,18 @@ impl SharedConfig {
         };
         let body = message.encode_to_vec();
         let alert = Alert::try_from(message)?;
-        // The address of a client of the HTTP input says little: Falco may send through a proxy.
+
+        // The name of a client of the HTTP input is only its address, which may be that of a proxy.
+        // It is therefore part of the identity only if the alert names no host.
         let is_named = sender.kind == SenderKind::Agent || alert.hostname.is_empty();
-        let (kind, name) = (
-            sender.kind.name(),
-            if is_named { &*sender.name } else { "" },
-        );
+        let kind = sender.kind.name();
+        let name = if is_named { &*sender.name } else { "" };
         let Identity {
             resource,
             fingerprint,
             spread_key,
         } = alert.identity(kind, name);
+
         let inhibitions = self
             .inhibit_rules
             .iter()
@@ -120,21 +121,22 @@ impl SharedConfig {
             muted_by,
             with_incidents,
         } = self.route.targets(&alert, now);
-        let encoded = processes.encode_to_vec();
+
+        // The first process has caused the alert. Its origin decides to which incident it belongs.
+        let encoded_processes = processes.encode_to_vec();
         let process = processes
             .processes
             .into_iter()
             .next()
             .map(ProcessSummary::from);
-        let labels = |scope| IncidentLabels {
-            scope,
-            tactics: Tactics::of(alert.tactics()),
-            receivers: with_incidents,
-        };
-        let incident = alert
-            .scope(kind, name, process.as_ref())
-            .map(labels)
-            .map(Arc::new);
+        let incident = alert.scope(kind, name, process.as_ref()).map(|scope| {
+            Arc::new(IncidentLabels {
+                scope,
+                tactics: Tactics::of(alert.tactics()),
+                receivers: with_incidents,
+            })
+        });
+
         Ok(StoredAlert {
             sender,
             resource,
@@ -147,13 +149,14 @@ impl SharedConfig {
             rule: alert.rule,
             hostname: alert.hostname,
             body: body.into(),
-            processes: encoded.into(),
+            processes: encoded_processes.into(),
             incident,
         })
     }
 
-    /// Returns the receiver of a pending notification: that of the top route if the configured one was removed, and `None`
-    /// if this node cannot use it.
+    /// Returns the receiver for a pending notification. If the receiver `name` was removed from the
+    /// configuration, the receiver of the top route replaces it. Returns `None` if this node cannot
+    /// use the receiver.
     pub fn notifier(&self, name: &str) -> Option<&InstrumentedNotifier> {
         let is_removed = self.receivers.get(name).is_none() && !self.receivers.is_unavailable(name);
         self.receivers.get(if is_removed {
@@ -202,7 +205,7 @@ impl CurrentConfig {
         }))
     }
 
-    /// Returns the configuration. Whoever has started to work with it can finish with it.
+    /// Returns the configuration in use. A later change does not affect the returned value.
     pub fn get(&self) -> Arc<SharedConfig> {
         self.0.config.borrow().clone()
     }
@@ -218,7 +221,7 @@ impl CurrentConfig {
         self.0.config.subscribe()
     }
 
-    /// Returns the status, which can be changed. It must not be held for long.
+    /// Locks the status, to read or change it. The lock must not be held for long.
     pub fn status(&self) -> MutexGuard<'_, ConfigStatus> {
         self.0.status.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -15,7 +15,7 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, error, info, warn};
 
-use crate::{Config, CurrentConfig, SharedConfig};
+use crate::{Config, ConfigStatus, CurrentConfig, SharedConfig};
 
 /// How often the file is read, and unusable receivers are tried again. A change is used when the file was the same twice,
 /// because editors do not write it at once.
@@ -24,13 +24,15 @@ const POLL_INTERVAL: Duration = Duration::from_secs(3);
 /// How often a changed file is submitted while there is no leader, for example after a start.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Longer than a submission waits for the leader.
+/// The watcher of the file counts as stuck after this time without progress. It is longer than a
+/// submission waits for the leader.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The name in the health model.
+/// The name of this component in health reports.
 pub const COMPONENT: &str = "config";
 
-/// Starts both tasks, which end with `stop`. Must be called inside a tokio runtime.
+/// Starts the task that follows the versions of the cluster, and the task that watches the file.
+/// Both end with `stop`. Must be called inside a tokio runtime.
 pub fn start(
     cluster: &Cluster,
     current: &CurrentConfig,
@@ -48,6 +50,7 @@ pub fn start(
         is_read: true,
         unsubmitted: Some(config.shared.clone()),
     };
+
     report(cluster, current);
     tokio::spawn(follow_versions(
         cluster.clone(),
@@ -66,8 +69,9 @@ async fn follow_versions(
     stop: CancellationToken,
 ) {
     let mut version = cluster.config_version();
-    // It may have changed since the start of the node.
+    // The version may have changed since the node started, so the first round does not wait.
     version.mark_changed();
+
     loop {
         let has_errors = !current.status().errors.is_empty();
         let is_reload = tokio::select! {
@@ -81,46 +85,46 @@ async fn follow_versions(
     }
 }
 
+/// Reports the health of the configuration of this node.
 fn report(cluster: &Cluster, current: &CurrentConfig) {
     let is_outdated = cluster.read(|state| state.config().is_outdated(cluster.node()));
-    // Held until the state is set, because both tasks report.
+
+    // The lock is held until the health is set, because both tasks call this function.
     let status = current.status();
-    let (state, reason) = if let Some(error) = status.file_errors.first() {
-        (
-            State::Degraded,
-            format!("the configuration file is invalid and not used: {error}"),
-        )
-    } else if let Some(error) = status.errors.first() {
-        (
-            State::Degraded,
-            format!("this node cannot use all receivers: {error}"),
-        )
-    } else if !status.changed_keys.is_empty() {
-        (
-            State::Degraded,
-            format!(
-                "restart this node to use the changes of {}",
-                status.changed_keys
-            ),
-        )
-    } else if is_outdated {
-        (
-            State::Degraded,
-            format!(
-                "the configuration file differs from version {}, which the cluster uses",
-                status.version
-            ),
-        )
-    } else {
-        (
-            State::Ok,
-            format!(
-                "version {} of the shared configuration is in use",
-                status.version
-            ),
-        )
+    let (state, reason) = match first_problem(&status, is_outdated) {
+        Some(problem) => (State::Degraded, problem),
+        None => {
+            let version = status.version;
+            (
+                State::Ok,
+                format!("version {version} of the shared configuration is in use"),
+            )
+        }
     };
     cluster.components().set(COMPONENT, state, &reason);
+}
+
+/// Describes the most important problem of the configuration, if there is any.
+fn first_problem(status: &ConfigStatus, is_outdated: bool) -> Option<String> {
+    if let Some(error) = status.file_errors.first() {
+        Some(format!(
+            "the configuration file is invalid and not used: {error}"
+        ))
+    } else if let Some(error) = status.errors.first() {
+        Some(format!("this node cannot use all receivers: {error}"))
+    } else if !status.changed_keys.is_empty() {
+        Some(format!(
+            "restart this node to use the changes of {}",
+            status.changed_keys
+        ))
+    } else if is_outdated {
+        Some(format!(
+            "the configuration file differs from version {}, which the cluster uses",
+            status.version
+        ))
+    } else {
+        None
+    }
 }
 
 /// Uses the current version of the cluster, if there is one. `is_reload` creates its receivers again even if nothing has
@@ -129,6 +133,7 @@ pub async fn use_version(cluster: &Cluster, current: &CurrentConfig, is_reload: 
     let Some(version) = cluster.read(|state| state.config().current().cloned()) else {
         return;
     };
+
     let number = version.number;
     let text = version.text.unwrap_or_default();
     let name = format!("version {number} of the shared configuration");
@@ -136,19 +141,22 @@ pub async fn use_version(cluster: &Cluster, current: &CurrentConfig, is_reload: 
     let Ok((config, errors, _)) = read else {
         return;
     };
+
     let errors = errors.lines();
     let before = std::mem::replace(&mut current.status().errors, errors.clone());
-    // A text that cannot be read at all is from a newer release.
+    // A version that cannot be read at all is from a newer release, so there is nothing to switch to.
     let is_used = config.is_none() || current.status().version == number;
     if is_used && before == errors && !is_reload {
         return;
     }
+
     for error in errors {
         error!(
             error,
             "this node cannot use a part of the shared configuration, retrying"
         );
     }
+
     let Some(config) = config else { return };
     current.set(config);
     current.status().version = number;
@@ -163,7 +171,7 @@ struct FileWatcher {
     /// The keys that are read only at the start, with the values in use.
     keys: KeyHashes,
     text: String,
-    /// Whether the text is valid, and its errors and warnings are logged.
+    /// Whether `text` has been parsed without errors, and its warnings have been logged.
     is_read: bool,
     /// The shared sections, until the cluster has received them.
     unsubmitted: Option<Arc<SharedConfig>>,
@@ -190,11 +198,16 @@ impl FileWatcher {
         }
     }
 
+    /// Reads the file, and submits its shared sections if they are new.
     async fn check(&mut self, is_reload: bool) {
         match tokio::fs::read_to_string(&self.file).await {
             Ok(text) if text == self.text => {}
             Ok(text) => {
-                (self.text, self.is_read, self.unsubmitted) = (text, false, None);
+                self.text = text;
+                self.is_read = false;
+                self.unsubmitted = None;
+                // An editor may still be writing, so the text is used only if the next check finds
+                // it unchanged. SIGHUP says that the file is complete.
                 if !is_reload {
                     return;
                 }
@@ -207,6 +220,7 @@ impl FileWatcher {
                 )]);
             }
         }
+
         if !self.is_read {
             self.read().await;
         }
@@ -217,7 +231,8 @@ impl FileWatcher {
         }
     }
 
-    /// Reads the changed text. An invalid one is read again until it is valid, because a file that it names may be missing.
+    /// Parses the changed text. An invalid text is parsed again at each check, because the error may
+    /// be a missing file that appears later.
     async fn read(&mut self) {
         let file = self.file.clone();
         let text = self.text.clone();
@@ -228,14 +243,17 @@ impl FileWatcher {
             Ok(Err(errors)) => return self.reject(errors.lines()),
             Err(_) => return,
         };
+
         self.is_read = true;
         self.current.status().file_errors.clear();
         config.log_warnings();
+
         let changed = self.keys.changed(&config.keys).join(", ");
         if !changed.is_empty() {
             warn!(file = %self.file.display(), changed, "changed keys are read only at the start: restart this node");
         }
         self.current.status().changed_keys = changed;
+
         self.unsubmitted = Some(config.shared);
     }
 
@@ -263,11 +281,13 @@ impl FileWatcher {
                 versions.file_of(node) == Some(digest),
             )
         });
+
         if !is_known {
             if !has_version && self.cluster.leads().is_err() {
                 // The first version is the file of the first leader.
                 return false;
             }
+
             let changes = self
                 .current
                 .get()
@@ -282,6 +302,7 @@ impl FileWatcher {
                 changes: changes.into(),
                 file_of: Some(node),
             };
+
             let author = Author::new(AuthorKind::Member, self.cluster.name());
             if let Err(error) = self
                 .cluster
@@ -292,6 +313,7 @@ impl FileWatcher {
                 return false;
             }
         }
+
         if self.cluster.read(|state| state.config().is_outdated(node)) {
             warn!(
                 file = %self.file.display(),

@@ -61,35 +61,28 @@ pub(super) fn time_intervals(
     intervals
 }
 
-/// Finds the time intervals of a route.
+/// Returns the time intervals that a route names, and reports unknown names.
 pub(super) fn find(
     names: &[Located<String>],
     intervals: &[Arc<TimeInterval>],
     document: &mut Document,
 ) -> Vec<Arc<TimeInterval>> {
-    let find = |name: &Located<String>| {
-        let found = intervals
+    let mut found = Vec::new();
+    for name in names {
+        if let Some(interval) = intervals
             .iter()
-            .find(|interval| *interval.name == *name.value);
-        if found.is_none() {
+            .find(|interval| *interval.name == *name.value)
+        {
+            found.push(interval.clone());
+        } else {
             let known: Vec<&str> = intervals.iter().map(|interval| &*interval.name).collect();
             document.unknown_name(name, "time interval", &known);
         }
-        found.cloned()
-    };
-    names.iter().filter_map(find).collect()
+    }
+    found
 }
 
 fn period(raw: RawPeriod, document: &mut Document) -> Period {
-    let number = |min: i16, max: i16| {
-        move |text: &str| text.parse().ok().filter(|it| (min..=max).contains(it))
-    };
-    let day = |text: &str| number(-31, 31)(text).filter(|day| *day != 0);
-    let month = |text: &str| {
-        position(&MONTHS, text)
-            .map(|index| index + 1)
-            .or_else(|| number(1, 12)(text))
-    };
     Period {
         times: raw
             .times
@@ -99,25 +92,25 @@ fn period(raw: RawPeriod, document: &mut Document) -> Period {
         weekdays: ranges(
             &raw.weekdays,
             "`monday` or `monday:friday`",
-            |it| position(&WEEKDAYS, it),
+            |text| position(&WEEKDAYS, text),
             document,
         ),
         days_of_month: ranges(
             &raw.days_of_month,
             "days such as `1:5` or `-3:-1`",
-            day,
+            parse_day,
             document,
         ),
         months: ranges(
             &raw.months,
             "months such as `may:august` or `5:8`",
-            month,
+            parse_month,
             document,
         ),
         years: ranges(
             &raw.years,
             "years such as `2026` or `2026:2028`",
-            number(1970, 9999),
+            |text| parse_number(text, 1970..=9999),
             document,
         ),
         time_zone: raw
@@ -126,29 +119,52 @@ fn period(raw: RawPeriod, document: &mut Document) -> Period {
     }
 }
 
+fn parse_number(text: &str, range: RangeInclusive<i16>) -> Option<i16> {
+    text.parse().ok().filter(|number| range.contains(number))
+}
+
+/// Parses a day of the month. Negative days count from its end.
+fn parse_day(text: &str) -> Option<i16> {
+    parse_number(text, -31..=31).filter(|day| *day != 0)
+}
+
+/// Parses the name or the number of a month.
+fn parse_month(text: &str) -> Option<i16> {
+    position(&MONTHS, text)
+        .map(|index| index + 1)
+        .or_else(|| parse_number(text, 1..=12))
+}
+
+/// Parses `HH:MM` as the minutes since midnight.
+fn parse_time(text: &str) -> Option<i16> {
+    let (hour, minute) = text.split_once(':')?;
+    if hour.len() != 2 || minute.len() != 2 {
+        return None;
+    }
+
+    let hour: i16 = hour.parse().ok()?;
+    let minute: i16 = minute.parse().ok()?;
+    matches!((hour, minute), (0..=23, 0..=59) | (24, 0)).then_some(hour * 60 + minute)
+}
+
+fn minute_of_day(time: &Located<String>, document: &mut Document) -> Option<i16> {
+    let minute = parse_time(&time.value);
+    if minute.is_none() {
+        document.error(
+            time,
+            format!(
+                "expected a time from 00:00 to 24:00, found `{}`",
+                time.value
+            ),
+        );
+    }
+    minute
+}
+
+/// Converts a part of a day to a range of minutes since midnight.
 fn minutes(times: &RawTimes, document: &mut Document) -> std::ops::Range<i16> {
-    let mut minute = |time: &Located<String>| {
-        let parts = time
-            .value
-            .split_once(':')
-            .filter(|(hour, minute)| hour.len() == 2 && minute.len() == 2);
-        let parsed = parts.and_then(|(hour, minute)| {
-            Some((hour.parse::<i16>().ok()?, minute.parse::<i16>().ok()?))
-        });
-        let parsed = parsed.filter(|time| matches!(time, (0..=23, 0..=59) | (24, 0)));
-        if parsed.is_none() {
-            document.error(
-                time,
-                format!(
-                    "expected a time from 00:00 to 24:00, found `{}`",
-                    time.value
-                ),
-            );
-        }
-        parsed.map(|(hour, minute)| hour * 60 + minute)
-    };
-    let start = minute(&times.start_time);
-    let end = minute(&times.end_time);
+    let start = minute_of_day(&times.start_time, document);
+    let end = minute_of_day(&times.end_time, document);
     if start.zip(end).is_some_and(|(start, end)| start >= end) {
         document.error(
             &times.end_time,
@@ -172,7 +188,8 @@ fn ranges(
             .split_once(':')
             .unwrap_or((&text.value, &text.value));
         let range = parse(start.trim()).zip(parse(end.trim()));
-        // A negative day after a positive one depends on the month: `28:-1`.
+
+        // A range such as `28:-1` is valid, because a negative day counts from the end of the month.
         match range.filter(|(start, end)| start <= end || (*start > 0 && *end < 0)) {
             Some((start, end)) => ranges.push(start..=end),
             None => document.error(text, format!("expected {expected}, found `{}`", text.value)),

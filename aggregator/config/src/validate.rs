@@ -38,18 +38,21 @@ const SHORTEST: TimeSpan = TimeSpan(Duration::from_millis(1));
 const LONGEST: TimeSpan = seconds(24 * 3600);
 const WINDOWS: RangeInclusive<TimeSpan> = SHORTEST..=LONGEST;
 
-/// Long, because an unnecessary election costs more than a late one: a slow fsync or a busy machine must not cause one.
+/// The defaults of heartbeat and election timeout are long, because an unnecessary election costs
+/// more than a late one: a slow fsync or a busy machine must not cause one.
 const HEARTBEAT_INTERVAL_DEFAULT: TimeSpan = TimeSpan(Duration::from_millis(250));
-/// Half of the longest timeout is the lease of a leader. Between that and the shortest one, a vote must reach two disks
-/// before the next node becomes a candidate.
-const ELECTION_TIMEOUT_DEFAULT: (TimeSpan, TimeSpan) = (seconds(2), seconds(3));
+/// The lease of a leader is half of the longest election timeout. Between the end of the lease and
+/// the shortest timeout, a vote must reach two disks before the next node becomes a candidate.
+const ELECTION_TIMEOUT_MIN_DEFAULT: TimeSpan = seconds(2);
+const ELECTION_TIMEOUT_MAX_DEFAULT: TimeSpan = seconds(3);
 /// An election timeout must outlast some lost heartbeats.
 const HEARTBEATS_PER_ELECTION_MIN: u32 = 3;
 /// A checksum reads a copy of the state: the cost is not noticeable at this interval.
 const CHECKSUM_INTERVAL_DEFAULT: TimeSpan = seconds(300);
 
-/// Limit for the sections that all members share. Each member keeps ten versions in memory, and a version is one entry of
-/// the log. Half of what the API accepts, because it gets the whole file as JSON.
+/// Limit for the sections that all members share. Each member keeps ten versions in memory, and a
+/// version is one entry of the log. The limit is half of the largest body that the API accepts,
+/// because the API gets the whole file as JSON.
 const SHARED_BYTES_MAX: usize = 128 << 10;
 
 const DEDUP_WINDOW_DEFAULT: TimeSpan = seconds(300);
@@ -57,8 +60,8 @@ const RATE_LIMIT_DEFAULT: u32 = 60;
 const SUMMARY_INTERVAL_DEFAULT: TimeSpan = seconds(60);
 
 const OFFLINE_AFTER_DEFAULT: TimeSpan = seconds(60);
-/// An agent whose aggregator fails notices it after 25 seconds, may try another failed one for 10, and sent its last
-/// heartbeat up to 10 before.
+/// A healthy agent can be silent for 45 seconds: it notices after 25 seconds that its aggregator has
+/// failed, may try another failed one for 10, and sent its last heartbeat up to 10 seconds before.
 const OFFLINE_AFTER_MIN: TimeSpan = seconds(45);
 
 /// The first finding of a group is sent at once, because every delay helps an attacker.
@@ -66,7 +69,7 @@ const GROUP_WAIT_DEFAULT: TimeSpan = seconds(0);
 const GROUP_INTERVAL_DEFAULT: TimeSpan = seconds(300);
 const REPEAT_INTERVAL_DEFAULT: TimeSpan = seconds(4 * 3600);
 const ROUTE_DEPTH_MAX: usize = 16;
-/// Properties of alerts that conditions of routes cannot test.
+/// Properties that an alert gets only after routing, so that conditions of routes cannot test them.
 const RESULTS: [&str; 3] = ["outcome", "notified", "fingerprint"];
 const RESOLVE_TIMEOUT_DEFAULT: TimeSpan = seconds(300);
 
@@ -83,9 +86,18 @@ const WATCHDOG_INTERVAL_DEFAULT: TimeSpan = seconds(60);
 const NO_QUORUM_AFTER_MIN: TimeSpan = seconds(10);
 const NO_QUORUM_AFTER_DEFAULT: TimeSpan = seconds(90);
 
-/// Checks every key. Errors are reported to `document`, and the values in question read as defaults.
+/// Checks the sections of this node. Errors are reported to `document`, and an invalid value is
+/// replaced by its default.
 pub(super) fn validate(raw: RawConfig, shared: SharedConfig, document: &mut Document) -> Config {
-    node_id(raw.node.id.as_ref(), &raw.cluster, document);
+    check_node_id(raw.node.id.as_ref(), &raw.cluster, document);
+
+    let agent_token_file = raw.agent_ca.as_ref().and_then(|ca| ca.token_file.clone());
+    let agent_token = agent_token_file.map(|token_file| ApiToken {
+        name: "agent_ca.token_file".to_owned(),
+        role: ClientRole::Viewer,
+        token_file,
+    });
+
     Config {
         node_id: raw.node.id.map(|id| id.value),
         node_name: raw.node.name,
@@ -114,15 +126,7 @@ pub(super) fn validate(raw: RawConfig, shared: SharedConfig, document: &mut Docu
         backups: raw.backup.map(|backup| schedule(backup, document)),
         api: ApiSettings {
             tokens: tokens(raw.api.tokens, document),
-            agent_token: raw
-                .agent_ca
-                .as_ref()
-                .and_then(|ca| ca.token_file.clone())
-                .map(|token_file| ApiToken {
-                    name: "agent_ca.token_file".to_owned(),
-                    role: ClientRole::Viewer,
-                    token_file,
-                }),
+            agent_token,
             admin_name: raw.api.admin_name,
             admin_password_file: raw.api.admin_password_file,
             proxy: api_proxy(raw.api.proxy, document),
@@ -136,12 +140,13 @@ pub(super) fn validate(raw: RawConfig, shared: SharedConfig, document: &mut Docu
         text: String::new(),
         shared: Arc::new(shared),
         keys: document.part::<RawConfig>().keys,
-        // Last: the lines above report them.
+        // This field must be the last, because the lines above add the warnings to the document.
         warnings: document.warnings(),
     }
 }
 
-/// Checks the sections that all members share, in the same way.
+/// Checks the sections that all members share. Errors are reported to `document`, and an invalid
+/// value is replaced by its default.
 pub(super) fn validate_shared(raw: RawSharedConfig, document: &mut Document) -> SharedConfig {
     let source = document.part::<RawSharedConfig>();
     if source.text.len() > SHARED_BYTES_MAX {
@@ -151,6 +156,8 @@ pub(super) fn validate_shared(raw: RawSharedConfig, document: &mut Document) -> 
         );
         document.error(&document.root(), message);
     }
+
+    // Receivers, time intervals and lists come first, because routes refer to them by name.
     let external_url = raw.external_url.map(|url| external_url(url, document));
     let (receivers, names) =
         tiercel_notify::build(document, &raw.receivers, external_url.as_deref());
@@ -164,6 +171,7 @@ pub(super) fn validate_shared(raw: RawSharedConfig, document: &mut Document) -> 
         time_intervals,
         lists: raw.lists,
     };
+
     SharedConfig {
         policy: policy(raw.dedup, raw.rate_limit, document),
         agents_offline_after: document
@@ -208,7 +216,8 @@ fn external_url(url: Located<String>, document: &mut Document) -> String {
     url.value
 }
 
-fn node_id(id: Option<&Located<NodeId>>, cluster: &RawCluster, document: &mut Document) {
+/// Checks that `node.id` fits `cluster.members` and `cluster.join`.
+fn check_node_id(id: Option<&Located<NodeId>>, cluster: &RawCluster, document: &mut Document) {
     match (id, cluster.members.first()) {
         (Some(id), _) if cluster.join.is_some() => {
             document.error(
@@ -243,24 +252,23 @@ fn listen(raw: RawListen, document: &mut Document) -> Listen {
         "127.0.0.1:2802",
         "",
     ];
+
     let mut addresses = defaults.map(str::to_owned);
-    for (used, address) in addresses.iter_mut().zip(&raw) {
-        address
-            .iter()
-            .for_each(|address| used.clone_from(&address.value));
+    for (used, configured) in addresses.iter_mut().zip(&raw) {
+        if let Some(address) = configured {
+            used.clone_from(&address.value);
+        }
     }
+
     for address in raw.into_iter().flatten() {
-        if !address.value.ends_with(":0")
-            && addresses
-                .iter()
-                .filter(|used| **used == address.value)
-                .count()
-                > 1
-        {
+        // With port 0, the system chooses another port for each listener.
+        let listeners = addresses.iter().filter(|used| **used == address.value);
+        if !address.value.ends_with(":0") && listeners.count() > 1 {
             document.error(&address, "another listener has the same address");
         }
         self::address(address, document);
     }
+
     let [ingest, raft, http_input, api, api_http] = addresses;
     Listen {
         ingest,
@@ -293,21 +301,18 @@ fn templated_fields(
 }
 
 fn cluster(raw: RawCluster, document: &mut Document) -> Cluster {
-    let interval = document
-        .in_range(
-            raw.heartbeat_interval,
-            SHORTEST..,
-            HEARTBEAT_INTERVAL_DEFAULT,
-        )
-        .0;
+    let TimeSpan(interval) = document.in_range(
+        raw.heartbeat_interval,
+        SHORTEST..,
+        HEARTBEAT_INTERVAL_DEFAULT,
+    );
+
     let timeout = raw.election_timeout;
     let place = timeout.min.clone().or_else(|| timeout.max.clone());
-    let min = document
-        .in_range(timeout.min, SHORTEST.., ELECTION_TIMEOUT_DEFAULT.0)
-        .0;
-    let max = document
-        .in_range(timeout.max, SHORTEST.., ELECTION_TIMEOUT_DEFAULT.1)
-        .0;
+    let TimeSpan(min) = document.in_range(timeout.min, SHORTEST.., ELECTION_TIMEOUT_MIN_DEFAULT);
+    let TimeSpan(max) = document.in_range(timeout.max, SHORTEST.., ELECTION_TIMEOUT_MAX_DEFAULT);
+
+    // The timeouts are compared only if one of them is configured. Errors are shown at that key.
     if let Some(place) = place {
         if min >= max {
             document.error(
@@ -321,6 +326,7 @@ fn cluster(raw: RawCluster, document: &mut Document) -> Cluster {
             document.error(&place, message);
         }
     }
+
     Cluster {
         bootstrap: raw.bootstrap,
         join_token_file: raw.join.map(|join| join.token_file),
@@ -367,7 +373,7 @@ fn policy(dedup: RawDedup, limit: RawRateLimit, document: &mut Document) -> Poli
 }
 
 struct ReceiverNames<'a> {
-    /// Includes receivers with errors.
+    /// The names of all receivers, including those with errors.
     names: Vec<&'a str>,
     receivers: &'a Receivers,
 }
@@ -403,12 +409,12 @@ struct Definitions<'a> {
 #[derive(Debug, Clone)]
 struct Inherited {
     receiver: Text,
-    /// `None` sends each finding alone.
+    /// The labels of `group_by`. With `None`, each finding is sent alone.
     labels: Option<Vec<Text>>,
     wait: TimeSpan,
     interval: TimeSpan,
     repeat: TimeSpan,
-    /// `None` depends on the kind of the receiver.
+    /// Whether an incident is one thread. With `None`, that depends on the kind of the receiver.
     incidents: Option<bool>,
 }
 
@@ -426,6 +432,7 @@ fn root_route(
             "the top route must match all alerts; move `matchers` and `condition` to a child in `routes`",
         );
     }
+
     let defaults = Inherited {
         receiver: Text::default(),
         labels: None,
@@ -437,6 +444,7 @@ fn root_route(
     route(raw, &defaults, 0, definitions, document)
 }
 
+/// Converts a route and its children. Settings that the route does not have are those of `parent`.
 fn route(
     raw: Located<RawRoute>,
     parent: &Inherited,
@@ -451,6 +459,7 @@ fn route(
         );
         return Route::root(parent.receiver.clone(), Vec::new());
     }
+
     let raw = raw.value;
     let own = Inherited {
         receiver: raw.receiver.map_or_else(
@@ -468,11 +477,13 @@ fn route(
         repeat: document.in_range(raw.repeat_interval, WINDOWS, parent.repeat),
         incidents: raw.incidents.or(parent.incidents),
     };
+
     let children = raw
         .routes
         .into_iter()
         .map(|child| route(child, &own, depth + 1, definitions, document))
         .collect();
+
     Route {
         matchers: read_matchers(&raw.matchers, document),
         condition: raw
@@ -503,50 +514,58 @@ fn route(
     }
 }
 
+/// Parses the condition of a route.
 fn condition(
     text: &Located<String>,
     lists: &Lists,
     document: &mut Document,
 ) -> Option<Arc<SearchCondition>> {
-    for (start, operator) in text.value.match_indices("regex") {
-        let pattern = text.value[start + operator.len()..].trim_start();
-        let quote = pattern
-            .chars()
-            .next()
-            .filter(|first| matches!(first, '"' | '\''));
-        let mut ends = quote
-            .into_iter()
-            .flat_map(|quote| pattern.match_indices(quote).skip(1));
-        if let Some((end, _)) = ends.find(|(end, _)| !pattern[..*end].ends_with('\\')) {
+    warn_of_folded_patterns(text, document);
+
+    let condition = match SearchCondition::with_lists(&text.value, lists) {
+        Ok(condition) => condition,
+        Err(error) => {
+            document.error_at(text, error.offset, error.message, error.hint);
+            return None;
+        }
+    };
+
+    if let Some(field) = condition
+        .fields()
+        .iter()
+        .find(|field| RESULTS.contains(&field.name()))
+    {
+        document.error(
+            text,
+            format!("`{}` is known only after routing", field.name()),
+        );
+        return None;
+    }
+
+    Some(Arc::new(condition))
+}
+
+/// Warns if YAML has joined lines within the quoted pattern after an operator `regex`.
+fn warn_of_folded_patterns(text: &Located<String>, document: &mut Document) {
+    for (position, operator) in text.value.match_indices("regex") {
+        let pattern = text.value[position + operator.len()..].trim_start();
+        let Some(quote @ ('"' | '\'')) = pattern.chars().next() else {
+            continue;
+        };
+
+        // The pattern ends at the next quote that is not escaped.
+        let mut quotes = pattern.match_indices(quote).skip(1);
+        if let Some((end, _)) = quotes.find(|(end, _)| !pattern[..*end].ends_with('\\')) {
             let start = text.value.len() - pattern.len();
             document.warn_of_folding(text, start..start + end + 1);
         }
     }
-    let error = match SearchCondition::with_lists(&text.value, lists) {
-        Ok(condition) => match condition
-            .fields()
-            .iter()
-            .find(|field| RESULTS.contains(&field.name()))
-        {
-            None => return Some(Arc::new(condition)),
-            Some(field) => {
-                document.error(
-                    text,
-                    format!("`{}` is known only after routing", field.name()),
-                );
-                return None;
-            }
-        },
-        Err(error) => error,
-    };
-    document.error_at(text, error.offset, error.message, error.hint);
-    None
 }
 
 fn labels(names: &[Located<String>], document: &mut Document) -> Vec<Text> {
-    names
-        .iter()
-        .for_each(|name| check_label(name, &name.value, document));
+    for name in names {
+        check_label(name, &name.value, document);
+    }
     names
         .iter()
         .map(|name| name.value.as_str().into())
@@ -554,12 +573,12 @@ fn labels(names: &[Located<String>], document: &mut Document) -> Vec<Text> {
 }
 
 fn inhibit_rule(raw: RawInhibitRule, document: &mut Document) -> InhibitRule {
-    for matchers in [&raw.source_matchers, &raw.target_matchers]
-        .into_iter()
-        .filter(|it| it.value.is_empty())
-    {
-        document.error(matchers, "expected at least one matcher");
+    for matchers in [&raw.source_matchers, &raw.target_matchers] {
+        if matchers.value.is_empty() {
+            document.error(matchers, "expected at least one matcher");
+        }
     }
+
     InhibitRule {
         source: read_matchers(&raw.source_matchers.value, document),
         target: read_matchers(&raw.target_matchers.value, document),
@@ -597,10 +616,12 @@ fn clickhouse(raw: &RawHistory, document: &mut Document) -> Option<ClickHouseOpt
         );
         return None;
     };
+
     let (http, given) = document.read_with_further_keys::<HttpOptions>(section, &["table"])?;
     if let Err(OptionError { key, reason }) = http.client(&[]) {
         document.error_in(section, key, reason);
     }
+
     let table = given
         .get("table")
         .and_then(|table| document.read(table))
@@ -610,36 +631,38 @@ fn clickhouse(raw: &RawHistory, document: &mut Document) -> Option<ClickHouseOpt
 
 fn schedule(raw: RawBackup, document: &mut Document) -> Schedule {
     let keep = raw.keep.map_or(BACKUPS_KEPT_DEFAULT, |text| {
-        let age = || {
-            TimeSpan::try_from(text.value.clone()).map(|TimeSpan(age)| BackupRetention::For(age))
-        };
-        let keep = text
-            .value
-            .parse()
-            .map(BackupRetention::Newest)
-            .or_else(|_| age())
-            .ok()
-            .filter(|keep| *keep != BackupRetention::Newest(0));
-        keep.unwrap_or_else(|| {
-            document.error(
-                &text,
-                format!(
-                    "expected a number such as 14 or an age such as 30d, found `{}`",
-                    text.value
-                ),
-            );
-            BACKUPS_KEPT_DEFAULT
-        })
+        backup_retention(&text, document)
     });
-    let interval = document
-        .in_range(raw.interval, BACKUP_INTERVAL_MIN.., BACKUP_INTERVAL_DEFAULT)
-        .0;
+    let TimeSpan(interval) =
+        document.in_range(raw.interval, BACKUP_INTERVAL_MIN.., BACKUP_INTERVAL_DEFAULT);
     Schedule {
         interval,
         directory: raw.directory,
         keep,
         include_history: raw.include_history,
     }
+}
+
+/// Parses `backup.keep`, which is a number of backups or their maximum age.
+fn backup_retention(text: &Located<String>, document: &mut Document) -> BackupRetention {
+    let keep = match text.value.parse() {
+        Ok(0) => None,
+        Ok(count) => Some(BackupRetention::Newest(count)),
+        Err(_) => TimeSpan::try_from(text.value.clone())
+            .ok()
+            .map(|TimeSpan(age)| BackupRetention::For(age)),
+    };
+
+    keep.unwrap_or_else(|| {
+        document.error(
+            text,
+            format!(
+                "expected a number such as 14 or an age such as 30d, found `{}`",
+                text.value
+            ),
+        );
+        BACKUPS_KEPT_DEFAULT
+    })
 }
 
 fn watchdog(raw: RawWatchdog, receivers: &ReceiverNames<'_>, document: &mut Document) -> Watchdog {
@@ -675,7 +698,8 @@ fn no_quorum(
     }
 }
 
-/// Names identify authors in the audit log.
+/// Converts the bearer tokens. Their names must differ, because they identify authors in the audit
+/// log.
 fn tokens(raw: Vec<RawToken>, document: &mut Document) -> Vec<ApiToken> {
     let mut tokens: Vec<ApiToken> = Vec::new();
     for RawToken {
@@ -705,32 +729,17 @@ fn client_role(raw: RawClientRole) -> ClientRole {
 }
 
 fn oidc(raw: RawOidc, document: &mut Document) -> OidcSettings {
-    // TLS proves that the keys come from the provider.
-    if !raw
-        .issuer_url
-        .value
-        .parse()
-        .is_ok_and(|url| is_confidential(&url))
-    {
+    // Only TLS proves that the keys for ID tokens come from the provider.
+    let issuer_url = raw.issuer_url.value.parse();
+    if !issuer_url.is_ok_and(|url| is_confidential(&url)) {
         document.error(&raw.issuer_url, "expected an https URL");
     }
-    let mut role = |RawOidcRole { group, role, scope }| {
-        if let Some((scope, error)) = scope
-            .as_ref()
-            .and_then(|it| Some((it, SearchCondition::parse(&it.value).err()?)))
-        {
-            document.error(scope, error.message);
-        }
-        let scope = scope.map_or_else(Text::default, |scope| scope.value.into());
-        OidcRole {
-            group,
-            access: Access {
-                role: client_role(role),
-                scope,
-            },
-        }
-    };
-    let roles = raw.roles.into_iter().map(&mut role).collect();
+
+    let roles = raw
+        .roles
+        .into_iter()
+        .map(|role| oidc_role(role, document))
+        .collect();
     OidcSettings {
         name: raw.name.unwrap_or_else(|| "single sign-on".to_owned()),
         issuer_url: raw.issuer_url.value,
@@ -746,11 +755,30 @@ fn oidc(raw: RawOidc, document: &mut Document) -> OidcSettings {
     }
 }
 
+fn oidc_role(raw: RawOidcRole, document: &mut Document) -> OidcRole {
+    if let Some(scope) = &raw.scope
+        && let Err(error) = SearchCondition::parse(&scope.value)
+    {
+        document.error(scope, error.message);
+    }
+
+    OidcRole {
+        group: raw.group,
+        access: Access {
+            role: client_role(raw.role),
+            scope: raw
+                .scope
+                .map_or_else(Text::default, |scope| scope.value.into()),
+        },
+    }
+}
+
 fn api_proxy(raw: RawApiProxy, document: &mut Document) -> ApiProxy {
     let RawApiProxy {
         addresses: texts,
         user_header,
     } = raw;
+
     let mut addresses = Vec::new();
     for text in &texts {
         match text
@@ -765,12 +793,14 @@ fn api_proxy(raw: RawApiProxy, document: &mut Document) -> ApiProxy {
             ),
         }
     }
+
     if let Some(header) = user_header.as_ref().filter(|_| texts.is_empty()) {
         document.error(
             header,
             "`api.proxy.addresses` is required: only these proxies can send the header",
         );
     }
+
     ApiProxy {
         addresses,
         user_header: user_header.map(|header| header.value),
