@@ -10,46 +10,38 @@ pub fn environment() -> impl Iterator<Item = (String, String)> {
 
 /// The value of a variable. Lists and mappings are written in YAML's flow style.
 pub(crate) fn parse(text: &str) -> Result<Node, String> {
-    let node = |value| Node {
-        offset: 0,
-        length: 0,
-        value,
-    };
     if !text.starts_with(['[', '{']) {
-        return Ok(node(NodeValue::Scalar(text.to_owned())));
+        return Ok(Node::unplaced(NodeValue::Scalar(text.to_owned())));
     }
+
     let documents = yaml::parse(text).map_err(|error| error.reason().to_owned())?;
     Ok(documents
         .into_iter()
         .next()
-        .unwrap_or_else(|| node(NodeValue::Null)))
+        .unwrap_or_else(|| Node::unplaced(NodeValue::Null)))
 }
 
-/// Replaces the value of a key, given as the names on the way to it.
+/// Replaces the value at `path`, which lists the names of the keys from `node` down. Missing keys
+/// are added.
 pub(crate) fn replace(node: &mut Node, path: &[&str], value: Node) {
     let Some((name, rest)) = path.split_first() else {
         *node = value;
         return;
     };
+
     if !matches!(node.value, NodeValue::Mapping(_)) {
         node.value = NodeValue::Mapping(Vec::new());
     }
     let NodeValue::Mapping(entries) = &mut node.value else {
         unreachable!("made a mapping just above")
     };
+
     let index = entries
         .iter()
         .position(|(key, _)| key.scalar() == Some(name))
         .unwrap_or_else(|| {
-            let new = |value| Node {
-                offset: 0,
-                length: 0,
-                value,
-            };
-            entries.push((
-                new(NodeValue::Scalar((*name).to_owned())),
-                new(NodeValue::Null),
-            ));
+            let key = Node::unplaced(NodeValue::Scalar((*name).to_owned()));
+            entries.push((key, Node::unplaced(NodeValue::Null)));
             entries.len() - 1
         });
     replace(&mut entries[index].1, rest, value);

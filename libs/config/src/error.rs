@@ -11,17 +11,17 @@ pub(crate) struct ConfigError {
     pub(crate) help: Option<String>,
 }
 
-/// Where an error is; sorts as the file reads, variables last.
+/// Where an error is. Places sort in the order of the file, and variables come last.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Place {
-    /// Byte offsets in the file; 0 and 0 stand for all of it.
+    /// Byte offsets in the file. The range from 0 to 0 stands for the whole file.
     File { start: usize, end: usize },
     /// Name of an environment variable. Its value is not shown: it may be a secret.
     Variable(String),
 }
 
 impl ConfigError {
-    /// Shows the place in the file.
+    /// Renders the error with an excerpt of the file that marks its place.
     fn render(&self, level: Level<'_>, file: &str, text: &str) -> String {
         let title = level.primary_title(&self.message);
         let report = match &self.place {
@@ -38,23 +38,20 @@ impl ConfigError {
         Renderer::plain().render(&[report.elements(help)])
     }
 
-    /// Names the place, in one line.
+    /// Renders the error as one line that starts with its place.
     fn line(&self, file: &str, text: &str) -> String {
         let place = match &self.place {
             Place::Variable(name) => format!("environment variable {name}"),
             Place::File { end: 0, .. } => file.to_owned(),
             Place::File { start, .. } => {
                 let before = text.get(..*start).unwrap_or_default();
-                let column = before
-                    .rsplit('\n')
-                    .next()
-                    .unwrap_or_default()
-                    .chars()
-                    .count()
-                    + 1;
-                format!("{file}:{}:{column}", before.matches('\n').count() + 1)
+                let line = before.matches('\n').count() + 1;
+                let line_start = before.rsplit('\n').next().unwrap_or_default();
+                let column = line_start.chars().count() + 1;
+                format!("{file}:{line}:{column}")
             }
         };
+
         let help = self
             .help
             .as_ref()
@@ -87,6 +84,7 @@ impl fmt::Display for ConfigWarning {
     }
 }
 
+/// All errors of a configuration. `Display` shows each with its place in the file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConfigErrors {
     pub(crate) file: String,

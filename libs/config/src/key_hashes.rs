@@ -17,7 +17,8 @@ impl KeyHashes {
         hashes
     }
 
-    /// Items with a name are compared one by one, other lists as a whole.
+    /// Adds the hashes of all values in `node`. If all items of a list have a `name`, each is hashed
+    /// on its own; any other list is hashed as a whole.
     fn add(&mut self, node: &Node, key: &str) {
         let item_name = |item: &Node| {
             item.get("name")
@@ -26,16 +27,16 @@ impl KeyHashes {
         };
         match &node.value {
             NodeValue::Mapping(entries) if !entries.is_empty() => {
-                children(node, key)
-                    .iter()
-                    .for_each(|child| self.add(child.value, &child.key));
+                for child in children(node, key) {
+                    self.add(child.value, &child.key);
+                }
             }
             NodeValue::Sequence(items)
                 if !items.is_empty() && items.iter().all(|item| item_name(item).is_some()) =>
             {
-                items
-                    .iter()
-                    .for_each(|item| self.add(item, &item_name(item).unwrap_or_default()));
+                for item in items {
+                    self.add(item, &item_name(item).unwrap_or_default());
+                }
             }
             NodeValue::Null
             | NodeValue::Scalar(_)
@@ -55,12 +56,15 @@ impl KeyHashes {
         let changed = keys
             .into_iter()
             .filter(|key| self.0.get(*key) != new.0.get(*key));
+
+        // The keys of an item that only one version has are shortened to the key of that item.
         let changed = changed.map(|key| {
             let mut items = key.match_indices(']').map(|(end, _)| &key[..=end]);
             items
                 .find(|item| !self.has_item(item) || !new.has_item(item))
                 .unwrap_or(key)
         });
+
         changed
             .collect::<BTreeSet<_>>()
             .into_iter()

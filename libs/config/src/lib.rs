@@ -3,6 +3,9 @@
 //! The types describe a file: `#[serde(deny_unknown_fields)]` makes misspelt keys an error, and `schemars` derives a JSON
 //! schema for editors. [`Located`] keeps the place of a value that has to be checked after reading.
 //!
+//! Start with [`Document`], which holds a file, its variables and the errors found so far. [`yaml`]
+//! parses the text into nodes with positions, and `reader.rs` hands these nodes to serde.
+//!
 //! ```
 //! use serde::Deserialize;
 //! use tiercel_config::{Document, Located, TimeSpan};
@@ -92,13 +95,14 @@ pub use units::{ByteSize, TimeSpan};
 
 /// Returns the known name that is most like `name`, if one is similar.
 pub fn closest<'a>(name: &str, known: &[&'a str]) -> Option<&'a str> {
-    /// Names below it have little in common: `ring_size` must not suggest `source`.
+    /// Less similar names have little in common: `ring_size` must not suggest `source`.
     const SIMILARITY_MIN: f64 = 0.7;
+
     let similar = known
         .iter()
         .map(|candidate| (strsim::jaro_winkler(name, candidate), *candidate));
     similar
-        .filter(|it| it.0 >= SIMILARITY_MIN)
-        .max_by(|left, right| left.0.total_cmp(&right.0))
-        .map(|it| it.1)
+        .filter(|(similarity, _)| *similarity >= SIMILARITY_MIN)
+        .max_by(|(left, _), (right, _)| left.total_cmp(right))
+        .map(|(_, candidate)| candidate)
 }

@@ -25,7 +25,7 @@ const LOCATED: &str = "Located";
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct Located<T> {
     pub value: T,
-    /// From the root, as `receivers[0].name`.
+    /// The path of the key from the root, such as `receivers[0].name`.
     pub(crate) key: String,
 }
 
@@ -60,12 +60,14 @@ impl<T: JsonSchema> JsonSchema for Located<T> {
 /// Why a value could not be read.
 #[derive(Debug)]
 pub(crate) struct ReadError {
-    /// Where; `None` until the reader around it adds its key.
+    /// The key with the error. It is `None` until the reader of that value adds its key.
     pub(crate) key: Option<String>,
     /// The key itself is wrong, not its value.
     pub(crate) is_key_wrong: bool,
-    /// An empty value did not fit: the reason has been reported, and what contains it cannot be read either.
+    /// The type did not accept the empty value that replaces a wrong one. This error is not
+    /// reported, because its cause has been.
     pub(crate) is_consequence: bool,
+    /// The name of a key that is missing in the value that was read.
     missing: Option<&'static str>,
     /// The name of an unknown key in the value that was read.
     unknown: Option<String>,
@@ -73,13 +75,13 @@ pub(crate) struct ReadError {
     pub(crate) help: Option<String>,
 }
 
-/// A node on its way into a type.
+/// The serde deserializer for one node.
 #[derive(Debug, Clone)]
 pub(crate) struct Reader<'a> {
-    /// `None` reads as an empty value of any type.
+    /// The node. `None` reads as an empty value of any type.
     pub(crate) node: Option<&'a Node>,
     pub(crate) key: String,
-    /// Keys whose errors are known.
+    /// The keys whose errors have been reported. They are left out or read as empty values.
     pub(crate) reported: &'a BTreeSet<String>,
 }
 
@@ -92,7 +94,7 @@ pub(crate) struct Child<'a> {
     pub(crate) value: &'a Node,
 }
 
-/// What is directly below a node.
+/// Returns the entries or items directly below `node`, whose key is `key`.
 pub(crate) fn children<'a>(node: &'a Node, key: &str) -> Vec<Child<'a>> {
     match &node.value {
         NodeValue::Null | NodeValue::Scalar(_) => Vec::new(),
@@ -117,7 +119,6 @@ pub(crate) fn children<'a>(node: &'a Node, key: &str) -> Vec<Child<'a>> {
     }
 }
 
-/// Reads a node that is in no document.
 impl Node {
     /// The node as JSON: scalars become numbers and truth values where they look so.
     pub fn to_json(&self) -> serde_json::Value {
@@ -125,6 +126,7 @@ impl Node {
     }
 }
 
+/// Reads a node that is in no document.
 pub(crate) fn read<T: DeserializeOwned>(node: &Node) -> Result<T, ReadError> {
     Reader {
         node: Some(node),
@@ -147,6 +149,7 @@ pub(crate) fn text_of(node: &Node) -> &str {
 }
 
 impl<'a> Reader<'a> {
+    /// Deserializes the node, and adds the right key to an error that has none yet.
     pub(crate) fn read<S: DeserializeSeed<'a>>(self, seed: S) -> Result<S::Value, ReadError> {
         let key = self.key.clone();
         let is_empty = self.node.is_none();
@@ -169,96 +172,74 @@ impl<'a> Reader<'a> {
         })
     }
 
-    /// The entries of a mapping. Of `fields`, those with known errors are empty.
+    /// Returns a reader for a value below this one.
+    fn child(&self, node: Option<&'a Node>, key: String) -> Self {
+        Self {
+            node,
+            key,
+            reported: self.reported,
+        }
+    }
+
+    /// Returns the entries or items of the node, without those whose errors have been reported.
+    fn unreported_children(&self) -> Vec<Child<'a>> {
+        let mut all = self
+            .node
+            .map(|node| children(node, &self.key))
+            .unwrap_or_default();
+        all.retain(|child| !self.reported.contains(&child.key));
+        all
+    }
+
+    /// Returns the entries of a mapping. `fields` are the fields of the struct that is read, if any.
     fn mapping(&self, fields: &'static [&'static str]) -> Result<Children<'a>, ReadError> {
-        if let Some(
-            node @ Node {
-                value: NodeValue::Scalar(_) | NodeValue::Sequence(_),
-                ..
-            },
-        ) = self.node
+        if let Some(node) = self.node
+            && matches!(node.value, NodeValue::Scalar(_) | NodeValue::Sequence(_))
         {
             return Err(mismatch("keys with values", node));
         }
+
         let mut readers: Vec<(&'a str, Self)> = Vec::new();
-        for child in self
-            .node
-            .map(|node| children(node, &self.key))
-            .unwrap_or_default()
-        {
+        for child in self.unreported_children() {
             let name = text_of(child.name);
-            if self.reported.contains(&child.key) {
-                continue;
-            }
             if readers.iter().any(|(other, _)| *other == name) {
-                let message = format!("duplicate key `{name}`");
-                return Err(ReadError {
+                let error = ReadError {
                     is_key_wrong: true,
-                    ..ReadError::new(message)
-                }
-                .at(child.key));
+                    ..ReadError::new(format!("duplicate key `{name}`"))
+                };
+                return Err(error.at(child.key));
             }
-            readers.push((
-                name,
-                Self {
-                    node: Some(child.value),
-                    key: child.key,
-                    reported: self.reported,
-                },
-            ));
+            readers.push((name, self.child(Some(child.value), child.key)));
         }
+
+        // A field with a reported error gets an empty value, so that serde does not miss it.
         for name in fields {
             let key = join(&self.key, name);
             if self.node.is_none() || self.reported.contains(&key) {
-                readers.push((
-                    name,
-                    Self {
-                        node: None,
-                        key,
-                        reported: self.reported,
-                    },
-                ));
+                readers.push((name, self.child(None, key)));
             }
         }
+
         Ok(Children {
             rest: readers.into_iter(),
             value: None,
         })
     }
 
-    /// The items of a list; a single text is a list of one.
+    /// Returns the items of a list. A single text counts as a list of one item.
     fn sequence(&self) -> Result<Children<'a>, ReadError> {
         let items = match self.node {
-            Some(
-                node @ Node {
-                    value: NodeValue::Mapping(_),
-                    ..
-                },
-            ) => return Err(mismatch("a list", node)),
-            Some(Node {
-                value: NodeValue::Scalar(_),
-                ..
-            }) => vec![("", self.clone())],
-            node => {
-                let items = node
-                    .map(|node| children(node, &self.key))
-                    .unwrap_or_default()
-                    .into_iter();
-                let items = items.filter(|item| !self.reported.contains(&item.key));
-                items
-                    .map(|it| {
-                        (
-                            "",
-                            Self {
-                                node: Some(it.value),
-                                key: it.key,
-                                reported: self.reported,
-                            },
-                        )
-                    })
-                    .collect()
+            Some(node) if matches!(node.value, NodeValue::Mapping(_)) => {
+                return Err(mismatch("a list", node));
             }
+            Some(node) if node.scalar().is_some() => vec![("", self.clone())],
+            Some(_) | None => self
+                .unreported_children()
+                .into_iter()
+                .map(|item| ("", self.child(Some(item.value), item.key)))
+                .collect(),
         };
+
         Ok(Children {
             rest: items.into_iter(),
             value: None,
@@ -380,7 +361,7 @@ impl<'de> Deserializer<'de> for Reader<'de> {
     }
 }
 
-/// Entries or items that serde reads one by one.
+/// Entries or items that serde reads one by one. The name of an item is empty.
 #[derive(Debug)]
 struct Children<'a> {
     rest: std::vec::IntoIter<(&'a str, Reader<'a>)>,

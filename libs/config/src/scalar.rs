@@ -6,6 +6,7 @@
 pub fn offset_in(written: &str, value: &str, value_offset: usize) -> usize {
     let before = value.get(..value_offset).unwrap_or(value);
     let wanted = before.chars().filter(|c| !c.is_whitespace()).count();
+
     let body = body_start(written);
     let quote = written
         .chars()
@@ -37,6 +38,7 @@ impl Iterator for Characters<'_> {
                 ('\'', Some('\'')) if self.rest.starts_with("\'\'") => (2, false),
                 _ => (first.len_utf8(), first.is_whitespace()),
             };
+
             let at = self.at;
             let length = length.min(self.rest.len());
             self.rest = self.rest.get(length..).unwrap_or_default();

@@ -26,8 +26,10 @@ pub fn is_file(text: &str) -> bool {
     )
 }
 
-/// Returns all files in a directory and its subdirectories, except hidden ones such as `.git`. It follows links, of which a
-/// mounted ConfigMap consists, but reads no directory twice, and none above the first.
+/// Returns all files in a directory and its subdirectories, except in hidden ones such as `.git`.
+///
+/// Symbolic links are followed, because a mounted ConfigMap consists of them. No directory is read
+/// twice, and a link to a parent of `top` is ignored.
 ///
 /// # Errors
 /// If a directory cannot be read.
@@ -37,14 +39,13 @@ pub fn find(top: &Path) -> io::Result<Vec<PathBuf>> {
         .ancestors()
         .map(Path::to_owned)
         .collect();
-    let (mut files, mut directories) = (Vec::new(), BTreeSet::from([top.to_owned()]));
+    let mut files = Vec::new();
+    let mut directories = BTreeSet::from([top.to_owned()]);
+
     while let Some(directory) = directories.pop_first() {
-        let failed = |error: io::Error| {
+        let entries = sorted_entries(&directory).map_err(|error| {
             io::Error::new(error.kind(), format!("{}: {error}", directory.display()))
-        };
-        let entries =
-            fs::read_dir(&directory).and_then(|it| it.map(|entry| Ok(entry?.path())).collect());
-        let entries: BTreeSet<PathBuf> = entries.map_err(failed)?;
+        })?;
         for path in entries {
             if !path.is_dir() {
                 files.push(path);
@@ -57,7 +58,14 @@ pub fn find(top: &Path) -> io::Result<Vec<PathBuf>> {
             }
         }
     }
+
     Ok(files)
+}
+
+fn sorted_entries(directory: &Path) -> io::Result<BTreeSet<PathBuf>> {
+    fs::read_dir(directory)?
+        .map(|entry| Ok(entry?.path()))
+        .collect()
 }
 
 #[cfg(test)]

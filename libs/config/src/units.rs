@@ -17,7 +17,7 @@ pub struct TimeSpan(pub Duration);
 #[schemars(extend("type" = ["string", "integer"]))]
 pub struct ByteSize(pub u64);
 
-/// Each is 1024 times the one before it.
+/// The units of sizes. Each unit is 1024 times the one before it.
 const UNITS: [&str; 5] = ["B", "KiB", "MiB", "GiB", "TiB"];
 
 impl TryFrom<String> for TimeSpan {
@@ -38,6 +38,7 @@ impl TryFrom<String> for ByteSize {
             .find(|character: char| !character.is_ascii_digit())
             .unwrap_or(text.len());
         let (number, unit) = text.split_at(digits);
+
         let unit = Some(unit.trim())
             .filter(|unit| !unit.is_empty())
             .unwrap_or("B");
@@ -45,6 +46,7 @@ impl TryFrom<String> for ByteSize {
             unit.eq_ignore_ascii_case(known) || unit.eq_ignore_ascii_case(&known.replace('i', ""))
         });
         let factor = power.map(|power| 1_u64 << (10 * power));
+
         let size = number
             .parse::<u64>()
             .ok()

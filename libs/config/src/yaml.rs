@@ -1,8 +1,8 @@
 //! YAML as a tree in which every node has its position and every scalar keeps its text.
 //!
-//! The type of a scalar depends on the expected type: `010` is the text "010" in a list of Falco's and 10 where a
-//! number is expected. The parser resolves types itself, so the text of a scalar that it read as a number or a truth
-//! value is taken from the file again.
+//! The type of a scalar depends on what the reader expects: `010` is the text "010" in a list of a
+//! Falco rules file, and 10 where a number is expected. The parser resolves types itself, so the text
+//! of a scalar that it has read as a number or a truth value is taken from the file again.
 
 use std::fmt;
 
@@ -18,11 +18,11 @@ pub struct Node {
     pub offset: usize,
     /// Length in the file, in bytes.
     pub length: usize,
-    /// What it is.
+    /// The content of the node.
     pub value: NodeValue,
 }
 
-/// What a node is.
+/// The content of a node.
 #[derive(Debug, Clone)]
 pub enum NodeValue {
     /// Nothing, `~` or `null`.
@@ -64,7 +64,7 @@ pub(crate) fn parse_with(
         serde_saphyr::options! { duplicate_keys: duplicate_keys, budget: Some(budget(text)) };
     let documents: Vec<Placed> =
         serde_saphyr::from_multiple_with_options(text, options).map_err(|error| {
-            // Errors of the scanner count characters only.
+            // Errors of the scanner have an offset in characters, but none in bytes.
             let characters = error
                 .location()
                 .map_or(0, |location| bytes(Some(location.span().offset())));
@@ -77,13 +77,15 @@ pub(crate) fn parse_with(
                 message: error.without_snippet().to_string(),
             }
         })?;
+
     Ok(documents
         .into_iter()
         .map(|document| node(document, text))
         .collect())
 }
 
-/// Returns limits that grow with the text: they are meant for aliases that multiply it, and not for long lists.
+/// Returns the limits of the parser. They grow with the text, because they are meant to stop aliases
+/// that multiply its size, and not long lists.
 fn budget(text: &str) -> Budget {
     let mut budget = Budget::default();
     budget.max_nodes += text.len();
@@ -93,6 +95,16 @@ fn budget(text: &str) -> Budget {
 }
 
 impl Node {
+    /// Returns a node that has no position in a file.
+    pub(crate) fn unplaced(value: NodeValue) -> Self {
+        Self {
+            offset: 0,
+            length: 0,
+            value,
+        }
+    }
+
+    /// Returns the value of a key, if this node is a mapping with that key.
     pub fn get(&self, key: &str) -> Option<&Self> {
         self.entries()
             .iter()
@@ -154,14 +166,13 @@ impl<'de> Deserialize<'de> for Placed {
     }
 }
 
-fn node(
-    Placed {
+/// Converts a parsed node. `text` is the file, from which numbers and truth values are taken again.
+fn node(placed: Placed, text: &str) -> Node {
+    let Placed {
         offset,
         length,
         parsed,
-    }: Placed,
-    text: &str,
-) -> Node {
+    } = placed;
     let value = match parsed {
         Parsed::Null => NodeValue::Null,
         Parsed::Text(scalar) => NodeValue::Scalar(scalar),

@@ -21,7 +21,8 @@ pub type Section = Located<IgnoredAny>;
 /// Some of the top-level keys of a document.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Part {
-    /// As written, with comments. If the values of environment variables are among them, all values are JSON.
+    /// The keys as they are written, with comments. If environment variables replace any of their
+    /// values, this is the same as `values`.
     pub text: String,
     /// The values without formatting and comments.
     pub values: String,
@@ -35,9 +36,10 @@ pub struct Document {
     file: String,
     text: String,
     root: Node,
-    /// Keys whose values come from environment variables, with the names of these.
+    /// Each key whose value comes from an environment variable, with the name of that variable.
     variables: Vec<(String, String)>,
-    /// Keys with an error: no other error in them is reported.
+    /// The keys that already have an error. They read as empty values, and no further error is
+    /// reported for them or for keys below them.
     reported: BTreeSet<String>,
     errors: Vec<ConfigError>,
     warnings: Vec<ConfigError>,
@@ -55,16 +57,13 @@ impl Document {
         let mut document = Self {
             file: file.to_owned(),
             text: text.to_owned(),
-            root: Node {
-                offset: 0,
-                length: 0,
-                value: NodeValue::Null,
-            },
+            root: Node::unplaced(NodeValue::Null),
             variables: Vec::new(),
             reported: BTreeSet::new(),
             errors: Vec::new(),
             warnings: Vec::new(),
         };
+
         match yaml::parse_with(text, DuplicateKeyPolicy::PassThrough) {
             Ok(mut documents) => {
                 if let Some(second) = documents.get(1) {
@@ -73,14 +72,14 @@ impl Document {
                         "expected one YAML document; remove the `---` before this line",
                     );
                 }
-                document.root = if documents.is_empty() {
-                    document.root
-                } else {
-                    documents.swap_remove(0)
-                };
+                if !documents.is_empty() {
+                    document.root = documents.swap_remove(0);
+                }
             }
             Err(error) => document.syntax_error(error.offset, error.reason()),
         }
+
+        // In sorted order, a variable for a key comes after a variable for its whole section.
         let mut variables: Vec<_> = variables
             .into_iter()
             .filter(|(_, value)| !value.is_empty())
@@ -91,10 +90,12 @@ impl Document {
                 document.replace(&path.split("__").collect::<Vec<_>>(), variable, &value);
             }
         }
+
         document
     }
 
-    /// Nothing else is reported then: what the file means is not known.
+    /// Reports invalid YAML. This suppresses all further errors, because the meaning of the file is
+    /// unknown.
     fn syntax_error(&mut self, offset: usize, message: &str) {
         let place = Place::File {
             start: offset,
@@ -108,6 +109,7 @@ impl Document {
         self.reported.insert(String::new());
     }
 
+    /// Replaces the value at `path` by the value of an environment variable.
     fn replace(&mut self, path: &[&str], variable: String, value: &str) {
         match environment::parse(value) {
             Ok(value) => {
@@ -130,21 +132,25 @@ impl Document {
         }
     }
 
-    /// Reads a section into a type and reports every error in it. A wrong or missing value reads as an empty one; `None` if
-    /// the type does not accept that.
+    /// Reads a section into a type and reports every error in it. A wrong or missing value reads as
+    /// an empty one. Returns `None` if the type does not accept an empty value there.
     pub fn read<T: DeserializeOwned>(&mut self, section: &Section) -> Option<T> {
+        // Serde stops at the first error, so the section is read again without each wrong key.
         loop {
             let mut error = match self.read_once(section) {
                 Ok(value) => return Some(value),
                 Err(error) => error,
             };
+
             let key = error.key.clone()?;
             let key = self
                 .flattened_cause::<T>(section, &key, &error.message)
                 .unwrap_or(key);
             error.key = Some(key.clone());
             self.add(error);
-            // Serde does not name the keys of a type with `flatten`, so a missing one cannot be read as empty.
+
+            // The same key fails twice if it is missing in a type with `flatten`. Serde does not
+            // name the keys of such a type, so the reader cannot supply an empty value.
             if !self.reported.insert(key) {
                 return None;
             }
@@ -163,8 +169,10 @@ impl Document {
         .read(PhantomData)
     }
 
-    /// Serde reads the keys of a type with `flatten` from a copy, so a value of the wrong type has the `key` of its mapping.
-    /// Returns the key in it without which the error is gone.
+    /// Finds the key that has caused an error of the mapping at `key`.
+    ///
+    /// Serde reads the keys of a type with `flatten` from a copy, so it reports a value of the wrong
+    /// type at the whole mapping. The cause is the key in the mapping without which the error is gone.
     fn flattened_cause<T: DeserializeOwned>(
         &mut self,
         section: &Section,
@@ -175,23 +183,26 @@ impl Document {
         if found.key != key || !message.contains(", found ") {
             return None;
         }
+
         let candidates: Vec<_> = children(found.value, key)
             .into_iter()
             .map(|child| child.key)
             .collect();
         candidates.into_iter().find(|candidate| {
-            self.reported.insert(candidate.clone()) && {
-                let other = self
-                    .read_once::<T>(section)
-                    .err()
-                    .and_then(|error| error.key);
-                self.reported.remove(candidate);
-                other.is_none_or(|other| other != key && other != *candidate)
+            // The section is read once with the candidate hidden, unless it is hidden already.
+            if !self.reported.insert(candidate.clone()) {
+                return false;
             }
+            let next_error = self.read_once::<T>(section).err();
+            self.reported.remove(candidate);
+
+            let next_key = next_error.and_then(|error| error.key);
+            next_key.is_none_or(|next_key| next_key != key && next_key != *candidate)
         })
     }
 
-    /// Reads a section that has further keys besides those of a type, whose names are known only at run time.
+    /// Reads a section that has the keys of `T` and also `further` keys, whose names are known only
+    /// at run time. Returns the value, and the further keys that are present.
     pub fn read_with_further_keys<T: DeserializeOwned + JsonSchema>(
         &mut self,
         section: &Section,
@@ -200,6 +211,7 @@ impl Document {
         let own = keys::<T>();
         let further: Vec<String> = further.iter().map(|name| (*name).to_owned()).collect();
         self.check_names(section, further.iter().chain(&own));
+
         let value = self.read_without(section, &further)?;
         let mut found: BTreeMap<String, Section> = self.read_without(section, &own)?;
         found.retain(|name, _| further.contains(name));
@@ -219,7 +231,7 @@ impl Document {
         own.zip(self.read_without(section, &first))
     }
 
-    /// Reports every other key of the section.
+    /// Reports every key of the section that is not among `known`.
     fn check_names<'a>(&mut self, section: &Section, known: impl Iterator<Item = &'a String>) {
         let known: Vec<&str> = known.map(String::as_str).collect();
         let entries = children(self.find(&section.key).value, &section.key).into_iter();
@@ -229,6 +241,7 @@ impl Document {
                 .scalar()
                 .is_none_or(|name| !known.contains(&name))
         });
+
         for key in unknown.map(|entry| entry.key).collect::<Vec<_>>() {
             self.unknown_key(
                 &Section {
@@ -253,15 +266,18 @@ impl Document {
         self.read_without(section, &others)
     }
 
+    /// Reads a section as if it did not have the keys `names`.
     fn read_without<T: DeserializeOwned>(
         &mut self,
         section: &Section,
         names: &[String],
     ) -> Option<T> {
+        // Keys that count as reported are invisible to the reader.
         let hidden = names.iter().map(|name| join(&section.key, name));
         let hidden: Vec<_> = hidden
             .filter(|key| self.reported.insert(key.clone()))
             .collect();
+
         let value = self.read(section);
         self.reported.retain(|key| !hidden.contains(key));
         value
@@ -286,13 +302,12 @@ impl Document {
         help: Option<String>,
     ) {
         let mut place = self.place(&text.key, false);
+
+        // If the text is in the file, the place is narrowed to the one character at the offset.
         if let Place::File { start, end } = place
             && end > 0
         {
-            let written = self
-                .text
-                .get(start..start + self.find(&text.key).value.length)
-                .unwrap_or_default();
+            let written = self.written(text, start);
             let start = start + yaml::offset_in(written, &text.value, offset);
             let character = self.text.get(start..).and_then(|rest| rest.chars().next());
             place = Place::File {
@@ -300,6 +315,7 @@ impl Document {
                 end: start + character.map_or(0, char::len_utf8),
             };
         }
+
         self.errors.push(ConfigError {
             place,
             message: message.into(),
@@ -316,15 +332,15 @@ impl Document {
         });
     }
 
-    /// Warns if YAML has joined lines within a regular expression, which is at this place in a text that was read.
+    /// Warns if YAML has joined lines within a regular expression. `pattern` is the range of the
+    /// expression in the value of `text`.
     pub fn warn_of_folding(&mut self, text: &Located<String>, pattern: Range<usize>) {
         let Place::File { start, .. } = self.place(&text.key, false) else {
             return;
         };
-        let written = self
-            .text
-            .get(start..start + self.find(&text.key).value.length)
-            .unwrap_or_default();
+
+        // The first and last character of the pattern are located in the file.
+        let written = self.written(text, start);
         let last = text
             .value
             .floor_char_boundary(pattern.end.saturating_sub(1));
@@ -333,13 +349,13 @@ impl Document {
         let is_split = written
             .get(first..last)
             .is_some_and(|pattern| pattern.contains('\n'));
-        // In double quotes, a backslash joins lines without a space.
-        if is_split
-            && text
-                .value
-                .get(pattern)
-                .is_some_and(|pattern| pattern.contains([' ', '\n']))
-        {
+
+        // A split alone is no problem: in double quotes, a backslash joins lines without a space.
+        let has_white_space = text
+            .value
+            .get(pattern)
+            .is_some_and(|pattern| pattern.contains([' ', '\n']));
+        if is_split && has_white_space {
             let place = Place::File {
                 start: start + first,
                 end: start + first + 1,
@@ -355,6 +371,12 @@ impl Document {
         }
     }
 
+    /// Returns a text as it is written in the file from `start` on, with its quotes and line breaks.
+    fn written(&self, text: &Located<String>, start: usize) -> &str {
+        let length = self.find(&text.key).value.length;
+        self.text.get(start..start + length).unwrap_or_default()
+    }
+
     /// Returns the warnings so far, in the order of the file.
     pub fn warnings(&mut self) -> Vec<ConfigWarning> {
         self.warnings.sort();
@@ -364,6 +386,7 @@ impl Document {
             .collect()
     }
 
+    /// Returns all scalar values in a section, at any depth.
     pub fn texts(&self, section: &Section) -> Vec<Located<String>> {
         let node = self.find(&section.key).value;
         let text = node.scalar().map(|text| Located {
@@ -399,16 +422,15 @@ impl Document {
             .filter(|(name, _)| is_part(name))
             .cloned()
             .collect();
-        let root = Node {
-            offset: 0,
-            length: 0,
-            value: NodeValue::Mapping(entries),
-        };
+        let root = Node::unplaced(NodeValue::Mapping(entries));
         let values = json_lines(&root);
         let written = self.lines(is_part);
-        // The lines do not say everything if there are variables, or an alias for an anchor in another part.
+
+        // The written lines are used only if they have the same values when they are read alone.
+        // They do not if there are variables, or an alias for an anchor in another part.
         let is_complete = yaml::parse(&written)
             .is_ok_and(|read| read.iter().map(json_lines).eq([values.clone()]));
+
         Part {
             text: if is_complete { written } else { values.clone() },
             values,
@@ -416,35 +438,35 @@ impl Document {
         }
     }
 
-    /// The lines of some top-level keys, with the comments directly above them.
+    /// Returns the lines of some top-level keys, with the comments directly above them.
     fn lines(&self, is_part: impl Fn(&Node) -> bool) -> String {
-        let start = |name: &Node| {
-            let before = self.text.get(..name.offset).unwrap_or_default();
-            let above = &before[..before.rfind('\n').map_or(0, |end| end + 1)];
-            let comments = above
-                .split_inclusive('\n')
-                .rev()
-                .take_while(|line| line.starts_with('#'));
-            above.len() - comments.map(str::len).sum::<usize>()
-        };
         let entries = self.root.entries();
-        let ends = entries
-            .iter()
-            .skip(1)
-            .map(|(name, _)| start(name))
-            .chain([self.text.len()]);
-        let parts = entries
-            .iter()
-            .zip(ends)
-            .filter(|((name, _), _)| is_part(name));
-        parts
-            .map(|((name, _), end)| {
-                self.text
-                    .get(start(name)..end)
-                    .unwrap_or_default()
-                    .trim_end()
-            })
-            .fold(String::new(), |lines, part| lines + part + "\n")
+        let mut lines = String::new();
+        for (index, (name, _)) in entries.iter().enumerate() {
+            if !is_part(name) {
+                continue;
+            }
+
+            let start = self.start_with_comments(name);
+            let end = match entries.get(index + 1) {
+                Some((next, _)) => self.start_with_comments(next),
+                None => self.text.len(),
+            };
+            lines.push_str(self.text.get(start..end).unwrap_or_default().trim_end());
+            lines.push('\n');
+        }
+        lines
+    }
+
+    /// Returns the offset of the line of a top-level key, or of the comments directly above it.
+    fn start_with_comments(&self, name: &Node) -> usize {
+        let before = self.text.get(..name.offset).unwrap_or_default();
+        let above = &before[..before.rfind('\n').map_or(0, |end| end + 1)];
+        let comments = above
+            .split_inclusive('\n')
+            .rev()
+            .take_while(|line| line.starts_with('#'));
+        above.len() - comments.map(str::len).sum::<usize>()
     }
 
     /// Reports that the key of a section is not one of `known`.
@@ -500,6 +522,7 @@ impl Document {
         }
     }
 
+    /// Records an error, unless it only follows from an error that was reported before.
     fn add(&mut self, error: ReadError) {
         let key = error.key.unwrap_or_default();
         if error.is_consequence
@@ -510,6 +533,7 @@ impl Document {
         {
             return;
         }
+
         let place = self.place(&key, error.is_key_wrong);
         self.errors.push(ConfigError {
             place,
@@ -518,7 +542,8 @@ impl Document {
         });
     }
 
-    /// The place of a key or its value. A missing key is shown at the name of what should contain it.
+    /// Returns the place of a key's value, or of the key itself if `is_key_wrong`. A missing key is
+    /// shown at the name of the section that should contain it.
     fn place(&self, key: &str, is_key_wrong: bool) -> Place {
         if let Some((_, variable)) = self
             .variables
@@ -527,10 +552,12 @@ impl Document {
         {
             return Place::Variable(variable.clone());
         }
+
         let found = self.find(key);
         if found.key.is_empty() {
             return Place::File { start: 0, end: 0 };
         }
+
         let node = if is_key_wrong || found.key != key {
             found.name
         } else {
@@ -547,7 +574,7 @@ impl Document {
         }
     }
 
-    /// The entry of a key, or the nearest one around it.
+    /// Returns the entry of a key. If the key is missing, it returns the nearest entry around it.
     fn find(&self, key: &str) -> Child<'_> {
         let mut found = Child {
             key: String::new(),
@@ -556,7 +583,7 @@ impl Document {
         };
         while let Some(child) = children(found.value, &found.key)
             .into_iter()
-            .rfind(|it| contains(&it.key, key))
+            .rfind(|child| contains(&child.key, key))
         {
             found = child;
         }
