@@ -19,7 +19,7 @@ pub fn escape_controls(text: &str) -> String {
     escaped
 }
 
-/// The separators of lines and paragraphs, and the characters that reorder text (Unicode Standard Annex 9).
+/// Whether a character separates lines or paragraphs, or reorders text (Unicode Standard Annex 9).
 fn changes_layout(character: char) -> bool {
     matches!(character, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }

@@ -1,4 +1,7 @@
 //! What all command-line programs share: logging, completion scripts, manual pages, and safe text for terminals.
+//!
+//! A program adds [`Generate`] to its subcommands, calls [`logging::start`] once, and prints texts
+//! from alerts through [`escape_controls`].
 
 mod escape;
 pub mod logging;
@@ -28,7 +31,7 @@ pub enum Generate {
 }
 
 impl Generate {
-    /// Runs the command for the program with this command line.
+    /// Generates the script or the manual pages for the program that `command` describes.
     pub fn run(&self, mut command: Command) -> io::Result<()> {
         match self {
             Self::Completion { shell } => {

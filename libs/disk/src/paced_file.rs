@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{self, Write};
 use std::path::Path;
 
-/// An SSD writes this within a few milliseconds.
+/// The file is synced after this many bytes, which an SSD writes within a few milliseconds.
 const UNSYNCED_BYTES_MAX: usize = 1 << 20;
 
 /// A new file that is synced in small steps. An fsync of the log, and so each ack, waits for all data that was sent to

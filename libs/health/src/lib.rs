@@ -1,5 +1,8 @@
 //! The health model: each component has one state, with reason and time. Only the component sets it; checks, lists, metrics
 //! and alerts show it.
+//!
+//! A [`Component`] is a part of a program, such as the history or a receiver, with its [`State`].
+//! Start with [`Components`], the table of one process, to which all its parts report.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -7,10 +10,11 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use serde::{Deserialize, Serialize};
 
-/// How long a loss is shown: long enough for a person who was alerted to look.
+/// How long a component stays degraded after a loss of data: long enough for a person who was
+/// alerted to see it.
 pub const LOSS_SHOWN: Duration = Duration::from_mins(15);
 
-/// Reasons can quote the responses of servers.
+/// The limit for a reason, which may quote a long response of a server.
 const REASON_BYTES_MAX: usize = 1024;
 
 const RECEIVER_PREFIX: &str = "receiver/";
@@ -20,9 +24,9 @@ const RECEIVER_PREFIX: &str = "receiver/";
 pub enum State {
     #[default]
     Ok,
-    /// It works, but needs attention.
+    /// The component works, but needs attention.
     Degraded,
-    /// It does not do its job.
+    /// The component does not do its job.
     Failed,
 }
 
@@ -41,12 +45,12 @@ impl State {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Component {
-    /// Such as `history` or `receiver/pager`.
+    /// The name, such as `history` or `receiver/pager`.
     pub name: String,
     pub state: State,
-    /// For people. Can be empty if the state is ok.
+    /// Why the component has this state, for people. It can be empty if the state is ok.
     pub reason: String,
-    /// When it got this state, in milliseconds since 1970.
+    /// When the component got this state, in milliseconds since 1970.
     pub since_ms: u64,
 }
 
@@ -56,12 +60,14 @@ impl Component {
         format!("{RECEIVER_PREFIX}{receiver}")
     }
 
-    /// Whether an aggregator cannot serve because of it. No other component takes it out of service, least of all a receiver.
+    /// Whether this component takes an aggregator out of service. Only a failed batcher or
+    /// dispatcher does; a failed receiver never does.
     pub fn is_fatal(&self) -> bool {
         self.state == State::Failed && ["batcher", "dispatcher"].contains(&&*self.name)
     }
 
-    /// Returns the name of the receiver, if it is one. Receivers belong to the cluster, all others to one node.
+    /// Returns the name of the receiver, if this is the component of a receiver. Those components
+    /// belong to the cluster, and all others to one node.
     pub fn receiver(&self) -> Option<&str> {
         self.name.strip_prefix(RECEIVER_PREFIX)
     }
@@ -74,10 +80,31 @@ pub struct Components(Arc<Mutex<BTreeMap<String, Entry>>>);
 #[derive(Debug)]
 struct Entry {
     component: Component,
-    /// What it becomes at this time, unless it reports progress before.
+    /// A deadline for the next report of progress, and the failed component that is shown after it.
     stall: Option<(Instant, Component)>,
-    /// What it is until this time, instead of ok.
+    /// A degraded component that is shown instead of an ok one, and the time until which it is shown.
     warning: Option<(Instant, Component)>,
+}
+
+impl Entry {
+    fn new(component: Component) -> Self {
+        Self {
+            component,
+            stall: None,
+            warning: None,
+        }
+    }
+
+    /// Returns the component as it is shown at this time.
+    fn shown_at(&self, now: Instant) -> &Component {
+        match (self.component.state, &self.stall, &self.warning) {
+            (State::Ok | State::Degraded, Some((deadline, stalled)), _) if now > *deadline => {
+                stalled
+            }
+            (State::Ok, _, Some((until, warning))) if now < *until => warning,
+            (State::Ok | State::Degraded | State::Failed, _, _) => &self.component,
+        }
+    }
 }
 
 impl Components {
@@ -86,11 +113,12 @@ impl Components {
         self.update(name, |_| {});
     }
 
-    /// Sets the state. Its time changes only with the state, not with the reason.
+    /// Sets the state of a component. `since_ms` changes only with the state, not with the reason.
     pub fn set(&self, name: &str, state: State, reason: &str) {
         self.update(name, |Entry { component, .. }| {
             if component.state != state {
-                (component.state, component.since_ms) = (state, now_ms());
+                component.state = state;
+                component.since_ms = now_ms();
             }
             component.reason = shortened(reason);
         });
@@ -112,7 +140,8 @@ impl Components {
         });
     }
 
-    /// Reports that the component is running. It fails unless it does so again within `timeout`.
+    /// Reports that the component is running. It counts as failed unless it reports progress again
+    /// within `timeout`.
     pub fn progress(&self, name: &str, timeout: Duration) {
         let reason = format!(
             "it has made no progress for more than {} s",
@@ -129,16 +158,10 @@ impl Components {
         });
     }
 
-    /// Takes over what another process knows better.
+    /// Replaces a component by the state that another process has reported for it.
     pub fn adopt(&self, component: Component) {
-        self.lock().insert(
-            component.name.clone(),
-            Entry {
-                component,
-                stall: None,
-                warning: None,
-            },
-        );
+        self.lock()
+            .insert(component.name.clone(), Entry::new(component));
     }
 
     pub fn retain(&self, is_kept: impl Fn(&Component) -> bool) {
@@ -151,28 +174,19 @@ impl Components {
     }
 
     fn all_at(&self, now: Instant) -> Vec<Component> {
-        let current = |entry: &Entry| match (entry.component.state, &entry.stall, &entry.warning) {
-            (State::Ok | State::Degraded, Some((deadline, stalled)), _) if now > *deadline => {
-                stalled.clone()
-            }
-            (State::Ok, _, Some((until, warning))) if now < *until => warning.clone(),
-            (State::Ok | State::Degraded | State::Failed, _, _) => entry.component.clone(),
-        };
-        self.lock().values().map(current).collect()
+        self.lock()
+            .values()
+            .map(|entry| entry.shown_at(now).clone())
+            .collect()
     }
 
     fn update(&self, name: &str, change: impl FnOnce(&mut Entry)) {
         change(self.lock().entry(name.to_owned()).or_insert_with(|| {
-            let component = Component {
+            Entry::new(Component {
                 name: name.to_owned(),
                 since_ms: now_ms(),
                 ..Component::default()
-            };
-            Entry {
-                component,
-                stall: None,
-                warning: None,
-            }
+            })
         }));
     }
 

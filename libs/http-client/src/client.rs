@@ -15,7 +15,8 @@ use crate::options::{HttpOptions, OptionError, parse_url};
 use crate::proxy::Proxies;
 use crate::tls;
 
-/// Redirects in a row that are followed; one leads from `http` to `https`, another to a new path.
+/// The most redirects in a row that are followed. One may lead from `http` to `https`, and another
+/// to a new path.
 const REDIRECTS_MAX: usize = 3;
 
 /// Largest accepted `Retry-After`: a wrong value must not stop deliveries for a day.
@@ -62,14 +63,16 @@ impl HttpOptions {
         let timeout = self.timeout()?;
         let mut tls = tls::config(self, url.scheme() == "https")?;
         tls.alpn_protocols = vec![b"http/1.1".to_vec()];
+
         let builder = Client::builder()
             .tls_backend_preconfigured(tls)
             .timeout(timeout)
-            // Shorter, because it makes a difference: without a connection the server has received nothing.
+            // This limit is shorter, so that the failure is known to have delivered nothing.
             .connect_timeout(timeout / 2)
             .user_agent(concat!("tiercel/", env!("CARGO_PKG_VERSION")))
             .redirect(redirect())
             .default_headers(self.headers(own_headers)?);
+
         let proxy_url = self
             .proxy_url
             .as_ref()
@@ -77,10 +80,13 @@ impl HttpOptions {
             .transpose()?;
         let (builder, proxies) = Proxies::configure(builder, &url, proxy_url);
         let client = builder.build().expect("all options were checked");
+
+        // Building a first request checks the files with credentials.
         let request = self.authorize(client.post(url.clone()))?.build();
         request.map_err(|_| {
             OptionError::new("bearer_token_file", "expected one token and nothing else")
         })?;
+
         Ok(HttpClient {
             client,
             url,
@@ -97,7 +103,7 @@ impl HttpClient {
         origin(&self.url)
     }
 
-    /// Adds parameters to the URL, except those that it has.
+    /// Adds parameters to the configured URL. Parameters that the URL already has keep their values.
     pub fn add_query(&mut self, parameters: &BTreeMap<String, String>) {
         let known: Vec<String> = self
             .url
@@ -169,15 +175,18 @@ impl HttpClient {
         }
     }
 
+    /// Describes a request that got no response.
     fn no_response(&self, error: &reqwest::Error) -> RequestError {
         let cause = root_cause(error);
         let tls_error = cause.downcast_ref::<TlsError>();
         // In TLS 1.3 the client may send its request before the server rejects the client certificate.
         let is_rejected = matches!(tls_error, Some(TlsError::AlertReceived(_)));
+
         let tls_error = tls_error.map(|error| tls::describe(&HandshakeError::of_tls(error)));
         let is_tls_error = tls_error.is_some();
         let cause = tls_error.unwrap_or_else(|| cause.to_string());
         let route = self.proxies.route(error.url().unwrap_or(&self.url));
+
         RequestError {
             status: None,
             retryable: true,
@@ -188,10 +197,12 @@ impl HttpClient {
         }
     }
 
+    /// Describes a response with a status other than 2xx.
     async fn error_response(&self, response: Response) -> RequestError {
         let status = response.status();
         let (retryable, may_have_arrived) = classify(status);
         let retry_after = retry_after(response.headers(), SystemTime::now());
+
         let mut message = format!("{} returned {status}", self.proxies.route(response.url()));
         let detail = match redirect_target(&response) {
             Some(url) => format!(
@@ -203,6 +214,7 @@ impl HttpClient {
         if !detail.is_empty() {
             message = format!("{message}: {detail}");
         }
+
         RequestError {
             status: Some(status),
             retryable,
@@ -224,7 +236,7 @@ impl fmt::Debug for HttpClient {
 }
 
 impl From<OptionError> for RequestError {
-    /// A file that was readable at the start is not any more.
+    /// Converts the error of a file that was readable at the start, but is not any more.
     fn from(error: OptionError) -> Self {
         let message = error.to_string();
         Self {
@@ -238,7 +250,8 @@ impl From<OptionError> for RequestError {
     }
 }
 
-/// Reads the body of a response. A longer one than any service sends is an error, so that no server can exhaust memory.
+/// Reads the body of a response. A body above a generous limit is an error, so that no server can
+/// exhaust the memory.
 pub async fn read_text(mut response: Response) -> Result<String, RequestError> {
     let failed = |message: String| RequestError {
         is_tls_error: false,
@@ -248,6 +261,7 @@ pub async fn read_text(mut response: Response) -> Result<String, RequestError> {
         may_have_arrived: true,
         message: format!("failed to read response: {message}"),
     };
+
     let mut body = Vec::new();
     while let Some(chunk) = response
         .chunk()
@@ -262,6 +276,7 @@ pub async fn read_text(mut response: Response) -> Result<String, RequestError> {
     Ok(String::from_utf8_lossy(&body).into_owned())
 }
 
+/// Follows only redirects that repeat the same request on the same host, and never from HTTPS to HTTP.
 fn redirect() -> Policy {
     Policy::custom(|attempt| {
         let is_same_request = matches!(attempt.status().as_u16(), 307 | 308);
@@ -330,14 +345,14 @@ async fn read_start(mut response: Response) -> String {
         .collect()
 }
 
-/// The error below the layers of the client, none of which adds anything but the URL.
+/// Returns the innermost error. The layers of the client above it add nothing but the URL.
 fn root_cause<'a>(error: &'a (dyn Error + 'static)) -> &'a (dyn Error + 'static) {
     // `source` of an I/O error skips the error that it wraps.
     let wrapped = error
         .downcast_ref::<io::Error>()
         .and_then(io::Error::get_ref);
     match wrapped
-        .map(|it| it as &(dyn Error + 'static))
+        .map(|inner| inner as &(dyn Error + 'static))
         .or_else(|| error.source())
     {
         Some(cause) => root_cause(cause),

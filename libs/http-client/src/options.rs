@@ -13,7 +13,7 @@ use serde::Deserialize;
 /// Time limit of a request when `timeout` is not set.
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(5);
 
-/// Largest `timeout`. Nothing else is sent to the same server meanwhile.
+/// The largest `timeout`. While a request waits, nothing else is sent to the same server.
 const TIMEOUT_MAX: Duration = Duration::from_secs(60);
 
 /// Headers that describe the connection and the body.
@@ -93,26 +93,18 @@ impl OptionError {
 impl HttpOptions {
     /// Adds the credentials to a request.
     pub(crate) fn authorize(&self, request: RequestBuilder) -> Result<RequestBuilder, OptionError> {
-        Ok(match (&self.basic_auth, &self.bearer_token_file) {
-            (None, None) => request,
-            (None, Some(path)) => request.bearer_auth(read_value("bearer_token_file", path)?),
-            (
-                Some(BasicAuth {
-                    username,
-                    password_file,
-                }),
-                None,
-            ) => request.basic_auth(
-                username,
-                Some(read_value("basic_auth.password_file", password_file)?),
-            ),
-            (Some(_), Some(_)) => {
-                return Err(OptionError::new(
-                    "bearer_token_file",
-                    "`basic_auth` is set too",
-                ));
+        match (&self.basic_auth, &self.bearer_token_file) {
+            (None, None) => Ok(request),
+            (None, Some(path)) => Ok(request.bearer_auth(read_value("bearer_token_file", path)?)),
+            (Some(basic), None) => {
+                let password = read_value("basic_auth.password_file", &basic.password_file)?;
+                Ok(request.basic_auth(&basic.username, Some(password)))
             }
-        })
+            (Some(_), Some(_)) => Err(OptionError::new(
+                "bearer_token_file",
+                "`basic_auth` is set too",
+            )),
+        }
     }
 
     /// Returns the URL, which is either in the options or in a file.
@@ -131,7 +123,7 @@ impl HttpOptions {
         };
         let timeout = humantime::parse_duration(text)
             .ok()
-            .filter(|it| !it.is_zero() && *it <= TIMEOUT_MAX);
+            .filter(|timeout| !timeout.is_zero() && *timeout <= TIMEOUT_MAX);
         timeout.ok_or_else(|| {
             let most = humantime::format_duration(TIMEOUT_MAX);
             OptionError::new(
@@ -141,6 +133,7 @@ impl HttpOptions {
         })
     }
 
+    /// Checks the configured headers, which must not be among `own_headers` of the caller.
     pub(crate) fn headers(&self, own_headers: &[&str]) -> Result<HeaderMap, OptionError> {
         let mut headers = HeaderMap::new();
         for (name, value) in &self.headers {
@@ -154,6 +147,7 @@ impl HttpOptions {
                     format!("`{name}` is set by tiercel itself"),
                 ));
             }
+
             let (Ok(parsed_name), Ok(mut parsed_value)) =
                 (HeaderName::try_from(name), HeaderValue::try_from(value))
             else {
@@ -162,7 +156,8 @@ impl HttpOptions {
                     format!("`{name}` or its value is not a valid header"),
                 ));
             };
-            // It may be a token: the client must not log it.
+
+            // The value may be a token, so the client must not log it.
             parsed_value.set_sensitive(true);
             headers.insert(parsed_name, parsed_value);
         }
@@ -170,7 +165,7 @@ impl HttpOptions {
     }
 }
 
-/// The error does not quote the text, which may contain a secret.
+/// Parses an HTTP or HTTPS URL. The error does not quote the text, which may contain a secret.
 pub(crate) fn parse_url(key: &'static str, text: &str) -> Result<Url, OptionError> {
     let url = text
         .parse::<Url>()
@@ -184,7 +179,7 @@ pub(crate) fn parse_url(key: &'static str, text: &str) -> Result<Url, OptionErro
     })
 }
 
-/// Reads a file with one password, key or token. The error does not contain it.
+/// Reads a file with one password, key or token. An error never contains the secret.
 pub fn read_secret(path: &Path) -> Result<String, String> {
     let text = fs::read_to_string(path)
         .map_err(|error| format!("failed to read {}: {error}", path.display()))?;

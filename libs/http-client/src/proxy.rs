@@ -64,7 +64,7 @@ pub fn is_confidential(url: &Url) -> bool {
 }
 
 fn is_local(url: &Url) -> bool {
-    // RFC 6761, section 6.3.
+    // All names below `localhost` are loopback addresses (RFC 6761, section 6.3).
     host(url) == "localhost"
         || host(url).ends_with(".localhost")
         || address(url).is_some_and(|address| match address {
@@ -73,6 +73,7 @@ fn is_local(url: &Url) -> bool {
         })
 }
 
+/// Whether the server is a Service in the same Kubernetes cluster.
 fn is_service(url: &Url) -> bool {
     host(url)
         .trim_end_matches(".cluster.local")
@@ -103,23 +104,15 @@ fn no_proxy() -> String {
         .unwrap_or_default()
 }
 
-/// Whether `NO_PROXY` contains the server. The client does not know two forms that programs in Go accept: `*.domain` and
-/// `host:port`.
+/// Whether `NO_PROXY` contains the server. Besides what the HTTP library understands, this accepts
+/// two forms that programs in Go do: `*.domain` and `host:port`.
 fn is_excluded(server: &Url, no_proxy: &str) -> bool {
-    let hosts = no_proxy.split(',').map(str::trim).filter_map(|entry| {
-        let (host, port) = match entry.rsplit_once(':') {
-            Some((host, port)) if !host.contains(':') || host.ends_with(']') => {
-                (host, port.parse().ok())
-            }
-            Some(_) | None => (entry, None),
-        };
-        let host = host.trim_matches(['[', ']']);
-        let host = host
-            .strip_prefix('*')
-            .filter(|domain| !domain.is_empty())
-            .unwrap_or(host);
+    let hosts = no_proxy.split(',').filter_map(|entry| {
+        let (host, port) = parse_no_proxy_entry(entry.trim());
         (port.is_none() || port == server.port_or_known_default()).then_some(host)
     });
+
+    // The library compares the hosts: it would send all others to this made-up proxy.
     let matcher = Matcher::builder()
         .all("http://proxy")
         .no(hosts.collect::<Vec<_>>().join(","))
@@ -128,6 +121,24 @@ fn is_excluded(server: &Url, no_proxy: &str) -> bool {
         .as_str()
         .parse()
         .is_ok_and(|url| matcher.intercept(&url).is_none())
+}
+
+/// Returns the host and the port of an entry. The host of `*.domain` is `.domain`.
+fn parse_no_proxy_entry(entry: &str) -> (&str, Option<u16>) {
+    // An IPv6 address has a port only if it is in brackets.
+    let (host, port) = match entry.rsplit_once(':') {
+        Some((host, port)) if !host.contains(':') || host.ends_with(']') => {
+            (host, port.parse().ok())
+        }
+        Some(_) | None => (entry, None),
+    };
+
+    let host = host.trim_matches(['[', ']']);
+    let host = host
+        .strip_prefix('*')
+        .filter(|domain| !domain.is_empty())
+        .unwrap_or(host);
+    (host, port)
 }
 
 #[cfg(test)]

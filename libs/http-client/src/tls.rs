@@ -40,11 +40,13 @@ impl TlsOptions {
     }
 }
 
+/// Builds the configuration of TLS. `is_needed` is false if the URL is plain HTTP.
 pub(crate) fn config(options: &HttpOptions, is_needed: bool) -> Result<ClientConfig, OptionError> {
     let provider = Arc::new(ring::default_provider());
     let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
         .with_safe_default_protocol_versions()
         .expect("the ring provider has cipher suites for TLS 1.2 and 1.3");
+
     let trusted = match &options.ca_file {
         Some(path) => read_certificates(path)
             .map_err(|error| OptionError::new("ca_file", error.to_string()))?,
@@ -58,14 +60,13 @@ pub(crate) fn config(options: &HttpOptions, is_needed: bool) -> Result<ClientCon
         Err(_) if !is_needed => builder.with_root_certificates(RootCertStore::empty()),
         Err(error) => return Err(error),
     };
+
     Ok(match (&options.cert_file, &options.key_file) {
         (None, None) => builder.with_no_client_auth(),
         (Some(cert_file), Some(key_file)) => {
-            let cert_file = cert_file.clone();
-            let key_file = key_file.clone();
             let certificate = ClientCertificate {
-                cert_file,
-                key_file,
+                cert_file: cert_file.clone(),
+                key_file: key_file.clone(),
             };
             // An expired certificate of one receiver must not prevent the start.
             match check_validity(&certificate.cert_file, &certificate.key_file) {
@@ -152,7 +153,7 @@ impl Trust {
         })
     }
 
-    /// The certificate, if it is one of the trusted ones.
+    /// Returns the parsed certificate, if this very certificate is among the trusted ones.
     fn listed<'a>(&self, certificate: &'a CertificateDer<'_>) -> Option<X509Certificate<'a>> {
         let is_listed = self.trusted.iter().any(|trusted| trusted == certificate);
         X509Certificate::from_der(certificate)
@@ -175,6 +176,7 @@ impl ServerCertVerifier for Trust {
             verify_listed(end_entity, &certificate, server_name, now)?;
             return Ok(ServerCertVerified::assertion());
         }
+
         let verified = self.authorities.verify_server_cert(
             end_entity,
             intermediates,
@@ -204,6 +206,7 @@ impl ServerCertVerifier for Trust {
                 .authorities
                 .verify_tls12_signature(message, certificate, signature);
         };
+
         // For TLS 1.2, rustls has no function that verifies with the key alone.
         let key = &listed.public_key().subject_public_key.data;
         let algorithms = self
@@ -234,7 +237,7 @@ impl ServerCertVerifier for Trust {
                 .authorities
                 .verify_tls13_signature(message, certificate, signature);
         };
-        // With the key alone, because webpki cannot parse certificates of version 1.
+        // Only the key is used, because webpki cannot parse certificates of version 1.
         verify_tls13_signature_with_raw_key(
             message,
             &listed.public_key().raw.into(),
@@ -248,7 +251,8 @@ impl ServerCertVerifier for Trust {
     }
 }
 
-/// Checks validity and name. Without alternative names, the common name counts, as for curl.
+/// Checks the dates and the name of a certificate that is itself trusted. If it has no alternative
+/// names, its common name counts, as for curl.
 fn verify_listed(
     der: &CertificateDer<'_>,
     certificate: &X509Certificate<'_>,
@@ -262,9 +266,11 @@ fn verify_listed(
     if seconds > certificate.validity().not_after.timestamp() {
         return Err(CertificateError::Expired.into());
     }
+
     if !matches!(certificate.subject_alternative_name(), Ok(None)) {
         return verify_server_name(&ParsedCertificate::try_from(der)?, server_name);
     }
+
     let names = certificate
         .subject()
         .iter_common_name()
@@ -276,6 +282,7 @@ fn verify_listed(
     {
         return Ok(());
     }
+
     Err(CertificateError::NotValidForNameContext {
         expected: server_name.to_owned(),
         presented,

@@ -1,4 +1,7 @@
 //! Pulls rule files from an OCI registry, in the format of `falcoctl registry push --type rulesfile`.
+//!
+//! [`Reference::parse`] reads the address of an artifact. [`pull`] downloads its manifest and its
+//! layer from a [`Registry`], verifies their digests, and returns the files as an [`Artifact`].
 
 use std::collections::BTreeMap;
 use std::io::Read as _;
@@ -45,9 +48,9 @@ impl std::fmt::Debug for Registry {
 /// The address of an artifact.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Reference {
-    /// With the port, if there is one.
+    /// The host of the registry, with the port if there is one.
     pub host: String,
-    /// The path of its repository.
+    /// The path of the repository.
     pub name: String,
     /// A tag or a digest.
     pub version: String,
@@ -56,7 +59,7 @@ pub struct Reference {
 /// What was pulled.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Artifact {
-    /// Of its manifest: `sha256:...`.
+    /// The digest of the manifest: `sha256:...`.
     pub digest: String,
     /// The texts of its rule files by name.
     pub files: BTreeMap<String, String>,
@@ -84,22 +87,18 @@ impl Reference {
     /// Parses `HOST/NAME` or a short name such as `falco-rules` or `k8saudit-rules`, followed by `:TAG` or `@DIGEST`. `mirror`
     /// replaces the host `ghcr.io`, and can have a path.
     pub fn parse(text: &str, mirror: Option<&str>) -> Option<Self> {
-        let text = Some(text.trim_start_matches("oci://")).filter(|text| !text.contains("://"))?;
-        let short = text.split([':', '@']).next()?;
-        let address = match short.strip_suffix("-rules").filter(|_| !text.contains('/')) {
-            None => text.to_owned(),
-            Some(name) if name.starts_with("falco") || name == "application" => {
-                format!("{OFFICIAL_HOST}falcosecurity/rules/{text}")
-            }
-            Some(plugin) => format!(
-                "{OFFICIAL_HOST}falcosecurity/plugins/ruleset/{plugin}{}",
-                &text[short.len()..]
-            ),
-        };
-        let mirrored = mirror.zip(address.strip_prefix(OFFICIAL_HOST));
-        let address = mirrored.map_or(address.clone(), |(mirror, path)| {
-            format!("{}/{path}", mirror.trim_end_matches('/'))
-        });
+        let text = text.trim_start_matches("oci://");
+        if text.contains("://") {
+            return None;
+        }
+
+        let mut address = expand_short_name(text);
+        if let Some(mirror) = mirror
+            && let Some(path) = address.strip_prefix(OFFICIAL_HOST)
+        {
+            address = format!("{}/{path}", mirror.trim_end_matches('/'));
+        }
+
         let (host, path) = address.split_once('/')?;
         let name = path
             .split([':', '@'])
@@ -109,6 +108,8 @@ impl Reference {
             .split_once('@')
             .or(path.split_once(':'))
             .map_or("latest", |(_, version)| version);
+
+        // A reference is valid if a URL can be made of it.
         let reference = Self {
             host: host.to_owned(),
             name: name.to_owned(),
@@ -131,6 +132,21 @@ impl Reference {
     }
 }
 
+/// Returns the address at the Falco project for a short name such as `falco-rules:3`. Any other text
+/// is returned as it is.
+fn expand_short_name(text: &str) -> String {
+    let name_end = text.find([':', '@']).unwrap_or(text.len());
+    let (short, version) = text.split_at(name_end);
+
+    match short.strip_suffix("-rules").filter(|_| !text.contains('/')) {
+        None => text.to_owned(),
+        Some(name) if name.starts_with("falco") || name == "application" => {
+            format!("{OFFICIAL_HOST}falcosecurity/rules/{text}")
+        }
+        Some(plugin) => format!("{OFFICIAL_HOST}falcosecurity/plugins/ruleset/{plugin}{version}"),
+    }
+}
+
 impl std::fmt::Display for Reference {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Self {
@@ -146,7 +162,7 @@ impl std::fmt::Display for Reference {
     }
 }
 
-/// Hidden files, such as `.gitlab-ci.yml`, contain no rules.
+/// Whether a file of an artifact contains rules. Hidden files, such as `.gitlab-ci.yml`, do not.
 pub fn is_rule_file(name: &str) -> bool {
     !name.starts_with('.') && (name.ends_with(".yaml") || name.ends_with(".yml"))
 }
@@ -159,6 +175,8 @@ pub async fn pull(reference: &Reference, registry: &Registry) -> anyhow::Result<
     let repository = reference
         .repository(registry.plain_http)
         .context("invalid host")?;
+
+    // If the version is a digest and not a tag, the manifest must have that digest.
     let version = &reference.version;
     let manifest = download(repository.join(&format!("manifests/{version}"))?, registry).await?;
     let found = sha256(&manifest);
@@ -166,6 +184,7 @@ pub async fn pull(reference: &Reference, registry: &Registry) -> anyhow::Result<
         !version.contains(':') || *version == found,
         "the manifest has the digest {found}"
     );
+
     let Manifest { layers } = serde_json::from_slice(&manifest).context("invalid manifest")?;
     let layer = layers.iter().find(|layer| layer.media_type == LAYER_TYPE);
     let layer = layer.with_context(|| format!("the artifact has no layer of type {LAYER_TYPE}"))?;
@@ -178,17 +197,20 @@ pub async fn pull(reference: &Reference, registry: &Registry) -> anyhow::Result<
         sha256(&archive) == layer.digest,
         "the layer does not have the digest in the manifest"
     );
+
     let files = unpack(&archive).context("the layer is invalid or too large")?;
     ensure!(
         !files.is_empty(),
         "it contains no files named *.yaml or *.yml"
     );
+
     Ok(Artifact {
         digest: found,
         files,
     })
 }
 
+/// Downloads a URL. It follows redirects, and logs in if the registry asks for that.
 async fn download(url: Url, registry: &Registry) -> anyhow::Result<Vec<u8>> {
     let mut request = get(&url, registry)?;
     let mut has_credentials = false;
@@ -198,8 +220,9 @@ async fn download(url: Url, registry: &Registry) -> anyhow::Result<Vec<u8>> {
             .send()
             .await
             .map_err(reqwest::Error::without_url)?;
+
         request = if response.status().is_redirection() {
-            // Without credentials: they are for the registry only.
+            // The new request has no credentials, because they are only for the registry.
             get(&response.url().join(header(&response, LOCATION))?, registry)?
         } else if response.status() == StatusCode::UNAUTHORIZED
             && *response.url() == url
@@ -222,13 +245,7 @@ async fn download(url: Url, registry: &Registry) -> anyhow::Result<Vec<u8>> {
 /// Gets a token from the service in a challenge such as `realm="URL",service="NAME",scope="SCOPE"`. Most registries require
 /// one even for public artifacts.
 async fn token(challenge: &str, registry: &Registry) -> anyhow::Result<String> {
-    let parameter = |name: &str| {
-        challenge
-            .split_once(&format!("{name}=\""))?
-            .1
-            .split('"')
-            .next()
-    };
+    let parameter = |name| challenge_parameter(challenge, name);
     let mut url: Url = parameter("realm")
         .unwrap_or_default()
         .parse()
@@ -238,6 +255,7 @@ async fn token(challenge: &str, registry: &Registry) -> anyhow::Result<String> {
             .iter()
             .filter_map(|name| Some((name, parameter(name)?))),
     );
+
     let response = with_password(get(&url, registry)?, registry).send().await?;
     let Token {
         token,
@@ -248,12 +266,19 @@ async fn token(challenge: &str, registry: &Registry) -> anyhow::Result<String> {
         .context("the token service returned no token")
 }
 
+/// Returns the value of `name="value"` in a challenge.
+fn challenge_parameter<'a>(challenge: &'a str, name: &str) -> Option<&'a str> {
+    let (_, rest) = challenge.split_once(&format!("{name}=\""))?;
+    rest.split('"').next()
+}
+
 fn get(url: &Url, registry: &Registry) -> anyhow::Result<RequestBuilder> {
     let origin = url.origin().ascii_serialization();
     ensure!(
         registry.plain_http || is_confidential(url),
         "{origin} does not use TLS"
     );
+
     let ca_file = registry.ca_file.clone().filter(|_| url.scheme() == "https");
     let options = HttpOptions {
         url: Some(origin),
@@ -286,6 +311,7 @@ async fn body(mut response: Response) -> anyhow::Result<Vec<u8>> {
         status.is_success(),
         "{origin} returned {status}; check the name, the tag and the credentials"
     );
+
     let mut body = Vec::new();
     while let Some(chunk) = response.chunk().await? {
         body.extend(chunk);
@@ -301,6 +327,7 @@ fn sha256(bytes: &[u8]) -> String {
     format!("sha256:{}", hex::encode(digest(&SHA256, bytes)))
 }
 
+/// Returns the rule files in a compressed tar archive by name.
 fn unpack(archive: &[u8]) -> anyhow::Result<BTreeMap<String, String>> {
     let mut archive = tar::Archive::new(GzDecoder::new(archive).take(BYTES_MAX));
     let mut files = BTreeMap::new();
@@ -315,6 +342,8 @@ fn unpack(archive: &[u8]) -> anyhow::Result<BTreeMap<String, String>> {
             files.insert(name, std::io::read_to_string(entry)?);
         }
     }
+
+    // An archive that was cut at the limit may look complete.
     ensure!(
         archive.into_inner().limit() > 0,
         "it exceeds {BYTES_MAX} bytes"

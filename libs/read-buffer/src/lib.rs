@@ -1,4 +1,7 @@
 //! Reads the parts of a capture file without an allocation for each.
+//!
+//! [`ReadBuffer`] returns any number of bytes as one slice of its own buffer, so that the readers of
+//! capture formats can parse them in place.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader};
@@ -12,8 +15,8 @@ pub fn open(path: &Path) -> io::Result<BufReader<File>> {
     Ok(BufReader::with_capacity(READ_BYTES, File::open(path)?))
 }
 
-/// Returns the next bytes of an input in one piece. It grows only with the data that was read, so a corrupt length cannot
-/// allocate more than the input contains.
+/// A buffer that returns the next bytes of an input in one piece. It grows only with the data that
+/// was read, so a corrupt length cannot make it allocate more than the input contains.
 pub struct ReadBuffer {
     input: Box<dyn BufRead + Send>,
     bytes: Vec<u8>,
