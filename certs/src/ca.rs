@@ -49,15 +49,18 @@ impl Ca {
     ) -> Result<KeyPairFiles, CertsError> {
         let trust_domain = &self.trust_domain;
         let key = KeyPair::generate()?;
+
         let mut params = params_for(format!("Tiercel agent CA of {trust_domain}"), validity);
         params.subject_alt_names = vec![SanType::URI(
             format!("{URI_PREFIX}{trust_domain}/{}", Role::Agent).try_into()?,
         )];
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
-        // Other programs that trust the CA, such as browsers, accept no server with such a certificate.
+        // With this purpose, other programs that trust the root CA, such as browsers, accept no server
+        // certificate from the agent CA.
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
         params.use_authority_key_identifier_extension = true;
+
         let certificate = params.signed_by(&key, &self.issuer)?;
         let files = KeyPairFiles {
             certificate: dir.join("agent-ca.pem"),
@@ -67,6 +70,7 @@ impl Ca {
         Ok(files)
     }
 
+    /// Creates a CA whose self-signed certificate has the name in `params`.
     fn self_signed(
         mut params: CertificateParams,
         key: KeyPair,
@@ -74,14 +78,16 @@ impl Ca {
         validity: Validity,
     ) -> Result<Self, CertsError> {
         check_trust_domain(trust_domain)?;
+
         params.not_before = validity.not_before.into();
         params.not_after = validity.not_after.into();
         params.subject_alt_names = vec![SanType::URI(
             format!("{URI_PREFIX}{trust_domain}").try_into()?,
         )];
-        // One level below: the agent CA.
+        // One level of CAs is allowed below this one, for the agent CA.
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(1));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+
         let certificate_pem = params.self_signed(&key)?.pem();
         Ok(Self {
             issuer: Issuer::new(params, key),
@@ -104,10 +110,11 @@ impl Ca {
         Self::read(&files)
     }
 
-    /// Reads a CA from these files.
+    /// Reads a CA from these files. Fails if its certificate cannot be used as it is.
     pub fn read(files: &KeyPairFiles) -> Result<Self, CertsError> {
         let (ca, reason) = Self::take_over(files, None, Validity::days(SystemTime::now(), 1))?;
         let Some(reason) = reason else { return Ok(ca) };
+
         let reason = format!(
             "{reason}; create a new certificate with `tiercel-certs init --ca-cert --ca-key`"
         );
@@ -138,45 +145,33 @@ impl Ca {
                 "expected a key in PKCS #8; convert it with `openssl pkcs8 -topk8 -nodes -in FILE -out NEW_FILE`",
             )
         })?;
+
         let params = params_of(&certificate).ok_or_else(|| {
             wrong(
                 &files.certificate,
                 "names with several values of the same type are not supported",
             )
         })?;
+
         let present = trust_domain_of(&certificate);
         let trust_domain = trust_domain.or(present).unwrap_or(DEFAULT_TRUST_DOMAIN);
-        let can_sign = certificate
-            .key_usage()
-            .is_ok_and(|usage| usage.is_none_or(|usage| usage.value.key_cert_sign()));
-        let reason = if certificate.version() != X509Version::V3 {
-            "it has X.509 version 1"
-        } else if !certificate.is_ca() || !can_sign {
-            "it does not allow signing certificates"
-        } else if !certificate.validity().is_valid() {
-            "it has expired or is not valid yet"
-        } else if present != Some(trust_domain) {
-            "it does not contain the trust domain (SAN URI spiffe://TRUST_DOMAIN)"
-        } else {
-            let certificate_pem =
-                fs::read_to_string(&files.certificate).map_err(|source| CertsError::Read {
-                    path: files.certificate.clone(),
-                    source,
-                })?;
-            let trust_domain = trust_domain.to_owned();
-            return Ok((
-                Self {
-                    issuer: Issuer::new(params, key),
-                    certificate_pem,
-                    trust_domain,
-                },
-                None,
-            ));
+
+        if let Some(reason) = reason_to_replace(&certificate, trust_domain) {
+            let ca = Self::self_signed(params, key, trust_domain, validity)?;
+            return Ok((ca, Some(reason)));
+        }
+
+        let certificate_pem =
+            fs::read_to_string(&files.certificate).map_err(|source| CertsError::Read {
+                path: files.certificate.clone(),
+                source,
+            })?;
+        let ca = Self {
+            issuer: Issuer::new(params, key),
+            certificate_pem,
+            trust_domain: trust_domain.to_owned(),
         };
-        Ok((
-            Self::self_signed(params, key, trust_domain, validity)?,
-            Some(reason),
-        ))
+        Ok((ca, None))
     }
 
     /// Writes `ca.pem` and `ca.key` to a directory, which is created if needed. Never overwrites files.
@@ -213,10 +208,33 @@ pub(crate) fn params_for(name: String, validity: Validity) -> CertificateParams 
     params
 }
 
+/// Returns why a certificate cannot serve as the CA of this trust domain, or `None` if it can.
+fn reason_to_replace(
+    certificate: &X509Certificate<'_>,
+    trust_domain: &str,
+) -> Option<&'static str> {
+    let can_sign = certificate
+        .key_usage()
+        .is_ok_and(|usage| usage.is_none_or(|usage| usage.value.key_cert_sign()));
+
+    if certificate.version() != X509Version::V3 {
+        Some("it has X.509 version 1")
+    } else if !certificate.is_ca() || !can_sign {
+        Some("it does not allow signing certificates")
+    } else if !certificate.validity().is_valid() {
+        Some("it has expired or is not valid yet")
+    } else if trust_domain_of(certificate) != Some(trust_domain) {
+        Some("it does not contain the trust domain (SAN URI spiffe://TRUST_DOMAIN)")
+    } else {
+        None
+    }
+}
+
 /// Returns name and key ID of a CA certificate, which the certificates that it issues refer to.
 fn params_of(certificate: &X509Certificate<'_>) -> Option<CertificateParams> {
     let mut params = CertificateParams::default();
     params.distinguished_name = copy_name(certificate.subject())?;
+
     let key_id = certificate.extensions().iter().find_map(|extension| {
         if let ParsedExtension::SubjectKeyIdentifier(id) = extension.parsed_extension() {
             Some(id.0.to_vec())
@@ -238,6 +256,7 @@ fn copy_name(name: &X509Name<'_>) -> Option<DistinguishedName> {
         let (Some(attribute), None) = (attributes.next(), attributes.next()) else {
             return None;
         };
+
         let kind = DnType::CustomDnType(attribute.attr_type().iter()?.collect());
         let text = std::str::from_utf8(attribute.attr_value().data).ok()?;
         let value = match attribute.attr_value().tag() {
@@ -246,6 +265,7 @@ fn copy_name(name: &X509Name<'_>) -> Option<DistinguishedName> {
             Tag::Ia5String => DnValue::Ia5String(text.try_into().ok()?),
             _ => return None,
         };
+
         if copy.get(&kind).is_some() {
             return None;
         }
@@ -254,22 +274,20 @@ fn copy_name(name: &X509Name<'_>) -> Option<DistinguishedName> {
     Some(copy)
 }
 
+/// Returns the trust domain in the first SAN URI `spiffe://...` of a certificate.
 fn trust_domain_of<'a>(certificate: &X509Certificate<'a>) -> Option<&'a str> {
-    let names = certificate.extensions().iter().filter_map(|extension| {
-        let parsed = extension.parsed_extension();
-        if let ParsedExtension::SubjectAlternativeName(names) = parsed {
-            Some(&names.general_names)
-        } else {
-            None
+    for extension in certificate.extensions() {
+        let ParsedExtension::SubjectAlternativeName(names) = extension.parsed_extension() else {
+            continue;
+        };
+        for name in &names.general_names {
+            if let GeneralName::URI(uri) = name
+                && let Some(rest) = uri.strip_prefix(URI_PREFIX)
+            {
+                // The URI of the agent CA also has a path: the role to which that CA is limited.
+                return rest.split('/').next();
+            }
         }
-    });
-    let uri = |name: &GeneralName<'a>| {
-        if let GeneralName::URI(uri) = name {
-            uri.strip_prefix(URI_PREFIX)
-        } else {
-            None
-        }
-    };
-    // The agent CA has a path: the role to which it is limited.
-    names.flatten().find_map(uri)?.split('/').next()
+    }
+    None
 }

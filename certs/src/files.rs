@@ -53,12 +53,14 @@ pub(crate) fn create(
             path: files.certificate.clone(),
         });
     }
+
     let dir = files.key.parent().unwrap_or(Path::new("."));
     DirBuilder::new()
         .recursive(true)
         .mode(DIRECTORY_MODE)
         .create(dir)
         .map_err(|source| write_error(dir, source))?;
+
     create_file(&files.key, key_pem, KEY_MODE)?;
     create_file(&files.certificate, certificate_pem, CERTIFICATE_MODE).inspect_err(|_| {
         // A key without certificate is useless and would block the next attempt.
@@ -81,6 +83,7 @@ fn create_file(path: &Path, text: &str, mode: u32) -> Result<(), CertsError> {
         }
         Err(source) => return Err(write_error(path, source)),
     };
+
     let written = file
         .write_all(text.as_bytes())
         .and_then(|()| file.sync_all());
@@ -92,17 +95,20 @@ fn create_file(path: &Path, text: &str, mode: u32) -> Result<(), CertsError> {
 
 /// Replaces a certificate and its key as a unit. They can be one file, and need not exist.
 ///
-/// While the key is replaced, the other file contains both certificates. Our programs use the one that matches the key, so
-/// they find a pair at any moment, and after a power failure.
+/// While the key is replaced, the certificate file contains both the new and the old certificate.
+/// Our programs use the one that matches the key, so they find a pair at any moment, and after a
+/// power failure.
 pub(crate) fn replace(
     files: &KeyPairFiles,
     certificate_pem: &str,
     key_pem: &str,
 ) -> Result<(), CertsError> {
-    let (certificate, key) = (resolve(&files.certificate)?, resolve(&files.key)?);
+    let certificate = resolve(&files.certificate)?;
+    let key = resolve(&files.key)?;
     if certificate == key {
         return replace_file(&key, &format!("{key_pem}{certificate_pem}"), KEY_MODE);
     }
+
     let old = fs::read_to_string(&certificate).unwrap_or_default();
     replace_file(
         &certificate,
@@ -110,58 +116,63 @@ pub(crate) fn replace(
         CERTIFICATE_MODE,
     )?;
     let replaced = replace_file(&key, key_pem, KEY_MODE);
+
+    // In the end only the certificate of the key on the disk is kept. The key can be new despite an
+    // error, if only the sync after the rename has failed.
     let has_new_key =
         replaced.is_ok() || fs::read_to_string(&key).is_ok_and(|text| text == key_pem);
-    replaced.and(replace_file(
-        &certificate,
-        if has_new_key { certificate_pem } else { &old },
-        CERTIFICATE_MODE,
-    ))
+    let matching = if has_new_key { certificate_pem } else { &old };
+    let cleaned_up = replace_file(&certificate, matching, CERTIFICATE_MODE);
+    replaced.and(cleaned_up)
 }
 
 /// Returns the absolute path without links, so that a link is not replaced with a file.
 fn resolve(path: &Path) -> Result<PathBuf, CertsError> {
     let absolute = std::path::absolute(path).map_err(|source| write_error(path, source))?;
-    let in_directory = || {
-        Some(
-            absolute
-                .parent()?
-                .canonicalize()
-                .ok()?
-                .join(absolute.file_name()?),
-        )
-    };
-    Ok(absolute
-        .canonicalize()
-        .ok()
-        .or_else(in_directory)
-        .unwrap_or(absolute))
+    if let Ok(resolved) = absolute.canonicalize() {
+        return Ok(resolved);
+    }
+
+    // The file may not exist yet, while the path of its directory contains links.
+    let directory = absolute
+        .parent()
+        .and_then(|parent| parent.canonicalize().ok());
+    match (directory, absolute.file_name()) {
+        (Some(directory), Some(name)) => Ok(directory.join(name)),
+        _ => Ok(absolute),
+    }
 }
 
-/// Keeps owner and mode: root may renew the files of a service.
+/// Replaces a file atomically. `mode` is used only if the file does not exist yet.
 fn replace_file(path: &Path, text: &str, mode: u32) -> Result<(), CertsError> {
     let fresh = path.with_added_extension("new");
-    // Left over if the power failed.
+    // A power failure may have left this file behind.
     drop(fs::remove_file(&fresh));
     create_file(&fresh, text, KEY_MODE)?;
-    let finish = || {
-        let (old, new) = (fs::metadata(path).ok(), fs::metadata(&fresh)?);
-        if let Some(old) = old
-            .as_ref()
-            .filter(|old| (old.uid(), old.gid()) != (new.uid(), new.gid()))
-        {
-            chown(&fresh, Some(old.uid()), Some(old.gid()))?;
-        }
-        fs::set_permissions(
-            &fresh,
-            old.map_or_else(|| Permissions::from_mode(mode), |old| old.permissions()),
-        )?;
-        fs::rename(&fresh, path)?;
-        File::open(path.parent().unwrap_or(path))?.sync_all()
-    };
-    finish()
+
+    move_into_place(&fresh, path, mode)
         .inspect_err(|_| drop(fs::remove_file(&fresh)))
         .map_err(|source| write_error(path, source))
+}
+
+/// Renames `fresh` to `path`, with the owner and mode of the file that it replaces. They are kept
+/// because root may renew the files of a service.
+fn move_into_place(fresh: &Path, path: &Path, default_mode: u32) -> io::Result<()> {
+    let old = fs::metadata(path).ok();
+    let new = fs::metadata(fresh)?;
+    if let Some(old) = &old
+        && (old.uid(), old.gid()) != (new.uid(), new.gid())
+    {
+        chown(fresh, Some(old.uid()), Some(old.gid()))?;
+    }
+    let permissions = old.map_or_else(
+        || Permissions::from_mode(default_mode),
+        |old| old.permissions(),
+    );
+    fs::set_permissions(fresh, permissions)?;
+
+    fs::rename(fresh, path)?;
+    File::open(path.parent().unwrap_or(path))?.sync_all()
 }
 
 fn write_error(path: &Path, source: io::Error) -> CertsError {

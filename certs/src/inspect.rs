@@ -39,6 +39,7 @@ pub fn inspect(path: &Path) -> Result<Inspection, CertsError> {
         path: path.to_owned(),
         reason,
     };
+
     let der = &read_certificates(path)?[0];
     let (_, certificate) = X509Certificate::from_der(der)
         .map_err(|error| wrong(format!("invalid X.509 certificate: {error}")))?;
@@ -48,6 +49,7 @@ pub fn inspect(path: &Path) -> Result<Inspection, CertsError> {
     let names = extension
         .map(|extension| extension.value.general_names.as_slice())
         .unwrap_or_default();
+
     Ok(Inspection {
         path: path.to_owned(),
         subject: certificate.subject().to_string(),
@@ -82,6 +84,7 @@ impl Inspection {
     /// Returns the output of `tiercel-certs inspect`.
     pub fn render(&self, now: SystemTime) -> String {
         use fmt::Write as _;
+
         let role = match &self.identity {
             Some(identity) => match identity.client_role() {
                 Some(client_role) => format!("client, {client_role}"),
@@ -90,6 +93,7 @@ impl Inspection {
             None if self.is_ca => "CA".to_owned(),
             None => "none (not a Tiercel certificate)".to_owned(),
         };
+
         let names: Vec<_> = self
             .uris
             .iter()
@@ -97,6 +101,7 @@ impl Inspection {
             .chain(self.dns_names.iter().map(|name| format!("DNS {name}")))
             .chain(self.addresses.iter().map(|address| format!("IP {address}")))
             .collect();
+
         let mut text = format!("{}\n", self.path.display());
         let mut line = |key: &str, value: &dyn fmt::Display| {
             writeln!(text, "  {key:<12}{value}").expect("writing to a string cannot fail");

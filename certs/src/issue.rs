@@ -64,7 +64,7 @@ impl Ca {
         self.issue_with_role(request, ClientRole::Viewer)
     }
 
-    /// Issues a certificate with a client role, which only clients have.
+    /// Issues a certificate like [`Self::issue`]. `client_role` has an effect only for a client.
     pub fn issue_with_role(
         &self,
         request: &Request,
@@ -80,8 +80,8 @@ impl Ca {
         })
     }
 
-    /// Issues a certificate for a [`SigningRequest`], followed by that of this CA. The signing request proves only that the
-    /// sender has the key: names in it are ignored.
+    /// Issues a certificate for a [`SigningRequest`], and appends the certificate of this CA. The
+    /// signing request proves only that the sender has the key: names in it are ignored.
     pub fn sign(&self, request: &Request, signing_request: &str) -> Result<String, CertsError> {
         let key = CertificateSigningRequestParams::from_pem(signing_request)?.public_key;
         let certificate = self
@@ -150,6 +150,7 @@ fn alternative_names(identity: &Identity, request: &Request) -> Result<Vec<SanTy
             names.push(name);
         }
     };
+
     if request.role == Role::Aggregator {
         add(SanType::DnsName("localhost".try_into()?));
         add(SanType::IpAddress(Ipv4Addr::LOCALHOST.into()));
@@ -161,6 +162,7 @@ fn alternative_names(identity: &Identity, request: &Request) -> Result<Vec<SanTy
     for address in &request.addresses {
         add(SanType::IpAddress(*address));
     }
+
     Ok(names)
 }
 

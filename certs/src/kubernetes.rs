@@ -49,7 +49,7 @@ impl Arguments {
     }
 }
 
-/// Files by name.
+/// The content of a Secret: the texts of files by name.
 type Data = BTreeMap<String, String>;
 
 /// Creates the Secrets that are missing, and renews certificates that expire soon or lack a name.
@@ -58,6 +58,8 @@ pub(crate) async fn run(arguments: &Arguments, now: SystemTime) -> anyhow::Resul
     let Arguments { name, .. } = arguments;
     let secrets = Secrets::of_this_pod()?;
     let directory = std::env::temp_dir().join(format!("tiercel-certs-{}", std::process::id()));
+
+    // The Secret of the CA.
     let (ca, is_new) = read_ca(
         arguments,
         secrets.read(&format!("{name}-ca")).await?,
@@ -71,6 +73,8 @@ pub(crate) async fn run(arguments: &Arguments, now: SystemTime) -> anyhow::Resul
             .write(&format!("{name}-ca"), &read_files(&data)?)
             .await?;
     }
+
+    // The Secret of the aggregators.
     let stored = secrets
         .read(&format!("{name}-aggregator"))
         .await?
@@ -81,15 +85,17 @@ pub(crate) async fn run(arguments: &Arguments, now: SystemTime) -> anyhow::Resul
             .write(&format!("{name}-aggregator"), &aggregator)
             .await?;
     }
-    let for_agents = ["ca.crt", "agent-token"]
+
+    // The Secret of the agents has two files from the Secret of the aggregators.
+    let for_agents: Data = ["ca.crt", "agent-token"]
         .iter()
-        .filter_map(|file| aggregator.get_key_value(*file));
-    let for_agents = for_agents
+        .filter_map(|file| aggregator.get_key_value(*file))
         .map(|(file, text)| (file.clone(), text.clone()))
         .collect();
     if secrets.read(&format!("{name}-agent")).await?.as_ref() != Some(&for_agents) {
         secrets.write(&format!("{name}-agent"), &for_agents).await?;
     }
+
     println!("certificates are valid");
     Ok(())
 }
@@ -105,6 +111,7 @@ fn read_ca(
     let Some(data) = data else {
         return Ok((Ca::create(&arguments.trust_domain, validity)?, true));
     };
+
     let [certificate, key] = ["tls.crt", "tls.key"].map(|file| write_file(directory, file, &data));
     let files = KeyPairFiles {
         certificate: certificate?,
@@ -114,8 +121,9 @@ fn read_ca(
     Ok((ca, reason.is_some()))
 }
 
-/// Returns the Secret of the aggregators with valid certificates. Its tokens stay the same: aggregators read them only at
-/// their start, and other senders have one in their configuration.
+/// Returns the Secret of the aggregators with valid certificates. The tokens in it are never
+/// replaced, because aggregators read them only at their start, and other senders have one in their
+/// configuration.
 fn renew(
     mut data: Data,
     ca: &Ca,
@@ -144,6 +152,7 @@ fn reason_to_renew(
     if data.get("ca.crt").map(String::as_str) != Some(ca.certificate_pem()) {
         return Ok(Some("there are none of this CA"));
     }
+
     for (pod, dns_names) in arguments.aggregators() {
         let file = format!("{pod}.crt");
         if !data.contains_key(&file) {
@@ -181,8 +190,10 @@ fn issue(
         };
         ca.issue_with_role(&request, ClientRole::Admin)
     };
+
     let client = request(Role::Client, "kubectl-exec", Vec::new())?;
     let agent_ca = ca.create_agent_ca(&directory.join("agent-ca"), Validity::days(now, CA_DAYS))?;
+
     let mut data = read_files(&[
         ("agent-ca.crt", &agent_ca.certificate),
         ("agent-ca.key", &agent_ca.key),
@@ -192,6 +203,7 @@ fn issue(
         data.insert(format!("{pod}.crt"), issued.certificate_pem);
         data.insert(format!("{pod}.key"), issued.key_pem);
     }
+
     data.extend(
         [
             ("ca.crt", ca.certificate_pem().to_owned()),
@@ -257,6 +269,7 @@ impl Secrets {
         };
         let secret: Secret =
             serde_json::from_str(&read_text(response).await?).context("unexpected response")?;
+
         let decode = |(file, text): (String, String)| {
             anyhow::Ok((file, String::from_utf8(STANDARD.decode(text)?)?))
         };
@@ -270,7 +283,8 @@ impl Secrets {
         })?))
     }
 
-    /// Creates or replaces a Secret by server-side apply. Unlike POST, it can be permitted for single names.
+    /// Creates or replaces a Secret by server-side apply. Unlike a POST, that request can be
+    /// permitted for single names.
     async fn write(&self, name: &str, data: &Data) -> anyhow::Result<()> {
         let data: BTreeMap<_, _> = data
             .iter()
@@ -278,6 +292,7 @@ impl Secrets {
             .collect();
         let secret =
             json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name}, "data": data});
+
         let mut url = self.0.url_below(name);
         url.set_query(Some("fieldManager=tiercel-certs&force=true"));
         let request = self

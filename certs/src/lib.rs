@@ -2,6 +2,11 @@
 //!
 //! An installation has one CA and one trust domain, stored as SAN URI of the CA certificate. Issued certificates have
 //! the SAN URI `spiffe://<trust domain>/<role>/<name>`, which `tiercel_tls` reads.
+//!
+//! Start with [`Ca`], which is created, saved and loaded in `ca.rs`, and issues a certificate for a
+//! [`Request`] in `issue.rs`. [`inspect()`] and [`renew()`] work on existing files. The program
+//! `tiercel-certs` in `main.rs` offers all of this, and aggregators use the library to issue
+//! certificates to agents that join.
 
 mod ca;
 mod error;

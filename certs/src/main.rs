@@ -162,23 +162,10 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
             days,
         } => {
             let validity = Validity::days(now, days);
-            let trust_domain = trust_domain.as_deref();
-            let Some((certificate, key)) = ca_cert.zip(ca_key) else {
-                let ca = Ca::create(trust_domain.unwrap_or(DEFAULT_TRUST_DOMAIN), validity)?;
-                print_files(&ca.save(&dir)?);
-                print_files(&ca.create_agent_ca(&dir, validity)?);
-                return Ok(ExitCode::SUCCESS);
-            };
-            let existing = KeyPairFiles { certificate, key };
-            let (ca, reason) = Ca::take_over(&existing, trust_domain, validity)?;
-            let files = ca.save(&dir)?;
-            print_files(&files);
-            print_files(&ca.create_agent_ca(&dir, validity)?);
-            if let Some(reason) = reason {
-                let new = files.certificate.display();
-                let old = existing.certificate.display();
-                println!("{new} is a new certificate for the same name and key as {old}: {reason}");
-            }
+            let existing = ca_cert
+                .zip(ca_key)
+                .map(|(certificate, key)| KeyPairFiles { certificate, key });
+            init(&dir, trust_domain.as_deref(), existing.as_ref(), validity)?;
         }
         Command::Issue {
             role,
@@ -201,6 +188,7 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
                     )
                     .exit();
             }
+
             let request = Request {
                 role,
                 name: name.clone(),
@@ -235,6 +223,33 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Generate(generate) => generate.run(Cli::command())?,
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Writes the files of a new CA, or of an `existing` one that is taken over, and those of the agent CA.
+fn init(
+    dir: &Path,
+    trust_domain: Option<&str>,
+    existing: Option<&KeyPairFiles>,
+    validity: Validity,
+) -> Result<(), CertsError> {
+    let (ca, reason) = match existing {
+        Some(existing) => Ca::take_over(existing, trust_domain, validity)?,
+        None => {
+            let trust_domain = trust_domain.unwrap_or(DEFAULT_TRUST_DOMAIN);
+            (Ca::create(trust_domain, validity)?, None)
+        }
+    };
+
+    let files = ca.save(dir)?;
+    print_files(&files);
+    print_files(&ca.create_agent_ca(dir, validity)?);
+
+    if let Some((existing, reason)) = existing.zip(reason) {
+        let new = files.certificate.display();
+        let old = existing.certificate.display();
+        println!("{new} is a new certificate for the same name and key as {old}: {reason}");
+    }
+    Ok(())
 }
 
 fn print_files(files: &KeyPairFiles) {

@@ -41,6 +41,7 @@ pub fn renew(
         );
         return Err(wrong(reason));
     }
+
     let request = Request {
         role: identity.role(),
         name: identity.name().to_owned(),
@@ -49,6 +50,7 @@ pub fn renew(
         validity,
     };
     let issued = ca.issue_with_role(&request, identity.client_role().unwrap_or_default())?;
+
     let files = KeyPairFiles {
         certificate: certificate.to_owned(),
         key: certificate.with_extension("key"),

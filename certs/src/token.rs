@@ -16,7 +16,7 @@ const PEM_LINE_CHARS: usize = 64;
 pub fn token_with_ca(secret: &str, ca_file: &Path) -> Result<String, CertsError> {
     let certificates: Vec<_> = read_certificates(ca_file)?
         .iter()
-        .map(|it| STANDARD.encode(it))
+        .map(|certificate| STANDARD.encode(certificate))
         .collect();
     Ok(format!("{secret}:{}", certificates.join(",")))
 }
@@ -26,6 +26,7 @@ pub fn split_token(token: &str) -> (&str, Option<String>) {
     let Some((secret, certificates)) = token.split_once(':') else {
         return (token, None);
     };
+
     let mut text = String::new();
     for certificate in certificates.split(',') {
         text += "-----BEGIN CERTIFICATE-----\n";
