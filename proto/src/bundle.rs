@@ -22,10 +22,12 @@ const COMPRESSED_BYTES_MAX: usize = 180 << 10;
 /// Limit for a bundle before compression. All official rule files together have 140 kB.
 pub const BUNDLE_BYTES_MAX: u64 = 4 << 20;
 
-/// Signed together with the content, so that nothing else that the key has signed is a bundle.
+/// This text is signed together with the content, so that nothing else that the key has signed can
+/// pass for a bundle.
 const PURPOSE: &[u8] = b"tiercel rule bundle\n";
 
-/// PKCS #8 of an Ed25519 key, up to its 32 bytes (RFC 8410, section 10.3). OpenSSL 3.0 does not read what ring generates.
+/// The bytes of an Ed25519 key in PKCS #8 before its 32 bytes of seed (RFC 8410, section 10.3). We
+/// write the format ourselves, because OpenSSL 3.0 does not read the one that ring generates.
 const PKCS8_PREFIX: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
 
 /// Labels of a node.
@@ -40,13 +42,13 @@ pub enum BundleError {
     /// The content cannot be decoded.
     #[error("the bundle is damaged")]
     Damaged,
-    /// The signature is not that of the content.
+    /// The signature does not match the content.
     #[error("the signature of the bundle is invalid")]
     Signature,
-    /// The text is no private key.
+    /// The text is not a private key.
     #[error("expected an Ed25519 key in PEM, as written by `tiercelctl rules keygen`")]
     PrivateKey,
-    /// The text is no public key.
+    /// The text is not a public key.
     #[error("expected 32 bytes in Base64, as printed by `tiercelctl rules keygen`")]
     PublicKey,
 }
@@ -96,6 +98,7 @@ impl SigningKey {
             ..bundle
         }
         .encode_to_vec();
+
         let mut content = Vec::new();
         GzEncoder::new(&*encoded, Compression::best())
             .read_to_end(&mut content)
@@ -103,6 +106,7 @@ impl SigningKey {
         if encoded.len() as u64 > BUNDLE_BYTES_MAX || content.len() > COMPRESSED_BYTES_MAX {
             return Err(BundleError::TooLarge);
         }
+
         let signature = self.0.sign(&[PURPOSE, &content].concat());
         Ok(SignedBundle {
             content: content.into(),
@@ -114,6 +118,7 @@ impl SigningKey {
 impl SignedBundle {
     /// Returns the bundle and the key that has signed it. The caller decides whether it trusts this key.
     pub fn open(&self) -> Result<(Bundle, PublicKey), BundleError> {
+        // One byte more than the limit is read, to notice a bundle that exceeds it.
         let mut encoded = Vec::new();
         let mut decoder = GzDecoder::new(&*self.content).take(BUNDLE_BYTES_MAX + 1);
         decoder
@@ -122,12 +127,14 @@ impl SignedBundle {
         if decoder.limit() == 0 || self.content.len() > COMPRESSED_BYTES_MAX {
             return Err(BundleError::TooLarge);
         }
+
         let bundle = Bundle::decode(&*encoded).map_err(|_| BundleError::Damaged)?;
         let key = PublicKey(
             (*bundle.public_key)
                 .try_into()
                 .map_err(|_| BundleError::Damaged)?,
         );
+
         let message = [PURPOSE, &self.content].concat();
         UnparsedPublicKey::new(&ED25519, key.0)
             .verify(&message, &self.signature)

@@ -78,14 +78,14 @@ impl From<v1::Process> for ProcessSummary {
                 .filter(|tree| !tree.is_empty())
                 .map(Into::into),
             origin: message.origin.map(|origin| match origin {
-                v1::process::Origin::Login(it) => Origin::Login {
-                    user: it.user.into(),
-                    address: it.address.into(),
+                v1::process::Origin::Login(login) => Origin::Login {
+                    user: login.user.into(),
+                    address: login.address.into(),
                 }
                 .into(),
-                v1::process::Origin::Service(it) => Origin::Service {
-                    key: it.key.into(),
-                    name: it.name.into(),
+                v1::process::Origin::Service(service) => Origin::Service {
+                    key: service.key.into(),
+                    name: service.name.into(),
                 }
                 .into(),
             }),
@@ -132,6 +132,7 @@ impl TryFrom<v1::Alert> for Alert {
             .ok_or(ConvertError::BadPriority {
                 number: message.priority,
             })?;
+
         let named = message
             .fields
             .into_iter()
@@ -141,9 +142,11 @@ impl TryFrom<v1::Alert> for Alert {
             .collect();
         fields.sort_by(|(left, _), (right, _)| left.cmp(right));
         fields.dedup_by(|(later, _), (earlier, _)| later == earlier);
+
         let mut tags = message.tags;
         tags.sort_unstable();
         tags.dedup();
+
         Ok(Self {
             time: Timestamp(message.time_unix_nanos),
             rule: message.rule.into(),
@@ -164,6 +167,7 @@ impl From<v1::FieldValue> for FieldValue {
     }
 }
 
+/// Converts a value. Lists that are nested more than `depth` deep become missing values.
 fn domain_value(value: Option<v1::FieldValue>, depth: usize) -> FieldValue {
     match value.and_then(|value| value.kind) {
         Some(Kind::Boolean(value)) => FieldValue::Bool(value),

@@ -125,7 +125,8 @@ impl From<&Status> for WireError {
     fn from(status: &Status) -> Self {
         let message = match status.source() {
             Some(source) => format!("{}: {}", status.message(), Chain(source)),
-            // As for a request that an earlier release does not know.
+            // The message is empty, for example, if the peer has an earlier release that does not
+            // know the request.
             None if status.message().is_empty() => status.code().description().to_owned(),
             None => status.message().to_owned(),
         };

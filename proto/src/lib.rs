@@ -1,6 +1,11 @@
 //! Protocols between agents and aggregators: messages, alert IDs, rule bundles and error codes. Also Falco's gRPC API.
 //!
 //! No other crate encodes these messages.
+//!
+//! [`v1`] and [`falco`] are generated from the `.proto` files, which document the messages. Start
+//! with [`envelope`], which explains how an [`AlertId`] makes each alert count exactly once.
+//! [`convert`] turns messages into alerts and back, and [`view`] reads them without copying.
+//! [`bundle`] signs rules, and [`error`] has the codes of all failures on the wire.
 
 pub mod bundle;
 pub mod convert;
@@ -14,7 +19,8 @@ pub use envelope::{AlertId, Envelope, Generation, Lane, Sequence, SpoolId};
 pub use error::{ErrorCode, WireError};
 pub use truncate::{ALERT_BYTES_MAX, NAME_BYTES_MAX, TRUNCATED_FIELD};
 
-/// Limit for the description of a rule set. Every member keeps some of them; that of the default rules has 45 KiB.
+/// Limit for the description of a rule set, of which every member keeps several. The description of
+/// the default rules has 45 KiB.
 pub const RULES_BYTES_MAX: usize = 256 << 10;
 
 /// Messages and services of Tiercel's own protocols, version 1.

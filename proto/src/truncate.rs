@@ -13,7 +13,8 @@ pub const ALERT_BYTES_MAX: usize = 256 << 10;
 /// Limit for rule, host name, source and names of fields. Some of them are keys in the state of the cluster.
 pub const NAME_BYTES_MAX: usize = 1 << 10;
 
-/// Limits for the processes of an alert and their texts. Those of the process itself are also in its fields.
+/// Limits for the processes of an alert and their texts. They can be low, because the output fields
+/// also have the texts of the process that caused the alert.
 const PROCESSES_MAX: usize = 9;
 const PROCESS_TEXT_BYTES_MAX: usize = 512;
 const ORIGIN_TEXT_BYTES_MAX: usize = 64;
@@ -21,10 +22,13 @@ const ORIGIN_TEXT_BYTES_MAX: usize = 64;
 /// Field that lists what was truncated.
 pub const TRUNCATED_FIELD: &str = "tiercel.truncated";
 
-/// Limit for the names in [`TRUNCATED_FIELD`].
+/// Limit for the number of names in [`TRUNCATED_FIELD`].
 const LISTED_MAX: usize = 16;
 
-/// Values are not truncated below this size; beyond it, fields are removed.
+/// The room that is left for [`TRUNCATED_FIELD`], with 16 bytes for the encoding of each name.
+const LIST_BYTES_MAX: usize = LISTED_MAX * (NAME_BYTES_MAX + 16);
+
+/// Values are not truncated below this size. If the alert is still too large, fields are removed.
 const VALUE_BYTES_MIN: usize = 256;
 
 /// Ends a truncated text.
@@ -35,6 +39,27 @@ impl v1::Alert {
     /// [`ALERT_BYTES_MAX`] bytes. The field [`TRUNCATED_FIELD`] lists what was truncated.
     pub fn truncate(&mut self) {
         let mut truncated = Vec::new();
+        self.truncate_names(&mut truncated);
+        self.truncate_processes();
+
+        // Each round halves the limit for values, and finally the number of fields and tags.
+        let mut value_bytes_max = ALERT_BYTES_MAX / 2;
+        while self.encoded_len() > alert_bytes_max(&truncated) {
+            self.truncate_values(value_bytes_max, &mut truncated);
+            if value_bytes_max <= VALUE_BYTES_MIN {
+                truncated.push("output_fields".to_owned());
+                self.fields.truncate(self.fields.len() / 2);
+                self.tags.truncate(self.tags.len() / 2);
+            }
+            value_bytes_max = (value_bytes_max / 2).max(VALUE_BYTES_MIN);
+        }
+
+        if !truncated.is_empty() {
+            self.fields.push(truncated_field(truncated));
+        }
+    }
+
+    fn truncate_names(&mut self, truncated: &mut Vec<String>) {
         for (name, text) in [
             ("rule", &mut self.rule),
             ("hostname", &mut self.hostname),
@@ -49,6 +74,9 @@ impl v1::Alert {
                 truncated.push(field.name.clone());
             }
         }
+    }
+
+    fn truncate_processes(&mut self) {
         self.processes.truncate(PROCESSES_MAX);
         for process in &mut self.processes {
             for text in [
@@ -58,6 +86,7 @@ impl v1::Alert {
             ] {
                 truncate_text(text, PROCESS_TEXT_BYTES_MAX);
             }
+
             let origin = process.origin.iter_mut().flat_map(|origin| match origin {
                 v1::process::Origin::Login(login) => [&mut login.user, &mut login.address],
                 v1::process::Origin::Service(service) => [&mut service.key, &mut service.name],
@@ -66,43 +95,6 @@ impl v1::Alert {
                 truncate_text(text, ORIGIN_TEXT_BYTES_MAX);
             }
         }
-        let bytes_max = ALERT_BYTES_MAX - LISTED_MAX * (NAME_BYTES_MAX + 16);
-        let mut value_bytes_max = ALERT_BYTES_MAX / 2;
-        // Without the second condition, an alert between the two limits would be truncated for a list that it does not need.
-        while self.encoded_len()
-            > if truncated.is_empty() {
-                ALERT_BYTES_MAX
-            } else {
-                bytes_max
-            }
-        {
-            self.truncate_values(value_bytes_max, &mut truncated);
-            if value_bytes_max <= VALUE_BYTES_MIN {
-                truncated.push("output_fields".to_owned());
-                self.fields.truncate(self.fields.len() / 2);
-                self.tags.truncate(self.tags.len() / 2);
-            }
-            value_bytes_max = (value_bytes_max / 2).max(VALUE_BYTES_MIN);
-        }
-        if truncated.is_empty() {
-            return;
-        }
-        truncated.sort_unstable();
-        truncated.dedup();
-        truncated.truncate(LISTED_MAX);
-        let names = truncated
-            .into_iter()
-            .map(|name| v1::FieldValue {
-                kind: Some(Kind::Text(name)),
-            })
-            .collect();
-        let value = v1::FieldValue {
-            kind: Some(Kind::List(v1::FieldList { values: names })),
-        };
-        self.fields.push(v1::Field {
-            name: TRUNCATED_FIELD.to_owned(),
-            value: Some(value),
-        });
     }
 
     fn truncate_values(&mut self, bytes_max: usize, truncated: &mut Vec<String>) {
@@ -124,11 +116,42 @@ impl v1::Alert {
     }
 }
 
-/// Returns whether the value was too long. Of a list, the first values are kept.
+/// Returns the limit for the encoded alert. Room for the list of truncated parts is left only if
+/// there are any, or an alert just below the limit would be truncated for a list that it does not need.
+fn alert_bytes_max(truncated: &[String]) -> usize {
+    if truncated.is_empty() {
+        ALERT_BYTES_MAX
+    } else {
+        ALERT_BYTES_MAX - LIST_BYTES_MAX
+    }
+}
+
+/// Returns the field [`TRUNCATED_FIELD`] with these names.
+fn truncated_field(mut names: Vec<String>) -> v1::Field {
+    names.sort_unstable();
+    names.dedup();
+    names.truncate(LISTED_MAX);
+
+    let values = names
+        .into_iter()
+        .map(|name| v1::FieldValue {
+            kind: Some(Kind::Text(name)),
+        })
+        .collect();
+    v1::Field {
+        name: TRUNCATED_FIELD.to_owned(),
+        value: Some(v1::FieldValue {
+            kind: Some(Kind::List(v1::FieldList { values })),
+        }),
+    }
+}
+
+/// Truncates a value, and returns whether it was too long. A list keeps its first values.
 fn truncate_value(value: &mut v1::FieldValue, bytes_max: usize) -> bool {
     if value.encoded_len() <= bytes_max {
         return false;
     }
+
     match &mut value.kind {
         Some(Kind::Text(text)) => truncate_text(text, bytes_max),
         Some(Kind::List(list)) => {
@@ -154,7 +177,7 @@ fn truncate_value(value: &mut v1::FieldValue, bytes_max: usize) -> bool {
     }
 }
 
-/// Returns whether the text was too long.
+/// Truncates a text, and returns whether it was too long.
 fn truncate_text(text: &mut String, bytes_max: usize) -> bool {
     if text.len() <= bytes_max {
         return false;

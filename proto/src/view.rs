@@ -6,6 +6,9 @@ use tiercel_alert::{FieldValue, Priority};
 
 use crate::v1;
 
+/// The tag of the variant `text` in the message [`v1::FieldValue`].
+const TEXT_TAG: u32 = 6;
+
 /// An encoded [`v1::Alert`] without its processes.
 #[derive(Debug, Clone, PartialEq)]
 pub struct AlertView<'a> {
@@ -16,7 +19,7 @@ pub struct AlertView<'a> {
     pub source: &'a str,
     pub hostname: &'a str,
     pub output: &'a str,
-    /// In the order of the message. Of two fields with the same name, the first one counts.
+    /// The output fields in the order of the message. If two have the same name, the first counts.
     pub fields: Vec<(&'a str, ValueView<'a>)>,
     /// Sorted and without duplicates.
     pub tags: Vec<&'a str>,
@@ -25,16 +28,20 @@ pub struct AlertView<'a> {
 #[derive(Debug, Clone, PartialEq)]
 pub enum ValueView<'a> {
     Text(&'a str),
-    /// Never [`FieldValue::Text`].
+    /// Any value other than [`FieldValue::Text`].
     Other(FieldValue),
 }
 
 impl<'a> AlertView<'a> {
-    /// Returns `None` if the bytes are no alert.
+    /// Reads an encoded alert. Returns `None` if the bytes are not a valid one.
     pub fn decode(bytes: &'a [u8]) -> Option<Self> {
-        let (mut time, mut priority) = (0, 0);
+        let mut time = 0;
+        let mut priority = 0;
         let [mut rule, mut source, mut hostname, mut output] = [""; 4];
-        let (mut fields, mut tags) = (Vec::with_capacity(32), Vec::new());
+        let mut fields = Vec::with_capacity(32);
+        let mut tags = Vec::new();
+
+        // The numbers are the tags of the message `Alert` in the `.proto` file.
         visit(bytes, |tag, number, bytes| {
             match tag {
                 1 => time = number,
@@ -49,6 +56,7 @@ impl<'a> AlertView<'a> {
             }
             Some(())
         })?;
+
         tags.sort_unstable();
         tags.dedup();
         let priority = Priority::from_number(priority.try_into().ok()?)?;
@@ -76,12 +84,12 @@ impl<'a> AlertView<'a> {
 /// Calls `each` with PID and start time of the processes in an encoded [`v1::AlertProcesses`], up to the first invalid one.
 pub fn visit_processes(bytes: &[u8], mut each: impl FnMut([u64; 2])) {
     visit(bytes, |_, _, process| {
+        // The PID has the tag 1, and the start time the tag 2.
         let mut numbers = [0; 2];
         visit(process, |tag, number, _| {
-            numbers
-                .get_mut(tag as usize - 1)
-                .into_iter()
-                .for_each(|known| *known = number);
+            if let Some(slot) = numbers.get_mut(tag as usize - 1) {
+                *slot = number;
+            }
             Some(())
         })?;
         each(numbers);
@@ -89,38 +97,44 @@ pub fn visit_processes(bytes: &[u8], mut each: impl FnMut([u64; 2])) {
     });
 }
 
+/// Reads name and value of an encoded [`v1::Field`].
 fn field(bytes: &[u8]) -> Option<(&str, ValueView<'_>)> {
+    // The name has the tag 1, and the value the tag 2.
     let mut parts = [&bytes[..0]; 2];
     visit(bytes, |tag, _, bytes| {
-        parts
-            .get_mut(tag as usize - 1)
-            .into_iter()
-            .for_each(|part| *part = bytes);
+        if let Some(part) = parts.get_mut(tag as usize - 1) {
+            *part = bytes;
+        }
         Some(())
     })?;
     let [name, encoded] = parts;
-    let mut value = None;
+
+    // A text is borrowed, and any other value is decoded. If a value has several variants, the last
+    // one counts, as always in protobuf.
+    let mut borrowed = None;
     visit(encoded, |tag, _, bytes| {
-        value = if tag == 6 {
-            Some(ValueView::Text(text(bytes)?))
+        borrowed = if tag == TEXT_TAG {
+            Some(text(bytes)?)
         } else {
             None
         };
         Some(())
     })?;
-    let other = || {
-        Some(ValueView::Other(
-            v1::FieldValue::decode(encoded).ok()?.into(),
-        ))
+
+    let name = text(name)?;
+    let value = match borrowed {
+        Some(text) => ValueView::Text(text),
+        None => ValueView::Other(v1::FieldValue::decode(encoded).ok()?.into()),
     };
-    Some((text(name)?, value.or_else(other)?))
+    Some((name, value))
 }
 
 fn text(bytes: &[u8]) -> Option<&str> {
     std::str::from_utf8(bytes).ok()
 }
 
-/// Calls `each` with the tag of each field of a message, which is at least 1, and its value: a number or bytes.
+/// Calls `each` for every field of a message, with its tag (at least 1), its value if that is a
+/// varint, and otherwise its bytes. Returns `None` if the message is invalid or `each` returns `None`.
 fn visit<'a>(
     mut message: &'a [u8],
     mut each: impl FnMut(u32, u64, &'a [u8]) -> Option<()>,
