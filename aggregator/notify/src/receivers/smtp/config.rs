@@ -8,7 +8,7 @@ use serde::Deserialize;
 use tiercel_http_client::{OptionError, TlsOptions};
 
 use super::mail::{DEFAULT_SUBJECT, MailTemplates};
-use super::send::SmtpNotifier;
+use super::send::{Encryption, SmtpNotifier};
 use super::session::{Credentials, Secret, read_password};
 use crate::message::Template;
 use crate::options::{BuiltReceiver, Context, ReceiverConfig};
@@ -42,19 +42,6 @@ pub(crate) struct SmtpConfig {
     /// Template for the subject. Default: priority, rule and host, which are the same for all notifications of a finding, so
     /// that mail programs show them as one conversation.
     pub(super) subject: Option<String>,
-}
-
-/// How connections are encrypted.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
-#[serde(rename_all = "snake_case")]
-#[schemars(inline)]
-pub(crate) enum Encryption {
-    /// With STARTTLS. Nothing is sent if the server does not support it.
-    Starttls,
-    /// From the first byte.
-    Implicit,
-    /// Not at all.
-    None,
 }
 
 impl ReceiverConfig for SmtpConfig {

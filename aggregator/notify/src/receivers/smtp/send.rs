@@ -6,11 +6,12 @@ use std::time::Duration;
 use anyhow::anyhow;
 use futures::future::BoxFuture;
 use lettre::address::Envelope;
+use schemars::JsonSchema;
+use serde::Deserialize;
 use tiercel_alert::Text;
 use tiercel_state::Notification;
 use tracing::warn;
 
-use super::config::Encryption;
 use super::mail::MailTemplates;
 use super::session::{Credentials, Reply, Session};
 use crate::message::{Template, Warning};
@@ -23,6 +24,19 @@ const PREPARE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Time limit of an attempt. Some servers check the content before they reply.
 const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// How connections are encrypted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+#[schemars(inline)]
+pub(crate) enum Encryption {
+    /// With STARTTLS. Nothing is sent if the server does not support it.
+    Starttls,
+    /// From the first byte.
+    Implicit,
+    /// Not at all.
+    None,
+}
 
 /// Sends mail through one server. Each mail has its own connection.
 #[derive(Debug)]

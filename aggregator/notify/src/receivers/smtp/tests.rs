@@ -10,8 +10,7 @@ use tiercel_http_client::TlsOptions;
 use tiercel_state::{Content, Notification};
 
 use super::SmtpConfig;
-use super::config::Encryption;
-use super::send::SmtpNotifier;
+use super::send::{Encryption, SmtpNotifier};
 use crate::testing::{Server, certify, free_port, get};
 use crate::{DeliveryError, Notifier, examples};
 
