@@ -142,6 +142,7 @@ fn renew(
     Ok(data)
 }
 
+/// Returns why the certificates in the Secret of the aggregators must be replaced, if they must.
 fn reason_to_renew(
     data: &Data,
     ca: &Ca,

@@ -168,7 +168,7 @@ struct FileWatcher {
     cluster: Cluster,
     current: CurrentConfig,
     file: PathBuf,
-    /// The keys that are read only at the start, with the values in use.
+    /// Hashes of the values with which this node started, for the keys that need a restart.
     keys: KeyHashes,
     text: String,
     /// Whether `text` has been parsed without errors, and its warnings have been logged.

@@ -135,7 +135,7 @@ impl FieldName {
             .unwrap_or_else(|| self.meaning_of_words(is_number))
     }
 
-    /// Returns the meaning of the fields of Falco and of the agent whose words would mislead.
+    /// Looks the name up in a fixed list of fields of Falco and of the agent.
     fn meaning_of_known_field(&self) -> Option<Meaning> {
         let meaning = match self.as_str() {
             "ct.id" | "fd.uid" | "correlation.steps" => Meaning::Changing,

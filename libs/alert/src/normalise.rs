@@ -76,15 +76,17 @@ fn is_delimiter(character: char) -> bool {
         )
 }
 
-/// Removes dates and times.
+/// Replaces dates and times with [`REMOVED`].
 pub(super) fn without_times(text: &str) -> Cow<'_, str> {
-    let is_digit =
+    let continues_number =
         |byte: Option<&u8>| byte.is_some_and(|byte| byte.is_ascii_digit() || *byte == b':');
 
     let mut normal = String::new();
+    // The text has been copied or replaced up to this position.
     let mut kept = 0;
     for found in TIMES.find_iter(text) {
-        // A part of a longer number or of an address is no time.
+        // A match next to a digit or a colon is a part of a longer number or of an address. The
+        // exception is a colon after a match that has none itself, as in `2026-11-23: failed`.
         let before = found
             .start()
             .checked_sub(1)
@@ -93,7 +95,7 @@ pub(super) fn without_times(text: &str) -> Cow<'_, str> {
             .as_bytes()
             .get(found.end())
             .filter(|byte| **byte != b':' || found.as_str().contains(':'));
-        if !is_digit(before) && !is_digit(after) {
+        if !continues_number(before) && !continues_number(after) {
             normal.push_str(&text[kept..found.start()]);
             normal.push_str(REMOVED);
             kept = found.end();

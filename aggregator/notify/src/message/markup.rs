@@ -11,7 +11,7 @@ pub(crate) enum Markup {
     #[default]
     Plain,
     Markdown,
-    /// HTML escapes also serve for Slack, whose links and mentions are in angle brackets.
+    /// Also for Slack, whose links and mentions are in angle brackets.
     Html,
 }
 
