@@ -15,10 +15,10 @@ Examples:
   export TIERCEL_CA=ca.pem TIERCEL_CERT=client-ada.pem TIERCEL_KEY=client-ada.key
   tiercelctl alerts list --priority warning --since 1h
   tiercelctl alerts tail --rule 'Read sensitive*' --hostname 'web-*'
-  tiercelctl alerts show 00112233445566778899aabbccddeeff/7/1/42
+  tiercelctl alerts show 7pSo2b9TNg1cedavCe7z-7-1-42
   tiercelctl -o json alerts list --text /etc/shadow | jq .output_fields
   tiercelctl silence add 'rule = Read sensitive file' 'proc.name = backup' --duration 2h --comment 'nightly backup'
-  tiercelctl route test 00112233445566778899aabbccddeeff/7/1/42
+  tiercelctl route test 7pSo2b9TNg1cedavCe7z-7-1-42
   tiercelctl agents list --state offline
   tiercelctl agents token create | ssh root@web-2 sh
   tiercelctl rules push rules.d --builtin --signing-key rules.key --canary canary=true --wait

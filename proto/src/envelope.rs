@@ -3,7 +3,7 @@
 //! An ID is never reused, not even after a power cut that truncates the spool, because each start of the agent opens a
 //! new generation. The cluster therefore counts each alert exactly once with one integer per lane.
 
-use std::fmt;
+use std::fmt::{self, Write as _};
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
@@ -51,13 +51,11 @@ impl FromStr for SpoolId {
         let wrong = || ParseIdError::Spool {
             text: text.to_owned(),
         };
-        if text.len() != 32
-            || !text
-                .bytes()
-                .all(|byte| byte.is_ascii_digit() || (b'a'..=b'f').contains(&byte))
-        {
+        let is_digit = |byte: u8| byte.is_ascii_digit() || (b'a'..=b'f').contains(&byte);
+        if text.len() != 32 || !text.bytes().all(is_digit) {
             return Err(wrong());
         }
+
         let number = u128::from_str_radix(text, 16).map_err(|_| wrong())?;
         Ok(Self(number.to_be_bytes()))
     }
@@ -148,8 +146,11 @@ impl fmt::Display for Lane {
     }
 }
 
-/// Permanent ID of an alert. Its text form is `spool/generation/lane/sequence`, with the lane as a number:
-/// `00112233445566778899aabbccddeeff/7/0/42`.
+/// The permanent ID of an alert.
+///
+/// Its text form is `spool-generation-lane-sequence`, such as `7pSo2b9TNg1cedavCe7z-7-0-42`. The
+/// spool ID is written in base 62, so that the text is a short segment of a URL that needs no
+/// escapes in any chat or markup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct AlertId {
     /// Spool that assigned the sequence.
@@ -163,10 +164,10 @@ pub struct AlertId {
 
 impl fmt::Display for AlertId {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write_base62(u128::from_be_bytes(self.spool.0), formatter)?;
         write!(
             formatter,
-            "{}/{}/{}/{}",
-            self.spool,
+            "-{}-{}-{}",
             self.generation,
             self.lane.number(),
             self.sequence
@@ -178,27 +179,43 @@ impl FromStr for AlertId {
     type Err = ParseIdError;
 
     fn from_str(text: &str) -> Result<Self, ParseIdError> {
-        let wrong = || ParseIdError::Alert {
+        parse_alert_id(text).ok_or_else(|| ParseIdError::Alert {
             text: text.to_owned(),
-        };
-        let mut parts = text.split('/');
-        let mut next = || parts.next().ok_or_else(wrong);
-        let spool = next()?.parse().map_err(|_| wrong())?;
-        let generation = Generation(number(next()?).ok_or_else(wrong)?);
-        let lane = number(next()?)
-            .and_then(Lane::from_number)
-            .ok_or_else(wrong)?;
-        let sequence = Sequence(number(next()?).ok_or_else(wrong)?);
-        if parts.next().is_some() || sequence < Sequence::FIRST {
-            return Err(wrong());
-        }
-        Ok(Self {
-            spool,
-            generation,
-            lane,
-            sequence,
         })
     }
+}
+
+fn parse_alert_id(text: &str) -> Option<AlertId> {
+    let mut parts = text.split('-');
+    let id = AlertId {
+        spool: SpoolId(parse_base62(parts.next()?)?.to_be_bytes()),
+        generation: Generation(number(parts.next()?)?),
+        lane: Lane::from_number(number(parts.next()?)?)?,
+        sequence: Sequence(number(parts.next()?)?),
+    };
+
+    (parts.next().is_none() && id.sequence >= Sequence::FIRST).then_some(id)
+}
+
+const BASE62_DIGITS: &[u8; 62] = b"0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
+
+fn write_base62(number: u128, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+    if number >= 62 {
+        write_base62(number / 62, formatter)?;
+    }
+    formatter.write_char(BASE62_DIGITS[(number % 62) as usize].into())
+}
+
+/// Parses a number in base 62. Leading zeros are invalid, so that each ID has one text form.
+fn parse_base62(text: &str) -> Option<u128> {
+    if text.is_empty() || (text.len() > 1 && text.starts_with('0')) {
+        return None;
+    }
+
+    text.bytes().try_fold(0_u128, |number, byte| {
+        let digit = BASE62_DIGITS.iter().position(|digit| *digit == byte)?;
+        number.checked_mul(62)?.checked_add(digit as u128)
+    })
 }
 
 /// Parses a number only in the form that `Display` writes, so that each ID has exactly one text form.
@@ -229,7 +246,7 @@ pub enum ParseIdError {
     #[error("`{text}` is not a spool id: expected 32 lower-case hexadecimal digits")]
     Spool { text: String },
     /// The string does not have four valid parts.
-    #[error("`{text}` is not an alert id: expected spool/generation/lane/sequence")]
+    #[error("`{text}` is not an alert id: expected spool-generation-lane-sequence")]
     Alert { text: String },
 }
 
@@ -237,28 +254,41 @@ pub enum ParseIdError {
 mod tests {
     use super::*;
 
-    const TEXT: &str = "00112233445566778899aabbccddeeff/7/1/42";
+    const TEXT: &str = "7pSo2b9TNg1cedavCe7z-7-1-42";
 
     #[test]
     fn alert_id_survives_text_form() {
         let id: AlertId = TEXT.parse().unwrap();
         assert_eq!(id.to_string(), TEXT);
+        assert_eq!(id.spool.to_string(), "00112233445566778899aabbccddeeff");
         assert_eq!(id.lane, Lane::Important);
         assert_eq!(id.sequence, Sequence(42));
+    }
+
+    #[test]
+    fn smallest_and_largest_spool_id_survive_text_form() {
+        for (byte, text) in [(0, "0-7-1-42"), (0xff, "7n42DGM5Tflk9n8mt7Fhc7-7-1-42")] {
+            let id: AlertId = text.parse().unwrap();
+            assert_eq!(id.spool, SpoolId([byte; 16]));
+            assert_eq!(id.to_string(), text);
+        }
     }
 
     #[test]
     fn alert_id_has_one_text_form() {
         let wrong = [
             "",
-            "00112233445566778899aabbccddeeff/7/1",
-            "00112233445566778899aabbccddeeff/7/1/42/",
-            "00112233445566778899aabbccddeeff/7/3/42",
-            "00112233445566778899aabbccddeeff/7/1/0",
-            "00112233445566778899aabbccddeeff/07/1/42",
-            "00112233445566778899aabbccddeeff/+7/1/42",
-            "00112233445566778899AABBCCDDEEFF/7/1/42",
-            "0112233445566778899aabbccddeeff/7/1/42",
+            "-7-1-42",
+            "7pSo2b9TNg1cedavCe7z-7-1",
+            "7pSo2b9TNg1cedavCe7z-7-1-42-",
+            "7pSo2b9TNg1cedavCe7z-7-3-42",
+            "7pSo2b9TNg1cedavCe7z-7-1-0",
+            "7pSo2b9TNg1cedavCe7z-07-1-42",
+            "7pSo2b9TNg1cedavCe7z-+7-1-42",
+            "07pSo2b9TNg1cedavCe7z-7-1-42",
+            "7pSo2b9TNg1cedavCe7z/7/1/42",
+            // The spool ID is one more than the largest.
+            "7n42DGM5Tflk9n8mt7Fhc8-7-1-42",
         ];
         for text in wrong {
             assert_eq!(

@@ -60,7 +60,7 @@ fn alerts() -> Vec<Endpoint> {
         route(GET, "/alerts/export", "Export alerts", Read, export::export).obeying_scope(),
         route(
             GET,
-            "/alerts/{id:.+}/process-tree",
+            "/alerts/{id}/process-tree",
             "Get process tree",
             Read,
             processes::tree,
@@ -68,14 +68,13 @@ fn alerts() -> Vec<Endpoint> {
         .obeying_scope(),
         route(
             GET,
-            "/alerts/{id:.+}/notifications",
+            "/alerts/{id}/notifications",
             "List alert notifications",
             Read,
             notifications::about,
         )
         .obeying_scope(),
-        // After the longer paths, which its ID would match too.
-        route(GET, "/alerts/{id:.+}", "Get alert", Read, alerts::show).obeying_scope(),
+        route(GET, "/alerts/{id}", "Get alert", Read, alerts::show).obeying_scope(),
         route(GET, "/stream", "Stream events", Read, stream::stream).obeying_scope(),
         route(
             GET,
@@ -137,29 +136,28 @@ fn incidents() -> Vec<Endpoint> {
         route(GET, "/incidents", "List incidents", Read, incidents::list).paged(),
         route(
             GET,
-            "/incidents/{id:.+}/artifacts",
+            "/incidents/{id}/artifacts",
             "List incident artifacts",
             Read,
             incidents::list_artifacts,
         ),
         route(
             GET,
-            "/incidents/{id:.+}/export",
+            "/incidents/{id}/export",
             "Export incident",
             Read,
             incidents::export,
         ),
         route(
             POST,
-            "/incidents/{id:.+}/status",
+            "/incidents/{id}/status",
             "Set status of incident",
             Acknowledge,
             incidents::set_status,
         ),
-        // After the longer paths, which its ID would match too.
         route(
             GET,
-            "/incidents/{id:.+}",
+            "/incidents/{id}",
             "Get incident",
             Read,
             incidents::show,

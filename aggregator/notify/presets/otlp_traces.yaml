@@ -2,7 +2,7 @@ about: Sends alerts as spans to an OpenTelemetry collector, over HTTP. All alert
 api: https://opentelemetry.io/docs/specs/otlp/#otlphttp
 mode: archive
 path: /v1/traces
-# The ID of a span has 16 hexadecimal digits: parts of the spool ID, the lane and the sequence of the alert.
+# The ID of a span has 16 hexadecimal digits, which are derived from the ID of the alert.
 body: |
   {"resourceSpans": [{
     "resource": {"attributes": [{"key": "service.name", "value": {"stringValue": "falco"}}]},
@@ -10,10 +10,9 @@ body: |
       "scope": {"name": "tiercel"},
       "spans": [
         {% for alert in alerts %}
-        {% set id = alert.tiercel.alert_id | split("/") | list %}
         {
           "traceId": {{ alert.tiercel.fingerprint }},
-          "spanId": {{ id[0][:7] ~ id[2] ~ ("0000000" ~ id[3])[-8:] }},
+          "spanId": {{ (alert.tiercel.alert_id | sha256)[:16] }},
           "name": {{ alert.rule }},
           "kind": 1,
           "startTimeUnixNano": {{ alert.time | unix("ns") | string }},

@@ -66,8 +66,8 @@ test("URLs of earlier versions lead to the same content", () => {
 });
 
 test("changed parameters keep the others", () => {
-  const place = { path: "/alerts", params: new URLSearchParams("q=a&open=spool/7/1/42") };
-  expect(withParams({ q: null, new: ["x", "y"] }, place)).toBe("/alerts?open=spool/7/1/42&new=x&new=y");
+  const place = { path: "/alerts", params: new URLSearchParams("q=a&open=spool-7-1-42") };
+  expect(withParams({ q: null, new: ["x", "y"] }, place)).toBe("/alerts?open=spool-7-1-42&new=x&new=y");
 });
 
 test("a connected agent has the worst state of its components", () => {

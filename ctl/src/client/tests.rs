@@ -284,20 +284,20 @@ fn server_can_have_a_path() {
     let url = |server: &str| {
         let client = Client::new(&installation.connection(server)).unwrap();
         client
-            .url("/api/v1/alerts/ab/1/1/7", &[])
+            .url("/api/v1/alerts/ab-1-1-7", &[])
             .unwrap()
             .to_string()
     };
     assert_eq!(
         url("https://proxy:1/tiercel"),
-        "https://proxy:1/tiercel/api/v1/alerts/ab/1/1/7"
+        "https://proxy:1/tiercel/api/v1/alerts/ab-1-1-7"
     );
     assert_eq!(
         url("https://proxy:1/a/tiercel/"),
-        "https://proxy:1/a/tiercel/api/v1/alerts/ab/1/1/7"
+        "https://proxy:1/a/tiercel/api/v1/alerts/ab-1-1-7"
     );
     assert_eq!(
         url("https://node:1"),
-        "https://node:1/api/v1/alerts/ab/1/1/7"
+        "https://node:1/api/v1/alerts/ab-1-1-7"
     );
 }

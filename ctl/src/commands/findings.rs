@@ -163,7 +163,7 @@ async fn list(
 async fn fingerprints(client: &Client, selection: &Selection) -> anyhow::Result<Vec<String>> {
     let mut fingerprints = Vec::new();
     for text in selection.findings.iter().map(|text| text.trim()) {
-        let is_alert = text.contains('/');
+        let is_alert = text.contains('-');
         fingerprints.push(if is_alert {
             client
                 .get::<Alert>(&format!("/api/v1/alerts/{text}"), &[])

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 use serde_json::Value;
+use tiercel_proto::{AlertId, Generation, Lane, Sequence, SpoolId};
 
 use super::observer::{Observations, SILENCED_RULE};
 use super::receiver::{Arrival, ResponseMode};
@@ -343,11 +344,12 @@ impl Evidence {
 
     /// Returns the IDs of all alerts of each agent up to a sequence.
     fn ids(&self, last: impl Fn(&Counters) -> u64) -> BTreeSet<String> {
-        let ids = |agent: &Counters| {
-            let spool = agent.spool_id.clone();
-            (1..=last(agent)).map(move |sequence| format!("{spool}/1/1/{sequence}"))
-        };
-        self.agents.iter().flat_map(ids).collect()
+        let mut ids = BTreeSet::new();
+        for agent in &self.agents {
+            let spool = agent.spool_id.parse().expect("the agent wrote this ID");
+            ids.extend((1..=last(agent)).map(|sequence| alert_id(spool, sequence)));
+        }
+        ids
     }
 }
 
@@ -367,13 +369,24 @@ impl Member {
     }
 }
 
+/// Returns the ID of an alert of a simulated agent, which uses one generation and one lane.
+fn alert_id(spool: SpoolId, sequence: u64) -> String {
+    let id = AlertId {
+        spool,
+        generation: Generation(1),
+        lane: Lane::Important,
+        sequence: Sequence(sequence),
+    };
+    id.to_string()
+}
+
 /// Returns whether the output contains the sequence of the alert, as written by the agent.
 fn is_unchanged(id: &str, alert: &Value) -> bool {
     let written = alert["output"]
         .as_str()
         .and_then(|output| output.rsplit_once("number="));
     written.is_some_and(|(_, number)| {
-        id.rsplit_once('/')
+        id.rsplit_once('-')
             .is_some_and(|(_, sequence)| sequence == number)
     })
 }
@@ -399,10 +412,10 @@ mod tests {
 
     /// Two members with three alerts: one notified, one rate limited, one silenced.
     fn evidence() -> Evidence {
-        let spool_id = "ab".repeat(16);
+        let spool = SpoolId([0xab; 16]);
         let alert = |sequence: u64, outcome: &str| {
             json!({
-                "id": format!("{spool_id}/1/1/{sequence}"),
+                "id": alert_id(spool, sequence),
                 "output": format!("Warning Storm | number={sequence}"),
                 "outcome": { "kind": outcome },
                 "rule": if outcome == "silenced" { SILENCED_RULE } else { "Storm rule 1" },
@@ -432,11 +445,11 @@ mod tests {
             alerts: 1,
         };
         let arrivals = vec![
-            arrival("notification", Some(format!("{spool_id}/1/1/1"))),
+            arrival("notification", Some(alert_id(spool, 1))),
             arrival("summary", None),
         ];
         let agent = Counters {
-            spool_id: spool_id.clone(),
+            spool_id: spool.to_string(),
             alerts: 3,
             acked: 3,
             sent: 3,
@@ -516,20 +529,20 @@ mod tests {
             evidence.members[0].counters["accepted"] = json!(4)
         });
         check("never sent", |evidence| {
-            evidence.members[0].alerts[0]["id"] = json!("cd/1/1/2")
+            evidence.members[0].alerts[0]["id"] = json!("cd-1-1-2")
         });
         check("never sent", |evidence| {
             let fields = json!({"component.name": "dispatcher"});
             evidence.members[0]
                 .alerts
-                .push(json!({"id": "00/0/1/1", "source": "internal", "output_fields": fields}));
+                .push(json!({"id": "0-0-1-1", "source": "internal", "output_fields": fields}));
         });
         check("never sent", |evidence| {
             let (fields, output) = (
                 json!({"component.name": "history_replica"}),
                 "stop the member that differs",
             );
-            let alert = json!({"id": "00/0/1/1", "source": "internal", "output": output, "output_fields": fields});
+            let alert = json!({"id": "0-0-1-1", "source": "internal", "output": output, "output_fields": fields});
             evidence.members[0].alerts.push(alert);
         });
         check("duplicate alerts", |evidence| {

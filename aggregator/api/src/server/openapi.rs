@@ -52,7 +52,7 @@ pub(crate) fn document(prefix: &str, endpoints: Vec<Endpoint>) -> Map<String, Va
         .into_generator();
     let mut paths = json!({});
     for endpoint in endpoints {
-        let path = format!("{prefix}{}", endpoint.path.replace(":.+", ""));
+        let path = format!("{prefix}{}", endpoint.path);
         paths[&path][endpoint.method.as_str().to_lowercase()] =
             operation(&endpoint, &path, &mut requests, &mut responses);
     }

@@ -1803,7 +1803,7 @@ async fn the_page_is_there_for_everybody_and_lets_nothing_else_in() {
             .header("accept-encoding", "gzip")
             .send()
     };
-    for path in ["/", "/agents", "/alerts/spool/7/1/42"] {
+    for path in ["/", "/agents", "/alerts/spool-7-1-42"] {
         let url = reqwest::Url::parse(&format!("{}{path}", server.url)).unwrap();
         let page = get(url.to_string()).await.unwrap();
         assert_eq!(page.status(), StatusCode::OK);
@@ -2663,7 +2663,7 @@ async fn openapi_document_contains_every_route() {
         });
     let mut registered: Vec<_> = routes::v1()
         .iter()
-        .map(|it| format!("{} {}{}", it.method, routes::V1, it.path.replace(":.+", "")))
+        .map(|it| format!("{} {}{}", it.method, routes::V1, it.path))
         .collect();
     registered.sort();
     let mut documented: Vec<_> = documented.collect();

@@ -539,7 +539,7 @@ mod tests {
                     "first_seen": "2026-11-23T10:33:53.500Z",
                     "last_seen": "2026-11-23T10:33:53.900Z",
                     "alerts": 5,
-                    "alert_id": "abababababababababababababababab/3/1/42",
+                    "alert_id": "5Dw8mHX2wYZfADG6WaEB0l-3-1-42",
                     "fingerprint": "0000000000000000000000000000feed",
                     "resource": "web-1",
                     "duplicates": 4,
@@ -587,8 +587,8 @@ mod tests {
                 "last_seen": "2026-11-23T10:33:50.250Z",
                 "alerts": 1234,
                 "samples": [
-                  "abababababababababababababababab/3/1/1",
-                  "abababababababababababababababab/3/1/2"
+                  "5Dw8mHX2wYZfADG6WaEB0l-3-1-1",
+                  "5Dw8mHX2wYZfADG6WaEB0l-3-1-2"
                 ]
               }
             }"#]],
@@ -638,7 +638,7 @@ mod tests {
                           "web-1",
                           "web-2"
                         ],
-                        "alert_id": "abababababababababababababababab/3/1/1",
+                        "alert_id": "5Dw8mHX2wYZfADG6WaEB0l-3-1-1",
                         "fingerprint": "0000000000000000000000000000feed",
                         "resource": "web-1",
                         "received_at": "2026-11-23T10:33:53.500Z",

@@ -38,6 +38,9 @@ pub(super) fn add(environment: &mut Environment<'_>) {
     environment.add_filter("json_text", |value: Value| {
         serde_json::to_string(&value).ok()
     });
+    environment.add_filter("sha256", |text: String| {
+        hex::encode(ring::digest::digest(&ring::digest::SHA256, text.as_bytes()))
+    });
     environment.add_filter("texts", |Serde(fields): Serde<Fields>| texts(&fields));
     environment.add_filter("color_number", |color: String| {
         u32::from_str_radix(color.trim_start_matches('#'), 16).ok()

@@ -370,7 +370,7 @@ mod tests {
             !fields.iter().any(|(name, _, _)| *name == "k8s.ns.name"),
             "{fields:?}"
         );
-        let link = "https://tiercel.example/alerts/abababababababababababababababab/3/1/42";
+        let link = "https://tiercel.example/alerts/5Dw8mHX2wYZfADG6WaEB0l-3-1-42";
         assert_eq!(message.link.as_deref(), Some(link));
 
         let below_a_path =

@@ -82,11 +82,8 @@ impl Item {
     /// Returns the name of the object that starts with this item. A repeated batch starts with the
     /// same item, even if its size differs, and so replaces the object of the first attempt.
     pub(crate) fn object_name(&self) -> String {
-        format!(
-            "{}{}",
-            self.id.replace('/', "-"),
-            if self.is_out_of_order { "-single" } else { "" }
-        )
+        let suffix = if self.is_out_of_order { "-single" } else { "" };
+        format!("{}{suffix}", self.id)
     }
 }
 

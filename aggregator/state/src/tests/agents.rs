@@ -45,12 +45,12 @@ fn offline_agent_is_reported_once() {
               rejected: not found: no object with this name or ID
             cluster - at 69.000s
             direct through 3
-            finding 6f6e6c696e65 first 00000000000000000000000000000000/0/1/3 duplicates 0 until 365.000s
-            finding 6f66666c696e65 first 00000000000000000000000000000000/0/1/2 duplicates 0 until 363.000s
+            finding 6f6e6c696e65 first 0-0-1-3 duplicates 0 until 365.000s
+            finding 6f66666c696e65 first 0-0-1-2 duplicates 0 until 363.000s
             2 rate limits in use
             agent web-1 connected, last heartbeat at 66.000s, version 1
-            notification 1 to hook: offline 00000000000000000000000000000000/0/1/2 suppressed 1, due at 60.000s, 0 attempts
-            notification 2 to hook: online 00000000000000000000000000000000/0/1/3 suppressed 0, due at 65.000s, 0 attempts
+            notification 1 to hook: offline 0-0-1-2 suppressed 1, due at 60.000s, 0 attempts
+            notification 2 to hook: online 0-0-1-3 suppressed 0, due at 65.000s, 0 attempts
             accepted 3
             notified 3
             routed 3

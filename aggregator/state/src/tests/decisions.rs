@@ -31,15 +31,15 @@ fn retransmitted_alerts_are_counted_once() {
               4 d notified hook
             cluster - at 3.000s
             producer 7765622d310000000000000000000000/1/1 web-1 through 4
-            finding 61 first 7765622d310000000000000000000000/1/1/1 duplicates 0 until 301.000s
-            finding 62 first 7765622d310000000000000000000000/1/1/2 duplicates 0 until 301.000s
-            finding 63 first 7765622d310000000000000000000000/1/1/3 duplicates 0 until 301.000s
-            finding 64 first 7765622d310000000000000000000000/1/1/4 duplicates 0 until 303.000s
+            finding 61 first 3dIPznFhASYwObXaUlXO40-1-1-1 duplicates 0 until 301.000s
+            finding 62 first 3dIPznFhASYwObXaUlXO40-1-1-2 duplicates 0 until 301.000s
+            finding 63 first 3dIPznFhASYwObXaUlXO40-1-1-3 duplicates 0 until 301.000s
+            finding 64 first 3dIPznFhASYwObXaUlXO40-1-1-4 duplicates 0 until 303.000s
             11 rate limits in use
-            notification 1 to hook: a 7765622d310000000000000000000000/1/1/1 suppressed 0, due at 1.000s, 0 attempts
-            notification 2 to hook: b 7765622d310000000000000000000000/1/1/2 suppressed 0, due at 1.000s, 0 attempts
-            notification 3 to hook: c 7765622d310000000000000000000000/1/1/3 suppressed 0, due at 1.000s, 0 attempts
-            notification 4 to hook: d 7765622d310000000000000000000000/1/1/4 suppressed 0, due at 3.000s, 0 attempts
+            notification 1 to hook: a 3dIPznFhASYwObXaUlXO40-1-1-1 suppressed 0, due at 1.000s, 0 attempts
+            notification 2 to hook: b 3dIPznFhASYwObXaUlXO40-1-1-2 suppressed 0, due at 1.000s, 0 attempts
+            notification 3 to hook: c 3dIPznFhASYwObXaUlXO40-1-1-3 suppressed 0, due at 1.000s, 0 attempts
+            notification 4 to hook: d 3dIPznFhASYwObXaUlXO40-1-1-4 suppressed 0, due at 3.000s, 0 attempts
             accepted 4
             retransmitted 4
             notified 4
@@ -152,13 +152,13 @@ fn dropped_alerts_are_counted_once_when_an_ack_is_lost() {
               Accepted { through: Sequence(7) }
             cluster - at 3.000s
             producer 7765622d310000000000000000000000/1/1 web-1 through 7
-            finding 61 first 7765622d310000000000000000000000/1/1/1 duplicates 0 until 301.000s
-            finding 62 first 7765622d310000000000000000000000/1/1/2 duplicates 0 until 301.000s
-            finding 63 first 7765622d310000000000000000000000/1/1/7 duplicates 0 until 302.000s
+            finding 61 first 3dIPznFhASYwObXaUlXO40-1-1-1 duplicates 0 until 301.000s
+            finding 62 first 3dIPznFhASYwObXaUlXO40-1-1-2 duplicates 0 until 301.000s
+            finding 63 first 3dIPznFhASYwObXaUlXO40-1-1-7 duplicates 0 until 302.000s
             7 rate limits in use
-            notification 1 to hook: a 7765622d310000000000000000000000/1/1/1 suppressed 0, due at 1.000s, 0 attempts
-            notification 2 to hook: b 7765622d310000000000000000000000/1/1/2 suppressed 0, due at 1.000s, 0 attempts
-            notification 3 to hook: c 7765622d310000000000000000000000/1/1/7 suppressed 0, due at 2.000s, 0 attempts
+            notification 1 to hook: a 3dIPznFhASYwObXaUlXO40-1-1-1 suppressed 0, due at 1.000s, 0 attempts
+            notification 2 to hook: b 3dIPznFhASYwObXaUlXO40-1-1-2 suppressed 0, due at 1.000s, 0 attempts
+            notification 3 to hook: c 3dIPznFhASYwObXaUlXO40-1-1-7 suppressed 0, due at 2.000s, 0 attempts
             accepted 3
             retransmitted 1
             invalid 1
@@ -198,9 +198,9 @@ fn duplicates_within_the_window_are_only_counted() {
             cluster - at 300.000s
             producer 7765622d310000000000000000000000/1/1 web-1 through 3
             producer 7765622d320000000000000000000000/1/1 web-2 through 1
-            finding 7368656c6c first 7765622d310000000000000000000000/1/1/3 duplicates 0 until 600.000s
+            finding 7368656c6c first 3dIPznFhASYwObXaUlXO40-1-1-3 duplicates 0 until 600.000s
             5 rate limits in use
-            notification 1 to hook: shell 7765622d310000000000000000000000/1/1/3 suppressed 3, due at 0.000s, 0 attempts
+            notification 1 to hook: shell 3dIPznFhASYwObXaUlXO40-1-1-3 suppressed 3, due at 0.000s, 0 attempts
             accepted 4
             duplicates 2
             notified 2
@@ -235,16 +235,16 @@ fn rule_above_its_rate_limit_gets_a_summary() {
               5 burst rate limited
             cluster - at 0.000s
             producer 7765622d310000000000000000000000/1/1 web-1 through 5
-            finding 62757273742d31 first 7765622d310000000000000000000000/1/1/1 duplicates 0 until 300.000s
-            finding 62757273742d32 first 7765622d310000000000000000000000/1/1/2 duplicates 0 until 300.000s
-            finding 62757273742d33 first 7765622d310000000000000000000000/1/1/3 duplicates 0 until 300.000s
-            finding 62757273742d34 first 7765622d310000000000000000000000/1/1/4 duplicates 0 until 300.000s
-            finding 62757273742d35 first 7765622d310000000000000000000000/1/1/5 duplicates 0 until 300.000s
+            finding 62757273742d31 first 3dIPznFhASYwObXaUlXO40-1-1-1 duplicates 0 until 300.000s
+            finding 62757273742d32 first 3dIPznFhASYwObXaUlXO40-1-1-2 duplicates 0 until 300.000s
+            finding 62757273742d33 first 3dIPznFhASYwObXaUlXO40-1-1-3 duplicates 0 until 300.000s
+            finding 62757273742d34 first 3dIPznFhASYwObXaUlXO40-1-1-4 duplicates 0 until 300.000s
+            finding 62757273742d35 first 3dIPznFhASYwObXaUlXO40-1-1-5 duplicates 0 until 300.000s
             5 rate limits in use
             summary of burst for hook: 2 alerts until 60.000s
-            notification 1 to hook: burst 7765622d310000000000000000000000/1/1/1 suppressed 0, due at 0.000s, 0 attempts
-            notification 2 to hook: burst 7765622d310000000000000000000000/1/1/2 suppressed 0, due at 0.000s, 0 attempts
-            notification 3 to hook: burst 7765622d310000000000000000000000/1/1/3 suppressed 0, due at 0.000s, 0 attempts
+            notification 1 to hook: burst 3dIPznFhASYwObXaUlXO40-1-1-1 suppressed 0, due at 0.000s, 0 attempts
+            notification 2 to hook: burst 3dIPznFhASYwObXaUlXO40-1-1-2 suppressed 0, due at 0.000s, 0 attempts
+            notification 3 to hook: burst 3dIPznFhASYwObXaUlXO40-1-1-3 suppressed 0, due at 0.000s, 0 attempts
             accepted 5
             notified 3
             rate limited 2
@@ -257,15 +257,15 @@ fn rule_above_its_rate_limit_gets_a_summary() {
               enqueued for hook
             cluster - at 60.000s
             producer 7765622d310000000000000000000000/1/1 web-1 through 5
-            finding 62757273742d31 first 7765622d310000000000000000000000/1/1/1 duplicates 0 until 300.000s
-            finding 62757273742d32 first 7765622d310000000000000000000000/1/1/2 duplicates 0 until 300.000s
-            finding 62757273742d33 first 7765622d310000000000000000000000/1/1/3 duplicates 0 until 300.000s
-            finding 62757273742d34 first 7765622d310000000000000000000000/1/1/4 duplicates 0 until 300.000s
-            finding 62757273742d35 first 7765622d310000000000000000000000/1/1/5 duplicates 0 until 300.000s
+            finding 62757273742d31 first 3dIPznFhASYwObXaUlXO40-1-1-1 duplicates 0 until 300.000s
+            finding 62757273742d32 first 3dIPznFhASYwObXaUlXO40-1-1-2 duplicates 0 until 300.000s
+            finding 62757273742d33 first 3dIPznFhASYwObXaUlXO40-1-1-3 duplicates 0 until 300.000s
+            finding 62757273742d34 first 3dIPznFhASYwObXaUlXO40-1-1-4 duplicates 0 until 300.000s
+            finding 62757273742d35 first 3dIPznFhASYwObXaUlXO40-1-1-5 duplicates 0 until 300.000s
             0 rate limits in use
-            notification 1 to hook: burst 7765622d310000000000000000000000/1/1/1 suppressed 0, due at 0.000s, 0 attempts
-            notification 2 to hook: burst 7765622d310000000000000000000000/1/1/2 suppressed 0, due at 0.000s, 0 attempts
-            notification 3 to hook: burst 7765622d310000000000000000000000/1/1/3 suppressed 0, due at 0.000s, 0 attempts
+            notification 1 to hook: burst 3dIPznFhASYwObXaUlXO40-1-1-1 suppressed 0, due at 0.000s, 0 attempts
+            notification 2 to hook: burst 3dIPznFhASYwObXaUlXO40-1-1-2 suppressed 0, due at 0.000s, 0 attempts
+            notification 3 to hook: burst 3dIPznFhASYwObXaUlXO40-1-1-3 suppressed 0, due at 0.000s, 0 attempts
             notification 4 to hook: burst rate-limited, 2 alerts, due at 60.000s, 0 attempts
             accepted 5
             notified 3
@@ -314,23 +314,23 @@ fn next_summary_is_merged_into_a_pending_one() {
             121s tick
             cluster - at 121.000s
             producer 7765622d310000000000000000000000/1/1 web-1 through 9
-            finding 62757273742d31 first 7765622d310000000000000000000000/1/1/1 duplicates 0 until 300.000s
-            finding 62757273742d32 first 7765622d310000000000000000000000/1/1/2 duplicates 0 until 300.000s
-            finding 62757273742d33 first 7765622d310000000000000000000000/1/1/3 duplicates 0 until 300.000s
-            finding 62757273742d34 first 7765622d310000000000000000000000/1/1/4 duplicates 0 until 300.000s
-            finding 62757273742d35 first 7765622d310000000000000000000000/1/1/5 duplicates 0 until 361.000s
-            finding 62757273742d36 first 7765622d310000000000000000000000/1/1/6 duplicates 0 until 361.000s
-            finding 62757273742d37 first 7765622d310000000000000000000000/1/1/7 duplicates 0 until 361.000s
-            finding 62757273742d38 first 7765622d310000000000000000000000/1/1/8 duplicates 0 until 361.000s
-            finding 62757273742d39 first 7765622d310000000000000000000000/1/1/9 duplicates 0 until 361.000s
+            finding 62757273742d31 first 3dIPznFhASYwObXaUlXO40-1-1-1 duplicates 0 until 300.000s
+            finding 62757273742d32 first 3dIPznFhASYwObXaUlXO40-1-1-2 duplicates 0 until 300.000s
+            finding 62757273742d33 first 3dIPznFhASYwObXaUlXO40-1-1-3 duplicates 0 until 300.000s
+            finding 62757273742d34 first 3dIPznFhASYwObXaUlXO40-1-1-4 duplicates 0 until 300.000s
+            finding 62757273742d35 first 3dIPznFhASYwObXaUlXO40-1-1-5 duplicates 0 until 361.000s
+            finding 62757273742d36 first 3dIPznFhASYwObXaUlXO40-1-1-6 duplicates 0 until 361.000s
+            finding 62757273742d37 first 3dIPznFhASYwObXaUlXO40-1-1-7 duplicates 0 until 361.000s
+            finding 62757273742d38 first 3dIPznFhASYwObXaUlXO40-1-1-8 duplicates 0 until 361.000s
+            finding 62757273742d39 first 3dIPznFhASYwObXaUlXO40-1-1-9 duplicates 0 until 361.000s
             0 rate limits in use
-            notification 1 to hook: burst 7765622d310000000000000000000000/1/1/1 suppressed 0, due at 0.000s, 0 attempts
-            notification 2 to hook: burst 7765622d310000000000000000000000/1/1/2 suppressed 0, due at 0.000s, 0 attempts
-            notification 3 to hook: burst 7765622d310000000000000000000000/1/1/3 suppressed 0, due at 0.000s, 0 attempts
+            notification 1 to hook: burst 3dIPznFhASYwObXaUlXO40-1-1-1 suppressed 0, due at 0.000s, 0 attempts
+            notification 2 to hook: burst 3dIPznFhASYwObXaUlXO40-1-1-2 suppressed 0, due at 0.000s, 0 attempts
+            notification 3 to hook: burst 3dIPznFhASYwObXaUlXO40-1-1-3 suppressed 0, due at 0.000s, 0 attempts
             notification 4 to hook: burst rate-limited, 3 alerts, due at 60.000s, 0 attempts
-            notification 5 to hook: burst 7765622d310000000000000000000000/1/1/5 suppressed 0, due at 61.000s, 0 attempts
-            notification 6 to hook: burst 7765622d310000000000000000000000/1/1/6 suppressed 0, due at 61.000s, 0 attempts
-            notification 7 to hook: burst 7765622d310000000000000000000000/1/1/7 suppressed 0, due at 61.000s, 0 attempts
+            notification 5 to hook: burst 3dIPznFhASYwObXaUlXO40-1-1-5 suppressed 0, due at 61.000s, 0 attempts
+            notification 6 to hook: burst 3dIPznFhASYwObXaUlXO40-1-1-6 suppressed 0, due at 61.000s, 0 attempts
+            notification 7 to hook: burst 3dIPznFhASYwObXaUlXO40-1-1-7 suppressed 0, due at 61.000s, 0 attempts
             accepted 9
             notified 6
             rate limited 3
@@ -386,11 +386,11 @@ fn alert_without_receiver_is_counted() {
               3 c muted by night
             cluster - at 0.000s
             producer 7765622d310000000000000000000000/1/1 web-1 through 3
-            finding 61 first 7765622d310000000000000000000000/1/1/1 duplicates 0 until 300.000s
-            finding 62 first 7765622d310000000000000000000000/1/1/2 duplicates 0 until 300.000s
+            finding 61 first 3dIPznFhASYwObXaUlXO40-1-1-1 duplicates 0 until 300.000s
+            finding 62 first 3dIPznFhASYwObXaUlXO40-1-1-2 duplicates 0 until 300.000s
             5 rate limits in use
-            notification 1 to hook: b 7765622d310000000000000000000000/1/1/2 suppressed 0, due at 0.000s, 0 attempts
-            notification 2 to mail: b 7765622d310000000000000000000000/1/1/2 suppressed 0, due at 0.000s, 0 attempts
+            notification 1 to hook: b 3dIPznFhASYwObXaUlXO40-1-1-2 suppressed 0, due at 0.000s, 0 attempts
+            notification 2 to mail: b 3dIPznFhASYwObXaUlXO40-1-1-2 suppressed 0, due at 0.000s, 0 attempts
             accepted 3
             no route 1
             notified 1
@@ -424,13 +424,13 @@ fn alerts_without_sequence_get_one() {
               4 c notified hook
             cluster - at 1.000s
             direct through 4
-            finding 61 first 00000000000000000000000000000000/0/1/1 duplicates 1 until 300.000s
-            finding 62 first 00000000000000000000000000000000/0/1/2 duplicates 0 until 300.000s
-            finding 63 first 00000000000000000000000000000000/0/1/4 duplicates 0 until 301.000s
+            finding 61 first 0-0-1-1 duplicates 1 until 300.000s
+            finding 62 first 0-0-1-2 duplicates 0 until 300.000s
+            finding 63 first 0-0-1-4 duplicates 0 until 301.000s
             11 rate limits in use
-            notification 1 to hook: a 00000000000000000000000000000000/0/1/1 suppressed 0, due at 0.000s, 0 attempts
-            notification 2 to hook: b 00000000000000000000000000000000/0/1/2 suppressed 0, due at 0.000s, 0 attempts
-            notification 3 to hook: c 00000000000000000000000000000000/0/1/4 suppressed 0, due at 1.000s, 0 attempts
+            notification 1 to hook: a 0-0-1-1 suppressed 0, due at 0.000s, 0 attempts
+            notification 2 to hook: b 0-0-1-2 suppressed 0, due at 0.000s, 0 attempts
+            notification 3 to hook: c 0-0-1-4 suppressed 0, due at 1.000s, 0 attempts
             accepted 4
             duplicates 1
             notified 3
@@ -473,12 +473,12 @@ fn notification_stays_until_its_delivery_is_recorded() {
             2s failed 2/1
             cluster - at 2.000s
             producer 7765622d310000000000000000000000/1/1 web-1 through 3
-            finding 61 first 7765622d310000000000000000000000/1/1/1 duplicates 0 until 300.000s
-            finding 62 first 7765622d310000000000000000000000/1/1/2 duplicates 0 until 300.000s
-            finding 63 first 7765622d310000000000000000000000/1/1/3 duplicates 0 until 300.000s
+            finding 61 first 3dIPznFhASYwObXaUlXO40-1-1-1 duplicates 0 until 300.000s
+            finding 62 first 3dIPznFhASYwObXaUlXO40-1-1-2 duplicates 0 until 300.000s
+            finding 63 first 3dIPznFhASYwObXaUlXO40-1-1-3 duplicates 0 until 300.000s
             6 rate limits in use
-            notification 2 to hook: b 7765622d310000000000000000000000/1/1/2 suppressed 0, due at 12.000s after no route to host, 1 attempts
-            notification 3 to hook: c 7765622d310000000000000000000000/1/1/3 suppressed 0, due at 0.000s, 0 attempts
+            notification 2 to hook: b 3dIPznFhASYwObXaUlXO40-1-1-2 suppressed 0, due at 12.000s after no route to host, 1 attempts
+            notification 3 to hook: c 3dIPznFhASYwObXaUlXO40-1-1-3 suppressed 0, due at 0.000s, 0 attempts
             last error of hook at 2.000s: no route to host
             accepted 3
             notified 3
@@ -495,9 +495,9 @@ fn notification_stays_until_its_delivery_is_recorded() {
             13s rejected 3/1
             cluster - at 13.000s
             producer 7765622d310000000000000000000000/1/1 web-1 through 3
-            finding 61 first 7765622d310000000000000000000000/1/1/1 duplicates 0 until 300.000s
-            finding 62 first 7765622d310000000000000000000000/1/1/2 duplicates 0 until 300.000s
-            finding 63 first 7765622d310000000000000000000000/1/1/3 duplicates 0 until 300.000s
+            finding 61 first 3dIPznFhASYwObXaUlXO40-1-1-1 duplicates 0 until 300.000s
+            finding 62 first 3dIPznFhASYwObXaUlXO40-1-1-2 duplicates 0 until 300.000s
+            finding 63 first 3dIPznFhASYwObXaUlXO40-1-1-3 duplicates 0 until 300.000s
             0 rate limits in use
             failed 3 to hook: c, rejected at 13.000s: 404
             last error of hook at 13.000s: 404
@@ -540,9 +540,9 @@ fn retry_after_a_leader_failure_is_a_possible_duplicate() {
               enqueued for hook
             cluster - at 10.000s
             producer 7765622d310000000000000000000000/1/1 web-1 through 1
-            finding 61 first 7765622d310000000000000000000000/1/1/1 duplicates 0 until 300.000s
+            finding 61 first 3dIPznFhASYwObXaUlXO40-1-1-1 duplicates 0 until 300.000s
             1 rate limits in use
-            notification 1 to hook: a 7765622d310000000000000000000000/1/1/1 suppressed 0, due at 10.000s, 1 attempts, possible duplicate
+            notification 1 to hook: a 3dIPznFhASYwObXaUlXO40-1-1-1 suppressed 0, due at 10.000s, 1 attempts, possible duplicate
             accepted 1
             notified 1
             routed 1
@@ -557,7 +557,7 @@ fn retry_after_a_leader_failure_is_a_possible_duplicate() {
             12s delivered 1/2
             cluster - at 12.000s
             producer 7765622d310000000000000000000000/1/1 web-1 through 1
-            finding 61 first 7765622d310000000000000000000000/1/1/1 duplicates 0 until 300.000s
+            finding 61 first 3dIPznFhASYwObXaUlXO40-1-1-1 duplicates 0 until 300.000s
             0 rate limits in use
             accepted 1
             notified 1
@@ -624,7 +624,7 @@ fn late_delivery_result_prevents_a_duplicate() {
             11s delivered 1/1
             cluster - at 11.000s
             producer 7765622d310000000000000000000000/1/1 web-1 through 1
-            finding 61 first 7765622d310000000000000000000000/1/1/1 duplicates 0 until 300.000s
+            finding 61 first 3dIPznFhASYwObXaUlXO40-1-1-1 duplicates 0 until 300.000s
             1 rate limits in use
             accepted 1
             notified 1

@@ -30,8 +30,8 @@ fn group_respects_group_wait_and_group_interval() {
               enqueued for chat
             cluster - at 10.000s
             producer 7765622d310000000000000000000000/1/1 web-1 through 2
-            finding 61 first 7765622d310000000000000000000000/1/1/1 duplicates 0 until 300.000s
-            finding 62 first 7765622d310000000000000000000000/1/1/2 duplicates 0 until 300.000s
+            finding 61 first 3dIPznFhASYwObXaUlXO40-1-1-1 duplicates 0 until 300.000s
+            finding 62 first 3dIPznFhASYwObXaUlXO40-1-1-2 duplicates 0 until 300.000s
             0 rate limits in use
             group source=syscall for chat open until 70.000s: 0 findings
             notification 1 to chat: group source=syscall, 2 findings, due at 10.000s, 0 attempts
@@ -49,9 +49,9 @@ fn group_respects_group_wait_and_group_interval() {
             130s tick
             cluster - at 130.000s
             producer 7765622d310000000000000000000000/1/1 web-1 through 3
-            finding 61 first 7765622d310000000000000000000000/1/1/1 duplicates 0 until 300.000s
-            finding 62 first 7765622d310000000000000000000000/1/1/2 duplicates 0 until 300.000s
-            finding 63 first 7765622d310000000000000000000000/1/1/3 duplicates 0 until 320.000s
+            finding 61 first 3dIPznFhASYwObXaUlXO40-1-1-1 duplicates 0 until 300.000s
+            finding 62 first 3dIPznFhASYwObXaUlXO40-1-1-2 duplicates 0 until 300.000s
+            finding 63 first 3dIPznFhASYwObXaUlXO40-1-1-3 duplicates 0 until 320.000s
             0 rate limits in use
             group source=syscall for chat idle until 620.000s: 0 findings
             notification 1 to chat: group source=syscall, 3 findings, due at 10.000s, 0 attempts
@@ -90,9 +90,9 @@ fn first_finding_is_sent_immediately_without_group_wait() {
             60s tick
             cluster - at 60.000s
             producer 7765622d310000000000000000000000/1/1 web-1 through 3
-            finding 61 first 7765622d310000000000000000000000/1/1/1 duplicates 0 until 300.000s
-            finding 62 first 7765622d310000000000000000000000/1/1/2 duplicates 0 until 300.000s
-            finding 63 first 7765622d310000000000000000000000/1/1/3 duplicates 0 until 300.000s
+            finding 61 first 3dIPznFhASYwObXaUlXO40-1-1-1 duplicates 0 until 300.000s
+            finding 62 first 3dIPznFhASYwObXaUlXO40-1-1-2 duplicates 0 until 300.000s
+            finding 63 first 3dIPznFhASYwObXaUlXO40-1-1-3 duplicates 0 until 300.000s
             0 rate limits in use
             group source=syscall for desk open until 120.000s: 0 findings
             notification 1 to desk: group source=syscall, 3 findings, due at 0.000s, 0 attempts
@@ -133,7 +133,7 @@ fn group_contains_a_finding_again_after_repeat_interval() {
               4 a notified desk
             cluster - at 650.000s
             producer 7765622d310000000000000000000000/1/1 web-1 through 4
-            finding 61 first 7765622d310000000000000000000000/1/1/4 duplicates 0 until 950.000s
+            finding 61 first 3dIPznFhASYwObXaUlXO40-1-1-4 duplicates 0 until 950.000s
             0 rate limits in use
             group source=syscall for desk open until 710.000s: 0 findings
             notification 1 to desk: group source=syscall, 1 findings, due at 0.000s, 0 attempts
@@ -173,8 +173,8 @@ fn silence_removes_findings_from_groups() {
             11s silence 2 0 20 rule=b
             cluster - at 11.000s
             producer 7765622d310000000000000000000000/1/1 web-1 through 2
-            finding 61 first 7765622d310000000000000000000000/1/1/1 duplicates 0 until 300.000s
-            finding 62 first 7765622d310000000000000000000000/1/1/2 duplicates 0 until 300.000s
+            finding 61 first 3dIPznFhASYwObXaUlXO40-1-1-1 duplicates 0 until 300.000s
+            finding 62 first 3dIPznFhASYwObXaUlXO40-1-1-2 duplicates 0 until 300.000s
             0 rate limits in use
             silence 00000000-0000-0000-0000-000000000001 active [rule=a] 5.000s to 20.000s: 0 alerts
             silence 00000000-0000-0000-0000-000000000002 active [rule=b] 11.000s to 20.000s: 0 alerts
@@ -290,13 +290,13 @@ fn target_is_suppressed_while_its_source_is_active() {
             cluster - at 62.000s
             producer 7765622d310000000000000000000000/1/1 web-1 through 5
             producer 7765622d320000000000000000000000/1/1 web-2 through 1
-            finding 6361757365 first 7765622d310000000000000000000000/1/1/2 duplicates 0 until 300.000s
-            finding 656666656374 first 7765622d310000000000000000000000/1/1/1 duplicates 0 until 300.000s
-            finding 6566666563742d33 first 7765622d310000000000000000000000/1/1/5 duplicates 0 until 362.000s
+            finding 6361757365 first 3dIPznFhASYwObXaUlXO40-1-1-2 duplicates 0 until 300.000s
+            finding 656666656374 first 3dIPznFhASYwObXaUlXO40-1-1-1 duplicates 0 until 300.000s
+            finding 6566666563742d33 first 3dIPznFhASYwObXaUlXO40-1-1-5 duplicates 0 until 362.000s
             5 rate limits in use
-            notification 1 to hook: effect 7765622d310000000000000000000000/1/1/1 suppressed 0, due at 0.000s, 0 attempts
-            notification 2 to hook: cause 7765622d310000000000000000000000/1/1/2 suppressed 0, due at 0.000s, 0 attempts
-            notification 3 to hook: effect 7765622d310000000000000000000000/1/1/5 suppressed 0, due at 62.000s, 0 attempts
+            notification 1 to hook: effect 3dIPznFhASYwObXaUlXO40-1-1-1 suppressed 0, due at 0.000s, 0 attempts
+            notification 2 to hook: cause 3dIPznFhASYwObXaUlXO40-1-1-2 suppressed 0, due at 0.000s, 0 attempts
+            notification 3 to hook: effect 3dIPznFhASYwObXaUlXO40-1-1-5 suppressed 0, due at 62.000s, 0 attempts
             accepted 6
             notified 3
             inhibited 3
@@ -338,11 +338,11 @@ fn acknowledged_finding_is_suppressed_until_the_idle_timeout() {
               4 a acknowledged by ada
             cluster - at 100.000s
             producer 7765622d310000000000000000000000/1/1 web-1 through 4
-            finding 62 first 7765622d310000000000000000000000/1/1/3 duplicates 0 until 350.000s
+            finding 62 first 3dIPznFhASYwObXaUlXO40-1-1-3 duplicates 0 until 350.000s
             0 rate limits in use
             finding 61 acknowledged by ada until 160.000s: 2 alerts
-            notification 1 to hook: a 7765622d310000000000000000000000/1/1/1 suppressed 0, due at 0.000s, 0 attempts
-            notification 2 to hook: b 7765622d310000000000000000000000/1/1/3 suppressed 0, due at 50.000s, 0 attempts
+            notification 1 to hook: a 3dIPznFhASYwObXaUlXO40-1-1-1 suppressed 0, due at 0.000s, 0 attempts
+            notification 2 to hook: b 3dIPznFhASYwObXaUlXO40-1-1-3 suppressed 0, due at 50.000s, 0 attempts
             accepted 4
             notified 2
             acknowledged 2
@@ -576,7 +576,7 @@ fn second_node_with_a_finding_is_named_later() {
             producer 6f746865720000000000000000000000/1/1 lab-7 through 1
             producer 7765622d310000000000000000000000/1/1 web-1 through 1
             producer 7765622d320000000000000000000000/1/1 web-2 through 1
-            finding 7368656c6c first 6c61622d370000000000000000000000/1/1/1 duplicates 3 until 300.000s
+            finding 7368656c6c first 3IVftO7f4hC5V4TaYFCiQq-1-1-1 duplicates 3 until 300.000s
             0 rate limits in use
             group rule=shell for hook open until 333.000s: 0 findings
             message `first` to hook about finding 7368656c6c

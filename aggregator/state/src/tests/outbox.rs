@@ -36,9 +36,9 @@ fn one_notification_per_finding_is_pending_while_a_receiver_is_down() {
               4 a notified hook
             cluster - at 602.000s
             producer 7765622d310000000000000000000000/1/1 web-1 through 4
-            finding 61 first 7765622d310000000000000000000000/1/1/4 duplicates 0 until 902.000s
+            finding 61 first 3dIPznFhASYwObXaUlXO40-1-1-4 duplicates 0 until 902.000s
             5 rate limits in use
-            notification 1 to hook: a 7765622d310000000000000000000000/1/1/4 suppressed 3, due at 11.000s after no route to host, 1 attempts
+            notification 1 to hook: a 3dIPznFhASYwObXaUlXO40-1-1-4 suppressed 3, due at 11.000s after no route to host, 1 attempts
             last error of hook at 1.000s: no route to host
             accepted 4
             duplicates 1
@@ -58,10 +58,10 @@ fn one_notification_per_finding_is_pending_while_a_receiver_is_down() {
               5 a notified hook
             cluster - at 903.000s
             producer 7765622d310000000000000000000000/1/1 web-1 through 5
-            finding 61 first 7765622d310000000000000000000000/1/1/5 duplicates 0 until 1203.000s
+            finding 61 first 3dIPznFhASYwObXaUlXO40-1-1-5 duplicates 0 until 1203.000s
             5 rate limits in use
-            notification 1 to hook: a 7765622d310000000000000000000000/1/1/4 suppressed 3, due at 613.000s after timed out, 2 attempts, possible duplicate
-            notification 2 to hook: a 7765622d310000000000000000000000/1/1/5 suppressed 0, due at 903.000s, 0 attempts
+            notification 1 to hook: a 3dIPznFhASYwObXaUlXO40-1-1-4 suppressed 3, due at 613.000s after timed out, 2 attempts, possible duplicate
+            notification 2 to hook: a 3dIPznFhASYwObXaUlXO40-1-1-5 suppressed 0, due at 903.000s, 0 attempts
             last error of hook at 603.000s: timed out
             accepted 5
             duplicates 1
@@ -155,8 +155,8 @@ fn dead_letters_can_be_resent() {
             3s fail-claim 2/1
             cluster - at 3.000s
             producer 7765622d310000000000000000000000/1/1 web-1 through 2
-            finding 61 first 7765622d310000000000000000000000/1/1/1 duplicates 0 until 300.000s
-            finding 62 first 7765622d310000000000000000000000/1/1/2 duplicates 0 until 300.000s
+            finding 61 first 3dIPznFhASYwObXaUlXO40-1-1-1 duplicates 0 until 300.000s
+            finding 62 first 3dIPznFhASYwObXaUlXO40-1-1-2 duplicates 0 until 300.000s
             4 rate limits in use
             failed 1 to hook: a, rejected at 2.000s: 404
             failed 2 to hook: b, result_unknown at 3.000s: the leader that sent it failed before it recorded the result
@@ -180,10 +180,10 @@ fn dead_letters_can_be_resent() {
             7s delivered 1/2
             cluster - at 7.000s
             producer 7765622d310000000000000000000000/1/1 web-1 through 2
-            finding 61 first 7765622d310000000000000000000000/1/1/1 duplicates 0 until 300.000s
-            finding 62 first 7765622d310000000000000000000000/1/1/2 duplicates 0 until 300.000s
+            finding 61 first 3dIPznFhASYwObXaUlXO40-1-1-1 duplicates 0 until 300.000s
+            finding 62 first 3dIPznFhASYwObXaUlXO40-1-1-2 duplicates 0 until 300.000s
             2 rate limits in use
-            notification 2 to hook: b 7765622d310000000000000000000000/1/1/2 suppressed 0, attempt 2 claimed at 6.000s by node 1 in term 1, possible duplicate
+            notification 2 to hook: b 3dIPznFhASYwObXaUlXO40-1-1-2 suppressed 0, attempt 2 claimed at 6.000s by node 1 in term 1, possible duplicate
             last error of hook at 2.000s: 404
             accepted 2
             notified 2
@@ -220,8 +220,8 @@ fn at_most_one_watchdog_is_pending_and_it_is_no_alert() {
               enqueued for hook
             cluster - at 122.000s
             0 rate limits in use
-            notification 1 to hook: watchdog 00000000000000000000000000000000/0/1/0 suppressed 1, attempt 1 claimed at 121.000s by node 1 in term 1
-            notification 2 to hook: watchdog 00000000000000000000000000000000/0/1/0 suppressed 0, due at 122.000s, 0 attempts
+            notification 1 to hook: watchdog 0-0-1-0 suppressed 1, attempt 1 claimed at 121.000s by node 1 in term 1
+            notification 2 to hook: watchdog 0-0-1-0 suppressed 0, due at 122.000s, 0 attempts
             notifications 2
             coalesced 1
             attempts 1
@@ -251,10 +251,10 @@ fn receiver_notified_without_quorum_is_not_notified_again() {
               3 a duplicate of 1, seen 2
             cluster - at 3.000s
             direct through 3
-            finding 61 first 00000000000000000000000000000000/0/1/1 duplicates 1 until 301.000s
-            finding 62 first 00000000000000000000000000000000/0/1/2 duplicates 0 until 302.000s
+            finding 61 first 0-0-1-1 duplicates 1 until 301.000s
+            finding 62 first 0-0-1-2 duplicates 0 until 302.000s
             2 rate limits in use
-            notification 1 to hook: a 00000000000000000000000000000000/0/1/1 suppressed 0, due at 1.000s, 0 attempts
+            notification 1 to hook: a 0-0-1-1 suppressed 0, due at 1.000s, 0 attempts
             accepted 3
             duplicates 1
             notified 2

@@ -33,12 +33,12 @@ fn silence_counts_its_alerts_and_expires() {
               5 a notified hook
             cluster - at 60.000s
             producer 7765622d310000000000000000000000/1/1 web-1 through 5
-            finding 61 first 7765622d310000000000000000000000/1/1/5 duplicates 0 until 360.000s
-            finding 62 first 7765622d310000000000000000000000/1/1/2 duplicates 0 until 301.000s
+            finding 61 first 3dIPznFhASYwObXaUlXO40-1-1-5 duplicates 0 until 360.000s
+            finding 62 first 3dIPznFhASYwObXaUlXO40-1-1-2 duplicates 0 until 301.000s
             5 rate limits in use
             silence 00000000-0000-0000-0000-000000000001 expired [rule=a] 0.000s to 60.000s: 2 alerts
             silence 00000000-0000-0000-0000-000000000002 active [rule=b] 30.000s to 90.000s: 1 alerts
-            notification 2 to hook: a 7765622d310000000000000000000000/1/1/5 suppressed 0, due at 60.000s, 0 attempts
+            notification 2 to hook: a 3dIPznFhASYwObXaUlXO40-1-1-5 suppressed 0, due at 60.000s, 0 attempts
             accepted 5
             notified 2
             silenced 3
@@ -78,12 +78,12 @@ fn silence_cancels_pending_notifications_but_no_running_attempts() {
               granted [3/1]
             cluster - at 14.000s
             producer 7765622d310000000000000000000000/1/1 web-1 through 3
-            finding 61 first 7765622d310000000000000000000000/1/1/1 duplicates 0 until 300.000s
-            finding 62 first 7765622d310000000000000000000000/1/1/3 duplicates 0 until 300.000s
-            finding 612d32 first 7765622d310000000000000000000000/1/1/2 duplicates 0 until 300.000s
+            finding 61 first 3dIPznFhASYwObXaUlXO40-1-1-1 duplicates 0 until 300.000s
+            finding 62 first 3dIPznFhASYwObXaUlXO40-1-1-3 duplicates 0 until 300.000s
+            finding 612d32 first 3dIPznFhASYwObXaUlXO40-1-1-2 duplicates 0 until 300.000s
             0 rate limits in use
             silence 00000000-0000-0000-0000-000000000001 active [rule=a] 2.000s to 60.000s: 0 alerts
-            notification 3 to hook: b 7765622d310000000000000000000000/1/1/3 suppressed 0, attempt 1 claimed at 14.000s by node 1 in term 1
+            notification 3 to hook: b 3dIPznFhASYwObXaUlXO40-1-1-3 suppressed 0, attempt 1 claimed at 14.000s by node 1 in term 1
             last error of hook at 3.000s: no route to host
             accepted 3
             notified 3
@@ -118,10 +118,10 @@ fn future_silence_cancels_notifications_when_it_starts() {
             9s tick
             cluster - at 9.000s
             producer 7765622d310000000000000000000000/1/1 web-1 through 1
-            finding 61 first 7765622d310000000000000000000000/1/1/1 duplicates 0 until 301.000s
+            finding 61 first 3dIPznFhASYwObXaUlXO40-1-1-1 duplicates 0 until 301.000s
             1 rate limits in use
             silence 00000000-0000-0000-0000-000000000001 pending [rule=a] 10.000s to 60.000s: 0 alerts
-            notification 1 to hook: a 7765622d310000000000000000000000/1/1/1 suppressed 0, due at 1.000s, 0 attempts
+            notification 1 to hook: a 3dIPznFhASYwObXaUlXO40-1-1-1 suppressed 0, due at 1.000s, 0 attempts
             accepted 1
             notified 1
             routed 1
@@ -130,7 +130,7 @@ fn future_silence_cancels_notifications_when_it_starts() {
             10s tick
             cluster - at 10.000s
             producer 7765622d310000000000000000000000/1/1 web-1 through 1
-            finding 61 first 7765622d310000000000000000000000/1/1/1 duplicates 0 until 301.000s
+            finding 61 first 3dIPznFhASYwObXaUlXO40-1-1-1 duplicates 0 until 301.000s
             1 rate limits in use
             silence 00000000-0000-0000-0000-000000000001 active [rule=a] 10.000s to 60.000s: 0 alerts
             accepted 1
@@ -174,16 +174,16 @@ fn silence_cancels_rate_limit_summaries_of_its_rule() {
               granted []
             cluster - at 61.000s
             producer 7765622d310000000000000000000000/1/1 web-1 through 5
-            finding 62757273742d31 first 7765622d310000000000000000000000/1/1/1 duplicates 0 until 300.000s
-            finding 62757273742d32 first 7765622d310000000000000000000000/1/1/2 duplicates 0 until 300.000s
-            finding 62757273742d33 first 7765622d310000000000000000000000/1/1/3 duplicates 0 until 300.000s
-            finding 62757273742d34 first 7765622d310000000000000000000000/1/1/4 duplicates 0 until 300.000s
-            finding 62757273742d35 first 7765622d310000000000000000000000/1/1/5 duplicates 0 until 300.000s
+            finding 62757273742d31 first 3dIPznFhASYwObXaUlXO40-1-1-1 duplicates 0 until 300.000s
+            finding 62757273742d32 first 3dIPznFhASYwObXaUlXO40-1-1-2 duplicates 0 until 300.000s
+            finding 62757273742d33 first 3dIPznFhASYwObXaUlXO40-1-1-3 duplicates 0 until 300.000s
+            finding 62757273742d34 first 3dIPznFhASYwObXaUlXO40-1-1-4 duplicates 0 until 300.000s
+            finding 62757273742d35 first 3dIPznFhASYwObXaUlXO40-1-1-5 duplicates 0 until 300.000s
             0 rate limits in use
             silence 00000000-0000-0000-0000-000000000001 active [rule=burst, hostname=~web-.*] 2.000s to 600.000s: 0 alerts
-            notification 1 to hook: burst 7765622d310000000000000000000000/1/1/1 suppressed 0, attempt 1 claimed at 1.000s by node 1 in term 1
-            notification 2 to hook: burst 7765622d310000000000000000000000/1/1/2 suppressed 0, attempt 1 claimed at 1.000s by node 1 in term 1
-            notification 3 to hook: burst 7765622d310000000000000000000000/1/1/3 suppressed 0, attempt 1 claimed at 1.000s by node 1 in term 1
+            notification 1 to hook: burst 3dIPznFhASYwObXaUlXO40-1-1-1 suppressed 0, attempt 1 claimed at 1.000s by node 1 in term 1
+            notification 2 to hook: burst 3dIPznFhASYwObXaUlXO40-1-1-2 suppressed 0, attempt 1 claimed at 1.000s by node 1 in term 1
+            notification 3 to hook: burst 3dIPznFhASYwObXaUlXO40-1-1-3 suppressed 0, attempt 1 claimed at 1.000s by node 1 in term 1
             accepted 5
             notified 3
             rate limited 2

@@ -373,7 +373,7 @@ mod tests {
 
     fn alert() -> Alert {
         serde_json::from_value(json!({
-            "id": "ab/1/1/7", "received_at": "2026-11-23T10:33:54.000Z", "fingerprint": "feed", "duplicates": 2,
+            "id": "ab-1-1-7", "received_at": "2026-11-23T10:33:54.000Z", "fingerprint": "feed", "duplicates": 2,
             "outcome": {"kind": "notified", "receivers": ["pager", "audit"]},
             "hostname": "web-1", "priority": "Warning", "rule": "Read", "source": "syscall", "tags": ["a", "b"],
             "time": "2026-11-23T10:33:53.419063181Z", "output": "10:33:53.419063181: Warning Opened \u{1b}[31m (f=/x)",

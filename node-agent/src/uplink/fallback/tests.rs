@@ -7,7 +7,7 @@ use metrics_exporter_prometheus::PrometheusBuilder;
 use serde_json::Value;
 use tempfile::TempDir;
 use tiercel_alert::{Priority, Timestamp};
-use tiercel_proto::Sequence;
+use tiercel_proto::{AlertId, Generation, Lane, Sequence};
 
 use super::*;
 use crate::config::{FileOutput, Format, OutputsConfig};
@@ -168,9 +168,14 @@ fn unacked_critical_alert_is_written_once_after_its_deadline() {
         (Sequence(1), 3, 0),
         "the alerts stay in the spool"
     );
-    let spool = setup.spool.id();
+    let id = |sequence| AlertId {
+        spool: setup.spool.id(),
+        generation: Generation(1),
+        lane: Lane::Critical,
+        sequence: Sequence(sequence),
+    };
     let expected: Vec<_> = (0..3)
-        .map(|number| (number, format!("{spool}/1/0/{}", number + 1)))
+        .map(|number| (number, id(number + 1).to_string()))
         .collect();
     assert_eq!(setup.written(), expected);
 }
@@ -213,7 +218,7 @@ fn next_run_writes_only_alerts_that_this_one_did_not() {
     let written = setup.written();
     assert_eq!(numbers(&written), [0, 1, 2, 3, 4, 5]);
     assert!(
-        written[4].1.ends_with("/1/0/5") && written[5].1.ends_with("/2/0/1"),
+        written[4].1.ends_with("-1-0-5") && written[5].1.ends_with("-2-0-1"),
         "{written:?}"
     );
 }

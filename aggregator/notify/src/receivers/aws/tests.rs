@@ -177,8 +177,7 @@ impl Aws {
             .map(|object| element(object, "Key").unwrap())
         {
             assert!(
-                key.starts_with("a b/20")
-                    && key.ends_with("/abababababababababababababababab-3-1-1.json.gz"),
+                key.starts_with("a b/20") && key.ends_with("/5Dw8mHX2wYZfADG6WaEB0l-3-1-1.json.gz"),
                 "{key}"
             );
             let object = get(&format!("/alerts/{}", key.replace(' ', "%20"))).await;
@@ -872,12 +871,12 @@ async fn each_day_is_a_parquet_file_with_server() {
         text += &format!("{key}\n{}", python(script, file.to_str().unwrap()));
     }
     expect![[r#"
-        ext/tiercel/region=eu-central-1/accountId=012345678901/eventDay=20261122/abababababababababababababababab-3-1-3.parquet
+        ext/tiercel/region=eu-central-1/accountId=012345678901/eventDay=20261122/5Dw8mHX2wYZfADG6WaEB0l-3-1-3.parquet
         [('3', 1795343633419)]
-        {'activity_id': 1, 'category_uid': 2, 'class_uid': 2004, 'severity_id': 3, 'type_uid': 200401, 'time': 1795343633419, 'message': '10:33:53.419063181: Warning Sensitive file opened (file=/etc/shadow)', 'raw_data': True, 'metadata': {'version': '1.1.0', 'uid': 'abababababababababababababababab/3/1/3', 'product': {'name': 'Tiercel', 'vendor_name': 'Tiercel'}}, 'finding_info': {'uid': '0000000000000000000000000000feed', 'title': 'Read sensitive file'}, 'device': {'hostname': 'web-1', 'type_id': 0}, 'unmapped': [('source', 'syscall'), ('tags', 'T1555,host'), ('container.id', 'host'), ('fd.name', '/etc/shadow'), ('user.loginuid', '1000')]}
-        ext/tiercel/region=eu-central-1/accountId=012345678901/eventDay=20261123/abababababababababababababababab-3-1-1.parquet
+        {'activity_id': 1, 'category_uid': 2, 'class_uid': 2004, 'severity_id': 3, 'type_uid': 200401, 'time': 1795343633419, 'message': '10:33:53.419063181: Warning Sensitive file opened (file=/etc/shadow)', 'raw_data': True, 'metadata': {'version': '1.1.0', 'uid': '5Dw8mHX2wYZfADG6WaEB0l-3-1-3', 'product': {'name': 'Tiercel', 'vendor_name': 'Tiercel'}}, 'finding_info': {'uid': '0000000000000000000000000000feed', 'title': 'Read sensitive file'}, 'device': {'hostname': 'web-1', 'type_id': 0}, 'unmapped': [('source', 'syscall'), ('tags', 'T1555,host'), ('container.id', 'host'), ('fd.name', '/etc/shadow'), ('user.loginuid', '1000')]}
+        ext/tiercel/region=eu-central-1/accountId=012345678901/eventDay=20261123/5Dw8mHX2wYZfADG6WaEB0l-3-1-1.parquet
         [('2', 1795430028419), ('1', 1795430033419), ('4', 1795430033500)]
-        {'activity_id': 1, 'category_uid': 2, 'class_uid': 2004, 'severity_id': 3, 'type_uid': 200401, 'time': 1795430028419, 'message': '10:33:53.419063181: Warning Sensitive file opened (file=/etc/shadow)', 'raw_data': True, 'metadata': {'version': '1.1.0', 'uid': 'abababababababababababababababab/3/1/2', 'product': {'name': 'Tiercel', 'vendor_name': 'Tiercel'}}, 'finding_info': {'uid': '0000000000000000000000000000feed', 'title': 'Read sensitive file'}, 'device': {'hostname': 'web-1', 'type_id': 0}, 'unmapped': [('source', 'syscall'), ('tags', 'T1555,host'), ('container.id', 'host'), ('fd.name', '/etc/shadow'), ('user.loginuid', '1000')]}
+        {'activity_id': 1, 'category_uid': 2, 'class_uid': 2004, 'severity_id': 3, 'type_uid': 200401, 'time': 1795430028419, 'message': '10:33:53.419063181: Warning Sensitive file opened (file=/etc/shadow)', 'raw_data': True, 'metadata': {'version': '1.1.0', 'uid': '5Dw8mHX2wYZfADG6WaEB0l-3-1-2', 'product': {'name': 'Tiercel', 'vendor_name': 'Tiercel'}}, 'finding_info': {'uid': '0000000000000000000000000000feed', 'title': 'Read sensitive file'}, 'device': {'hostname': 'web-1', 'type_id': 0}, 'unmapped': [('source', 'syscall'), ('tags', 'T1555,host'), ('container.id', 'host'), ('fd.name', '/etc/shadow'), ('user.loginuid', '1000')]}
     "#]].assert_eq(&text);
 }
 

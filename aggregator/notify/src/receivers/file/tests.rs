@@ -127,7 +127,7 @@ async fn archived_alerts_have_the_keys_of_falco_and_their_id() {
     assert_eq!(lines.len(), 2);
     assert_eq!(lines[1]["rule"], "Read sensitive file");
     let expected = serde_json::json!({
-        "alert_id": "abababababababababababababababab/3/1/2",
+        "alert_id": "5Dw8mHX2wYZfADG6WaEB0l-3-1-2",
         "fingerprint": "0000000000000000000000000000feed",
         "received_at": "2026-11-23T10:33:53.500Z",
         "log_index": 7,

@@ -280,7 +280,7 @@ async fn storage_has_each_batch_once_with_server() {
     let name = objects["items"][0]["name"].as_str().unwrap();
     assert_eq!(
         name,
-        "a b/2026/11/23/10/abababababababababababababababab-3-1-1.json.gz"
+        "a b/2026/11/23/10/5Dw8mHX2wYZfADG6WaEB0l-3-1-1.json.gz"
     );
     let name = percent_encode(name);
     let object = call(

@@ -82,6 +82,6 @@ async fn alerts_are_confirmed_by_the_broker_with_server() {
             .unwrap();
         let (_, properties, _) = message.unwrap();
         let id = properties.message_id().unwrap();
-        assert!(id.ends_with(&format!("/{sequence}")), "{id}");
+        assert!(id.ends_with(&format!("-{sequence}")), "{id}");
     }
 }

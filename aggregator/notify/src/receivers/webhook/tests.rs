@@ -126,7 +126,7 @@ async fn body_can_be_a_template() {
     let notifier = config.notifier(&http(&url), Some("https://ui")).unwrap();
     notifier.deliver(&examples::finding()).await.unwrap();
     let (_, body) = seen.lock().unwrap().pop().unwrap();
-    let expected = r#"{"content": "WARNING Read sensitive file", "url": "https://ui/alerts/abababababababababababababababab/3/1/42"}"#;
+    let expected = r#"{"content": "WARNING Read sensitive file", "url": "https://ui/alerts/5Dw8mHX2wYZfADG6WaEB0l-3-1-42"}"#;
     assert_eq!(body, expected);
 }
 

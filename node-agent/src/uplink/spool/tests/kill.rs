@@ -46,14 +46,13 @@ fn process_to_kill() {
                     generation,
                     lane,
                 } = batch.stream;
-                let sequence = batch.first.plus(index as u64);
-                writeln!(
-                    output,
-                    "counted {spool}/{generation}/{}/{sequence} {}",
-                    lane.number(),
-                    number_of(item)
-                )
-                .unwrap();
+                let id = AlertId {
+                    spool,
+                    generation,
+                    lane,
+                    sequence: batch.first.plus(index as u64),
+                };
+                writeln!(output, "counted {id} {}", number_of(item)).unwrap();
             }
             output.flush().unwrap();
             spool.ack(batch.stream, Sequence(batch.end.0 - 1));
