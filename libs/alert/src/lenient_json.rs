@@ -4,6 +4,7 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::sync::LazyLock;
 
 use regex::{Captures, Regex};
@@ -43,90 +44,195 @@ pub struct CorrectedJson {
     pub members: BTreeSet<String>,
 }
 
+/// The reason why a text could not be corrected.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum Uncorrectable {
+    #[error("the text does not begin with a complete object or array")]
+    Incomplete,
+    #[error("too many values")]
+    TooManyValues,
+}
+
 /// Returns the object or array at the start of a text as valid JSON; `None` if its end is missing.
 ///
 /// Values that JSON does not have, such as `NaN`, and those that a parser changes or rejects, such as integers above 64 bits,
 /// become texts. If a name occurs twice in an object, the second one gets a suffix.
 pub fn correct(text: &str) -> Option<CorrectedJson> {
-    let mut corrected = CorrectedJson::default();
-    // The names of the members of each open object, except for objects that are nested too deeply.
-    let mut known: Vec<FxHashSet<String>> = Vec::new();
-    // The name of the member that is being read.
-    let mut name = String::new();
-    let mut depth = 0_usize;
-    // Where the open value begins that is nested too deeply.
-    let mut deep_from = 0;
-    // The original text has been copied or replaced up to this position.
-    let mut copied = 0;
+    correct_within(text, usize::MAX).ok()
+}
+
+/// Corrects a text like [`correct`], and also bounds the memory that parsing it takes.
+///
+/// An inner object or array with more than `values_max` names and values becomes a text. The
+/// outermost one may have four times as many in all, or the text is rejected.
+pub fn correct_within(text: &str, values_max: usize) -> Result<CorrectedJson, Uncorrectable> {
+    let mut corrector = Corrector {
+        text,
+        values_max,
+        corrected: CorrectedJson::default(),
+        copied: 0,
+        open: Vec::new(),
+        quoting: None,
+        name: String::new(),
+    };
 
     for token in TOKENS.find_iter(text) {
-        // A replacement is for the text from `start` to `end`, which is usually the token.
-        let mut start = token.start();
-        let mut end = token.end();
-        let replacement = match token.as_str() {
-            "{" | "[" => {
-                depth += 1;
-                match depth {
-                    ..DEPTH_MAX => known.push(FxHashSet::default()),
-                    DEPTH_MAX => deep_from = start,
-                    _ => {}
-                }
-                None
-            }
-            "}" | "]" => {
-                depth = depth.checked_sub(1)?;
-                let before = text[..start].trim_end();
-                if depth + 1 == DEPTH_MAX {
-                    // A value that is nested too deeply ends here, and becomes one string.
-                    start = deep_from;
-                    Some(quoted(&text[start..end]))
-                } else if depth + 1 < DEPTH_MAX {
-                    known.pop();
-                    // A comma before the closing bracket is removed.
-                    before.ends_with(',').then(|| {
-                        start = before.len() - 1;
-                        end = before.len();
-                        String::new()
-                    })
-                } else {
-                    None
-                }
-            }
+        match token.as_str() {
+            "{" | "[" => corrector.begin(token.start()),
+            "}" | "]" => corrector.end(token.range())?,
             // The end of a string is missing.
-            "\"" => return None,
-            _ if depth >= DEPTH_MAX => None,
-            value => {
-                let names = known.last_mut()?;
-                let valid = corrected_value(value);
-                let is_name = text[end..].trim_start().starts_with(':');
-                if is_name {
-                    name = serde_json::from_str(&valid).unwrap_or_default();
-                }
-
-                if is_name && !names.insert(name.clone()) {
-                    Some(quoted(&format!("{name} (duplicate)")))
-                } else {
-                    (valid != value).then(|| valid.into_owned())
-                }
-            }
-        };
-
-        if let Some(replacement) = replacement {
-            corrected.text.push_str(&text[copied..start]);
-            corrected.text.push_str(&replacement);
-            copied = end;
-            if corrected.members.len() < LISTED_MAX {
-                corrected.members.insert(name.clone());
-            }
+            "\"" => break,
+            _ => corrector.add_value(token.range())?,
         }
+        corrector.limit_values()?;
 
-        if depth == 0 {
-            corrected.text.push_str(&text[copied..token.end()]);
+        if corrector.open.is_empty() {
+            let mut corrected = corrector.corrected;
+            corrected
+                .text
+                .push_str(&text[corrector.copied..token.end()]);
             corrected.original_len = token.end();
-            return Some(corrected);
+            return Ok(corrected);
         }
     }
-    None
+    Err(Uncorrectable::Incomplete)
+}
+
+/// Follows the tokens of a text, and writes the corrected text.
+struct Corrector<'a> {
+    text: &'a str,
+    values_max: usize,
+    corrected: CorrectedJson,
+    /// The original text has been copied or replaced up to this position.
+    copied: usize,
+    /// The objects and arrays around the current token, the outermost first.
+    open: Vec<Container>,
+    /// The value that becomes a string when it ends. Its content is not corrected.
+    quoting: Option<Quoting>,
+    /// The name of the member that is being read.
+    name: String,
+}
+
+/// An object or array whose end has not been reached.
+struct Container {
+    /// The position of its opening bracket in the original text.
+    start: usize,
+    /// The length of the corrected text and the value of `copied` when it began.
+    corrected_len: usize,
+    copied: usize,
+    names: FxHashSet<String>,
+    /// The number of names and values in it, at any depth.
+    values: usize,
+}
+
+struct Quoting {
+    /// The position of the opening bracket in the original text.
+    start: usize,
+    /// The number of brackets that are open from there on.
+    depth: usize,
+}
+
+impl Corrector<'_> {
+    /// Handles an opening bracket.
+    fn begin(&mut self, start: usize) {
+        if let Some(quoting) = &mut self.quoting {
+            quoting.depth += 1;
+        } else if self.open.len() + 1 == DEPTH_MAX {
+            self.quoting = Some(Quoting { start, depth: 1 });
+        } else {
+            self.open.push(Container {
+                start,
+                corrected_len: self.corrected.text.len(),
+                copied: self.copied,
+                names: FxHashSet::default(),
+                values: 0,
+            });
+        }
+    }
+
+    /// Handles a closing bracket.
+    fn end(&mut self, bracket: Range<usize>) -> Result<(), Uncorrectable> {
+        if let Some(quoting) = &mut self.quoting {
+            quoting.depth -= 1;
+            if quoting.depth == 0 {
+                let value = quoting.start..bracket.end;
+                self.quoting = None;
+                self.replace(value.clone(), &quoted(&self.text[value]));
+                self.count(1);
+            }
+            return Ok(());
+        }
+
+        let container = self.open.pop().ok_or(Uncorrectable::Incomplete)?;
+        self.count(container.values + 1);
+
+        // A comma before the closing bracket is removed.
+        let before = self.text[..bracket.start].trim_end();
+        if before.ends_with(',') {
+            self.replace(before.len() - 1..before.len(), "");
+        }
+        Ok(())
+    }
+
+    /// Handles a string, a number or a literal, which may be the name of a member.
+    fn add_value(&mut self, token: Range<usize>) -> Result<(), Uncorrectable> {
+        if self.quoting.is_some() {
+            return Ok(());
+        }
+        let container = self.open.last_mut().ok_or(Uncorrectable::Incomplete)?;
+        container.values += 1;
+
+        let written = &self.text[token.clone()];
+        let valid = corrected_value(written);
+        let is_name = self.text[token.end..].trim_start().starts_with(':');
+        if is_name {
+            self.name = serde_json::from_str(&valid).unwrap_or_default();
+        }
+
+        if is_name && !container.names.insert(self.name.clone()) {
+            self.replace(token, &quoted(&format!("{} (duplicate)", self.name)));
+        } else if valid != written {
+            self.replace(token, &valid);
+        }
+        Ok(())
+    }
+
+    fn count(&mut self, values: usize) {
+        if let Some(container) = self.open.last_mut() {
+            container.values += values;
+        }
+    }
+
+    /// Begins to turn the innermost container into a string, if it has too many values.
+    fn limit_values(&mut self) -> Result<(), Uncorrectable> {
+        if let [outermost] = &self.open[..] {
+            if outermost.values > self.values_max.saturating_mul(4) {
+                return Err(Uncorrectable::TooManyValues);
+            }
+        } else if let Some(container) = self.open.pop_if(|inner| inner.values > self.values_max) {
+            // The string has the original text, so corrections within the container are undone.
+            self.corrected.text.truncate(container.corrected_len);
+            self.copied = container.copied;
+            self.quoting = Some(Quoting {
+                start: container.start,
+                depth: 1,
+            });
+        }
+        Ok(())
+    }
+
+    /// Replaces a part of the original text, and lists the current member as corrected.
+    fn replace(&mut self, part: Range<usize>, replacement: &str) {
+        self.corrected
+            .text
+            .push_str(&self.text[self.copied..part.start]);
+        self.corrected.text.push_str(replacement);
+        self.copied = part.end;
+
+        if self.corrected.members.len() < LISTED_MAX {
+            self.corrected.members.insert(self.name.clone());
+        }
+    }
 }
 
 /// Returns a string, number or literal as valid JSON with the same content.
@@ -246,6 +352,28 @@ mod tests {
                 assert!(corrected.text.replace('\\', "").len() >= nested.len());
             }
         }
+    }
+
+    #[test]
+    fn containers_with_too_many_values_become_texts() {
+        let corrected = |text| correct_within(text, 3).map(|corrected| corrected.text);
+        for (written, expected) in [
+            (r#"{"a":[1,2,3]}"#, r#"{"a":[1,2,3]}"#),
+            (r#"{"a":[1,2,3,4],"b":5}"#, r#"{"a":"[1,2,3,4]","b":5}"#),
+            (r#"{"a":[[1,2],[3]]}"#, r#"{"a":"[[1,2],[3]]"}"#),
+            (r#"{"a":[[1,2,3,4,[5]],6]}"#, r#"{"a":["[1,2,3,4,[5]]",6]}"#),
+            (
+                r#"{"a":NaN,"b":[NaN,2,3,4],"c":NaN}"#,
+                r#"{"a":"NaN","b":"[NaN,2,3,4]","c":"NaN"}"#,
+            ),
+        ] {
+            assert_eq!(corrected(written).as_deref(), Ok(expected));
+        }
+
+        assert_eq!(
+            corrected(r#"{"a":[1,2,3],"b":[1,2,3],"c":[1,2,3]}"#),
+            Err(Uncorrectable::TooManyValues)
+        );
     }
 
     #[test]
