@@ -3,8 +3,14 @@
 //! Each module declares its own metrics. Their names begin with `tiercel_agent_`. Metrics that Falco has as well keep
 //! Falco's names, so that its dashboards work with this agent.
 
+use std::sync::LazyLock;
+
 use metrics::{Counter, Gauge, IntoLabels, describe_counter, describe_gauge};
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
+use tiercel_tls::Rejections;
+
+/// The connections and requests that the listeners of the agent have rejected.
+pub static REJECTIONS: LazyLock<Rejections> = LazyLock::new(Rejections::default);
 
 /// Installs the recorder of this process. Metrics that were registered before are not exported.
 ///

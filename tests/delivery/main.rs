@@ -8,6 +8,7 @@ mod fallback;
 mod flood;
 mod harness;
 mod history;
+mod hostile_clients;
 mod no_quorum;
 mod revocation;
 mod rule_bundles;

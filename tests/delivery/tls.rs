@@ -123,7 +123,7 @@ fn client(files: TlsFiles, role: Role) -> ClientTls {
 }
 
 /// Sends one alert and waits for its ack.
-async fn send_alert(client: &ClientTls, address: SocketAddr) -> anyhow::Result<v1::Ack> {
+pub(super) async fn send_alert(client: &ClientTls, address: SocketAddr) -> anyhow::Result<v1::Ack> {
     let channel = client
         .connect(&address.to_string(), Some("localhost"))
         .await?;

@@ -305,7 +305,7 @@ const DEPENDENCIES: &[(&str, &str)] = &[
     ),
     (
         "aggregator/raft",
-        "alert config detection disk health proto state tls",
+        "alert config detection disk health http-server proto state tls",
     ),
     (
         "aggregator/history",

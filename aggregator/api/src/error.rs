@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use actix_web::http::StatusCode;
-use actix_web::http::header::{RETRY_AFTER, WWW_AUTHENTICATE};
-use actix_web::{HttpResponse, HttpResponseBuilder, ResponseError};
+use axum::Json;
+use axum::http::header::{RETRY_AFTER, WWW_AUTHENTICATE};
+use axum::http::{HeaderValue, StatusCode};
+use axum::response::{IntoResponse, Response};
 use tiercel_history::HistoryError;
 use tiercel_proto::error::Chain;
 use tiercel_raft::ProposeError;
@@ -197,8 +198,8 @@ impl From<UserActionError> for ApiError {
     }
 }
 
-impl ResponseError for ApiError {
-    fn status_code(&self) -> StatusCode {
+impl ApiError {
+    pub(crate) fn status_code(&self) -> StatusCode {
         match self {
             Self::InvalidParameter { .. } => StatusCode::BAD_REQUEST,
             Self::Unauthorized { .. } => StatusCode::UNAUTHORIZED,
@@ -215,24 +216,25 @@ impl ResponseError for ApiError {
             Self::Internal { .. } => StatusCode::INTERNAL_SERVER_ERROR,
         }
     }
+}
 
-    fn error_response(&self) -> HttpResponse {
-        let code = self.code().to_owned();
-        let message = self.to_string();
-        let hint = self.hint().to_owned();
-        let mut response = HttpResponseBuilder::new(self.status_code());
+impl IntoResponse for ApiError {
+    fn into_response(self) -> Response {
+        let error = ErrorDetails {
+            code: self.code().to_owned(),
+            message: self.to_string(),
+            hint: self.hint().to_owned(),
+        };
+        let mut response = (self.status_code(), Json(ErrorResponse { error })).into_response();
+
+        let headers = response.headers_mut();
         if matches!(self, Self::Unauthorized { .. }) {
-            response.insert_header((WWW_AUTHENTICATE, "Bearer realm=\"tiercel\""));
+            let challenge = HeaderValue::from_static("Bearer realm=\"tiercel\"");
+            headers.insert(WWW_AUTHENTICATE, challenge);
         }
         if let Self::TooManyLogins { retry_after } = self {
-            response.insert_header((RETRY_AFTER, retry_after.as_secs().max(1)));
+            headers.insert(RETRY_AFTER, retry_after.as_secs().max(1).into());
         }
-        response.json(ErrorResponse {
-            error: ErrorDetails {
-                code,
-                message,
-                hint,
-            },
-        })
+        response
     }
 }

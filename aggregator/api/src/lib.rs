@@ -19,16 +19,16 @@ mod v1;
 use std::io;
 use std::net::TcpListener;
 use std::sync::Arc;
+use std::time::Duration;
 
-use actix_web::dev::Server;
-use actix_web::middleware::from_fn;
-use actix_web::{App, HttpResponse, web};
-use serde::Serialize;
+use axum::middleware::{map_request_with_state, map_response};
 use tiercel_aggregator_config::CurrentConfig;
 use tiercel_history::{Backend, Filter, History, HistoryAlert, HistoryError};
-use tiercel_http_server::Settings;
+use tiercel_http_server::{Limits, Protocol, RunningServer, Server};
 use tiercel_proto::AlertId;
-use tiercel_tls::{PENDING_MAX, ServerTls};
+use tiercel_tls::{Credentials, Rejections, Role, ServerTls};
+
+use server::assets::add_security_headers;
 
 pub use auth::{Authenticator, FirstUser, Token, TokenError, add_first_user};
 pub use error::ApiError;
@@ -96,55 +96,47 @@ impl std::fmt::Debug for Api {
     }
 }
 
-/// Searches run on the blocking pool, so two workers are enough.
-const SETTINGS: Settings = Settings {
-    key: "listen.api",
-    workers: 2,
-    connections_max: PENDING_MAX,
-    cancels_requests: true,
+/// Searches run on the blocking pool, so two threads are enough for the requests.
+const THREADS: usize = 2;
+
+const LIMITS: Limits = Limits {
+    protocol: Protocol::Http {
+        cancels_requests: true,
+    },
+    // A browser needs one connection, or up to six behind a proxy with HTTP/1.1.
+    anonymous_connections_max: 512,
+    connections_per_certificate_max: 128,
+    streams_max: 100,
+    body_timeout: Duration::from_secs(30),
+    // This is room for 16 of the largest pages of alerts.
+    buffered_bytes_max: 32 << 20,
 };
 
-/// Serves the API on a bound socket until the returned server is stopped.
-///
-/// `tls` must accept only certificates with role client.
-pub fn serve(listener: TcpListener, tls: &ServerTls, api: Api) -> io::Result<Server> {
-    let api = web::Data::new(api);
-    let app = move || {
-        App::new()
-            .app_data(api.clone())
-            .wrap(server::assets::headers())
-            .configure(routes::register)
-    };
-    tiercel_http_server::serve_tls(
-        listener,
-        SETTINGS,
-        tls.web_handshakes().with_redirect(),
-        auth::record_peer,
-        app,
-    )
+/// Serves the API with TLS on a bound socket, until the returned server is stopped.
+pub fn serve(
+    listener: TcpListener,
+    credentials: &Credentials,
+    api: Api,
+) -> io::Result<RunningServer> {
+    let router = routes::router(&Arc::new(api)).layer(map_response(add_security_headers));
+
+    Server::new("listen.api", LIMITS, router, credentials.rejections())
+        .with_tls(ServerTls::new(credentials, &[Role::Client]).web_config())
+        .with_redirect_to_https()
+        .start(listener.into(), THREADS)
 }
 
-/// Serves the API without TLS, for a proxy that ends it. Cookies stay secure, so browsers must use HTTPS.
-pub fn serve_proxies(listener: TcpListener, api: Api) -> io::Result<Server> {
-    let api = web::Data::new(api);
-    tiercel_http_server::serve(
-        listener,
-        Settings {
-            key: "listen.api_http",
-            ..SETTINGS
-        },
-        None,
-        move || {
-            let app = App::new()
-                .app_data(api.clone())
-                .wrap(from_fn(auth::require_proxy));
-            app.wrap(server::assets::headers())
-                .configure(routes::register)
-        },
-    )
-}
+/// Serves the API without TLS, for a proxy that ends TLS. Cookies are still marked as secure, so
+/// browsers must use HTTPS.
+pub fn serve_proxies(
+    listener: TcpListener,
+    rejections: Rejections,
+    api: Api,
+) -> io::Result<RunningServer> {
+    let api = Arc::new(api);
+    let router = routes::router(&api)
+        .layer(map_request_with_state(api, auth::require_proxy))
+        .layer(map_response(add_security_headers));
 
-/// Returns a JSON document as response.
-fn answer(document: &impl Serialize) -> HttpResponse {
-    HttpResponse::Ok().json(document)
+    Server::new("listen.api_http", LIMITS, router, rejections).start(listener.into(), THREADS)
 }

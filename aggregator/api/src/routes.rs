@@ -1,8 +1,11 @@
 //! All routes of the REST API, each with its summary and the permission that it requires.
 
-use actix_web::http::Method;
-use actix_web::middleware::from_fn;
-use actix_web::{Scope, web};
+use std::sync::Arc;
+
+use axum::Router;
+use axum::http::Method;
+use axum::middleware::map_request_with_state;
+use axum::routing::get;
 use serde_json::{Map, Value};
 
 use crate::auth::Permission::{
@@ -10,16 +13,16 @@ use crate::auth::Permission::{
     ManageNotifications, ManageOwnAccount, ManageRules, ManageUsers, Public, Read, Silence,
 };
 use crate::compat::{events, pagerduty, silences};
-use crate::server::assets::{self, elsewhere};
-use crate::server::body::body;
+use crate::server::assets::{self, no_route};
 use crate::server::endpoint::{Endpoint, route};
+use crate::server::extract::Json;
 use crate::server::{openapi, readiness};
 use crate::v1::{
     action_links, agent_tokens, agents, alerts, audit, bundles, cluster, conditions, config,
     exceptions, explain, export, findings, incidents, notes, notifications, processes, queue,
     receivers, revocations, rules, search, session, sso, status, stream, users, views,
 };
-use crate::{ApiError, auth};
+use crate::{Api, ApiError, auth};
 
 /// Prefix of [`v1`].
 pub(crate) const V1: &str = "/api/v1";
@@ -587,55 +590,34 @@ pub(crate) fn v2() -> Vec<Endpoint> {
 }
 
 /// Returns the OpenAPI document.
-async fn openapi() -> Result<web::Json<Map<String, Value>>, ApiError> {
-    Ok(web::Json(openapi::document(V1, v1())))
+async fn openapi() -> Result<Json<Map<String, Value>>, ApiError> {
+    Ok(Json(openapi::document(V1, v1())))
 }
 
-/// Registers all of them.
-pub(crate) fn register(config: &mut web::ServiceConfig) {
-    let v1 = web::scope(V1).app_data(body::<ApiError>());
-    let v2 = web::scope(V2).app_data(body::<silences::PlainError>());
-    let events = web::scope(EVENTS).app_data(body::<ApiError>());
-    config
-        .route("/healthz", web::get().to(status::healthz))
-        .route("/readyz", web::get().to(status::readyz));
-    config
-        .configure(action_links::routes)
-        .default_service(web::to(assets::serve));
-    // Before `v1`, whose prefix matches the same paths.
-    config.service(scope(events, self::events()));
-    config
-        .service(scope(v1, self::v1()))
-        .service(scope(v2, self::v2()));
-}
-
-fn scope(scope: Scope, endpoints: Vec<Endpoint>) -> impl actix_web::dev::HttpServiceFactory {
-    let add = |scope: Scope,
-               Endpoint {
-                   method,
-                   path,
-                   permission,
-                   obeys_scope,
-                   route,
-                   ..
-               }: Endpoint| {
-        let authorize =
-            from_fn(move |request, next| auth::authorize(permission, obeys_scope, request, next));
-        scope.route(path, route.method(method).wrap(authorize))
-    };
-    endpoints
-        .into_iter()
-        .fold(scope, add)
-        .app_data(web::QueryConfig::default().error_handler(|error, _| invalid_parameter(error)))
-        .app_data(web::PathConfig::default().error_handler(|error, _| invalid_parameter(error)))
-        .default_service(web::to(elsewhere))
-        .wrap(from_fn(readiness::require_no_quarantine))
-}
-
-fn invalid_parameter(error: impl ToString) -> actix_web::Error {
-    ApiError::InvalidParameter {
-        message: error.to_string(),
-        hint: "see GET /api/v1/openapi.json".to_owned(),
+/// Returns the router for all routes, the probes and the web UI.
+pub(crate) fn router(api: &Arc<Api>) -> Router {
+    let mut router = action_links::routes();
+    for (prefix, endpoints) in [(V1, v1()), (EVENTS, events()), (V2, v2())] {
+        for endpoint in endpoints {
+            let guard = auth::Guard {
+                api: api.clone(),
+                permission: endpoint.permission,
+                obeys_scope: endpoint.obeys_scope,
+            };
+            let authorize = map_request_with_state(guard, auth::authorize);
+            let path = format!("{prefix}{}", endpoint.path);
+            router = router.route(&path, endpoint.route.route_layer(authorize));
+        }
     }
-    .into()
+
+    // A layer applies only to the routes before it, so a quarantined node still serves the rest.
+    let require_no_quarantine =
+        map_request_with_state(api.clone(), readiness::require_no_quarantine);
+    router
+        .route_layer(require_no_quarantine)
+        .route("/healthz", get(status::healthz))
+        .route("/readyz", get(status::readyz))
+        .method_not_allowed_fallback(no_route)
+        .fallback(assets::serve)
+        .with_state(api.clone())
 }

@@ -152,7 +152,8 @@ fn test_alert(first: &ArchiveAlert, rejected: &str) -> ArchiveAlert {
 mod tests {
     use std::sync::{Arc, Mutex};
 
-    use actix_web::HttpResponse;
+    use axum::http::StatusCode;
+    use axum::response::IntoResponse as _;
 
     use super::*;
     use crate::{examples, testing};
@@ -174,10 +175,10 @@ mod tests {
                 alert.alert_id.sequence.0.to_string()
             };
             if is_rejected(*requests, &name, &alert) {
-                return HttpResponse::BadRequest().body("Incorrect index");
+                return (StatusCode::BAD_REQUEST, "Incorrect index").into_response();
             }
             stored.push_str(&name);
-            HttpResponse::Ok().finish()
+            StatusCode::OK.into_response()
         });
         let archive = testing::archive("webhook", &format!("url: '{url}'"));
         let mut results = Vec::new();
@@ -198,7 +199,7 @@ mod tests {
         (results, seen.lock().unwrap().1.clone())
     }
 
-    #[actix_web::test]
+    #[tokio::test]
     async fn alert_is_given_up_only_if_the_server_accepts_others() {
         assert_eq!(
             check(|_, _, _| true).await,
@@ -219,7 +220,7 @@ mod tests {
         );
     }
 
-    #[actix_web::test]
+    #[tokio::test]
     async fn old_alerts_block_nothing_but_a_rejected_common_field_does() {
         let is_old = |_, _: &str, alert: &ArchiveAlert| {
             (1..=3).any(|n| examples::archived(n).received_at == alert.received_at)

@@ -9,7 +9,11 @@ use std::sync::Arc;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use actix_web::{App, HttpRequest, HttpResponse, HttpServer, web};
+use axum::Json;
+use axum::http::StatusCode;
+use axum::http::request::Parts;
+use axum::response::IntoResponse as _;
+use axum::response::Response;
 use rustls::ServerConfig;
 use serde_json::Value;
 use tempfile::TempDir;
@@ -82,17 +86,25 @@ pub(crate) fn command(program: &str) -> Command {
 /// Serves HTTP on this port, or on a free one if it is 0, and returns the URL.
 pub(crate) fn serve<R>(port: u16, respond: R) -> String
 where
-    R: Fn(&HttpRequest, &str) -> HttpResponse + Clone + Send + 'static,
+    R: Fn(&Parts, &str) -> Response + Clone + Send + Sync + 'static,
 {
-    let server = HttpServer::new(move || {
-        let respond = respond.clone();
-        App::new().default_service(web::to(move |request: HttpRequest, body: String| {
-            std::future::ready(respond(&request, &body))
-        }))
+    let handler = move |request: Parts, body: String| std::future::ready(respond(&request, &body));
+    let router = axum::Router::new().fallback(handler);
+
+    let listener = std::net::TcpListener::bind(("127.0.0.1", port)).unwrap();
+    listener.set_nonblocking(true).unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+
+    // The server has its own thread, so that it also responds while the test blocks.
+    std::thread::spawn(move || {
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build();
+        runtime.unwrap().block_on(async {
+            let listener = tokio::net::TcpListener::from_std(listener).unwrap();
+            axum::serve(listener, router).await.unwrap();
+        });
     });
-    let server = server.workers(1).bind(("127.0.0.1", port)).unwrap();
-    let url = format!("http://{}", server.addrs()[0]);
-    actix_web::rt::spawn(server.run());
     url
 }
 
@@ -296,8 +308,11 @@ pub(crate) fn serve_oauth(directory: &Path) -> Value {
             form_urlencoded::parse(body.as_bytes()).collect();
         let value = |name: &str| form.get(name).map_or("", |value| value);
         if (value("client_id"), value("client_secret")) != ("tiercel", "secret") {
-            return HttpResponse::Unauthorized()
-                .json(serde_json::json!({"error": "invalid_client"}));
+            return (
+                StatusCode::UNAUTHORIZED,
+                Json(serde_json::json!({"error": "invalid_client"})),
+            )
+                .into_response();
         }
         let number = issued.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
         let token = format!(
@@ -306,9 +321,8 @@ pub(crate) fn serve_oauth(directory: &Path) -> Value {
             value("refresh_token"),
             value("scope")
         );
-        HttpResponse::Ok().json(
-            serde_json::json!({"access_token": token, "token_type": "Bearer", "expires_in": 3599}),
-        )
+        Json(serde_json::json!({"access_token": token, "token_type": "Bearer", "expires_in": 3599}))
+            .into_response()
     });
     let secret = directory.join("client-secret");
     fs::write(&secret, "secret\n").unwrap();

@@ -1,5 +1,7 @@
 //! gRPC service for the other members.
 
+use std::io;
+use std::net::TcpListener;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -7,16 +9,17 @@ use bytes::Bytes;
 use openraft::raft::AppendEntriesRequest;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tiercel_http_server::{Limits, Protocol, Server};
 use tiercel_proto::error::{ErrorCode, WireError};
 use tiercel_proto::v1;
 use tiercel_proto::v1::raft_server::RaftServer;
 use tiercel_state::codec::Stored;
 use tiercel_state::{Author, AuthorKind};
-use tiercel_tls::{Credentials, Peer, Role, ServerTls};
-use tokio::net::TcpListener;
+use tiercel_tls::{Credentials, PENDING_MAX, Peer, Role, ServerTls};
+use tonic::service::Routes;
 use tonic::service::interceptor::InterceptedService;
 use tonic::{Request, Response, Status, Streaming};
-use tracing::{error, info};
+use tracing::info;
 
 use crate::cluster::Cluster;
 use crate::protocol::join_token::JoinRequest;
@@ -26,8 +29,18 @@ use crate::protocol::proposal::ProposalForwarding;
 use crate::protocol::types::{NodeId, Raft, Snapshot, TypeConfig};
 use crate::protocol::wire::{MESSAGE_BYTES_MAX, SnapshotHeader, decode, encode};
 
-/// Interval of HTTP/2 pings, which detect peers that disappeared without closing the connection.
-const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
+const LIMITS: Limits = Limits {
+    protocol: Protocol::Grpc {
+        keep_alive_interval: Duration::from_secs(5),
+    },
+    anonymous_connections_max: PENDING_MAX,
+    // All members may share one certificate, as they do with the Helm chart.
+    connections_per_certificate_max: 64,
+    streams_max: 200,
+    // The largest message takes this long at 0.5 Mbit/s.
+    body_timeout: Duration::from_mins(2),
+    buffered_bytes_max: 8 * MESSAGE_BYTES_MAX,
+};
 
 /// Responds to [`Cluster::read_history`]. It may block.
 pub type ReadHistory = Arc<dyn Fn(&[u8]) -> Result<Bytes, String> + Send + Sync>;
@@ -54,15 +67,17 @@ impl Cluster {
             .map_err(|error| error.to_string())?
     }
 
-    /// Serves peers on this listener until the node stops. Returns at once, because the server runs in its own task.
+    /// Serves the other members on this listener, in a task that ends when the node stops.
+    ///
+    /// # Errors
+    /// If the socket cannot be registered with the current tokio runtime.
     pub fn serve_peers(
         &self,
         listener: TcpListener,
         credentials: &Credentials,
         forwarding: Arc<dyn ProposalForwarding>,
         history: ReadHistory,
-    ) {
-        let incoming = ServerTls::new(credentials, &[Role::Aggregator]).incoming(listener);
+    ) -> io::Result<()> {
         let service = RaftServer::new(Service {
             cluster: self.clone(),
             forwarding,
@@ -70,31 +85,31 @@ impl Cluster {
         })
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX);
+
         let cluster = self.clone();
-        let service = InterceptedService::new(service, move |request: Request<()>| {
-            let Peer {
-                identity,
-                not_before,
-                ..
-            } = tiercel_tls::peer(&request)?;
-            let is_revoked =
-                cluster.read(|state| state.revocations().contains(identity, *not_before));
-            if is_revoked {
-                Err(WireError::new(ErrorCode::Forbidden, "this certificate is revoked").into())
-            } else {
-                Ok(request)
-            }
-        });
-        let stop = self.inner.stop.clone();
-        let server = tonic::transport::Server::builder()
-            .http2_keepalive_interval(Some(KEEP_ALIVE_INTERVAL))
-            .add_service(service)
-            .serve_with_incoming_shutdown(incoming, stop.cancelled_owned());
-        tokio::spawn(async move {
-            if let Err(error) = server.await {
-                error!(error = %tiercel_proto::error::Chain(&error), "failed to serve peers");
-            }
-        });
+        let service =
+            InterceptedService::new(service, move |request| cluster.reject_revoked(request));
+        let router = Routes::new(service).into_axum_router();
+
+        let serving = Server::new("listen.raft", LIMITS, router, credentials.rejections())
+            .with_tls(ServerTls::new(credentials, &[Role::Aggregator]).grpc_config())
+            .serve(listener.into(), self.inner.stop.clone())?;
+        tokio::spawn(serving);
+        Ok(())
+    }
+
+    /// Checks each request, because a certificate can be revoked while its connection is open.
+    fn reject_revoked(&self, request: Request<()>) -> Result<Request<()>, Status> {
+        let Peer {
+            identity,
+            not_before,
+            ..
+        } = tiercel_tls::peer(&request)?;
+
+        if self.read(|state| state.revocations().contains(identity, *not_before)) {
+            return Err(WireError::new(ErrorCode::Forbidden, "this certificate is revoked").into());
+        }
+        Ok(request)
     }
 }
 

@@ -4,13 +4,12 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
-use actix_web::dev::{Server, ServerHandle};
 use anyhow::Context as _;
 use tiercel_aggregator_config::{Config, CurrentConfig, sync};
 use tiercel_api::{AgentCa, Api, Authenticator, FirstUser, StreamPermits, Token, add_first_user};
 use tiercel_history::{Backend, ClickHouse, History, Replica};
 use tiercel_raft::{Cluster, ClusterConfig, Member, SnapshotTriggers};
-use tiercel_tls::{Credentials, Role, ServerTls};
+use tiercel_tls::Credentials;
 use tokio::runtime::{Handle, Runtime};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -66,6 +65,7 @@ pub(super) async fn start(
         runtimes,
     )
     .await?;
+
     within(&runtimes.consensus, || {
         core.serve_peers(listeners.raft, &credentials)
     })?;
@@ -85,22 +85,24 @@ pub(super) async fn start(
     let input = core.http_input(&spool, &credentials, http_input_token);
     let api = core.api(config, &name, &input, auth, agent_ca)?;
     let streams = api.streams.clone();
-    let input = http_input::serve(listeners.http_input.listener, http_input_tls, input);
-    let http_input = spawn(input.context("failed to start HTTP input")?);
-    let api_http = listeners
-        .api_http
-        .map(|it| tiercel_api::serve_proxies(it.listener, api.clone()))
-        .transpose();
-    let api_http = api_http.context("failed to start API")?.map(spawn);
-    let api = tiercel_api::serve(
-        listeners.api.listener,
-        &ServerTls::new(&credentials, &[Role::Client]),
-        api,
-    );
-    let api = api_http
-        .into_iter()
-        .chain([spawn(api.context("failed to start API")?)])
-        .collect();
+
+    let rejections = credentials.rejections();
+    let http_input = http_input::serve(
+        listeners.http_input.listener,
+        http_input_tls,
+        rejections.clone(),
+        input,
+    )
+    .context("failed to start HTTP input")?;
+
+    let mut api_servers = Vec::new();
+    if let Some(plain) = listeners.api_http {
+        let server = tiercel_api::serve_proxies(plain.listener, rejections, api.clone());
+        api_servers.push(server.context("failed to start API")?);
+    }
+    let server = tiercel_api::serve(listeners.api.listener, &credentials, api);
+    api_servers.push(server.context("failed to start API")?);
+
     agents::report_rule_drift(
         core.cluster.clone(),
         core.parser(),
@@ -128,7 +130,7 @@ pub(super) async fn start(
         dispatch,
         spool,
         http_input,
-        api,
+        api: api_servers,
         streams,
     })
 }
@@ -165,13 +167,10 @@ impl Core {
     fn serve_peers(&self, listener: Listener, credentials: &Credentials) -> anyhow::Result<()> {
         let history = self.history.clone();
         let respond = Arc::new(move |request: &[u8]| history.respond(request));
-        self.cluster.serve_peers(
-            listener.into_tokio()?,
-            credentials,
-            Arc::new(self.submitter.clone()),
-            respond,
-        );
-        Ok(())
+        let forwarding = Arc::new(self.submitter.clone());
+        self.cluster
+            .serve_peers(listener.listener, credentials, forwarding, respond)
+            .context("failed to serve the other members")
     }
 
     fn serve_agents(
@@ -180,13 +179,14 @@ impl Core {
         credentials: &Credentials,
         agent_ca: Option<Arc<AgentCa>>,
     ) -> anyhow::Result<JoinHandle<()>> {
-        Ok(ingest::serve(
+        ingest::serve(
             self.submitter.clone(),
-            listener.into_tokio()?,
+            listener.listener,
             credentials,
             agent_ca,
             self.stop.clone(),
-        ))
+        )
+        .context("failed to serve agents")
     }
 
     fn start_background_tasks(&self, config: &Config, file: &Path) -> anyhow::Result<()> {
@@ -304,16 +304,10 @@ impl Core {
     }
 }
 
-/// Tasks that `start` spawns run on this runtime.
+/// Calls `start` so that the tasks that it spawns run on this runtime.
 fn within<T>(runtime: &Runtime, start: impl FnOnce() -> T) -> T {
     let _entered = runtime.enter();
     start()
-}
-
-fn spawn(server: Server) -> ServerHandle {
-    let handle = server.handle();
-    actix_rt::spawn(server);
-    handle
 }
 
 fn custom_data(config: &Config) -> CustomData {

@@ -65,13 +65,4 @@ impl Listener {
             |host| format!("{}:{}", host.to_string_lossy(), self.address.port()),
         )
     }
-
-    /// Registers the socket with the current tokio runtime.
-    pub(super) fn into_tokio(self) -> anyhow::Result<tokio::net::TcpListener> {
-        self.listener
-            .set_nonblocking(true)
-            .context("failed to set socket to non-blocking")?;
-        tokio::net::TcpListener::from_std(self.listener)
-            .context("failed to register socket with tokio")
-    }
 }

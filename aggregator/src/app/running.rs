@@ -4,10 +4,10 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use actix_web::dev::ServerHandle;
 use anyhow::Context as _;
 use tiercel_api::StreamPermits;
 use tiercel_history::History;
+use tiercel_http_server::RunningServer;
 use tiercel_raft::Cluster;
 use tiercel_tls::Credentials;
 use tokio::runtime::Handle;
@@ -39,8 +39,8 @@ pub(super) struct Node {
     pub(super) archives: Archives,
     pub(super) dispatch: Dispatch,
     pub(super) spool: MemorySpool,
-    pub(super) http_input: ServerHandle,
-    pub(super) api: Vec<ServerHandle>,
+    pub(super) http_input: RunningServer,
+    pub(super) api: Vec<RunningServer>,
     /// Event streams of the API, which end only when this is closed.
     pub(super) streams: StreamPermits,
 }
@@ -53,19 +53,20 @@ impl Node {
         Ok(())
     }
 
-    /// Stops archives first, because only the leader can commit their cursors, and transfers leadership, so that agents do
-    /// not wait for an election. Then stops accepting requests, answers pending ones, records deliveries and closes the
-    /// log.
+    /// Stops the parts in an order that loses nothing and lets agents continue at once.
     async fn stop(self, consensus: &Handle) {
+        // Only the leader can commit the cursors of archives, so they stop while this node leads.
         step("commit archived alerts", self.archives.shutdown()).await;
+
+        // With a new leader in place, agents need not wait for an election.
         let cluster = self.cluster.clone();
-        step("transfer leadership", async {
-            drop(consensus.spawn(async move { cluster.resign().await }).await)
-        })
-        .await;
+        let resigning = consensus.spawn(async move { cluster.resign().await });
+        step("transfer leadership", resigning).await;
+
+        // No new alerts are accepted, but those that have arrived are committed and acked.
         self.stop.cancel();
-        step("close agent connections", async { drop(self.agents.await) }).await;
-        step("stop HTTP input", self.http_input.stop(true)).await;
+        step("close agent connections", self.agents).await;
+        step("stop HTTP input", self.http_input.stop()).await;
         let bytes = self.spool.pending_bytes();
         if bytes > 0 {
             warn!(
@@ -75,20 +76,20 @@ impl Node {
         }
         step("commit pending alerts", self.submitter.drain()).await;
         step("record deliveries", self.dispatch.shutdown()).await;
+
         self.streams.close();
         for server in self.api {
-            step("stop API", server.stop(true)).await;
+            step("stop API", server.stop()).await;
         }
+
+        // The log and the history are closed last, because all other parts write to them.
         let cluster = self.cluster;
-        step("stop Raft", async {
-            drop(consensus.spawn(async move { cluster.stop().await }).await)
-        })
-        .await;
+        let stopping = consensus.spawn(async move { cluster.stop().await });
+        step("stop Raft", stopping).await;
         let history = self.history;
-        step("write history", async {
-            drop(tokio::task::spawn_blocking(move || history.close()).await)
-        })
-        .await;
+        let closing = tokio::task::spawn_blocking(move || history.close());
+        step("write history", closing).await;
+
         info!("aggregator stopped");
     }
 }
@@ -99,6 +100,8 @@ async fn wait_for_end(cluster: &Cluster, credentials: &Credentials) -> anyhow::R
     let mut interrupt = signal(SignalKind::interrupt()).context("failed to listen for SIGINT")?;
     let mut hangup = signal(SignalKind::hangup()).context("failed to listen for SIGHUP")?;
     let mut ticks = tokio::time::interval(CERTIFICATE_POLL_INTERVAL);
+
+    // The same error of a changed certificate is logged only once.
     let mut reported = String::new();
     loop {
         tokio::select! {
@@ -131,7 +134,8 @@ async fn wait_for_end(cluster: &Cluster, credentials: &Credentials) -> anyhow::R
     }
 }
 
-async fn step(what: &str, work: impl Future<Output = ()>) {
+/// Waits for a step of the shutdown, but not longer than [`STEP_TIMEOUT`].
+async fn step(what: &str, work: impl Future) {
     if tokio::time::timeout(STEP_TIMEOUT, work).await.is_err() {
         warn!(step = what, timeout = ?STEP_TIMEOUT, "shutdown step timed out");
     }

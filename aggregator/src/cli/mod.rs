@@ -42,7 +42,7 @@ struct Cli {
         long,
         global = true,
         env = "RUST_LOG",
-        default_value = "info,openraft=error,openraft::replication=off,actix_server=warn,actix_http::h1=off"
+        default_value = "info,openraft=error,openraft::replication=off"
     )]
     log_level: String,
 }

@@ -2,26 +2,22 @@
 //! lines or in an array.
 
 use std::io::Read as _;
-use std::time::Duration;
 
-use actix_web::http::header::{CONTENT_ENCODING, CONTENT_LENGTH};
-use actix_web::{HttpRequest, web};
+use axum::body::Body;
+use axum::http::HeaderMap;
+use axum::http::header::CONTENT_ENCODING;
 use flate2::read::MultiGzDecoder;
+use serde::de::IgnoredAny;
 use serde_json::{Deserializer, Value, json};
-use tiercel_alert::lenient_json::{self, CorrectedJson};
-use tokio::sync::Semaphore;
+use tiercel_alert::lenient_json::{self, CorrectedJson, Uncorrectable};
+use tiercel_http_server::{BodyError, read_body};
 
 /// Limit for bodies. The API server of Kubernetes accepts objects of 3 MiB, and Falco writes them as an escaped text.
 pub(super) const BODY_BYTES_MAX: usize = 8 << 20;
 
-/// Bodies up to this size need no permit.
-const SMALL_BODY_BYTES_MAX: usize = 256 << 10;
-
-/// Limit for larger bodies in memory. Further requests wait.
-static LARGE_BODIES: Semaphore = Semaphore::const_new(4);
-
-/// Time limit for receiving a body, including the wait for a permit.
-const BODY_TIMEOUT: Duration = Duration::from_secs(60);
+/// An object or array within a document becomes a text if it has more values than this. A parsed
+/// value takes up to 500 bytes, and a body can contain millions.
+const VALUES_MAX: usize = 10_000;
 
 /// Limit for the documents of a request. Log shippers send some thousands at most, and 8 MiB can contain millions of empty ones.
 const DOCUMENTS_MAX: usize = 10_000;
@@ -35,17 +31,10 @@ pub(super) const INVALID_JSON_FIELD: &str = "tiercel.invalid_json";
 /// A JSON document, or why it is invalid.
 pub(super) type Document = Result<Value, String>;
 
-pub(super) async fn read(
-    request: &HttpRequest,
-    payload: web::Payload,
-) -> Result<Vec<Document>, String> {
-    let header = |name| {
-        request
-            .headers()
-            .get(name)
-            .map(|value| value.to_str().unwrap_or("unknown"))
-    };
-    let is_gzip = match header(CONTENT_ENCODING) {
+/// Reads the body of a request as a text, and decompresses it if necessary.
+pub(super) async fn read(headers: &HeaderMap, body: Body) -> Result<String, String> {
+    let encoding = headers.get(CONTENT_ENCODING);
+    let is_gzip = match encoding.map(|value| value.to_str().unwrap_or("unknown")) {
         None | Some("identity") => false,
         Some("gzip") => true,
         Some(other) => {
@@ -54,74 +43,110 @@ pub(super) async fn read(
             ));
         }
     };
-    let bytes: Option<usize> = header(CONTENT_LENGTH).and_then(|text| text.parse().ok());
-    let is_small = !is_gzip && bytes.is_some_and(|bytes| bytes <= SMALL_BODY_BYTES_MAX);
-    let reading = async {
-        let permit = if is_small {
-            None
-        } else {
-            LARGE_BODIES.acquire().await.ok()
-        };
-        (permit, payload.to_bytes_limited(BODY_BYTES_MAX).await)
-    };
-    let too_large = || format!("the body is larger than {BODY_BYTES_MAX} bytes");
-    let (_permit, body) = match tokio::time::timeout(BODY_TIMEOUT, reading).await {
-        Ok((permit, Ok(Ok(body)))) => (permit, body),
-        Ok((_, Ok(Err(error)))) => return Err(format!("failed to read the body: {error}")),
-        Ok((_, Err(_))) => return Err(too_large()),
-        Err(_) => return Err(format!("the body was not received within {BODY_TIMEOUT:?}")),
-    };
-    if !is_gzip {
-        return Ok(documents(&String::from_utf8_lossy(&body)));
+
+    let received = read_body(body, BODY_BYTES_MAX).await;
+    let mut bytes = received.map_err(|error| error.to_string())?;
+    if is_gzip {
+        bytes = decompress(&bytes)?;
     }
-    let mut inflated = Vec::new();
-    let mut decoder = MultiGzDecoder::new(&*body).take(BODY_BYTES_MAX as u64 + 1);
-    decoder
-        .read_to_end(&mut inflated)
-        .map_err(|error| format!("failed to decompress the body: {error}"))?;
-    if inflated.len() > BODY_BYTES_MAX {
-        return Err(too_large());
-    }
-    Ok(documents(&String::from_utf8_lossy(&inflated)))
+
+    Ok(String::from_utf8(bytes)
+        .unwrap_or_else(|error| String::from_utf8_lossy(error.as_bytes()).into_owned()))
 }
 
-/// Splits a text into its documents, on lines or in an array. Invalid ones are corrected if possible. Otherwise, it continues
-/// with the next line that begins an object.
-pub(super) fn documents(text: &str) -> Vec<Document> {
-    let is_separator =
-        |character: char| character.is_whitespace() || "[],\u{feff}".contains(character);
-    let mut rest = text.trim_start_matches(is_separator);
-    // Length of the rest from the next line that begins an object.
-    let mut lines_left = usize::MAX;
-    let mut documents = Vec::new();
-    while !rest.is_empty() {
-        if documents.len() == DOCUMENTS_MAX {
-            documents.push(Err(format!(
+fn decompress(compressed: &[u8]) -> Result<Vec<u8>, String> {
+    // One byte more than the limit is read, to notice a body that exceeds it.
+    let mut bytes = Vec::new();
+    MultiGzDecoder::new(compressed)
+        .take(BODY_BYTES_MAX as u64 + 1)
+        .read_to_end(&mut bytes)
+        .map_err(|error| format!("failed to decompress the body: {error}"))?;
+
+    if bytes.len() > BODY_BYTES_MAX {
+        let bytes_max = BODY_BYTES_MAX;
+        return Err(BodyError::TooLarge { bytes_max }.to_string());
+    }
+    Ok(bytes)
+}
+
+/// Returns the documents of a text, which are on lines or in an array. They are parsed one at a
+/// time, because a parsed document is many times as large as its text.
+pub(super) fn documents(text: &str) -> impl Iterator<Item = Document> {
+    Documents {
+        rest: text,
+        next_line_rest: usize::MAX,
+        count: 0,
+    }
+}
+
+struct Documents<'a> {
+    /// The text after the documents that were returned.
+    rest: &'a str,
+    /// The length of the text from the line that `end_of_invalid` has found last. Remembering it
+    /// avoids a search through the whole body for each of many invalid documents.
+    next_line_rest: usize,
+    count: usize,
+}
+
+impl Iterator for Documents<'_> {
+    type Item = Document;
+
+    fn next(&mut self) -> Option<Document> {
+        let is_separator = |letter: char| letter.is_whitespace() || "[],\u{feff}".contains(letter);
+        self.rest = self.rest.trim_start_matches(is_separator);
+        if self.rest.is_empty() {
+            return None;
+        }
+
+        if self.count == DOCUMENTS_MAX {
+            self.rest = "";
+            return Some(Err(format!(
                 "the request has more than {DOCUMENTS_MAX} alerts; send the rest in further requests"
             )));
-            break;
         }
-        let mut values = Deserializer::from_str(rest).into_iter();
-        let Some(parsed) = values.next() else { break };
-        let mut end = values.byte_offset();
-        if parsed.is_err() {
-            if lines_left >= rest.len() {
-                lines_left = rest.find("\n{").map_or(0, |line| rest.len() - line);
-            }
-            end = rest.len() - lines_left;
-        }
-        let corrected = lenient_json::correct(&rest[..end])
-            .filter(|it| parsed.is_err() || !it.members.is_empty());
-        let start = &rest[..rest.floor_char_boundary(QUOTED_BYTES_MAX)];
-        let invalid = |error| format!("{error} of: {start}");
-        let (document, end) = match corrected {
-            Some(corrected) => (valid(&corrected).map_err(invalid), corrected.original_len),
-            None => (parsed.map_err(invalid), end),
-        };
-        documents.push(document);
-        rest = rest[end..].trim_start_matches(is_separator);
+        self.count += 1;
+
+        let start = &self.rest[..self.rest.floor_char_boundary(QUOTED_BYTES_MAX)];
+        let (document, length) = self.parse_first();
+        self.rest = &self.rest[length..];
+        Some(document.map_err(|error| format!("{error} of: {start}")))
     }
-    documents
+}
+
+impl Documents<'_> {
+    /// Parses the first document of the rest, corrected if necessary. Also returns its length.
+    fn parse_first(&mut self) -> (Document, usize) {
+        // This finds the end of the document without building its values.
+        let mut values = Deserializer::from_str(self.rest).into_iter::<IgnoredAny>();
+        let syntax_error = values.next().and_then(Result::err);
+        let end = match syntax_error {
+            None => values.byte_offset(),
+            Some(_) => self.end_of_invalid(),
+        };
+        let text = &self.rest[..end];
+
+        match (lenient_json::correct_within(text, VALUES_MAX), syntax_error) {
+            (Err(error @ Uncorrectable::TooManyValues), _) => (Err(error.to_string()), end),
+            (Err(Uncorrectable::Incomplete), Some(error)) => (Err(error.to_string()), end),
+            (Ok(corrected), error) if error.is_some() || !corrected.members.is_empty() => {
+                let document = valid(&corrected).map_err(|error| error.to_string());
+                (document, corrected.original_len)
+            }
+            (Ok(_), _) | (Err(Uncorrectable::Incomplete), None) => {
+                let document = serde_json::from_str(text).map_err(|error| error.to_string());
+                (document, end)
+            }
+        }
+    }
+
+    /// Returns where an invalid document ends at the latest: at the next line that begins an object.
+    fn end_of_invalid(&mut self) -> usize {
+        if self.next_line_rest >= self.rest.len() {
+            let line = self.rest.find("\n{").unwrap_or(self.rest.len());
+            self.next_line_rest = self.rest.len() - line;
+        }
+        self.rest.len() - self.next_line_rest
+    }
 }
 
 /// Parses a corrected document and lists the corrected members in it.
@@ -144,7 +169,6 @@ mod tests {
     #[track_caller]
     fn check(text: &str, expected: &[&str]) {
         let shown: Vec<String> = documents(text)
-            .iter()
             .map(|document| document.as_ref().map_or("invalid".into(), Value::to_string))
             .collect();
         assert_eq!(shown, expected, "{text}");
@@ -196,7 +220,7 @@ mod tests {
     #[test]
     fn number_of_documents_is_limited() {
         for (text, separator) in [("{}", ""), ("{}", "\n"), ("{", "\n"), ("1", "\n")] {
-            let documents = documents(&[text; DOCUMENTS_MAX + 5].join(separator));
+            let documents: Vec<_> = documents(&[text; DOCUMENTS_MAX + 5].join(separator)).collect();
             assert_eq!(documents.len(), DOCUMENTS_MAX + 1);
             assert!(
                 documents
@@ -207,7 +231,8 @@ mod tests {
                     .contains("send the rest")
             );
         }
-        let array = documents(&format!("[{}]", ["{}"; DOCUMENTS_MAX + 5].join(",")));
+        let array: Vec<_> =
+            documents(&format!("[{}]", ["{}"; DOCUMENTS_MAX + 5].join(","))).collect();
         assert_eq!(array.len(), DOCUMENTS_MAX + 1);
         assert!(
             array

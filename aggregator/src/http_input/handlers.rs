@@ -1,14 +1,19 @@
 //! `POST` on any path, and `/test`.
 
 use std::fmt::Write as _;
+use std::sync::Arc;
 
-use actix_web::http::header::{AUTHORIZATION, ContentType, RETRY_AFTER};
-use actix_web::http::{Method, StatusCode};
-use actix_web::{HttpRequest, HttpResponse, web};
+use axum::body::Body;
+use axum::extract::State;
+use axum::http::header::{AUTHORIZATION, RETRY_AFTER};
+use axum::http::request::Parts;
+use axum::http::{Method, StatusCode};
+use axum::response::{IntoResponse as _, Response};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde_json::Value;
 use tiercel_alert::{Alert, FieldValue, Priority, Timestamp};
 use tiercel_api::{Rejection, RejectionReason};
+use tiercel_http_server::remote_address;
 use tiercel_raft::ProposeError;
 use tiercel_state::{Sender, SenderKind, StoredAlert};
 
@@ -32,22 +37,20 @@ const REPORTED_MAX: usize = 20;
 
 /// Stores the valid alerts of a request.
 pub(super) async fn alerts(
-    request: HttpRequest,
-    input: web::Data<HttpInput>,
-    payload: web::Payload,
-) -> HttpResponse {
+    State(input): State<Arc<HttpInput>>,
+    request: Parts,
+    body: Body,
+) -> Response {
     if !is_authorized(&request, &input) {
         return unauthorized(&request, &input);
     }
-    let documents = match body::read(&request, payload).await {
-        Ok(documents) if documents.is_empty() => Err("the body is empty".to_owned()),
-        documents => documents,
-    };
+
+    // The text is freed before the request waits for the cluster.
     let mut alerts = Vec::new();
     let mut rejected = Vec::new();
-    match documents {
-        Ok(documents) => {
-            for document in documents {
+    match body::read(&request.headers, body).await {
+        Ok(text) => {
+            for document in body::documents(&text) {
                 match convert(&input, sender(&request), document) {
                     Ok(alert) => alerts.push(alert),
                     Err(rejection) => rejected.push(rejection),
@@ -56,17 +59,22 @@ pub(super) async fn alerts(
         }
         Err(message) => rejected.push(rejection(RejectionReason::Body, &message, &Value::Null)),
     }
+
+    if alerts.is_empty() && rejected.is_empty() {
+        rejected.push(rejection(
+            RejectionReason::Body,
+            "the body is empty",
+            &Value::Null,
+        ));
+    }
     respond(&request, &input, alerts, rejected).await
 }
 
 /// Rejects all methods except POST, as falcosidekick does.
-pub(super) async fn wrong_method(
-    request: HttpRequest,
-    input: web::Data<HttpInput>,
-) -> HttpResponse {
+pub(super) async fn wrong_method(request: Parts, State(input): State<Arc<HttpInput>>) -> Response {
     // Load balancers and browsers send GET and HEAD. Other methods may contain an alert.
-    if !matches!(*request.method(), Method::GET | Method::HEAD) {
-        let message = format!("method {}, expected POST", request.method());
+    if !matches!(request.method, Method::GET | Method::HEAD) {
+        let message = format!("method {}, expected POST", request.method);
         report(
             &request,
             &input,
@@ -81,7 +89,7 @@ pub(super) async fn wrong_method(
 }
 
 /// Accepts a test alert like any other alert.
-pub(super) async fn test(request: HttpRequest, input: web::Data<HttpInput>) -> HttpResponse {
+pub(super) async fn test(request: Parts, State(input): State<Arc<HttpInput>>) -> Response {
     if !is_authorized(&request, &input) {
         return unauthorized(&request, &input);
     }
@@ -92,12 +100,13 @@ pub(super) async fn test(request: HttpRequest, input: web::Data<HttpInput>) -> H
 }
 
 /// Compares the bearer token, or the password of basic authentication: Falco sends only what is in its URL.
-fn is_authorized(request: &HttpRequest, input: &HttpInput) -> bool {
+fn is_authorized(request: &Parts, input: &HttpInput) -> bool {
     let Some(token) = &input.token else {
         return true;
     };
+
     let header = request
-        .headers()
+        .headers
         .get(AUTHORIZATION)
         .and_then(|value| value.to_str().ok());
     let Some((scheme, credentials)) = header.and_then(|value| value.split_once(' ')) else {
@@ -106,6 +115,7 @@ fn is_authorized(request: &HttpRequest, input: &HttpInput) -> bool {
     if scheme.eq_ignore_ascii_case("bearer") {
         return token.matches(credentials.trim());
     }
+
     let decoded = BASE64_STANDARD
         .decode(credentials.trim())
         .ok()
@@ -117,7 +127,7 @@ fn is_authorized(request: &HttpRequest, input: &HttpInput) -> bool {
     scheme.eq_ignore_ascii_case("basic") && password.is_some_and(|password| token.matches(password))
 }
 
-fn unauthorized(request: &HttpRequest, input: &HttpInput) -> HttpResponse {
+fn unauthorized(request: &Parts, input: &HttpInput) -> Response {
     let message = "missing or wrong token: send that of `http_input.token_file`";
     report(
         request,
@@ -128,35 +138,35 @@ fn unauthorized(request: &HttpRequest, input: &HttpInput) -> HttpResponse {
     text(StatusCode::UNAUTHORIZED, format!("{message}\n"))
 }
 
+/// Stores the alerts of a request, reports the rejected ones, and tells the sender about both.
 async fn respond(
-    request: &HttpRequest,
+    request: &Parts,
     input: &HttpInput,
     alerts: Vec<StoredAlert>,
     mut rejected: Vec<Rejection>,
-) -> HttpResponse {
+) -> Response {
     let stored = alerts.len();
-    let first = alerts
+    let (rule, hostname) = alerts
         .first()
         .map(|alert| (alert.rule.clone(), alert.hostname.clone()))
         .unwrap_or_default();
+
     let response = match input.spool.store(alerts).await {
-        Ok(()) if rejected.is_empty() => HttpResponse::Ok().finish(),
+        Ok(()) if rejected.is_empty() => StatusCode::OK.into_response(),
         Ok(()) => invalid(stored, &rejected),
         Err(error) => {
-            let rule = excerpt(&first.0);
-            let hostname = excerpt(&first.1);
-            let reason = RejectionReason::NotStored;
-            let message = error.to_string();
+            // One rejection stands for all alerts of the request, and names the first.
             rejected.push(Rejection {
-                reason,
-                message,
-                rule,
-                hostname,
+                reason: RejectionReason::NotStored,
+                message: error.to_string(),
+                rule: excerpt(&rule),
+                hostname: excerpt(&hostname),
                 alerts: stored as u64,
             });
             unavailable(&error)
         }
     };
+
     report(request, input, rejected);
     input
         .metrics
@@ -165,7 +175,7 @@ async fn respond(
     response
 }
 
-fn report(request: &HttpRequest, input: &HttpInput, rejected: Vec<Rejection>) {
+fn report(request: &Parts, input: &HttpInput, rejected: Vec<Rejection>) {
     let at = input.metrics.view.now();
     let sender = sender(request).name;
     for (index, rejection) in rejected.into_iter().enumerate() {
@@ -184,17 +194,15 @@ fn report(request: &HttpRequest, input: &HttpInput, rejected: Vec<Rejection>) {
 }
 
 /// The client, by its address without the port.
-fn sender(request: &HttpRequest) -> Sender {
-    let address = request
-        .peer_addr()
-        .map(|peer| peer.ip().to_canonical().to_string())
-        .unwrap_or_default();
+fn sender(request: &Parts) -> Sender {
+    let address = remote_address(request).ip().to_canonical().to_string();
     Sender {
         kind: SenderKind::HttpInput,
         name: address.into(),
     }
 }
 
+/// Converts a document to an alert, with the defaults of falcosidekick, and routes it.
 fn convert(
     input: &HttpInput,
     sender: Sender,
@@ -212,6 +220,7 @@ fn convert(
     if alert.field(INVALID_JSON_FIELD).is_some() {
         input.metrics.inputs.count_corrected();
     }
+
     if &*alert.rule == TEST_RULE {
         alert.source = SOURCE_INTERNAL.into();
     } else if alert.source.is_empty() {
@@ -220,6 +229,7 @@ fn convert(
     if alert.time == Timestamp(0) {
         alert.time = now(input);
     }
+
     input
         .parser
         .validate(&alert, sender)
@@ -252,7 +262,7 @@ fn excerpt(text: &str) -> String {
         .collect()
 }
 
-fn invalid(stored: usize, rejected: &[Rejection]) -> HttpResponse {
+fn invalid(stored: usize, rejected: &[Rejection]) -> Response {
     let mut body = "Please send a valid request body\n".to_owned();
     for Rejection { message, rule, .. } in rejected.iter().take(REPORTED_MAX) {
         let rule = if rule.is_empty() {
@@ -270,7 +280,7 @@ fn invalid(stored: usize, rejected: &[Rejection]) -> HttpResponse {
 /// Value of `Retry-After`: a new leader is usually elected by then.
 const RETRY_AFTER_SECONDS: u64 = 3;
 
-fn unavailable(error: &ProposeError) -> HttpResponse {
+fn unavailable(error: &ProposeError) -> Response {
     let meaning = match error {
         ProposeError::Busy => "the alert was not stored; send it again at a lower rate",
         ProposeError::NotLeader { .. }
@@ -280,10 +290,10 @@ fn unavailable(error: &ProposeError) -> HttpResponse {
             "the alert may have been stored; sending it again may create a duplicate"
         }
     };
-    HttpResponse::ServiceUnavailable()
-        .insert_header((RETRY_AFTER, RETRY_AFTER_SECONDS))
-        .content_type(ContentType::plaintext())
-        .body(format!("{error}\n{meaning}\n"))
+
+    let headers = [(RETRY_AFTER, RETRY_AFTER_SECONDS)];
+    let body = format!("{error}\n{meaning}\n");
+    (StatusCode::SERVICE_UNAVAILABLE, headers, body).into_response()
 }
 
 fn test_alert(time: Timestamp) -> Alert {
@@ -305,8 +315,6 @@ fn now(input: &HttpInput) -> Timestamp {
     Timestamp(input.metrics.view.now().0.saturating_mul(1_000_000))
 }
 
-fn text(status: StatusCode, body: impl Into<String>) -> HttpResponse {
-    HttpResponse::build(status)
-        .content_type(ContentType::plaintext())
-        .body(body.into())
+fn text(status: StatusCode, body: impl Into<String>) -> Response {
+    (status, body.into()).into_response()
 }

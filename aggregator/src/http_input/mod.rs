@@ -12,27 +12,42 @@ mod tests;
 use std::io;
 use std::net::TcpListener;
 use std::sync::Arc;
+use std::time::Duration;
 
-use actix_web::body::MessageBody;
-use actix_web::dev::{Server, ServiceRequest, ServiceResponse};
-use actix_web::error::ErrorForbidden;
-use actix_web::http::header::{ContentType, HOST, ORIGIN};
-use actix_web::middleware::{DefaultHeaders, Next, from_fn};
-use actix_web::{App, HttpRequest, HttpResponse, web};
+use axum::Router;
+use axum::extract::{Request, State};
+use axum::http::header::{CONTENT_TYPE, HOST, ORIGIN, X_CONTENT_TYPE_OPTIONS};
+use axum::http::{HeaderMap, StatusCode, Uri};
+use axum::middleware::{map_request, map_response};
+use axum::response::{IntoResponse, Response};
+use axum::routing::{any, post};
 use rustls::ServerConfig;
 use tiercel_api::{StoreAlerts, Token, readiness};
-use tiercel_http_server::Settings;
+use tiercel_http_server::{Limits, Protocol, RunningServer, Server};
+use tiercel_tls::Rejections;
 
 use crate::ingest::Parser;
-use crate::metrics::{CONTENT_TYPE, Metrics};
+use crate::metrics::{self, Metrics};
 
-/// Twice the number of requests that can wait for the cluster, so that `/healthz` and `/metrics` respond meanwhile.
-const SETTINGS: Settings = Settings {
-    key: "listen.http_input",
-    workers: 2,
-    connections_max: 2048,
-    cancels_requests: false,
+const THREADS: usize = 2;
+
+/// This is more than the requests that can wait for the cluster, so that `/healthz` and `/metrics`
+/// respond meanwhile. All senders may share one certificate.
+const CONNECTIONS_MAX: usize = 1536;
+
+const LIMITS: Limits = Limits {
+    protocol: Protocol::Http {
+        cancels_requests: false,
+    },
+    anonymous_connections_max: CONNECTIONS_MAX,
+    connections_per_certificate_max: CONNECTIONS_MAX,
+    streams_max: 1,
+    body_timeout: Duration::from_secs(60),
+    buffered_bytes_max: 6 * body::BODY_BYTES_MAX,
 };
+
+/// Other members get the value of the header `Host` with each probe, so it must be short.
+const HOST_BYTES_MAX: usize = 300;
 
 /// Shared data of the request handlers.
 #[derive(Clone)]
@@ -56,61 +71,62 @@ impl std::fmt::Debug for HttpInput {
 pub fn serve(
     listener: TcpListener,
     tls: Option<ServerConfig>,
+    rejections: Rejections,
     input: HttpInput,
-) -> io::Result<Server> {
-    let input = web::Data::new(input);
-    tiercel_http_server::serve(listener, SETTINGS, tls, move || {
-        App::new()
-            .app_data(input.clone())
-            .wrap(from_fn(reject_web_pages))
-            .wrap(DefaultHeaders::new().add(("X-Content-Type-Options", "nosniff")))
-            .route("/test", web::to(handlers::test))
-            // The URL of a sender may have any path, as with falcosidekick, also one of those below.
-            .route("/{path:.*}", web::post().to(handlers::alerts))
-            .route("/ping", web::to(async || "pong\n"))
-            .route("/healthz", web::to(healthz))
-            .route("/readyz", web::to(readyz))
-            .route("/metrics", web::to(metrics))
-            .route("/{path:.*}", web::to(handlers::wrong_method))
-    })
+) -> io::Result<RunningServer> {
+    // A sender may post alerts to any path except `/test`, as with falcosidekick.
+    let alerts = || post(handlers::alerts);
+    let router = Router::new()
+        .route("/test", any(handlers::test))
+        .route("/ping", alerts().fallback(async || "pong\n"))
+        .route("/healthz", alerts().fallback(healthz))
+        .route("/readyz", alerts().fallback(readyz))
+        .route("/metrics", alerts().fallback(scrape))
+        .fallback(alerts().fallback(handlers::wrong_method))
+        .layer(map_request(reject_web_pages))
+        .layer(map_response(forbid_sniffing))
+        .with_state(Arc::new(input));
+
+    Server::new("listen.http_input", LIMITS, router, rejections)
+        .with_tls(tls)
+        .start(listener.into(), THREADS)
 }
 
-/// Rejects what a web page makes a browser send. Otherwise any site could forge alerts through the browser of an operator.
-/// Falco and log shippers send neither header, and a person who opens `/metrics` sends `none`.
-async fn reject_web_pages(
-    request: ServiceRequest,
-    next: Next<impl MessageBody>,
-) -> Result<ServiceResponse<impl MessageBody>, actix_web::Error> {
+/// Rejects what a web page makes a browser send. Otherwise any site could forge alerts through the
+/// browser of an operator.
+async fn reject_web_pages(request: Request) -> Result<Request, (StatusCode, &'static str)> {
+    // Falco and log shippers send neither header. A person who opens `/metrics` sends `none`.
     let headers = request.headers();
-    if headers.contains_key(ORIGIN)
-        || headers
-            .get("sec-fetch-site")
-            .is_some_and(|site| site != "none")
-    {
-        return Err(ErrorForbidden("requests of web pages are not accepted\n"));
+    let site = headers.get("sec-fetch-site");
+    if headers.contains_key(ORIGIN) || site.is_some_and(|site| site != "none") {
+        return Err((
+            StatusCode::FORBIDDEN,
+            "requests of web pages are not accepted\n",
+        ));
     }
-    next.call(request).await
+    Ok(request)
 }
 
-/// Liveness probe: reports only that the process responds.
-async fn healthz() -> HttpResponse {
-    HttpResponse::Ok()
-        .content_type(ContentType::json())
-        .body("{\"status\": \"ok\"}")
+/// Errors quote what a sender has sent, which a browser must not take for HTML.
+async fn forbid_sniffing(response: Response) -> impl IntoResponse {
+    ([(X_CONTENT_TYPE_OPTIONS, "nosniff")], response)
 }
 
-async fn readyz(input: web::Data<HttpInput>, request: HttpRequest) -> HttpResponse {
-    readiness::answer(&*input.metrics.view, &request)
+/// The liveness probe. It reports only that the process responds.
+async fn healthz() -> impl IntoResponse {
+    ([(CONTENT_TYPE, "application/json")], "{\"status\": \"ok\"}")
 }
 
-async fn metrics(input: web::Data<HttpInput>, request: HttpRequest) -> HttpResponse {
-    // Other members get it with each probe, so it must be short.
-    let target = request
-        .headers()
+async fn readyz(State(input): State<Arc<HttpInput>>, url: Uri) -> Response {
+    readiness::answer(&*input.metrics.view, &url)
+}
+
+async fn scrape(State(input): State<Arc<HttpInput>>, headers: HeaderMap) -> impl IntoResponse {
+    let target = headers
         .get(HOST)
         .and_then(|host| host.to_str().ok())
-        .filter(|host| host.len() < 300);
-    HttpResponse::Ok()
-        .content_type(CONTENT_TYPE)
-        .body(input.metrics.scrape(target.unwrap_or_default()).await)
+        .filter(|host| host.len() < HOST_BYTES_MAX);
+
+    let text = input.metrics.scrape(target.unwrap_or_default()).await;
+    ([(CONTENT_TYPE, metrics::CONTENT_TYPE)], text)
 }

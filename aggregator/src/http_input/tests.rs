@@ -16,6 +16,8 @@ use tiercel_raft::ProposeError;
 use tiercel_state::Route;
 use tiercel_tls::{Role, https_config};
 
+use tiercel_tls::Rejections;
+
 use super::body::BODY_BYTES_MAX;
 use super::{HttpInput, serve};
 use crate::ingest::{CustomData, Parser};
@@ -49,7 +51,7 @@ impl TestServer {
             token,
             metrics,
         };
-        actix_web::rt::spawn(serve(listener, tls, input).unwrap());
+        serve(listener, tls, Rejections::default(), input).unwrap();
         drop(rustls::crypto::ring::default_provider().install_default());
         let client = Client::builder().tls_certs_only([]).build().unwrap();
         Self {
@@ -76,7 +78,7 @@ impl TestServer {
     }
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn falco_alert_is_accepted_unchanged() {
     let server = TestServer::open();
     let body = testing::falco_json(1, "web-1");
@@ -91,7 +93,7 @@ async fn falco_alert_is_accepted_unchanged() {
     );
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn custom_fields_and_tags_are_added_to_each_alert() {
     let fields = [
         ("cluster", "production"),
@@ -133,7 +135,7 @@ async fn custom_fields_and_tags_are_added_to_each_alert() {
     assert_eq!(test["output_fields"]["cluster"], "production");
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn senders_need_the_token() {
     let secret = "0123456789abcdef";
     let server = TestServer::open_with(None, CustomData::default(), Some(Token::for_test(secret)));
@@ -168,7 +170,7 @@ async fn senders_need_the_token() {
     assert_eq!(server.cluster.taken.lock().unwrap().len(), 2);
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn web_pages_cannot_send_alerts() {
     let server = TestServer::open();
     for (name, value) in [
@@ -192,7 +194,7 @@ async fn web_pages_cannot_send_alerts() {
     assert!(server.cluster.taken.lock().unwrap().is_empty());
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn tls_is_used_with_a_certificate() {
     let folder = tempfile::tempdir().unwrap();
     let validity = Validity::days(SystemTime::now(), 1);
@@ -241,7 +243,7 @@ async fn tls_is_used_with_a_certificate() {
     }
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn any_path_accepts_an_alert() {
     let server = TestServer::open();
     let paths = [
@@ -292,7 +294,7 @@ async fn any_path_accepts_an_alert() {
     );
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn defaults_match_falcosidekick() {
     let server = TestServer::open();
     for rule in ["r", "Test rule"] {
@@ -311,7 +313,7 @@ async fn defaults_match_falcosidekick() {
     );
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn all_alerts_of_a_request_are_stored() {
     let alert = |number| testing::falco_json(number, "web-1");
     let lines = format!("{}\n{}\n{}\n", alert(1), alert(2), alert(3));
@@ -342,7 +344,7 @@ async fn all_alerts_of_a_request_are_stored() {
     }
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn rejected_alerts_are_reported() {
     let server = TestServer::open();
     for (body, reason, error) in [
@@ -394,7 +396,7 @@ async fn rejected_alerts_are_reported() {
     );
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn alert_with_invalid_values_is_stored() {
     let server = TestServer::open();
     let deep = format!("{}1{}", "[".repeat(200), "]".repeat(200));
@@ -421,7 +423,7 @@ async fn alert_with_invalid_values_is_stored() {
     assert_eq!(server.inputs.corrected_alerts(), 6);
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn alert_of_any_size_is_stored() {
     let server = TestServer::open();
     let alert = |bytes: usize| {
@@ -454,7 +456,7 @@ async fn alert_of_any_size_is_stored() {
     );
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn no_quorum_asks_the_sender_to_retry() {
     let server = TestServer::open();
     *server.cluster.error.lock().unwrap() = Some(ProposeError::NoQuorum {
@@ -476,7 +478,7 @@ async fn no_quorum_asks_the_sender_to_retry() {
     );
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn other_paths_match_falcosidekick() {
     let server = TestServer::open();
     assert_eq!(
@@ -504,7 +506,7 @@ async fn other_paths_match_falcosidekick() {
     assert_eq!(server.get("/healthz").await.0, StatusCode::OK);
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn request_metrics_match_falcosidekick() {
     let server = TestServer::open();
     server.post(testing::falco_json(1, "web-1")).await;

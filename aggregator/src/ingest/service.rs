@@ -1,21 +1,24 @@
 //! The gRPC service for agents.
 
+use std::io;
+use std::net::TcpListener;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::Stream;
 use tiercel_api::AgentCa;
+use tiercel_http_server::{Limits, Protocol, Server};
 use tiercel_proto::v1;
 use tiercel_proto::v1::ingest_server::{Ingest, IngestServer};
-use tiercel_tls::{Credentials, Role, ServerTls, peer};
-use tokio::net::TcpListener;
+use tiercel_tls::{Credentials, PENDING_MAX, Role, ServerTls, peer};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
+use tonic::service::Routes;
 use tonic::{Request, Response, Status, Streaming};
-use tracing::{error, info};
+use tracing::info;
 
 use super::session::{Session, check_revocation};
 use super::submit::AlertSubmitter;
@@ -27,34 +30,45 @@ const MESSAGE_BYTES_MAX: usize = 2 << 20;
 /// Limit for responses of a stream that wait for the network.
 const RESPONSES_WAITING_MAX: usize = 64;
 
-/// Interval of HTTP/2 pings, which detect broken connections.
-const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(15);
+const LIMITS: Limits = Limits {
+    protocol: Protocol::Grpc {
+        keep_alive_interval: Duration::from_secs(15),
+    },
+    anonymous_connections_max: PENDING_MAX,
+    // An agent has one stream for its alerts, and sometimes renews its certificate. These two limits
+    // keep the incomplete messages of one agent below 32 MiB.
+    connections_per_certificate_max: 4,
+    streams_max: 4,
+    // A full batch takes this long at 35 kbit/s.
+    body_timeout: Duration::from_mins(2),
+    // The idle streams of 10,000 agents take a third of this. The rest is for batches in transit.
+    buffered_bytes_max: 512 << 20,
+};
 
-/// Serves agents on this listener until `stop` is cancelled. The task ends when all streams have received their last
-/// responses. Must be called inside a tokio runtime.
+/// Serves agents on this listener until `stop` is cancelled. The task ends when all streams have
+/// received their last responses.
+///
+/// # Errors
+/// If the socket cannot be registered with the current tokio runtime.
 pub fn serve(
     submitter: AlertSubmitter,
     listener: TcpListener,
     credentials: &Credentials,
     agent_ca: Option<Arc<AgentCa>>,
     stop: CancellationToken,
-) -> JoinHandle<()> {
-    let incoming = ServerTls::new(credentials, &[Role::Agent]).incoming(listener);
+) -> io::Result<JoinHandle<()>> {
     let service = IngestServer::new(Service {
         submitter,
         agent_ca,
         stop: stop.clone(),
     })
     .max_decoding_message_size(MESSAGE_BYTES_MAX);
-    let server = tonic::transport::Server::builder()
-        .http2_keepalive_interval(Some(KEEP_ALIVE_INTERVAL))
-        .add_service(service)
-        .serve_with_incoming_shutdown(incoming, stop.cancelled_owned());
-    tokio::spawn(async move {
-        if let Err(error) = server.await {
-            error!(error = %tiercel_proto::error::Chain(&error), "failed to serve agents");
-        }
-    })
+    let router = Routes::new(service).into_axum_router();
+
+    let serving = Server::new("listen.ingest", LIMITS, router, credentials.rejections())
+        .with_tls(ServerTls::new(credentials, &[Role::Agent]).grpc_config())
+        .serve(listener.into(), stop)?;
+    Ok(tokio::spawn(serving))
 }
 
 struct Service {
@@ -89,16 +103,24 @@ impl Ingest for Service {
             .agent_ca
             .as_ref()
             .ok_or_else(|| Status::unimplemented("`agent_ca` is not configured"))?;
+
         let cluster = &self.submitter.cluster;
         // A member that is cut off must not give a thief a certificate that is newer than the revocation.
         cluster
             .catch_up()
             .await
             .map_err(|error| Status::unavailable(error.to_string()))?;
-        // In this order, so that a revocation in between is not taken for an old one.
-        let revoked_at =
-            cluster.read(|state| state.revocations().get(Role::Agent, &agent).map(|it| it.at));
+
+        // The time of an earlier revocation is read before the check. In the other order, a
+        // revocation in between would be taken for an earlier one, which permits a new certificate.
+        let revoked_at = cluster.read(|state| {
+            state
+                .revocations()
+                .get(Role::Agent, &agent)
+                .map(|revocation| revocation.at)
+        });
         check_revocation(cluster, peer(&request)?)?;
+
         let certificate = ca.issue(&agent, &request.get_ref().signing_request, revoked_at);
         let certificate =
             certificate.map_err(|error| Status::invalid_argument(error.to_string()))?;

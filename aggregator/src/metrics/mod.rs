@@ -93,7 +93,7 @@ impl Metrics {
         if let Some(credentials) = &self.credentials {
             write_certificate(&mut exposition, credentials.not_after(), SystemTime::now());
             let mut rejected = exposition.family(names::CONNECTIONS_REJECTED);
-            for (reason, connections) in credentials.rejected_connections() {
+            for (reason, connections) in credentials.rejections().totals() {
                 rejected.sample(&[("reason", reason)], connections);
             }
         }

@@ -419,7 +419,7 @@ pub(super) const SERIES_OVERFLOW: Family = counter(
 );
 pub(super) const CONNECTIONS_REJECTED: Family = counter(
     "tiercel_aggregator_connections_rejected_total",
-    "Connections closed by this node because the TLS handshake was not completed, by reason.",
+    "Connections and requests that this node has ended because the TLS handshake failed or a limit was exceeded, by reason.",
 );
 pub(super) const CERTIFICATE_EXPIRATION: Family = gauge(
     "tiercel_aggregator_certificate_expiration_timestamp_seconds",

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use tiercel_aggregator::ingest::MemorySpool;
 use tiercel_aggregator_config::ApiProxy;
 use tiercel_api::{Api, Authenticator, StreamPermits};
-use tiercel_tls::{ClientRole, ClientTls, Role, ServerTls};
+use tiercel_tls::{ClientRole, ClientTls, Role};
 
 use crate::agent::{Agent, Answer};
 use crate::bench::{Bench, run};
@@ -34,8 +34,8 @@ pub(crate) fn serve(bench: &Bench, node: u64) -> String {
     };
     let listener = TcpListener::bind(("127.0.0.1", 0)).unwrap();
     let url = format!("https://{}", listener.local_addr().unwrap());
-    let tls = ServerTls::new(&bench.credentials(Role::Aggregator, "api"), &[Role::Client]);
-    actix::spawn(tiercel_api::serve(listener, &tls, api).unwrap());
+    let credentials = bench.credentials(Role::Aggregator, "api");
+    tiercel_api::serve(listener, &credentials, api).unwrap();
     url
 }
 

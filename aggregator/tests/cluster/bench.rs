@@ -218,20 +218,24 @@ impl Bench {
         {
             let _entered = runtime.enter();
             let member = &self.members[&id];
-            cluster.serve_peers(
-                slow_listener(&member.raft, self.round_trip),
-                &credentials,
-                Arc::new(submitter.clone()),
-                {
-                    let history = history.as_ref().map(Arc::downgrade).unwrap_or_default();
-                    Arc::new(move |request| {
-                        history
-                            .upgrade()
-                            .ok_or("it has no history")?
-                            .respond(request)
-                    })
-                },
-            );
+            cluster
+                .serve_peers(
+                    slow_listener(&member.raft, self.round_trip)
+                        .into_std()
+                        .unwrap(),
+                    &credentials,
+                    Arc::new(submitter.clone()),
+                    {
+                        let history = history.as_ref().map(Arc::downgrade).unwrap_or_default();
+                        Arc::new(move |request| {
+                            history
+                                .upgrade()
+                                .ok_or("it has no history")?
+                                .respond(request)
+                        })
+                    },
+                )
+                .unwrap();
             let [certificate, key] = ["ca.pem", "ca.key"].map(|name| self.folder.path().join(name));
             let files = KeyPairFiles {
                 certificate: certificate.clone(),
@@ -240,13 +244,14 @@ impl Bench {
             let ca = Some(Arc::new(
                 AgentCa::load(&files, certificate, DEFAULT_TRUST_DOMAIN).unwrap(),
             ));
-            drop(ingest::serve(
+            ingest::serve(
                 submitter.clone(),
-                listener(&member.ingest),
+                listener(&member.ingest).into_std().unwrap(),
                 &credentials,
                 ca,
                 stop.clone(),
-            ));
+            )
+            .unwrap();
             agents::start(cluster.clone(), submitter.clone(), stop.clone());
         }
         if let Some(history) = &history {

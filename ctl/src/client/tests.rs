@@ -5,7 +5,7 @@ use std::time::SystemTime;
 
 use serde_json::Value;
 use tiercel_certs::{Ca, Request, Validity};
-use tiercel_tls::{Credentials, Role, ServerTls, TlsFiles};
+use tiercel_tls::{Credentials, Handshakes, PendingPeers, Role, ServerTls, TlsFiles};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
@@ -71,7 +71,8 @@ impl Installation {
     /// Starts a server that returns the same response to every request.
     async fn serve(&self, response: &'static str) -> String {
         let credentials = Credentials::load(self.files("aggregator-a"), Role::Aggregator).unwrap();
-        let handshakes = ServerTls::new(&credentials, &[Role::Client]).web_handshakes();
+        let config = ServerTls::new(&credentials, &[Role::Client]).web_config();
+        let handshakes = Handshakes::new(config, PendingPeers::new(8), credentials.rejections());
         let listener = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
         let address = listener.local_addr().unwrap();
         tokio::spawn(async move {

@@ -1,6 +1,5 @@
 //! Certificate, key and CA of a process, replaced together when the files are reloaded.
 
-use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::sync::Arc;
@@ -107,12 +106,8 @@ impl Credentials {
         })
     }
 
-    /// Returns how many connections the listeners with these credentials have rejected, by reason.
-    pub fn rejected_connections(&self) -> BTreeMap<&'static str, u64> {
-        self.rejections.totals()
-    }
-
-    pub(super) fn rejections(&self) -> Rejections {
+    /// Returns the counters of rejected connections that all listeners of this process share.
+    pub fn rejections(&self) -> Rejections {
         self.rejections.clone()
     }
 

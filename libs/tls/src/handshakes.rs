@@ -27,28 +27,20 @@ pub struct Handshakes {
 }
 
 impl Handshakes {
-    /// Creates them for a listener with this limit for unauthenticated connections.
-    pub fn new(config: ServerConfig, pending_max: usize) -> Self {
-        let pending = PendingPeers::new(pending_max);
+    /// Creates the handshakes of a listener, whose unauthenticated connections are in `pending`.
+    pub fn new(config: ServerConfig, pending: PendingPeers, rejections: Rejections) -> Self {
         Self {
             config: Arc::new(config),
             pending,
-            rejections: Rejections::default(),
+            rejections,
             redirects: false,
         }
     }
 
-    /// Sends browsers that use `http://` to `https://`, before it rejects them.
+    /// Sets whether browsers that use `http://` are sent to `https://` before they are rejected.
     #[must_use]
-    pub fn with_redirect(self) -> Self {
-        Self {
-            redirects: true,
-            ..self
-        }
-    }
-
-    pub(super) fn counted_in(self, rejections: Rejections) -> Self {
-        Self { rejections, ..self }
+    pub fn with_redirect(self, redirects: bool) -> Self {
+        Self { redirects, ..self }
     }
 
     /// Performs a handshake. If it fails, the reason is counted and logged.
@@ -57,10 +49,15 @@ impl Handshakes {
         socket: TcpStream,
         address: SocketAddr,
     ) -> Option<(TlsStream<TcpStream>, PendingPeer)> {
-        let result = self.shake_hands(socket, address).await;
-        result
-            .inspect_err(|error| self.rejections.report(address, error))
-            .ok()
+        match self.shake_hands(socket, address).await {
+            Ok(completed) => return Some(completed),
+            // Port scanners and health checks do this, so it is no rejection.
+            Err(HandshakeError::Closed) => {
+                tracing::debug!(peer = %address, "peer closed connection during handshake");
+            }
+            Err(error) => self.rejections.report(address, error.name(), &error),
+        }
+        None
     }
 
     async fn shake_hands(
@@ -75,25 +72,18 @@ impl Handshakes {
         socket
             .set_nodelay(true)
             .map_err(|error| HandshakeError::of(&error))?;
-        if self.redirects
-            && step(
-                &mut peer,
-                redirect(&mut socket),
-                CLIENT_HELLO_TIMEOUT,
-                HandshakeError::Silent,
-            )
-            .await?
-        {
-            return Err(HandshakeError::Plaintext);
+
+        if self.redirects {
+            let redirecting = redirect(&mut socket);
+            if first_step(&mut peer, redirecting).await? {
+                return Err(HandshakeError::Plaintext);
+            }
         }
+
         let hello = LazyConfigAcceptor::new(Acceptor::default(), socket);
-        let handshake = step(
-            &mut peer,
-            hello,
-            CLIENT_HELLO_TIMEOUT,
-            HandshakeError::Silent,
-        )
-        .await?;
+        let handshake = first_step(&mut peer, hello).await?;
+
+        // The peer has now spent some effort, and the server is about to spend more.
         peer.protect();
         let rest = handshake.into_stream(Arc::clone(&self.config));
         let stream = step(&mut peer, rest, HANDSHAKE_TIMEOUT, HandshakeError::Timeout).await?;
@@ -104,40 +94,51 @@ impl Handshakes {
 /// Answers a GET request without TLS. Returns false if the client begins with something else, which stays unread.
 async fn redirect(socket: &mut TcpStream) -> io::Result<bool> {
     const HEAD_BYTES_MAX: usize = 16 << 10;
-    const HEADERS_MAX: usize = 64;
     let mut first = [0];
     if socket.peek(&mut first).await? == 0 || first != *b"G" {
         return Ok(false);
     }
+
     let mut head = Vec::with_capacity(HEAD_BYTES_MAX);
-    while !head.ends_with(b"\r\n\r\n")
-        && head.len() < HEAD_BYTES_MAX
-        && socket.read_buf(&mut head).await? > 0
-    {}
-    let mut headers = vec![httparse::EMPTY_HEADER; HEADERS_MAX];
-    let mut request = httparse::Request::new(&mut headers);
-    let path = request
-        .parse(&head)
-        .ok()
-        .and(request.path)
-        .filter(|path| path.starts_with('/'));
-    let host = request
-        .headers
-        .iter()
-        .find(|header| header.name.eq_ignore_ascii_case("host"));
-    if let Some((host, path)) = host
-        .map(|host| String::from_utf8_lossy(host.value))
-        .zip(path)
-    {
-        let headers =
-            format!("location: https://{host}{path}\r\ncontent-length: 0\r\nconnection: close");
-        socket
-            .write_all(format!("HTTP/1.1 307 Temporary Redirect\r\n{headers}\r\n\r\n").as_bytes())
-            .await?;
+    while !head.ends_with(b"\r\n\r\n") && head.len() < HEAD_BYTES_MAX {
+        if socket.read_buf(&mut head).await? == 0 {
+            break;
+        }
+    }
+
+    if let Some(url) = url_with_https(&head) {
+        let headers = format!("location: {url}\r\ncontent-length: 0\r\nconnection: close");
+        let response = format!("HTTP/1.1 307 Temporary Redirect\r\n{headers}\r\n\r\n");
+        socket.write_all(response.as_bytes()).await?;
     }
     Ok(true)
 }
 
+/// Returns the URL of a request in HTTP/1.1, with the scheme `https`.
+fn url_with_https(head: &[u8]) -> Option<String> {
+    const HEADERS_MAX: usize = 64;
+    let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
+    let mut request = httparse::Request::new(&mut headers);
+    request.parse(head).ok()?;
+
+    let path = request.path.filter(|path| path.starts_with('/'))?;
+    let mut headers = request.headers.iter();
+    let host = headers.find(|header| header.name.eq_ignore_ascii_case("host"))?;
+    Some(format!(
+        "https://{}{path}",
+        String::from_utf8_lossy(host.value)
+    ))
+}
+
+/// Waits for the first message of a peer.
+async fn first_step<T>(
+    peer: &mut PendingPeer,
+    reading: impl Future<Output = io::Result<T>>,
+) -> Result<T, HandshakeError> {
+    step(peer, reading, CLIENT_HELLO_TIMEOUT, HandshakeError::Silent).await
+}
+
+/// Runs a step of a handshake, unless it takes too long or its connection is evicted.
 async fn step<T>(
     peer: &mut PendingPeer,
     step: impl Future<Output = io::Result<T>>,

@@ -31,6 +31,7 @@ pub fn https_config(
         .expect("the ring provider has cipher suites for TLS 1.2 and 1.3")
         .with_client_cert_verifier(clients)
         .with_cert_resolver(Arc::new(resolver));
-    config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+    // Probes and senders of alerts send one request at a time, so HTTP/2 would only cost memory.
+    config.alpn_protocols = vec![b"http/1.1".to_vec()];
     Ok(config)
 }

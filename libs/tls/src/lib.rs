@@ -3,7 +3,6 @@
 //! A peer is identified by the SAN URI of its certificate, `spiffe://<trust domain>/<role>/<name>`, never by a message.
 //! It is accepted if its certificate was issued by our CA, is valid now, and has our trust domain and a permitted role.
 
-mod accept;
 mod client;
 mod credentials;
 mod falco;
@@ -12,11 +11,11 @@ mod handshake_error;
 mod handshakes;
 mod https;
 mod identity;
+mod peer;
 mod pending;
 mod rejections;
 mod server;
 
-pub use accept::{Incoming, Peer, PeerStream, identity_of, peer};
 pub use client::{ClientTls, ConnectError};
 pub use credentials::Credentials;
 pub use falco::falco_config;
@@ -27,7 +26,9 @@ pub use handshake_error::HandshakeError;
 pub use handshakes::Handshakes;
 pub use https::https_config;
 pub use identity::{ClientRole, Identity, IdentityError, Role, check_trust_domain};
-pub use pending::{PENDING_MAX, PendingPeer, PendingPeers};
+pub use peer::{Peer, peer};
+pub use pending::{PENDING_MAX, PendingPeer, PendingPeers, network_of};
+pub use rejections::Rejections;
 pub use server::ServerTls;
 
 use std::sync::Arc;

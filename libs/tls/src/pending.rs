@@ -189,7 +189,7 @@ impl Table {
 }
 
 /// Returns the address, or the /64 network of an IPv6 address, because a single host can use all addresses in it.
-fn network_of(address: IpAddr) -> IpAddr {
+pub fn network_of(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V4(address) => address.into(),
         IpAddr::V6(address) => {

@@ -1,25 +1,24 @@
 //! Counts rejected peers by reason, and logs a limited number of them.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
-
-use super::handshake_error::HandshakeError;
 
 /// Log lines of one reason per [`LOG_INTERVAL`]: they name the hosts of a faulty deployment, but do not fill a disk.
 const LOG_LINES_MAX: u64 = 20;
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The rejected peers of all listeners with the same credentials.
+/// The connections and requests that the listeners of a program have rejected. Clones share them.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Rejections(Arc<Mutex<BTreeMap<&'static str, Rejected>>>);
+pub struct Rejections(Arc<Mutex<BTreeMap<&'static str, Rejected>>>);
 
 #[derive(Debug, Clone, Copy)]
 struct Rejected {
     total: u64,
     interval_start: Instant,
-    /// Lines since then.
+    /// The number of lines that were logged since `interval_start`.
     logged: u64,
     /// Rejections without a line since the last line.
     omitted: u64,
@@ -27,7 +26,7 @@ struct Rejected {
 
 impl Rejections {
     /// Returns the number of rejected peers by reason.
-    pub(super) fn totals(&self) -> BTreeMap<&'static str, u64> {
+    pub fn totals(&self) -> BTreeMap<&'static str, u64> {
         let rejections = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         rejections
             .iter()
@@ -35,12 +34,11 @@ impl Rejections {
             .collect()
     }
 
-    pub(super) fn report(&self, peer: SocketAddr, error: &HandshakeError) {
-        if *error == HandshakeError::Closed {
-            tracing::debug!(%peer, "peer closed connection during handshake");
-        } else if let Some(omitted) = self.count(error.name(), Instant::now()) {
+    /// Counts a rejection and logs it. `kind` is the value of the label `reason` in metrics.
+    pub fn report(&self, peer: SocketAddr, kind: &'static str, error: &dyn Display) {
+        if let Some(omitted) = self.count(kind, Instant::now()) {
             let omitted = (omitted > 0).then_some(omitted);
-            tracing::warn!(%peer, kind = error.name(), %error, omitted, "rejected connection");
+            tracing::warn!(%peer, kind, %error, omitted, "rejected connection");
         }
     }
 
@@ -54,9 +52,12 @@ impl Rejections {
             omitted: 0,
         };
         let rejected = rejections.entry(reason).or_insert(new);
+
         if now.duration_since(rejected.interval_start) >= LOG_INTERVAL {
-            (rejected.interval_start, rejected.logged) = (now, 0);
+            rejected.interval_start = now;
+            rejected.logged = 0;
         }
+
         rejected.total += 1;
         if rejected.logged >= LOG_LINES_MAX {
             rejected.omitted += 1;

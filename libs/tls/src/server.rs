@@ -12,22 +12,16 @@ use rustls::{
     SupportedProtocolVersion,
 };
 use rustls_pki_types::{CertificateDer, UnixTime};
-use tokio::net::TcpListener;
 
-use super::accept::Incoming;
 use super::credentials::{Credentials, CurrentCredentials};
 use super::handshake_error::HandshakeError;
-use super::handshakes::Handshakes;
 use super::identity::{Identity, IdentityError, Role, role_of_ca};
-use super::pending::PENDING_MAX;
-use super::rejections::Rejections;
 
 /// TLS settings of a listener: our certificate and the permitted roles.
 #[derive(Debug, Clone)]
 pub struct ServerTls {
     current: CurrentCredentials,
     accepted: Arc<[Role]>,
-    rejections: Rejections,
 }
 
 impl ServerTls {
@@ -36,32 +30,22 @@ impl ServerTls {
         Self {
             current: credentials.current(),
             accepted: accepted.into(),
-            rejections: credentials.rejections(),
         }
     }
 
-    /// Accepts gRPC connections: HTTP/2, TLS 1.3, client certificate required.
-    pub fn incoming(&self, listener: TcpListener) -> Incoming {
-        let config = self.config(ClientAuth::Required, &[&TLS13], &[b"h2"]);
-        Incoming::new(
-            listener,
-            Handshakes::new(config, PENDING_MAX).counted_in(self.rejections.clone()),
-        )
+    /// Returns the configuration for gRPC: HTTP/2, TLS 1.3, and a required client certificate.
+    pub fn grpc_config(&self) -> ServerConfig {
+        self.config(ClientAuth::Required, &[&TLS13], &[b"h2"])
     }
 
-    /// Creates the configuration of the HTTPS server for browsers and API clients: HTTP/2 and HTTP/1.1, also TLS 1.2; the
-    /// client certificate is optional but must be valid if presented. [`crate::identity_of`] returns its identity.
+    /// Returns the configuration for browsers and API clients: HTTP/2 and HTTP/1.1, and also TLS 1.2.
+    /// A client certificate is optional, but must be valid if it is presented.
     pub fn web_config(&self) -> ServerConfig {
         self.config(
             ClientAuth::Optional,
             &[&TLS13, &TLS12],
             &[b"h2", b"http/1.1"],
         )
-    }
-
-    /// Performs the handshakes of that server.
-    pub fn web_handshakes(&self) -> Handshakes {
-        Handshakes::new(self.web_config(), PENDING_MAX).counted_in(self.rejections.clone())
     }
 
     fn config(

@@ -17,14 +17,14 @@ use tempfile::TempDir;
 use tiercel_certs::{Ca, KeyPairFiles, Request, SigningRequest, Validity};
 use tiercel_proto::error::Chain;
 use tiercel_tls::{
-    ClientTls, Credentials, Handshakes, Identity, Incoming, PENDING_MAX, PeerStream, Role,
-    ServerTls, TlsFiles, falco_config, read_certificates, read_key_pair, read_private_key,
+    ClientTls, Credentials, Handshakes, Identity, PENDING_MAX, Peer, PendingPeers, Rejections,
+    Role, ServerTls, TlsFiles, falco_config, read_certificates, read_key_pair, read_private_key,
 };
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::mpsc;
 use tokio_rustls::TlsConnector;
-use tokio_stream::StreamExt;
-use tonic::transport::server::Connected;
+use tokio_rustls::server::TlsStream;
 use tracing::subscriber::DefaultGuard;
 use tracing_subscriber::fmt::MakeWriter;
 
@@ -76,9 +76,35 @@ impl Pki {
     }
 }
 
+/// The connection of a verified peer.
+struct PeerStream {
+    stream: TlsStream<TcpStream>,
+    peer: Peer,
+}
+
+/// Performs the handshakes of all connections at once, as the server does.
+async fn accept(
+    listener: TcpListener,
+    handshakes: Handshakes,
+    admitted: mpsc::UnboundedSender<PeerStream>,
+) {
+    while let Ok((socket, address)) = listener.accept().await {
+        let handshakes = handshakes.clone();
+        let admitted = admitted.clone();
+        tokio::spawn(async move {
+            if let Some((stream, pending)) = handshakes.complete(socket, address).await {
+                pending.authenticated();
+                let certificates = stream.get_ref().1.peer_certificates().unwrap();
+                let peer = Peer::new(&certificates[0], address).unwrap();
+                drop(admitted.send(PeerStream { stream, peer }));
+            }
+        });
+    }
+}
+
 /// Listener for agents on a free port, with its log.
 struct TestListener {
-    incoming: Incoming,
+    admitted: mpsc::UnboundedReceiver<PeerStream>,
     address: String,
     log: Log,
     _guard: DefaultGuard,
@@ -94,9 +120,13 @@ impl TestListener {
         let guard = tracing::subscriber::set_default(subscriber);
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        let incoming = ServerTls::new(credentials, &[Role::Agent]).incoming(listener);
+        let config = ServerTls::new(credentials, &[Role::Agent]).grpc_config();
+        let pending = PendingPeers::new(PENDING_MAX);
+        let handshakes = Handshakes::new(config, pending, credentials.rejections());
+        let (sender, admitted) = mpsc::unbounded_channel();
+        tokio::spawn(accept(listener, handshakes, sender));
         Self {
-            incoming,
+            admitted,
             address,
             log,
             _guard: guard,
@@ -112,13 +142,14 @@ impl TestListener {
     }
 
     async fn next(&mut self) -> PeerStream {
-        let mut stream = self.incoming.next().await.unwrap().unwrap();
+        let mut admitted = self.admitted.recv().await.unwrap();
+        let stream = &mut admitted.stream;
         stream
             .write_all(&[0, 0, 0, 4, 0, 0, 0, 0, 0])
             .await
             .unwrap();
         stream.flush().await.unwrap();
-        stream
+        admitted
     }
 
     /// Waits for the log line about a rejected peer.
@@ -194,7 +225,7 @@ async fn agent_is_accepted_with_its_identity() {
     let mut listener = TestListener::open(&pki.credentials(Role::Aggregator, "a1")).await;
     let agent = ClientTls::new(&pki.credentials(Role::Agent, "web-1"));
     let stream = listener.admit(&agent).await;
-    let peer = stream.connect_info();
+    let peer = stream.peer;
     assert_eq!(peer.identity.to_string(), "spiffe://tiercel/agent/web-1");
     assert_eq!(peer.address.ip().to_string(), "127.0.0.1");
 }
@@ -440,7 +471,7 @@ async fn reload_applies_to_new_connections() {
     std::fs::copy(&renewed.certificate, &files.certificate).unwrap();
     credentials.reload().unwrap();
     let stream = listener.admit(&client).await;
-    assert_eq!(stream.connect_info().identity.name(), "web-2");
+    assert_eq!(stream.peer.identity.name(), "web-2");
 }
 
 #[track_caller]
@@ -698,7 +729,11 @@ async fn clients_of_falco_need_a_certificate_of_the_ca() {
     let path = |name: &str| dir.path().join(name);
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let config = falco_config(&path("cert.pem"), &path("key.pem"), &path("trusted.pem")).unwrap();
-    let handshakes = Handshakes::new(config, PENDING_MAX);
+    let handshakes = Handshakes::new(
+        config,
+        PendingPeers::new(PENDING_MAX),
+        Rejections::default(),
+    );
     let files = TlsFiles {
         ca: path("trusted.pem"),
         certificate: path("named.pem"),

@@ -145,7 +145,7 @@ fn tail_continues_after_rotation() {
 }
 
 /// Statuses of the Falco plugin, with 429 in addition.
-#[actix_web::test]
+#[actix::test]
 async fn webhook_replies_like_the_falco_plugin() {
     let received: std::sync::Arc<Mutex<Vec<String>>> = std::sync::Arc::default();
     let sink_events = std::sync::Arc::clone(&received);

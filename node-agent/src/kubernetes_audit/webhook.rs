@@ -10,36 +10,53 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use actix_web::dev::ServerHandle;
-use actix_web::http::header::{CONTENT_TYPE, RETRY_AFTER};
-use actix_web::{App, HttpRequest, HttpResponse, web};
 use anyhow::Context as _;
+use axum::body::Body;
+use axum::extract::State;
+use axum::http::StatusCode;
+use axum::http::header::{CONTENT_TYPE, RETRY_AFTER};
+use axum::http::request::Parts;
+use axum::response::{IntoResponse, Response};
+use axum::routing::post;
 use rustls::ServerConfig;
 use tiercel_detection::event::AuditEvent;
-use tiercel_http_server::Settings;
+use tiercel_http_server::{
+    BodyError, Limits, Protocol, RunningServer, Server, read_body, remote_address,
+};
 use tokio::sync::Semaphore;
 use tracing::{info, warn};
 
 use super::metrics::{count_invalid, count_rejected};
 use super::parse::{BODY_BYTES_MAX, parse};
+use crate::metrics::REJECTIONS;
 
 /// One thread is enough: an API server sends one batch at a time, and evaluation runs on other threads.
-const WORKERS: usize = 1;
+const THREADS: usize = 1;
 
 /// A cluster has a few API servers with a few connections each.
 const CONNECTIONS_MAX: usize = 64;
 
-/// Limit for batches in progress; with [`BODY_BYTES_MAX`], it bounds the memory.
+/// The limit for batches that wait for their evaluation.
 const BATCHES_MAX: usize = 4;
 
-/// Time limit for receiving a body; the default timeout of API servers.
-const BODY_TIMEOUT: Duration = Duration::from_secs(30);
+const LIMITS: Limits = Limits {
+    protocol: Protocol::Http {
+        cancels_requests: false,
+    },
+    anonymous_connections_max: CONNECTIONS_MAX,
+    connections_per_certificate_max: CONNECTIONS_MAX,
+    streams_max: 1,
+    // API servers give up after this time by default.
+    body_timeout: Duration::from_secs(30),
+    // The pending batches stay charged, and one more must fit to be told that it has to wait.
+    buffered_bytes_max: (BATCHES_MAX + 1) * BODY_BYTES_MAX,
+};
 
 /// Value of `Retry-After`, in seconds.
 const RETRY_SECONDS: &str = "1";
 
 /// Completes when the batch was evaluated.
-pub type SinkFuture = Pin<Box<dyn Future<Output = Result<(), Overloaded>>>>;
+pub type SinkFuture = Pin<Box<dyn Future<Output = Result<(), Overloaded>> + Send>>;
 
 /// Receives the events of a batch.
 pub type AuditSink = Arc<dyn Fn(Vec<AuditEvent>) -> SinkFuture + Send + Sync>;
@@ -52,7 +69,7 @@ pub struct Overloaded;
 pub struct Webhook {
     /// The bound address.
     pub address: SocketAddr,
-    handle: ServerHandle,
+    server: RunningServer,
 }
 
 impl fmt::Debug for Webhook {
@@ -66,11 +83,12 @@ impl fmt::Debug for Webhook {
 impl Webhook {
     /// Stops the server after the pending batches were evaluated.
     pub async fn stop(&self) {
-        self.handle.stop(true).await;
+        self.server.stop().await;
     }
 }
 
 struct WebhookState {
+    path: String,
     sink: AuditSink,
     capacity: Semaphore,
 }
@@ -93,94 +111,91 @@ pub fn serve(
     if tls.is_none() && !address.ip().is_loopback() {
         warn!(%address, "audit webhook listens without TLS: any host that can connect can send events");
     }
-    let with_tls = tls.is_some();
-    let state = web::Data::new(WebhookState {
+
+    let state = Arc::new(WebhookState {
+        path: path.to_owned(),
         sink,
         capacity: Semaphore::new(BATCHES_MAX),
     });
-    let route = path.to_owned();
-    let app = move || {
-        App::new()
-            .app_data(state.clone())
-            .service(web::resource(&route).route(web::post().to(receive)))
-    };
-    let settings = Settings {
-        key: "kubernetes_audit.webhook.listen",
-        workers: WORKERS,
-        connections_max: CONNECTIONS_MAX,
-        cancels_requests: false,
-    };
-    let server = tiercel_http_server::serve(listener, settings, tls, app)
-        .context("failed to start the audit webhook")?;
-    let handle = server.handle();
-    actix_rt::spawn(async move {
-        if let Err(error) = server.await {
-            warn!(%error, "audit webhook failed");
-        }
-    });
+    // The path is compared by the handler, because the router would read `{` in it as a pattern.
+    let router = axum::Router::new()
+        .fallback(post(receive))
+        .with_state(state);
+
+    let with_tls = tls.is_some();
+    let server = Server::new(
+        "kubernetes_audit.webhook.listen",
+        LIMITS,
+        router,
+        REJECTIONS.clone(),
+    )
+    .with_tls(tls)
+    .start(listener.into(), THREADS)
+    .context("failed to start the audit webhook")?;
     info!(%address, path, tls = with_tls, "audit webhook is listening");
-    Ok(Webhook { address, handle })
+    Ok(Webhook { address, server })
 }
 
-async fn receive(
-    request: HttpRequest,
-    payload: web::Payload,
-    state: web::Data<WebhookState>,
-) -> HttpResponse {
-    if !is_json(&request) {
-        return reject(
-            "content_type",
-            HttpResponse::UnsupportedMediaType().body("expected application/json"),
-        );
+/// Evaluates the batch in a request, and responds when that is done.
+async fn receive(State(state): State<Arc<WebhookState>>, request: Parts, body: Body) -> Response {
+    if request.uri.path() != state.path {
+        return StatusCode::NOT_FOUND.into_response();
     }
-    let busy = || {
-        HttpResponse::TooManyRequests()
-            .insert_header((RETRY_AFTER, RETRY_SECONDS))
-            .finish()
+    if !is_json(&request) {
+        let status = StatusCode::UNSUPPORTED_MEDIA_TYPE;
+        return reject("content_type", (status, "expected application/json"));
+    }
+
+    let body = match read_body(body, BODY_BYTES_MAX).await {
+        Ok(body) => body,
+        Err(error) => return reject_body(&error),
     };
+
+    // The permit is taken only now, so that clients with slow bodies cannot hold all permits.
     let Ok(_permit) = state.capacity.try_acquire() else {
-        return reject("busy", busy());
+        return reject_as_busy();
     };
-    let body =
-        match tokio::time::timeout(BODY_TIMEOUT, payload.to_bytes_limited(BODY_BYTES_MAX)).await {
-            Ok(Ok(Ok(body))) => body,
-            Ok(Ok(Err(_))) => {
-                return reject("body", HttpResponse::BadRequest().body("incomplete body"));
-            }
-            Ok(Err(_)) => {
-                let message = format!("body exceeds {BODY_BYTES_MAX} bytes");
-                return reject("too_large", HttpResponse::BadRequest().body(message));
-            }
-            Err(_) => return reject("timeout", HttpResponse::RequestTimeout().finish()),
-        };
+
     let parsed = match parse(&body) {
         Ok(parsed) => parsed,
         Err(error) => {
-            warn!(%error, peer = request.peer_addr().map(tracing::field::display), "rejected audit events");
-            return reject(
-                "not_audit",
-                HttpResponse::BadRequest().body(error.to_string()),
-            );
+            warn!(%error, peer = %remote_address(&request), "rejected audit events");
+            return reject("not_audit", (StatusCode::BAD_REQUEST, error.to_string()));
         }
     };
-    // Frees the body before evaluation, since the parsed events hold copies.
-    drop(body);
     count_invalid(parsed.invalid);
+
+    // The parsed events have copies of all texts, so the body is freed before the evaluation.
+    drop(body);
     match (state.sink)(parsed.events).await {
-        Ok(()) => HttpResponse::Ok().finish(),
-        Err(Overloaded) => reject("busy", busy()),
+        Ok(()) => StatusCode::OK.into_response(),
+        Err(Overloaded) => reject_as_busy(),
     }
 }
 
-fn is_json(request: &HttpRequest) -> bool {
-    let kind = request
-        .headers()
-        .get(CONTENT_TYPE)
-        .and_then(|value| value.to_str().ok());
-    kind.is_some_and(|kind| kind.contains("application/json"))
+fn is_json(request: &Parts) -> bool {
+    let content_type = request.headers.get(CONTENT_TYPE);
+    let text = content_type.and_then(|value| value.to_str().ok());
+    text.is_some_and(|text| text.contains("application/json"))
 }
 
-fn reject(reason: &'static str, response: HttpResponse) -> HttpResponse {
+fn reject_body(error: &BodyError) -> Response {
+    match error {
+        BodyError::Incomplete(_) => reject("body", (StatusCode::BAD_REQUEST, "incomplete body")),
+        BodyError::TooLarge { bytes_max } => {
+            let message = format!("body exceeds {bytes_max} bytes");
+            reject("too_large", (StatusCode::BAD_REQUEST, message))
+        }
+        BodyError::Timeout(_) => reject("timeout", StatusCode::REQUEST_TIMEOUT),
+    }
+}
+
+fn reject_as_busy() -> Response {
+    let headers = [(RETRY_AFTER, RETRY_SECONDS)];
+    reject("busy", (StatusCode::TOO_MANY_REQUESTS, headers))
+}
+
+fn reject(reason: &'static str, response: impl IntoResponse) -> Response {
     count_rejected(reason);
-    response
+    response.into_response()
 }

@@ -5,10 +5,9 @@
 //! are counted.
 
 use std::fs;
-use std::future::Future;
 use std::os::unix::fs::FileTypeExt as _;
+use std::os::unix::net::UnixListener;
 use std::path::Path;
-use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, SystemTime};
@@ -16,20 +15,22 @@ use std::time::{Duration, SystemTime};
 use anyhow::Context as _;
 use tiercel_alert::Alert;
 use tiercel_detection::rule::ENGINE_VERSION;
+use tiercel_http_server::{Limits, Protocol, Server};
 use tiercel_proto::falco::{outputs, schema, version};
-use tiercel_tls::{Handshakes, Incoming, PENDING_MAX, falco_config};
-use tokio::net::{TcpListener, UnixListener};
+use tiercel_tls::falco_config;
 use tokio::runtime::Builder;
 use tokio::sync::broadcast::error::RecvError;
-use tokio::sync::{broadcast, mpsc, watch};
+use tokio::sync::{broadcast, mpsc};
 use tokio::time::sleep;
-use tokio_stream::wrappers::{ReceiverStream, UnixListenerStream};
-use tonic::transport::Server;
+use tokio_stream::wrappers::ReceiverStream;
+use tokio_util::sync::{CancellationToken, DropGuard};
+use tonic::service::Routes;
 use tonic::{Request, Response, Status, Streaming};
-use tracing::{info, warn};
+use tracing::info;
 
 use super::stats::OutputStats;
 use crate::config::GrpcOutput;
+use crate::metrics::REJECTIONS;
 
 /// Alerts that a client may not have read yet: about 4 MB, one minute of a busy node while the client restarts.
 const QUEUE_ALERTS_MAX: usize = 4_096;
@@ -37,8 +38,19 @@ const QUEUE_ALERTS_MAX: usize = 4_096;
 /// More clients than there are programs that read the alerts of one node. Limits what a faulty one can cost.
 const CLIENTS_MAX: usize = 32;
 
-/// How often clients are pinged. Without a response, their connection is closed.
-const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(30);
+/// All requests of the API are empty, so this only leaves room for fields that it may get.
+const REQUEST_BYTES_MAX: usize = 4 << 10;
+
+const LIMITS: Limits = Limits {
+    protocol: Protocol::Grpc {
+        keep_alive_interval: Duration::from_secs(30),
+    },
+    anonymous_connections_max: 2 * CLIENTS_MAX,
+    connections_per_certificate_max: CLIENTS_MAX,
+    streams_max: 64,
+    body_timeout: Duration::from_secs(30),
+    buffered_bytes_max: 16 << 20,
+};
 
 /// How often a socket that cannot be opened is tried again.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -46,43 +58,46 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// How long clients may take to read the last alerts when the agent stops.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(1);
 
-type ServerTask = Pin<Box<dyn Future<Output = Result<(), tonic::transport::Error>> + Send>>;
-
 /// The sending end of the queue. When it is dropped, clients get the remaining alerts, and the server stops.
 pub(super) struct Grpc {
     queue: broadcast::Sender<Arc<outputs::Response>>,
-    _running: watch::Sender<()>,
+    _running: DropGuard,
 }
 
 impl Grpc {
     /// Starts the server and adds its thread to `threads`. That thread retries a socket that cannot be opened yet.
     pub(super) fn start(
         config: &GrpcOutput,
-        stats: OutputStats,
+        mut stats: OutputStats,
         threads: &mut Vec<JoinHandle<()>>,
     ) -> anyhow::Result<Self> {
         let (queue, unread) = broadcast::channel(QUEUE_ALERTS_MAX);
-        let (running, mut stopped) = watch::channel(());
         let alerts = AlertService {
             queue: Arc::new(Mutex::new(Queue { unread, clients: 0 })),
-            stats,
+            stats: stats.clone(),
         };
+        let stop = CancellationToken::new();
+        let opener = Opener {
+            config: config.clone(),
+            alerts,
+            stop: stop.clone(),
+        };
+
+        // The first attempt is made here, so that an invalid certificate stops the agent.
         let runtime = Builder::new_current_thread().enable_all().build()?;
-        let (config_copy, stopping) = (config.clone(), stopped.clone());
-        let mut stats = alerts.stats.clone();
-        let open = move || serve(&config_copy, alerts.clone(), stopping.clone());
-        // Listeners belong to a runtime.
-        let first_try = {
-            let _context = runtime.enter();
-            open()
+        let first_attempt = {
+            let _entered = runtime.enter();
+            opener.open()
         };
-        let mut opened = match first_try {
+        let mut attempt = match first_attempt {
             Err(error) if !error.is::<std::io::Error>() => return Err(error),
-            opened => opened,
+            attempt => attempt,
         };
-        let server = async move {
+
+        let stopping = stop.clone();
+        let serving = async move {
             loop {
-                match opened {
+                match attempt {
                     Ok(server) => {
                         stats.recovered();
                         return server.await;
@@ -90,27 +105,21 @@ impl Grpc {
                     Err(error) => stats.log_failure(&format_args!("{error:#}")),
                 }
                 sleep(RETRY_INTERVAL).await;
-                opened = open();
+                attempt = opener.open();
             }
         };
         let task = async move {
-            let timeout = async {
-                _ = stopped.changed().await;
-                sleep(FINISH_TIMEOUT).await;
-            };
             tokio::select! {
-                result = server => if let Err(error) = result { warn!(%error, "gRPC output failed") },
-                () = timeout => {}
+                () = serving => {}
+                () = async { stopping.cancelled().await; sleep(FINISH_TIMEOUT).await } => {}
             }
         };
-        threads.push(
-            std::thread::Builder::new()
-                .name("output-grpc".to_owned())
-                .spawn(move || runtime.block_on(task))?,
-        );
+
+        let thread = std::thread::Builder::new().name("output-grpc".to_owned());
+        threads.push(thread.spawn(move || runtime.block_on(task))?);
         Ok(Self {
             queue,
-            _running: running,
+            _running: stop.drop_guard(),
         })
     }
 
@@ -120,35 +129,39 @@ impl Grpc {
     }
 }
 
-/// Opens the socket. The returned task accepts clients until `stopped` changes, then waits for their streams.
-fn serve(
-    config: &GrpcOutput,
+/// What is needed for each attempt to open the socket.
+struct Opener {
+    config: GrpcOutput,
     alerts: AlertService,
-    mut stopped: watch::Receiver<()>,
-) -> anyhow::Result<ServerTask> {
-    let router = Server::builder()
-        .http2_keepalive_interval(Some(KEEP_ALIVE_INTERVAL))
-        .add_service(outputs::service_server::ServiceServer::new(alerts))
-        .add_service(version::service_server::ServiceServer::new(VersionService));
-    let stop = async move { _ = stopped.changed().await };
-    let server: ServerTask = match config {
-        GrpcOutput::Unix(path) => {
-            let clients = UnixListenerStream::new(listen(path)?);
-            Box::pin(router.serve_with_incoming_shutdown(clients, stop))
-        }
-        GrpcOutput::Tcp { address, tls } => {
-            let handshakes = Handshakes::new(
-                falco_config(&tls.certificate, &tls.key, &tls.ca)?,
-                PENDING_MAX,
-            );
-            let listener = tiercel_http_server::bind(address)?;
-            listener.set_nonblocking(true)?;
-            let clients = Incoming::without_identity(TcpListener::from_std(listener)?, handshakes);
-            Box::pin(router.serve_with_incoming_shutdown(clients, stop))
-        }
-    };
-    info!(listen = %config, "serving Falco's gRPC API");
-    Ok(server)
+    stop: CancellationToken,
+}
+
+impl Opener {
+    /// Opens the socket. The returned future accepts clients until `stop` is cancelled, and then
+    /// waits for their streams.
+    fn open(&self) -> anyhow::Result<impl Future<Output = ()> + use<>> {
+        let alerts = outputs::service_server::ServiceServer::new(self.alerts.clone())
+            .max_decoding_message_size(REQUEST_BYTES_MAX);
+        let version = version::service_server::ServiceServer::new(VersionService)
+            .max_decoding_message_size(REQUEST_BYTES_MAX);
+        let router = Routes::new(alerts).add_service(version).into_axum_router();
+        let server = Server::new("outputs.grpc", LIMITS, router, REJECTIONS.clone());
+
+        let (server, listener) = match &self.config {
+            GrpcOutput::Unix(path) => (server, listen(path)?.into()),
+            GrpcOutput::Tcp { address, tls } => {
+                let tls = falco_config(&tls.certificate, &tls.key, &tls.ca)?;
+                (
+                    server.with_tls(tls),
+                    tiercel_http_server::bind(address)?.into(),
+                )
+            }
+        };
+
+        let serving = server.serve(listener, self.stop.clone())?;
+        info!(listen = %self.config, "serving Falco's gRPC API");
+        Ok(serving)
+    }
 }
 
 /// Creates the socket. Only its owner can connect, unless the umask of the agent is unusual.
@@ -201,7 +214,8 @@ struct AlertService {
 type Alerts = ReceiverStream<Result<outputs::Response, Status>>;
 
 impl AlertService {
-    /// Starts a task that sends alerts: until `requests` ends, or those that are in the queue.
+    /// Starts a task that sends alerts until `requests` ends. Without requests, it sends only the
+    /// alerts that are in the queue.
     fn send(
         &self,
         requests: Option<Streaming<outputs::Request>>,
@@ -351,7 +365,7 @@ mod tests {
         (
             Grpc {
                 queue,
-                _running: watch::channel(()).0,
+                _running: CancellationToken::new().drop_guard(),
             },
             service,
             counters,

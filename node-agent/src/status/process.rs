@@ -7,10 +7,19 @@ use procfs::{Current as _, Uptime};
 
 use super::versions::{VERSION, kernel_release};
 use crate::clock::now;
-use crate::metrics::{counter, gauge, gauge_with};
+use crate::metrics::{REJECTIONS, counter, counter_with, gauge, gauge_with};
 
 /// Updates the metrics of memory, CPU time and uptime. Called for each scrape.
 pub(super) fn refresh() {
+    for (reason, total) in REJECTIONS.totals() {
+        counter_with(
+            "tiercel_agent_connections_rejected_total",
+            "Connections and requests that the agent has ended because the TLS handshake failed or a limit was exceeded, by reason.",
+            &[("reason", reason)],
+        )
+        .absolute(total);
+    }
+
     let Ok(stat) = Process::myself().and_then(|process| process.stat()) else {
         return;
     };

@@ -8,23 +8,40 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use actix_web::dev::ServerHandle;
-use actix_web::http::header::ContentType;
-use actix_web::{App, HttpRequest, HttpResponse, web};
 use anyhow::Context as _;
+use axum::extract::State;
+use axum::http::StatusCode;
+use axum::http::header::CONTENT_TYPE;
+use axum::http::request::Parts;
+use axum::response::{IntoResponse, Response};
+use axum::routing::get;
+use axum::{Json, Router};
 use metrics_exporter_prometheus::PrometheusHandle;
 use rustls::ServerConfig;
-use serde_json::json;
-use tiercel_health::{Component, State};
-use tiercel_http_server::Settings;
+use serde_json::{Value, json};
+use tiercel_health::Component;
+use tiercel_http_server::{Limits, Protocol, RunningServer, remote_address};
 use tracing::{error, info};
 
 use super::{process, versions};
 use crate::config::WebserverOptions;
 use crate::health::components;
+use crate::metrics::REJECTIONS;
 
-/// Far more than probes and scrapers need; protects the agent from clients that leave connections open.
+/// This is far more than probes and scrapers need.
 const CONNECTIONS_MAX: usize = 64;
+
+const LIMITS: Limits = Limits {
+    protocol: Protocol::Http {
+        cancels_requests: false,
+    },
+    anonymous_connections_max: CONNECTIONS_MAX,
+    connections_per_certificate_max: CONNECTIONS_MAX,
+    streams_max: 1,
+    // No route reads a body.
+    body_timeout: Duration::from_secs(10),
+    buffered_bytes_max: 8 << 20,
+};
 
 /// How often the recorder aggregates histogram samples, which otherwise accumulate between scrapes.
 const UPKEEP_INTERVAL: Duration = Duration::from_secs(5);
@@ -57,13 +74,13 @@ impl std::fmt::Debug for Status {
 
 /// A server that runs, or waits for its address.
 #[derive(Debug, Default)]
-pub struct Server(Rc<OnceCell<ServerHandle>>);
+pub struct Server(Rc<OnceCell<RunningServer>>);
 
 impl Server {
     /// Stops the server after it has answered open requests.
     pub async fn stop(&self) {
-        if let Some(handle) = self.0.get() {
-            handle.stop(true).await;
+        if let Some(server) = self.0.get() {
+            server.stop().await;
         }
     }
 }
@@ -80,12 +97,10 @@ pub fn serve(
     let tls = options
         .certificate
         .as_ref()
-        .map(|file| tiercel_tls::https_config(file, file, None));
-    let (tls, options) = (
-        tls.transpose()
-            .context("failed to load the certificate of the web server")?,
-        options.clone(),
-    );
+        .map(|file| tiercel_tls::https_config(file, file, None))
+        .transpose()
+        .context("failed to load the certificate of the web server")?;
+
     let metrics = status.metrics.clone();
     actix_rt::spawn(async move {
         let mut interval = tokio::time::interval(UPKEEP_INTERVAL);
@@ -94,17 +109,21 @@ pub fn serve(
             metrics.run_upkeep();
         }
     });
-    let server = Server::default();
-    let handle = Rc::clone(&server.0);
-    // Clients can connect when this function returns.
+
+    // The first attempt is made here, so that clients can connect when this function returns.
     let bound = tiercel_http_server::bind(listen);
+    let router = router(options, status);
+    let threads = options.workers;
+    let server = Server::default();
+    let running = Rc::clone(&server.0);
     actix_rt::spawn(async move {
         let listener = match bound {
             Ok(listener) => listener,
             Err(error) => bind_later(listen, &error).await,
         };
-        if let Err(error) = run(listener, options, tls, status, &handle).await {
-            error!(%error, "status server failed");
+        match start(listener, tls, router, threads) {
+            Ok(started) => _ = running.set(started),
+            Err(error) => error!(%error, "status server failed"),
         }
     });
     Ok(server)
@@ -125,94 +144,112 @@ async fn bind_later(listen: SocketAddr, error: &io::Error) -> TcpListener {
     }
 }
 
-async fn run(
+fn start(
     listener: TcpListener,
-    options: WebserverOptions,
     tls: Option<ServerConfig>,
-    status: Status,
-    handle: &OnceCell<ServerHandle>,
-) -> io::Result<()> {
+    router: Router,
+    threads: usize,
+) -> io::Result<RunningServer> {
     let address = listener.local_addr()?;
-    let status = web::Data::new(status);
-    let WebserverOptions {
-        health_path,
-        serves_metrics,
-        workers,
-        ..
-    } = options;
-    let app = move || {
-        let app = App::new()
-            .app_data(status.clone())
-            .route(&health_path, web::get().to(healthz))
-            .route("/readyz", web::get().to(readyz))
-            .route("/rules", web::get().to(rules))
-            .route("/versions", web::get().to(versions));
-        if serves_metrics {
-            app.route("/metrics", web::get().to(render_metrics))
-        } else {
-            app
-        }
-    };
-    let settings = Settings {
-        key: "webserver.listen",
-        workers,
-        connections_max: CONNECTIONS_MAX,
-        cancels_requests: false,
-    };
-    let server = tiercel_http_server::serve(listener, settings, tls, app)?;
-    handle.get_or_init(|| server.handle());
+    let server =
+        tiercel_http_server::Server::new("webserver.listen", LIMITS, router, REJECTIONS.clone())
+            .with_tls(tls)
+            .start(listener.into(), threads)?;
     info!(%address, "status server started");
-    server.await
+    Ok(server)
 }
 
-async fn healthz(status: web::Data<Status>) -> HttpResponse {
-    if status.is_stuck.load(Ordering::Relaxed) {
-        return HttpResponse::ServiceUnavailable().json(json!({"status": "stalled"}));
+fn router(options: &WebserverOptions, status: Status) -> Router {
+    let mut routes = vec![
+        ("/readyz", get(readyz)),
+        ("/rules", get(rules)),
+        ("/versions", get(versions)),
+    ];
+    if options.serves_metrics {
+        routes.push(("/metrics", get(render_metrics)));
     }
-    HttpResponse::Ok()
-        .content_type(ContentType::json())
-        .body(r#"{"status": "ok"}"#)
+
+    // The path of the liveness probe can be any text, even that of another route. The router would
+    // reject some of these texts as patterns, so the fallback compares it.
+    let mut router = Router::new();
+    for (path, handler) in routes {
+        if path != options.health_path {
+            router = router.route(path, handler);
+        }
+    }
+
+    let health_path = options.health_path.clone();
+    let fallback = move |State(status): State<Arc<Status>>, request: Parts| {
+        std::future::ready(if request.uri.path() == health_path {
+            healthz(&status)
+        } else {
+            StatusCode::NOT_FOUND.into_response()
+        })
+    };
+    router.fallback(get(fallback)).with_state(Arc::new(status))
 }
 
-async fn readyz(status: web::Data<Status>) -> HttpResponse {
+fn healthz(status: &Status) -> Response {
+    if status.is_stuck.load(Ordering::Relaxed) {
+        let body = Json(json!({"status": "stalled"}));
+        return (StatusCode::SERVICE_UNAVAILABLE, body).into_response();
+    }
+
+    // Falco writes exactly this text.
+    ([(CONTENT_TYPE, "application/json")], r#"{"status": "ok"}"#).into_response()
+}
+
+async fn readyz(State(status): State<Arc<Status>>) -> impl IntoResponse {
     (status.probe)();
     let all = components().all();
-    let is_ready = all.iter().all(|component| component.state != State::Failed);
-    let check = |Component {
-                     name,
-                     state,
-                     reason,
-                     since_ms,
-                 }| json!({"name": name, "ok": state != State::Failed, "state": state, "detail": reason, "since_ms": since_ms});
-    let body = json!({"ready": is_ready, "checks": Vec::from_iter(all.into_iter().map(check))});
-    if is_ready {
-        HttpResponse::Ok()
+
+    let is_ready = all.iter().all(is_working);
+    let code = if is_ready {
+        StatusCode::OK
     } else {
-        HttpResponse::ServiceUnavailable()
-    }
-    .json(body)
+        StatusCode::SERVICE_UNAVAILABLE
+    };
+    let checks: Vec<Value> = all.iter().map(describe_check).collect();
+    (code, Json(json!({"ready": is_ready, "checks": checks})))
 }
 
-/// The port is often open for all pods, which must not learn what is not detected.
-async fn rules(status: web::Data<Status>, request: HttpRequest) -> HttpResponse {
-    let is_local = request
-        .peer_addr()
-        .is_some_and(|peer| peer.ip().to_canonical().is_loopback());
-    if is_local {
-        HttpResponse::Ok().json((status.rules)())
+fn is_working(component: &Component) -> bool {
+    component.state != tiercel_health::State::Failed
+}
+
+fn describe_check(component: &Component) -> Value {
+    json!({
+        "name": component.name,
+        "ok": is_working(component),
+        "state": component.state,
+        "detail": component.reason,
+        "since_ms": component.since_ms,
+    })
+}
+
+/// Shows the rules only to localhost. The port is often open to all pods, which must not learn what
+/// is not detected.
+async fn rules(State(status): State<Arc<Status>>, request: Parts) -> Response {
+    if remote_address(&request).ip().to_canonical().is_loopback() {
+        Json((status.rules)()).into_response()
     } else {
-        HttpResponse::Forbidden().body("/rules is only served to localhost\n")
+        (
+            StatusCode::FORBIDDEN,
+            "/rules is only served to localhost\n",
+        )
+            .into_response()
     }
 }
 
-async fn versions(status: web::Data<Status>) -> HttpResponse {
-    HttpResponse::Ok().json(versions::to_json(status.engine_name))
+async fn versions(State(status): State<Arc<Status>>) -> impl IntoResponse {
+    Json(versions::to_json(status.engine_name))
 }
 
-async fn render_metrics(status: web::Data<Status>) -> HttpResponse {
+async fn render_metrics(State(status): State<Arc<Status>>) -> impl IntoResponse {
     process::refresh();
     (status.refresh)();
-    HttpResponse::Ok()
-        .content_type("text/plain; version=0.0.4")
-        .body(status.metrics.render())
+    (
+        [(CONTENT_TYPE, "text/plain; version=0.0.4")],
+        status.metrics.render(),
+    )
 }

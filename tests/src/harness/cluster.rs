@@ -182,6 +182,10 @@ impl Cluster {
             .collect()
     }
 
+    pub fn raft_addresses(&self) -> Vec<SocketAddr> {
+        self.nodes.iter().map(|node| node.addresses.raft).collect()
+    }
+
     pub fn api_addresses(&self) -> Vec<SocketAddr> {
         self.nodes.iter().map(|node| node.addresses.api).collect()
     }

@@ -1,13 +1,16 @@
 //! Webhook receiver that responds with 200 and stores all requests.
 
 use std::net::{Ipv4Addr, SocketAddr};
-use std::sync::{Arc, Mutex, PoisonError, mpsc};
-use std::thread::JoinHandle;
+use std::sync::{Arc, Mutex, PoisonError};
 
-use actix_web::dev::ServerHandle;
-use actix_web::{App, HttpRequest, HttpResponse, HttpServer, web};
 use anyhow::Context;
+use axum::Router;
+use axum::body::Bytes;
+use axum::extract::{DefaultBodyLimit, State};
+use axum::http::HeaderMap;
+use axum::routing::post;
 use serde_json::Value;
+use tokio::runtime::{Builder, Runtime};
 
 /// Limit for request bodies; notifications are much smaller.
 const BODY_BYTES_MAX: usize = 1 << 20;
@@ -37,8 +40,8 @@ type Deliveries = Arc<Mutex<Vec<Delivery>>>;
 pub struct WebhookReceiver {
     address: SocketAddr,
     deliveries: Deliveries,
-    server: ServerHandle,
-    thread: Option<JoinHandle<()>>,
+    /// Dropping the runtime closes the listener and all connections.
+    runtime: Option<Runtime>,
 }
 
 impl WebhookReceiver {
@@ -56,20 +59,26 @@ impl WebhookReceiver {
     /// Fails if it cannot listen there.
     pub fn start_at(address: SocketAddr) -> anyhow::Result<Self> {
         let deliveries = Deliveries::default();
-        let kept = deliveries.clone();
-        let (report, started) = mpsc::channel();
-        let thread = std::thread::Builder::new()
-            .name("webhook".to_owned())
-            .spawn(move || serve(address, kept, &report))
-            .context("failed to start the webhook thread")?;
-        let (address, server) = started
-            .recv()
-            .context("the webhook receiver exited at start")??;
+        let router = Router::new()
+            .fallback(post(keep))
+            .layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
+            .with_state(deliveries.clone());
+
+        let listener = std::net::TcpListener::bind(address).context("failed to listen")?;
+        listener.set_nonblocking(true)?;
+        let address = listener.local_addr()?;
+
+        let runtime = Builder::new_multi_thread()
+            .worker_threads(1)
+            .enable_all()
+            .build()?;
+        runtime.spawn(async move {
+            axum::serve(tokio::net::TcpListener::from_std(listener)?, router).await
+        });
         Ok(Self {
             address,
             deliveries,
-            server,
-            thread: Some(thread),
+            runtime: Some(runtime),
         })
     }
 
@@ -97,57 +106,14 @@ impl WebhookReceiver {
 
 impl Drop for WebhookReceiver {
     fn drop(&mut self) {
-        // `stop` only sends the request; joining the thread waits for the server.
-        drop(self.server.stop(false));
-        if let Some(thread) = self.thread.take() {
-            drop(thread.join());
-        }
+        // A runtime cannot be dropped inside another one, so a thread of its own does that.
+        let runtime = self.runtime.take();
+        drop(std::thread::spawn(move || drop(runtime)).join());
     }
 }
 
-fn serve(
-    address: SocketAddr,
-    deliveries: Deliveries,
-    report: &mpsc::Sender<anyhow::Result<(SocketAddr, ServerHandle)>>,
-) {
-    actix_web::rt::System::new().block_on(async move {
-        let data = web::Data::new(deliveries);
-        let server = HttpServer::new(move || {
-            let limit = web::PayloadConfig::new(BODY_BYTES_MAX);
-            App::new()
-                .app_data(data.clone())
-                .app_data(limit)
-                .default_service(web::post().to(keep))
-        });
-        let bound = server
-            .workers(1)
-            .disable_signals()
-            .bind(address)
-            .context("failed to listen");
-        let started = bound.and_then(|server| {
-            let address = *server
-                .addrs()
-                .first()
-                .context("failed to read the address")?;
-            Ok((address, server.run()))
-        });
-        match started {
-            Ok((address, running)) => {
-                drop(report.send(Ok((address, running.handle()))));
-                drop(running.await);
-            }
-            Err(error) => drop(report.send(Err(error))),
-        }
-    });
-}
-
-async fn keep(
-    request: HttpRequest,
-    deliveries: web::Data<Deliveries>,
-    body: web::Bytes,
-) -> HttpResponse {
-    let headers = request.headers().iter();
-    let headers = headers.map(|(name, value)| {
+async fn keep(State(deliveries): State<Deliveries>, headers: HeaderMap, body: Bytes) {
+    let headers = headers.iter().map(|(name, value)| {
         (
             name.to_string(),
             String::from_utf8_lossy(value.as_bytes()).into_owned(),
@@ -161,5 +127,4 @@ async fn keep(
         .lock()
         .unwrap_or_else(PoisonError::into_inner)
         .push(delivery);
-    HttpResponse::Ok().finish()
 }

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use actix_web::HttpRequest;
+use axum::http::request::Parts;
 use tiercel_rest as rest;
 use tiercel_state::{LoginMethod, UnixMillis, rfc3339};
 
@@ -12,7 +12,7 @@ use crate::{Api, ApiError};
 /// Like [`verify_password`], but rejects a password that only permits setting a new one.
 pub(crate) async fn verify_login(
     api: &Api,
-    request: &HttpRequest,
+    request: &Parts,
     name: &str,
     password: rest::Secret,
 ) -> Result<LoginMethod, ApiError> {
@@ -28,7 +28,7 @@ pub(crate) async fn verify_login(
 /// Returns the login method that the password proves. The answer and its time do not depend on whether the user exists.
 pub(crate) async fn verify_password(
     api: &Api,
-    request: &HttpRequest,
+    request: &Parts,
     name: &str,
     password: rest::Secret,
 ) -> Result<LoginMethod, ApiError> {

@@ -12,22 +12,19 @@ mod token;
 
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::SystemTime;
 
-use actix_web::body::BoxBody;
-use actix_web::dev::{Extensions, ServiceRequest, ServiceResponse};
-use actix_web::http::Method;
-use actix_web::http::header::{AUTHORIZATION, HOST, HeaderName, ORIGIN};
-use actix_web::middleware::Next;
-use actix_web::{HttpMessage as _, HttpRequest, web};
 use anyhow::Context as _;
+use axum::extract::{FromRequestParts, Request, State};
+use axum::http::header::{AUTHORIZATION, HOST, ORIGIN};
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, Method};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use tiercel_alert::Text;
 use tiercel_detection::search::{SearchCondition, SearchError};
-use tiercel_http_server::TlsConnection;
+use tiercel_http_server::remote_address;
 use tiercel_rest::Secret;
 use tiercel_state::{Access, AccountChange, Author, AuthorKind, SecretHash, User, UserAction};
-use tiercel_tls::{Identity, identity_of};
+use tiercel_tls::Peer;
 use tokio::sync::Semaphore;
 
 use failed_logins::FailedLogins;
@@ -45,6 +42,7 @@ use tiercel_aggregator_config::{ApiProxy, ApiSettings};
 use tiercel_history::Filter;
 
 use self::login::verify_login;
+use super::server::extract::is_json;
 use super::{Api, ApiError};
 
 /// Limit for simultaneous questions to the leader whether an unknown secret is valid.
@@ -104,9 +102,9 @@ impl Authenticator {
     }
 
     /// Returns the address of a client, for limits.
-    pub(crate) fn client_address(&self, request: &HttpRequest) -> IpAddr {
+    pub(crate) fn client_address(&self, request: &Parts) -> IpAddr {
         self.proxy
-            .client_address(request.peer_addr(), request.headers())
+            .client_address(remote_address(request).ip(), &request.headers)
     }
 }
 
@@ -119,16 +117,16 @@ pub(crate) struct Principal {
     pub(crate) access: Access,
     /// Hash of the secret of a session, or of a token of a user.
     pub(crate) secret: Option<SecretHash>,
-    pub(crate) certificate: Option<Certificate>,
+    /// The client certificate, if it has authenticated the request.
+    pub(crate) certificate: Option<Peer>,
 }
 
-/// The identity in a client certificate, and the start of its validity.
-type Certificate = Arc<(Identity, SystemTime)>;
-
-fn is_revoked(api: &Api, certificate: &Certificate) -> bool {
+fn is_revoked(api: &Api, peer: &Peer) -> bool {
     let mut is_revoked = false;
     api.view.read(&mut |state| {
-        is_revoked = state.revocations().contains(&certificate.0, certificate.1)
+        is_revoked = state
+            .revocations()
+            .contains(&peer.identity, peer.not_before);
     });
     is_revoked
 }
@@ -231,60 +229,67 @@ pub(crate) fn parse_scope(text: &str) -> Result<Option<SearchCondition>, SearchE
         .transpose()
 }
 
-/// The principal of a request, for handlers.
-pub(crate) type Sender = web::ReqData<Principal>;
+impl<S: Sync> FromRequestParts<S> for Principal {
+    type Rejection = ApiError;
 
-/// Keeps the identity of a connection for its requests. The TLS handshake has verified the certificate.
-pub(crate) fn record_peer(connection: &TlsConnection, data: &mut Extensions) {
-    if let Some(certificate) = identity_of(connection.get_ref().1.peer_certificates()) {
-        data.insert(Certificate::new(certificate));
+    async fn from_request_parts(request: &mut Parts, _: &S) -> Result<Self, ApiError> {
+        // `authorize` adds the principal to all routes that are not public.
+        let principal = request.extensions.get::<Self>().cloned();
+        principal.ok_or(ApiError::Internal {
+            message: "a public route has asked for the principal",
+        })
     }
 }
 
-/// Middleware of the listener without TLS: if `api.proxy.addresses` is set, it rejects all other clients.
+/// The middleware of the listener without TLS. If `api.proxy.addresses` is set, it rejects all other
+/// clients.
 pub(crate) async fn require_proxy(
-    request: ServiceRequest,
-    next: Next<BoxBody>,
-) -> Result<ServiceResponse, actix_web::Error> {
-    let api = request
-        .app_data::<web::Data<Api>>()
-        .expect("the application has the API as its data");
-    match request
-        .peer_addr()
-        .map(|peer| peer.ip().to_canonical())
-        .filter(|peer| !api.auth.proxy.admits(*peer))
-    {
-        Some(peer) => {
-            let message = format!("this port is for proxies, and {peer} is none");
-            Err(ApiError::Forbidden {
-                message,
-                hint: "use HTTPS, or add it to api.proxy.addresses".to_owned(),
-            }
-            .into())
-        }
-        None => next.call(request).await,
+    State(api): State<Arc<Api>>,
+    request: Request,
+) -> Result<Request, ApiError> {
+    let (head, body) = request.into_parts();
+
+    let peer = remote_address(&head).ip().to_canonical();
+    if !api.auth.proxy.admits(peer) {
+        return Err(ApiError::Forbidden {
+            message: format!("this port is for proxies, and {peer} is none"),
+            hint: "use HTTPS, or add it to api.proxy.addresses".to_owned(),
+        });
     }
+
+    Ok(Request::from_parts(head, body))
 }
 
-/// Middleware of each route: adds the [`Principal`] to a request, or rejects it with 401, or with 403 if the permission is
-/// missing.
+/// What [`authorize`] needs to know about a route.
+#[derive(Clone)]
+pub(crate) struct Guard {
+    pub(crate) api: Arc<Api>,
+    pub(crate) permission: Permission,
+    /// Whether users who may see only some alerts can use the route.
+    pub(crate) obeys_scope: bool,
+}
+
+/// The middleware of each route. It adds the [`Principal`] to a request, or rejects the request with
+/// 401, or with 403 if the permission is missing.
 pub(crate) async fn authorize(
-    permission: Permission,
-    obeys_scope: bool,
-    request: ServiceRequest,
-    next: Next<BoxBody>,
-) -> Result<ServiceResponse, actix_web::Error> {
-    if request.method() != Method::GET
-        || !matches!(permission, Permission::Public | Permission::Read)
-    {
-        check_origin(&request)?;
+    State(guard): State<Guard>,
+    request: Request,
+) -> Result<Request, ApiError> {
+    let (mut head, body) = request.into_parts();
+
+    let only_reads = head.method == Method::GET
+        && matches!(guard.permission, Permission::Public | Permission::Read);
+    if !only_reads {
+        check_origin(&guard.api, &head)?;
     }
-    if permission != Permission::Public {
-        let principal = authenticate(&request).await?;
-        check_permission(&principal, permission, obeys_scope)?;
-        request.extensions_mut().insert(principal);
+
+    if guard.permission != Permission::Public {
+        let principal = authenticate(&guard.api, &head).await?;
+        check_permission(&principal, guard.permission, guard.obeys_scope)?;
+        head.extensions.insert(principal);
     }
-    next.call(request).await
+
+    Ok(Request::from_parts(head, body))
 }
 
 fn check_permission(
@@ -318,83 +323,96 @@ fn check_permission(
     Ok(())
 }
 
-/// Returns the sender. Secrets come before the certificate, which a browser sends without being asked.
-async fn authenticate(request: &ServiceRequest) -> Result<Principal, ApiError> {
-    let api = request
-        .app_data::<web::Data<Api>>()
-        .expect("the scope has the API as its data");
-    if let Some(name) = api.auth.proxy.user(request.peer_addr(), request.headers()) {
+/// Returns who has sent a request. Secrets are tried before the client certificate, because a browser
+/// sends its certificate without being asked.
+async fn authenticate(api: &Arc<Api>, request: &Parts) -> Result<Principal, ApiError> {
+    let address = remote_address(request);
+
+    if let Some(name) = api.auth.proxy.user(address.ip(), &request.headers) {
         let message = "the proxy has authenticated an unknown or disabled user";
         return enabled_access(api, name)
             .filter(|_| is_name(name))
             .map(|access| Principal::new(AuthorKind::User, name, access))
             .ok_or(ApiError::Unauthorized { message });
     }
-    if let Some((name, password)) = basic_credentials(request) {
-        // Programs can use a token as the password, which needs no expensive hash for each request.
-        if let Some(principal) = find_principal(api, &password).await {
-            return Ok(principal);
-        }
-        verify_login(api, request.request(), &name, Secret(password)).await?;
-        let message = "the user is disabled";
-        return enabled_access(api, &name)
-            .map(|access| Principal::new(AuthorKind::User, name, access))
-            .ok_or(ApiError::Unauthorized { message });
+
+    if let Some((name, password)) = basic_credentials(&request.headers) {
+        return authenticate_basic(api, request, name, password).await;
     }
-    let secret = presented_secret(request);
+
+    let secret = presented_secret(&request.headers);
     if let Ok(secret) = secret
         && let Some(principal) = find_principal(api, secret).await
     {
         return Ok(principal);
     }
-    let certificate = request.conn_data::<Certificate>();
-    if let Some(revoked) = certificate.filter(|certificate| is_revoked(api, certificate)) {
-        let peer = request.peer_addr().map(|peer| peer.to_string());
+
+    if let Some(peer) = request.extensions.get::<Peer>()
+        && let Some(principal) = authenticate_certificate(api, peer)?
+    {
+        return Ok(principal);
+    }
+
+    // A request without any secret is not worth a line in the log.
+    secret?;
+    tracing::warn!(
+        peer = address.to_string(),
+        path = request.uri.path(),
+        "rejected request with an unknown or expired token or session"
+    );
+    Err(ApiError::Unauthorized {
+        message: "unknown or expired token or session",
+    })
+}
+
+async fn authenticate_basic(
+    api: &Arc<Api>,
+    request: &Parts,
+    name: String,
+    password: String,
+) -> Result<Principal, ApiError> {
+    // Programs can use a token as the password, which needs no expensive hash for each request.
+    if let Some(principal) = find_principal(api, &password).await {
+        return Ok(principal);
+    }
+
+    verify_login(api, request, &name, Secret(password)).await?;
+    let message = "the user is disabled";
+    enabled_access(api, &name)
+        .map(|access| Principal::new(AuthorKind::User, name, access))
+        .ok_or(ApiError::Unauthorized { message })
+}
+
+/// Returns `None` if the certificate has no role for the API, and fails if it is revoked.
+fn authenticate_certificate(api: &Api, peer: &Peer) -> Result<Option<Principal>, ApiError> {
+    let name = peer.identity.name();
+    if is_revoked(api, peer) {
         tracing::warn!(
-            peer,
-            client = revoked.0.name(),
+            peer = peer.address.to_string(),
+            client = name,
             "refused a revoked certificate"
         );
         return Err(ApiError::Unauthorized {
             message: "the client certificate is revoked",
         });
     }
-    let certificate = certificate.and_then(|certificate| {
-        let access = Access {
-            role: certificate.0.client_role()?,
-            scope: Text::default(),
-        };
-        let principal = Principal::new(AuthorKind::Certificate, certificate.0.name(), access);
-        Some(Principal {
-            certificate: Some(certificate.clone()),
-            ..principal
-        })
-    });
-    certificate.map_or_else(
-        || {
-            secret?;
-            let peer = request.peer_addr().map(|peer| peer.to_string());
-            tracing::warn!(
-                peer,
-                path = request.path(),
-                "rejected request with an unknown or expired token or session"
-            );
-            Err(ApiError::Unauthorized {
-                message: "unknown or expired token or session",
-            })
-        },
-        Ok,
-    )
+
+    let Some(role) = peer.identity.client_role() else {
+        return Ok(None);
+    };
+    let access = Access {
+        role,
+        scope: Text::default(),
+    };
+    Ok(Some(Principal {
+        certificate: Some(peer.clone()),
+        ..Principal::new(AuthorKind::Certificate, name, access)
+    }))
 }
 
 /// Returns the name and password of basic authentication.
-fn basic_credentials(request: &ServiceRequest) -> Option<(String, String)> {
-    let (scheme, credentials) = request
-        .headers()
-        .get(AUTHORIZATION)?
-        .to_str()
-        .ok()?
-        .split_once(' ')?;
+fn basic_credentials(headers: &HeaderMap) -> Option<(String, String)> {
+    let (scheme, credentials) = headers.get(AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
     let decoded = BASE64_STANDARD
         .decode(credentials.trim())
         .ok()
@@ -404,10 +422,10 @@ fn basic_credentials(request: &ServiceRequest) -> Option<(String, String)> {
 }
 
 /// Returns the bearer token or the cookie of a request.
-fn presented_secret(request: &ServiceRequest) -> Result<&str, ApiError> {
-    let Some(header) = request.headers().get(AUTHORIZATION) else {
+fn presented_secret(headers: &HeaderMap) -> Result<&str, ApiError> {
+    let Some(header) = headers.get(AUTHORIZATION) else {
         let message = "login, client certificate or bearer token required";
-        return secret::session_cookie(request.headers()).ok_or(ApiError::Unauthorized { message });
+        return secret::session_cookie(headers).ok_or(ApiError::Unauthorized { message });
     };
     let token = header.to_str().ok().and_then(|text| {
         let (scheme, token) = text.split_once(' ')?;
@@ -421,7 +439,7 @@ fn presented_secret(request: &ServiceRequest) -> Result<&str, ApiError> {
 }
 
 /// Finds the token or session with a secret.
-async fn find_principal(api: &web::Data<Api>, text: &str) -> Option<Principal> {
+async fn find_principal(api: &Arc<Api>, text: &str) -> Option<Principal> {
     if let Some(token) = api.auth.tokens.iter().find(|token| token.matches(text)) {
         let access = Access {
             role: token.role,
@@ -453,7 +471,7 @@ async fn find_principal(api: &web::Data<Api>, text: &str) -> Option<Principal> {
         let api = api.clone();
         let author = principal.author.clone();
         // Not awaited: without a quorum, users can still read.
-        actix_web::rt::spawn(async move {
+        tokio::spawn(async move {
             let change = UserAction::ChangeAccount(AccountChange::Use { user, secret });
             if let Err(error) = api.view.apply_user_action(author, change).await {
                 tracing::debug!(%error, "failed to record the use of a session or token");
@@ -482,44 +500,14 @@ fn enabled_access(api: &Api, name: &str) -> Option<Access> {
 /// Rejects changes that a page of another site makes a browser send with the certificate of its user. Programs send
 /// neither header. A page whose host name was changed to resolve to this node (DNS rebinding) gets no connection,
 /// because our certificate has another name.
-fn check_origin(request: &ServiceRequest) -> Result<(), ApiError> {
-    let api = request
-        .app_data::<web::Data<Api>>()
-        .expect("the scope has the API as its data");
-    let header = |name: HeaderName| {
-        request
-            .headers()
-            .get(name)
-            .map(|value| value.to_str().unwrap_or_default())
-    };
+fn check_origin(api: &Api, request: &Parts) -> Result<(), ApiError> {
     let is_same_origin = match (
-        header(HeaderName::from_static("sec-fetch-site")),
-        header(ORIGIN),
+        header(request, "sec-fetch-site"),
+        header(request, ORIGIN.as_str()),
     ) {
         (Some(site), _) => matches!(site, "same-origin" | "none"),
-        // Browsers send only this one to a proxy without TLS.
-        (None, Some(origin)) => {
-            let is_external = |url: &str| {
-                url.strip_prefix(origin)
-                    .is_some_and(|path| path.is_empty() || path.starts_with('/'))
-            };
-            // HTTP/2 has no header for the host.
-            let host = header(HOST).or_else(|| {
-                request
-                    .uri()
-                    .authority()
-                    .map(|authority| authority.as_str())
-            });
-            origin
-                .strip_prefix("https://")
-                .is_some_and(|origin| Some(origin) == host)
-                || api
-                    .config
-                    .get()
-                    .external_url
-                    .as_deref()
-                    .is_some_and(is_external)
-        }
+        // To a proxy without TLS, browsers send only the header `Origin`.
+        (None, Some(origin)) => is_our_origin(api, request, origin),
         (None, None) => true,
     };
     if !is_same_origin {
@@ -529,10 +517,9 @@ fn check_origin(request: &ServiceRequest) -> Result<(), ApiError> {
                 .to_owned(),
         });
     }
-    let is_json = request
-        .content_type()
-        .eq_ignore_ascii_case("application/json");
-    if request.method() == Method::POST && !is_json {
+
+    // A form of another site can send a POST, but not with this content type.
+    if request.method == Method::POST && !is_json(&request.headers) {
         return Err(ApiError::parameter(
             "body",
             "not JSON",
@@ -540,4 +527,25 @@ fn check_origin(request: &ServiceRequest) -> Result<(), ApiError> {
         ));
     }
     Ok(())
+}
+
+/// Whether an origin is the host that the request was sent to, or that of `external_url`.
+fn is_our_origin(api: &Api, request: &Parts, origin: &str) -> bool {
+    // HTTP/2 has the host in the URL instead of a header.
+    let authority = request.uri.authority().map(|authority| authority.as_str());
+    let host = header(request, HOST.as_str()).or(authority);
+    if host.is_some() && origin.strip_prefix("https://") == host {
+        return true;
+    }
+
+    let config = api.config.get();
+    let external_url = config.external_url.as_deref();
+    let path = external_url.and_then(|url| url.strip_prefix(origin));
+    path.is_some_and(|path| path.is_empty() || path.starts_with('/'))
+}
+
+/// Returns the value of a header. A value that is not ASCII is returned as an empty text.
+fn header<'a>(request: &'a Parts, name: &str) -> Option<&'a str> {
+    let value = request.headers.get(name)?;
+    Some(value.to_str().unwrap_or_default())
 }

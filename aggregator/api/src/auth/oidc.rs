@@ -5,13 +5,14 @@ use std::io;
 use anyhow::{Context as _, ensure};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use futures::future::BoxFuture;
 use openidconnect::core::{
     CoreAuthenticationFlow, CoreClient, CoreGenderClaim, CoreJweContentEncryptionAlgorithm,
     CoreJwsSigningAlgorithm, CoreProviderMetadata, CoreTokenResponse,
 };
 use openidconnect::{
-    AdditionalClaims, AuthorizationCode, ClientId, ClientSecret, CsrfToken, EndpointMaybeSet,
-    EndpointNotSet, EndpointSet, HttpRequest, HttpResponse, IssuerUrl, Nonce,
+    AdditionalClaims, AsyncHttpClient, AuthorizationCode, ClientId, ClientSecret, CsrfToken,
+    EndpointMaybeSet, EndpointNotSet, EndpointSet, HttpRequest, HttpResponse, IssuerUrl, Nonce,
     OAuth2TokenResponse as _, PkceCodeChallenge, PkceCodeVerifier, RedirectUrl, Scope,
     TokenResponse as _, UserInfoClaims,
 };
@@ -158,7 +159,7 @@ impl Oidc {
             .exchange_code(AuthorizationCode::new(code.to_owned()))?
             .set_pkce_verifier(login.verifier);
         let tokens = request
-            .request_async(&|it| self.send(it))
+            .request_async(self)
             .await
             .context("failed to get the ID token")?;
         let claims = self.claims(&client, &tokens, &login.nonce).await?;
@@ -171,7 +172,7 @@ impl Oidc {
 
     async fn discover(&self, base: &Url) -> anyhow::Result<Client> {
         let issuer = IssuerUrl::new(self.settings.issuer_url.clone())?;
-        let provider = CoreProviderMetadata::discover_async(issuer, &|it| self.send(it)).await;
+        let provider = CoreProviderMetadata::discover_async(issuer, self).await;
         let provider = provider.context("failed to read the configuration of the provider")?;
         let secret = self
             .settings
@@ -217,10 +218,11 @@ impl Oidc {
         if let Ok(request) =
             client.user_info(tokens.access_token().clone(), Some(token.subject().clone()))
         {
-            let info: UserInfoClaims<Claims, CoreGenderClaim> = request
-                .request_async(&|it| self.send(it))
-                .await
-                .context("failed to get the user info")?;
+            let info: UserInfoClaims<Claims, CoreGenderClaim> =
+                request
+                    .request_async(self)
+                    .await
+                    .context("failed to get the user info")?;
             is_email_unverified |= info.email_verified() == Some(false);
             claims.extend(&info)?;
         }
@@ -299,6 +301,15 @@ impl Oidc {
         );
         *converted.headers_mut() = headers;
         Ok(converted)
+    }
+}
+
+impl<'a> AsyncHttpClient<'a> for Oidc {
+    type Error = io::Error;
+    type Future = BoxFuture<'a, io::Result<HttpResponse>>;
+
+    fn call(&'a self, request: HttpRequest) -> Self::Future {
+        Box::pin(self.send(request))
     }
 }
 

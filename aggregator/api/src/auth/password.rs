@@ -5,12 +5,12 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use actix_web::web;
 use argon2::password_hash::phc;
 use argon2::{Argon2, PasswordHasher as _, PasswordVerifier as _};
 use tiercel_rest::Secret;
 use tiercel_state::PasswordHash;
 use tokio::sync::Semaphore;
+use tokio::task::spawn_blocking;
 
 use crate::ApiError;
 
@@ -108,7 +108,7 @@ impl Passwords {
             .await
             .map_err(|_| FAILED)?;
         // The permit moves, because the computation continues when the client disconnects.
-        let computed = web::block(move || (compute(), drop(running)).0).await;
+        let computed = spawn_blocking(move || (compute(), drop(running)).0).await;
         computed.map_err(|_| FAILED)
     }
 }
@@ -142,7 +142,7 @@ pub(crate) fn hash_password(password: &str) -> Result<PasswordHash, ApiError> {
 mod tests {
     use super::*;
 
-    #[actix_web::test]
+    #[tokio::test]
     async fn only_the_right_password_matches_and_nobody_has_one() {
         let (passwords, address) = (Passwords::default(), IpAddr::from([127, 0, 0, 1]));
         let secret = |text: &str| Secret(text.to_owned());

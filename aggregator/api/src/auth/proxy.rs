@@ -1,8 +1,8 @@
 //! Reverse proxies whose headers are trusted.
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::IpAddr;
 
-use actix_web::http::header::{HeaderMap, HeaderName};
+use axum::http::{HeaderMap, HeaderName};
 use tiercel_aggregator_config::ApiProxy;
 
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
@@ -22,14 +22,14 @@ impl Proxies {
         self.0.addresses.is_empty() || self.contains(peer)
     }
 
-    pub(crate) fn client_address(&self, peer: Option<SocketAddr>, headers: &HeaderMap) -> IpAddr {
-        let peer = peer.map_or(Ipv4Addr::UNSPECIFIED.into(), |peer| peer.ip());
+    pub(crate) fn client_address(&self, peer: IpAddr, headers: &HeaderMap) -> IpAddr {
         if !self.contains(peer) {
             return peer;
         }
         // Each proxy adds the address of its client at the end. What is before the first unknown one can be forged.
         let texts = headers
             .get_all(FORWARDED_FOR)
+            .iter()
             .filter_map(|value| value.to_str().ok());
         let texts: Vec<&str> = texts.flat_map(|text| text.split(',')).collect();
         let mut addresses = texts
@@ -42,23 +42,20 @@ impl Proxies {
     }
 
     /// Returns the user that a proxy has authenticated.
-    pub(super) fn user<'a>(
-        &self,
-        peer: Option<SocketAddr>,
-        headers: &'a HeaderMap,
-    ) -> Option<&'a str> {
+    pub(super) fn user<'a>(&self, peer: IpAddr, headers: &'a HeaderMap) -> Option<&'a str> {
         let header = self.0.user_header.as_deref()?;
-        let peer = peer.filter(|peer| self.contains(peer.ip()));
-        // The last one, because a client may have sent one too.
-        peer.and_then(|_| headers.get_all(header).last())?
-            .to_str()
-            .ok()
+        if !self.contains(peer) {
+            return None;
+        }
+
+        // The proxy's header is the last one. The client may have sent one of the same name.
+        headers.get_all(header).iter().next_back()?.to_str().ok()
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use actix_web::http::header::HeaderValue;
+    use axum::http::HeaderValue;
 
     use super::*;
 
@@ -84,7 +81,7 @@ mod tests {
                 HeaderValue::from_static(value),
             );
         }
-        let peer = |text: &str| Some(SocketAddr::new(text.parse().unwrap(), 1));
+        let peer = |text: &str| text.parse::<IpAddr>().unwrap();
         assert_eq!(
             proxy.client_address(peer("10.0.0.7"), &headers).to_string(),
             "198.51.100.7"

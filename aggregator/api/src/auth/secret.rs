@@ -1,6 +1,6 @@
 //! Secrets of sessions, tokens and one-time links: `USER.RANDOM`.
 
-use actix_web::http::header::{COOKIE, HeaderMap};
+use axum::http::header::{COOKIE, HeaderMap};
 use ring::digest;
 use tiercel_alert::Text;
 use tiercel_rest::Secret;
@@ -58,6 +58,7 @@ pub(crate) fn sha256(text: &str) -> SecretHash {
 pub(crate) fn cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
     let cookies = headers
         .get_all(COOKIE)
+        .iter()
         .filter_map(|header| header.to_str().ok())
         .flat_map(|text| text.split(';'));
     cookies

@@ -1,7 +1,8 @@
 //! `/api/v1/events`: the API of falcosidekick-ui, for its clients.
 
-use actix_web::http::header::ContentType;
-use actix_web::{HttpResponse, web};
+use std::sync::Arc;
+
+use axum::extract::State;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tiercel_alert::{Alert, Timestamp};
@@ -11,11 +12,13 @@ use tiercel_raft::wall_clock;
 use tiercel_state::SenderKind;
 use uuid::Uuid;
 
-use crate::auth::Sender;
+use crate::auth::Principal;
 use crate::resources::alerts::alert_json;
 use crate::resources::search;
+use crate::server::endpoint::Text;
+use crate::server::extract::{Json, Path, UrlQuery};
 use crate::server::query;
-use crate::{Api, ApiError, answer};
+use crate::{Api, ApiError};
 
 /// Default number of events per page.
 const LIMIT_DEFAULT: usize = 100;
@@ -48,7 +51,7 @@ pub(crate) struct Filters {
 
 impl Filters {
     /// Translates the filters for our search.
-    fn query(&self, principal: &Sender) -> Result<Query, ApiError> {
+    fn query(&self, principal: &Principal) -> Result<Query, ApiError> {
         let Self {
             priority,
             rule,
@@ -88,10 +91,10 @@ impl Filters {
 
 /// Adds an event.
 pub(crate) async fn add(
-    api: web::Data<Api>,
-    principal: Sender,
-    added: web::Json<NewEvent>,
-) -> Result<HttpResponse, ApiError> {
+    State(api): State<Arc<Api>>,
+    principal: Principal,
+    Json(added): Json<NewEvent>,
+) -> Result<Json<Value>, ApiError> {
     let invalid = |error: &dyn std::fmt::Display| {
         ApiError::parameter("event", error, "an alert as Falco writes it")
     };
@@ -109,26 +112,26 @@ pub(crate) async fn add(
         .route_alert((&alert).into(), sender, api.view.now())
         .map_err(|error| invalid(&error))?;
     api.spool.store(vec![alert]).await?;
-    Ok(answer(&"{}"))
+    Ok(Json(json!("{}")))
 }
 
 /// Counts events.
 pub(crate) async fn count(
-    api: web::Data<Api>,
-    principal: Sender,
-    filters: web::Query<Filters>,
-) -> Result<HttpResponse, ApiError> {
+    State(api): State<Arc<Api>>,
+    principal: Principal,
+    UrlQuery(filters): UrlQuery<Filters>,
+) -> Result<Json<Value>, ApiError> {
     let facets = facets(&api, filters.query(&principal)?, None).await?;
-    Ok(answer(&json!({"statistics": {"all": facets.alerts}})))
+    Ok(Json(json!({"statistics": {"all": facets.alerts}})))
 }
 
 /// Counts events by the values of a field.
 pub(crate) async fn count_by(
-    api: web::Data<Api>,
-    principal: Sender,
-    field: web::Path<String>,
-    filters: web::Query<Filters>,
-) -> Result<HttpResponse, ApiError> {
+    State(api): State<Arc<Api>>,
+    principal: Principal,
+    Path(field): Path<String>,
+    UrlQuery(filters): UrlQuery<Filters>,
+) -> Result<Json<Value>, ApiError> {
     if !["priority", "rule", "source", "tags", "hostname"].contains(&field.as_str()) {
         return Err(ApiError::parameter(
             "field",
@@ -136,21 +139,21 @@ pub(crate) async fn count_by(
             "priority, rule, source, tags or hostname",
         ));
     }
-    let counted = facets(&api, filters.query(&principal)?, Some(field.into_inner())).await?;
+    let counted = facets(&api, filters.query(&principal)?, Some(field)).await?;
     let values = counted.facets.into_iter().flat_map(|facet| facet.values);
     let results: serde_json::Map<String, Value> =
         values.map(|it| (it.value, it.alerts.into())).collect();
-    Ok(answer(
-        &json!({"statistics": {"distincts": results.len(), "all": counted.alerts}, "results": results}),
+    Ok(Json(
+        json!({"statistics": {"distincts": results.len(), "all": counted.alerts}, "results": results}),
     ))
 }
 
 /// Returns one page of events, the latest first.
 pub(crate) async fn search(
-    api: web::Data<Api>,
-    principal: Sender,
-    filters: web::Query<Filters>,
-) -> Result<HttpResponse, ApiError> {
+    State(api): State<Arc<Api>>,
+    principal: Principal,
+    UrlQuery(filters): UrlQuery<Filters>,
+) -> Result<Text<Value>, ApiError> {
     let query = filters.query(&principal)?;
     let page = filters.page.unwrap_or(1).max(1);
     let limit = filters.limit.unwrap_or(LIMIT_DEFAULT).max(1);
@@ -174,9 +177,7 @@ pub(crate) async fn search(
         "{{\"results\":[{}],\"statistics\":{statistics}}}",
         events.join(",")
     );
-    Ok(HttpResponse::Ok()
-        .content_type(ContentType::json())
-        .body(body))
+    Ok(Text::new(body))
 }
 
 /// Returns an alert with the ID that its clients expect.

@@ -1,7 +1,10 @@
 //! `/api/v1/receivers/{name}/incidents`: PagerDuty reports which incidents people have acknowledged or resolved there
 //! (https://developer.pagerduty.com/docs/webhooks-overview).
 
-use actix_web::{HttpRequest, web};
+use std::sync::Arc;
+
+use axum::extract::State;
+use axum::http::request::Parts;
 use ring::hmac;
 use serde_json::Value;
 use tiercel_notify::{GROUP_KEY_PREFIX, Notifier as _};
@@ -10,6 +13,7 @@ use tiercel_state::{Author, AuthorKind, Classification, NewStatus, UserAction, U
 
 use crate::resources::findings::{UNTIL_RESOLVED_MS, parse_fingerprint, unresolved};
 use crate::server::body::bounded_text;
+use crate::server::extract::{Json, Path, RawBody};
 use crate::{Api, ApiError};
 
 /// Signatures of the body such as `v1=0a1b...`, one for each secret in use, separated by commas.
@@ -17,11 +21,11 @@ const SIGNATURE: &str = "x-pagerduty-signature";
 
 /// Acknowledges or resolves the findings of an incident. All other events are ignored.
 pub(crate) async fn report(
-    api: web::Data<Api>,
-    receiver: web::Path<String>,
-    request: HttpRequest,
-    body: web::Bytes,
-) -> Result<web::Json<rest::Empty>, ApiError> {
+    State(api): State<Arc<Api>>,
+    Path(receiver): Path<String>,
+    request: Parts,
+    RawBody(body): RawBody,
+) -> Result<Json<rest::Empty>, ApiError> {
     let config = api.config.get();
     let key = config
         .receivers
@@ -32,7 +36,7 @@ pub(crate) async fn report(
         hint: "`tiercelctl receiver list` shows the receivers",
     })?;
     let signatures = request
-        .headers()
+        .headers
         .get(SIGNATURE)
         .and_then(|value| value.to_str().ok())
         .unwrap_or_default();
@@ -60,12 +64,12 @@ pub(crate) async fn report(
             classification: Classification::TruePositive,
             note: "".into(),
         },
-        _ => return Ok(web::Json(rest::Empty {})),
+        _ => return Ok(Json(rest::Empty {})),
     };
     let fingerprints = findings_of(&api, &receiver, text("/event/data/incident_key"));
     // The other agents are services, such as ourselves.
     if fingerprints.is_empty() || text("/event/agent/type") != "user_reference" {
-        return Ok(web::Json(rest::Empty {}));
+        return Ok(Json(rest::Empty {}));
     }
     let author = Author::new(
         AuthorKind::PagerDuty,
@@ -80,7 +84,7 @@ pub(crate) async fn report(
         Err(UserActionError::Unknown) => {}
         result => result?,
     }
-    Ok(web::Json(rest::Empty {}))
+    Ok(Json(rest::Empty {}))
 }
 
 fn findings_of(api: &Api, receiver: &str, incident_key: &str) -> Vec<u128> {

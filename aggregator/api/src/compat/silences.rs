@@ -6,10 +6,9 @@ use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::time::Duration;
 
-use actix_web::http::header::ContentType;
-use actix_web::{HttpResponse, ResponseError, web};
+use axum::extract::State;
+use axum::response::{IntoResponse, Response};
 use serde::Deserialize;
-use serde_json::json;
 use tiercel_alert::Text;
 use tiercel_detection::search::matcher::Matcher;
 use tiercel_history::{FacetQuery, Query};
@@ -19,14 +18,15 @@ use tiercel_state::{
 };
 use uuid::Uuid;
 
-use crate::auth::Sender;
+use crate::auth::Principal;
 use crate::resources::audit::apply_user_action;
 use crate::resources::findings::{self, Order};
 use crate::resources::search;
 use crate::server::body::{TEXT_BYTES_MAX, bounded_text};
 use crate::server::consistency::Consistency;
+use crate::server::extract::{Json, Path, UrlQuery};
 use crate::server::query;
-use crate::{Api, ApiError, answer};
+use crate::{Api, ApiError};
 
 /// Limit for the matchers of a silence.
 const MATCHERS_MAX: usize = 32;
@@ -82,10 +82,10 @@ pub(crate) struct SetParameters {
 
 /// Lists silences: active ones first, sorted by their end.
 pub(crate) async fn list(
-    api: web::Data<Api>,
-    pairs: web::Query<Vec<(String, String)>>,
-    consistency: web::Query<Consistency>,
-) -> Result<HttpResponse, PlainError> {
+    State(api): State<Arc<Api>>,
+    UrlQuery(pairs): UrlQuery<Vec<(String, String)>>,
+    UrlQuery(consistency): UrlQuery<Consistency>,
+) -> Result<impl IntoResponse, PlainError> {
     consistency.wait(&api).await?;
     let filters = pairs
         .iter()
@@ -96,8 +96,8 @@ pub(crate) async fn list(
     let mut silences = silences(&api);
     silences.retain(|silence| filters.iter().all(|filter| has(silence, filter)));
     silences.sort_by_key(|silence| (position(silence.state(now)), silence.ends_at, silence.id));
-    Ok(answer(
-        &silences
+    Ok(Json(
+        silences
             .iter()
             .map(|silence| describe(silence, now))
             .collect::<Vec<_>>(),
@@ -106,27 +106,28 @@ pub(crate) async fn list(
 
 /// Shows one silence.
 pub(crate) async fn show(
-    api: web::Data<Api>,
-    id: web::Path<String>,
-    consistency: web::Query<Consistency>,
-) -> Result<HttpResponse, PlainError> {
+    State(api): State<Arc<Api>>,
+    Path(id): Path<String>,
+    UrlQuery(consistency): UrlQuery<Consistency>,
+) -> Result<impl IntoResponse, PlainError> {
     consistency.wait(&api).await?;
     let id = parse_id(&id)?;
     let silence = silences(&api)
         .into_iter()
         .find(|silence| silence.id == id)
         .ok_or_else(|| no_silence(id))?;
-    Ok(answer(&describe(&silence, api.view.now())))
+    Ok(Json(describe(&silence, api.view.now())))
 }
 
 /// Creates or updates a silence.
 pub(crate) async fn set(
-    api: web::Data<Api>,
-    principal: Sender,
-    parameters: web::Query<SetParameters>,
-    posted: web::Json<PostableSilence>,
-) -> Result<HttpResponse, PlainError> {
-    let posted = posted.into_inner();
+    State(api): State<Arc<Api>>,
+    principal: Principal,
+    UrlQuery(parameters): UrlQuery<SetParameters>,
+    posted: Result<Json<PostableSilence>, ApiError>,
+) -> Result<impl IntoResponse, PlainError> {
+    // The body is unwrapped here, so that its error gets the format of Alertmanager too.
+    let Json(posted) = posted?;
     if posted.id.is_some() {
         // It may have been created through another node.
         Consistency::default().wait(&api).await?;
@@ -161,7 +162,7 @@ pub(crate) async fn set(
     let until = rfc3339(silence.ends_at);
     tracing::info!(silence = %id, author = %principal.author, matchers = %silence.matchers, until, "silence set");
     let matchers: Vec<Matcher> = silence.matchers.iter().cloned().collect();
-    Ok(answer(&rest::SilenceAdded {
+    Ok(Json(rest::SilenceAdded {
         silence_id: id.to_string(),
         warnings: query::warnings(&matchers),
     }))
@@ -169,25 +170,25 @@ pub(crate) async fn set(
 
 /// Expires a silence.
 pub(crate) async fn end(
-    api: web::Data<Api>,
-    principal: Sender,
-    id: web::Path<String>,
-) -> Result<HttpResponse, PlainError> {
+    State(api): State<Arc<Api>>,
+    principal: Principal,
+    Path(id): Path<String>,
+) -> Result<impl IntoResponse, PlainError> {
     let id = parse_id(&id)?;
     apply_user_action(&api, &principal, UserAction::ExpireSilence { id }).await?;
     tracing::info!(silence = %id, author = %principal.author, "silence expired");
-    Ok(answer(&rest::Empty {}))
+    Ok(Json(rest::Empty {}))
 }
 
 /// Counts the alerts of the history that matchers match, and the open findings among them.
 pub(crate) async fn preview(
-    api: web::Data<Api>,
-    principal: Sender,
-    pairs: web::Query<Vec<(String, String)>>,
-) -> Result<web::Json<rest::Preview>, ApiError> {
+    State(api): State<Arc<Api>>,
+    principal: Principal,
+    UrlQuery(pairs): UrlQuery<Vec<(String, String)>>,
+) -> Result<Json<rest::Preview>, ApiError> {
     let now = api.view.now();
     let matchers = query::matchers(&pairs)?;
-    let query = query::parse(pairs.into_inner(), &[], now, principal.scope()?)?;
+    let query = query::parse(pairs, &[], now, principal.scope()?)?;
     let warnings = query::warnings(&matchers);
     let selective = Matchers::new(matchers).are_selective();
     let until = search::end(&api, &query, now);
@@ -246,7 +247,7 @@ pub(crate) async fn preview(
     let top_rules = counts("rule")
         .take(PREVIEW_TOP_MAX)
         .map(|(rule, alerts)| rest::TopRule { rule, alerts });
-    Ok(web::Json(rest::Preview {
+    Ok(Json(rest::Preview {
         alerts: facets.alerts,
         notified: counts("outcome")
             .filter(|(outcome, _)| outcome == "notified")
@@ -492,15 +493,10 @@ fn moment(name: &'static str, text: &str) -> Result<UnixMillis, ApiError> {
 #[error(transparent)]
 pub(crate) struct PlainError(#[from] ApiError);
 
-impl ResponseError for PlainError {
-    fn status_code(&self) -> actix_web::http::StatusCode {
-        self.0.status_code()
-    }
-
-    fn error_response(&self) -> HttpResponse {
-        let text = json!(format!("{}; {}", self.0, self.0.hint()));
-        HttpResponse::build(self.status_code())
-            .content_type(ContentType::json())
-            .body(text.to_string())
+impl IntoResponse for PlainError {
+    fn into_response(self) -> Response {
+        let Self(error) = self;
+        let text = format!("{error}; {}", error.hint());
+        (error.status_code(), Json(text)).into_response()
     }
 }

@@ -1,12 +1,12 @@
 //! Finds alerts in the history, and renders them as JSON.
 
-use actix_web::web;
 use serde_json::{Map, Value, json};
 use tiercel_alert::ProcessSummary;
 use tiercel_history::{HistoryAlert, Query};
 use tiercel_proto::AlertId;
 use tiercel_rest as rest;
 use tiercel_state::{AlertOutcome, Sender, rfc3339};
+use tokio::task::spawn_blocking;
 
 use super::search::STOPPING;
 use crate::auth::Principal;
@@ -54,7 +54,7 @@ pub(crate) async fn find(
                 .ok_or_else(|| api.backend.missing(&Query::default())),
         )
     };
-    web::block(find)
+    spawn_blocking(find)
         .await
         .map_err(|_| STOPPING)??
         .map_err(|missing| match missing {

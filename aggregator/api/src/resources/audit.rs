@@ -2,7 +2,7 @@
 
 use tiercel_state::{Author, Change, UserAction};
 
-use crate::auth::Sender;
+use crate::auth::Principal;
 use crate::{Api, ApiError};
 
 /// Actions that scripts may repeat at short intervals are recorded once in this time, so that they do not displace
@@ -41,7 +41,7 @@ pub(crate) async fn record_once(api: &Api, author: &Author, change: Change) {
 /// Applies a change of a user to the replicated state, which makes the sender its author.
 pub(crate) async fn apply_user_action(
     api: &Api,
-    principal: &Sender,
+    principal: &Principal,
     action: UserAction,
 ) -> Result<(), ApiError> {
     Ok(api

@@ -5,7 +5,6 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use actix_web::web;
 use tiercel_alert::Fingerprint;
 use tiercel_history::{Cursor, Filter, FindingCounts, HistoryAlert, Query};
 use tiercel_proto::error::Chain;
@@ -33,18 +32,14 @@ pub(crate) enum Order {
 pub(crate) type Entry = (u128, Arc<TrackedFinding>, Option<FindingStatus>);
 
 /// Marks the findings that a new silence matches, so that they are not open until their next alert.
-pub(crate) async fn silence(api: &web::Data<Api>, author: &Author, silence: &Silence) {
+pub(crate) async fn silence(api: &Arc<Api>, author: &Author, silence: &Silence) {
     if let Err(error) = try_silence(api, author, silence).await {
         let silence = silence.id;
         tracing::warn!(%error, %silence, "failed to mark findings as silenced, they are open until their next alert");
     }
 }
 
-async fn try_silence(
-    api: &web::Data<Api>,
-    author: &Author,
-    silence: &Silence,
-) -> Result<(), ApiError> {
+async fn try_silence(api: &Arc<Api>, author: &Author, silence: &Silence) -> Result<(), ApiError> {
     let filter = Filter {
         conditions: query::conditions(silence.matchers.iter())?,
         ..Filter::default()

@@ -4,10 +4,10 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use actix_web::web;
 use tiercel_alert::Fingerprint;
 use tiercel_history::{Backend, FindingState, FindingStates, HistoryError, Query};
 use tiercel_state::{Decision, FindingStatus, UnixMillis};
+use tokio::task::spawn_blocking;
 
 use crate::{Api, ApiError};
 
@@ -74,7 +74,7 @@ pub(crate) async fn run_in<T: Send + 'static>(
         let _permit = permit;
         search(&*backend, &query)
     };
-    Ok(web::block(search).await.map_err(|_| STOPPING)??)
+    Ok(spawn_blocking(search).await.map_err(|_| STOPPING)??)
 }
 
 /// Returns the end of the searched period.

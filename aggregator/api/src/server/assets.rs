@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::io::Write;
 use std::sync::LazyLock;
 
-use actix_web::http::Method;
-use actix_web::http::header::{
-    ACCEPT_ENCODING, CACHE_CONTROL, CONTENT_ENCODING, CONTENT_SECURITY_POLICY, HeaderName,
-    HeaderValue, REFERRER_POLICY, VARY, X_CONTENT_TYPE_OPTIONS, X_FRAME_OPTIONS,
+use axum::body::Bytes;
+use axum::http::header::{
+    ACCEPT_ENCODING, CACHE_CONTROL, CONTENT_ENCODING, CONTENT_SECURITY_POLICY, CONTENT_TYPE,
+    REFERRER_POLICY, VARY, X_CONTENT_TYPE_OPTIONS, X_FRAME_OPTIONS,
 };
-use actix_web::middleware::DefaultHeaders;
-use actix_web::web::Bytes;
-use actix_web::{HttpRequest, HttpResponse};
+use axum::http::request::Parts;
+use axum::http::{HeaderValue, Method};
+use axum::response::{Html, IntoResponse as _, Response};
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use include_dir::{Dir, include_dir};
@@ -37,37 +37,36 @@ static COMPRESSED: LazyLock<BTreeMap<&str, Bytes>> = LazyLock::new(|| {
 /// Permits only files of this server, no inline scripts and no frames: alerts contain text chosen by attackers.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; font-src 'self'; connect-src 'self'; img-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
-/// Headers of every response that does not set them itself.
-pub(crate) fn headers() -> DefaultHeaders {
-    let fixed: [(HeaderName, &str); 5] = [
+/// Adds the security headers that a response does not set itself.
+pub(crate) async fn add_security_headers(mut response: Response) -> Response {
+    let defaults = [
         (CONTENT_SECURITY_POLICY, POLICY),
         (X_CONTENT_TYPE_OPTIONS, "nosniff"),
         (X_FRAME_OPTIONS, "DENY"),
         (REFERRER_POLICY, "no-referrer"),
         (CACHE_CONTROL, "no-store"),
     ];
-    fixed
-        .into_iter()
-        .fold(DefaultHeaders::new(), |headers, (name, value)| {
-            headers.add((name, HeaderValue::from_static(value)))
-        })
+    for (name, value) in defaults {
+        let header = response.headers_mut().entry(name);
+        header.or_insert(HeaderValue::from_static(value));
+    }
+    response
 }
 
-/// Serves the files of the UI, and its page for all paths outside of the API. They contain no data, so they need no
-/// permission.
-pub(crate) async fn serve(request: HttpRequest) -> Result<HttpResponse, ApiError> {
-    let path = request.path();
-    if request.method() != Method::GET || path.starts_with("/api/") {
-        return elsewhere(request).await;
+/// Serves the files of the web UI, and its page for all other paths outside of the API. These files
+/// contain no data, so they need no permission.
+pub(crate) async fn serve(request: Parts) -> Result<Response, ApiError> {
+    let path = request.uri.path();
+    if request.method != Method::GET || path.starts_with("/api/") {
+        return Err(no_route(request).await);
     }
     if !path.starts_with("/assets/") {
-        return Ok(HttpResponse::Ok()
-            .content_type("text/html; charset=utf-8")
-            .body(page(path)));
+        return Ok(Html(page(path)).into_response());
     }
+
     match FILES.get_file(&path[1..]) {
         Some(file) => Ok(asset(&path[1..], file.contents(), accepts_gzip(&request))),
-        None => elsewhere(request).await,
+        None => Err(no_route(request).await),
     }
 }
 
@@ -81,34 +80,36 @@ fn page(path: &str) -> String {
     html.replace("\"./", &format!("\"./{up}"))
 }
 
-/// The names of assets contain a digest of their content, so they never change.
-fn asset(path: &str, content: &'static [u8], accepts_gzip: bool) -> HttpResponse {
-    let mut response = HttpResponse::Ok();
-    response
-        .insert_header((CACHE_CONTROL, "public, max-age=31536000, immutable"))
-        .insert_header((VARY, "accept-encoding"));
-    response.content_type(match path.rsplit('.').next() {
+/// Returns a file of the web UI. Its name contains a digest of its content, so browsers can keep it.
+fn asset(path: &str, content: &'static [u8], accepts_gzip: bool) -> Response {
+    let content_type = match path.rsplit('.').next() {
         Some("js") => "text/javascript; charset=utf-8",
         Some("css") => "text/css; charset=utf-8",
         Some("svg") => "image/svg+xml",
         Some("woff2") => "font/woff2",
         _ => "application/octet-stream",
-    });
+    };
+    let headers = [
+        (CONTENT_TYPE, content_type),
+        (CACHE_CONTROL, "public, max-age=31536000, immutable"),
+        (VARY, "accept-encoding"),
+    ];
+
     match COMPRESSED.get(path).filter(|_| accepts_gzip) {
-        Some(compressed) => response
-            .insert_header((CONTENT_ENCODING, "gzip"))
-            .body(compressed.clone()),
-        None => response.body(Bytes::from_static(content)),
+        Some(compressed) => {
+            (headers, [(CONTENT_ENCODING, "gzip")], compressed.clone()).into_response()
+        }
+        None => (headers, content).into_response(),
     }
 }
 
 /// Whether the client can decompress the response.
-pub(crate) fn accepts_gzip(request: &HttpRequest) -> bool {
+pub(crate) fn accepts_gzip(request: &Parts) -> bool {
     request
-        .headers()
+        .headers
         .get(ACCEPT_ENCODING)
         .and_then(|value| value.to_str().ok())
-        .is_some_and(|it| it.contains("gzip"))
+        .is_some_and(|encodings| encodings.contains("gzip"))
 }
 
 fn compress(path: &str) -> Option<Bytes> {
@@ -117,14 +118,16 @@ fn compress(path: &str) -> Option<Bytes> {
     encoder.finish().ok().map(Bytes::from)
 }
 
-pub(crate) async fn elsewhere(request: HttpRequest) -> Result<HttpResponse, ApiError> {
-    if request.method() != actix_web::http::Method::GET {
-        return Err(ApiError::MethodNotAllowed {
-            method: request.method().to_string(),
-        });
+/// Returns the error for a request that matches no route.
+pub(crate) async fn no_route(request: Parts) -> ApiError {
+    if request.method == Method::GET {
+        ApiError::NotFound {
+            message: format!("unknown path {}", request.uri.path()),
+            hint: "see GET /api/v1/openapi.json",
+        }
+    } else {
+        ApiError::MethodNotAllowed {
+            method: request.method.to_string(),
+        }
     }
-    Err(ApiError::NotFound {
-        message: format!("unknown path {}", request.path()),
-        hint: "see GET /api/v1/openapi.json",
-    })
 }

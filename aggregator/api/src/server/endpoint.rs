@@ -1,17 +1,21 @@
 //! A route with its permission, and its description from the types of its handler.
 
 use std::marker::PhantomData;
+use std::sync::Arc;
 
-use actix_web::dev::Handler;
-use actix_web::http::Method;
-use actix_web::http::header::{
-    CACHE_CONTROL, ContentType, ETag, EntityTag, Header as _, IfNoneMatch, LOCATION, SET_COOKIE,
-};
-use actix_web::{FromRequest, HttpRequest, HttpResponse, Responder, Route, web};
+use axum::body::Bytes;
+use axum::extract::State;
+use axum::handler::Handler;
+use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE, ETAG, IF_NONE_MATCH, LOCATION, SET_COOKIE};
+use axum::http::request::Parts;
+use axum::http::{Method, StatusCode};
+use axum::response::{AppendHeaders, IntoResponse, Response};
+use axum::routing::{MethodFilter, MethodRouter, on};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::Serialize;
 
-use crate::auth::{Permission, Sender};
+use super::extract::{Json, Path, RawBody, UrlQuery};
+use crate::auth::{Permission, Principal};
 use crate::{Api, ApiError};
 
 /// One route.
@@ -21,16 +25,16 @@ pub(crate) struct Endpoint {
     pub(crate) tag: &'static str,
     pub(crate) summary: &'static str,
     pub(crate) permission: Permission,
-    /// Whether users who may see only some alerts can use it: it shows them no others.
+    /// Whether users who may see only some alerts can use it: the route shows them no others.
     pub(crate) obeys_scope: bool,
     pub(crate) is_paged: bool,
     pub(crate) describe: fn(&mut Operation<'_>),
-    pub(crate) route: Route,
+    pub(crate) route: MethodRouter<Arc<Api>>,
 }
 
 /// Creates a route that the OpenAPI document describes. The summary also names the function in generated clients:
 /// `List alerts` becomes `listAlerts`, so changing it breaks them.
-pub(crate) fn route<F, Arguments>(
+pub(crate) fn route<F, Extractors, Arguments>(
     method: Method,
     path: &'static str,
     summary: &'static str,
@@ -38,35 +42,31 @@ pub(crate) fn route<F, Arguments>(
     handler: F,
 ) -> Endpoint
 where
-    F: Handler<Arguments>,
-    Arguments: FromRequest + Describe + 'static,
-    F::Output: Responder + Describe + 'static,
+    F: Handler<Extractors, Arc<Api>> + DescribeHandler<Arguments>,
+    Extractors: 'static,
 {
-    let describe = |operation: &mut Operation<'_>| {
-        Arguments::describe(operation);
-        F::Output::describe(operation);
-    };
     Endpoint {
         summary,
-        describe,
+        describe: F::describe,
         ..Endpoint::compatible(method, path, permission, handler)
     }
 }
 
 impl Endpoint {
-    /// A route of another program, which documents it.
-    pub(crate) fn compatible<F, Arguments>(
+    /// Creates a route of another program's API, which our OpenAPI document does not describe.
+    pub(crate) fn compatible<F, Extractors>(
         method: Method,
         path: &'static str,
         permission: Permission,
         handler: F,
     ) -> Self
     where
-        F: Handler<Arguments>,
-        Arguments: FromRequest + 'static,
-        F::Output: Responder + 'static,
+        F: Handler<Extractors, Arc<Api>>,
+        Extractors: 'static,
     {
-        let route = web::to(handler);
+        let filter = MethodFilter::try_from(method.clone()).expect("all routes use common methods");
+        let route = on(filter, handler);
+
         Self {
             method,
             path,
@@ -106,44 +106,38 @@ impl<T> Text<T> {
     }
 }
 
-impl<T> Responder for Text<T> {
-    type Body = actix_web::body::BoxBody;
-
-    fn respond_to(self, _: &HttpRequest) -> HttpResponse {
-        HttpResponse::Ok()
-            .content_type(ContentType::json())
-            .body(self.0)
+impl<T> IntoResponse for Text<T> {
+    fn into_response(self) -> Response {
+        ([(CONTENT_TYPE, "application/json")], self.0).into_response()
     }
 }
 
-/// A response that changes only with the release, so that clients can keep it.
-pub(crate) struct Constant<T>(pub(crate) T);
+/// A JSON document of the type `T` that changes only with the release, so that clients can keep it.
+pub(crate) struct Constant<T>(Response, PhantomData<T>);
 
-impl<T: Serialize> Responder for Constant<T> {
-    type Body = actix_web::body::BoxBody;
+impl<T: Serialize> Constant<T> {
+    /// Responds with the document, or with 304 if the request shows that the client has it.
+    pub(crate) fn new(document: &T, request: &Parts) -> Self {
+        let body = serde_json::to_string(document).expect("a document has text keys");
+        let tag = format!("\"{:08x}\"", crc32fast::hash(body.as_bytes()));
 
-    fn respond_to(self, request: &HttpRequest) -> HttpResponse {
-        let Ok(body) = serde_json::to_vec(&self.0) else {
-            return HttpResponse::InternalServerError().finish();
-        };
-        let tag = EntityTag::new_strong(format!("{:08x}", crc32fast::hash(&body)));
-        let is_known = match IfNoneMatch::parse(request) {
-            Ok(IfNoneMatch::Items(known)) => known.iter().any(|known| known.weak_eq(&tag)),
-            Ok(IfNoneMatch::Any) | Err(_) => false,
-        };
-        let mut response = if is_known {
-            HttpResponse::NotModified()
+        // The header can list several tags, and a proxy that compresses marks them as weak.
+        let mut known = request.headers.get_all(IF_NONE_MATCH).iter();
+        let is_known = known.any(|tags| tags.to_str().is_ok_and(|tags| tags.contains(&tag)));
+
+        let headers = [(ETAG, tag.as_str()), (CACHE_CONTROL, "no-cache")];
+        let response = if is_known {
+            (StatusCode::NOT_MODIFIED, headers).into_response()
         } else {
-            HttpResponse::Ok()
+            (headers, Text::<T>::new(body)).into_response()
         };
-        response
-            .insert_header(ETag(tag))
-            .insert_header((CACHE_CONTROL, "no-cache"));
-        if is_known {
-            response.finish()
-        } else {
-            response.content_type(ContentType::json()).body(body)
-        }
+        Self(response, PhantomData)
+    }
+}
+
+impl<T> IntoResponse for Constant<T> {
+    fn into_response(self) -> Response {
+        self.0
     }
 }
 
@@ -177,19 +171,18 @@ pub(crate) trait Describe {
     fn describe(_: &mut Operation<'_>) {}
 }
 
-impl Describe for () {}
-impl Describe for web::Data<Api> {}
-impl Describe for Sender {}
-impl Describe for HttpRequest {}
+impl Describe for State<Arc<Api>> {}
+impl Describe for Principal {}
+impl Describe for Parts {}
 impl Describe for Result<Redirect, ApiError> {}
 
-impl<T: JsonSchema> Describe for web::Path<T> {
+impl<T: JsonSchema> Describe for Path<T> {
     fn describe(operation: &mut Operation<'_>) {
         operation.path = Some(operation.requests.subschema_for::<T>());
     }
 }
 
-impl<T: JsonSchema> Describe for web::Query<T> {
+impl<T: JsonSchema> Describe for UrlQuery<T> {
     fn describe(operation: &mut Operation<'_>) {
         // Only searches read their parameters as a list of pairs.
         if T::schema_id() == Vec::<(String, String)>::schema_id() {
@@ -200,20 +193,20 @@ impl<T: JsonSchema> Describe for web::Query<T> {
     }
 }
 
-impl<T: JsonSchema> Describe for web::Json<T> {
+impl<T: JsonSchema> Describe for Json<T> {
     fn describe(operation: &mut Operation<'_>) {
         operation.body = Some(operation.requests.subschema_for::<T>());
     }
 }
 
 /// A signed body in the format of another program.
-impl Describe for web::Bytes {
+impl Describe for RawBody {
     fn describe(operation: &mut Operation<'_>) {
         operation.body = Some(json_schema!({"type": "object"}));
     }
 }
 
-impl Describe for Result<web::Bytes, ApiError> {
+impl Describe for Result<Bytes, ApiError> {
     fn describe(operation: &mut Operation<'_>) {
         operation.content.push((
             "application/octet-stream",
@@ -231,33 +224,42 @@ macro_rules! describe_json {
         })+
     };
 }
-describe_json!(web::Json<T>, Text<T>, WithCookie<T>, Constant<T>);
+describe_json!(Json<T>, Text<T>, WithCookie<T>, Constant<T>);
 
-macro_rules! describe_arguments {
-    ($($argument:ident)+) => {
-        impl<$($argument: Describe),+> Describe for ($($argument,)+) {
+/// A handler whose arguments and result all implement [`Describe`]. `Arguments` is their tuple.
+pub(crate) trait DescribeHandler<Arguments> {
+    fn describe(operation: &mut Operation<'_>);
+}
+
+macro_rules! describe_handler {
+    ($($argument:ident)*) => {
+        impl<F, Responding, $($argument),*> DescribeHandler<($($argument,)*)> for F
+        where
+            F: Fn($($argument),*) -> Responding,
+            Responding: Future<Output: Describe>,
+            $($argument: Describe,)*
+        {
             fn describe(operation: &mut Operation<'_>) {
-                $($argument::describe(operation);)+
+                $($argument::describe(operation);)*
+                Responding::Output::describe(operation);
             }
         }
     };
 }
-describe_arguments!(A);
-describe_arguments!(A B);
-describe_arguments!(A B C);
-describe_arguments!(A B C D);
-describe_arguments!(A B C D E);
+describe_handler!();
+describe_handler!(A);
+describe_handler!(A B);
+describe_handler!(A B C);
+describe_handler!(A B C D);
+describe_handler!(A B C D E);
 
 /// A JSON document, and a cookie to set.
 pub(crate) struct WithCookie<T>(pub(crate) T, pub(crate) String);
 
-impl<T: Serialize> Responder for WithCookie<T> {
-    type Body = actix_web::body::BoxBody;
-
-    fn respond_to(self, _: &HttpRequest) -> HttpResponse {
-        HttpResponse::Ok()
-            .insert_header((SET_COOKIE, self.1))
-            .json(self.0)
+impl<T: Serialize> IntoResponse for WithCookie<T> {
+    fn into_response(self) -> Response {
+        let Self(document, cookie) = self;
+        ([(SET_COOKIE, cookie)], Json(document)).into_response()
     }
 }
 
@@ -267,14 +269,10 @@ pub(crate) struct Redirect {
     pub(crate) cookies: Vec<String>,
 }
 
-impl Responder for Redirect {
-    type Body = actix_web::body::BoxBody;
-
-    fn respond_to(self, _: &HttpRequest) -> HttpResponse {
-        let mut response = HttpResponse::SeeOther();
-        for cookie in self.cookies {
-            response.append_header((SET_COOKIE, cookie));
-        }
-        response.insert_header((LOCATION, self.location)).finish()
+impl IntoResponse for Redirect {
+    fn into_response(self) -> Response {
+        let cookies = self.cookies.into_iter().map(|cookie| (SET_COOKIE, cookie));
+        let location = [(LOCATION, self.location)];
+        (StatusCode::SEE_OTHER, location, AppendHeaders(cookies)).into_response()
     }
 }

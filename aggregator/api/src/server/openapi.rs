@@ -1,6 +1,6 @@
 //! The OpenAPI document.
 
-use actix_web::http::Method;
+use axum::http::Method;
 use schemars::generate::SchemaSettings;
 use schemars::transform::{RecursiveTransform, Transform as _};
 use schemars::{Schema, SchemaGenerator};

@@ -335,9 +335,7 @@ mod tests {
     }
 
     fn serde_urlencoded_pairs(text: &str) -> Vec<(String, String)> {
-        actix_web::web::Query::<Vec<(String, String)>>::from_query(text)
-            .unwrap()
-            .into_inner()
+        serde_urlencoded::from_str(text).unwrap()
     }
 
     #[test]

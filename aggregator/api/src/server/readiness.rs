@@ -1,10 +1,11 @@
 //! `/readyz`: whether the node can serve, with all conditions.
 
-use actix_web::body::MessageBody;
-use actix_web::dev::{ServiceRequest, ServiceResponse};
-use actix_web::http::header::ContentType;
-use actix_web::middleware::Next;
-use actix_web::{HttpRequest, HttpResponse, web};
+use std::sync::Arc;
+
+use axum::Json;
+use axum::extract::{self, Request};
+use axum::http::{StatusCode, Uri};
+use axum::response::{IntoResponse as _, Response};
 use serde_json::{Value, json};
 use tiercel_health::Component;
 use tiercel_raft::{ClusterStatus, Health, Role, describe_component};
@@ -82,25 +83,22 @@ pub(crate) fn fault(view: &dyn ClusterView) -> Option<String> {
 
 /// Middleware: a quarantined node serves only its health, because its state is wrong.
 pub(crate) async fn require_no_quarantine(
-    request: ServiceRequest,
-    next: Next<impl MessageBody>,
-) -> Result<ServiceResponse<impl MessageBody>, actix_web::Error> {
-    let api = request
-        .app_data::<web::Data<Api>>()
-        .expect("the scope has the API as its data");
+    extract::State(api): extract::State<Arc<Api>>,
+    request: Request,
+) -> Result<Request, ApiError> {
     match api.view.quarantine_reason() {
-        Some(reason) if !OF_HEALTH.contains(&request.path()) => Err(ApiError::Unavailable {
+        Some(reason) if !OF_HEALTH.contains(&request.uri().path()) => Err(ApiError::Unavailable {
             message: in_quarantine(&reason),
-        }
-        .into()),
-        Some(_) | None => next.call(request).await,
+        }),
+        Some(_) | None => Ok(request),
     }
 }
 
-/// Returns 200 or 503, and all conditions. `?exclude=disk` ignores a condition.
-pub fn answer(view: &dyn ClusterView, request: &HttpRequest) -> HttpResponse {
-    let excluded: Vec<&str> = request
-        .query_string()
+/// Returns 200 or 503, and all conditions. `?exclude=disk` in the URL ignores a condition.
+pub fn answer(view: &dyn ClusterView, url: &Uri) -> Response {
+    let excluded: Vec<&str> = url
+        .query()
+        .unwrap_or_default()
         .split('&')
         .filter_map(|pair| pair.strip_prefix("exclude="))
         .collect();
@@ -117,14 +115,12 @@ pub fn answer(view: &dyn ClusterView, request: &HttpRequest) -> HttpResponse {
         .iter()
         .map(|check| (check.name.clone(), shown(check)))
         .collect();
-    let mut response = if fault.is_some() {
-        HttpResponse::ServiceUnavailable()
-    } else {
-        HttpResponse::Ok()
+
+    let status = match fault {
+        Some(_) => StatusCode::SERVICE_UNAVAILABLE,
+        None => StatusCode::OK,
     };
-    response
-        .content_type(ContentType::json())
-        .body(document.to_string())
+    (status, Json(document)).into_response()
 }
 
 fn shown(check: &Check) -> Value {

@@ -270,7 +270,7 @@ fn text(value: &Value) -> &str {
     value.as_str().unwrap()
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn attacks_are_the_first_three_rows_and_each_is_one_story_with_at_most_three_messages() {
     for seed in seeds() {
         let day = Day::new(seed, 20_000);
@@ -329,7 +329,7 @@ async fn attacks_are_the_first_three_rows_and_each_is_one_story_with_at_most_thr
     }
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn every_number_is_that_of_the_alerts_that_its_search_lists() {
     const CONDITIONS: [&str; 8] = [
         "",
@@ -541,7 +541,7 @@ async fn check_incident(day: &Day, random: &mut StdRng, context: &str) {
     }
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn file_in_another_workload_of_the_same_node_is_not_only_here() {
     check_other_workload("k8s.ns.name", "k8s.pod.name").await;
     check_other_workload("k8smeta.ns.name", "k8smeta.pod.name").await;
@@ -590,7 +590,7 @@ async fn check_other_workload(namespace_field: &str, pod_field: &str) {
     );
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn user_with_a_scope_neither_sees_nor_changes_other_incidents() {
     let mut day = Day::new(seeds().start, 0);
     let ids = day.first_incidents().await;
@@ -632,7 +632,7 @@ async fn user_with_a_scope_neither_sees_nor_changes_other_incidents() {
     );
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn user_with_a_scope_cannot_expect_a_finding_that_others_have_too() {
     let mut day = Day::new(seeds().start, 1_000);
     let of_probes = day
@@ -657,7 +657,7 @@ async fn user_with_a_scope_cannot_expect_a_finding_that_others_have_too() {
 
 /// The analyst resolves everything but the attacks as expected, and proposes for each activity the narrowest exception and the
 /// widest one.
-#[actix_web::test]
+#[tokio::test]
 async fn no_proposed_exception_matches_an_attack() {
     for seed in seeds() {
         let day = Day::new(seed, 400);
@@ -732,7 +732,7 @@ async fn no_proposed_exception_matches_an_attack() {
     }
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn image_or_top_directory_is_too_wide_for_an_exception() {
     let day = Day::with(&[
         ["shell", "Warning", "a", "sh -c kill -0 12", ""],
@@ -751,7 +751,7 @@ async fn image_or_top_directory_is_too_wide_for_an_exception() {
     assert_eq!(day.rejection("rule = log").await, Value::Null);
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn exception_must_not_match_a_notice_of_a_resolved_attack() {
     let day = Day::with(&[
         ["id", "Notice", "a", "sh -c id", ""],
@@ -774,7 +774,7 @@ async fn exception_must_not_match_a_notice_of_a_resolved_attack() {
     }
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn exception_needs_resolved_findings_and_is_a_rule_file() {
     let day = Day::new(seeds().start, 0);
     let findings = day

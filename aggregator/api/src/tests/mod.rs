@@ -20,7 +20,7 @@ use tiercel_state::{
     ApiToken, AuditEntry, Author, AuthorKind, Command, LinkKey, LoginMethod, NotificationId,
     Policy, Route, RuleSet, State, UserAction,
 };
-use tiercel_tls::{ClientRole, ClientTls, Credentials, PENDING_MAX, Role, ServerTls, TlsFiles};
+use tiercel_tls::{ClientRole, ClientTls, Credentials, PENDING_MAX, Role, TlsFiles};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
@@ -130,8 +130,7 @@ impl TestServer {
         };
         let listener = std::net::TcpListener::bind(("127.0.0.1", 0)).unwrap();
         let url = format!("https://{}", listener.local_addr().unwrap());
-        let tls = ServerTls::new(&own, &[Role::Client]);
-        actix_web::rt::spawn(serve(listener, &tls, api).unwrap());
+        serve(listener, &own, api).unwrap();
         Self {
             url,
             cluster,
@@ -261,7 +260,7 @@ async fn answer(request: RequestBuilder) -> (StatusCode, Value) {
     (response.status(), response.json().await.unwrap())
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn alerts_come_newest_first_with_our_keys_and_those_of_falco() {
     let server = TestServer::open(3, None);
     let (status, page) = server.get("/api/v1/alerts?limit=2").await;
@@ -300,7 +299,7 @@ async fn alerts_come_newest_first_with_our_keys_and_those_of_falco() {
     );
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn filters_work_together() {
     let server = TestServer::open(12, None);
     let count = async |query: &str| {
@@ -324,7 +323,7 @@ async fn filters_work_together() {
     );
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn conditions_select_alerts_and_columns_what_is_shown() {
     let server = TestServer::open(12, None);
     let query = "condition=proc.pid%20%3E%2010%20and%20shadow&columns=rule,%20proc.pid&limit=1";
@@ -348,7 +347,7 @@ async fn conditions_select_alerts_and_columns_what_is_shown() {
     );
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn histogram_and_facets_count_the_same_alerts() {
     let server = TestServer::open(12, None);
     let range =
@@ -393,7 +392,7 @@ async fn histogram_and_facets_count_the_same_alerts() {
     }
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn fields_and_errors_help_to_write_conditions() {
     let server = TestServer::open(0, None);
     let url = format!("{}/api/v1/fields", server.url);
@@ -440,7 +439,7 @@ async fn fields_and_errors_help_to_write_conditions() {
     );
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn export_contains_all_matching_alerts() {
     let server = TestServer::open(1_200, None);
     let get = async |query: &str| {
@@ -480,7 +479,7 @@ async fn export_contains_all_matching_alerts() {
     );
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn exports_streams_and_single_alerts_say_what_the_node_lacks() {
     use tiercel_state::AlertSink as _;
     let server = TestServer::open(2, None);
@@ -530,7 +529,7 @@ async fn exports_streams_and_single_alerts_say_what_the_node_lacks() {
     assert!(events.contains("event: reload"), "{events}");
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn one_alert_is_shown_by_its_id() {
     let server = TestServer::open(2, None);
     let id = testing::alert_id(2);
@@ -555,7 +554,7 @@ async fn one_alert_is_shown_by_its_id() {
     );
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn status_and_counters_show_the_cluster_and_its_sums() {
     let server = TestServer::open(2, None);
     let (_, status) = server.get("/api/v1/status").await;
@@ -609,7 +608,7 @@ async fn status_and_counters_show_the_cluster_and_its_sums() {
     );
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn requests_require_certificate_or_token() {
     let server = TestServer::open(1, Some(TOKEN));
     let url = format!("{}/api/v1/status", server.url);
@@ -653,7 +652,7 @@ async fn requests_require_certificate_or_token() {
     );
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn without_tokens_every_token_is_unknown() {
     let server = TestServer::open(0, None);
     let (status, error) = answer(
@@ -690,7 +689,7 @@ impl Log {
             if String::from_utf8_lossy(&self.0.lock().unwrap()).contains(text) {
                 return;
             }
-            actix_web::rt::time::sleep(Duration::from_millis(10)).await;
+            tokio::time::sleep(Duration::from_millis(10)).await;
         }
         panic!(
             "{text:?} is not in {}",
@@ -699,7 +698,7 @@ impl Log {
     }
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn rejected_client_is_logged_with_address_and_reason() {
     let log = Log::default();
     let writer = log.clone();
@@ -736,7 +735,7 @@ async fn rejected_client_is_logged_with_address_and_reason() {
     log.wait_for("peer rejected our certificate").await;
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn mistakes_are_answered_in_json() {
     let server = TestServer::open(0, None);
     let (status, error) = server.get("/api/v1/alerts?limit=0").await;
@@ -766,7 +765,7 @@ async fn mistakes_are_answered_in_json() {
     );
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn silences_have_the_shape_that_tools_of_alertmanager_know() {
     let server = TestServer::open(3, None);
     let url = format!("{}/api/v2/silences", server.url);
@@ -862,7 +861,7 @@ async fn silences_have_the_shape_that_tools_of_alertmanager_know() {
     );
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn links_in_notifications_need_a_confirmation_and_no_login() {
     let server = TestServer::open(0, None);
     let key = LinkKey([7; 32]);
@@ -954,7 +953,7 @@ async fn links_in_notifications_need_a_confirmation_and_no_login() {
 }
 
 /// The signatures are those of Python's `hmac`.
-#[actix_web::test]
+#[tokio::test]
 async fn finding_has_the_status_of_its_incident_in_pagerduty() {
     let server = TestServer::open(0, None);
     server.cluster.admit(1);
@@ -1006,7 +1005,7 @@ async fn finding_has_the_status_of_its_incident_in_pagerduty() {
     }
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn link_of_a_group_acknowledges_the_findings_that_are_not_resolved() {
     let server = TestServer::open(0, None);
     let key = LinkKey([7; 32]);
@@ -1051,7 +1050,7 @@ async fn link_of_a_group_acknowledges_the_findings_that_are_not_resolved() {
     assert_eq!(click().await, "resolved");
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn invalid_silences_are_rejected() {
     let server = TestServer::open(0, None);
     let post = async |path: &str, matchers: Value, ends_at: &str| {
@@ -1113,7 +1112,7 @@ async fn invalid_silences_are_rejected() {
     );
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn finding_is_acknowledged_until_it_is_reopened() {
     let server = TestServer::open(1, None);
     server.cluster.admit(1);
@@ -1164,7 +1163,7 @@ async fn finding_is_acknowledged_until_it_is_reopened() {
     assert_eq!(set("feed", "open", "2h").await, StatusCode::NOT_FOUND);
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn findings_are_searched_and_change_their_status() {
     let server = TestServer::open(3, None);
     server.cluster.admit(3);
@@ -1255,7 +1254,7 @@ async fn findings_are_searched_and_change_their_status() {
     assert_eq!(set(json!({"status": "open"})).await, StatusCode::OK);
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn alert_shows_who_was_notified() {
     let server = TestServer::open(1, None);
     server.cluster.admit(1);
@@ -1279,7 +1278,7 @@ async fn alert_shows_who_was_notified() {
     );
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn notes_and_views_have_their_author() {
     let server = TestServer::open(0, None);
     let send = async |method: Method, path: &str, body: Value| {
@@ -1348,7 +1347,7 @@ async fn notes_and_views_have_their_author() {
     );
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn explanation_names_route_and_silence() {
     let server = TestServer::open(1, None);
     let path = format!("/api/v1/routes/test?alert={}", testing::alert_id(1));
@@ -1393,7 +1392,7 @@ async fn explanation_names_route_and_silence() {
     assert_eq!(answer(nothing).await.0, StatusCode::BAD_REQUEST);
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn receivers_are_tested_and_retried() {
     let server = TestServer::open(0, None);
     let post = async |path: &str| {
@@ -1448,7 +1447,7 @@ async fn receivers_are_tested_and_retried() {
     );
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn clients_of_falcosidekick_ui_find_their_events() {
     let server = TestServer::open(3, None);
     let events = format!("{}/api/v1/events", server.url);
@@ -1538,7 +1537,7 @@ fn heartbeats(agents: &[(&str, &str)]) -> Command {
     })
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn agents_that_want_attention_come_first() {
     let server = TestServer::open(0, None);
     let mut command = heartbeats(&[("a", "one"), ("b", "one"), ("c", "two"), ("d", "one")]);
@@ -1649,7 +1648,7 @@ fn rule_set(sha256: &str, rules: &[(&str, usize, &str)]) -> RuleSet {
     }
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn rules_show_how_agents_differ() {
     let server = TestServer::open(3, None);
     let name = "Read sensitive file";
@@ -1718,7 +1717,7 @@ async fn rules_show_how_agents_differ() {
     );
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn preview_counts_what_matchers_would_have_held_back() {
     let server = TestServer::open(12, None);
     server.cluster.admit(12);
@@ -1757,7 +1756,7 @@ async fn preview_counts_what_matchers_would_have_held_back() {
     );
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn unknown_labels_in_matchers_are_warnings() {
     let server = TestServer::open(1, None);
     let expected = json!(["unknown label `hostnme`; did you mean `hostname`?"]);
@@ -1778,7 +1777,7 @@ async fn unknown_labels_in_matchers_are_warnings() {
     assert_eq!(made["warnings"], expected);
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn a_node_without_a_leader_is_alive_and_not_ready() {
     let server = TestServer::open(0, None);
     server.cluster.status.lock().unwrap().leader = None;
@@ -1793,7 +1792,7 @@ async fn a_node_without_a_leader_is_alive_and_not_ready() {
     );
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn the_page_is_there_for_everybody_and_lets_nothing_else_in() {
     let server = TestServer::open(0, None);
     let get = |url: String| {
@@ -1839,7 +1838,7 @@ async fn the_page_is_there_for_everybody_and_lets_nothing_else_in() {
     }
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn changes_of_the_cluster_have_an_author() {
     let server = TestServer::open(0, Some(TOKEN));
     let url = format!("{}/api/v1/cluster", server.url);
@@ -1885,7 +1884,7 @@ async fn changes_of_the_cluster_have_an_author() {
     );
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn what_decides_is_not_shown_stale_unless_asked_for() {
     let server = TestServer::open(0, None);
     *server.cluster.error.lock().unwrap() = Some(ProposeError::NoQuorum {
@@ -1907,7 +1906,7 @@ async fn what_decides_is_not_shown_stale_unless_asked_for() {
     );
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn quarantined_node_serves_only_its_status() {
     let server = TestServer::open(1, None);
     server.cluster.health.lock().unwrap().quarantine = Some("it differs".to_owned());
@@ -1935,7 +1934,7 @@ async fn quarantined_node_serves_only_its_status() {
 
 /// Sends every request of the API as viewer, analyst and admin, each with a certificate, a session and a token, and
 /// without any of them.
-#[actix_web::test]
+#[tokio::test]
 async fn every_route_requires_its_permission() {
     let server = TestServer::open(0, None);
     let stranger = server.stranger();
@@ -1992,7 +1991,7 @@ async fn every_route_requires_its_permission() {
     }
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn host_joins_with_a_token_once() {
     let server = TestServer::open(0, None);
     let url = |path: &str| format!("{}/api/v1/{path}", server.url);
@@ -2036,7 +2035,7 @@ async fn host_joins_with_a_token_once() {
     );
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn missing_permission_is_named_with_the_role_that_has_it() {
     let server = TestServer::open(0, None);
     let request = server
@@ -2052,7 +2051,7 @@ async fn missing_permission_is_named_with_the_role_that_has_it() {
 }
 
 /// Sends every request of the API as a page in the browser of an admin can do.
-#[actix_web::test]
+#[tokio::test]
 async fn pages_of_other_origins_cannot_change_anything() {
     let server = TestServer::open(1, None);
     let state = || format!("{:#?}", server.cluster.state.lock().unwrap());
@@ -2113,7 +2112,7 @@ async fn pages_of_other_origins_cannot_change_anything() {
     }
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn silent_connections_do_not_keep_out_operators() {
     let server = TestServer::open(0, None);
     let address = server.url.strip_prefix("https://").unwrap();
@@ -2153,7 +2152,7 @@ fn cookie(response: &reqwest::Response) -> String {
     cookie.split(';').next().unwrap().to_owned()
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn short_initial_password_only_permits_setting_a_new_one() {
     let server = TestServer::open(0, None);
     let login = LoginMethod::Password(hash_password("admin").unwrap());
@@ -2193,7 +2192,7 @@ async fn short_initial_password_only_permits_setting_a_new_one() {
     }
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn user_sets_his_password_with_a_link_and_logs_in_and_out() {
     let server = TestServer::open(0, None);
     let (url, browser) = (format!("{}/api/v1", server.url), server.stranger());
@@ -2282,7 +2281,7 @@ async fn user_sets_his_password_with_a_link_and_logs_in_and_out() {
     assert_eq!(answer(show(&other)).await.0, StatusCode::UNAUTHORIZED);
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn wrong_passwords_are_delayed_and_do_not_reveal_who_exists() {
     let server = TestServer::open(0, None);
     let (url, browser) = (format!("{}/api/v1", server.url), server.stranger());
@@ -2323,7 +2322,7 @@ async fn wrong_passwords_are_delayed_and_do_not_reveal_who_exists() {
     );
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn stolen_token_cannot_make_itself_permanent() {
     let server = TestServer::open(0, None);
     let (url, client) = (format!("{}/api/v1", server.url), server.stranger());
@@ -2368,7 +2367,7 @@ async fn stolen_token_cannot_make_itself_permanent() {
     );
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn nobody_creates_a_token_above_the_role_or_scope_of_its_user() {
     let server = TestServer::open(0, None);
     let url = format!("{}/api/v1", server.url);
@@ -2417,7 +2416,7 @@ async fn nobody_creates_a_token_above_the_role_or_scope_of_its_user() {
     );
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn next_user_with_a_name_inherits_nothing() {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
@@ -2481,7 +2480,7 @@ async fn next_user_with_a_name_inherits_nothing() {
 }
 
 /// Sends every request that a user with a scope can send, and looks for alerts outside of it.
-#[actix_web::test]
+#[tokio::test]
 async fn user_with_a_scope_sees_no_other_alerts() {
     let server = TestServer::open(3, None);
     let client = server.stranger();
@@ -2611,7 +2610,7 @@ async fn user_with_a_scope_sees_no_other_alerts() {
     );
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn finding_has_only_the_numbers_of_the_alerts_in_the_scope() {
     let server = TestServer::open(3, None);
     server.cluster.admit(3);
@@ -2645,7 +2644,7 @@ async fn finding_has_only_the_numbers_of_the_alerts_in_the_scope() {
     );
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn openapi_document_contains_every_route() {
     let server = TestServer::open(0, None);
     let (status, document) = server.get("/api/v1/openapi.json").await;
@@ -2690,7 +2689,7 @@ async fn openapi_document_contains_every_route() {
 }
 
 /// Sends each value of each enum, so that the document cannot list one that the handler rejects.
-#[actix_web::test]
+#[tokio::test]
 async fn every_operation_and_parameter_is_described() {
     let server = TestServer::open(0, None);
     let (_, document) = server.get("/api/v1/openapi.json").await;

@@ -1,13 +1,17 @@
 //! `/actions/TOKEN`: the page behind the signed links in notifications. It needs no login, because the link is the
 //! permission. GET changes nothing, since mail and chat programs open links to check them.
 
+use std::sync::Arc;
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use actix_web::http::StatusCode;
-use actix_web::http::header::{CONTENT_SECURITY_POLICY, ContentType};
-use actix_web::middleware::from_fn;
-use actix_web::{HttpResponse, web};
+use axum::Router;
+use axum::extract::State;
+use axum::http::StatusCode;
+use axum::http::header::CONTENT_SECURITY_POLICY;
+use axum::response::Html;
+use axum::response::{IntoResponse, Response};
+use axum::routing::get;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde::Deserialize;
@@ -21,7 +25,7 @@ use uuid::Uuid;
 use crate::resources::findings::UNTIL_RESOLVED_MS;
 use crate::resources::{findings, incidents};
 use crate::server::body::bounded_text;
-use crate::server::readiness;
+use crate::server::extract::{Path, RawBody};
 use crate::{Api, ApiError};
 
 /// How long a link silences a rule.
@@ -52,16 +56,13 @@ struct Confirmation {
     note: String,
 }
 
-/// Registers the page.
-pub(crate) fn routes(config: &mut web::ServiceConfig) {
-    let page = web::resource("/actions/{token}")
-        .route(web::get().to(show))
-        .route(web::post().to(apply));
-    config.service(page.wrap(from_fn(readiness::require_no_quarantine)));
+/// Returns the routes of the page.
+pub(crate) fn routes() -> Router<Arc<Api>> {
+    Router::new().route("/actions/{token}", get(show).post(apply))
 }
 
 /// Says what the link does, and asks for a confirmation.
-async fn show(api: web::Data<Api>, token: web::Path<String>) -> HttpResponse {
+async fn show(State(api): State<Arc<Api>>, Path(token): Path<String>) -> Response {
     match verify(&api, &token) {
         Ok(link) => {
             let (button, description) = describe(&link.action);
@@ -77,18 +78,26 @@ async fn show(api: web::Data<Api>, token: web::Path<String>) -> HttpResponse {
 
 /// Does what the page said.
 async fn apply(
-    api: web::Data<Api>,
-    token: web::Path<String>,
-    form: web::Form<Confirmation>,
-) -> HttpResponse {
+    State(api): State<Arc<Api>>,
+    Path(token): Path<String>,
+    RawBody(form): RawBody,
+) -> Response {
     let link = match verify(&api, &token) {
         Ok(link) => link,
         Err(error) => return page(StatusCode::FORBIDDEN, &error.to_string(), ""),
     };
-    match commit(&api, &link, form.into_inner().note).await {
+    let Ok(Confirmation { note }) = serde_urlencoded::from_bytes(&form) else {
+        return page(
+            StatusCode::BAD_REQUEST,
+            "Nothing was changed: the form is invalid.",
+            "",
+        );
+    };
+
+    match commit(&api, &link, note).await {
         Ok(()) => page(StatusCode::OK, "Done. You can close this page.", ""),
         Err(error) => {
-            let status = actix_web::ResponseError::status_code(&error);
+            let status = error.status_code();
             page(status, &format!("Nothing was changed: {error}"), "")
         }
     }
@@ -100,7 +109,7 @@ fn verify(api: &Api, token: &str) -> Result<ActionLink, LinkError> {
     ActionLink::verify(token, &key.ok_or(LinkError::Invalid)?, api.view.now())
 }
 
-async fn commit(api: &web::Data<Api>, link: &ActionLink, note: String) -> Result<(), ApiError> {
+async fn commit(api: &Arc<Api>, link: &ActionLink, note: String) -> Result<(), ApiError> {
     let note: Text = bounded_text("note", note)?.into();
     let status = NewStatus::Acknowledged {
         note: note.clone(),
@@ -194,13 +203,10 @@ fn describe(action: &LinkAction) -> (&'static str, String) {
     }
 }
 
-fn page(status: StatusCode, text: &str, form: &str) -> HttpResponse {
+fn page(status: StatusCode, text: &str, form: &str) -> Response {
     let body = PAGE
         .replace("{form}", form)
         .replace("{text}", &escape_html(text));
-    let mut response = HttpResponse::build(status);
-    response
-        .insert_header((CONTENT_SECURITY_POLICY, POLICY.as_str()))
-        .content_type(ContentType::html())
-        .body(body)
+    let policy = [(CONTENT_SECURITY_POLICY, POLICY.as_str())];
+    (status, policy, Html(body)).into_response()
 }

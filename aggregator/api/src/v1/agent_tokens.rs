@@ -1,18 +1,20 @@
 //! `/api/v1/agent-tokens`, and how a host joins as an agent with such a token.
 
 use std::num::NonZeroU32;
+use std::sync::Arc;
 use std::time::Duration;
 
-use actix_web::web;
+use axum::extract::State;
 use tiercel_rest as rest;
 use tiercel_state::{
     AgentState, AgentToken, AgentTokenChange, Author, AuthorKind, Change, UserAction, rfc3339,
 };
 use tiercel_tls::Role;
 
-use crate::auth::{Sender, new_secret, parse_secret, sha256};
+use crate::auth::{Principal, new_secret, parse_secret, sha256};
 use crate::resources::audit::apply_user_action;
 use crate::server::consistency::Consistency;
+use crate::server::extract::{Json, Path, UrlQuery};
 use crate::server::query;
 use crate::{Api, ApiError};
 
@@ -22,9 +24,9 @@ const VALID_MAX: Duration = Duration::from_hours(366 * 24);
 
 /// Lists valid tokens.
 pub(crate) async fn list(
-    api: web::Data<Api>,
-    consistency: web::Query<Consistency>,
-) -> Result<web::Json<rest::AgentTokens>, ApiError> {
+    State(api): State<Arc<Api>>,
+    UrlQuery(consistency): UrlQuery<Consistency>,
+) -> Result<Json<rest::AgentTokens>, ApiError> {
     consistency.wait(&api).await?;
     let now = api.view.now();
     let mut tokens = Vec::new();
@@ -38,16 +40,16 @@ pub(crate) async fn list(
             expires_at: rfc3339(token.expires_at),
         }));
     });
-    Ok(web::Json(rest::AgentTokens { tokens }))
+    Ok(Json(rest::AgentTokens { tokens }))
 }
 
 /// Creates a token with which hosts join as agents.
 pub(crate) async fn create(
-    api: web::Data<Api>,
-    principal: Sender,
-    body: web::Json<rest::NewAgentToken>,
-) -> Result<web::Json<rest::TokenAdded>, ApiError> {
-    let rest::NewAgentToken { uses, expires_in } = body.into_inner();
+    State(api): State<Arc<Api>>,
+    principal: Principal,
+    Json(body): Json<rest::NewAgentToken>,
+) -> Result<Json<rest::TokenAdded>, ApiError> {
+    let rest::NewAgentToken { uses, expires_in } = body;
     let ca = api.agent_ca.as_ref().ok_or_else(no_ca)?;
     let hint = "a time such as 1h or 30days, at most a year";
     let lifetime = query::parse_duration(
@@ -76,7 +78,7 @@ pub(crate) async fn create(
         },
     };
     apply_user_action(&api, &principal, UserAction::ChangeAgentToken(change)).await?;
-    Ok(web::Json(rest::TokenAdded {
+    Ok(Json(rest::TokenAdded {
         token: rest::Secret(token),
         expires_at: rfc3339(expires_at),
     }))
@@ -84,27 +86,25 @@ pub(crate) async fn create(
 
 /// Revokes a token. Agents that have joined with it are not affected.
 pub(crate) async fn revoke(
-    api: web::Data<Api>,
-    principal: Sender,
-    id: web::Path<String>,
-) -> Result<web::Json<rest::Empty>, ApiError> {
-    let change = AgentTokenChange::Revoke {
-        id: id.into_inner().into(),
-    };
+    State(api): State<Arc<Api>>,
+    principal: Principal,
+    Path(id): Path<String>,
+) -> Result<Json<rest::Empty>, ApiError> {
+    let change = AgentTokenChange::Revoke { id: id.into() };
     apply_user_action(&api, &principal, UserAction::ChangeAgentToken(change)).await?;
-    Ok(web::Json(rest::Empty {}))
+    Ok(Json(rest::Empty {}))
 }
 
 /// Admits a host with a token as an agent, and issues its certificate.
 pub(crate) async fn join(
-    api: web::Data<Api>,
-    body: web::Json<rest::NewAgent>,
-) -> Result<web::Json<rest::AgentAdded>, ApiError> {
+    State(api): State<Arc<Api>>,
+    Json(body): Json<rest::NewAgent>,
+) -> Result<Json<rest::AgentAdded>, ApiError> {
     let rest::NewAgent {
         name,
         token: rest::Secret(token),
         signing_request,
-    } = body.into_inner();
+    } = body;
     let ca = api.agent_ca.as_ref().ok_or_else(no_ca)?;
     let (author, action) = check_token(&api, &token, &name).await?;
     // Whoever has a token must not be able to replace a running agent unnoticed.
@@ -153,7 +153,7 @@ pub(crate) async fn join(
         .into_iter()
         .map(|member| member.member.ingest)
         .collect();
-    Ok(web::Json(rest::AgentAdded {
+    Ok(Json(rest::AgentAdded {
         certificate,
         aggregators,
     }))

@@ -1,17 +1,19 @@
 //! `/api/v1/agents`: state of the agents, and how they differ from each other.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use actix_web::web;
+use axum::extract::State;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use tiercel_alert::Text;
 use tiercel_rest as rest;
-use tiercel_state::{Agent, AgentState, State, UserAction, rfc3339};
+use tiercel_state::{Agent, AgentState, UserAction, rfc3339};
 
-use crate::auth::Sender;
+use crate::auth::Principal;
 use crate::resources::audit::apply_user_action;
 use crate::resources::components;
+use crate::server::extract::{Json, Path, UrlQuery};
 use crate::{Api, ApiError};
 
 /// Query of the list.
@@ -53,9 +55,9 @@ fn parse_cursor(text: &str) -> Result<Place<'_>, ApiError> {
 
 /// Lists agents: offline ones first, then those that differ from the others, sorted by name.
 pub(crate) async fn list(
-    api: web::Data<Api>,
-    selection: web::Query<Selection>,
-) -> Result<web::Json<rest::Agents>, ApiError> {
+    State(api): State<Arc<Api>>,
+    UrlQuery(selection): UrlQuery<Selection>,
+) -> Result<Json<rest::Agents>, ApiError> {
     let state = selection.state.as_deref().map(parse_state).transpose()?;
     let after = selection.cursor.as_deref().map(parse_cursor).transpose()?;
     let text = selection.q.as_deref().unwrap_or_default().to_lowercase();
@@ -108,13 +110,13 @@ pub(crate) async fn list(
             next_cursor,
         };
     });
-    Ok(web::Json(document))
+    Ok(Json(document))
 }
 
 pub(crate) async fn show(
-    api: web::Data<Api>,
-    name: web::Path<String>,
-) -> Result<web::Json<rest::Agent>, ApiError> {
+    State(api): State<Arc<Api>>,
+    Path(name): Path<String>,
+) -> Result<Json<rest::Agent>, ApiError> {
     let mut found = None;
     api.view.read(&mut |cluster| {
         let agent = cluster.agents().get(&name);
@@ -131,15 +133,15 @@ pub(crate) async fn show(
         message: format!("unknown agent {name}"),
         hint: "`tiercelctl agents list` shows the names",
     };
-    found.map(web::Json).ok_or_else(missing)
+    found.map(Json).ok_or_else(missing)
 }
 
 /// Removes an agent, such as that of a decommissioned machine.
 pub(crate) async fn remove(
-    api: web::Data<Api>,
-    principal: Sender,
-    name: web::Path<String>,
-) -> Result<web::Json<rest::Empty>, ApiError> {
+    State(api): State<Arc<Api>>,
+    principal: Principal,
+    Path(name): Path<String>,
+) -> Result<Json<rest::Empty>, ApiError> {
     apply_user_action(
         &api,
         &principal,
@@ -148,8 +150,8 @@ pub(crate) async fn remove(
         },
     )
     .await?;
-    tracing::info!(agent = &**name, author = %principal.author, "agent removed");
-    Ok(web::Json(rest::Empty {}))
+    tracing::info!(agent = name, author = %principal.author, "agent removed");
+    Ok(Json(rest::Empty {}))
 }
 
 fn parse_state(text: &str) -> Result<AgentState, ApiError> {
@@ -167,7 +169,7 @@ fn parse_state(text: &str) -> Result<AgentState, ApiError> {
 }
 
 fn describe(
-    cluster: &State,
+    cluster: &tiercel_state::State,
     name: &str,
     agent: &Agent,
     differences: &[&'static str],
@@ -213,7 +215,7 @@ fn describe(
 
 /// How often each value occurs among agents that should have the same one.
 struct Majority<'a> {
-    cluster: &'a State,
+    cluster: &'a tiercel_state::State,
     /// By the version of the rule bundle that the agents must use.
     rules: Votes<u64, &'a Text>,
     /// The same agent loads the same programs for the same rules on the same kernel.
@@ -221,7 +223,7 @@ struct Majority<'a> {
 }
 
 impl<'a> Majority<'a> {
-    fn of(cluster: &'a State) -> Self {
+    fn of(cluster: &'a tiercel_state::State) -> Self {
         let mut majority = Self {
             cluster,
             rules: Votes::default(),

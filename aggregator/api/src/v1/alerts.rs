@@ -1,6 +1,8 @@
 //! `/api/v1/alerts`: search in the history.
 
-use actix_web::web;
+use std::sync::Arc;
+
+use axum::extract::State;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::json;
@@ -8,11 +10,13 @@ use tiercel_history::Page;
 use tiercel_raft::wall_clock;
 use tiercel_rest as rest;
 
+use crate::auth::Principal;
 use crate::resources::alerts::{alert_json, by_id, columns, columns_json};
 use crate::resources::search;
 use crate::server::endpoint::Text;
+use crate::server::extract::{Path, UrlQuery};
 use crate::server::query;
-use crate::{Api, ApiError, auth};
+use crate::{Api, ApiError};
 
 /// Selects what a list shows of each alert.
 #[derive(Debug, Deserialize, JsonSchema)]
@@ -26,14 +30,14 @@ pub(crate) struct ListQuery {
 
 /// Searches the history.
 pub(crate) async fn list(
-    api: web::Data<Api>,
-    principal: auth::Sender,
-    pairs: web::Query<Vec<(String, String)>>,
-    parameters: web::Query<ListQuery>,
+    State(api): State<Arc<Api>>,
+    principal: Principal,
+    UrlQuery(pairs): UrlQuery<Vec<(String, String)>>,
+    UrlQuery(parameters): UrlQuery<ListQuery>,
 ) -> Result<Text<rest::Alerts>, ApiError> {
     let warnings = query::warnings(&query::matchers(&pairs)?);
     let mut query = query::parse_page(
-        pairs.into_inner(),
+        pairs,
         &["columns", "oldest_first"],
         wall_clock(),
         principal.scope()?,
@@ -41,19 +45,16 @@ pub(crate) async fn list(
     if parameters.oldest_first {
         (query.is_oldest_first, query.after) = (true, query.after.max(query.cursor.take()));
     }
-    let columns = parameters
-        .into_inner()
-        .columns
-        .and_then(|text| columns(&text));
+    let columns = parameters.columns.and_then(|text| columns(&text));
     let page = search::run(&api, query, |history, query| history.query(query)).await?;
     Ok(Text::new(page_json(&page, columns.as_deref(), &warnings)))
 }
 
 /// Shows one alert.
 pub(crate) async fn show(
-    api: web::Data<Api>,
-    principal: auth::Sender,
-    id: web::Path<String>,
+    State(api): State<Arc<Api>>,
+    principal: Principal,
+    Path(id): Path<String>,
 ) -> Result<Text<rest::Alert>, ApiError> {
     Ok(Text::new(alert_json(&by_id(&api, &principal, &id).await?)))
 }

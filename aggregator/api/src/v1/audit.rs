@@ -1,12 +1,15 @@
 //! `GET /api/v1/audit`: who changed what, and when.
 
-use actix_web::web;
+use std::sync::Arc;
+
+use axum::extract::State;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use tiercel_rest as rest;
 use tiercel_state::{AuditEntry, rfc3339};
 
 use crate::server::consistency::Consistency;
+use crate::server::extract::{Json, UrlQuery};
 use crate::server::query;
 use crate::{Api, ApiError};
 
@@ -23,10 +26,10 @@ pub(crate) struct ListQuery {
 
 /// Lists the changes, the latest first.
 pub(crate) async fn list(
-    api: web::Data<Api>,
-    filter: web::Query<ListQuery>,
-    consistency: web::Query<Consistency>,
-) -> Result<web::Json<rest::AuditLog>, ApiError> {
+    State(api): State<Arc<Api>>,
+    UrlQuery(filter): UrlQuery<ListQuery>,
+    UrlQuery(consistency): UrlQuery<Consistency>,
+) -> Result<Json<rest::AuditLog>, ApiError> {
     consistency.wait(&api).await?;
     let since = Some(&*filter.since).filter(|text| !text.is_empty());
     let since = since
@@ -42,7 +45,7 @@ pub(crate) async fn list(
         log.entries
             .extend(state.audit_log().filter(|it| is_wanted(it)).map(entry))
     });
-    Ok(web::Json(log))
+    Ok(Json(log))
 }
 
 fn entry(entry: &AuditEntry) -> rest::AuditEntry {

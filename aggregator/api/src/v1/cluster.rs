@@ -1,6 +1,9 @@
 //! `/api/v1/cluster/...`: members, backups and health.
 
-use actix_web::web;
+use std::sync::Arc;
+
+use axum::body::Bytes;
+use axum::extract::State;
 use tiercel_raft::{NodeId, Operation, OperationError, Outcome};
 use tiercel_rest::{
     Addresses, Force, HeldPolicy, NewMember, NodeHealth, Replacement, Response, Snapshot,
@@ -9,17 +12,18 @@ use tiercel_rest::{
 use tiercel_state::{Change, rfc3339};
 use tiercel_tls::Identity;
 
-use crate::auth::Sender;
+use crate::auth::Principal;
 use crate::resources::audit;
 use crate::server::consistency::Consistency;
+use crate::server::extract::{Json, Path, UrlQuery};
 use crate::{Api, ApiError};
 
 pub(crate) async fn add(
-    principal: Sender,
-    api: web::Data<Api>,
-    body: web::Json<NewMember>,
-) -> Result<web::Json<Response>, ApiError> {
-    let NewMember { name, raft, ingest } = body.into_inner();
+    principal: Principal,
+    State(api): State<Arc<Api>>,
+    Json(body): Json<NewMember>,
+) -> Result<Json<Response>, ApiError> {
+    let NewMember { name, raft, ingest } = body;
     if Identity::new("any", tiercel_tls::Role::Aggregator, &name).is_err() {
         return Err(ApiError::parameter(
             "name",
@@ -41,16 +45,16 @@ fn check_addresses(raft: &str, ingest: &str) -> Result<(), ApiError> {
 }
 
 pub(crate) async fn remove(
-    principal: Sender,
-    api: web::Data<Api>,
-    node: web::Path<NodeId>,
-    query: web::Query<Force>,
-) -> Result<web::Json<Response>, ApiError> {
+    principal: Principal,
+    State(api): State<Arc<Api>>,
+    Path(node): Path<NodeId>,
+    UrlQuery(query): UrlQuery<Force>,
+) -> Result<Json<Response>, ApiError> {
     operate(
         &principal,
         &api,
         Operation::Remove {
-            node: node.into_inner(),
+            node,
             force: query.force,
         },
     )
@@ -58,16 +62,16 @@ pub(crate) async fn remove(
 }
 
 pub(crate) async fn promote(
-    principal: Sender,
-    api: web::Data<Api>,
-    node: web::Path<NodeId>,
-    body: web::Json<Force>,
-) -> Result<web::Json<Response>, ApiError> {
+    principal: Principal,
+    State(api): State<Arc<Api>>,
+    Path(node): Path<NodeId>,
+    Json(body): Json<Force>,
+) -> Result<Json<Response>, ApiError> {
     operate(
         &principal,
         &api,
         Operation::Promote {
-            node: node.into_inner(),
+            node,
             force: body.force,
         },
     )
@@ -75,17 +79,17 @@ pub(crate) async fn promote(
 }
 
 pub(crate) async fn replace(
-    principal: Sender,
-    api: web::Data<Api>,
-    node: web::Path<NodeId>,
-    body: web::Json<Replacement>,
-) -> Result<web::Json<Response>, ApiError> {
-    let Replacement { with: new, force } = body.into_inner();
+    principal: Principal,
+    State(api): State<Arc<Api>>,
+    Path(node): Path<NodeId>,
+    Json(body): Json<Replacement>,
+) -> Result<Json<Response>, ApiError> {
+    let Replacement { with: new, force } = body;
     operate(
         &principal,
         &api,
         Operation::Replace {
-            old: node.into_inner(),
+            old: node,
             new,
             force,
         },
@@ -94,22 +98,22 @@ pub(crate) async fn replace(
 }
 
 pub(crate) async fn change_address(
-    principal: Sender,
-    api: web::Data<Api>,
-    node: web::Path<NodeId>,
-    body: web::Json<Addresses>,
-) -> Result<web::Json<Response>, ApiError> {
+    principal: Principal,
+    State(api): State<Arc<Api>>,
+    Path(node): Path<NodeId>,
+    Json(body): Json<Addresses>,
+) -> Result<Json<Response>, ApiError> {
     let Addresses {
         raft,
         ingest,
         force,
-    } = body.into_inner();
+    } = body;
     check_addresses(&raft, &ingest)?;
     operate(
         &principal,
         &api,
         Operation::ChangeAddresses {
-            node: node.into_inner(),
+            node,
             raft,
             ingest,
             force,
@@ -119,25 +123,25 @@ pub(crate) async fn change_address(
 }
 
 pub(crate) async fn transfer(
-    principal: Sender,
-    api: web::Data<Api>,
-    body: web::Json<TransferTarget>,
-) -> Result<web::Json<Response>, ApiError> {
+    principal: Principal,
+    State(api): State<Arc<Api>>,
+    Json(body): Json<TransferTarget>,
+) -> Result<Json<Response>, ApiError> {
     operate(&principal, &api, Operation::Transfer { to: body.to }).await
 }
 
 pub(crate) async fn finalize_upgrade(
-    principal: Sender,
-    api: web::Data<Api>,
-) -> Result<web::Json<Response>, ApiError> {
+    principal: Principal,
+    State(api): State<Arc<Api>>,
+) -> Result<Json<Response>, ApiError> {
     operate(&principal, &api, Operation::FinalizeUpgrade).await
 }
 
 pub(crate) async fn decide_held(
-    principal: Sender,
-    api: web::Data<Api>,
-    body: web::Json<HeldPolicy>,
-) -> Result<web::Json<Response>, ApiError> {
+    principal: Principal,
+    State(api): State<Arc<Api>>,
+    Json(body): Json<HeldPolicy>,
+) -> Result<Json<Response>, ApiError> {
     let policy = body
         .policy
         .parse()
@@ -146,9 +150,9 @@ pub(crate) async fn decide_held(
 }
 
 pub(crate) async fn snapshot(
-    principal: Sender,
-    api: web::Data<Api>,
-) -> Result<web::Json<Snapshot>, ApiError> {
+    principal: Principal,
+    State(api): State<Arc<Api>>,
+) -> Result<Json<Snapshot>, ApiError> {
     let index = api.operations.snapshot().await?;
     let change = Change::new(
         "write snapshot",
@@ -158,17 +162,17 @@ pub(crate) async fn snapshot(
     );
     audit::record(&api, &principal.author, change).await;
     let message = format!("wrote a snapshot up to log entry {index}");
-    Ok(web::Json(Snapshot {
+    Ok(Json(Snapshot {
         message,
         snapshot_index: index,
     }))
 }
 
 pub(crate) async fn backup(
-    principal: Sender,
-    api: web::Data<Api>,
-    query: web::Query<Consistency>,
-) -> Result<web::Bytes, ApiError> {
+    principal: Principal,
+    State(api): State<Arc<Api>>,
+    UrlQuery(query): UrlQuery<Consistency>,
+) -> Result<Bytes, ApiError> {
     query.wait(&api).await?;
     let file = api.operations.backup().await?;
     let change = Change::new(
@@ -182,8 +186,8 @@ pub(crate) async fn backup(
 }
 
 pub(crate) async fn doctor(
-    api: web::Data<Api>,
-) -> Result<web::Json<tiercel_rest::HealthReport>, ApiError> {
+    State(api): State<Arc<Api>>,
+) -> Result<Json<tiercel_rest::HealthReport>, ApiError> {
     let report = api.operations.check_health().await;
     let nodes = report.nodes.iter().map(|(node, peer_status)| {
         let node = NodeHealth {
@@ -222,7 +226,7 @@ pub(crate) async fn doctor(
             },
         }
     });
-    Ok(web::Json(tiercel_rest::HealthReport {
+    Ok(Json(tiercel_rest::HealthReport {
         asked: report.by,
         nodes: nodes.collect(),
         voters: report.voters.len(),
@@ -232,10 +236,10 @@ pub(crate) async fn doctor(
 }
 
 async fn operate(
-    principal: &Sender,
+    principal: &Principal,
     api: &Api,
     operation: Operation,
-) -> Result<web::Json<Response>, ApiError> {
+) -> Result<Json<Response>, ApiError> {
     let Outcome {
         message,
         node,
@@ -245,7 +249,7 @@ async fn operate(
         .operate(principal.confirmed_author(api)?, operation)
         .await?;
     let token = token.map(|token| token.to_string());
-    Ok(web::Json(Response {
+    Ok(Json(Response {
         message,
         node,
         token,

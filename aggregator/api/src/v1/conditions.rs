@@ -1,6 +1,6 @@
 //! `/api/v1/fields` and `/api/v1/conditions/check`: help for writing conditions.
 
-use actix_web::web;
+use axum::http::request::Parts;
 use tiercel_detection::field::properties::PROPERTIES;
 use tiercel_detection::field::{ArgumentRule, FieldFlags, FieldId, FieldType};
 use tiercel_detection::search::{SearchCondition, SearchError, SearchErrorKind};
@@ -8,9 +8,10 @@ use tiercel_rest as rest;
 
 use crate::ApiError;
 use crate::server::endpoint::Constant;
+use crate::server::extract::Json;
 
 /// Lists the fields that conditions can use.
-pub(crate) async fn fields() -> Result<Constant<rest::Fields>, ApiError> {
+pub(crate) async fn fields(request: Parts) -> Result<Constant<rest::Fields>, ApiError> {
     let properties = PROPERTIES.iter().map(|property| rest::Field {
         name: property.name.to_owned(),
         kind: if property.name == "priority" {
@@ -40,9 +41,10 @@ pub(crate) async fn fields() -> Result<Constant<rest::Fields>, ApiError> {
         argument: argument_name(field.argument).to_owned(),
         description: field.description.to_owned(),
     });
-    Ok(Constant(rest::Fields {
+    let document = rest::Fields {
         fields: properties.chain(fields).collect(),
-    }))
+    };
+    Ok(Constant::new(&document, &request))
 }
 
 fn type_name(kind: FieldType) -> &'static str {
@@ -70,13 +72,13 @@ fn argument_name(rule: ArgumentRule) -> &'static str {
 
 /// Checks a condition. An empty one is valid and matches all alerts.
 pub(crate) async fn check(
-    body: web::Json<rest::Condition>,
-) -> Result<web::Json<rest::ConditionCheck>, ApiError> {
+    Json(body): Json<rest::Condition>,
+) -> Result<Json<rest::ConditionCheck>, ApiError> {
     let text = &body.condition;
     let error = SearchCondition::parse_or_words(text)
         .err()
         .filter(|_| !text.trim().is_empty());
-    Ok(web::Json(rest::ConditionCheck {
+    Ok(Json(rest::ConditionCheck {
         errors: error
             .map(|error| describe(text, error))
             .into_iter()

@@ -1,32 +1,36 @@
 //! `/api/v1/config`: the configuration that all members share.
 
-use actix_web::web;
+use std::sync::Arc;
+
+use axum::extract::State;
 use tiercel_aggregator_config::read_shared;
 use tiercel_rest as rest;
 use tiercel_state::{ConfigVersion, NewConfig, UserAction, rfc3339};
+use tokio::task::spawn_blocking;
 
-use crate::auth::Sender;
+use crate::auth::Principal;
 use crate::resources::audit::apply_user_action;
 use crate::server::consistency::Consistency;
+use crate::server::extract::{Json, UrlQuery};
 use crate::{Api, ApiError};
 
 /// Lists the versions without their texts, which can contain secrets.
 pub(crate) async fn versions(
-    api: web::Data<Api>,
-    query: web::Query<Consistency>,
-) -> Result<web::Json<rest::ConfigVersions>, ApiError> {
+    State(api): State<Arc<Api>>,
+    UrlQuery(query): UrlQuery<Consistency>,
+) -> Result<Json<rest::ConfigVersions>, ApiError> {
     query.wait(&api).await?;
     let mut found = rest::ConfigVersions::default();
     api.view
         .read(&mut |state| found.versions.extend(state.config().iter().map(describe)));
-    Ok(web::Json(found))
+    Ok(Json(found))
 }
 
 /// Returns the text of a version.
 pub(crate) async fn show(
-    api: web::Data<Api>,
-    query: web::Query<rest::ConfigQuery>,
-) -> Result<web::Json<rest::Config>, ApiError> {
+    State(api): State<Arc<Api>>,
+    UrlQuery(query): UrlQuery<rest::ConfigQuery>,
+) -> Result<Json<rest::Config>, ApiError> {
     api.operations.catch_up().await?;
     let mut found = None;
     api.view.read(&mut |state| {
@@ -40,7 +44,7 @@ pub(crate) async fn show(
             })
         });
     });
-    found.map(web::Json).ok_or_else(|| ApiError::NotFound {
+    found.map(Json).ok_or_else(|| ApiError::NotFound {
         message: "this version is not stored".to_owned(),
         hint: "`tiercelctl config history` shows the stored versions",
     })
@@ -48,15 +52,15 @@ pub(crate) async fn show(
 
 /// Validates a configuration, and makes it the current version on all members.
 pub(crate) async fn apply(
-    sender: Sender,
-    api: web::Data<Api>,
-    body: web::Json<rest::NewConfig>,
-) -> Result<web::Json<rest::ConfigChange>, ApiError> {
+    sender: Principal,
+    State(api): State<Arc<Api>>,
+    Json(body): Json<rest::NewConfig>,
+) -> Result<Json<rest::ConfigChange>, ApiError> {
     let rest::NewConfig {
         text,
         file,
         dry_run,
-    } = body.into_inner();
+    } = body;
     // This node may still use an earlier version.
     let mut current = String::new();
     api.view.read(&mut |state| {
@@ -66,7 +70,7 @@ pub(crate) async fn apply(
             .and_then(|version| version.text.as_ref());
         current = text.map(ToString::to_string).unwrap_or_default();
     });
-    let read = web::block(move || {
+    let read = spawn_blocking(move || {
         (
             read_shared("current version", &current).0,
             read_shared(&file, &text),
@@ -100,7 +104,7 @@ pub(crate) async fn apply(
     api.view
         .read(&mut |state| version = state.config().current().map_or(0, |version| version.number));
     let warnings = warnings.into_iter().map(|warning| warning.line).collect();
-    Ok(web::Json(rest::ConfigChange {
+    Ok(Json(rest::ConfigChange {
         version,
         changes,
         text,

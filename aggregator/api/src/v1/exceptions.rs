@@ -3,8 +3,9 @@
 //! Users with a scope have no access: the test has to see all alerts.
 
 use std::collections::HashSet;
+use std::sync::Arc;
 
-use actix_web::web;
+use axum::extract::State;
 use serde_json::json;
 use tiercel_alert::{Fingerprint, Priority};
 use tiercel_detection::search::{SearchCondition, quote};
@@ -15,12 +16,13 @@ use tiercel_state::{
 };
 use uuid::Uuid;
 
-use crate::auth::Sender;
+use crate::auth::Principal;
 use crate::resources::audit::apply_user_action;
 use crate::resources::findings::{self, Entry, Order, parse_fingerprint};
 use crate::resources::search;
 use crate::server::body::bounded_text;
 use crate::server::consistency::Consistency;
+use crate::server::extract::{Json, Path, UrlQuery};
 use crate::{Api, ApiError};
 
 /// Who acts. An exception needs one of them, because a process chooses its name, and an attacker has parents and users too.
@@ -62,25 +64,25 @@ const CONFLICTS_MAX: usize = 10;
 
 /// Lists the proposed and the accepted exceptions.
 pub(crate) async fn list(
-    api: web::Data<Api>,
-    consistency: web::Query<Consistency>,
-) -> Result<web::Json<rest::Exceptions>, ApiError> {
+    State(api): State<Arc<Api>>,
+    UrlQuery(consistency): UrlQuery<Consistency>,
+) -> Result<Json<rest::Exceptions>, ApiError> {
     consistency.wait(&api).await?;
     let mut exceptions = Vec::new();
     api.view.read(&mut |state| {
         exceptions.extend(state.exceptions().iter().map(|(id, it)| describe(id, it)))
     });
     exceptions.sort_by(|left, right| left.proposed_at.cmp(&right.proposed_at));
-    Ok(web::Json(rest::Exceptions { exceptions }))
+    Ok(Json(rest::Exceptions { exceptions }))
 }
 
 /// Tests an exception, as if its findings were resolved as expected.
 pub(crate) async fn preview(
-    api: web::Data<Api>,
-    posted: web::Json<rest::NewException>,
-) -> Result<web::Json<rest::ExceptionPreview>, ApiError> {
+    State(api): State<Arc<Api>>,
+    Json(posted): Json<rest::NewException>,
+) -> Result<Json<rest::ExceptionPreview>, ApiError> {
     let (exception, fields, own) = derive(&api, &posted).await?;
-    Ok(web::Json(rest::ExceptionPreview {
+    Ok(Json(rest::ExceptionPreview {
         fields,
         ..test(&api, &exception, &own).await?
     }))
@@ -88,10 +90,10 @@ pub(crate) async fn preview(
 
 /// Proposes an exception for findings that are resolved as expected, if it passes the test.
 pub(crate) async fn propose(
-    api: web::Data<Api>,
-    principal: Sender,
-    posted: web::Json<rest::NewException>,
-) -> Result<web::Json<rest::Exception>, ApiError> {
+    State(api): State<Arc<Api>>,
+    principal: Principal,
+    Json(posted): Json<rest::NewException>,
+) -> Result<Json<rest::Exception>, ApiError> {
     if posted.reason.trim().is_empty() {
         return Err(ApiError::parameter(
             "reason",
@@ -122,15 +124,15 @@ pub(crate) async fn propose(
         proposed_at: api.view.now(),
         ..exception
     };
-    Ok(web::Json(describe(&id, &proposed)))
+    Ok(Json(describe(&id, &proposed)))
 }
 
 /// Accepts an exception, if it still passes the test.
 pub(crate) async fn accept(
-    api: web::Data<Api>,
-    principal: Sender,
-    id: web::Path<String>,
-) -> Result<web::Json<rest::Empty>, ApiError> {
+    State(api): State<Arc<Api>>,
+    principal: Principal,
+    Path(id): Path<String>,
+) -> Result<Json<rest::Empty>, ApiError> {
     api.operations.catch_up().await?;
     let mut exception = None;
     api.view
@@ -147,20 +149,20 @@ pub(crate) async fn accept(
 
 /// Removes an exception. Rule files that contain it do not change.
 pub(crate) async fn remove(
-    api: web::Data<Api>,
-    principal: Sender,
-    id: web::Path<String>,
-) -> Result<web::Json<rest::Empty>, ApiError> {
+    State(api): State<Arc<Api>>,
+    principal: Principal,
+    Path(id): Path<String>,
+) -> Result<Json<rest::Empty>, ApiError> {
     change(&api, &principal, &id, None, ExceptionChange::Remove).await
 }
 
 async fn change(
     api: &Api,
-    principal: &Sender,
+    principal: &Principal,
     id: &str,
     tested: Option<&Exception>,
     change: ExceptionChange,
-) -> Result<web::Json<rest::Empty>, ApiError> {
+) -> Result<Json<rest::Empty>, ApiError> {
     if let Some(exception) = tested
         && let Some(message) = test(api, exception, &[]).await?.rejection
     {
@@ -178,7 +180,7 @@ async fn change(
         },
     )
     .await?;
-    Ok(web::Json(rest::Empty {}))
+    Ok(Json(rest::Empty {}))
 }
 
 /// Returns the requested exception, all fields of the narrowest one, and the findings.

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use actix_web::web;
+use axum::extract::State;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Map, Value};
@@ -14,11 +14,13 @@ use tiercel_history::{Backend, HistoryError, Query};
 use tiercel_proto::AlertId;
 use tiercel_rest as rest;
 use tiercel_state::{
-    AlertOutcome, Explanation, RouteResult, Sender, SenderKind, State, Target, UnixMillis, rfc3339,
+    AlertOutcome, Explanation, RouteResult, Sender, SenderKind, Target, UnixMillis, rfc3339,
 };
 
+use crate::auth::Principal;
 use crate::resources::{alerts, search};
-use crate::{Api, ApiError, auth};
+use crate::server::extract::{Json, UrlQuery};
+use crate::{Api, ApiError};
 
 /// Period whose alerts are counted.
 const COUNTED_MS: u64 = 24 * 3_600_000;
@@ -28,7 +30,7 @@ const COUNT_TIME_MAX: Duration = Duration::from_secs(2);
 const PAGE_ALERTS: usize = 1_000;
 
 /// Lists the routes, with the number of recent alerts that each one selects now, whatever it was when they arrived.
-pub(crate) async fn list(api: web::Data<Api>) -> Result<web::Json<rest::Routes>, ApiError> {
+pub(crate) async fn list(State(api): State<Arc<Api>>) -> Result<Json<rest::Routes>, ApiError> {
     let config = api.config.get();
     let since = Some(UnixMillis(api.view.now().0.saturating_sub(COUNTED_MS)));
     let query = Query {
@@ -39,7 +41,7 @@ pub(crate) async fn list(api: web::Data<Api>) -> Result<web::Json<rest::Routes>,
     let counted = search::run_in(&api, api.history.backend(), query, move |history, query| {
         count(&config, history, query.clone())
     });
-    Ok(web::Json(counted.await?))
+    Ok(Json(counted.await?))
 }
 
 fn count(
@@ -98,10 +100,10 @@ pub(crate) struct AlertQuery {
 
 /// Tests the routes with an alert of the history.
 pub(crate) async fn past(
-    api: web::Data<Api>,
-    principal: auth::Sender,
-    query: web::Query<AlertQuery>,
-) -> Result<web::Json<rest::RouteTest>, ApiError> {
+    State(api): State<Arc<Api>>,
+    principal: Principal,
+    UrlQuery(query): UrlQuery<AlertQuery>,
+) -> Result<Json<rest::RouteTest>, ApiError> {
     let id: AlertId = query.alert.parse().map_err(|error| {
         ApiError::parameter(
             "alert",
@@ -121,11 +123,11 @@ pub(crate) async fn past(
 
 /// Tests the routes with an alert in the JSON format of Falco, as if it arrived at the HTTP input.
 pub(crate) async fn posted(
-    api: web::Data<Api>,
-    principal: auth::Sender,
-    body: web::Json<Map<String, Value>>,
-) -> Result<web::Json<rest::RouteTest>, ApiError> {
-    let text = Value::Object(body.into_inner()).to_string();
+    State(api): State<Arc<Api>>,
+    principal: Principal,
+    Json(body): Json<Map<String, Value>>,
+) -> Result<Json<rest::RouteTest>, ApiError> {
+    let text = Value::Object(body).to_string();
     // The response shows who has acknowledged the finding.
     if let Some(scope) = principal.scope()?
         && !Alert::from_falco_json(&text).is_ok_and(|alert| scope.holds(&alert))
@@ -146,7 +148,7 @@ pub(crate) async fn posted(
     )
 }
 
-fn explain(api: &Api, text: &str, sender: Sender) -> Result<web::Json<rest::RouteTest>, ApiError> {
+fn explain(api: &Api, text: &str, sender: Sender) -> Result<Json<rest::RouteTest>, ApiError> {
     let invalid_alert = |error: &dyn std::fmt::Display| {
         ApiError::parameter("body", error, "an alert in the JSON format of Falco")
     };
@@ -157,7 +159,7 @@ fn explain(api: &Api, text: &str, sender: Sender) -> Result<web::Json<rest::Rout
         .route_alert((&alert).into(), sender, api.view.now())
         .map_err(|error| invalid_alert(&error))?;
     let now = api.view.now();
-    let mut state = State::default();
+    let mut state = tiercel_state::State::default();
     api.view.read(&mut |current| state = current.clone());
     let explanation = state.explain(&stored, &api.config.get().policy, now);
     let duplicate = |of: AlertId| {
@@ -186,7 +188,7 @@ fn explain(api: &Api, text: &str, sender: Sender) -> Result<web::Json<rest::Rout
             reason,
         });
     }
-    Ok(web::Json(rest::RouteTest {
+    Ok(Json(rest::RouteTest {
         rule: alert.rule.to_string(),
         fingerprint: Fingerprint(stored.fingerprint).to_string(),
         resource: stored.resource.to_string(),

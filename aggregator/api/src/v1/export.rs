@@ -1,10 +1,14 @@
 //! `/api/v1/alerts/export`: all alerts of a search, as a stream.
 
 use std::io::Write;
+use std::sync::Arc;
 
-use actix_web::http::header::{CONTENT_DISPOSITION, CONTENT_ENCODING, VARY};
-use actix_web::web::{self, Bytes};
-use actix_web::{HttpRequest, HttpResponse};
+use axum::body::Body;
+use axum::body::Bytes;
+use axum::extract::State;
+use axum::http::header::{CONTENT_DISPOSITION, CONTENT_ENCODING, CONTENT_TYPE, VARY};
+use axum::http::request::Parts;
+use axum::response::{IntoResponse, Response};
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use schemars::JsonSchema;
@@ -13,11 +17,12 @@ use serde_json::{Map, Value};
 use tiercel_history::{HistoryAlert, HistoryError, Query};
 use tiercel_raft::wall_clock;
 
-use crate::auth::{self, Principal};
+use crate::auth::Principal;
 use crate::resources::alerts::{alert_map, columns, columns_json};
 use crate::resources::search::{self, add_findings};
 use crate::server::assets::accepts_gzip;
 use crate::server::endpoint::{Describe, Operation};
+use crate::server::extract::UrlQuery;
 use crate::server::query;
 use crate::server::stream_permits::StreamPermit;
 use crate::{Api, ApiError};
@@ -47,7 +52,7 @@ enum Format {
 }
 
 /// Only the export builds its response itself.
-impl Describe for Result<HttpResponse, ApiError> {
+impl Describe for Result<Response, ApiError> {
     fn describe(operation: &mut Operation<'_>) {
         operation.returns::<String>("text/csv");
         operation.returns::<String>("application/x-ndjson");
@@ -56,15 +61,15 @@ impl Describe for Result<HttpResponse, ApiError> {
 
 /// Exports all matching alerts, newest first. The header `Tiercel-Missing` says if the node lacks some.
 pub(crate) async fn export(
-    api: web::Data<Api>,
-    principal: auth::Sender,
-    request: HttpRequest,
-    pairs: web::Query<Vec<(String, String)>>,
-    parameters: web::Query<ExportParameters>,
-) -> Result<HttpResponse, ApiError> {
+    State(api): State<Arc<Api>>,
+    principal: Principal,
+    request: Parts,
+    UrlQuery(pairs): UrlQuery<Vec<(String, String)>>,
+    UrlQuery(parameters): UrlQuery<ExportParameters>,
+) -> Result<Response, ApiError> {
     let permit = api.streams.acquire(principal.author.person())?;
     let query = query::parse(
-        pairs.into_inner(),
+        pairs,
         &["format", "columns"],
         wall_clock(),
         principal.scope()?,
@@ -77,7 +82,7 @@ pub(crate) async fn export(
     let ExportParameters {
         format,
         columns: names,
-    } = parameters.into_inner();
+    } = parameters;
     let format = format.unwrap_or_default();
     let is_compressed = accepts_gzip(&request);
     let writer = Writer {
@@ -94,7 +99,7 @@ pub(crate) async fn export(
     let is_partial = missing.is_some();
     let export = Export {
         api,
-        principal: principal.into_inner(),
+        principal,
         query,
         is_partial,
         writer,
@@ -108,24 +113,22 @@ pub(crate) async fn export(
         "attachment; filename=\"alerts{}.{extension}\"",
         if is_partial { "-partial" } else { "" }
     );
-    let mut response = HttpResponse::Ok();
-    response
-        .content_type(content_type)
-        .insert_header((CONTENT_DISPOSITION, name));
-    response.insert_header((VARY, "Accept-Encoding"));
-    if let Some(missing) = missing {
-        response.insert_header(("Tiercel-Missing", missing));
-    }
-    if is_compressed {
-        response.insert_header((CONTENT_ENCODING, "gzip"));
-    }
-    // After an error the client sees that the file is incomplete.
-    Ok(response.streaming(futures::stream::try_unfold(export, Export::next)))
+    let headers = [
+        (CONTENT_TYPE, content_type),
+        (CONTENT_DISPOSITION, &name),
+        (VARY, "Accept-Encoding"),
+    ];
+    let missing = missing.map(|missing| [("tiercel-missing", missing)]);
+    let encoding = is_compressed.then_some([(CONTENT_ENCODING, "gzip")]);
+
+    // After an error the response is aborted, so that the client sees that the file is incomplete.
+    let body = Body::from_stream(futures::stream::try_unfold(export, Export::next));
+    Ok((headers, missing, encoding, body).into_response())
 }
 
 /// An export in progress. While the client is slow, it only occupies memory.
 struct Export {
-    api: web::Data<Api>,
+    api: Arc<Api>,
     principal: Principal,
     /// Selects the next page; `None` at the end.
     query: Option<Query>,

@@ -1,14 +1,17 @@
 //! `/api/v1/findings`: all alerts with the same fingerprint as one row, with their status.
 
-use actix_web::web;
+use std::sync::Arc;
+
+use axum::extract::State;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use tiercel_alert::Fingerprint;
 use tiercel_history::Query;
 use tiercel_rest as rest;
 use tiercel_state::UserAction;
+use tokio::task::spawn_blocking;
 
-use crate::auth::Sender;
+use crate::auth::Principal;
 use crate::resources::alerts::{alert_json, tree_id};
 use crate::resources::audit::apply_user_action;
 use crate::resources::findings::{
@@ -19,6 +22,7 @@ use crate::resources::position::Position;
 use crate::resources::search::{self, STOPPING};
 use crate::server::consistency::Consistency;
 use crate::server::endpoint::Text;
+use crate::server::extract::{Json, UrlQuery};
 use crate::server::query;
 use crate::{Api, ApiError};
 
@@ -40,18 +44,18 @@ pub(crate) struct ListQuery {
 
 /// Lists findings. Parameters of a search select those with a matching alert, and the alerts that are counted.
 pub(crate) async fn list(
-    api: web::Data<Api>,
-    principal: Sender,
-    pairs: web::Query<Vec<(String, String)>>,
-    own: web::Query<ListQuery>,
-    consistency: web::Query<Consistency>,
+    State(api): State<Arc<Api>>,
+    principal: Principal,
+    UrlQuery(pairs): UrlQuery<Vec<(String, String)>>,
+    UrlQuery(own): UrlQuery<ListQuery>,
+    UrlQuery(consistency): UrlQuery<Consistency>,
 ) -> Result<Text<rest::Findings>, ApiError> {
     consistency.wait(&api).await?;
     let ListQuery {
         status,
         sort,
         cursor,
-    } = own.into_inner();
+    } = own;
     let status = status
         .filter(|text| !text.is_empty())
         .map(|text| parse_status(&text))
@@ -60,7 +64,7 @@ pub(crate) async fn list(
     let skipped = query::parse_offset(cursor.as_deref())?;
     let now = api.view.now();
     let query = query::parse_page(
-        pairs.into_inner(),
+        pairs,
         &["status", "sort", "cursor", "consistency"],
         now,
         principal.scope()?,
@@ -68,10 +72,10 @@ pub(crate) async fn list(
     let head = Position::current(&api);
     let reader = api.clone();
     let findings =
-        web::block(move || select(&reader, |_, current| status.is_none() || current == status));
+        spawn_blocking(move || select(&reader, |_, current| status.is_none() || current == status));
     let mut findings = findings.await.map_err(|_| STOPPING)?;
     let (latest, complete) = count_within(&api, &query, &mut findings).await?;
-    let page = web::block(move || {
+    let page = spawn_blocking(move || {
         sort_by(&mut findings, order);
         let total = findings.len();
         let end = total.min(skipped.saturating_add(query.limit));
@@ -108,17 +112,17 @@ pub(crate) async fn list(
 
 /// Acknowledges, resolves or reopens findings.
 pub(crate) async fn set_status(
-    api: web::Data<Api>,
-    principal: Sender,
-    posted: web::Json<rest::NewStatus>,
-) -> Result<web::Json<rest::Empty>, ApiError> {
+    State(api): State<Arc<Api>>,
+    principal: Principal,
+    Json(posted): Json<rest::NewStatus>,
+) -> Result<Json<rest::Empty>, ApiError> {
     let rest::NewStatus {
         fingerprints,
         status,
         classification,
         note,
         idle_timeout,
-    } = posted.into_inner();
+    } = posted;
     if fingerprints.len() > CHANGED_MAX {
         return Err(ApiError::parameter(
             "fingerprints",
@@ -148,13 +152,13 @@ pub(crate) async fn set_status(
     )
     .await?;
     tracing::info!(status, author = %principal.author, "status of findings changed");
-    Ok(web::Json(rest::Empty {}))
+    Ok(Json(rest::Empty {}))
 }
 
 /// Fails unless all findings exist and are visible. The state would change the others, and report success.
 async fn check_findings(
     api: &Api,
-    principal: &Sender,
+    principal: &Principal,
     fingerprints: &[u128],
 ) -> Result<(), ApiError> {
     api.operations.catch_up().await?;

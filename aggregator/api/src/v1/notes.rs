@@ -1,17 +1,20 @@
 //! `/api/v1/notes`: notes about findings, alerts, hosts and the shift.
 
-use actix_web::web;
+use std::sync::Arc;
+
+use axum::extract::State;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use tiercel_rest as rest;
 use tiercel_state::{Note, NoteSubject, UnixMillis, UserAction};
 
-use crate::auth::Sender;
+use crate::auth::Principal;
 use crate::resources::audit::apply_user_action;
 use crate::resources::findings::parse_fingerprint;
 use crate::resources::notes::describe;
 use crate::server::body::bounded_text;
 use crate::server::consistency::Consistency;
+use crate::server::extract::{Json, UrlQuery};
 use crate::{Api, ApiError};
 
 /// Limit for the notes in a response.
@@ -29,10 +32,10 @@ pub(crate) struct ListQuery {
 
 /// Lists notes, the newest first.
 pub(crate) async fn list(
-    api: web::Data<Api>,
-    query: web::Query<ListQuery>,
-    consistency: web::Query<Consistency>,
-) -> Result<web::Json<rest::Notes>, ApiError> {
+    State(api): State<Arc<Api>>,
+    UrlQuery(query): UrlQuery<ListQuery>,
+    UrlQuery(consistency): UrlQuery<Consistency>,
+) -> Result<Json<rest::Notes>, ApiError> {
     consistency.wait(&api).await?;
     let mut notes = Vec::new();
     let is_wanted = |note: &rest::Note| {
@@ -55,20 +58,20 @@ pub(crate) async fn list(
                 .take(NOTES_MAX),
         )
     });
-    Ok(web::Json(rest::Notes { notes }))
+    Ok(Json(rest::Notes { notes }))
 }
 
 /// Adds a note.
 pub(crate) async fn add(
-    api: web::Data<Api>,
-    principal: Sender,
-    posted: web::Json<rest::NewNote>,
-) -> Result<web::Json<rest::Empty>, ApiError> {
+    State(api): State<Arc<Api>>,
+    principal: Principal,
+    Json(posted): Json<rest::NewNote>,
+) -> Result<Json<rest::Empty>, ApiError> {
     let rest::NewNote {
         about,
         subject,
         text,
-    } = posted.into_inner();
+    } = posted;
     if text.trim().is_empty() {
         return Err(ApiError::parameter("text", "empty", "the text of the note"));
     }
@@ -98,5 +101,5 @@ pub(crate) async fn add(
         text,
     };
     apply_user_action(&api, &principal, UserAction::AddNote(note)).await?;
-    Ok(web::Json(rest::Empty {}))
+    Ok(Json(rest::Empty {}))
 }

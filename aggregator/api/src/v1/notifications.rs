@@ -1,6 +1,8 @@
 //! `/api/v1/notifications`: pending and failed notifications.
 
-use actix_web::web;
+use std::sync::Arc;
+
+use axum::extract::State;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use tiercel_rest::{
@@ -12,9 +14,10 @@ use tiercel_state::{
     NotificationState, UserAction, rfc3339,
 };
 
-use crate::auth::Sender;
+use crate::auth::Principal;
 use crate::resources::alerts;
 use crate::resources::audit::apply_user_action;
+use crate::server::extract::{Json, Path, UrlQuery};
 use crate::{Api, ApiError};
 
 /// Limit for the notifications in a response.
@@ -33,11 +36,11 @@ pub(crate) struct ListQuery {
 
 /// Lists notifications, pending ones first.
 pub(crate) async fn list(
-    api: web::Data<Api>,
-    query: web::Query<ListQuery>,
-) -> Result<web::Json<Notifications>, ApiError> {
+    State(api): State<Arc<Api>>,
+    UrlQuery(query): UrlQuery<ListQuery>,
+) -> Result<Json<Notifications>, ApiError> {
     let (notifications, total) = notifications(&api, &query, NOTIFICATIONS_MAX);
-    Ok(web::Json(Notifications {
+    Ok(Json(Notifications {
         notifications: notifications.iter().map(notification).collect(),
         total,
     }))
@@ -45,11 +48,11 @@ pub(crate) async fn list(
 
 /// Sends failed notifications again.
 pub(crate) async fn resend(
-    api: web::Data<Api>,
-    principal: Sender,
-    resend: web::Json<Resend>,
-) -> Result<web::Json<Resent>, ApiError> {
-    let Resend { ids, all, receiver } = resend.into_inner();
+    State(api): State<Arc<Api>>,
+    principal: Principal,
+    Json(resend): Json<Resend>,
+) -> Result<Json<Resent>, ApiError> {
+    let Resend { ids, all, receiver } = resend;
     if ids.is_empty() && !all && receiver.is_none() {
         return Err(ApiError::parameter(
             "body",
@@ -80,15 +83,15 @@ pub(crate) async fn resend(
     }
     apply_user_action(&api, &principal, UserAction::Resend { ids }).await?;
     tracing::info!(count, author = %principal.author, "resending failed notifications");
-    Ok(web::Json(Resent { resent: count }))
+    Ok(Json(Resent { resent: count }))
 }
 
 /// Shows how an alert was processed, and the notifications about it.
 pub(crate) async fn about(
-    api: web::Data<Api>,
-    principal: Sender,
-    id: web::Path<String>,
-) -> Result<web::Json<AlertNotifications>, ApiError> {
+    State(api): State<Arc<Api>>,
+    principal: Principal,
+    Path(id): Path<String>,
+) -> Result<Json<AlertNotifications>, ApiError> {
     let alert = alerts::by_id(&api, &principal, &id).await?;
     // A duplicate triggered no notification, so those about the first alert are shown.
     let since = match alert.outcome {
@@ -112,7 +115,7 @@ pub(crate) async fn about(
             .map(|(id, it)| logged(*id, it, state.receiver_of(*id).is_some()))
             .collect();
     });
-    Ok(web::Json(AlertNotifications {
+    Ok(Json(AlertNotifications {
         steps: steps(&alert.outcome),
         notifications,
     }))

@@ -1,15 +1,17 @@
 //! `/api/v1/alerts/{id}/process-tree`: which process started the one that caused an alert, and what else it started.
 
 use std::cmp::Reverse;
+use std::sync::Arc;
 
-use actix_web::web;
+use axum::extract::State;
 use tiercel_history::{Filter, ProcessFilter, Query};
 use tiercel_rest as rest;
 use tiercel_state::UnixMillis;
 
-use crate::auth::Sender;
+use crate::auth::Principal;
 use crate::resources::alerts::{specific, tree_id};
 use crate::resources::{alerts, incidents, process_tree, search};
+use crate::server::extract::{Json, Path};
 use crate::{Api, ApiError};
 
 /// Related alerts are searched this long before and after the alert. An attack that lasts longer continues in the trees of
@@ -21,13 +23,13 @@ const RELATED_MAX: usize = 500;
 
 /// Returns the process tree of an alert.
 pub(crate) async fn tree(
-    api: web::Data<Api>,
-    principal: Sender,
-    id: web::Path<String>,
-) -> Result<web::Json<rest::ProcessTree>, ApiError> {
+    State(api): State<Arc<Api>>,
+    principal: Principal,
+    Path(id): Path<String>,
+) -> Result<Json<rest::ProcessTree>, ApiError> {
     let alert = alerts::by_id(&api, &principal, &id).await?;
     if alert.processes.is_empty() {
-        return Ok(web::Json(rest::ProcessTree {
+        return Ok(Json(rest::ProcessTree {
             complete: true,
             ..rest::ProcessTree::default()
         }));
@@ -68,7 +70,7 @@ pub(crate) async fn tree(
     let (processes, own) =
         process_tree::build(std::slice::from_ref(&alert), page.alerts.iter().rev());
     let complete = page.next_cursor.is_none() && page.missing.is_none();
-    Ok(web::Json(rest::ProcessTree {
+    Ok(Json(rest::ProcessTree {
         processes,
         alerted: own[0],
         complete,

@@ -4,19 +4,21 @@ use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
-use actix_web::web;
+use axum::extract::State;
 use rustc_hash::{FxHashMap, FxHashSet};
 use tiercel_alert::{Fingerprint, Priority, Tactics};
 use tiercel_history::HistoryAlert;
 use tiercel_rest as rest;
 use tiercel_state::FindingStatus::{self, Acknowledged, Open, Resolved};
 use tiercel_state::{Incident, UnixMillis, rfc3339};
+use tokio::task::spawn_blocking;
 
-use crate::auth::Sender;
+use crate::auth::Principal;
 use crate::resources::findings::{self, Entry};
 use crate::resources::search::STOPPING;
 use crate::resources::{alerts, incidents};
 use crate::server::consistency::Consistency;
+use crate::server::extract::{Json, UrlQuery};
 use crate::server::query;
 use crate::{Api, ApiError};
 
@@ -39,19 +41,14 @@ type Row<'a> = Vec<Item<'a>>;
 
 /// Returns the queue. Parameters of a search select what has a matching alert.
 pub(crate) async fn show(
-    api: web::Data<Api>,
-    principal: Sender,
-    pairs: web::Query<Vec<(String, String)>>,
-    consistency: web::Query<Consistency>,
-) -> Result<web::Json<rest::Queue>, ApiError> {
+    State(api): State<Arc<Api>>,
+    principal: Principal,
+    UrlQuery(pairs): UrlQuery<Vec<(String, String)>>,
+    UrlQuery(consistency): UrlQuery<Consistency>,
+) -> Result<Json<rest::Queue>, ApiError> {
     consistency.wait(&api).await?;
     let now = api.view.now();
-    let query = query::parse(
-        pairs.into_inner(),
-        &["consistency"],
-        now,
-        principal.scope()?,
-    )?;
+    let query = query::parse(pairs, &["consistency"], now, principal.scope()?)?;
     let (incidents, are_incidents_complete) = incidents::within(&api, &query).await?;
     let mut waiting = Vec::new();
     api.view.read(&mut |state| {
@@ -70,7 +67,7 @@ pub(crate) async fn show(
     });
     let (latest, are_findings_complete) =
         findings::count_within(&api, &query, &mut entries).await?;
-    let queue = web::block(move || {
+    let queue = spawn_blocking(move || {
         let mut sections: [Vec<Row<'_>>; 3] = Default::default();
         for row in rows(items(&waiting, &entries, &members)) {
             sections[if row[0].status == Acknowledged {
@@ -102,7 +99,7 @@ pub(crate) async fn show(
             complete: are_incidents_complete && are_findings_complete,
         }
     });
-    Ok(web::Json(queue.await.map_err(|_| STOPPING)?))
+    Ok(Json(queue.await.map_err(|_| STOPPING)?))
 }
 
 fn items<'a>(

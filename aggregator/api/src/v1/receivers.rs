@@ -1,20 +1,22 @@
 //! `/api/v1/receivers`: the receivers, tests of them, and retries.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use actix_web::web;
+use axum::extract::State;
 use tiercel_alert::Priority;
 use tiercel_notify::{Receiver as _, Receivers, store_out_of_order};
 use tiercel_proto::Sequence;
 use tiercel_rest::{self as rest, LocalAttempts};
-use tiercel_state::{Change, Notification, State, UserAction, direct_id, internal_alert, rfc3339};
+use tiercel_state::{Change, Notification, UserAction, direct_id, internal_alert, rfc3339};
 use tokio::sync::Semaphore;
 use uuid::Uuid;
 
-use crate::auth::Sender;
+use crate::auth::Principal;
 use crate::resources::audit::apply_user_action;
 use crate::resources::{alerts, audit, components};
 use crate::server::consistency::Consistency;
+use crate::server::extract::{Json, Path, UrlQuery};
 use crate::{Api, ApiError, ReplicatedCounters};
 
 const TEST_RULE: &str = "Tiercel internal: test notification";
@@ -30,9 +32,9 @@ static TESTS: Semaphore = Semaphore::const_new(1);
 
 /// Lists receivers with their pending notifications and the attempts of this node.
 pub(crate) async fn list(
-    api: web::Data<Api>,
-    query: web::Query<Consistency>,
-) -> Result<web::Json<rest::Receivers>, ApiError> {
+    State(api): State<Arc<Api>>,
+    UrlQuery(query): UrlQuery<Consistency>,
+) -> Result<Json<rest::Receivers>, ApiError> {
     query.wait(&api).await?;
     let mut listed = describe(&api.config.get().receivers, &api.view.replicated_counters());
     let now = api.view.now();
@@ -62,15 +64,15 @@ pub(crate) async fn list(
         receiver.trend = deliveries.trend.into();
         receiver.latency_p99_ms = Some(deliveries.latency_p99_ms);
     }
-    Ok(web::Json(rest::Receivers { receivers: listed }))
+    Ok(Json(rest::Receivers { receivers: listed }))
 }
 
 /// Sends a test notification from this node, and returns the response of the receiver.
 pub(crate) async fn test(
-    api: web::Data<Api>,
-    principal: Sender,
-    name: web::Path<String>,
-) -> Result<web::Json<rest::ReceiverTest>, ApiError> {
+    State(api): State<Arc<Api>>,
+    principal: Principal,
+    Path(name): Path<String>,
+) -> Result<Json<rest::ReceiverTest>, ApiError> {
     let config = api.config.get();
     let notifier = config
         .receivers
@@ -114,7 +116,7 @@ pub(crate) async fn test(
     .await;
     let started = Instant::now();
     let response = notifier.deliver_within(Duration::MAX, &notification).await;
-    Ok(web::Json(rest::ReceiverTest {
+    Ok(Json(rest::ReceiverTest {
         node: api.node_name.to_string(),
         delivered: response.is_ok(),
         duration_ms: u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX),
@@ -128,17 +130,17 @@ pub(crate) async fn test(
 
 /// Sends the pending notifications of a receiver now, even if it has failed a moment ago.
 pub(crate) async fn retry(
-    api: web::Data<Api>,
-    principal: Sender,
-    name: web::Path<String>,
-) -> Result<web::Json<rest::Resent>, ApiError> {
+    State(api): State<Arc<Api>>,
+    principal: Principal,
+    Path(name): Path<String>,
+) -> Result<Json<rest::Resent>, ApiError> {
     Consistency::default().wait(&api).await?;
     let mut pending = 0;
-    let count = |state: &State| {
+    let count = |state: &tiercel_state::State| {
         state
             .backlogs()
             .iter()
-            .find(|it| *it.receiver == **name)
+            .find(|it| *it.receiver == *name)
             .map_or(0, |it| it.pending)
     };
     api.view.read(&mut |state| pending = count(state));
@@ -156,24 +158,24 @@ pub(crate) async fn retry(
     )
     .await?;
     tracing::info!(receiver = %name, pending, author = %principal.author, "retrying pending notifications");
-    Ok(web::Json(rest::Resent {
+    Ok(Json(rest::Resent {
         resent: usize::try_from(pending).unwrap_or(usize::MAX),
     }))
 }
 
 /// Sends alerts of the history to an archive again, from this node. Stops at the first one that it does not accept.
 pub(crate) async fn resend(
-    api: web::Data<Api>,
-    principal: Sender,
-    name: web::Path<String>,
-    posted: web::Json<rest::ResendAlerts>,
-) -> Result<web::Json<rest::Resent>, ApiError> {
+    State(api): State<Arc<Api>>,
+    principal: Principal,
+    Path(name): Path<String>,
+    Json(posted): Json<rest::ResendAlerts>,
+) -> Result<Json<rest::Resent>, ApiError> {
     let config = api.config.get();
     let archive = config
         .receivers
         .archive(&name)
         .ok_or_else(|| unknown(format!("no archive `{name}`")))?;
-    let ids = posted.into_inner().alerts;
+    let ids = posted.alerts;
     if !(1..=RESENT_MAX).contains(&ids.len()) {
         return Err(ApiError::parameter(
             "alerts",
@@ -229,7 +231,7 @@ pub(crate) async fn resend(
             });
         }
     }
-    Ok(web::Json(rest::Resent { resent: ids.len() }))
+    Ok(Json(rest::Resent { resent: ids.len() }))
 }
 
 fn unknown(message: String) -> ApiError {

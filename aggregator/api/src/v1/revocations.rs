@@ -1,22 +1,25 @@
 //! `/api/v1/revocations`, and how the certificates of agents, clients and members are revoked.
 
-use actix_web::web;
+use std::sync::Arc;
+
+use axum::extract::State;
 use tiercel_rest as rest;
 use tiercel_state::codec::{CodecError, REVOCATIONS_FORMAT};
 use tiercel_state::{Author, AuthorKind, NewRevocation, UserAction, rfc3339};
 use tiercel_tls::{Identity, Role};
 
-use crate::auth::Sender;
+use crate::auth::Principal;
 use crate::resources::audit::apply_user_action;
 use crate::server::consistency::Consistency;
+use crate::server::extract::{Json, Path, UrlQuery};
 use crate::{Api, ApiError};
 
 const REASON_BYTES_MAX: usize = 1_000;
 
 pub(crate) async fn list(
-    api: web::Data<Api>,
-    consistency: web::Query<Consistency>,
-) -> Result<web::Json<rest::Revocations>, ApiError> {
+    State(api): State<Arc<Api>>,
+    UrlQuery(consistency): UrlQuery<Consistency>,
+) -> Result<Json<rest::Revocations>, ApiError> {
     consistency.wait(&api).await?;
     let mut revocations = Vec::new();
     api.view.read(&mut |state| {
@@ -33,34 +36,34 @@ pub(crate) async fn list(
                 }),
         );
     });
-    Ok(web::Json(rest::Revocations { revocations }))
+    Ok(Json(rest::Revocations { revocations }))
 }
 
 pub(crate) async fn revoke_agent(
-    api: web::Data<Api>,
-    principal: Sender,
-    name: web::Path<String>,
-    body: web::Json<rest::NewRevocation>,
-) -> Result<web::Json<rest::Empty>, ApiError> {
-    revoke(&api, &principal, Role::Agent, &name, body.into_inner()).await
+    State(api): State<Arc<Api>>,
+    principal: Principal,
+    Path(name): Path<String>,
+    Json(body): Json<rest::NewRevocation>,
+) -> Result<Json<rest::Empty>, ApiError> {
+    revoke(&api, &principal, Role::Agent, &name, body).await
 }
 
 pub(crate) async fn revoke_client(
-    api: web::Data<Api>,
-    principal: Sender,
-    name: web::Path<String>,
-    body: web::Json<rest::NewRevocation>,
-) -> Result<web::Json<rest::Empty>, ApiError> {
-    revoke(&api, &principal, Role::Client, &name, body.into_inner()).await
+    State(api): State<Arc<Api>>,
+    principal: Principal,
+    Path(name): Path<String>,
+    Json(body): Json<rest::NewRevocation>,
+) -> Result<Json<rest::Empty>, ApiError> {
+    revoke(&api, &principal, Role::Client, &name, body).await
 }
 
 /// A member would stay a voter that nobody listens to, and in the Helm chart all members have the same name.
 pub(crate) async fn revoke_member(
-    api: web::Data<Api>,
-    principal: Sender,
-    name: web::Path<String>,
-    body: web::Json<rest::NewRevocation>,
-) -> Result<web::Json<rest::Empty>, ApiError> {
+    State(api): State<Arc<Api>>,
+    principal: Principal,
+    Path(name): Path<String>,
+    Json(body): Json<rest::NewRevocation>,
+) -> Result<Json<rest::Empty>, ApiError> {
     api.operations.catch_up().await?;
     if let Some(member) = api
         .view
@@ -78,16 +81,16 @@ pub(crate) async fn revoke_member(
             hint: "remove or replace it first".to_owned(),
         });
     }
-    revoke(&api, &principal, Role::Aggregator, &name, body.into_inner()).await
+    revoke(&api, &principal, Role::Aggregator, &name, body).await
 }
 
 async fn revoke(
     api: &Api,
-    principal: &Sender,
+    principal: &Principal,
     role: Role,
     name: &str,
     rest::NewRevocation { reason, force }: rest::NewRevocation,
-) -> Result<web::Json<rest::Empty>, ApiError> {
+) -> Result<Json<rest::Empty>, ApiError> {
     let invalid =
         |error| ApiError::parameter("name", format!("{error}"), "the name in the certificate");
     Identity::new("any", role, name).map_err(invalid)?;
@@ -138,5 +141,5 @@ async fn revoke(
     };
     apply_user_action(api, principal, UserAction::Revoke(revocation)).await?;
     tracing::info!(%role, name, author = %principal.author, "certificates revoked");
-    Ok(web::Json(rest::Empty {}))
+    Ok(Json(rest::Empty {}))
 }

@@ -2,16 +2,19 @@
 
 use std::collections::BTreeMap;
 use std::io::{BufReader, Read as _};
+use std::sync::Arc;
 
-use actix_web::web;
+use axum::extract::State;
 use flate2::read::GzDecoder;
 use serde::Deserialize;
 use tiercel_alert::{Priority, Text};
 use tiercel_history::History;
 use tiercel_rest as rest;
 use tiercel_state::{AgentState, RuleSet, UnixMillis, rfc3339};
+use tokio::task::spawn_blocking;
 
 use crate::resources::search::STOPPING;
+use crate::server::extract::{Json, Path};
 use crate::{Api, ApiError};
 
 /// Limit for a decompressed rule set. That of the default rules has 500 KiB.
@@ -91,7 +94,7 @@ struct UsedSet {
     agents: Vec<Text>,
 }
 
-pub(crate) async fn list(api: web::Data<Api>) -> Result<web::Json<rest::Rules>, ApiError> {
+pub(crate) async fn list(State(api): State<Arc<Api>>) -> Result<Json<rest::Rules>, ApiError> {
     let list = move || {
         let Fleet { sets, complete } = Fleet::read(&api);
         let alerts = count_alerts(&api.history);
@@ -109,14 +112,14 @@ pub(crate) async fn list(api: web::Data<Api>) -> Result<web::Json<rest::Rules>, 
             complete,
         }
     };
-    Ok(web::Json(web::block(list).await.map_err(|_| STOPPING)?))
+    Ok(Json(spawn_blocking(list).await.map_err(|_| STOPPING)?))
 }
 
 /// Shows a rule with all of its definitions.
 pub(crate) async fn show(
-    api: web::Data<Api>,
-    name: web::Path<String>,
-) -> Result<web::Json<rest::RuleDetails>, ApiError> {
+    State(api): State<Arc<Api>>,
+    Path(name): Path<String>,
+) -> Result<Json<rest::RuleDetails>, ApiError> {
     let wanted = String::clone(&name);
     let show = move || {
         let definitions = definitions(&Fleet::read(&api).sets, &wanted);
@@ -128,14 +131,14 @@ pub(crate) async fn show(
             definitions,
         }
     };
-    let details = web::block(show).await.map_err(|_| STOPPING)?;
+    let details = spawn_blocking(show).await.map_err(|_| STOPPING)?;
     if details.definitions.is_empty() {
         return Err(ApiError::NotFound {
             message: format!("no agent has a rule {name}"),
             hint: "GET /api/v1/rules shows the names",
         });
     }
-    Ok(web::Json(details))
+    Ok(Json(details))
 }
 
 impl Fleet {

@@ -1,14 +1,17 @@
 //! `/api/v1/histogram` and `/api/v1/facets`: count the results of a search.
 
-use actix_web::web;
+use std::sync::Arc;
+
+use axum::extract::State;
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer};
 use tiercel_history::FacetQuery;
 use tiercel_raft::wall_clock;
 use tiercel_rest as rest;
 
-use crate::auth::Sender;
+use crate::auth::Principal;
 use crate::resources::search::{add_findings, end, run};
+use crate::server::extract::{Json, UrlQuery};
 use crate::server::query;
 use crate::{Api, ApiError};
 
@@ -39,22 +42,17 @@ pub(crate) struct HistogramParameters {
 
 /// Counts alerts over time. Without `since`, the histogram begins with the oldest alert.
 pub(crate) async fn histogram(
-    api: web::Data<Api>,
-    principal: Sender,
-    pairs: web::Query<Vec<(String, String)>>,
-    parameters: web::Query<HistogramParameters>,
-) -> Result<web::Json<rest::Histogram>, ApiError> {
+    State(api): State<Arc<Api>>,
+    principal: Principal,
+    UrlQuery(pairs): UrlQuery<Vec<(String, String)>>,
+    UrlQuery(parameters): UrlQuery<HistogramParameters>,
+) -> Result<Json<rest::Histogram>, ApiError> {
     let now = wall_clock();
-    let query = query::parse(
-        pairs.into_inner(),
-        &["steps", "baseline"],
-        now,
-        principal.scope()?,
-    )?;
-    let HistogramParameters { steps, baseline } = parameters.into_inner();
+    let query = query::parse(pairs, &["steps", "baseline"], now, principal.scope()?)?;
+    let HistogramParameters { steps, baseline } = parameters;
     let steps = steps.unwrap_or(STEPS_DEFAULT).clamp(1, STEPS_MAX);
     let until = end(&api, &query, now);
-    Ok(web::Json(
+    Ok(Json(
         run(&api, query, move |history, query| {
             history.histogram(query, until, steps, baseline)
         })
@@ -97,14 +95,14 @@ impl<'de> Deserialize<'de> for FacetParameters {
 
 /// Counts alerts by the values of fields.
 pub(crate) async fn facets(
-    api: web::Data<Api>,
-    principal: Sender,
-    pairs: web::Query<Vec<(String, String)>>,
-    parameters: web::Query<FacetParameters>,
-) -> Result<web::Json<rest::Facets>, ApiError> {
+    State(api): State<Arc<Api>>,
+    principal: Principal,
+    UrlQuery(pairs): UrlQuery<Vec<(String, String)>>,
+    UrlQuery(parameters): UrlQuery<FacetParameters>,
+) -> Result<Json<rest::Facets>, ApiError> {
     let scope = principal.scope()?;
     let mut query = query::parse(
-        pairs.into_inner(),
+        pairs,
         &["field", "by", "prefix", "top"],
         wall_clock(),
         scope,
@@ -114,7 +112,7 @@ pub(crate) async fn facets(
         by,
         prefix,
         top,
-    } = parameters.into_inner();
+    } = parameters;
     if !(1..=FIELDS_MAX).contains(&fields.len()) {
         let hint = format!("1 to {FIELDS_MAX} fields, such as field=rule&field=hostname");
         return Err(ApiError::parameter(
@@ -149,7 +147,7 @@ pub(crate) async fn facets(
         prefix,
         top,
     };
-    Ok(web::Json(
+    Ok(Json(
         run(&api, query, move |history, query| {
             history.facets(query, &wanted)
         })

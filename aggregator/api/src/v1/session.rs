@@ -1,30 +1,32 @@
 //! `/api/v1/session`: login and logout.
 
-use actix_web::{HttpRequest, web};
+use std::sync::Arc;
+
+use axum::extract::State;
+use axum::http::request::Parts;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use tiercel_rest as rest;
 use tiercel_state::{AccountChange, Author, AuthorKind, LoginMethod, UserAction};
 
 use crate::auth::login::{verify_login, verify_password};
-use crate::auth::{
-    Permission, Principal, Sender, new_secret, parse_secret, read_user, set_session_cookie,
-};
+use crate::auth::{Permission, Principal, new_secret, parse_secret, read_user, set_session_cookie};
 use crate::resources::audit::apply_user_action;
 use crate::server::endpoint::WithCookie;
+use crate::server::extract::{Json, UrlQuery};
 use crate::{Api, ApiError};
 
 /// Starts a session with a password.
 pub(crate) async fn log_in(
-    api: web::Data<Api>,
-    request: HttpRequest,
-    login: web::Json<rest::Login>,
+    State(api): State<Arc<Api>>,
+    request: Parts,
+    Json(login): Json<rest::Login>,
 ) -> Result<WithCookie<rest::Session>, ApiError> {
     let rest::Login {
         name,
         password,
         new_password,
-    } = login.into_inner();
+    } = login;
     if let Some(new_password) = new_password {
         let proved = verify_password(&api, &request, &name, password).await?;
         return replace_password(&api, &request, &name, proved, new_password).await;
@@ -35,14 +37,14 @@ pub(crate) async fn log_in(
 
 /// Sets a password with a one-time link, and starts a session.
 pub(crate) async fn log_in_with_link(
-    api: web::Data<Api>,
-    request: HttpRequest,
-    login: web::Json<rest::LinkLogin>,
+    State(api): State<Arc<Api>>,
+    request: Parts,
+    Json(login): Json<rest::LinkLogin>,
 ) -> Result<WithCookie<rest::Session>, ApiError> {
     let rest::LinkLogin {
         link: rest::Secret(link),
         password,
-    } = login.into_inner();
+    } = login;
     api.operations.catch_up().await?;
     let now = api.view.now();
     let known = parse_secret(&link).and_then(|(name, secret)| {
@@ -57,15 +59,15 @@ pub(crate) async fn log_in_with_link(
 
 /// Changes the own password.
 pub(crate) async fn change_password(
-    api: web::Data<Api>,
-    principal: Sender,
-    request: HttpRequest,
-    change: web::Json<rest::PasswordChange>,
+    State(api): State<Arc<Api>>,
+    principal: Principal,
+    request: Parts,
+    Json(change): Json<rest::PasswordChange>,
 ) -> Result<WithCookie<rest::Session>, ApiError> {
     let rest::PasswordChange {
         current_password,
         password,
-    } = change.into_inner();
+    } = change;
     let name = principal.user()?;
     let proved = verify_password(&api, &request, name, current_password).await?;
     replace_password(&api, &request, name, proved, password).await
@@ -73,10 +75,10 @@ pub(crate) async fn change_password(
 
 /// Shows the sender and his permissions.
 pub(crate) async fn show(
-    api: web::Data<Api>,
-    principal: Sender,
-) -> Result<web::Json<rest::Session>, ApiError> {
-    Ok(web::Json(describe(&api, &principal)))
+    State(api): State<Arc<Api>>,
+    principal: Principal,
+) -> Result<Json<rest::Session>, ApiError> {
+    Ok(Json(describe(&api, &principal)))
 }
 
 /// Which sessions end.
@@ -89,9 +91,9 @@ pub(crate) struct LogOut {
 
 /// Ends the session on every member.
 pub(crate) async fn log_out(
-    api: web::Data<Api>,
-    principal: Sender,
-    parameters: web::Query<LogOut>,
+    State(api): State<Arc<Api>>,
+    principal: Principal,
+    UrlQuery(parameters): UrlQuery<LogOut>,
 ) -> Result<WithCookie<rest::Empty>, ApiError> {
     let user = principal.user()?.clone();
     let session = principal.secret.filter(|_| !parameters.everywhere);
@@ -106,7 +108,7 @@ pub(crate) async fn log_out(
 
 async fn replace_password(
     api: &Api,
-    request: &HttpRequest,
+    request: &Parts,
     name: &str,
     proved: LoginMethod,
     password: rest::Secret,

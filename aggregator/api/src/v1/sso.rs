@@ -1,7 +1,10 @@
 //! `/api/v1/login`: ways to log in, and login with OpenID Connect.
 
-use actix_web::{HttpRequest, web};
+use std::sync::Arc;
+
 use anyhow::Context as _;
+use axum::extract::State;
+use axum::http::request::Parts;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use tiercel_http_client::Url;
@@ -11,6 +14,7 @@ use tiercel_state::{AccountChange, Author, AuthorKind, UserAction};
 
 use crate::auth::{Oidc, OidcLogin, cookie, new_oidc_name, new_secret, set_session_cookie};
 use crate::server::endpoint::Redirect;
+use crate::server::extract::{Json, UrlQuery};
 use crate::{Api, ApiError};
 
 /// Cookie with a login that has started. Unlike that of a session, it must be part of the request with which the provider
@@ -39,20 +43,20 @@ pub(crate) struct Callback {
 
 /// Lists the ways to log in.
 pub(crate) async fn options(
-    api: web::Data<Api>,
-) -> Result<web::Json<rest::LoginOptions>, ApiError> {
-    Ok(web::Json(rest::LoginOptions {
+    State(api): State<Arc<Api>>,
+) -> Result<Json<rest::LoginOptions>, ApiError> {
+    Ok(Json(rest::LoginOptions {
         oidc: api.auth.oidc.as_ref().map(|oidc| oidc.name().to_owned()),
     }))
 }
 
 /// Sends the browser to the provider.
 pub(crate) async fn start(
-    api: web::Data<Api>,
-    start: web::Query<Start>,
+    State(api): State<Arc<Api>>,
+    UrlQuery(start): UrlQuery<Start>,
 ) -> Result<Redirect, ApiError> {
     let (oidc, base) = provider(&api)?;
-    match oidc.start(&base, start.into_inner().r#return).await {
+    match oidc.start(&base, start.r#return).await {
         Ok((url, login)) => {
             let cookie = login.cookie();
             let cookie = format!(
@@ -69,12 +73,12 @@ pub(crate) async fn start(
 
 /// Starts a session after the provider has authenticated the user.
 pub(crate) async fn finish(
-    api: web::Data<Api>,
-    request: HttpRequest,
-    callback: web::Query<Callback>,
+    State(api): State<Arc<Api>>,
+    request: Parts,
+    UrlQuery(callback): UrlQuery<Callback>,
 ) -> Result<Redirect, ApiError> {
     let (oidc, base) = provider(&api)?;
-    let login = cookie(request.headers(), LOGIN_COOKIE).and_then(OidcLogin::from_cookie);
+    let login = cookie(&request.headers, LOGIN_COOKIE).and_then(OidcLogin::from_cookie);
     match log_in(&api, oidc, &base, login, &callback).await {
         Ok(redirect) => Ok(redirect),
         Err(error) => Ok(failed(&base, &error)),

@@ -1,8 +1,10 @@
 //! `GET /api/v1/status`, `/counters`, and the health checks of load balancers.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use actix_web::{HttpRequest, HttpResponse, web};
+use axum::extract::State;
+use axum::response::{IntoResponse, Response};
 use serde_json::json;
 use tiercel_alert::Text;
 use tiercel_rest::{
@@ -11,18 +13,19 @@ use tiercel_rest::{
 };
 use tiercel_state::{UnixMillis, rfc3339};
 
-use crate::auth::Sender;
+use crate::auth::Principal;
 use crate::resources::alerts::sender;
 use crate::resources::components::describe;
 use crate::server::consistency::Consistency;
+use crate::server::extract::{Json, UrlQuery};
 use crate::server::readiness;
-use crate::{Api, ApiError, Rejection, ReplicatedCounters, answer};
+use crate::{Api, ApiError, Rejection, ReplicatedCounters};
 
 /// Returns the status of the node, its cluster and its history. Never waits for the leader.
 pub(crate) async fn status(
-    api: web::Data<Api>,
-    principal: Sender,
-) -> Result<web::Json<Status>, ApiError> {
+    State(api): State<Arc<Api>>,
+    principal: Principal,
+) -> Result<Json<Status>, ApiError> {
     let status = api.view.status();
     let not_ready = readiness::fault(&*api.view);
     let node = Node {
@@ -45,7 +48,7 @@ pub(crate) async fn status(
             ..it
         };
         let components = components.filter(|it| it.state != "ok").map(hide).collect();
-        return Ok(web::Json(Status {
+        return Ok(Json(Status {
             node,
             role,
             leader: status.leader,
@@ -70,7 +73,7 @@ pub(crate) async fn status(
         raft: member.raft.to_string(),
         ingest: member.ingest.to_string(),
     });
-    Ok(web::Json(Status {
+    Ok(Json(Status {
         node,
         cluster_id: status.cluster_id.map(|id| id.to_string()),
         role,
@@ -119,24 +122,24 @@ fn rejected((at, sender, rejection): (UnixMillis, Text, Rejection)) -> RejectedA
 
 /// Returns the counters of the cluster.
 pub(crate) async fn counters(
-    api: web::Data<Api>,
-    query: web::Query<Consistency>,
-) -> Result<web::Json<Counters>, ApiError> {
+    State(api): State<Arc<Api>>,
+    UrlQuery(query): UrlQuery<Consistency>,
+) -> Result<Json<Counters>, ApiError> {
     query.wait(&api).await?;
-    Ok(web::Json(counters_of(
+    Ok(Json(counters_of(
         &api.view.replicated_counters(),
         api.view.status().applied_index,
     )))
 }
 
 /// Liveness check.
-pub(crate) async fn healthz() -> HttpResponse {
-    answer(&json!({"status": "ok"}))
+pub(crate) async fn healthz() -> impl IntoResponse {
+    Json(json!({"status": "ok"}))
 }
 
 /// Readiness check.
-pub(crate) async fn readyz(api: web::Data<Api>, request: HttpRequest) -> HttpResponse {
-    readiness::answer(&*api.view, &request)
+pub(crate) async fn readyz(State(api): State<Arc<Api>>, url: axum::http::Uri) -> Response {
+    readiness::answer(&*api.view, &url)
 }
 
 /// `accepted` is `notified` and all of `suppressed`. `routed` and `notifications` add up in the same way.

@@ -6,21 +6,26 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::fmt::Write as _;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use actix_web::http::header::{CACHE_CONTROL, HeaderName};
-use actix_web::{HttpRequest, HttpResponse, Responder, web};
+use axum::body::Body;
+use axum::body::Bytes;
+use axum::extract::State;
+use axum::http::request::Parts;
+use axum::response::{IntoResponse, Response};
 use serde::Serialize;
 use tiercel_alert::Fingerprint;
 use tiercel_history::{HistoryAlert, Page, Query};
 use tiercel_rest as rest;
 use tiercel_state::{AgentState, AlertOutcome, FindingStatus};
 
-use crate::auth::{Principal, Sender};
+use crate::auth::Principal;
 use crate::resources::alerts::alert_json;
 use crate::resources::position::{Position, last_note};
 use crate::resources::{findings, notes, search};
 use crate::server::endpoint::{Describe, Operation};
+use crate::server::extract::UrlQuery;
 use crate::server::query;
 use crate::server::stream_permits::StreamPermit;
 use crate::{Api, ApiError};
@@ -41,13 +46,17 @@ const STREAM_TIME_MAX: Duration = Duration::from_secs(15 * 60);
 const ALERTS_MAX: usize = 5_000;
 
 /// A response with server-sent events.
-pub(crate) struct Events(HttpResponse);
+pub(crate) struct Events(Body);
 
-impl Responder for Events {
-    type Body = actix_web::body::BoxBody;
-
-    fn respond_to(self, _: &HttpRequest) -> HttpResponse {
-        self.0
+impl IntoResponse for Events {
+    fn into_response(self) -> Response {
+        let headers = [
+            ("content-type", "text/event-stream"),
+            ("cache-control", "no-store"),
+            // Without this header, nginx holds events back until its buffer is full.
+            ("x-accel-buffering", "no"),
+        ];
+        (headers, self.0).into_response()
     }
 }
 
@@ -60,13 +69,12 @@ impl Describe for Result<Events, ApiError> {
 /// Sends events from `after`, or from now on. Parameters of a search select alerts; findings and notes are always sent, except to
 /// users with a scope.
 pub(crate) async fn stream(
-    api: web::Data<Api>,
-    principal: Sender,
-    request: HttpRequest,
-    pairs: web::Query<Vec<(String, String)>>,
+    State(api): State<Arc<Api>>,
+    principal: Principal,
+    request: Parts,
+    UrlQuery(mut pairs): UrlQuery<Vec<(String, String)>>,
 ) -> Result<Events, ApiError> {
     let permit = api.streams.acquire(principal.author.person())?;
-    let mut pairs = pairs.into_inner();
     let after = pairs
         .extract_if(.., |(name, _)| *name == "after")
         .next()
@@ -77,15 +85,14 @@ pub(crate) async fn stream(
     };
     // Browsers send it when they connect again.
     let last = request
-        .headers()
-        .get(HeaderName::from_static("last-event-id"))
+        .headers
+        .get("last-event-id")
         .and_then(|id| id.to_str().ok());
     let position = match last.or(after.as_deref()).filter(|text| !text.is_empty()) {
         Some(text) => Position::parse(text, &api)?,
         None => Position::current(&api),
     };
     let now = Instant::now();
-    let principal = principal.into_inner();
     let reader = Reader {
         api,
         principal,
@@ -98,18 +105,12 @@ pub(crate) async fn stream(
         _permit: permit,
     };
     let chunks = futures::stream::unfold(reader, Reader::next);
-    let mut response = HttpResponse::Ok();
-    response
-        .content_type("text/event-stream")
-        .insert_header((CACHE_CONTROL, "no-store"));
-    // Otherwise nginx collects events.
-    response.insert_header(("x-accel-buffering", "no"));
-    Ok(Events(response.streaming(chunks)))
+    Ok(Events(Body::from_stream(chunks)))
 }
 
 /// State of one stream.
 struct Reader {
-    api: web::Data<Api>,
+    api: Arc<Api>,
     principal: Principal,
     query: Query,
     position: Position,
@@ -151,7 +152,7 @@ impl Batch {
 
 impl Reader {
     /// Waits for the next events. Returns `None` at the end of the stream.
-    async fn next(mut self) -> Option<(Result<web::Bytes, Infallible>, Self)> {
+    async fn next(mut self) -> Option<(Result<Bytes, Infallible>, Self)> {
         loop {
             if self.api.streams.is_closed()
                 || self.started_at.elapsed() > STREAM_TIME_MAX
@@ -165,7 +166,7 @@ impl Reader {
             } else if self.sent_at.elapsed() > KEEP_ALIVE_INTERVAL {
                 ":\n\n".to_owned()
             } else {
-                actix_rt::time::sleep(POLL_INTERVAL).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
                 continue;
             };
             self.sent_at = Instant::now();

@@ -1,8 +1,10 @@
 //! `/api/v1/users` and `/api/v1/tokens`.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use actix_web::{HttpRequest, web};
+use axum::extract::State;
+use axum::http::request::Parts;
 use tiercel_alert::Text;
 use tiercel_rest as rest;
 use tiercel_state::{
@@ -11,10 +13,11 @@ use tiercel_state::{
 use tiercel_tls::ClientRole;
 
 use crate::auth::login::new_link;
-use crate::auth::{Sender, is_name, new_secret, parse_scope, read_user};
+use crate::auth::{Principal, is_name, new_secret, parse_scope, read_user};
 use crate::resources::audit::apply_user_action;
 use crate::server::body::bounded_text;
 use crate::server::consistency::Consistency;
+use crate::server::extract::{Json, Path, UrlQuery};
 use crate::server::query;
 use crate::{Api, ApiError};
 
@@ -24,31 +27,31 @@ const TOKEN_VALID_MAX: Duration = Duration::from_hours(366 * 24);
 
 /// Lists the users.
 pub(crate) async fn list(
-    api: web::Data<Api>,
-    consistency: web::Query<Consistency>,
-) -> Result<web::Json<rest::Users>, ApiError> {
+    State(api): State<Arc<Api>>,
+    UrlQuery(consistency): UrlQuery<Consistency>,
+) -> Result<Json<rest::Users>, ApiError> {
     consistency.wait(&api).await?;
     let now = api.view.now();
     let mut users = Vec::new();
     api.view.read(&mut |state| {
         users.extend(state.users().map(|(name, user)| describe(name, user, now)))
     });
-    Ok(web::Json(rest::Users { users }))
+    Ok(Json(rest::Users { users }))
 }
 
 /// Adds a user, who gets a one-time link unless he has a password.
 pub(crate) async fn add(
-    api: web::Data<Api>,
-    principal: Sender,
-    request: HttpRequest,
-    body: web::Json<rest::NewUser>,
-) -> Result<web::Json<rest::PasswordLink>, ApiError> {
+    State(api): State<Arc<Api>>,
+    principal: Principal,
+    request: Parts,
+    Json(body): Json<rest::NewUser>,
+) -> Result<Json<rest::PasswordLink>, ApiError> {
     let rest::NewUser {
         name,
         role,
         scope,
         password,
-    } = body.into_inner();
+    } = body;
     check_name(&name)?;
     let access = Access {
         role: parse_role(&role)?,
@@ -61,21 +64,21 @@ pub(crate) async fn add(
         login,
     };
     apply_user_action(&api, &principal, UserAction::ChangeAccount(change)).await?;
-    Ok(web::Json(link))
+    Ok(Json(link))
 }
 
 /// Changes role, scope or state of a user.
 pub(crate) async fn update(
-    api: web::Data<Api>,
-    principal: Sender,
-    name: web::Path<String>,
-    body: web::Json<rest::UserChange>,
-) -> Result<web::Json<rest::Empty>, ApiError> {
+    State(api): State<Arc<Api>>,
+    principal: Principal,
+    Path(name): Path<String>,
+    Json(body): Json<rest::UserChange>,
+) -> Result<Json<rest::Empty>, ApiError> {
     let rest::UserChange {
         role,
         scope,
         disabled,
-    } = body.into_inner();
+    } = body;
     check_is_other(&principal, &name)?;
     Consistency::default().wait(&api).await?;
     let user = read_user(&api, &name, |user| Some(user.clone())).ok_or_else(|| unknown(&name))?;
@@ -85,52 +88,50 @@ pub(crate) async fn update(
     };
     let is_disabled = disabled.unwrap_or(user.is_disabled);
     let change = AccountChange::UpdateUser {
-        user: name.into_inner().into(),
+        user: name.into(),
         access,
         is_disabled,
     };
     apply_user_action(&api, &principal, UserAction::ChangeAccount(change)).await?;
-    Ok(web::Json(rest::Empty {}))
+    Ok(Json(rest::Empty {}))
 }
 
 /// Removes a user with all sessions and tokens.
 pub(crate) async fn remove(
-    api: web::Data<Api>,
-    principal: Sender,
-    name: web::Path<String>,
-) -> Result<web::Json<rest::Empty>, ApiError> {
+    State(api): State<Arc<Api>>,
+    principal: Principal,
+    Path(name): Path<String>,
+) -> Result<Json<rest::Empty>, ApiError> {
     check_is_other(&principal, &name)?;
-    let change = AccountChange::RemoveUser {
-        user: name.into_inner().into(),
-    };
+    let change = AccountChange::RemoveUser { user: name.into() };
     apply_user_action(&api, &principal, UserAction::ChangeAccount(change)).await?;
-    Ok(web::Json(rest::Empty {}))
+    Ok(Json(rest::Empty {}))
 }
 
 /// Replaces the password of a user.
 pub(crate) async fn reset_password(
-    api: web::Data<Api>,
-    principal: Sender,
-    request: HttpRequest,
-    path: web::Path<String>,
-    body: web::Json<rest::PasswordReset>,
-) -> Result<web::Json<rest::PasswordLink>, ApiError> {
-    let (login, link) = first_login(&api, &request, &path, body.into_inner().password).await?;
+    State(api): State<Arc<Api>>,
+    principal: Principal,
+    request: Parts,
+    Path(path): Path<String>,
+    Json(body): Json<rest::PasswordReset>,
+) -> Result<Json<rest::PasswordLink>, ApiError> {
+    let (login, link) = first_login(&api, &request, &path, body.password).await?;
     let change = AccountChange::SetLogin {
-        user: path.into_inner().into(),
+        user: path.into(),
         proved: None,
         login,
     };
     apply_user_action(&api, &principal, UserAction::ChangeAccount(change)).await?;
-    Ok(web::Json(link))
+    Ok(Json(link))
 }
 
 /// Lists the tokens that the sender can revoke.
 pub(crate) async fn tokens(
-    api: web::Data<Api>,
-    principal: Sender,
-    consistency: web::Query<Consistency>,
-) -> Result<web::Json<rest::Tokens>, ApiError> {
+    State(api): State<Arc<Api>>,
+    principal: Principal,
+    UrlQuery(consistency): UrlQuery<Consistency>,
+) -> Result<Json<rest::Tokens>, ApiError> {
     consistency.wait(&api).await?;
     let is_admin = principal.manages_users();
     let mut tokens = Vec::new();
@@ -150,22 +151,22 @@ pub(crate) async fn tokens(
             })
         }));
     });
-    Ok(web::Json(rest::Tokens { tokens }))
+    Ok(Json(rest::Tokens { tokens }))
 }
 
 /// Creates a token. The state limits it to its user, who is the sender unless that is an admin without a scope.
 pub(crate) async fn add_token(
-    api: web::Data<Api>,
-    principal: Sender,
-    body: web::Json<rest::NewToken>,
-) -> Result<web::Json<rest::TokenAdded>, ApiError> {
+    State(api): State<Arc<Api>>,
+    principal: Principal,
+    Json(body): Json<rest::NewToken>,
+) -> Result<Json<rest::TokenAdded>, ApiError> {
     let rest::NewToken {
         name,
         user,
         role,
         scope,
         expires_in,
-    } = body.into_inner();
+    } = body;
     check_name(&name)?;
     let user = user.map_or_else(|| principal.user().map(ToString::to_string), Ok)?;
     check_owner(&principal, &user)?;
@@ -198,7 +199,7 @@ pub(crate) async fn add_token(
         token,
     };
     apply_user_action(&api, &principal, UserAction::ChangeAccount(change)).await?;
-    Ok(web::Json(rest::TokenAdded {
+    Ok(Json(rest::TokenAdded {
         token: secret,
         expires_at: rfc3339(expires_at),
     }))
@@ -206,24 +207,24 @@ pub(crate) async fn add_token(
 
 /// Revokes a token on every member.
 pub(crate) async fn remove_token(
-    api: web::Data<Api>,
-    principal: Sender,
-    path: web::Path<(String, String)>,
-) -> Result<web::Json<rest::Empty>, ApiError> {
-    let (user, name) = path.into_inner();
+    State(api): State<Arc<Api>>,
+    principal: Principal,
+    Path(path): Path<(String, String)>,
+) -> Result<Json<rest::Empty>, ApiError> {
+    let (user, name) = path;
     check_owner(&principal, &user)?;
     let change = AccountChange::RemoveToken {
         user: user.into(),
         name: name.into(),
     };
     apply_user_action(&api, &principal, UserAction::ChangeAccount(change)).await?;
-    Ok(web::Json(rest::Empty {}))
+    Ok(Json(rest::Empty {}))
 }
 
 /// Returns how a user first logs in: with the given password or with a one-time link.
 async fn first_login(
     api: &Api,
-    request: &HttpRequest,
+    request: &Parts,
     name: &str,
     password: Option<rest::Secret>,
 ) -> Result<(LoginMethod, rest::PasswordLink), ApiError> {
@@ -271,7 +272,7 @@ fn check_name(name: &str) -> Result<(), ApiError> {
 }
 
 /// The last admin must not lock everybody out by mistake.
-fn check_is_other(principal: &Sender, name: &str) -> Result<(), ApiError> {
+fn check_is_other(principal: &Principal, name: &str) -> Result<(), ApiError> {
     if principal.user().is_ok_and(|own| **own == *name) {
         let message = "you cannot delete, disable or change your own user".to_owned();
         return Err(ApiError::Rejected {
@@ -282,7 +283,7 @@ fn check_is_other(principal: &Sender, name: &str) -> Result<(), ApiError> {
     Ok(())
 }
 
-fn check_owner(principal: &Sender, user: &str) -> Result<(), ApiError> {
+fn check_owner(principal: &Principal, user: &str) -> Result<(), ApiError> {
     if principal.manages_users() || principal.user().is_ok_and(|own| **own == *user) {
         return Ok(());
     }

@@ -1,22 +1,25 @@
 //! `/api/v1/views`: saved views of the web UI.
 
-use actix_web::web;
+use std::sync::Arc;
+
+use axum::extract::State;
 use tiercel_rest as rest;
 use tiercel_state::{UserAction, View};
 use tiercel_tls::ClientRole;
 
-use crate::auth::Sender;
+use crate::auth::Principal;
 use crate::resources::audit::apply_user_action;
 use crate::server::body::bounded_text;
 use crate::server::consistency::Consistency;
+use crate::server::extract::{Json, Path, UrlQuery};
 use crate::{Api, ApiError};
 
 /// Lists the views of the user, and those that others share. These name what is outside a scope, so users with one get none.
 pub(crate) async fn list(
-    api: web::Data<Api>,
-    principal: Sender,
-    consistency: web::Query<Consistency>,
-) -> Result<web::Json<rest::Views>, ApiError> {
+    State(api): State<Arc<Api>>,
+    principal: Principal,
+    UrlQuery(consistency): UrlQuery<Consistency>,
+) -> Result<Json<rest::Views>, ApiError> {
     consistency.wait(&api).await?;
     let user = principal.author.to_string();
     let sees_shared = principal.access.scope.is_empty();
@@ -30,17 +33,17 @@ pub(crate) async fn list(
         );
     });
     views.sort_by(|left: &rest::View, right| left.name.cmp(&right.name));
-    Ok(web::Json(rest::Views { views }))
+    Ok(Json(rest::Views { views }))
 }
 
 /// Saves a view, or replaces the one of the user with the same name.
 pub(crate) async fn save(
-    api: web::Data<Api>,
-    principal: Sender,
-    name: web::Path<String>,
-    posted: web::Json<rest::NewView>,
-) -> Result<web::Json<rest::Empty>, ApiError> {
-    let rest::NewView { url, shared } = posted.into_inner();
+    State(api): State<Arc<Api>>,
+    principal: Principal,
+    Path(name): Path<String>,
+    Json(posted): Json<rest::NewView>,
+) -> Result<Json<rest::Empty>, ApiError> {
+    let rest::NewView { url, shared } = posted;
     if shared && (principal.access.role < ClientRole::Analyst || !principal.access.scope.is_empty())
     {
         return Err(ApiError::Forbidden {
@@ -61,30 +64,28 @@ pub(crate) async fn save(
         ));
     }
     let view = View {
-        name: bounded_text("name", name.into_inner())?.into(),
+        name: bounded_text("name", name)?.into(),
         owner: "".into(),
         url: bounded_text("url", url)?.into(),
         is_shared: shared,
     };
     apply_user_action(&api, &principal, UserAction::SaveView(view)).await?;
-    Ok(web::Json(rest::Empty {}))
+    Ok(Json(rest::Empty {}))
 }
 
 /// Removes a view of the user.
 pub(crate) async fn remove(
-    api: web::Data<Api>,
-    principal: Sender,
-    name: web::Path<String>,
-) -> Result<web::Json<rest::Empty>, ApiError> {
+    State(api): State<Arc<Api>>,
+    principal: Principal,
+    Path(name): Path<String>,
+) -> Result<Json<rest::Empty>, ApiError> {
     apply_user_action(
         &api,
         &principal,
-        UserAction::RemoveView {
-            name: name.into_inner().into(),
-        },
+        UserAction::RemoveView { name: name.into() },
     )
     .await?;
-    Ok(web::Json(rest::Empty {}))
+    Ok(Json(rest::Empty {}))
 }
 
 fn describe(view: &View) -> rest::View {

@@ -6,7 +6,10 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
-use actix_web::{HttpRequest, HttpResponse};
+use axum::Json;
+use axum::http::StatusCode;
+use axum::http::request::Parts;
+use axum::response::IntoResponse as _;
 use serde_json::Value;
 use tiercel_alert::{Alert, Fingerprint};
 use tiercel_state::{ArchiveAlert, Content, Finding, LinkKey, Notification, NotificationEvent};
@@ -22,8 +25,8 @@ fn serve() -> (String, Seen) {
     let seen = Seen::default();
     let keep = seen.clone();
     let url = testing::serve(0, move |request, body| {
-        let mut head = format!("{} {}\n", request.method(), request.uri());
-        let mut headers: Vec<_> = request.headers().iter().collect();
+        let mut head = format!("{} {}\n", request.method, request.uri);
+        let mut headers: Vec<_> = request.headers.iter().collect();
         headers.sort_by_key(|(name, _)| name.as_str());
         let ignored = ["accept", "content-length", "host", "user-agent"];
         let ours = |name: &str| {
@@ -36,7 +39,7 @@ fn serve() -> (String, Seen) {
             writeln!(head, "{name}: {}", value.to_str().unwrap()).unwrap();
         }
         keep.lock().unwrap().push((head, body.to_owned()));
-        HttpResponse::Ok().json(json!({"ok": true}))
+        Json(json!({"ok": true})).into_response()
     });
     (url, seen)
 }
@@ -75,7 +78,7 @@ fn events() -> [NotificationEvent; 4] {
 }
 
 /// The requests are stored, so that a change of any of them is seen. The signatures of links are omitted.
-#[actix_web::test]
+#[tokio::test]
 async fn every_preset_sends_its_request() {
     let mut text = String::new();
     for preset in all() {
@@ -108,7 +111,7 @@ async fn every_preset_sends_its_request() {
     expect_test::expect_file!["../../tests/presets.txt"].assert_eq(&text);
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn messages_about_groups_are_different_alerts_in_alertmanager() {
     let preset = all()
         .iter()
@@ -166,7 +169,7 @@ fn parse_markdown(text: &str) -> (String, Vec<String>) {
 }
 
 /// Lists each place that gets a value unescaped, so that a person has to confirm that its service shows plain text there.
-#[actix_web::test]
+#[tokio::test]
 async fn values_of_an_alert_never_become_markup() {
     let Content::Finding(finding) = examples::finding().content else {
         unreachable!("the example is a finding")
@@ -276,7 +279,7 @@ async fn values_of_an_alert_never_become_markup() {
 /// Behaves as the documentation of the services says: stores messages, incidents and alerts with their text and status,
 /// and rejects everything that is not documented.
 fn answer(
-    request: &HttpRequest,
+    request: &Parts,
     body: &Value,
     stored: &mut BTreeMap<String, String>,
 ) -> Result<Value, String> {
@@ -293,10 +296,10 @@ fn answer(
             .all(|key| keys.contains(&key.as_str()))
     };
     let authorization = request
-        .headers()
+        .headers
         .get("authorization")
         .map_or("", |value| value.to_str().unwrap());
-    let (path, query) = (request.path(), request.query_string());
+    let (path, query) = (request.uri.path(), request.uri.query().unwrap_or_default());
     let known = stored.clone();
     let check = |is_valid: bool| {
         if is_valid {
@@ -406,7 +409,7 @@ fn answer(
     Ok(json!({}))
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn finding_is_one_message_or_incident() {
     let mut text = String::new();
     for name in ["slack", "telegram", "pagerduty", "opsgenie", "alertmanager"] {
@@ -421,8 +424,8 @@ async fn finding_is_one_message_or_incident() {
                 &mut keep.lock().unwrap(),
             );
             answered.map_or_else(
-                |error| HttpResponse::BadRequest().body(error),
-                |it| HttpResponse::Ok().json(it),
+                |error| (StatusCode::BAD_REQUEST, error).into_response(),
+                |it| Json(it).into_response(),
             )
         });
         let preset = all().iter().find(|preset| preset.name == name).unwrap();
@@ -521,7 +524,7 @@ async fn finding_is_one_message_or_incident() {
 }
 
 /// Tests `alertmanager` against the real server.
-#[actix_web::test]
+#[tokio::test]
 async fn alertmanager_has_one_alert_for_each_open_finding_with_server() {
     let directory = tempfile::tempdir().unwrap();
     let (path, port) = (directory.path().display(), free_port());
@@ -581,7 +584,7 @@ async fn alertmanager_has_one_alert_for_each_open_finding_with_server() {
 }
 
 /// Tests `ntfy` against the real server.
-#[actix_web::test]
+#[tokio::test]
 async fn ntfy_publishes_the_message_with_server() {
     let port = free_port();
     let address = format!("127.0.0.1:{port}");
@@ -607,7 +610,7 @@ async fn ntfy_publishes_the_message_with_server() {
 }
 
 /// Tests `otlp_logs`, `otlp_traces` against a real server (the collector Rotel).
-#[actix_web::test]
+#[tokio::test]
 async fn collector_accepts_logs_and_traces_with_server() {
     let (port, grpc_port) = (free_port(), free_port());
     let options = format!(
@@ -637,7 +640,7 @@ async fn collector_accepts_logs_and_traces_with_server() {
 
 /// The server of Debian does not know all types of the documented table, which the tests of the history use.
 /// Tests `clickhouse` against the real server.
-#[actix_web::test]
+#[tokio::test]
 async fn clickhouse_replaces_repeated_alerts_with_server() {
     let directory = tempfile::tempdir().unwrap();
     let (path, port) = (directory.path().display(), free_port());
@@ -714,7 +717,7 @@ async fn clickhouse_replaces_repeated_alerts_with_server() {
 
 /// The server of Debian has only the API of version 1.
 /// Tests `influxdb` against the real server (version 1).
-#[actix_web::test]
+#[tokio::test]
 async fn influxdb_stores_each_alert_once_with_server() {
     let directory = tempfile::tempdir().unwrap();
     let (path, port, other_port) = (directory.path().display(), free_port(), free_port());
@@ -817,7 +820,7 @@ const COMPATIBLE: [(&str, &str); 13] = [
     ),
 ];
 
-#[actix_web::test]
+#[tokio::test]
 async fn payloads_agree_with_falcosidekick() {
     let default = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../shared/data");
     let directory =
@@ -908,7 +911,7 @@ fn preset(name: &str) -> &'static Preset {
 
 /// Sends an example to a server with this answer.
 async fn answered(preset: &Preset, response: &'static str) -> Result<(), String> {
-    let url = testing::serve(0, move |_, _| HttpResponse::Ok().body(response));
+    let url = testing::serve(0, move |_, _| response.into_response());
     let (_secrets, receivers) = from_example(preset, &url, &[]);
     let result = match receivers.get("test") {
         Some(notifier) => crate::Notifier::deliver(notifier, &examples::finding())
@@ -925,7 +928,7 @@ async fn answered(preset: &Preset, response: &'static str) -> Result<(), String>
 }
 
 /// The responses are from the documentation of the services. Each failure contains `why`.
-#[actix_web::test]
+#[tokio::test]
 async fn failure_in_a_response_with_status_200_is_a_failure() {
     let cases = [
         ("clickhouse", "", "Code: 60. DB::Exception: why"),
@@ -1024,7 +1027,7 @@ async fn failure_in_a_response_with_status_200_is_a_failure() {
     }
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn group_has_the_labels_that_its_findings_share() {
     let mut notification = examples::group();
     let Content::Group(group) = &mut notification.content else {
@@ -1053,7 +1056,7 @@ async fn group_has_the_labels_that_its_findings_share() {
     );
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn label_that_fails_is_left_out_and_reported() {
     let (url, seen) = serve();
     let labels = "labels: {team: '{{ rule.unknown() if tiercel.alert_id is endingwith(\"/7\") }}'}";
@@ -1095,7 +1098,7 @@ fn template_that_an_own_body_leaves_out_is_an_error() {
     }
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn values_in_an_own_body_are_escaped_for_the_service() {
     let (url, seen) = serve();
     let body = "body: '[{{ output }}, {{ output_fields.a }}, {{ hostname }}, {{ alert.output }}]'";
@@ -1114,7 +1117,7 @@ async fn values_in_an_own_body_are_escaped_for_the_service() {
     assert_eq!(body, json!([r"\[a\](b)", r"\<d\>", r"\*c\*", "[a](b)"]));
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn labels_and_bodies_can_be_overridden() {
     let (url, seen) = serve();
     let last = || serde_json::from_str::<Value>(&seen.lock().unwrap().pop().unwrap().1).unwrap();
@@ -1178,7 +1181,7 @@ fn shape(value: &Value) -> Value {
 }
 
 /// Tests `alertmanager_webhook` against what the real Alertmanager sends for the same alert.
-#[actix_web::test]
+#[tokio::test]
 async fn webhook_has_the_body_of_alertmanager_with_server() {
     let (url, seen) = serve();
     let directory = tempfile::tempdir().unwrap();

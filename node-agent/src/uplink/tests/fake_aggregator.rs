@@ -6,13 +6,15 @@ use std::time::{Duration, SystemTime};
 
 use tempfile::TempDir;
 use tiercel_certs::{Ca, KeyPairFiles, Request, SigningRequest, Validity};
+use tiercel_http_server::{Limits, Protocol, Server};
 use tiercel_proto::v1::ingest_server::{Ingest, IngestServer};
 use tiercel_proto::v1::{self, forward_request, forward_response, item};
 use tiercel_tls::{Credentials, Role, ServerTls, TlsFiles, peer};
-use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
+use tokio_util::sync::CancellationToken;
+use tonic::service::Routes;
 use tonic::{Response, Status, Streaming};
 
 /// Certificates of one test.
@@ -177,6 +179,17 @@ impl Counts {
     }
 }
 
+const LIMITS: Limits = Limits {
+    protocol: Protocol::Grpc {
+        keep_alive_interval: Duration::from_secs(15),
+    },
+    anonymous_connections_max: 64,
+    connections_per_certificate_max: 4,
+    streams_max: 4,
+    body_timeout: Duration::from_secs(60),
+    buffered_bytes_max: 64 << 20,
+};
+
 /// A member of the cluster. When it is dropped, its connections are closed like those of a killed process.
 pub(super) struct FakeAggregator {
     pub(super) address: String,
@@ -191,7 +204,6 @@ impl FakeAggregator {
             .build()
             .unwrap();
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        listener.set_nonblocking(true).unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let credentials =
             Credentials::load(pki.issue(Role::Aggregator, name), Role::Aggregator).unwrap();
@@ -200,11 +212,12 @@ impl FakeAggregator {
             mode,
             agent_ca: Arc::clone(&pki.agent_ca),
         });
+        let router = Routes::new(service).into_axum_router();
+        let server = Server::new("ingest", LIMITS, router, credentials.rejections())
+            .with_tls(ServerTls::new(&credentials, &[Role::Agent]).grpc_config());
         runtime.spawn(async move {
-            let listener = TcpListener::from_std(listener).unwrap();
-            let incoming = ServerTls::new(&credentials, &[Role::Agent]).incoming(listener);
-            let server = tonic::transport::Server::builder().add_service(service);
-            server.serve_with_incoming(incoming).await.unwrap();
+            let serving = server.serve(listener.into(), CancellationToken::new());
+            serving.unwrap().await;
         });
         Self {
             address,

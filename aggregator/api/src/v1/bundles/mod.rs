@@ -2,7 +2,9 @@
 
 mod content;
 
-use actix_web::web;
+use std::sync::Arc;
+
+use axum::extract::State;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use tiercel_alert::Text;
 use tiercel_detection::Matcher;
@@ -12,10 +14,12 @@ use tiercel_state::{
     Bundle, BundleChange, BundleReport, BundleResult, Matchers, Rollout, RuleBundles, Stage,
     UnixMillis, UserAction, UserActionError, rfc3339,
 };
+use tokio::task::spawn_blocking;
 
-use crate::auth::Sender;
+use crate::auth::Principal;
 use crate::resources::search::STOPPING;
 use crate::server::consistency::Consistency;
+use crate::server::extract::{Json, Path, UrlQuery};
 use crate::{Api, ApiError};
 
 /// Limit for the agents that are named for a bundle.
@@ -28,9 +32,9 @@ const STATUS_HINT: &str = "`tiercelctl rules status` shows the bundles";
 
 /// Lists the bundles.
 pub(crate) async fn list(
-    api: web::Data<Api>,
-    query: web::Query<Consistency>,
-) -> Result<web::Json<rest::RuleBundles>, ApiError> {
+    State(api): State<Arc<Api>>,
+    UrlQuery(query): UrlQuery<Consistency>,
+) -> Result<Json<rest::RuleBundles>, ApiError> {
     query.wait(&api).await?;
     let now = api.view.now();
     let mut found = rest::RuleBundles::default();
@@ -43,15 +47,14 @@ pub(crate) async fn list(
                 .map(|rollout| describe(rollout, bundles, &reports, now)),
         );
     });
-    Ok(web::Json(found))
+    Ok(Json(found))
 }
 
 /// Shows what a bundle has changed for its pool.
 pub(crate) async fn diff(
-    api: web::Data<Api>,
-    version: web::Path<u64>,
-) -> Result<web::Json<rest::RuleBundleDiff>, ApiError> {
-    let version = *version;
+    State(api): State<Arc<Api>>,
+    Path(version): Path<u64>,
+) -> Result<Json<rest::RuleBundleDiff>, ApiError> {
     let compare = move || {
         let bundle = open(&api, |bundles| bundles.get(version)).ok_or_else(not_found)?;
         let before = open(&api, |bundles| bundles.get(bundles.get(version)?.previous?));
@@ -62,22 +65,22 @@ pub(crate) async fn diff(
             diff: content::diff(&before.unwrap_or_default(), &bundle),
         })
     };
-    web::block(compare)
+    spawn_blocking(compare)
         .await
         .map_err(|_| STOPPING)?
-        .map(web::Json)
+        .map(Json)
 }
 
 /// Validates a bundle and starts its rollout. Only agents know which keys are trusted.
 pub(crate) async fn push(
-    sender: Sender,
-    api: web::Data<Api>,
-    body: web::Json<rest::NewRuleBundle>,
-) -> Result<web::Json<rest::RuleBundleAdded>, ApiError> {
+    sender: Principal,
+    State(api): State<Arc<Api>>,
+    Json(body): Json<rest::NewRuleBundle>,
+) -> Result<Json<rest::RuleBundleAdded>, ApiError> {
     api.operations.catch_up().await?;
     let dry_run = body.dry_run;
     let reader = api.clone();
-    let (bundle, added) = web::block(move || validate(&reader, &body))
+    let (bundle, added) = spawn_blocking(move || validate(&reader, &body))
         .await
         .map_err(|_| STOPPING)??;
     if !dry_run && !added.unchanged {
@@ -89,16 +92,16 @@ pub(crate) async fn push(
         )
         .await?;
     }
-    Ok(web::Json(added))
+    Ok(Json(added))
 }
 
 /// Releases a bundle to its pool without the results of its canary nodes.
 pub(crate) async fn release(
-    sender: Sender,
-    api: web::Data<Api>,
-    version: web::Path<u64>,
-) -> Result<web::Json<rest::Empty>, ApiError> {
-    let change = BundleChange::Release { version: *version };
+    sender: Principal,
+    State(api): State<Arc<Api>>,
+    Path(version): Path<u64>,
+) -> Result<Json<rest::Empty>, ApiError> {
+    let change = BundleChange::Release { version };
     apply(
         &api,
         &sender,
@@ -106,29 +109,29 @@ pub(crate) async fn release(
         "the bundle is already released or withdrawn",
     )
     .await
-    .map(web::Json)
+    .map(Json)
 }
 
 /// Withdraws a bundle.
 pub(crate) async fn rollback(
-    sender: Sender,
-    api: web::Data<Api>,
-    version: web::Path<u64>,
-    body: web::Json<rest::Rollback>,
-) -> Result<web::Json<rest::Empty>, ApiError> {
+    sender: Principal,
+    State(api): State<Arc<Api>>,
+    Path(version): Path<u64>,
+    Json(body): Json<rest::Rollback>,
+) -> Result<Json<rest::Empty>, ApiError> {
     let change = BundleChange::Withdraw {
-        version: *version,
+        version,
         pool: body.pool,
     };
     apply(&api, &sender, change, "the bundle is already withdrawn")
         .await
-        .map(web::Json)
+        .map(Json)
 }
 
 /// Commits a change. `outdated` is the message if it does not fit the state.
 async fn apply(
     api: &Api,
-    sender: &Sender,
+    sender: &Principal,
     change: BundleChange,
     outdated: &str,
 ) -> Result<rest::Empty, ApiError> {

@@ -1,6 +1,6 @@
 //! An incident as a Markdown file.
 
-use actix_web::{HttpRequest, HttpResponse, Responder};
+use axum::response::{IntoResponse, Response};
 use tiercel_notify::escape_markdown;
 use tiercel_rest as rest;
 
@@ -146,13 +146,9 @@ fn text(text: &str) -> String {
     escape_markdown(&text.replace(char::is_control, "\u{fffd}"))
 }
 
-impl Responder for Markdown {
-    type Body = actix_web::body::BoxBody;
-
-    fn respond_to(self, _: &HttpRequest) -> HttpResponse {
-        HttpResponse::Ok()
-            .content_type("text/markdown; charset=utf-8")
-            .body(self.0)
+impl IntoResponse for Markdown {
+    fn into_response(self) -> Response {
+        ([("content-type", "text/markdown; charset=utf-8")], self.0).into_response()
     }
 }
 

@@ -6,7 +6,7 @@ mod report;
 
 use std::sync::Arc;
 
-use actix_web::web;
+use axum::extract::State;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use tiercel_proto::AlertId;
@@ -15,13 +15,14 @@ use tiercel_state::{INCIDENTS_FORMAT, Incident, NewStatus, UserAction};
 
 use self::markdown::Markdown;
 use self::report::Report;
-use crate::auth::Sender;
+use crate::auth::Principal;
 use crate::resources::audit::apply_user_action;
 use crate::resources::findings::{
     UNTIL_RESOLVED_MS, check_reach, new_status, parse_status, unresolved,
 };
 use crate::resources::incidents::{self, describe};
 use crate::server::consistency::Consistency;
+use crate::server::extract::{Json, Path, UrlQuery};
 use crate::server::query;
 use crate::{Api, ApiError};
 
@@ -37,12 +38,12 @@ pub(crate) struct ListQuery {
 
 /// Lists incidents. Parameters of a search select those with a matching alert, and the alerts that are counted.
 pub(crate) async fn list(
-    api: web::Data<Api>,
-    principal: Sender,
-    pairs: web::Query<Vec<(String, String)>>,
-    own: web::Query<ListQuery>,
-    consistency: web::Query<Consistency>,
-) -> Result<web::Json<rest::Incidents>, ApiError> {
+    State(api): State<Arc<Api>>,
+    principal: Principal,
+    UrlQuery(pairs): UrlQuery<Vec<(String, String)>>,
+    UrlQuery(own): UrlQuery<ListQuery>,
+    UrlQuery(consistency): UrlQuery<Consistency>,
+) -> Result<Json<rest::Incidents>, ApiError> {
     consistency.wait(&api).await?;
     let status = own
         .status
@@ -52,7 +53,7 @@ pub(crate) async fn list(
         .transpose()?;
     let (skipped, now) = (query::parse_offset(own.cursor.as_deref())?, api.view.now());
     let query = query::parse_page(
-        pairs.into_inner(),
+        pairs,
         &["status", "cursor", "consistency"],
         now,
         principal.scope()?,
@@ -82,7 +83,7 @@ pub(crate) async fn list(
     }
     let end = skipped.saturating_add(incidents.len());
     let next_cursor = (end < found.len()).then(|| end.to_string());
-    Ok(web::Json(rest::Incidents {
+    Ok(Json(rest::Incidents {
         incidents,
         total: found.len(),
         next_cursor,
@@ -92,14 +93,14 @@ pub(crate) async fn list(
 
 /// Shows an incident with its timeline and its processes. The ID of a running record with one finding is accepted too.
 pub(crate) async fn show(
-    api: web::Data<Api>,
-    principal: Sender,
-    id: web::Path<String>,
-    consistency: web::Query<Consistency>,
-) -> Result<web::Json<rest::IncidentDetails>, ApiError> {
+    State(api): State<Arc<Api>>,
+    principal: Principal,
+    Path(id): Path<String>,
+    UrlQuery(consistency): UrlQuery<Consistency>,
+) -> Result<Json<rest::IncidentDetails>, ApiError> {
     consistency.wait(&api).await?;
     let report = Report::read(&api, &principal, &id).await?;
-    Ok(web::Json(report.details(&api, &principal).await?))
+    Ok(Json(report.details(&api, &principal).await?))
 }
 
 #[derive(Debug, Deserialize, JsonSchema)]
@@ -111,25 +112,25 @@ pub(crate) struct ArtifactsQuery {
 
 /// Says for each program, file and address of an incident whether it is new, and where else it occurs.
 pub(crate) async fn list_artifacts(
-    api: web::Data<Api>,
-    principal: Sender,
-    id: web::Path<String>,
-    own: web::Query<ArtifactsQuery>,
-    consistency: web::Query<Consistency>,
-) -> Result<web::Json<rest::Artifacts>, ApiError> {
+    State(api): State<Arc<Api>>,
+    principal: Principal,
+    Path(id): Path<String>,
+    UrlQuery(own): UrlQuery<ArtifactsQuery>,
+    UrlQuery(consistency): UrlQuery<Consistency>,
+) -> Result<Json<rest::Artifacts>, ApiError> {
     consistency.wait(&api).await?;
     let report = Report::read(&api, &principal, &id).await?;
-    Ok(web::Json(
+    Ok(Json(
         artifacts::find(&api, principal.filter()?, &report, own.kind).await?,
     ))
 }
 
 /// Exports an incident as Markdown, for a ticket.
 pub(crate) async fn export(
-    api: web::Data<Api>,
-    principal: Sender,
-    id: web::Path<String>,
-    consistency: web::Query<Consistency>,
+    State(api): State<Arc<Api>>,
+    principal: Principal,
+    Path(id): Path<String>,
+    UrlQuery(consistency): UrlQuery<Consistency>,
 ) -> Result<Markdown, ApiError> {
     consistency.wait(&api).await?;
     let report = Report::read(&api, &principal, &id).await?;
@@ -142,16 +143,16 @@ pub(crate) async fn export(
 
 /// Acknowledges, resolves or reopens the present findings of an incident.
 pub(crate) async fn set_status(
-    api: web::Data<Api>,
-    principal: Sender,
-    id: web::Path<String>,
-    posted: web::Json<rest::IncidentStatus>,
-) -> Result<web::Json<rest::ChangedFindings>, ApiError> {
+    State(api): State<Arc<Api>>,
+    principal: Principal,
+    Path(id): Path<String>,
+    Json(posted): Json<rest::IncidentStatus>,
+) -> Result<Json<rest::ChangedFindings>, ApiError> {
     let rest::IncidentStatus {
         status,
         classification,
         note,
-    } = posted.into_inner();
+    } = posted;
     let new_status = new_status(&status, classification, note, UNTIL_RESOLVED_MS)?;
     api.operations.catch_up().await?;
     let mut fingerprints =
@@ -188,7 +189,7 @@ pub(crate) async fn set_status(
     )
     .await?;
     tracing::info!(status, incident = id.as_str(), author = %principal.author, "status of incident changed");
-    Ok(web::Json(rest::ChangedFindings { rules }))
+    Ok(Json(rest::ChangedFindings { rules }))
 }
 
 fn find(api: &Api, id: &str) -> Result<Arc<Incident>, ApiError> {

@@ -8,7 +8,7 @@ use tiercel_rest as rest;
 use tiercel_state::{Incident, Note, NoteSubject, State, rfc3339};
 
 use super::{find, not_found};
-use crate::auth::Sender;
+use crate::auth::Principal;
 use crate::resources::{alerts, incidents, notes, process_tree, search};
 use crate::{Api, ApiError};
 
@@ -38,7 +38,7 @@ pub(super) struct Entry {
 }
 
 impl Report {
-    pub(super) async fn read(api: &Api, principal: &Sender, id: &str) -> Result<Self, ApiError> {
+    pub(super) async fn read(api: &Api, principal: &Principal, id: &str) -> Result<Self, ApiError> {
         let (record, now) = (find(api, id)?, api.view.now());
         let (query, has_scope) = (
             incidents::alerts_of(&record, principal.filter()?),
@@ -129,7 +129,7 @@ impl Report {
     pub(super) async fn details(
         self,
         api: &Api,
-        principal: &Sender,
+        principal: &Principal,
     ) -> Result<rest::IncidentDetails, ApiError> {
         let Self {
             record,

@@ -5,7 +5,9 @@ use std::io::Read as _;
 use std::path::Path;
 use std::sync::Arc;
 
-use actix_web::HttpResponse;
+use axum::Json;
+use axum::http::StatusCode;
+use axum::response::IntoResponse as _;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use expect_test::expect;
@@ -604,31 +606,31 @@ fn serve_metadata() -> String {
     testing::serve(0, |request, _| {
         let has = |name, value: &str| {
             request
-                .headers()
+                .headers
                 .get(name)
                 .is_some_and(|found| found == value)
         };
         let credentials = |owner: &str, minutes| {
-            HttpResponse::Ok().json(json!({
+            Json(json!({
                 "Code": "Success", "AccessKeyId": format!("{owner}-{}", uuid::Uuid::new_v4()), "SecretAccessKey": "s",
                 "Token": "t", "Expiration": (Timestamp::now() + SignedDuration::from_mins(minutes)).to_string(),
-            }))
+            })).into_response()
         };
-        match request.path() {
+        match request.uri.path() {
             "/container" if has("authorization", "of-pod") => credentials("container", 60),
             "/soon" => credentials("container", 1),
-            "/latest/api/token" if request.method() == "PUT" => HttpResponse::Ok().body("session"),
+            "/latest/api/token" if request.method == "PUT" => "session".into_response(),
             _ if !has("x-aws-ec2-metadata-token", "session") => {
-                HttpResponse::Unauthorized().finish()
+                StatusCode::UNAUTHORIZED.into_response()
             }
-            "/latest/meta-data/iam/security-credentials/" => HttpResponse::Ok().body("node"),
+            "/latest/meta-data/iam/security-credentials/" => "node".into_response(),
             "/latest/meta-data/iam/security-credentials/node" => credentials("instance", 60),
-            _ => HttpResponse::NotFound().finish(),
+            _ => StatusCode::NOT_FOUND.into_response(),
         }
     })
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn temporary_credentials_are_kept_until_shortly_before_they_expire() {
     let url = serve_metadata();
     temporary(source(
@@ -649,7 +651,7 @@ async fn temporary_credentials_are_kept_until_shortly_before_they_expire() {
 }
 
 /// The role of the instance is always available, so each error shows that it was not used instead.
-#[actix_web::test]
+#[tokio::test]
 async fn first_configured_source_is_used_and_no_other() {
     let (url, directory) = (serve_metadata(), tempfile::tempdir().unwrap());
     let directory = directory.path().to_str().unwrap();
@@ -938,7 +940,7 @@ async fn text_for_sns_has_attributes_for_filter_policies_with_server() {
     .assert_eq(&names.join(" "));
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn function_gets_one_alert_or_an_array() {
     for (more, expected) in [
         (&[][..], &["[{\"uuid\""][..]),
@@ -948,7 +950,7 @@ async fn function_gets_one_alert_or_an_array() {
         let keep = bodies.clone();
         let url = testing::serve(0, move |_, body| {
             keep.lock().unwrap().push(body[..8].to_owned());
-            HttpResponse::Ok().finish()
+            StatusCode::OK.into_response()
         });
         let kind = crate::registry::kinds()
             .find(|kind| kind.name() == "lambda")

@@ -3,7 +3,10 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};
 
-use actix_web::{HttpRequest, HttpResponse};
+use axum::Json;
+use axum::http::StatusCode;
+use axum::http::request::Parts;
+use axum::response::IntoResponse as _;
 use serde_json::{Value, json};
 use tiercel_alert::{Alert, FieldValue, Timestamp};
 use tiercel_state::ArchiveAlert;
@@ -27,10 +30,10 @@ struct Content {
 type Shared = Arc<Mutex<Content>>;
 
 impl Content {
-    fn respond(&mut self, request: &HttpRequest, body: &str) -> (u16, Value) {
+    fn respond(&mut self, request: &Parts, body: &str) -> (u16, Value) {
         let header = |name: &str| {
             request
-                .headers()
+                .headers
                 .get(name)
                 .map(|value| value.to_str().unwrap().to_owned())
         };
@@ -38,8 +41,8 @@ impl Content {
             return error(401, "security_exception", "unable to authenticate");
         }
         let content_type = header("content-type").unwrap_or_default();
-        let path: Vec<&str> = request.path()[1..].split('/').collect();
-        match (request.method().as_str(), &*path) {
+        let path: Vec<&str> = request.uri.path()[1..].split('/').collect();
+        match (request.method.as_str(), &*path) {
             // The test with OpenSearch has templates and indices that exist already.
             ("GET", ["_index_template" | "_template"] | [_, "_settings"]) => (200, json!({})),
             ("POST", ["_index_template", name]) if content_type == "application/json" => {
@@ -110,7 +113,7 @@ fn serve(port: u16, content: &Shared) -> String {
     let content = content.clone();
     testing::serve(port, move |request, body| {
         let (status, body) = content.lock().unwrap().respond(request, body);
-        HttpResponse::build(status.try_into().unwrap()).json(body)
+        (StatusCode::from_u16(status).unwrap(), Json(body)).into_response()
     })
 }
 
@@ -124,7 +127,7 @@ fn id(sequence: u64) -> String {
     examples::archived(sequence).alert_id.to_string()
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn repeated_batch_is_stored_once_by_the_date_of_its_alerts() {
     let (url, content) = start(Content::default());
     let mut alerts = [examples::archived(1), examples::archived(2)];
@@ -160,7 +163,7 @@ async fn repeated_batch_is_stored_once_by_the_date_of_its_alerts() {
     );
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn only_alerts_that_can_still_be_stored_are_sent_again() {
     let busy = (429, "es_rejected_execution_exception", "queue is full");
     let errors = [
@@ -205,7 +208,7 @@ async fn only_alerts_that_can_still_be_stored_are_sent_again() {
     );
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn errors_that_an_operator_can_correct_reject_no_alert() {
     let check = async |(status, kind, reason): (u16, &'static str, &'static str)| {
         let errors = [(id(1), [(status, kind, reason); 4].into())].into();
@@ -249,7 +252,7 @@ async fn errors_that_an_operator_can_correct_reject_no_alert() {
     futures::future::join_all(errors.map(check)).await;
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn alerts_wait_for_the_server_and_for_valid_credentials() {
     let directory = tempfile::tempdir().unwrap();
     let key_file = directory.path().join("key");
@@ -289,7 +292,7 @@ async fn alerts_wait_for_the_server_and_for_valid_credentials() {
 }
 
 /// Tests `elasticsearch` against a real server (OpenSearch).
-#[actix_web::test]
+#[tokio::test]
 async fn opensearch_stores_each_alert_once_with_server() {
     let (directory, port) = (tempfile::tempdir().unwrap(), free_port());
     let arguments = [directory.path().display().to_string(), port.to_string()];

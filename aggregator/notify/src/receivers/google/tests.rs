@@ -5,7 +5,9 @@ use std::io::Read as _;
 use std::path::Path;
 use std::process::Command;
 
-use actix_web::HttpResponse;
+use axum::Json;
+use axum::http::StatusCode;
+use axum::response::IntoResponse as _;
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use flate2::read::GzDecoder;
@@ -71,7 +73,7 @@ fn serve_tokens(key_file: &Path) {
             .as_str()
             .map(|audience| format!("for-{audience}"));
         let token = json!({"access_token": "token", "id_token": id_token, "expires_in": 3600, "token_type": "Bearer"});
-        HttpResponse::Ok().json(token)
+        Json(token).into_response()
     });
     let account = json!({
         "type": "service_account", "client_email": "alerts@project.iam.gserviceaccount.com", "private_key_id": "1",
@@ -80,7 +82,7 @@ fn serve_tokens(key_file: &Path) {
     fs::write(key_file, account.to_string()).unwrap();
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn token_of_a_key_or_the_machine_is_kept_until_shortly_before_it_expires() {
     if !tiercel_skip::has_program("openssl") {
         return;
@@ -91,12 +93,12 @@ async fn token_of_a_key_or_the_machine_is_kept_until_shortly_before_it_expires()
     for (expires_in, is_kept) in [(3600, true), (60, false)] {
         let url = testing::serve(0, move |request, _| {
             assert_eq!(
-                request.path(),
+                request.uri.path(),
                 "/computeMetadata/v1/instance/service-accounts/default/token"
             );
-            assert_eq!(request.headers().get("metadata-flavor").unwrap(), "Google");
-            HttpResponse::Ok()
-                .json(json!({"access_token": uuid::Uuid::new_v4(), "expires_in": expires_in}))
+            assert_eq!(request.headers.get("metadata-flavor").unwrap(), "Google");
+            Json(json!({"access_token": uuid::Uuid::new_v4(), "expires_in": expires_in}))
+                .into_response()
         });
         let host = ("GCE_METADATA_HOST", url.trim_start_matches("http://"));
         let machine = TokenSource::new(environment(&[host]), None).unwrap();
@@ -117,14 +119,17 @@ async fn token_of_a_key_or_the_machine_is_kept_until_shortly_before_it_expires()
 }
 
 /// The requests are those of https://google.aip.dev/auth/4117.
-#[actix_web::test]
+#[tokio::test]
 async fn token_of_a_workload_is_exchanged() {
     let url = testing::serve(0, |_, body| {
         if body.contains("token-exchange") && body.contains("of-pod") {
-            return HttpResponse::Ok()
-                .json(json!({"access_token": "federated", "expires_in": 3600}));
+            return Json(json!({"access_token": "federated", "expires_in": 3600})).into_response();
         }
-        HttpResponse::BadRequest().json(json!({"error": "invalid_grant"}))
+        (
+            StatusCode::BAD_REQUEST,
+            Json(json!({"error": "invalid_grant"})),
+        )
+            .into_response()
     });
     let directory = tempfile::tempdir().unwrap();
     let [token, configuration] = ["token", "configuration"].map(|name| directory.path().join(name));
@@ -155,7 +160,7 @@ async fn token_of_a_workload_is_exchanged() {
     assert_eq!(source.get().await.unwrap(), "federated");
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn errors_of_a_key_file_name_the_cause_and_not_the_key() {
     if !tiercel_skip::has_program("openssl") {
         return;
@@ -198,7 +203,7 @@ async fn errors_of_a_key_file_name_the_cause_and_not_the_key() {
 }
 
 /// Tests `gcp_storage` against an emulator (gcp-storage-emulator).
-#[actix_web::test]
+#[tokio::test]
 async fn storage_has_each_batch_once_with_server() {
     if !tiercel_skip::has_program("openssl") {
         return;
@@ -299,7 +304,7 @@ async fn storage_has_each_batch_once_with_server() {
 }
 
 /// Tests `gcp_pubsub` against an emulator (Google's).
-#[actix_web::test]
+#[tokio::test]
 async fn topic_gets_each_alert_once_with_server() {
     if !Path::new(PUBSUB_EMULATOR).exists() {
         return tiercel_skip::skip(format!(
@@ -376,7 +381,7 @@ async fn topic_gets_each_alert_once_with_server() {
 }
 
 /// The requests are those of https://google.aip.dev/auth/4116.
-#[actix_web::test]
+#[tokio::test]
 async fn id_token_is_from_a_key_a_workload_or_the_machine() {
     if !tiercel_skip::has_program("openssl") {
         return;
@@ -384,31 +389,30 @@ async fn id_token_is_from_a_key_a_workload_or_the_machine() {
     let url = testing::serve(0, |request, body| {
         let header = |name| {
             request
-                .headers()
+                .headers
                 .get(name)
                 .map_or("", |value| value.to_str().unwrap())
         };
         let service = format!("http://{}/alerts", header("host"));
-        match (request.path(), header("authorization")) {
+        match (request.uri.path(), header("authorization")) {
             ("/alerts", token) if token == format!("Bearer for-{service}") => {
-                HttpResponse::Ok().finish()
+                StatusCode::OK.into_response()
             }
             ("/v1/token", "") => {
-                HttpResponse::Ok().json(json!({"access_token": "federated", "expires_in": 3600}))
+                Json(json!({"access_token": "federated", "expires_in": 3600})).into_response()
             }
             ("/v1/alerts:generateIdToken", "Bearer federated") => {
                 let audience = serde_json::from_str::<Value>(body).unwrap()["audience"].take();
-                HttpResponse::Ok()
-                    .json(json!({"token": format!("for-{}", audience.as_str().unwrap())}))
+                Json(json!({"token": format!("for-{}", audience.as_str().unwrap())}))
+                    .into_response()
             }
-            ("/computeMetadata/v1/instance/service-accounts/default/identity", "") => {
-                HttpResponse::Ok().body(format!(
-                    "{} {}",
-                    header("metadata-flavor"),
-                    request.query_string()
-                ))
-            }
-            _ => HttpResponse::Forbidden().finish(),
+            ("/computeMetadata/v1/instance/service-accounts/default/identity", "") => format!(
+                "{} {}",
+                header("metadata-flavor"),
+                request.uri.query().unwrap_or_default()
+            )
+            .into_response(),
+            _ => StatusCode::FORBIDDEN.into_response(),
         }
     });
     let directory = tempfile::tempdir().unwrap();

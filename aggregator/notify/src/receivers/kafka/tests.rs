@@ -175,7 +175,7 @@ async fn wrong_credentials_are_reported() {
     assert!(String::from_utf8_lossy(&login.await.unwrap()).contains("n=tiercel,r="));
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn token_is_sent_as_in_rfc_7628() {
     let directory = tempfile::tempdir().unwrap();
     let oauth = crate::testing::serve_oauth(directory.path());

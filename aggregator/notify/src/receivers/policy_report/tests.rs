@@ -5,7 +5,8 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use actix_web::HttpResponse;
+use axum::http::StatusCode;
+use axum::response::IntoResponse as _;
 use expect_test::expect;
 use serde_json::{Value, json};
 use tiercel_alert::{FieldValue, Fingerprint};
@@ -185,7 +186,7 @@ async fn reports_keep_the_results_of_others_and_have_each_finding_once_with_serv
     );
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn slow_server_gets_the_report_of_each_namespace_once() {
     let (written, now) = (
         Arc::new(Mutex::new(Vec::new())),
@@ -193,14 +194,14 @@ async fn slow_server_gets_the_report_of_each_namespace_once() {
     );
     let (keep, slow_down) = (written.clone(), now.clone());
     let url = testing::serve(0, move |request, _| {
-        if request.method() == "GET" {
-            return HttpResponse::NotFound().finish();
+        if request.method == "GET" {
+            return StatusCode::NOT_FOUND.into_response();
         }
         keep.lock()
             .unwrap()
-            .push(request.path().split('/').nth(5).unwrap().to_owned());
+            .push(request.uri.path().split('/').nth(5).unwrap().to_owned());
         slow_down.notify_one();
-        HttpResponse::Created().finish()
+        StatusCode::CREATED.into_response()
     });
     let archive = testing::archive("policy_report", &format!("url: '{url}', timeout: 60s"));
     let alerts = [alert(1, 1, "a"), alert(2, 2, "b"), alert(3, 3, "c")];

@@ -385,7 +385,7 @@ fn html_contains_the_message() {
     }
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn token_is_kept_and_renewed_with_server() {
     let (directory, port) = (directory(), free_port());
     let Some(_server) = start(directory.path(), port, "starttls") else {

@@ -2,39 +2,43 @@
 
 use std::sync::{Arc, Mutex};
 
-use actix_web::HttpResponse;
+use axum::Json;
+use axum::http::StatusCode;
+use axum::response::IntoResponse as _;
 use serde_json::{Value, json};
 
 use crate::testing::{archive, serve, store};
 
-#[actix_web::test]
+#[tokio::test]
 async fn batch_is_stored_when_the_indexer_has_confirmed_it() {
     // Answers to the queries, the last one first. `None`: the server has restarted.
     let answers = Arc::new(Mutex::new(vec![Some(true), Some(false), None]));
     let remaining = answers.clone();
     let url = serve(0, move |request, body| {
-        let header = |name| request.headers().get(name).unwrap().to_str().unwrap();
+        let header = |name| request.headers.get(name).unwrap().to_str().unwrap();
         assert_eq!(header("authorization"), "Splunk secret");
         header("x-splunk-request-channel")
             .parse::<uuid::Uuid>()
             .unwrap();
         let body: Value = serde_json::from_str(body).unwrap();
-        if request.path() == "/splunk/services/collector" {
+        if request.uri.path() == "/splunk/services/collector" {
             assert_eq!(
                 json!([body["time"], body["host"], body["index"]]),
                 json!([1_795_430_033.419, "web-1", "soc"])
             );
-            return HttpResponse::Ok().json(json!({"text": "Success", "code": 0, "ackId": 7}));
+            return Json(json!({"text": "Success", "code": 0, "ackId": 7})).into_response();
         }
         assert_eq!(
-            (request.path(), body),
+            (request.uri.path(), body),
             ("/splunk/services/collector/ack", json!({"acks": [7]}))
         );
         match answers.lock().unwrap().pop().unwrap() {
-            Some(is_indexed) => HttpResponse::Ok().json(json!({"acks": {"7": is_indexed}})),
-            None => {
-                HttpResponse::BadRequest().json(json!({"text": "Invalid data channel", "code": 11}))
-            }
+            Some(is_indexed) => Json(json!({"acks": {"7": is_indexed}})).into_response(),
+            None => (
+                StatusCode::BAD_REQUEST,
+                Json(json!({"text": "Invalid data channel", "code": 11})),
+            )
+                .into_response(),
         }
     });
     let token = tempfile::NamedTempFile::new().unwrap();

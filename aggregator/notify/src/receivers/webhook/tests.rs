@@ -4,7 +4,9 @@ use std::fs;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use actix_web::HttpResponse;
+use axum::http::StatusCode;
+use axum::response::IntoResponse as _;
+use axum::response::Response;
 use tiercel_http_client::HttpOptions;
 use tiercel_state::{LinkKey, Notification, NotificationEvent};
 
@@ -29,11 +31,11 @@ fn notifier(url: &str) -> Webhook<Notifications> {
 }
 
 /// Serves `answer` on a free port and returns its URL.
-fn serve(answer: fn() -> HttpResponse) -> (String, Seen) {
+fn serve(answer: fn() -> Response) -> (String, Seen) {
     let seen = Seen::default();
     let keep = seen.clone();
     let url = testing::serve(0, move |request, body| {
-        let headers = request.headers().iter();
+        let headers = request.headers.iter();
         let headers =
             headers.map(|(name, value)| (name.to_string(), value.to_str().unwrap().to_owned()));
         keep.lock()
@@ -44,12 +46,12 @@ fn serve(answer: fn() -> HttpResponse) -> (String, Seen) {
     (format!("{url}/hook?token=hidden"), seen)
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn the_endpoint_gets_body_and_headers() {
     let directory = tempfile::tempdir().unwrap();
     let secret = directory.path().join("secret");
     fs::write(&secret, "0123456789abcdef\n").unwrap();
-    let (url, seen) = serve(|| HttpResponse::NoContent().finish());
+    let (url, seen) = serve(|| StatusCode::NO_CONTENT.into_response());
     let mut http = http(&url);
     http.headers.insert("X-Team".to_owned(), "blue".to_owned());
     let notifier = WebhookConfig {
@@ -80,12 +82,15 @@ async fn the_endpoint_gets_body_and_headers() {
     assert!(header("webhook-signature").unwrap().starts_with("v1,"));
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn a_response_decides_about_the_next_attempt() {
     let busy = || {
-        HttpResponse::TooManyRequests()
-            .insert_header(("retry-after", "7"))
-            .body("slow down")
+        (
+            StatusCode::TOO_MANY_REQUESTS,
+            [("retry-after", "7")],
+            "slow down",
+        )
+            .into_response()
     };
     let (url, _) = serve(busy);
     let error = notifier(&url)
@@ -104,7 +109,7 @@ async fn a_response_decides_about_the_next_attempt() {
         "{error:?}"
     );
 
-    let (url, _) = serve(|| HttpResponse::Gone().finish());
+    let (url, _) = serve(|| StatusCode::GONE.into_response());
     let error = notifier(&url)
         .deliver(&examples::finding())
         .await
@@ -115,9 +120,9 @@ async fn a_response_decides_about_the_next_attempt() {
     );
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn body_can_be_a_template() {
-    let (url, seen) = serve(|| HttpResponse::NoContent().finish());
+    let (url, seen) = serve(|| StatusCode::NO_CONTENT.into_response());
     let config = WebhookConfig {
         title: Some("{{ priority | upper }} {{ rule }}".to_owned()),
         body: Some(r#"{"content": {{ title }}, "url": {{ link }}}"#.to_owned()),
@@ -130,9 +135,9 @@ async fn body_can_be_a_template() {
     assert_eq!(body, expected);
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn links_with_actions_can_be_omitted_and_updates_are_not_sent() {
-    let (url, seen) = serve(|| HttpResponse::NoContent().finish());
+    let (url, seen) = serve(|| StatusCode::NO_CONTENT.into_response());
     let notification = Notification {
         link_key: Some(LinkKey([7; 32])),
         ..examples::finding()

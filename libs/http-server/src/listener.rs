@@ -1,0 +1,87 @@
+//! The sockets on which a server can listen.
+
+use std::io;
+use std::net::{Ipv4Addr, TcpListener, ToSocketAddrs};
+use std::os::unix::net::UnixListener;
+
+/// The error `EAFNOSUPPORT` of Linux.
+const NO_IPV6: i32 = 97;
+
+/// A bound socket.
+#[derive(Debug)]
+pub enum Listener {
+    Tcp(TcpListener),
+    /// All clients of a Unix socket count as one, and they never use TLS.
+    Unix(UnixListener),
+}
+
+impl From<TcpListener> for Listener {
+    fn from(listener: TcpListener) -> Self {
+        Self::Tcp(listener)
+    }
+}
+
+impl From<UnixListener> for Listener {
+    fn from(listener: UnixListener) -> Self {
+        Self::Unix(listener)
+    }
+}
+
+/// Opens a TCP listener. `[::]` accepts IPv4 too, also on a kernel without IPv6.
+///
+/// # Errors
+/// If the address is invalid or in use.
+pub fn bind(address: impl ToSocketAddrs) -> io::Result<TcpListener> {
+    let error = match TcpListener::bind(&address) {
+        Ok(listener) => return Ok(listener),
+        Err(error) => error,
+    };
+
+    match address.to_socket_addrs()?.next() {
+        Some(any) if any.ip().is_unspecified() && error.raw_os_error() == Some(NO_IPV6) => {
+            TcpListener::bind((Ipv4Addr::UNSPECIFIED, any.port()))
+        }
+        Some(_) | None => Err(error),
+    }
+}
+
+/// A listener that is registered with a runtime.
+pub(crate) enum Acceptor {
+    Tcp(tokio::net::TcpListener),
+    Unix(tokio::net::UnixListener),
+}
+
+/// An accepted connection.
+pub(crate) enum Socket {
+    Tcp(tokio::net::TcpStream, std::net::SocketAddr),
+    Unix(tokio::net::UnixStream),
+}
+
+impl Acceptor {
+    /// Registers a listener with the current runtime.
+    pub(crate) fn new(listener: Listener) -> io::Result<Self> {
+        match listener {
+            Listener::Tcp(listener) => {
+                listener.set_nonblocking(true)?;
+                tokio::net::TcpListener::from_std(listener).map(Self::Tcp)
+            }
+            Listener::Unix(listener) => {
+                listener.set_nonblocking(true)?;
+                tokio::net::UnixListener::from_std(listener).map(Self::Unix)
+            }
+        }
+    }
+
+    pub(crate) async fn accept(&self) -> io::Result<Socket> {
+        match self {
+            Self::Tcp(listener) => {
+                let (stream, address) = listener.accept().await?;
+                Ok(Socket::Tcp(stream, address))
+            }
+            Self::Unix(listener) => {
+                let (stream, _) = listener.accept().await?;
+                Ok(Socket::Unix(stream))
+            }
+        }
+    }
+}

@@ -1,0 +1,192 @@
+//! The server of one listener: how it starts, accepts connections, and stops.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Router;
+use rustls::ServerConfig;
+use tiercel_tls::{Handshakes, PendingPeers, Rejections};
+use tokio::runtime::{Builder, Runtime};
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+use tracing::{warn, warn_span};
+
+use crate::connection::Shared;
+use crate::ledger::Ledger;
+use crate::limits::Limits;
+use crate::listener::{Acceptor, Listener};
+
+/// The pause after `accept` has failed, for example because the process has no free descriptor.
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
+
+/// How long a stopping server waits for the requests in progress.
+const STOP_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// A server that has not started yet.
+#[derive(Debug)]
+pub struct Server {
+    key: &'static str,
+    limits: Limits,
+    router: Router,
+    rejections: Rejections,
+    tls: Option<ServerConfig>,
+    redirects_to_https: bool,
+}
+
+impl Server {
+    /// Creates a server without TLS. `key` names the listener in logs, as the configuration does.
+    pub fn new(key: &'static str, limits: Limits, router: Router, rejections: Rejections) -> Self {
+        Self {
+            key,
+            limits,
+            // This builds the routes once, instead of for each request.
+            router: router.with_state(()),
+            rejections,
+            tls: None,
+            redirects_to_https: false,
+        }
+    }
+
+    /// Serves with TLS, if there is a configuration.
+    #[must_use]
+    pub fn with_tls(self, tls: impl Into<Option<ServerConfig>>) -> Self {
+        Self {
+            tls: tls.into(),
+            ..self
+        }
+    }
+
+    /// Sends browsers that use `http://` on a listener with TLS to `https://`.
+    #[must_use]
+    pub fn with_redirect_to_https(self) -> Self {
+        Self {
+            redirects_to_https: true,
+            ..self
+        }
+    }
+
+    /// Returns a future that serves until `stop` is cancelled, and then waits for the requests in
+    /// progress. Must be called inside the tokio runtime that will run the future.
+    ///
+    /// # Errors
+    /// If the socket cannot be registered with the runtime.
+    pub fn serve(
+        self,
+        listener: Listener,
+        stop: CancellationToken,
+    ) -> io::Result<impl Future<Output = ()> + Send + use<>> {
+        let acceptor = Acceptor::new(listener)?;
+
+        let anonymous = PendingPeers::new(self.limits.anonymous_connections_max);
+        let handshakes = self.tls.map(|config| {
+            Handshakes::new(config, anonymous.clone(), self.rejections.clone())
+                .with_redirect(self.redirects_to_https)
+        });
+        let shared = Shared {
+            span: warn_span!("listener", key = self.key),
+            limits: self.limits,
+            router: self.router,
+            handshakes,
+            anonymous,
+            ledger: Ledger::new(&self.limits),
+            rejections: self.rejections,
+            stop,
+        };
+
+        Ok(accept(acceptor, Arc::new(shared)))
+    }
+
+    /// Serves on threads of its own, so that handlers and the rest of the program cannot delay each
+    /// other. The server runs until it is stopped, even if the returned value is dropped.
+    ///
+    /// # Errors
+    /// If the threads cannot be started.
+    pub fn start(self, listener: Listener, threads: usize) -> io::Result<RunningServer> {
+        let runtime = runtime(threads)?;
+        let running = RunningServer::default();
+        let serving = {
+            let _entered = runtime.enter();
+            self.serve(listener, running.stop.clone())
+        };
+
+        let stopped = running.stopped.clone().drop_guard();
+        let serving = match serving {
+            Ok(serving) => serving,
+            Err(error) => {
+                // Dropping a runtime would block, which the caller's own runtime does not permit.
+                runtime.shutdown_background();
+                return Err(error);
+            }
+        };
+        std::thread::Builder::new()
+            .name("http".to_owned())
+            .spawn(move || {
+                runtime.block_on(serving);
+                runtime.shutdown_background();
+                drop(stopped);
+            })?;
+
+        Ok(running)
+    }
+}
+
+/// A server on its own threads.
+#[derive(Debug, Clone, Default)]
+pub struct RunningServer {
+    stop: CancellationToken,
+    stopped: CancellationToken,
+}
+
+impl RunningServer {
+    /// Closes the listener, and waits until the requests in progress have been answered.
+    pub async fn stop(&self) {
+        self.stop.cancel();
+        self.stopped.cancelled().await;
+    }
+}
+
+fn runtime(threads: usize) -> io::Result<Runtime> {
+    let mut builder = if threads == 1 {
+        Builder::new_current_thread()
+    } else {
+        Builder::new_multi_thread()
+    };
+    builder
+        .worker_threads(threads)
+        .thread_name("http")
+        .enable_all()
+        .build()
+}
+
+/// Accepts connections until the server is stopped. Dropping this future closes all of them.
+async fn accept(acceptor: Acceptor, shared: Arc<Shared>) {
+    let mut connections = JoinSet::new();
+
+    loop {
+        let accepted = tokio::select! {
+            accepted = acceptor.accept() => accepted,
+            Some(_) = connections.join_next() => continue,
+            () = shared.stop.cancelled() => break,
+        };
+
+        match accepted {
+            Ok(socket) => {
+                connections.spawn(shared.clone().serve(socket));
+            }
+            Err(error) => {
+                warn!(parent: &shared.span, %error, "failed to accept connection");
+                tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
+            }
+        }
+    }
+
+    drop(acceptor);
+    let all_closed = async { while connections.join_next().await.is_some() {} };
+    if tokio::time::timeout(STOP_TIMEOUT, all_closed)
+        .await
+        .is_err()
+    {
+        warn!(parent: &shared.span, "closed connections whose requests did not end in time");
+    }
+}

@@ -1,0 +1,532 @@
+//! Clients that try to fill the memory of a real aggregator or agent through each of its listeners.
+//!
+//! After each attack, while its connections are still open, honest clients must be served. In the
+//! end the process must never have grown by [`GROWTH_MIB_MAX`]. Without limits, most of the attacks
+//! take several times as much.
+
+#![expect(clippy::unwrap_used, reason = "tests panic on errors")]
+#![expect(
+    clippy::print_stdout,
+    reason = "the memory after each attack is a result"
+)]
+
+use std::io::Write as _;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use flate2::Compression;
+use flate2::write::GzEncoder;
+use futures::StreamExt as _;
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use rustls::ClientConfig;
+use serde_json::{Value, json};
+use tiercel_tests::harness::{
+    Agent, AgentSetup, Cluster, ClusterSetup, Host, KernelLock, Pki, Scope, Scratch, default_rules,
+    free_address, get, metric_sum, missing_kernel_support, peak_resident_mib, post, resident_mib,
+    skip, wait_for,
+};
+use tiercel_tls::{ClientTls, Credentials, Role, TlsFiles};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use tokio::net::TcpSocket;
+use tokio::runtime::Runtime;
+use tokio::time::timeout;
+use tokio_rustls::TlsConnector;
+
+use super::tls::send_alert;
+
+const GROWTH_MIB_MAX: f64 = 128.0;
+
+/// This is more than any listener keeps open for clients without a certificate.
+const MANY: usize = 2500;
+
+/// An attacker does not wait longer than this for a server that has stopped reading.
+const PATIENCE: Duration = Duration::from_secs(2);
+
+const PASSWORD: &str = "correct horse battery staple";
+
+trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
+
+/// Whatever keeps a connection of an attack open.
+type Held = Box<dyn Send>;
+
+/// A listener, as an attacker reaches it.
+struct Target {
+    address: SocketAddr,
+    tls: Option<Arc<ClientConfig>>,
+}
+
+impl Target {
+    fn plain(address: SocketAddr) -> Self {
+        Self { address, tls: None }
+    }
+
+    fn with_tls(address: SocketAddr, client: &ClientTls, protocol: &str) -> Self {
+        let mut config = client.web_config();
+        config.alpn_protocols = vec![protocol.into()];
+        Self {
+            address,
+            tls: Some(Arc::new(config)),
+        }
+    }
+
+    async fn connect(&self) -> Option<Box<dyn Stream>> {
+        // With a small buffer, unread responses stay in the server instead of the kernel.
+        let socket = TcpSocket::new_v4().unwrap();
+        socket.set_recv_buffer_size(4096).unwrap();
+        let stream = socket.connect(self.address).await.ok()?;
+
+        let Some(config) = &self.tls else {
+            return Some(Box::new(stream));
+        };
+        let name = "localhost".try_into().unwrap();
+        let stream = TlsConnector::from(config.clone())
+            .connect(name, stream)
+            .await;
+        Some(Box::new(stream.ok()?))
+    }
+
+    /// Sends the same bytes on many connections, and keeps them open without reading.
+    async fn send_on(&self, connections: usize, bytes: &[u8]) -> Vec<Held> {
+        let send = async |_| {
+            let mut stream = self.connect().await?;
+            drop(timeout(PATIENCE, stream.write_all(bytes)).await);
+            drop(timeout(PATIENCE, stream.flush()).await);
+            Some(Box::new(stream) as Held)
+        };
+        open_all(connections, send).await
+    }
+
+    /// Begins requests with HTTP/2 on many connections, and neither ends them nor reads responses.
+    async fn begin_streams(&self, connections: usize, requests: &Streams) -> Vec<Held> {
+        let begin = async |_| {
+            let handshake = h2::client::Builder::new()
+                .initial_window_size(1)
+                .handshake(self.connect().await?);
+            let (mut client, connection) = handshake.await.ok()?;
+            let driver = tokio::spawn(connection);
+
+            let mut streams = Vec::new();
+            for _ in 0..requests.count {
+                // The server limits the streams, and then no further one becomes ready.
+                let ready = futures::future::poll_fn(|context| client.poll_ready(context));
+                if !matches!(timeout(PATIENCE / 20, ready).await, Ok(Ok(()))) {
+                    break;
+                }
+                streams.extend(requests.begin(&mut client));
+            }
+            Some(Box::new((Aborting(driver.abort_handle()), streams)) as Held)
+        };
+
+        let held = open_all(connections, begin).await;
+        // The bodies are sent in the background.
+        tokio::time::sleep(PATIENCE).await;
+        held
+    }
+}
+
+/// Opens connections, several at a time. The server may refuse some of them, but not most.
+async fn open_all(count: usize, open: impl AsyncFn(usize) -> Option<Held>) -> Vec<Held> {
+    let attempts = futures::stream::iter(0..count).map(|index| open(index));
+    let opened: Vec<_> = attempts.buffer_unordered(32).collect().await;
+    let held: Vec<Held> = opened.into_iter().flatten().collect();
+    assert!(
+        held.len() >= count / 5,
+        "only {} of {count} connected",
+        held.len()
+    );
+    held
+}
+
+/// Ends the task of a connection with HTTP/2 when it is dropped.
+struct Aborting(tokio::task::AbortHandle);
+
+impl Drop for Aborting {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
+/// The requests on one connection with HTTP/2.
+struct Streams {
+    count: usize,
+    path: String,
+    content_type: &'static str,
+    /// The beginning of a body that never ends. Without a body, the method is GET.
+    body: Option<Bytes>,
+}
+
+impl Streams {
+    fn posting(count: usize, path: &str, content_type: &'static str, body: Vec<u8>) -> Self {
+        Self {
+            count,
+            path: path.to_owned(),
+            content_type,
+            body: Some(body.into()),
+        }
+    }
+
+    /// Returns requests whose first gRPC message has `bytes`, of which the last is missing.
+    fn with_incomplete_message(count: usize, path: &str, bytes: u32) -> Self {
+        let mut body = vec![0];
+        body.extend(bytes.to_be_bytes());
+        body.resize(body.len() + bytes as usize - 1, 0);
+        Self::posting(count, path, "application/grpc", body)
+    }
+
+    fn begin(&self, client: &mut h2::client::SendRequest<Bytes>) -> Option<Held> {
+        let request = http::Request::builder()
+            .method(if self.body.is_some() { "POST" } else { "GET" })
+            .uri(format!("https://localhost{}", self.path))
+            .header("content-type", self.content_type)
+            .body(())
+            .unwrap();
+
+        let (response, mut stream) = client.send_request(request, self.body.is_none()).ok()?;
+        if let Some(body) = &self.body {
+            stream.send_data(body.clone(), false).ok()?;
+        }
+        Some(Box::new((response, stream)))
+    }
+}
+
+/// Returns a request in HTTP/1.1 with a body.
+fn request_with_body(path: &str, further_headers: &str, body: &[u8]) -> Vec<u8> {
+    let length = body.len();
+    let headers = format!("host: a\r\ncontent-type: application/json\r\ncontent-length: {length}");
+    let head = format!("POST {path} HTTP/1.1\r\n{headers}\r\n{further_headers}\r\n");
+    [head.as_bytes(), body].concat()
+}
+
+fn compressed_request(path: &str, text: &str) -> Vec<u8> {
+    let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
+    encoder.write_all(text.as_bytes()).unwrap();
+    request_with_body(
+        path,
+        "content-encoding: gzip\r\n",
+        &encoder.finish().unwrap(),
+    )
+}
+
+/// A process under attack.
+struct Victim<'a> {
+    pid: u32,
+    resident_mib_before: f64,
+    runtime: &'a Runtime,
+    /// Fails if honest clients are not served.
+    check_service: &'a dyn Fn(),
+}
+
+impl<'a> Victim<'a> {
+    fn new(pid: u32, runtime: &'a Runtime, check_service: &'a dyn Fn()) -> Self {
+        let (_, permitted) = getrlimit(Resource::RLIMIT_NOFILE).unwrap();
+        setrlimit(Resource::RLIMIT_NOFILE, permitted, permitted).unwrap();
+
+        // The peak of the start, and of the first login, is not caused by an attack.
+        check_service();
+        std::fs::write(format!("/proc/{pid}/clear_refs"), "5").unwrap();
+        Self {
+            pid,
+            resident_mib_before: resident_mib(pid).unwrap(),
+            runtime,
+            check_service,
+        }
+    }
+
+    fn withstand(&self, name: &str, attack: impl Future<Output = Vec<Held>>) {
+        let held = self.runtime.block_on(attack);
+        (self.check_service)();
+
+        let growth = peak_resident_mib(self.pid).unwrap() - self.resident_mib_before;
+        println!(
+            "{name}: {} connections, highest growth {growth:.0} MiB",
+            held.len()
+        );
+        assert!(growth < GROWTH_MIB_MAX, "{name}: grew by {growth:.0} MiB");
+    }
+
+    /// Runs the attacks that are possible with HTTP/1.1. The listener reads up to `body_bytes` at
+    /// `post_path`, and has its largest response at `get_path`.
+    fn withstand_http(&self, target: &Target, post_path: &str, body_bytes: usize, get_path: &str) {
+        self.withstand("silent connections", target.send_on(MANY, b""));
+
+        let headers = format!("GET / HTTP/1.1\r\ncookie: {}", "x".repeat(31 << 10));
+        self.withstand("slow headers", target.send_on(MANY, headers.as_bytes()));
+
+        let mut request = request_with_body(post_path, "", &vec![b' '; body_bytes]);
+        request.pop();
+        let connections = (400 << 20) / body_bytes;
+        self.withstand("slow bodies", target.send_on(connections, &request));
+
+        let request = compressed_request(post_path, &" ".repeat(16 << 20));
+        self.withstand("compressed bodies", target.send_on(32, &request));
+
+        let requests = format!("GET {get_path} HTTP/1.1\r\nhost: a\r\n\r\n").repeat(20);
+        self.withstand("unread responses", target.send_on(300, requests.as_bytes()));
+    }
+
+    /// Runs the attacks on a listener for gRPC. `insider` has a valid certificate for it.
+    fn withstand_grpc(&self, insider: &Target, path: &str, message_bytes: u32) {
+        let outsider = Target::plain(insider.address);
+        self.withstand("silent connections", outsider.send_on(MANY, b""));
+
+        // This is the beginning of a ClientHello that fills a record of TLS.
+        let mut hello = vec![22, 3, 1, 0x40, 0, 1, 0, 0x3f, 0xfc];
+        hello.resize(16 << 10, 0);
+        self.withstand("slow handshakes", outsider.send_on(MANY, &hello));
+
+        self.withstand("idle connections", insider.send_on(500, b""));
+
+        let streams = Streams::with_incomplete_message(20, path, message_bytes);
+        self.withstand("slow messages", insider.begin_streams(20, &streams));
+    }
+}
+
+/// One aggregator with all its listeners.
+struct Aggregator {
+    cluster: Cluster,
+    pki: Pki,
+    api_http: SocketAddr,
+    anonymous: ClientTls,
+    agent: ClientTls,
+    runtime: Runtime,
+    _scratch: Scratch,
+}
+
+impl Aggregator {
+    fn start(name: &str) -> Self {
+        let scratch = Scratch::new(name).unwrap();
+        let pki = Pki::create(&scratch.join("pki")).unwrap();
+        std::fs::write(scratch.join("password"), PASSWORD).unwrap();
+
+        let api_http = free_address().unwrap();
+        let settings = json!({
+            "listen": {"api_http": api_http},
+            "api": {"admin_password_file": scratch.join("password")},
+        });
+        let setup = ClusterSetup {
+            members: 1,
+            webhook: "http://127.0.0.1:9/".to_owned(),
+            rate_per_minute: 60,
+        };
+        let cluster =
+            Cluster::start_on(&[Host::loopback()], scratch.path(), &pki, &setup, &settings)
+                .unwrap();
+
+        let has_admin = || {
+            let users = cluster.get(0, "/api/v1/users").ok()?;
+            users.to_string().contains("\"admin\"").then_some(())
+        };
+        wait_for("the first user", Duration::from_secs(30), has_admin).unwrap();
+
+        Self {
+            anonymous: ClientTls::anonymous(&scratch.join("pki/ca.pem")).unwrap(),
+            agent: client(&pki, Role::Agent, "web-1"),
+            cluster,
+            pki,
+            api_http,
+            runtime: Runtime::new().unwrap(),
+            _scratch: scratch,
+        }
+    }
+
+    /// Runs attacks, and checks that they were counted.
+    fn attack(&self, attacks: impl FnOnce(&Victim<'_>)) {
+        let check_service = || self.check_service();
+        let pid = self.cluster.node(0).daemon().pid();
+        attacks(&Victim::new(pid, &self.runtime, &check_service));
+
+        let metrics = self.cluster.metrics(0).unwrap();
+        assert!(metric_sum(&metrics, "tiercel_aggregator_connections_rejected_total") > 0);
+    }
+
+    /// Logs in on both listeners of the API, and sends an alert as an agent and as Falco.
+    fn check_service(&self) {
+        let login = json!({"name": "admin", "password": PASSWORD});
+        assert_eq!(
+            post(self.api_http, "/api/v1/session", &login).unwrap().0,
+            200
+        );
+
+        let api = Target::with_tls(self.cluster.api_addresses()[0], &self.anonymous, "http/1.1");
+        let request = request_with_body("/api/v1/session", "", login.to_string().as_bytes());
+        let status = self.runtime.block_on(async {
+            let mut stream = api.connect().await.expect("the login was shut out");
+            stream.write_all(&request).await.unwrap();
+            let mut status = [0; 12];
+            stream.read_exact(&mut status).await.unwrap();
+            status
+        });
+        assert_eq!(String::from_utf8_lossy(&status), "HTTP/1.1 200");
+
+        let sending = send_alert(&self.agent, self.cluster.ingest_addresses()[0]);
+        self.runtime.block_on(sending).unwrap();
+
+        let alert = json!({"rule": "Test", "priority": "Warning", "output": "test"});
+        assert_eq!(self.cluster.post_alert(0, &alert).unwrap(), 200);
+    }
+
+    /// Returns the path of the script of the web UI, which is the largest response without a login.
+    fn script_path(&self) -> String {
+        let (_, page) = get(self.api_http, "/").unwrap();
+        let mut quoted = page.split('"');
+        let script = quoted.find(|text| text.contains("assets/") && text.ends_with(".js"));
+        script.unwrap().trim_start_matches('.').to_owned()
+    }
+}
+
+fn client(pki: &Pki, role: Role, name: &str) -> ClientTls {
+    ClientTls::new(&Credentials::load(pki.issue(role, name).unwrap(), role).unwrap())
+}
+
+#[test]
+fn api_withstands_hostile_clients() {
+    let aggregator = Aggregator::start("hostile-api");
+    let address = aggregator.cluster.api_addresses()[0];
+    let script = aggregator.script_path();
+
+    aggregator.attack(|victim| {
+        let http2 = Target::with_tls(address, &aggregator.anonymous, "h2");
+        let logins = |count| {
+            Streams::posting(
+                count,
+                "/api/v1/session",
+                "application/json",
+                vec![b' '; 240 << 10],
+            )
+        };
+        victim.withstand(
+            "slow bodies on one connection",
+            http2.begin_streams(1, &logins(3200)),
+        );
+        victim.withstand(
+            "slow bodies with HTTP/2",
+            http2.begin_streams(20, &logins(100)),
+        );
+
+        let downloads = Streams {
+            count: 100,
+            path: script.clone(),
+            content_type: "text/plain",
+            body: None,
+        };
+        victim.withstand(
+            "unread responses with HTTP/2",
+            http2.begin_streams(100, &downloads),
+        );
+
+        let http1 = Target::with_tls(address, &aggregator.anonymous, "http/1.1");
+        victim.withstand_http(&http1, "/api/v1/session", 256 << 10, &script);
+    });
+}
+
+#[test]
+fn api_for_proxies_withstands_hostile_clients() {
+    let aggregator = Aggregator::start("hostile-api-http");
+    let target = Target::plain(aggregator.api_http);
+    let script = aggregator.script_path();
+
+    aggregator
+        .attack(|victim| victim.withstand_http(&target, "/api/v1/session", 256 << 10, &script));
+}
+
+#[test]
+fn http_input_withstands_hostile_clients() {
+    let aggregator = Aggregator::start("hostile-input");
+    let target = Target::plain(aggregator.cluster.http_input_addresses()[0]);
+
+    aggregator.attack(|victim| {
+        victim.withstand_http(&target, "/", 8 << 20, "/metrics");
+
+        // As parsed JSON, each of these small objects would take more than 400 bytes.
+        let objects = vec![r#"{"a":1}"#; 400_000].join(",");
+        let alert =
+            format!(r#"{{"rule":"Large","priority":"Debug","output_fields":{{"a":[{objects}]}}}}"#);
+        let request = compressed_request("/", &alert);
+        victim.withstand("compressed values", async {
+            let mut stream = target.connect().await.unwrap();
+            stream.write_all(&request).await.unwrap();
+            let mut status = [0; 12];
+            stream.read_exact(&mut status).await.unwrap();
+            assert_eq!(String::from_utf8_lossy(&status), "HTTP/1.1 200");
+            vec![Box::new(stream) as Held]
+        });
+    });
+}
+
+#[test]
+fn ingest_withstands_hostile_clients() {
+    let aggregator = Aggregator::start("hostile-ingest");
+    let intruder = client(&aggregator.pki, Role::Agent, "web-2");
+    let target = Target::with_tls(aggregator.cluster.ingest_addresses()[0], &intruder, "h2");
+
+    aggregator
+        .attack(|victim| victim.withstand_grpc(&target, "/tiercel.v1.Ingest/Forward", 2 << 20));
+}
+
+#[test]
+fn raft_withstands_hostile_clients() {
+    let aggregator = Aggregator::start("hostile-raft");
+    let intruder = client(&aggregator.pki, Role::Aggregator, "aggregator-9");
+    let target = Target::with_tls(aggregator.cluster.raft_addresses()[0], &intruder, "h2");
+
+    aggregator.attack(|victim| victim.withstand_grpc(&target, "/tiercel.v1.Raft/Vote", 8 << 20));
+}
+
+fn server_tls_section(files: &TlsFiles) -> Value {
+    json!({"cert_file": files.certificate, "key_file": files.key, "client_ca_file": files.ca})
+}
+
+#[test]
+fn agent_withstands_hostile_clients() {
+    if let Some(reason) = missing_kernel_support() {
+        return skip("agent_withstands_hostile_clients", &reason);
+    }
+    let _lock = KernelLock::take().unwrap();
+    let scratch = Scratch::new("hostile-agent").unwrap();
+    let pki = Pki::create(&scratch.join("pki")).unwrap();
+    let scope = Scope::create("hostile-agent").unwrap();
+
+    let webhook = free_address().unwrap();
+    let grpc = free_address().unwrap();
+    let grpc_tls = server_tls_section(&pki.issue(Role::Aggregator, "grpc").unwrap());
+    let setup = AgentSetup {
+        rules: vec![default_rules()],
+        scope: scope.section(),
+        uplink: None,
+    };
+    let agent = Agent::start_with(&scratch.join("agent"), &setup, |config| {
+        config["kubernetes_audit"] = json!({"webhook": {"listen": webhook, "path": "/audit"}});
+        config["outputs"]["grpc"] = json!({"enabled": true, "listen": grpc, "tls": grpc_tls});
+    })
+    .unwrap();
+
+    let runtime = Runtime::new().unwrap();
+    let exporter = client(&pki, Role::Client, "exporter");
+    let check_service = || {
+        assert_eq!(get(agent.status(), "/healthz").unwrap().0, 200);
+        let batch = json!({"kind": "EventList", "items": []});
+        assert_eq!(post(webhook, "/audit", &batch).unwrap().0, 200);
+        let address = grpc.to_string();
+        runtime
+            .block_on(exporter.connect(&address, Some("localhost")))
+            .unwrap();
+    };
+    let victim = Victim::new(agent.daemon().pid(), &runtime, &check_service);
+
+    victim.withstand_http(
+        &Target::plain(agent.status()),
+        "/healthz",
+        8 << 20,
+        "/metrics",
+    );
+    victim.withstand_http(&Target::plain(webhook), "/audit", 12 << 20, "/audit");
+    let intruder = Target::with_tls(grpc, &client(&pki, Role::Client, "intruder"), "h2");
+    victim.withstand_grpc(&intruder, "/falco.outputs.service/sub", 4 << 10);
+
+    let metrics = agent.metrics().unwrap();
+    assert!(metric_sum(&metrics, "tiercel_agent_connections_rejected_total") > 0);
+}
