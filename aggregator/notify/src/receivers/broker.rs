@@ -76,11 +76,12 @@ impl BrokerOptions {
             .iter()
             .map(|address| Endpoint::parse(key, address))
             .collect::<Result<_, _>>()?;
-        let first = addresses.first().cloned();
-        let first = first.ok_or_else(|| OptionError {
-            key,
-            reason: "expected at least one address".to_owned(),
-        })?;
+        if addresses.is_empty() {
+            return Err(OptionError {
+                key,
+                reason: "expected at least one address".to_owned(),
+            });
+        }
 
         // The configuration of TLS is the same for all brokers.
         let tls_options = TlsOptions {
@@ -88,7 +89,11 @@ impl BrokerOptions {
             cert_file,
             key_file,
         };
-        let tls = first.with_tls(&tls_options, tls)?.tls_config();
+        let addresses: Vec<Endpoint> = addresses
+            .into_iter()
+            .map(|address| address.with_tls(&tls_options, tls))
+            .collect::<Result<_, _>>()?;
+        let tls = addresses[0].tls_config();
 
         let login = match (username, password_file) {
             (None, None) => None,

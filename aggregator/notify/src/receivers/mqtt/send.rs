@@ -1,18 +1,27 @@
 //! Publishes messages and awaits their acks.
+//!
+//! `rumqttc` only encodes and decodes the packets. Its client cannot use a connection that we have
+//! opened, and its own TLS depends on an old `rustls-webpki` with known vulnerabilities.
 
-use anyhow::bail;
-use rumqttc::v5::mqttbytes::QoS;
-use rumqttc::v5::mqttbytes::v5::{Packet, PubAckReason};
-use rumqttc::v5::{AsyncClient, Event, EventLoop, MqttOptions};
-use rumqttc::{TlsConfiguration, Transport};
+use std::collections::BTreeSet;
+
+use anyhow::{Context as _, bail, ensure};
+use futures::{SinkExt as _, TryStreamExt as _};
+use rumqttc::v5::mqttbytes::v5::{
+    Codec, Connect, ConnectReturnCode, Login, Packet, PubAckReason, Publish,
+};
+use rumqttc::v5::mqttbytes::{QoS, valid_topic};
+use tokio::net::TcpStream;
+use tokio_util::codec::Framed;
 use uuid::Uuid;
 
 use crate::RejectedAlert;
 use crate::receivers::broker::{Broker, Brokers, IDLE_MAX, Message};
+use crate::receivers::endpoint::Connection;
 
 /// The most messages that wait for their acks at once. Brokers have their own limit, usually 20
 /// (Mosquitto) or more.
-const UNACKED_MAX: usize = 100;
+const UNACKED_MAX: u16 = 100;
 
 /// Longest client ID that all brokers must accept.
 const CLIENT_ID_LENGTH_MAX: usize = 23;
@@ -20,18 +29,26 @@ const CLIENT_ID_LENGTH_MAX: usize = 23;
 /// The most bytes that header and topic add to the document of a message.
 const OVERHEAD_BYTES: usize = 300;
 
+/// Limit for a packet from the broker, which sends only acks and reasons.
+const INCOMING_BYTES_MAX: u32 = 10 * 1024;
+
 /// Publishes to topics.
 pub(super) struct Mqtt {
     pub(super) brokers: Brokers,
 }
 
-/// A connection, which makes progress only while it is polled.
+/// A connection that the broker has accepted.
 pub(super) struct MqttConnection {
-    client: AsyncClient,
-    events: EventLoop,
+    packets: Packets,
     /// The size of the largest packet that the broker accepts.
     packet_bytes_max: usize,
+    /// The most messages that may wait for their acks at once.
+    unacked_max: u16,
+    /// The packet IDs of the messages that wait for their acks.
+    unacked: BTreeSet<u16>,
 }
+
+type Packets = Framed<Box<dyn Connection>, Codec>;
 
 impl Broker for Mqtt {
     type Connection = MqttConnection;
@@ -41,39 +58,12 @@ impl Broker for Mqtt {
     }
 
     async fn connect(&self) -> anyhow::Result<MqttConnection> {
+        let login = self.brokers.credentials()?;
+        let login = login.map(|(username, password)| Login::new(username, password));
+
         let server = &self.brokers.addresses[0];
-        let mut client_id = format!("tiercel{}", Uuid::new_v4().simple());
-        client_id.truncate(CLIENT_ID_LENGTH_MAX);
-        let mut options = MqttOptions::new(client_id, &server.host, server.port);
-
-        // The connection is not polled between two batches, so it sends no pings in that time.
-        options.set_keep_alive(2 * IDLE_MAX);
-        if let Some((username, password)) = self.brokers.credentials()? {
-            options.set_credentials(username, password);
-        }
-        if let Some(tls) = &self.brokers.tls {
-            options.set_transport(Transport::tls_with_config(TlsConfiguration::Rustls(
-                tls.clone(),
-            )));
-        }
-
-        // The broker announces its limit for packets when it accepts the connection.
-        let (client, mut events) = AsyncClient::new(options, UNACKED_MAX);
-        loop {
-            if let Event::Incoming(Packet::ConnAck(ack)) = events.poll().await? {
-                let limit = ack
-                    .properties
-                    .and_then(|properties| properties.max_packet_size);
-                let packet_bytes_max = limit
-                    .and_then(|limit| limit.try_into().ok())
-                    .unwrap_or(usize::MAX);
-                return Ok(MqttConnection {
-                    client,
-                    events,
-                    packet_bytes_max,
-                });
-            }
-        }
+        let stream = TcpStream::connect((&*server.host, server.port)).await?;
+        MqttConnection::start(server.encrypt(stream).await?, login).await
     }
 
     async fn publish(
@@ -81,43 +71,118 @@ impl Broker for Mqtt {
         connection: &mut MqttConnection,
         messages: Vec<Message>,
     ) -> anyhow::Result<Vec<RejectedAlert>> {
-        let MqttConnection {
-            client,
-            events,
-            packet_bytes_max,
-        } = connection;
-        let is_accepted =
-            |message: &Message| message.document.len() + OVERHEAD_BYTES <= *packet_bytes_max;
-        let (messages, rejected): (Vec<_>, Vec<_>) = messages.into_iter().partition(is_accepted);
-
-        for batch in messages.chunks(UNACKED_MAX) {
-            for message in batch {
-                client.try_publish(
-                    &*message.subject,
-                    QoS::AtLeastOnce,
-                    false,
-                    message.document.clone(),
-                )?;
-            }
-
-            let mut acked = 0;
-            while acked < batch.len() {
-                let Event::Incoming(Packet::PubAck(ack)) = events.poll().await? else {
-                    continue;
-                };
-                if !matches!(
-                    ack.reason,
-                    PubAckReason::Success | PubAckReason::NoMatchingSubscribers
-                ) {
-                    bail!("the broker rejected a message: {:?}", ack.reason);
-                }
-                acked += 1;
+        let mut rejected = Vec::new();
+        for message in messages {
+            if message.document.len() + OVERHEAD_BYTES <= connection.packet_bytes_max {
+                connection.send(message).await?;
+            } else {
+                rejected.push(message.rejected("larger than the broker accepts"));
             }
         }
 
-        Ok(rejected
-            .iter()
-            .map(|message| message.rejected("larger than the broker accepts"))
-            .collect())
+        while !connection.unacked.is_empty() {
+            connection.receive_ack().await?;
+        }
+        Ok(rejected)
     }
+}
+
+impl MqttConnection {
+    /// Logs in on a new connection, and learns the limits of the broker from its answer.
+    async fn start(stream: Box<dyn Connection>, login: Option<Login>) -> anyhow::Result<Self> {
+        let codec = Codec {
+            max_incoming_size: Some(INCOMING_BYTES_MAX),
+            max_outgoing_size: None,
+        };
+        let mut packets = Framed::new(stream, codec);
+
+        let mut client_id = format!("tiercel{}", Uuid::new_v4().simple());
+        client_id.truncate(CLIENT_ID_LENGTH_MAX);
+        let connect = Connect {
+            client_id,
+            // We send no pings, so the broker must wait longer than we keep an unused connection.
+            keep_alive: (2 * IDLE_MAX).as_secs().try_into()?,
+            clean_start: true,
+            properties: None,
+        };
+        packets.send(Packet::Connect(connect, None, login)).await?;
+
+        let Packet::ConnAck(ack) = receive(&mut packets).await? else {
+            bail!("the broker did not answer the login");
+        };
+        ensure!(
+            ack.code == ConnectReturnCode::Success,
+            "the broker refused the connection: {:?}",
+            ack.code
+        );
+
+        let limits = ack.properties.as_ref();
+        let packet_bytes_max = limits
+            .and_then(|limits| limits.max_packet_size?.try_into().ok())
+            .unwrap_or(usize::MAX);
+        let unacked_max = limits
+            .and_then(|limits| limits.receive_max)
+            .map_or(UNACKED_MAX, |limit| limit.clamp(1, UNACKED_MAX));
+        Ok(Self {
+            packets,
+            packet_bytes_max,
+            unacked_max,
+            unacked: BTreeSet::new(),
+        })
+    }
+
+    /// Sends a message with QoS 1. First waits for an ack if too many messages have none.
+    async fn send(&mut self, message: Message) -> anyhow::Result<()> {
+        let topic = message.subject;
+        ensure!(valid_topic(&topic), "the topic `{topic}` has a wildcard");
+
+        let packet_id = loop {
+            match (1..=self.unacked_max).find(|id| !self.unacked.contains(id)) {
+                Some(unused_id) => break unused_id,
+                None => self.receive_ack().await?,
+            }
+        };
+        self.unacked.insert(packet_id);
+
+        let mut publish = Publish::new(topic, QoS::AtLeastOnce, message.document, None);
+        publish.pkid = packet_id;
+        Ok(self.packets.send(Packet::Publish(publish)).await?)
+    }
+
+    /// Waits for the next ack, and fails unless it confirms a message that has none yet.
+    async fn receive_ack(&mut self) -> anyhow::Result<()> {
+        let ack = loop {
+            if let Packet::PubAck(ack) = receive(&mut self.packets).await? {
+                break ack;
+            }
+        };
+
+        ensure!(
+            self.unacked.remove(&ack.pkid),
+            "the broker confirmed an unknown message"
+        );
+        ensure!(
+            matches!(
+                ack.reason,
+                PubAckReason::Success | PubAckReason::NoMatchingSubscribers
+            ),
+            "the broker rejected a message: {:?}",
+            ack.reason
+        );
+        Ok(())
+    }
+}
+
+/// Returns the next packet from the broker, or fails if the broker ends the connection.
+async fn receive(packets: &mut Packets) -> anyhow::Result<Packet> {
+    let packet = packets.try_next().await?;
+    let packet = packet.context("the broker closed the connection")?;
+    if let Packet::Disconnect(disconnect) = packet {
+        let code = disconnect.reason_code;
+        match disconnect.properties.and_then(|about| about.reason_string) {
+            Some(reason) => bail!("the broker closed the connection: {code:?}, {reason:?}"),
+            None => bail!("the broker closed the connection: {code:?}"),
+        }
+    }
+    Ok(packet)
 }

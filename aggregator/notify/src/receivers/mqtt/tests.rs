@@ -2,22 +2,21 @@
 
 use std::path::Path;
 use std::process::Command;
-use std::sync::Arc;
 use std::time::Duration;
 
 use rumqttc::v5::mqttbytes::QoS;
 use rumqttc::v5::mqttbytes::v5::Packet;
 use rumqttc::v5::{AsyncClient, Event, EventLoop, MqttOptions};
-use rumqttc::{TlsConfiguration, Transport};
-use tiercel_http_client::TlsOptions;
 
 use crate::testing::{Server, archive, certify, free_port, store};
 
-fn start(directory: &Path, port: u16) -> Option<Server> {
+/// Starts a broker with TLS on `port`, and without TLS on `subscriber_port`.
+fn start(directory: &Path, port: u16, subscriber_port: u16) -> Option<Server> {
     let config = directory.join("mosquitto.conf");
     let directory = directory.display();
     let text = format!(
-        "listener {port} 127.0.0.1\ncertfile {directory}/server.crt\nkeyfile {directory}/server.key\n\
+        "listener {subscriber_port} 127.0.0.1\n\
+         listener {port} 127.0.0.1\ncertfile {directory}/server.crt\nkeyfile {directory}/server.key\n\
          allow_anonymous false\npassword_file {directory}/users\nuser root\n"
     );
     std::fs::write(&config, text).unwrap();
@@ -25,15 +24,9 @@ fn start(directory: &Path, port: u16) -> Option<Server> {
 }
 
 /// Returns a subscriber to all alerts.
-async fn subscribe(directory: &Path, port: u16) -> (AsyncClient, EventLoop) {
-    let mut options = MqttOptions::new("subscriber", "localhost", port);
+async fn subscribe(port: u16) -> (AsyncClient, EventLoop) {
+    let mut options = MqttOptions::new("subscriber", "127.0.0.1", port);
     options.set_credentials("tiercel", "right");
-    let tls = TlsOptions {
-        ca_file: Some(directory.join("server.crt")),
-        ..TlsOptions::default()
-    };
-    let tls = TlsConfiguration::Rustls(Arc::new(tls.client_config().unwrap()));
-    options.set_transport(Transport::tls_with_config(tls));
     let (client, mut events) = AsyncClient::new(options, 10);
     client.try_subscribe("falco/#", QoS::AtLeastOnce).unwrap();
     while !matches!(
@@ -64,6 +57,7 @@ async fn receive(events: &mut EventLoop, count: usize) {
 async fn alerts_are_acked_by_the_broker_with_server() {
     let directory = tempfile::tempdir().unwrap();
     let (directory, port) = (directory.path(), free_port());
+    let subscriber_port = free_port();
     certify(directory);
     let users = directory.join("users");
     drop(
@@ -73,7 +67,7 @@ async fn alerts_are_acked_by_the_broker_with_server() {
             .args(["tiercel", "right"])
             .status(),
     );
-    let Some(server) = start(directory, port) else {
+    let Some(server) = start(directory, port, subscriber_port) else {
         return;
     };
     let password_file = directory.join("password");
@@ -89,14 +83,14 @@ async fn alerts_are_acked_by_the_broker_with_server() {
     assert!(error.contains("NotAuthorized"), "{error}");
 
     std::fs::write(&password_file, "right\n").unwrap();
-    let (_client, mut events) = subscribe(directory, port).await;
+    let (_client, mut events) = subscribe(subscriber_port).await;
     let (stored, ()) = tokio::join!(store(&*archive, 1..=500), receive(&mut events, 500));
     stored.unwrap();
 
     drop(server);
     store(&*archive, [501]).await.unwrap_err();
-    let _server = start(directory, port).unwrap();
-    let (_client, mut events) = subscribe(directory, port).await;
+    let _server = start(directory, port, subscriber_port).unwrap();
+    let (_client, mut events) = subscribe(subscriber_port).await;
     store(&*archive, [501]).await.unwrap();
     receive(&mut events, 1).await;
 }
