@@ -59,7 +59,7 @@ release-programs:
 
 demo: ## start one aggregator and one agent, and show an incident
 	@dev/setup.sh build
-	$(CARGO) build --locked --no-default-features $(PROGRAMS)
+	$(CARGO) build --locked --no-default-features --config dev/demo/quick-build.toml $(PROGRAMS)
 	@dev/demo/start.sh
 
 demo-stop: ## stop the demo

@@ -106,6 +106,11 @@ pub enum DeliveryGuarantee {
     AtMostOnce,
 }
 
+/// Returns the error for a kind or an option that needs a cargo feature which this build lacks.
+pub(crate) fn built_without(feature: &str) -> String {
+    format!("this aggregator was built without the cargo feature `{feature}`")
+}
+
 /// Returns the `properties` of a schema, and adds them if they are missing.
 pub(crate) fn properties(schema: &mut Schema) -> &mut serde_json::Map<String, Value> {
     let properties = schema

@@ -15,19 +15,23 @@ use tiercel_http_client::OptionError;
 use crate::filter::{FilteredArchive, read_matchers};
 use crate::message::output_fields;
 use crate::options::{
-    BuiltReceiver, Context, DeliveryGuarantee, Kind, Mode, ReceiverConfig, properties,
+    BuiltReceiver, Context, DeliveryGuarantee, Kind, Mode, ReceiverConfig, built_without,
+    properties,
 };
 use crate::{Receivers, presets, receivers};
 
 /// Returns all kinds: one line for each that is written in Rust, and the presets.
 pub(crate) fn kinds() -> impl Iterator<Item = &'static dyn Kind> {
     let coded: &[&'static dyn Kind] = &[
+        #[cfg(feature = "cloud")]
         &Coded::<receivers::aws::CloudWatchLogsConfig>(PhantomData),
         &Coded::<receivers::elasticsearch::ElasticsearchConfig>(PhantomData),
         &Coded::<receivers::file::FileConfig>(PhantomData),
         #[cfg(feature = "kafka")]
         &Coded::<receivers::kafka::KafkaConfig>(PhantomData),
+        #[cfg(feature = "cloud")]
         &Coded::<receivers::aws::KinesisConfig>(PhantomData),
+        #[cfg(feature = "cloud")]
         &Coded::<receivers::aws::LambdaConfig>(PhantomData),
         #[cfg(feature = "mqtt")]
         &Coded::<receivers::mqtt::MqttConfig>(PhantomData),
@@ -36,19 +40,25 @@ pub(crate) fn kinds() -> impl Iterator<Item = &'static dyn Kind> {
         &Coded::<receivers::policy_report::PolicyReportConfig>(PhantomData),
         #[cfg(feature = "postgresql")]
         &Coded::<receivers::postgresql::PostgresqlConfig>(PhantomData),
+        #[cfg(feature = "cloud")]
         &Coded::<receivers::google::PubSubConfig>(PhantomData),
         #[cfg(feature = "rabbitmq")]
         &Coded::<receivers::rabbitmq::RabbitmqConfig>(PhantomData),
         &Coded::<receivers::redis::RedisConfig>(PhantomData),
+        #[cfg(feature = "cloud")]
         &Coded::<receivers::aws::S3Config>(PhantomData),
+        #[cfg(feature = "cloud")]
         &Coded::<receivers::aws::SecurityLakeConfig>(PhantomData),
         #[cfg(feature = "smtp")]
         &Coded::<receivers::smtp::SmtpConfig>(PhantomData),
+        #[cfg(feature = "cloud")]
         &Coded::<receivers::aws::SnsConfig>(PhantomData),
         &Coded::<receivers::splunk::SplunkConfig>(PhantomData),
+        #[cfg(feature = "cloud")]
         &Coded::<receivers::aws::SqsConfig>(PhantomData),
         &Coded::<receivers::statsd::StatsdConfig>(PhantomData),
         &Coded::<receivers::stdout::StdoutConfig>(PhantomData),
+        #[cfg(feature = "cloud")]
         &Coded::<receivers::google::StorageConfig>(PhantomData),
         &Coded::<receivers::syslog::SyslogConfig>(PhantomData),
         &Coded::<receivers::webhook::WebhookConfig>(PhantomData),
@@ -57,6 +67,16 @@ pub(crate) fn kinds() -> impl Iterator<Item = &'static dyn Kind> {
         .iter()
         .copied()
         .chain(presets::all().iter().map(|preset| preset as &dyn Kind))
+}
+
+/// Returns the cargo feature without which a build lacks this kind of receiver.
+fn feature_of(kind: &str) -> Option<&str> {
+    match kind {
+        "cloudwatch_logs" | "gcp_pubsub" | "gcp_storage" | "kinesis" | "lambda" | "s3"
+        | "security_lake" | "sns" | "sqs" => Some("cloud"),
+        "kafka" | "mqtt" | "nats" | "postgresql" | "rabbitmq" | "smtp" => Some(kind),
+        _ => None,
+    }
 }
 
 /// What an entry has besides the section of its kind.
@@ -195,7 +215,10 @@ fn build_entry(
     let mut found = None;
     for (key, section) in &sections {
         match kinds().find(|kind| kind.name() == key) {
-            None => document.unknown_key(section, &known),
+            None => match feature_of(key) {
+                Some(feature) => document.error(section, built_without(feature)),
+                None => document.unknown_key(section, &known),
+            },
             Some(kind) if found.is_none() => found = Some((kind, section)),
             Some(_) => document.error(
                 section,
@@ -326,6 +349,17 @@ mod tests {
                 .collect()
         };
         expected.assert_eq(&result.map_or_else(|errors| errors.to_string(), names));
+    }
+
+    #[test]
+    fn every_optional_kind_names_its_feature() {
+        let source = include_str!("registry.rs");
+        let conditions = source.lines().filter_map(|line| {
+            let rest = line.trim().strip_prefix("#[cfg(feature = \"")?;
+            rest.strip_suffix("\")]")
+        });
+        let features = kinds().filter_map(|kind| feature_of(kind.name()));
+        assert_eq!(features.collect::<Vec<_>>(), conditions.collect::<Vec<_>>());
     }
 
     /// Returns what the doc comments of tests say about a kind: "Tests `a`, `b` against a server."

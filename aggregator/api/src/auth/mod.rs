@@ -3,6 +3,7 @@
 mod failed_logins;
 mod first_user;
 pub(crate) mod login;
+#[cfg_attr(not(feature = "oidc"), path = "no_oidc.rs")]
 mod oidc;
 mod password;
 mod permission;

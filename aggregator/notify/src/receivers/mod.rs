@@ -1,13 +1,16 @@
 //! The configured receivers by name, with statistics of their attempts.
 
+#[cfg(feature = "cloud")]
 pub(crate) mod aws;
 pub(crate) mod batches;
 #[cfg(feature = "brokers")]
 mod broker;
+#[cfg(feature = "cloud")]
 pub(crate) mod cloud;
 pub(crate) mod elasticsearch;
 mod endpoint;
 pub(crate) mod file;
+#[cfg_attr(not(feature = "cloud"), path = "no_google.rs")]
 pub(crate) mod google;
 #[cfg(feature = "kafka")]
 pub(crate) mod kafka;

@@ -1,0 +1,54 @@
+//! Stands in for `oidc.rs` in a build without the cargo feature `oidc`.
+//!
+//! The types have no values, so no method but the constructors can be called.
+
+use tiercel_aggregator_config::OidcSettings;
+use tiercel_http_client::Url;
+use tiercel_state::{Access, OidcIdentity};
+
+#[derive(Debug)]
+pub(crate) enum Oidc {}
+
+#[derive(Debug)]
+pub(crate) struct OidcLogin {
+    provider: Oidc,
+    pub(crate) return_to: String,
+}
+
+impl OidcLogin {
+    pub(crate) fn from_cookie(_: &str) -> Option<Self> {
+        None
+    }
+
+    pub(crate) fn cookie(&self) -> String {
+        match self.provider {}
+    }
+}
+
+impl Oidc {
+    pub(super) fn new(_: OidcSettings) -> anyhow::Result<Self> {
+        anyhow::bail!("this aggregator was built without the cargo feature `oidc`")
+    }
+
+    pub(crate) fn name(&self) -> &str {
+        match *self {}
+    }
+
+    pub(crate) async fn start(
+        &self,
+        _base: &Url,
+        _return_to: Option<String>,
+    ) -> anyhow::Result<(Url, OidcLogin)> {
+        match *self {}
+    }
+
+    pub(crate) async fn finish(
+        &self,
+        _base: &Url,
+        _login: OidcLogin,
+        _state: &str,
+        _code: &str,
+    ) -> anyhow::Result<(OidcIdentity, Access)> {
+        match *self {}
+    }
+}
