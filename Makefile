@@ -187,7 +187,7 @@ check-workflows:
 check-dependencies: export PATH := $(PATH):$(CURDIR)/.tools/deny/bin
 check-dependencies:
 	@dev/setup.sh check
-	$(CARGO) deny --locked check --allow duplicate bans licenses sources
+	$(CARGO) deny --locked check bans licenses sources
 	@if $(CARGO) deny fetch db; then $(CARGO) deny --locked check --disable-fetch advisories; \
 	  else echo 'NOT CHECKED: security advisories, because their database cannot be reached'; fi
 
