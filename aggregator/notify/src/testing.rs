@@ -20,6 +20,7 @@ use tokio_rustls::TlsAcceptor;
 
 use crate::options::Kind;
 use crate::presets::{self, Preset};
+#[cfg(feature = "cloud")]
 use crate::receivers::cloud::Environment;
 use crate::{Archive, DeliveryError, Receivers, examples, registry};
 
@@ -137,6 +138,7 @@ pub(crate) async fn proxy_with_tls(directory: &Path, host: &str, port: u16) -> H
 }
 
 /// Returns an environment with only these variables.
+#[cfg(feature = "cloud")]
 pub(crate) fn environment(variables: &[(&str, &str)]) -> Environment {
     let variables = variables
         .iter()

@@ -2,6 +2,10 @@
 
 #[cfg(feature = "cloud")]
 pub(crate) mod aws;
+#[cfg_attr(
+    not(feature = "cloud"),
+    expect(dead_code, reason = "all object stores are cloud services")
+)]
 pub(crate) mod batches;
 #[cfg(feature = "brokers")]
 mod broker;
