@@ -24,6 +24,7 @@ use tokio_rustls::TlsAcceptor;
 
 use crate::options::Kind;
 use crate::presets::{self, Preset};
+#[cfg(feature = "cloud")]
 use crate::receivers::cloud::Environment;
 use crate::{Archive, DeliveryError, Receivers, examples, registry};
 
@@ -149,6 +150,7 @@ pub(crate) async fn proxy_with_tls(directory: &Path, host: &str, port: u16) -> H
 }
 
 /// Returns an environment with only these variables.
+#[cfg(feature = "cloud")]
 pub(crate) fn environment(variables: &[(&str, &str)]) -> Environment {
     let variables = variables
         .iter()
