@@ -12,11 +12,13 @@ use crate::capture::kernel_event::CgroupChange;
 use crate::containers::describe::{self, ContainerUpdate};
 use crate::enrich::accounts::AccountScope;
 use crate::enrich::host::Host;
+use crate::host_files::{MOUNT_NAMESPACE, PID_NAMESPACE};
 
 /// Limit of cgroup paths; above it, the least recently used half is evicted.
 const CGROUPS_MAX: usize = 16_384;
 
-/// Time for which a container with a plain name stays confirmed, because names can be reused, unlike IDs.
+/// Time after which a runtime must confirm a container again if its cgroup has a plain name instead
+/// of a container ID. Unlike IDs, names can be reused.
 const CONFIRMED_NS: u64 = 10_000_000_000;
 
 /// Interval at which metadata is fetched while requests are pending.
@@ -54,9 +56,10 @@ struct KnownContainer {
     /// The container as described by a state file, if it has a plain name.
     from_state: Option<Arc<Container>>,
     pending: Pending,
-    /// Its cgroup was removed. If a cgroup with the same name is created, it is another or a restarted container.
+    /// Whether the container's cgroup was removed. A later cgroup with the same name belongs to
+    /// another or a restarted container.
     is_removed: bool,
-    /// The value of [`Containers::seconds`] when it was added.
+    /// The value of [`Containers::seconds`] when the container was added.
     added_at: u64,
 }
 
@@ -77,7 +80,7 @@ pub struct TableCounts {
 pub(super) struct ProcessOrigin<'a> {
     pub(super) cgroup: &'a Text,
     pub(super) namespaces: [u32; 4],
-    /// The container of its parent, or its own one before an exec.
+    /// The container of the parent process, or of the process itself before an exec.
     pub(super) inherited: Option<&'a Arc<Container>>,
     /// Whether a runtime must confirm a plain name again after [`CONFIRMED_NS`].
     pub(super) confirm: bool,
@@ -88,12 +91,12 @@ pub(super) struct ProcessOrigin<'a> {
 pub(super) struct Containers {
     host_namespaces: [u32; 4],
     cgroups: FxHashMap<Text, Cgroup>,
-    /// By full ID.
+    /// The containers by their full ID.
     containers: FxHashMap<Text, KnownContainer>,
     /// Number of containers with pending metadata.
     pending: usize,
     polled_ns: u64,
-    /// Calls of [`Containers::renew`].
+    /// The age of the table in seconds, counted by the calls of [`Containers::renew`].
     seconds: u64,
     /// IDs of removed containers and the time of their removal, in ascending order.
     removed: VecDeque<(u64, Text)>,
@@ -123,6 +126,7 @@ impl Containers {
     /// so that it can arrive before the runtime starts the first process.
     pub(super) fn track_cgroup(&mut self, change: &CgroupChange, now_ns: u64, host: &mut dyn Host) {
         self.expire_removed(now_ns);
+
         match cgroup::membership(&change.path) {
             Membership::Host => {}
             // The runtime writes its state file later, and the next cgroup with this name may be another container.
@@ -138,10 +142,13 @@ impl Containers {
             }
             // Cgroups that the container creates for its own services.
             Membership::Container { .. } if change.created => {}
-            Membership::Container { .. } => drop(self.cgroups.remove(&change.path)),
+            Membership::Container { .. } => {
+                self.cgroups.remove(&change.path);
+            }
         }
     }
 
+    /// Adds the container of a new cgroup and requests its metadata, unless it is already known.
     fn prefetch(
         &mut self,
         path: &Text,
@@ -150,27 +157,25 @@ impl Containers {
         now_ns: u64,
         host: &mut dyn Host,
     ) {
-        // Other hierarchies contain a cgroup with the same name, and podman creates another one within it.
-        if self
-            .containers
-            .get(id)
-            .is_some_and(|known| !known.is_removed)
-        {
+        // One container causes several calls: each hierarchy of cgroup v1 has a cgroup with its
+        // name, and podman creates a second cgroup within the first.
+        let known = self.containers.get(id);
+        if known.is_some_and(|known| !known.is_removed) {
             return;
         }
+
         self.make_room();
         self.remove_container(id);
         self.removed.retain(|(_, removed)| **removed != *id);
+
         self.counts.prefetched += 1;
         let container = self.by_id(engine, id, host);
         self.insert_cgroup(path, Some(&container), None, now_ns);
     }
 
     fn mark_removed(&mut self, id: &Text, now_ns: u64) {
-        if let Some(known) = self
-            .containers
-            .get_mut(id)
-            .filter(|known| !known.is_removed)
+        if let Some(known) = self.containers.get_mut(id)
+            && !known.is_removed
         {
             known.is_removed = true;
             self.removed.push_back((now_ns, id.clone()));
@@ -178,10 +183,8 @@ impl Containers {
     }
 
     fn remove_cgroup(&mut self, path: &Text, now_ns: u64) {
-        if let Some(id) = self
-            .cgroups
-            .remove(path)
-            .and_then(|cgroup| cgroup.container_id)
+        if let Some(cgroup) = self.cgroups.remove(path)
+            && let Some(id) = cgroup.container_id
         {
             self.mark_removed(&id, now_ns);
         }
@@ -194,17 +197,16 @@ impl Containers {
         if !self.removed.front().is_some_and(is_expired) {
             return;
         }
+
         let mut expired = FxHashSet::default();
         while let Some((_, id)) = self.removed.pop_front_if(|entry| is_expired(entry)) {
-            if self
-                .containers
-                .get(&id)
-                .is_some_and(|known| known.is_removed)
-            {
+            let known = self.containers.get(&id);
+            if known.is_some_and(|known| known.is_removed) {
                 self.remove_container(&id);
                 expired.insert(id);
             }
         }
+
         self.cgroups.retain(|_, cgroup| {
             cgroup
                 .container_id
@@ -221,9 +223,10 @@ impl Containers {
 
     /// Returns the container of a process.
     ///
-    /// Root can move a process to any cgroup, so its path is not sufficient. A process with the PID and mount namespaces
-    /// of the host is in a container only if it was started from there. A process that was started from a container and
-    /// has its own namespaces stays in the container, whatever its cgroup is.
+    /// Root can move a process to any cgroup, so the cgroup path is not sufficient. A process with
+    /// the PID and mount namespaces of the host belongs to a container only if it was started from
+    /// that container. A process that was started from a container and has its own namespaces stays
+    /// in the container, whatever its cgroup is.
     pub(super) fn of(
         &mut self,
         process: &ProcessOrigin<'_>,
@@ -238,10 +241,12 @@ impl Containers {
             {
                 Some(container)
             }
+            // The process has the namespaces of the host and was only moved into the cgroup.
             Some(_) => {
                 self.counts.spoofed += 1;
                 inherited.cloned()
             }
+            // The process has left the cgroup of its container.
             None if self.has_own_namespaces(process.namespaces) && inherited.is_some() => {
                 self.counts.outside_cgroup += 1;
                 inherited.cloned()
@@ -250,6 +255,7 @@ impl Containers {
         }
     }
 
+    /// Returns the container that the cgroup path of a process refers to, and caches the result.
     fn by_cgroup(
         &mut self,
         process: &ProcessOrigin<'_>,
@@ -267,6 +273,7 @@ impl Containers {
             let id = cgroup.container_id.as_ref()?;
             return self.containers.get(id).map(|known| known.container.clone());
         }
+
         self.make_room();
         match cgroup::membership(path) {
             Membership::Host => {
@@ -278,18 +285,15 @@ impl Containers {
                 self.insert_cgroup(path, Some(&container), None, now_ns);
                 Some(container)
             }
+            // The path has a plain name, which only a runtime's state file can confirm.
             Membership::Candidate(candidate) => {
                 if !self.has_own_namespaces(process.namespaces) {
                     return None;
                 }
                 let from_state = describe::from_state(&host.container(&candidate)?);
                 let container = self.by_state(from_state, host);
-                self.insert_cgroup(
-                    path,
-                    Some(&container),
-                    Some(now_ns.saturating_add(CONFIRMED_NS)),
-                    now_ns,
-                );
+                let valid_until_ns = now_ns.saturating_add(CONFIRMED_NS);
+                self.insert_cgroup(path, Some(&container), Some(valid_until_ns), now_ns);
                 Some(container)
             }
         }
@@ -299,13 +303,12 @@ impl Containers {
     /// from containerd.
     fn by_state(&mut self, from_state: Arc<Container>, host: &mut dyn Host) -> Arc<Container> {
         let id = from_state.full_id.clone();
-        if let Some(known) = self
-            .containers
-            .get(&id)
-            .filter(|known| known.from_state.as_ref() == Some(&from_state))
+        if let Some(known) = self.containers.get(&id)
+            && known.from_state.as_ref() == Some(&from_state)
         {
             return known.container.clone();
         }
+
         self.remove_container(&id);
         let is_requested =
             &*from_state.engine == "containerd" && host.request_container(&id, &from_state.engine);
@@ -319,6 +322,7 @@ impl Containers {
         if let Some(known) = self.containers.get(id) {
             return known.container.clone();
         }
+
         let container = describe::from_id(engine, id);
         let is_requested = host.request_container(&container.full_id, &container.engine);
         let known = self.new_container(container.clone(), None, is_requested);
@@ -326,6 +330,7 @@ impl Containers {
         container
     }
 
+    /// Creates the entry for a container, and counts it as pending if its metadata `is_requested`.
     fn new_container(
         &mut self,
         container: Arc<Container>,
@@ -367,8 +372,8 @@ impl Containers {
             .collect()
     }
 
-    /// Repeats the requests that are due; returns the updated containers. A runtime is checked with one of its running
-    /// containers, because any other request would start a Docker daemon that was stopped.
+    /// Applies received metadata and changes of pods, and repeats the requests that are due.
+    /// Returns the updated containers. Must be called once per second.
     pub(super) fn renew(&mut self, host: &mut dyn Host) -> Vec<Arc<Container>> {
         self.seconds += 1;
         let updates = host.container_updates();
@@ -376,32 +381,35 @@ impl Containers {
             .iter()
             .filter_map(|update| self.update(update, host))
             .collect();
+
         let mut checked = FxHashSet::default();
-        for known in self
+        let running = self
             .containers
             .values_mut()
-            .filter(|known| !known.is_removed)
-        {
+            .filter(|known| !known.is_removed);
+        for known in running {
             let Container {
                 full_id,
                 engine,
                 image_repository,
                 ..
             } = &*known.container;
-            let is_known = image_repository.is_some();
-            let is_due = match is_known {
-                true => {
-                    self.seconds.is_multiple_of(REPEAT_SECONDS) && checked.insert(engine.clone())
-                }
-                false => (self.seconds - known.added_at).is_multiple_of(REPEAT_SECONDS),
+            let has_metadata = image_repository.is_some();
+            let is_due = if has_metadata {
+                // This request only checks that the runtime responds. It names a running container,
+                // because any other request would start a Docker daemon that was stopped.
+                self.seconds.is_multiple_of(REPEAT_SECONDS) && checked.insert(engine.clone())
+            } else {
+                (self.seconds - known.added_at).is_multiple_of(REPEAT_SECONDS)
             };
             if is_due
                 && known.pending != Pending::Remainder
-                && host.repeat_request(full_id, engine, is_known)
+                && host.repeat_request(full_id, engine, has_metadata)
             {
                 self.pending += usize::from(known.pending == Pending::Nothing);
                 known.pending = Pending::Remainder;
             }
+
             if let Some(container) = with_current_pod(&known.container, host) {
                 known.container = container.clone();
                 updated.push(container);
@@ -410,6 +418,7 @@ impl Containers {
         updated
     }
 
+    /// Applies the answer of a runtime. Returns the container if its metadata has changed.
     fn update(&mut self, update: &ContainerUpdate, host: &dyn Host) -> Option<Arc<Container>> {
         let known = self.containers.get_mut(&update.id)?;
         if known.pending != Pending::Nothing {
@@ -420,6 +429,7 @@ impl Containers {
             };
             self.pending -= usize::from(!update.is_partial);
         }
+
         let container = describe::from_details(&update.id, update.details.as_deref()?);
         let container = with_current_pod(&container, host).unwrap_or(container);
         let previous = std::mem::replace(&mut known.container, container.clone());
@@ -450,7 +460,7 @@ impl Containers {
         through_pid: Option<u32>,
     ) -> AccountScope {
         match container {
-            Some(container) if mount_namespace != self.host_namespaces[1] => {
+            Some(container) if mount_namespace != self.host_namespaces[MOUNT_NAMESPACE] => {
                 AccountScope::Container {
                     id: container.full_id.clone(),
                     through_pid,
@@ -462,12 +472,14 @@ impl Containers {
 
     /// Returns whether a process is known to have another PID or mount namespace than the host.
     fn has_own_namespaces(&self, namespaces: [u32; 4]) -> bool {
-        namespaces[0] != 0 && namespaces[..2] != self.host_namespaces[..2]
+        namespaces[PID_NAMESPACE] != 0 && !self.has_host_namespaces(namespaces)
     }
 
     /// Returns whether a process is known to have the PID and mount namespaces of the host.
     pub(super) fn has_host_namespaces(&self, namespaces: [u32; 4]) -> bool {
-        namespaces[0] != 0 && namespaces[..2] == self.host_namespaces[..2]
+        namespaces[PID_NAMESPACE] != 0
+            && namespaces[PID_NAMESPACE] == self.host_namespaces[PID_NAMESPACE]
+            && namespaces[MOUNT_NAMESPACE] == self.host_namespaces[MOUNT_NAMESPACE]
     }
 
     fn insert_cgroup(
@@ -493,12 +505,14 @@ impl Containers {
         if self.cgroups.len() < CGROUPS_MAX {
             return;
         }
+
         let mut used: Vec<u64> = self.cgroups.values().map(|cgroup| cgroup.used_ns).collect();
         let middle = used.len() / 2;
         let (_, median_ns, _) = used.select_nth_unstable(middle);
         let before = self.cgroups.len();
         self.cgroups.retain(|_, cgroup| cgroup.used_ns > *median_ns);
         self.counts.evicted += (before - self.cgroups.len()) as u64;
+
         let remaining: FxHashSet<Text> = self
             .cgroups
             .values()
@@ -516,9 +530,11 @@ impl Containers {
 
 /// Returns the container with the current objects of its pod, if they have changed.
 fn with_current_pod(container: &Container, host: &dyn Host) -> Option<Arc<Container>> {
-    let pod_objects = host
-        .pod_objects(container.pod_uid.as_ref()?)
-        .filter(|it| *it != container.pod_objects)?;
+    let pod_objects = host.pod_objects(container.pod_uid.as_ref()?)?;
+    if pod_objects == container.pod_objects {
+        return None;
+    }
+
     Some(Arc::new(Container {
         pod_objects,
         ..container.clone()

@@ -4,8 +4,9 @@
 //! rule. The map from these numbers to paths is rebuilt every few seconds, because a path can refer to another file
 //! later. File systems reuse inode numbers, so a file that is found under an unexpected path is verified first.
 //!
-//! The subvolumes of btrfs and the layers of an overlay (here: volumes) number their files independently, but have one
-//! device in records. Only `stat` tells them apart.
+//! Subvolumes of btrfs and layers of an overlay, both called volumes here, number their files
+//! independently, but the BPF programs report one device for all of them. Only `stat` tells them
+//! apart.
 
 use rustc_hash::FxHashMap;
 use smallvec::SmallVec;
@@ -16,7 +17,7 @@ use crate::capture::kernel_event::FileObject;
 use crate::host_files::{NAMED_PATHS_MAX, NamedFile};
 use crate::metrics::gauge;
 
-/// Interval at which the map is rebuilt.
+/// Interval at which the map from device and inode numbers to paths is rebuilt.
 const REFRESH_NS: u64 = 10_000_000_000;
 
 /// Minimum interval between rebuilds that are caused by unknown hard links; each needs one `stat` per path.
@@ -33,6 +34,7 @@ const REGULAR: u32 = 0o100_000;
 #[derive(Debug, Default)]
 pub(super) struct FileIdentities {
     paths: Vec<Text>,
+    /// The files by their device and inode number.
     files: FxHashMap<(u64, u64), KnownFile>,
     refreshed_ns: Option<u64>,
 }
@@ -44,12 +46,13 @@ struct KnownFile {
     names: SmallVec<[Text; 1]>,
     /// Other paths that were verified to refer to the same file.
     verified: SmallVec<[Text; 1]>,
-    /// The device of its volume, if files of other volumes can have the same numbers.
+    /// The device of the file's volume, if files of other volumes can have the same numbers.
     volume: Option<u64>,
 }
 
 impl KnownFile {
-    /// Returns whether a file with the numbers of this one belongs to another volume. `look_up` finds it by its path.
+    /// Returns whether `file`, which has the same device and inode number as this known file,
+    /// belongs to another volume. `look_up` finds `file` by its path.
     fn is_in_other_volume(
         &self,
         file: &FileObject,
@@ -58,16 +61,17 @@ impl KnownFile {
         let Some(volume) = self.volume else {
             return false;
         };
-        // The mount of a directory can be gone before the lookup, but it keeps the last name.
-        if self
-            .names
-            .iter()
-            .any(|name| name.rsplit('/').next() == file.path.rsplit('/').next())
-        {
+
+        // The same last component of the path counts as the same file. A bind mount of a directory
+        // keeps that component, and the mount can be gone before a lookup.
+        let has_same_name = |name: &Text| name.rsplit('/').next() == file.path.rsplit('/').next();
+        if self.names.iter().any(has_same_name) {
             return false;
         }
+
         match look_up().filter(|found| found.inode == file.inode) {
             Some(found) => found.device != volume,
+            // The path is gone. A file with several links is assumed to be the known file.
             None => file.links < 2,
         }
     }
@@ -79,6 +83,7 @@ impl FileIdentities {
         let mut paths = paths.into_iter();
         self.paths = paths.by_ref().take(NAMED_PATHS_MAX).collect();
         let omitted = paths.count();
+
         let description =
             "Paths in rules that are not recognised under other names, because there are too many.";
         gauge("tiercel_agent_paths_untracked", description).set(omitted as f64);
@@ -89,6 +94,7 @@ impl FileIdentities {
                 "rules contain too many paths: files of the omitted ones are recognised only by that path"
             );
         }
+
         self.refreshed_ns = None;
     }
 
@@ -99,9 +105,9 @@ impl FileIdentities {
         }
     }
 
-    /// Returns the paths in rules that refer to this file; for an overlay also by the file in its layer. An unknown
-    /// file with several hard links causes a rebuild, at most once per second. `pids` returns processes that see the
-    /// file at its path.
+    /// Returns the paths in rules that refer to this file. A file of an overlay is also recognised
+    /// by the file in its layer. An unknown file with several hard links causes a rebuild of the
+    /// map, at most once per second. `pids` returns processes that see the file at its path.
     pub(super) fn paths_of(
         &mut self,
         file: &FileObject,
@@ -113,21 +119,24 @@ impl FileIdentities {
         if !matches!(file.mode & TYPE_MASK, REGULAR | 0) {
             return &[];
         }
+
         let visible = (file.device, file.inode);
-        let key = file
-            .in_layer
-            .filter(|_| !self.files.contains_key(&visible))
-            .unwrap_or(visible);
+        let key = match file.in_layer {
+            Some(in_layer) if !self.files.contains_key(&visible) => in_layer,
+            _ => visible,
+        };
+
         let may_be_link = file.links > 1 && !self.files.contains_key(&key);
         if (may_be_link && self.is_older_than(REFRESH_ON_DEMAND_NS, now_ns))
             || self.is_outdated(key, file, now_ns, host)
         {
             self.refresh(now_ns, host);
-            // A named file can have got the number since the event.
+            // A file in the rules can have received this inode number since the event.
             if self.is_outdated(key, file, now_ns, host) {
                 return &[];
             }
         }
+
         let look_up = || host.resolve(&pids(), &file.path);
         let known = self
             .files
@@ -152,6 +161,7 @@ impl FileIdentities {
         if is_expected || file.links > 1 || known.verified.len() >= VERIFIED_MAX {
             return false;
         }
+
         let timeouts = host.timeouts();
         let is_same = host
             .named_files(&known.names, Some(now_ns))
@@ -160,6 +170,8 @@ impl FileIdentities {
         if is_same {
             known.verified.push(file.path.clone());
         }
+
+        // A lookup that has timed out proves nothing.
         !is_same && host.timeouts() == timeouts
     }
 
@@ -168,6 +180,7 @@ impl FileIdentities {
             .is_none_or(|at_ns| now_ns.saturating_sub(at_ns) >= age_ns)
     }
 
+    /// Rebuilds the map from the paths in rules. Keeps the old map if the lookup times out.
     fn refresh(&mut self, now_ns: u64, host: &mut dyn Host) {
         self.refreshed_ns = Some(now_ns);
         let timeouts = host.timeouts();
@@ -176,23 +189,21 @@ impl FileIdentities {
         } else {
             host.named_files(&self.paths, None)
         };
+
         if host.timeouts() > timeouts {
             return;
         }
+
         self.files.clear();
         let mut files = files.into_iter().peekable();
-        while let Some(NamedFile {
-            path,
-            device,
-            inode,
-        }) = files.next()
-        {
-            let known = self.files.entry((device, inode)).or_default();
+        while let Some(file) = files.next() {
+            let known = self.files.entry((file.device, file.inode)).or_default();
+            // A file in a volume is followed by a copy that has the device of the volume.
             known.volume = files
                 .peek()
-                .filter(|next| next.path == path && next.device != device)
+                .filter(|next| next.path == file.path && next.device != file.device)
                 .map(|next| next.device);
-            known.names.push(path);
+            known.names.push(file.path);
         }
     }
 }

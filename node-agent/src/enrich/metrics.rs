@@ -12,7 +12,7 @@ const LOOKUP_RESULTS: [&str; 4] = ["found", "unknown", "failed", "rejected"];
 #[derive(Debug)]
 pub struct EnrichMetrics {
     processes: Gauge,
-    /// Also with Falco's name.
+    /// The same counter under Tiercel's name and under Falco's.
     processes_evicted: [Counter; 2],
     corrections: [Counter; 4],
     containers: Gauge,
@@ -92,18 +92,20 @@ impl EnrichMetrics {
     pub fn publish(&self, enricher: &Enricher) {
         let counters = enricher.counters();
         self.processes.set(counters.processes as f64);
-        self.processes_evicted
-            .iter()
-            .for_each(|counter| counter.absolute(counters.processes_evicted));
+        for counter in &self.processes_evicted {
+            counter.absolute(counters.processes_evicted);
+        }
         for (counter, (_, count)) in self.corrections.iter().zip(counters.corrections.by_kind()) {
             counter.absolute(count);
         }
+
         self.containers.set(counters.containers as f64);
         let (table, lookups) = enricher.container_counts();
         self.prefetched.absolute(table.prefetched);
         self.spoofed.absolute(table.spoofed);
         self.outside_cgroup.absolute(table.outside_cgroup);
         self.cgroups_evicted.absolute(table.evicted);
+
         self.lookups.absolute(lookups.requests);
         self.lookup_retries.absolute(lookups.retries);
         let results = [

@@ -1,5 +1,8 @@
 //! Converts kernel events into events for the rules: adds processes and their ancestors, users, containers, file names
 //! and Falco's parameters.
+//!
+//! Start reading at [`Enricher::handle`]. The enricher keeps tables of processes, containers,
+//! accounts and sockets, and gets everything that is not in an event from a [`Host`].
 
 mod accounts;
 mod container_table;
@@ -29,7 +32,7 @@ pub use metrics::EnrichMetrics;
 pub use on_demand::OnDemandState;
 pub use process::PROCESSES_MAX;
 
-/// All lookups, for the workers that run them.
+/// All lookups that worker processes can run. A worker finds a lookup in this list by its name.
 pub const LOOKUPS: &[&dyn crate::helper::AnyLookup] = &[
     &crate::helper::NAMED_FILES,
     &linux_host::CONTAINER,

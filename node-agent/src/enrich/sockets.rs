@@ -36,7 +36,7 @@ pub(super) struct SocketState {
     pub(super) role: Role,
     /// The latest peer.
     pub(super) peer: Option<Endpoint>,
-    /// Whether it was connected or accepted.
+    /// Whether the socket was connected or accepted.
     pub(super) connected: bool,
 }
 
@@ -50,6 +50,11 @@ pub(super) struct SocketTable {
 impl SocketTable {
     pub(super) fn get(&self, socket: &SocketObject) -> Option<SocketState> {
         self.states.get(&socket.inode).copied()
+    }
+
+    /// Returns the state of a socket, or infers it from the addresses if it is not in the table.
+    pub(super) fn get_or_infer(&self, socket: &SocketObject) -> SocketState {
+        self.get(socket).unwrap_or_else(|| infer(socket))
     }
 
     pub(super) fn set(&mut self, socket: &SocketObject, state: SocketState) {
@@ -78,13 +83,13 @@ pub(super) fn kind(socket: &SocketObject, peer: Option<Endpoint>) -> FdKind {
         AF_UNIX => FdKind::Unix,
         AF_NETLINK => FdKind::Netlink,
         AF_INET => FdKind::Ipv4,
-        AF_INET6 => match peer
-            .or_else(|| endpoint(socket.local.as_ref()))
-            .map(|end| end.address)
-        {
-            Some(IpAddr::V4(address)) if !address.is_unspecified() => FdKind::Ipv4,
-            Some(IpAddr::V4(_) | IpAddr::V6(_)) | None => FdKind::Ipv6,
-        },
+        AF_INET6 => {
+            let end = peer.or_else(|| endpoint(socket.local.as_ref()));
+            match end.map(|end| end.address) {
+                Some(IpAddr::V4(address)) if !address.is_unspecified() => FdKind::Ipv4,
+                Some(IpAddr::V4(_) | IpAddr::V6(_)) | None => FdKind::Ipv6,
+            }
+        }
         _ => FdKind::Unknown,
     }
 }
@@ -96,6 +101,7 @@ pub(super) fn protocol(socket: &SocketObject) -> L4Protocol {
     const UDP: u16 = 17;
     const ICMPV6: u16 = 58;
     const MPTCP: u16 = 262;
+
     if !matches!(socket.family, AF_INET | AF_INET6) {
         return L4Protocol::Unknown;
     }
@@ -163,6 +169,7 @@ pub(super) fn descriptor(number: i64, socket: &SocketObject, state: SocketState)
     } else {
         protocol(socket)
     };
+
     FileDescriptor {
         number,
         kind: Some(kind(socket, state.peer)),
@@ -180,6 +187,7 @@ pub(super) fn descriptor(number: i64, socket: &SocketObject, state: SocketState)
     }
 }
 
+/// Returns `fd.name` of a socket. The name of a connection begins with the client.
 fn name(socket: &SocketObject, state: SocketState, local: Option<Endpoint>) -> Text {
     let text = match socket.family {
         AF_INET | AF_INET6 => match (state.role, state.peer) {
@@ -194,22 +202,20 @@ fn name(socket: &SocketObject, state: SocketState, local: Option<Endpoint>) -> T
     text.unwrap_or_default().into()
 }
 
-/// Infers the state of a socket from before the start of the capture: the ports show which side has connected.
-pub(super) fn infer(socket: &SocketObject) -> SocketState {
+/// Infers the state of a socket from before the start of the capture. The side with an ephemeral
+/// port is taken as the client.
+fn infer(socket: &SocketObject) -> SocketState {
     let local = endpoint(socket.local.as_ref());
     let peer = endpoint(socket.remote.as_ref()).filter(|end| end.port != 0);
-    let role = match (local, peer) {
-        (Some(local), Some(peer)) => match (
-            local.port >= FIRST_EPHEMERAL_PORT,
-            peer.port >= FIRST_EPHEMERAL_PORT,
-        ) {
-            (true, false) => Role::Client,
-            (false, true) => Role::Server,
-            (true, true) | (false, false) => Role::Unknown,
-        },
+    let is_ephemeral = |end: Endpoint| end.port >= FIRST_EPHEMERAL_PORT;
+    let role = match (local.map(is_ephemeral), peer.map(is_ephemeral)) {
+        (Some(true), Some(false)) => Role::Client,
+        (Some(false), Some(true)) => Role::Server,
         _ => Role::Unknown,
     };
-    let connected = peer.is_some() || socket.family == AF_UNIX && socket.unix_pointers[1] != 0;
+
+    let [_, unix_peer] = socket.unix_pointers;
+    let connected = peer.is_some() || (socket.family == AF_UNIX && unix_peer != 0);
     SocketState {
         role,
         peer,

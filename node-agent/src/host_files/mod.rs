@@ -17,7 +17,9 @@ use nix::fcntl::{OFlag, OpenHow, ResolveFlag, openat2};
 
 pub use named_files::NamedFile;
 pub(crate) use named_files::{NAMED_PATHS_MAX, named_files};
-pub(crate) use namespaces::{host_namespaces, mount_namespace, namespaces};
+pub(crate) use namespaces::{
+    MOUNT_NAMESPACE, PID_NAMESPACE, USER_NAMESPACE, host_namespaces, mount_namespace, namespaces,
+};
 
 /// The agent has the files of the host if these are the same as for init. Its mount namespace can differ on the host too.
 const LANDMARKS: [&str; 3] = ["/", "/etc/passwd", "/etc/shadow"];
@@ -82,7 +84,7 @@ pub(crate) fn check_access() {
     let has_host_root = ROOTS
         .iter()
         .any(|root| open_in(root, Path::new("/etc")).is_some())
-        || namespaces(1)[0] == INITIAL_PID_NAMESPACE;
+        || namespaces(1)[PID_NAMESPACE] == INITIAL_PID_NAMESPACE;
     if has_host_root {
         return;
     }

@@ -4,6 +4,11 @@ use std::path::Path;
 
 use super::host_proc;
 
+/// Positions in the array that [`namespaces`] returns. Kernel events use the same order.
+pub(crate) const PID_NAMESPACE: usize = 0;
+pub(crate) const MOUNT_NAMESPACE: usize = 1;
+pub(crate) const USER_NAMESPACE: usize = 3;
+
 /// Returns the inode numbers of the pid, mount, net and user namespaces of a process; 0 for those that cannot be read.
 pub(crate) fn namespaces(pid: u32) -> [u32; 4] {
     ["pid", "mnt", "net", "user"].map(|name| namespace(pid, name))
@@ -14,27 +19,24 @@ pub(crate) fn mount_namespace(pid: u32) -> u32 {
 }
 
 fn namespace(pid: u32, name: &str) -> u32 {
-    inode(&std::fs::read_link(host_proc().join(format!("{pid}/ns/{name}"))).unwrap_or_default())
-        .unwrap_or(0)
+    let link = host_proc().join(format!("{pid}/ns/{name}"));
+    let target = std::fs::read_link(link).unwrap_or_default();
+    inode(&target).unwrap_or(0)
 }
 
-/// Returns the namespaces of the host. If init has more capabilities than the agent, its namespaces are hidden. Then those of
-/// kthreadd are read, which are the same.
+/// Returns the namespaces of the host. If init has more capabilities than the agent, its namespaces
+/// are hidden. The function then reads the namespaces of kthreadd, which are the same.
 pub(crate) fn host_namespaces() -> [u32; 4] {
     const INIT_AND_KTHREADD: [u32; 2] = [1, 2];
     INIT_AND_KTHREADD
         .into_iter()
         .map(namespaces)
-        .find(|found| found[0] != 0)
+        .find(|found| found[PID_NAMESPACE] != 0)
         .unwrap_or_default()
 }
 
 /// Parses a link such as `pid:[4026531836]`.
 fn inode(link: &Path) -> Option<u32> {
-    link.to_str()?
-        .split_once(":[")?
-        .1
-        .strip_suffix(']')?
-        .parse()
-        .ok()
+    let (_, rest) = link.to_str()?.split_once(":[")?;
+    rest.strip_suffix(']')?.parse().ok()
 }

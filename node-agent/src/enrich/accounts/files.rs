@@ -12,19 +12,12 @@ pub(crate) enum AccountId {
 }
 
 impl From<Account> for User {
-    fn from(
-        Account {
-            id,
-            name,
-            home,
-            shell,
-        }: Account,
-    ) -> Self {
+    fn from(account: Account) -> Self {
         Self {
-            id,
-            name,
-            home,
-            shell,
+            id: account.id,
+            name: account.name,
+            home: account.home,
+            shell: account.shell,
         }
     }
 }
@@ -58,7 +51,8 @@ pub(crate) fn parse_group(text: &str) -> Vec<Account> {
         .collect()
 }
 
-/// Lines that start with `+` or `-` are instructions for NSS.
+/// Splits each line into its fields. Skips comments, and lines that start with `+` or `-`, which
+/// are instructions for NSS.
 fn lines(text: &str) -> impl Iterator<Item = Vec<&str>> {
     text.lines()
         .filter(|line| !line.starts_with(['+', '-', '#']))

@@ -52,9 +52,9 @@ pub(super) struct Accounts {
 #[derive(Debug)]
 struct ContainerAccounts {
     database: Database,
-    /// When the files were last read again; 0 before that.
+    /// When the container's files were last reloaded; 0 before the first reload.
     read_ns: u64,
-    /// Whether a process has started or changed its credentials since.
+    /// Whether a process has started or changed its credentials since the last reload.
     has_new_process: bool,
 }
 
@@ -80,11 +80,13 @@ impl Accounts {
     }
 
     /// Reads the users and groups of a container, unless they are cached or there is no process to read them through.
-    /// Called when a process starts or changes its credentials, which it may have added to the files before.
+    /// Called when a process starts or changes its credentials. Its user may have just been added
+    /// to the files, so a cached container is marked for [`Self::take_reload`].
     pub(super) fn load(&mut self, scope: &AccountScope, host: &mut dyn Host) {
         let AccountScope::Container { id, through_pid } = scope else {
             return;
         };
+
         if let Some(known) = self.containers.get_mut(id) {
             known.has_new_process = true;
         } else if let Some(tables) = through_pid.and_then(|pid| host.accounts_of(pid)) {
@@ -97,9 +99,11 @@ impl Accounts {
         let Some(known) = self.containers.get_mut(id) else {
             return false;
         };
+
         let is_old = now_ns.saturating_sub(known.read_ns) >= RELOAD_NS;
-        let is_due =
-            (is_old || lacks_name && known.has_new_process) && self.reloads.try_take(now_ns);
+        let may_have_name_now = lacks_name && known.has_new_process;
+        let is_due = (is_old || may_have_name_now) && self.reloads.try_take(now_ns);
+
         if is_due {
             known.read_ns = now_ns;
             known.has_new_process = false;
@@ -124,7 +128,8 @@ impl Accounts {
             .unwrap_or_else(|| Arc::new(without_entry(id, "")))
     }
 
-    /// Returns the name for an argument of a system call. It starts no lookup, because any user can pass any ID.
+    /// Returns the name of a user or group that is an argument of a system call. Requests no new ID
+    /// from the name service, because any user can pass any ID.
     pub(super) fn known_name(&self, scope: &AccountScope, account: AccountId) -> Text {
         let found = match scope {
             AccountScope::Host => self
@@ -133,12 +138,13 @@ impl Accounts {
                 .or_else(|| self.name_service?.find_known(account)),
             AccountScope::Container { .. } => self.find(scope, account),
         };
+
         let (AccountId::User(id) | AccountId::Group(id)) = account;
         found.map_or_else(|| without_entry(id, "").name, |user| user.name.clone())
     }
 
-    /// Returns an entry. An ID that is missing in the files of the host is requested from its name service. In a container,
-    /// an ID does not mean the same as on the host.
+    /// Returns a user or group. An ID that is missing in the files of the host is requested from
+    /// the host's name service. An ID of a container is not, because it means something else there.
     pub(super) fn find(&self, scope: &AccountScope, account: AccountId) -> Option<Arc<User>> {
         match scope {
             AccountScope::Host => self
@@ -155,6 +161,7 @@ impl Accounts {
         {
             self.containers.remove(&oldest);
         }
+
         let accounts = ContainerAccounts {
             database: Database::from(tables),
             read_ns: 0,
@@ -183,7 +190,7 @@ impl From<&AccountTables> for Database {
     }
 }
 
-/// The first entry for an ID applies, as with `getpwuid`.
+/// Indexes accounts by ID. The first entry for an ID applies, as with `getpwuid`.
 fn by_id(accounts: &[Account]) -> FxHashMap<u32, Arc<User>> {
     let mut entries = FxHashMap::default();
     for account in accounts {
@@ -199,7 +206,7 @@ pub(super) fn is_unnamed(id: u32, name: &str) -> bool {
     id != u32::MAX && name == NO_NAME
 }
 
-/// ID 0 is `root` even without an entry.
+/// Returns a placeholder for an ID that has no entry. ID 0 is `root` even without an entry.
 fn without_entry(id: u32, root_home: &str) -> User {
     match id {
         0 => User {

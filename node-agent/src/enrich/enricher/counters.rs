@@ -23,6 +23,7 @@ pub struct Counters {
     pub lookups_failed: u64,
     /// Lookups omitted because of the rate limit.
     pub lookups_rate_limited: u64,
+    /// Events whose process was not in the process table.
     pub unknown_processes: u64,
     /// Events of system calls without an event type.
     pub unknown_syscalls: u64,

@@ -49,15 +49,17 @@ pub struct Options {
     pub event_kinds: KindSet,
     /// Provides host state that rules read during evaluation; `None` during a replay.
     pub host_state: Option<Arc<OnDemandState>>,
-    /// Knows the users and groups that are not in the files of the host; `None` during a replay.
+    /// Provides the users and groups that are not in the files of the host; `None` during a replay.
     pub name_service: Option<&'static NameService>,
-    /// The parent of the agent's workers. They open files for the agent, so each of their opens would cause further ones.
+    /// The parent process of the agent's workers. Their open events are ignored: workers open files
+    /// to enrich events, so each such event would cause further ones.
     pub supervisor_pid: Option<u32>,
 }
 
 impl Options {
-    /// Returns the options for the scope of capture. The BPF programs track a process tree from their start, and the process
-    /// table knows its earlier processes from /proc. An event must pass both filters.
+    /// Returns the options for the scope of capture. A process tree is filtered twice: the BPF
+    /// programs track it from the time they are loaded, and the process table also has its earlier
+    /// processes from /proc. An event must pass both filters.
     pub fn for_scope(scope: &Scope) -> Self {
         let process_tree = match scope {
             Scope::ProcessTree(pid) => Some(*pid),
@@ -94,13 +96,14 @@ pub struct Enricher {
     options: Options,
     boot_offset_ns: u64,
     host_checked_ns: u64,
+    /// Limits the lookups of unknown processes in `/proc`.
     budget: LookupBudget,
-    /// For changes of the user at which the accounts of a container are read.
+    /// Limits how often a change of the user causes the accounts of a container to be read.
     user_changes: LookupBudget,
     resync: Resync,
     /// Whether a rule reads host state during evaluation.
     reads_host_state: bool,
-    /// Whether a rule needs the aliases of paths that calls change by name.
+    /// Whether a rule needs symbolic links resolved in the paths of calls such as rename.
     resolves_paths: bool,
     /// Times of the first and the latest event.
     event_times: Option<(Timestamp, Timestamp)>,
@@ -128,6 +131,7 @@ impl Enricher {
             event_times: None,
             counters: Counters::default(),
         };
+
         // Parents first, because a process inherits its scope and can inherit its container.
         let mut remaining: FxHashMap<u32, _> = snapshot
             .processes
@@ -135,14 +139,16 @@ impl Enricher {
             .map(|process| (process.pid, process))
             .collect();
         for process in &snapshot.processes {
-            let family = std::iter::successors(remaining.remove(&process.pid), |it| {
-                remaining.remove(&it.parent_pid)
-            });
-            Vec::from_iter(family)
-                .into_iter()
-                .rev()
-                .for_each(|process| enricher.add_scanned(process, 0));
+            // The process and its ancestors, as far as they have not been added yet.
+            let family: Vec<_> = std::iter::successors(remaining.remove(&process.pid), |child| {
+                remaining.remove(&child.parent_pid)
+            })
+            .collect();
+            for member in family.into_iter().rev() {
+                enricher.add_scanned(member, 0);
+            }
         }
+
         enricher
     }
 
@@ -203,23 +209,18 @@ impl Enricher {
 
     /// Returns whether the metadata of the event's container or the name of a user or group is still pending.
     pub fn awaits_metadata(&self, event: &Event) -> bool {
-        event
-            .process
-            .container
-            .as_ref()
-            .is_some_and(|container| self.containers.awaits_metadata(&container.full_id))
+        let container = event.process.container.as_ref();
+        container.is_some_and(|container| self.containers.awaits_metadata(&container.full_id))
             || self.awaits_names(event)
     }
 
     /// Updates an event with metadata received in the meantime.
     pub fn complete(&self, event: &mut Event) {
         self.complete_names(event);
-        let current = event
-            .process
-            .container
-            .as_ref()
-            .and_then(|container| self.containers.current(container));
-        if let Some(current) = current {
+
+        if let Some(container) = &event.process.container
+            && let Some(current) = self.containers.current(container)
+        {
             Arc::make_mut(&mut event.process).container = Some(current);
         }
     }
@@ -230,7 +231,8 @@ impl Enricher {
         self.apply_containers(updated);
     }
 
-    /// Requests missing metadata again, and takes over the changes of pods. Must be called once per second.
+    /// Requests missing container metadata again, and applies changes of pods. Must be called once
+    /// per second.
     pub fn renew_containers(&mut self) {
         let updated = self.containers.renew(self.host.as_mut());
         self.apply_containers(updated);
@@ -250,21 +252,26 @@ impl Enricher {
         {
             return None;
         }
+
         self.refresh(kernel_event.boot_ns);
         if let KernelEventData::Cgroup(change) = &kernel_event.data {
             self.containers
                 .track_cgroup(change, kernel_event.boot_ns, self.host.as_mut());
             return None;
         }
+
         let id = ProcessInstance::new(kernel_event.pid, kernel_event.started_boot_ns);
         let timeouts = self.host.timeouts();
         self.ensure_process(id, kernel_event);
         self.update_state(id, kernel_event);
+
         let mut event = self.build_event(id, kernel_event);
         if let Some(event) = &mut event {
             self.find_missing_names(id, event, kernel_event.boot_ns);
             event.context.is_incomplete = self.host.timeouts() > timeouts;
         }
+
+        // The process is marked as exited only after its last event has been built.
         if let KernelEventData::Exit(exit) = &kernel_event.data
             && exit.last_thread
         {
@@ -279,6 +286,7 @@ impl Enricher {
     fn refresh(&mut self, now_ns: u64) {
         self.processes.expire(now_ns);
         self.continue_resync(now_ns);
+
         if now_ns.saturating_sub(self.host_checked_ns) >= HOST_CHECK_NS {
             self.host_checked_ns = now_ns;
             if let Some(change) = self.host.host_change() {
@@ -288,6 +296,7 @@ impl Enricher {
                 }
             }
         }
+
         let updated = self.containers.refresh(now_ns, self.host.as_mut());
         self.apply_containers(updated);
         self.identities.refresh_if_old(now_ns, self.host.as_mut());
@@ -299,6 +308,7 @@ impl Enricher {
             self.counters.unknown_syscalls += 1;
             return None;
         };
+
         let in_scope = self.is_in_scope(id);
         self.counters.out_of_scope += u64::from(!in_scope);
         let is_required = in_scope && self.options.event_kinds.contains(kind);
@@ -306,6 +316,7 @@ impl Enricher {
         if !is_required && !matches!(kernel_event.data, KernelEventData::Network(_)) {
             return None;
         }
+
         let process = self.process_of(id, kernel_event);
         let is_worker = self
             .options
@@ -314,12 +325,14 @@ impl Enricher {
         if is_worker && matches!(kernel_event.data, KernelEventData::Open(_)) {
             return None;
         }
+
         let lineage = self.processes.lineage(id);
         let mut path_aliases = Vec::new();
         let built = self.build(kind, &process, &lineage, kernel_event, &mut path_aliases)?;
         if !is_required {
             return None;
         }
+
         let time = Timestamp(self.boot_offset_ns.saturating_add(kernel_event.boot_ns));
         Some(Event {
             number: self.counters.events,
@@ -378,6 +391,8 @@ impl Enricher {
         }
     }
 
+    /// Builds the part of an event that depends on its type. For a call that changes files by name,
+    /// also sets `aliases` to its paths with symbolic links resolved.
     fn build(
         &mut self,
         kind: EventKind,
@@ -399,6 +414,7 @@ impl Enricher {
             host: self.host.as_mut(),
             now_ns: kernel_event.boot_ns,
         };
+
         Some(match &kernel_event.data {
             KernelEventData::Exec(exec) => parameters::exec(kind, exec, &mut context),
             KernelEventData::Fork(fork) => parameters::fork(kind, fork, &mut context),
@@ -427,7 +443,8 @@ fn via(entry: Entry) -> SyscallInterface {
     }
 }
 
-/// The paths of an io_uring request are copied by the kernel, so the program cannot change them afterwards.
+/// Returns how far the parameters of an event can be trusted. The paths of an io_uring request are
+/// copied by the kernel, so the program cannot change them afterwards.
 fn trust(built: Trust, kernel_event: &KernelEvent) -> Trust {
     match (kernel_event.entry, &kernel_event.data) {
         (Entry::IoUring, KernelEventData::Path(_)) => Trust::Kernel,

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use tiercel_alert::Text;
 use tiercel_detection::event::{Event, ParameterValue, Process};
 
 use super::Enricher;
@@ -21,14 +22,11 @@ impl Enricher {
 
     /// Returns whether the name service has not yet answered for an ID in the event.
     pub(super) fn awaits_names(&self, event: &Event) -> bool {
-        let Some(service) = self
-            .options
-            .name_service
-            .filter(|service| service.has_pending())
-        else {
+        let Some(service) = self.options.name_service else {
             return false;
         };
-        any_unnamed(event, |id| service.is_pending(id))
+        service.has_pending()
+            && any_unnamed(event, |id| service.is_pending(id))
             && matches!(self.scope_of(&event.process), AccountScope::Host)
     }
 
@@ -42,6 +40,7 @@ impl Enricher {
         if !any_unnamed(event, |_| true) {
             return;
         }
+
         let scope = self.scope_of(&event.process);
         self.reload_accounts(&scope, true, now_ns);
         if self.complete_names(event) {
@@ -50,29 +49,28 @@ impl Enricher {
         }
     }
 
-    /// Adds the names that have become known to an event. Returns whether there are any.
+    /// Adds the names of users and groups that have become known to an event. Returns whether any
+    /// name was added.
     pub fn complete_names(&self, event: &mut Event) -> bool {
-        if !any_unnamed(event, |id| {
-            self.accounts
-                .find(&self.scope_of(&event.process), id)
-                .is_some()
-        }) {
+        let has_new_name = any_unnamed(event, |id| {
+            let scope = self.scope_of(&event.process);
+            self.accounts.find(&scope, id).is_some()
+        });
+        if !has_new_name {
             return false;
         }
-        self.current_names(&event.process)
-            .apply(Arc::make_mut(&mut event.process));
+
+        let names = self.current_names(&event.process);
+        names.apply(Arc::make_mut(&mut event.process));
+
         let scope = self.scope_of(&event.process);
         for parameter in &mut event.parameters {
-            if let ParameterValue::Uid {
-                id,
-                name: Some(name),
-            } = &mut parameter.value
+            if let ParameterValue::Uid { id, name } = &mut parameter.value
+                && let Some(name) = name
             {
                 *name = self.accounts.user(&scope, *id).name.clone();
-            } else if let ParameterValue::Gid {
-                id,
-                name: Some(name),
-            } = &mut parameter.value
+            } else if let ParameterValue::Gid { id, name } = &mut parameter.value
+                && let Some(name) = name
             {
                 *name = self.accounts.group(&scope, *id).name.clone();
             }
@@ -80,8 +78,9 @@ impl Enricher {
         true
     }
 
-    /// Reads the files of a container again if this is due. They are read through its oldest process: a short command has
-    /// exited by now, and any other process can have changed its root directory.
+    /// Reads `/etc/passwd` and `/etc/group` of a container again if this is due. The files are read
+    /// through the container's oldest process: a short command has exited by now, and other
+    /// processes can have changed their root directory.
     pub(super) fn reload_accounts(&mut self, scope: &AccountScope, lacks_name: bool, now_ns: u64) {
         let AccountScope::Container { id, .. } = scope else {
             return;
@@ -89,22 +88,25 @@ impl Enricher {
         if !self.accounts.take_reload(id, lacks_name, now_ns) {
             return;
         }
-        let is_inside = |process: &&Arc<Process>| {
-            process
-                .container
-                .as_ref()
-                .is_some_and(|container| container.full_id == *id)
-                && !matches!(self.scope_of(process), AccountScope::Host)
-        };
-        let oldest = self
-            .processes
-            .iter()
-            .filter(is_inside)
-            .map(|it| (it.key.started_boot_ns, it.key.pid))
-            .min();
-        if let Some(tables) = oldest.and_then(|(_, pid)| self.host.accounts_of(pid)) {
+
+        if let Some(pid) = self.oldest_process_in(id)
+            && let Some(tables) = self.host.accounts_of(pid)
+        {
             self.accounts.replace_container(id, &tables);
         }
+    }
+
+    /// Returns the ID of the oldest process that uses the accounts of the container with this ID.
+    fn oldest_process_in(&self, id: &Text) -> Option<u32> {
+        self.processes
+            .iter()
+            .filter(|process| {
+                let container = process.container.as_ref();
+                container.is_some_and(|container| container.full_id == *id)
+            })
+            .filter(|process| !matches!(self.scope_of(process), AccountScope::Host))
+            .min_by_key(|process| (process.key.started_boot_ns, process.key.pid))
+            .map(|process| process.key.pid)
     }
 
     fn current_names(&self, process: &Process) -> AccountNames {
@@ -119,8 +121,8 @@ impl Enricher {
     }
 }
 
-/// Calls `test` with the IDs without a name in the process, and in the parameters unless the call has failed, until it
-/// returns true.
+/// Returns whether the event has a user or group without a name for which `test` is true. Checks
+/// the IDs of the process, and also the IDs in the parameters unless the call has failed.
 #[expect(
     clippy::wildcard_enum_match_arm,
     reason = "the other values are no accounts"
@@ -128,23 +130,22 @@ impl Enricher {
 fn any_unnamed(event: &Event, test: impl Fn(AccountId) -> bool) -> bool {
     let user = |id, name: &str| is_unnamed(id, name) && test(AccountId::User(id));
     let group = |id, name: &str| is_unnamed(id, name) && test(AccountId::Group(id));
+
     let process = &event.process;
-    user(process.user.id, &process.user.name)
+    if user(process.user.id, &process.user.name)
         || user(process.login_user.id, &process.login_user.name)
         || group(process.group.id, &process.group.name)
-        || event.result.is_none_or(|result| result >= 0)
-            && event
-                .parameters
-                .iter()
-                .any(|parameter| match &parameter.value {
-                    ParameterValue::Uid {
-                        id,
-                        name: Some(name),
-                    } => user(*id, name),
-                    ParameterValue::Gid {
-                        id,
-                        name: Some(name),
-                    } => group(*id, name),
-                    _ => false,
-                })
+    {
+        return true;
+    }
+    if event.result.is_some_and(|result| result < 0) {
+        return false;
+    }
+
+    let mut values = event.parameters.iter().map(|parameter| &parameter.value);
+    values.any(|value| match value {
+        ParameterValue::Uid { id, name } => name.as_ref().is_some_and(|name| user(*id, name)),
+        ParameterValue::Gid { id, name } => name.as_ref().is_some_and(|name| group(*id, name)),
+        _ => false,
+    })
 }

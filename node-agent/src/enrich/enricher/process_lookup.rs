@@ -1,7 +1,5 @@
 //! Reads processes from `/proc` that are not in the process table.
 
-use std::sync::Arc;
-
 use tiercel_detection::event::Process;
 
 use super::Enricher;
@@ -11,13 +9,14 @@ use crate::enrich::host::ScannedProcess;
 use crate::enrich::process::ProcessInstance;
 use crate::enrich::process::privileges::Privileges;
 use crate::enrich::process::process_attributes::{self, AccountNames};
+use crate::host_files::{MOUNT_NAMESPACE, USER_NAMESPACE};
 
-/// Result of a lookup.
+/// Result of looking up a process in `/proc`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Lookup {
     Found,
     Exited,
-    /// Over the rate limit, or timed out.
+    /// The lookup exceeded the rate limit or timed out.
     Unanswered,
 }
 
@@ -41,6 +40,8 @@ impl Enricher {
         if is_unnecessary || self.processes.get(id).is_some() {
             return;
         }
+
+        // A placeholder prevents another lookup at the next event of an exited process.
         if self.look_up(id, kernel_event.boot_ns) == Lookup::Exited {
             let process = process_attributes::unknown(kernel_event, self.boot_offset_ns);
             self.processes.insert(
@@ -56,13 +57,12 @@ impl Enricher {
     /// Returns running processes that belong to a container although they have the namespaces of the host, because they
     /// were started from the container.
     pub fn container_processes_in_host_namespaces(&self) -> Vec<u32> {
-        let in_host_namespaces = |process: &&Arc<Process>| {
-            let namespaces = [process.pid_namespace, process.mount_namespace, 0, 0];
-            process.container.is_some() && self.containers.has_host_namespaces(namespaces)
-        };
         self.processes
             .iter()
-            .filter(in_host_namespaces)
+            .filter(|process| {
+                let namespaces = [process.pid_namespace, process.mount_namespace, 0, 0];
+                process.container.is_some() && self.containers.has_host_namespaces(namespaces)
+            })
             .map(|process| process.key.pid)
             .collect()
     }
@@ -73,6 +73,7 @@ impl Enricher {
         if !self.host.set_environment_use(is_used) {
             return;
         }
+
         let pids: Vec<u32> = self
             .processes
             .iter()
@@ -94,6 +95,7 @@ impl Enricher {
             self.counters.lookups_rate_limited += 1;
             return Lookup::Unanswered;
         }
+
         self.counters.lookups += 1;
         let timeouts = self.host.timeouts();
         match self.host.process(id.pid) {
@@ -109,32 +111,34 @@ impl Enricher {
         }
     }
 
+    /// Adds a process that was read from `/proc` to the process table.
     pub(super) fn add_scanned(&mut self, found: &ScannedProcess, now_ns: u64) {
         let (mut process, parent) = self.describe_scanned(found, now_ns);
-        self.processes
-            .get(parent)
-            .inspect(|parent| process.descend_from(parent));
+        if let Some(parent) = self.processes.get(parent) {
+            process.descend_from(parent);
+        }
+
         let id = ProcessInstance {
             pid: found.pid,
             start_ticks: found.start_ticks,
         };
         let in_scope = self.starts_in_scope(id) || self.processes.in_scope(parent);
         self.processes.insert(process, id, parent, in_scope, now_ns);
+
+        let [permitted, ..] = found.capabilities;
         let privileges =
-            Privileges::of_running(found.uid, found.capabilities[0], found.namespaces[3]);
+            Privileges::of_running(found.uid, permitted, found.namespaces[USER_NAMESPACE]);
         self.processes.set_privileges(id, privileges);
     }
 
-    /// Returns a process from `/proc` with its users, groups and container, and its parent.
+    /// Converts a process from `/proc`, and adds its users, groups and container. Also returns the
+    /// key of its parent.
     pub(super) fn describe_scanned(
         &mut self,
         found: &ScannedProcess,
         now_ns: u64,
     ) -> (Process, ProcessInstance) {
-        let parent = ProcessInstance {
-            pid: found.parent_pid,
-            start_ticks: 0,
-        };
+        let parent = ProcessInstance::with_unknown_start(found.parent_pid);
         let inherited = self
             .processes
             .get(parent)
@@ -146,21 +150,20 @@ impl Enricher {
             confirm: true,
         };
         let container = self.containers.of(&origin, now_ns, self.host.as_mut());
+
+        let mount_namespace = found.namespaces[MOUNT_NAMESPACE];
         let scope =
             self.containers
-                .account_scope(container.as_ref(), found.namespaces[1], Some(found.pid));
+                .account_scope(container.as_ref(), mount_namespace, Some(found.pid));
         self.accounts.load(&scope, self.host.as_mut());
-        let names = AccountNames::find(
-            &self.accounts,
-            &scope,
-            [found.uid, found.gid, found.login_uid],
-        );
-        (
-            process_attributes::scanned(found, names, container, self.boot_offset_ns),
-            parent,
-        )
+        let ids = [found.uid, found.gid, found.login_uid];
+        let names = AccountNames::find(&self.accounts, &scope, ids);
+
+        let process = process_attributes::scanned(found, names, container, self.boot_offset_ns);
+        (process, parent)
     }
 
+    /// Returns whether this process is the root of the captured process tree.
     pub(super) fn starts_in_scope(&self, id: ProcessInstance) -> bool {
         self.options.process_tree.is_some_and(|root| root == id.pid)
     }

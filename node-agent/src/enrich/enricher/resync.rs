@@ -22,7 +22,7 @@ pub struct Corrections {
     pub added: u64,
     /// Processes that had already exited.
     pub removed: u64,
-    /// Processes with another parent.
+    /// Processes whose parent in the table was wrong.
     pub parents: u64,
     /// Processes that have executed another program.
     pub programs: u64,
@@ -55,7 +55,8 @@ enum Stage {
     /// No resynchronisation is in progress.
     #[default]
     Idle,
-    /// The list of running processes is newer than the table: wait for the events up to that time.
+    /// The list of running processes is newer than the table, so the resynchronisation waits for
+    /// the events up to the time of the list.
     Listed(RunningProcesses),
     /// These processes are looked up one by one. Parents are compared at the end, when all processes are known.
     LookUp(VecDeque<ProcessInstance>, RunningProcesses),
@@ -74,6 +75,7 @@ pub(super) struct Resync {
     /// Exec events after this time may have been dropped; `None` if there are none.
     execs_missing_from_ns: Option<u64>,
     corrections: Corrections,
+    /// The value of `corrections` at the end of the previous resynchronisation.
     logged: Corrections,
 }
 
@@ -84,15 +86,15 @@ impl Resync {
 }
 
 impl Enricher {
-    /// Reports whether events about processes were dropped since the previous call.
+    /// Takes note of whether events about processes were dropped since the previous call, and if so
+    /// starts a resynchronisation.
     pub fn report_drops(&mut self, dropped: bool) {
         if dropped {
             self.processes.reset_privileges();
-            let from_ns = self
-                .resync
+            let complete_until_ns = self.resync.complete_until_ns;
+            self.resync
                 .execs_missing_from_ns
-                .unwrap_or(self.resync.complete_until_ns);
-            self.resync.execs_missing_from_ns = Some(from_ns);
+                .get_or_insert(complete_until_ns);
             self.start_resync();
         }
         self.resync.complete_until_ns = self.resync.now_ns;
@@ -109,7 +111,9 @@ impl Enricher {
 
     /// Continues a resynchronisation while there are no events.
     pub fn continue_resync_when_idle(&mut self) {
-        (0..LOOKUPS_PER_TICK).for_each(|_| self.look_up_next());
+        for _ in 0..LOOKUPS_PER_TICK {
+            self.look_up_next();
+        }
     }
 
     /// Continues a resynchronisation by one step for each event, so that it does not delay the reading of the ring
@@ -122,7 +126,8 @@ impl Enricher {
                 self.resync.stage = Stage::Listed(running)
             }
             Stage::Listed(running) => {
-                let candidates = self.compare(&running);
+                self.remove_unlisted(&running);
+                let candidates = self.take_candidates(&running);
                 self.resync.stage = Stage::LookUp(candidates, running);
             }
             stage @ Stage::LookUp(..) => {
@@ -132,60 +137,75 @@ impl Enricher {
         }
     }
 
-    /// Removes exited processes, and returns those that must be looked up.
-    fn compare(&mut self, running: &RunningProcesses) -> VecDeque<ProcessInstance> {
-        let execs_missing_from = self
-            .resync
-            .execs_missing_from_ns
-            .take()
-            .map_or(u64::MAX, ticks_of);
+    /// Marks processes as exited if they are in the table, but not in the list of running processes.
+    fn remove_unlisted(&mut self, running: &RunningProcesses) {
         let listed: FxHashMap<u32, u64> = running
             .processes
             .iter()
             .map(|process| (process.pid, process.start_ticks))
             .collect();
         let scan_start = ticks_of(running.from_ns);
-        let has_exited = |id: &ProcessInstance| {
-            let same = listed
-                .get(&id.pid)
-                .is_some_and(|ticks| id.start_ticks == 0 || *ticks == id.start_ticks);
-            !same && id.start_ticks < scan_start
-        };
-        let exited: Vec<ProcessInstance> = self.processes.ids().filter(has_exited).collect();
+        let exited: Vec<ProcessInstance> = self
+            .processes
+            .ids()
+            .filter(|id| {
+                let is_listed = listed
+                    .get(&id.pid)
+                    .is_some_and(|ticks| id.start_ticks == 0 || *ticks == id.start_ticks);
+                // A process that started during the scan can be running without being listed.
+                !is_listed && id.start_ticks < scan_start
+            })
+            .collect();
+
         self.resync.corrections.removed += exited.len() as u64;
         for id in exited {
             self.processes.exit(id, INIT_PID, self.resync.now_ns);
         }
-        let needs_lookup = |process: &&RunningProcess| match self.processes.get(id_of(process)) {
-            None => true,
-            Some(known) => {
-                let other_program = process.exe_inode != 0 && process.exe_inode != known.exe_inode;
-                self.processes.is_running(id_of(process))
-                    && (other_program || process.start_ticks >= execs_missing_from)
-            }
-        };
+    }
+
+    /// Returns the running processes that must be read from `/proc`, and clears the time from which
+    /// exec events are missing.
+    fn take_candidates(&mut self, running: &RunningProcesses) -> VecDeque<ProcessInstance> {
+        let from_ns = self.resync.execs_missing_from_ns.take();
+        let execs_missing_from = from_ns.map_or(u64::MAX, ticks_of);
         let mut candidates: Vec<_> = running
             .processes
             .iter()
-            .filter(needs_lookup)
+            .filter(|process| self.needs_lookup(process, execs_missing_from))
             .map(id_of)
             .collect();
-        // Parents first.
+
+        // Parents must be added before their children.
         candidates.sort_by_key(|id| id.start_ticks);
         candidates.into()
     }
 
+    /// Returns whether a running process is missing in the table, or may run another program than
+    /// the table says. `execs_missing_from` is in clock ticks since boot.
+    fn needs_lookup(&self, process: &RunningProcess, execs_missing_from: u64) -> bool {
+        let Some(known) = self.processes.get(id_of(process)) else {
+            return true;
+        };
+        let other_program = process.exe_inode != 0 && process.exe_inode != known.exe_inode;
+        self.processes.is_running(id_of(process))
+            && (other_program || process.start_ticks >= execs_missing_from)
+    }
+
+    /// Corrects the next candidate from `/proc`, or finishes the resynchronisation if none is left.
     fn look_up_next(&mut self) {
         let Stage::LookUp(candidates, running) = &mut self.resync.stage else {
             return;
         };
+
         if let Some(id) = candidates.pop_front() {
-            let found = self
-                .host
-                .process(id.pid)
-                .filter(|found| found.start_ticks == id.start_ticks);
-            return found.into_iter().for_each(|found| self.correct(id, &found));
+            if let Some(found) = self.host.process(id.pid)
+                && found.start_ticks == id.start_ticks
+            {
+                self.correct(id, &found);
+            }
+            return;
         }
+
         let running = std::mem::take(running);
         self.correct_parents(&running);
         self.finish_resync();
@@ -198,42 +218,36 @@ impl Enricher {
             self.resync.corrections.added += 1;
             return self.add_scanned(found, now_ns);
         };
+
         let (process, _) = self.describe_scanned(found, now_ns);
         let same =
             process.exe_path == known.exe_path && process.arguments_text == known.arguments_text;
-        if !same && self.processes.is_running(id) {
-            self.resync.corrections.programs += 1;
-            self.processes.update(id, |known| {
-                let Process {
-                    key,
-                    exited_ancestors,
-                    forebears,
-                    inherited_tree,
-                    service,
-                    ssh_client,
-                    ..
-                } = std::mem::take(known);
-                *known = Process {
-                    key,
-                    exited_ancestors,
-                    forebears,
-                    inherited_tree,
-                    service,
-                    ssh_client,
-                    ..process
-                };
-            });
+        if same || !self.processes.is_running(id) {
+            return;
         }
+
+        self.resync.corrections.programs += 1;
+        self.processes.update(id, |known| {
+            // The history of the process is not in `/proc`, so it is kept.
+            let previous = std::mem::take(known);
+            *known = Process {
+                key: previous.key,
+                exited_ancestors: previous.exited_ancestors,
+                forebears: previous.forebears,
+                inherited_tree: previous.inherited_tree,
+                service: previous.service,
+                ssh_client: previous.ssh_client,
+                ..process
+            };
+        });
     }
 
-    /// Ignores parents that have exited since the list was created: the new parent is known from the exit event.
+    /// Sets the parent of each process to its parent in the list. Ignores parents that have exited
+    /// since the list was created: the new parent is then known from the exit event.
     fn correct_parents(&mut self, running: &RunningProcesses) {
         for process in &running.processes {
             let id = id_of(process);
-            let parent = ProcessInstance {
-                pid: process.parent_pid,
-                start_ticks: 0,
-            };
+            let parent = ProcessInstance::with_unknown_start(process.parent_pid);
             let differs = self
                 .processes
                 .parent_of(id)
@@ -249,6 +263,7 @@ impl Enricher {
 
     fn finish_resync(&mut self) {
         self.resync.stage = Stage::Idle;
+
         let Corrections {
             added,
             removed,
@@ -265,6 +280,7 @@ impl Enricher {
                 "process table resynchronised after dropped events"
             );
         }
+
         if std::mem::take(&mut self.resync.repeat) {
             self.start_resync();
         }

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use tiercel_alert::Text;
-use tiercel_detection::event::{Process, ProcessKey, kind_of, kinds, path};
+use tiercel_detection::event::{Container, Process, ProcessKey, kind_of, kinds, path};
 
 use super::Enricher;
 use crate::capture::kernel_event::{
-    Dup, Exec, Fork, KernelEvent, KernelEventData, PathCall, Scalar, TaskIdentity,
+    Dup, Exec, Fork, KernelEvent, KernelEventData, OpenDescriptors, PathCall, Scalar, TaskIdentity,
 };
 use crate::enrich::accounts::AccountScope;
 use crate::enrich::container_table::ProcessOrigin;
@@ -15,6 +15,7 @@ use crate::enrich::parameters;
 use crate::enrich::process::ProcessInstance;
 use crate::enrich::process::privileges::Privileges;
 use crate::enrich::process::process_attributes::{self, AccountNames};
+use crate::host_files::MOUNT_NAMESPACE;
 
 impl Enricher {
     /// Updates the state of the host.
@@ -35,15 +36,7 @@ impl Enricher {
             KernelEventData::Dup(Dup {
                 descriptors: Some(open),
                 ..
-            }) => {
-                let mut descriptors = parameters::descriptors(open, &[], &self.sockets);
-                self.processes.update(id, |process| {
-                    if let Some(previous) = &process.descriptors {
-                        descriptors.inherited.clone_from(&previous.inherited);
-                    }
-                    process.descriptors = Some(Arc::new(descriptors));
-                });
-            }
+            }) => self.update_descriptors(id, open),
             KernelEventData::Exec(_)
             | KernelEventData::Exit(_)
             | KernelEventData::Open(_)
@@ -54,9 +47,12 @@ impl Enricher {
             | KernelEventData::Cgroup(_)
             | KernelEventData::Scalar(_) => {}
         }
+
+        // The two arms that return above have already set the credentials from their task.
         self.update_credentials(id, kernel_event);
     }
 
+    /// Updates a process after a successful exec, and adds it to the table if it is missing.
     fn execute(&mut self, id: ProcessInstance, exec: &Exec, kernel_event: &KernelEvent) {
         let now_ns = kernel_event.boot_ns;
         let task = &exec.task;
@@ -64,23 +60,15 @@ impl Enricher {
         if parent.pid != 0 && self.processes.get(parent).is_none() {
             self.look_up(parent, now_ns);
         }
-        let inherited = self
-            .processes
-            .get(id)
-            .or_else(|| self.processes.get(parent));
-        let inherited = inherited.and_then(|process| process.container.clone());
-        let origin = ProcessOrigin {
-            cgroup: &task.cgroup,
-            namespaces: task.namespaces,
-            inherited: inherited.as_ref(),
-            confirm: true,
-        };
-        let container = self.containers.of(&origin, now_ns, self.host.as_mut());
+
+        let container = self.container_after_exec(id, parent, task, now_ns);
+        let mount_namespace = task.namespaces[MOUNT_NAMESPACE];
         let scope =
             self.containers
-                .account_scope(container.as_ref(), task.namespaces[1], Some(id.pid));
+                .account_scope(container.as_ref(), mount_namespace, Some(id.pid));
         self.reload_accounts(&scope, false, now_ns);
         let names = self.names_of(task, &scope);
+
         if !self.processes.is_running(id) {
             let key = ProcessKey {
                 pid: id.pid,
@@ -91,42 +79,67 @@ impl Enricher {
                 ..process_attributes::created(key, self.boot_offset_ns)
             };
             names.clone().apply(&mut process);
-            self.processes
-                .get(parent)
-                .inspect(|parent| process.descend_from(parent));
+            if let Some(parent) = self.processes.get(parent) {
+                process.descend_from(parent);
+            }
             let in_scope = self.starts_in_scope(id) || self.processes.in_scope(parent);
             self.processes.insert(process, id, parent, in_scope, now_ns);
         }
-        let boot_offset_ns = self.boot_offset_ns;
+
+        // A privileged executable, such as a setuid program, explains any new privileges.
         let unexplained = !exec.exe_privileged && !self.processes.privileges(id).allows(task);
         self.processes
             .set_privileges(id, Privileges::after_exec(task));
         self.processes.set_parent(id, parent);
+
+        let boot_offset_ns = self.boot_offset_ns;
         self.processes.update(id, |process| {
             process_attributes::apply_task(process, task, boot_offset_ns);
             names.apply(process);
             process.container = container;
             process.unexplained_privileges |= unexplained;
             process.descriptors = exec.descriptors.as_ref().map(|open| {
-                Arc::new(parameters::descriptors(
-                    open,
-                    &exec.inherited,
-                    &self.sockets,
-                ))
+                let descriptors = parameters::descriptors(open, &exec.inherited, &self.sockets);
+                Arc::new(descriptors)
             });
             process_attributes::apply_exec(process, exec);
             process.note_ssh_client();
         });
-        if let Some(process) = self
+
+        self.resolve_script(id);
+    }
+
+    /// Returns the container of a process that has executed a program.
+    fn container_after_exec(
+        &mut self,
+        id: ProcessInstance,
+        parent: ProcessInstance,
+        task: &TaskIdentity,
+        now_ns: u64,
+    ) -> Option<Arc<Container>> {
+        let before = self
             .processes
             .get(id)
-            .filter(|process| process.script.is_some())
-            .cloned()
-            && let Some(script) = parameters::followed_script(
-                &process,
-                &self.processes.lineage(id),
-                self.host.as_mut(),
-            )
+            .or_else(|| self.processes.get(parent));
+        let inherited = before.and_then(|process| process.container.clone());
+        let origin = ProcessOrigin {
+            cgroup: &task.cgroup,
+            namespaces: task.namespaces,
+            inherited: inherited.as_ref(),
+            confirm: true,
+        };
+        self.containers.of(&origin, now_ns, self.host.as_mut())
+    }
+
+    /// Resolves the symbolic links in the path of the script that a process runs, if it runs one.
+    fn resolve_script(&mut self, id: ProcessInstance) {
+        let process = self.processes.get(id);
+        let Some(process) = process.filter(|process| process.script.is_some()).cloned() else {
+            return;
+        };
+
+        let lineage = self.processes.lineage(id);
+        if let Some(script) = parameters::followed_script(&process, &lineage, self.host.as_mut())
             && process.script.as_ref() != Some(&script)
         {
             self.processes
@@ -134,36 +147,32 @@ impl Enricher {
         }
     }
 
+    /// Adds the child of a fork to the process table. A new thread changes nothing.
     fn fork(&mut self, creator: ProcessInstance, fork: &Fork, now_ns: u64) {
         let child = ProcessInstance::new(fork.child_pid, fork.child_started_boot_ns);
         let parent = ProcessInstance::new(fork.child.parent_pid, fork.child.parent_started_boot_ns);
-        if fork.child_tid != fork.child_pid {
+        let is_thread = fork.child_tid != fork.child_pid;
+        if is_thread {
             return;
         }
         if self.processes.is_running(child) {
             self.processes.set_parent(child, parent);
             return;
         }
+
         let task = &fork.child;
         self.update_login(creator, task.login_uid);
         let Some(original) = self.processes.get(creator).cloned() else {
             return;
         };
-        let container = if task.cgroup == original.cgroup {
-            original.container.clone()
-        } else {
-            let origin = ProcessOrigin {
-                cgroup: &task.cgroup,
-                namespaces: task.namespaces,
-                inherited: original.container.as_ref(),
-                confirm: false,
-            };
-            self.containers.of(&origin, now_ns, self.host.as_mut())
-        };
+        let container = self.container_after_fork(&original, task, now_ns);
+        let mount_namespace = task.namespaces[MOUNT_NAMESPACE];
         let scope = self
             .containers
-            .account_scope(container.as_ref(), task.namespaces[1], None);
+            .account_scope(container.as_ref(), mount_namespace, None);
         let names = self.names_of(task, &scope);
+
+        // The child starts as a copy of its creator.
         let mut process = Process::clone(&original);
         process.key = ProcessKey {
             pid: fork.child_pid,
@@ -175,16 +184,16 @@ impl Enricher {
         process_attributes::set_name(&mut process, &task.name);
         process.exited_ancestors = Arc::default();
         process.descend_from(&original);
-        // With CLONE_PARENT, as runc enters a container, the parent is another process than the creator.
+        process.exec_count = 0;
+
+        // With CLONE_PARENT, which runc uses to enter a container, the parent is not the creator.
         if parent != creator
-            && self
-                .processes
-                .get(parent)
-                .is_some_and(|parent| parent.place() != process.place())
+            && let Some(parent) = self.processes.get(parent)
+            && parent.place() != process.place()
         {
             process.inherited_tree = None;
         }
-        process.exec_count = 0;
+
         let privileges = self.processes.privileges(creator);
         process.unexplained_privileges = !privileges.allows(task);
         let in_scope = self.starts_in_scope(child) || self.processes.in_scope(creator);
@@ -194,15 +203,47 @@ impl Enricher {
             .set_privileges(child, privileges.of_child(task));
     }
 
-    /// A process sets its login user by writing to a file, so the change shows only in its next child.
+    /// Returns the container of a new process, given the process that has created it.
+    fn container_after_fork(
+        &mut self,
+        creator: &Process,
+        child: &TaskIdentity,
+        now_ns: u64,
+    ) -> Option<Arc<Container>> {
+        if child.cgroup == creator.cgroup {
+            return creator.container.clone();
+        }
+
+        let origin = ProcessOrigin {
+            cgroup: &child.cgroup,
+            namespaces: child.namespaces,
+            inherited: creator.container.as_ref(),
+            confirm: false,
+        };
+        self.containers.of(&origin, now_ns, self.host.as_mut())
+    }
+
+    /// Updates the standard streams and the number of descriptors of a process after a dup.
+    fn update_descriptors(&mut self, id: ProcessInstance, open: &OpenDescriptors) {
+        let mut descriptors = parameters::descriptors(open, &[], &self.sockets);
+        self.processes.update(id, |process| {
+            if let Some(previous) = &process.descriptors {
+                descriptors.inherited.clone_from(&previous.inherited);
+            }
+            process.descriptors = Some(Arc::new(descriptors));
+        });
+    }
+
+    /// Updates the login user of a process from its new child. A process sets its login user by
+    /// writing to a file, so no earlier event shows the change.
     fn update_login(&mut self, id: ProcessInstance, login_uid: u32) {
-        let Some(process) = self
-            .processes
-            .get(id)
-            .filter(|process| process.login_user.id != login_uid)
-        else {
+        let Some(process) = self.processes.get(id) else {
             return;
         };
+        if process.login_user.id == login_uid {
+            return;
+        }
+
         let login_user = self.accounts.user(&self.scope_of(process), login_uid);
         self.processes
             .update(id, |process| process.login_user = login_user);
@@ -229,6 +270,7 @@ impl Enricher {
             },
             _ => return,
         };
+
         let cwd: Text = path::with_trailing_slash(&directory).into();
         self.processes.update(id, |process| process.cwd = cwd);
     }
@@ -240,16 +282,19 @@ impl Enricher {
             return;
         };
         let container = process.container.clone();
-        // A runtime changes the user some time before it executes the program, which may then exit at once.
+
+        // A runtime changes the user some time before it executes the program, which may then exit
+        // at once. So this is the safer moment to read the accounts of the container.
         let reads_files = container.is_some()
             && process.user.id != task.uid
             && self.user_changes.try_take(now_ns);
         let scope = self.containers.account_scope(
             container.as_ref(),
-            task.namespaces[1],
+            task.namespaces[MOUNT_NAMESPACE],
             reads_files.then_some(id.pid),
         );
         let names = self.names_of(task, &scope);
+
         let boot_offset_ns = self.boot_offset_ns;
         let privileges = self.processes.privileges(id);
         self.processes
@@ -272,6 +317,7 @@ impl Enricher {
         if process.user.id == kernel_event.uid && process.group.id == kernel_event.gid {
             return;
         }
+
         let ids = [kernel_event.uid, kernel_event.gid, process.login_user.id];
         let scope = self.scope_of(process);
         let names = AccountNames::find(&self.accounts, &scope, ids);

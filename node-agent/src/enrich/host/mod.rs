@@ -79,7 +79,7 @@ pub struct ScannedProcess {
     pub namespaces: [u32; 4],
     /// Start time of the init process of its PID namespace, nanoseconds since boot; 0 if unknown.
     pub pid_namespace_started_boot_ns: u64,
-    /// Path of its cgroup in cgroup v2, or that of a v1 controller if v2 has only the root.
+    /// Path of the process's cgroup in cgroup v2, or in a v1 controller if v2 has only the root.
     pub cgroup: Text,
 }
 
@@ -166,7 +166,8 @@ pub trait Host: Send + std::fmt::Debug {
     /// an update.
     fn request_container(&mut self, id: &Text, engine: &Text) -> bool;
 
-    /// Requests the metadata again: it is missing, or it `is_known` and the request shows whether the runtime responds.
+    /// Requests the metadata of a container again, either because it is missing or, if it
+    /// `is_known`, to check that the runtime responds.
     /// Returns whether there will be an update.
     fn repeat_request(&mut self, _id: &Text, _engine: &Text, _is_known: bool) -> bool {
         false
@@ -186,7 +187,8 @@ pub trait Host: Send + std::fmt::Debug {
     }
 
     /// Returns the files behind the given paths; paths without a regular file are omitted.
-    /// A file for which `stat` reports another device than records is followed by a copy with that one.
+    /// If `stat` reports another device for a file than the BPF programs do, the file is followed
+    /// by a copy with the device from `stat`.
     /// Files that were created after `until_ns`, a time since boot, are omitted too.
     fn named_files(&mut self, paths: &[Text], until_ns: Option<u64>) -> Vec<NamedFile>;
 

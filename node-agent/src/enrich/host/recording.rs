@@ -11,24 +11,24 @@ use super::{AccountTables, Host, HostChange, ScannedProcess};
 use crate::containers::{ContainerCandidate, ContainerUpdate, RuntimeContainer};
 use crate::host_files::NamedFile;
 
-/// A recorded answer.
+/// A recorded answer of a [`Host`], with the request where a replay needs it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Answer {
-    /// Of [`Host::process`].
+    /// The answer of [`Host::process`].
     Process(u32, Option<Box<ScannedProcess>>),
-    /// Of [`Host::accounts_of`].
+    /// The answer of [`Host::accounts_of`].
     Accounts(u32, Option<AccountTables>),
-    /// Of [`Host::container`].
+    /// The answer of [`Host::container`].
     Container(ContainerCandidate, Option<RuntimeContainer>),
-    /// Of [`Host::named_files`].
+    /// The answer of [`Host::named_files`].
     NamedFiles(Vec<NamedFile>),
-    /// Of [`Host::host_change`].
+    /// The answer of [`Host::host_change`].
     HostChange(Option<HostChange>),
-    /// Of [`Host::request_container`].
+    /// The answer of [`Host::request_container`].
     ContainerRequested(Text, bool),
-    /// Of [`Host::container_updates`].
+    /// The answer of [`Host::container_updates`].
     ContainerUpdates(Vec<ContainerUpdate>),
-    /// Of [`Host::resolve`].
+    /// The answer of [`Host::resolve`].
     Resolved(Text, Option<NamedFile>),
 }
 
@@ -47,13 +47,11 @@ impl HostRecorder {
     /// Wraps a host; the log can be read while the enricher owns the recorder.
     pub fn new(host: Box<dyn Host>) -> (Self, AnswerLog) {
         let answers = AnswerLog::default();
-        (
-            Self {
-                host,
-                answers: answers.clone(),
-            },
-            answers,
-        )
+        let recorder = Self {
+            host,
+            answers: answers.clone(),
+        };
+        (recorder, answers)
     }
 }
 

@@ -14,29 +14,31 @@ impl Snapshot {
             .iter()
             .map(|process| (process.pid, process.parent_pid))
             .collect();
-        let ancestry = |pid: u32| {
-            std::iter::successors(Some(pid), |pid| {
-                parents
-                    .get(pid)
-                    .copied()
-                    .filter(|parent| parents.contains_key(parent))
-            })
-            .take(parents.len())
-        };
         let selected: BTreeSet<u32> = self
             .processes
             .iter()
             .filter(|process| in_scope(process))
             .map(|process| process.pid)
             .collect();
+
         let descendants = parents
             .keys()
             .copied()
-            .filter(|pid| ancestry(*pid).any(|pid| selected.contains(&pid)));
-        let ancestors = selected.iter().copied().flat_map(ancestry);
+            .filter(|pid| ancestry(&parents, *pid).any(|pid| selected.contains(&pid)));
+        let ancestors = selected.iter().flat_map(|pid| ancestry(&parents, *pid));
         let kept: BTreeSet<u32> = descendants.chain(ancestors).collect();
         self.processes.retain(|process| kept.contains(&process.pid));
     }
+}
+
+/// Returns `pid` and its ancestors, given the parent of each process. Ends even if the parents form
+/// a loop.
+fn ancestry(parents: &BTreeMap<u32, u32>, pid: u32) -> impl Iterator<Item = u32> {
+    std::iter::successors(Some(pid), |pid| {
+        let parent = *parents.get(pid)?;
+        parents.contains_key(&parent).then_some(parent)
+    })
+    .take(parents.len())
 }
 
 #[cfg(test)]

@@ -19,24 +19,25 @@ use crate::host_files::{host_path, host_proc, host_root_of};
 /// NSS.
 const HOST_ACCOUNT_BYTES_MAX: u64 = 16 << 20;
 
-/// The same limit for containers, which control the content of these files.
+/// Limit for `/etc/passwd` and `/etc/group` of a container, which controls their content.
 const CONTAINER_ACCOUNT_BYTES_MAX: u64 = 128 << 10;
 
-/// Parsing this much of these files counts as one lookup, so that a container cannot keep detection busy with them. The
-/// files of usual images are smaller, and always parsed.
+/// Parsing this many bytes of a container's account files counts as one lookup, so that a container
+/// cannot keep detection busy with large files. The files of usual images are smaller, and are
+/// always parsed.
 const ACCOUNT_BYTES_PER_LOOKUP: usize = 8 << 10;
 
-/// When both files were modified.
+/// The modification times of `/etc/passwd` and `/etc/group`.
 pub(in crate::enrich) type Version = [Option<SystemTime>; 2];
 
-/// From the known version to the files of the host, if they have changed.
+/// Given the known version, returns the account files of the host if they have changed.
 pub(in crate::enrich) const OF_HOST: Lookup<Option<Version>, Option<(Version, AccountFiles)>> =
     Lookup {
         name: "host_accounts",
         run: of_host,
     };
 
-/// From a process to the files in its root directory.
+/// Given a process ID, returns the account files in the root directory of that process.
 pub(in crate::enrich) const OF_CONTAINER: Lookup<u32, Option<AccountFiles>> = Lookup {
     name: "container_accounts",
     run: of_container,
@@ -53,7 +54,8 @@ pub(in crate::enrich) struct AccountFiles {
 impl AccountFiles {
     /// Returns the accounts with the IDs that they have on the host.
     pub(super) fn parse(&self) -> AccountTables {
-        let (mut users, mut groups) = (parse_passwd(&self.passwd), parse_group(&self.group));
+        let mut users = parse_passwd(&self.passwd);
+        let mut groups = parse_group(&self.group);
         if let Some([user_map, group_map]) = &self.maps {
             map_ids(&mut users, user_map);
             map_ids(&mut groups, group_map);
@@ -61,6 +63,7 @@ impl AccountFiles {
         AccountTables { users, groups }
     }
 
+    /// Parses the files, unless they are too large for the rest of the budget.
     pub(super) fn parse_within(
         &self,
         budget: &mut LookupBudget,
@@ -74,30 +77,39 @@ impl AccountFiles {
 
     fn read(root: &Path, bytes_max: u64) -> Option<Self> {
         let root = fs::File::open(root).ok()?;
-        let read = |path| {
-            Some(String::from_utf8_lossy(&read_in_root(&root, path, bytes_max)?).into_owned())
-        };
         Some(Self {
-            passwd: read("etc/passwd")?,
-            group: read("etc/group").unwrap_or_default(),
+            passwd: read_text(&root, "etc/passwd", bytes_max)?,
+            group: read_text(&root, "etc/group", bytes_max).unwrap_or_default(),
             maps: None,
         })
     }
 }
 
-/// Each line of the map has the first ID in the container, the first on the host, and their number.
+/// Replaces the IDs of a container's accounts by their IDs on the host, and removes the accounts
+/// that have none. `map` is the content of `uid_map` or `gid_map`.
 fn map_ids(accounts: &mut Vec<Account>, map: &str) {
     let numbers: Vec<u32> = map
         .split_whitespace()
         .filter_map(|number| number.parse().ok())
         .collect();
-    let on_host = |id: u32| {
-        let mut ranges = numbers.as_chunks().0.iter();
-        ranges.find_map(|[inside, outside, count]| {
-            outside.checked_add(id.checked_sub(*inside).filter(|it| it < count)?)
-        })
-    };
-    accounts.retain_mut(|account| on_host(account.id).map(|id| account.id = id).is_some());
+    let (ranges, _) = numbers.as_chunks();
+
+    accounts.retain_mut(|account| {
+        let Some(id) = id_on_host(account.id, ranges) else {
+            return false;
+        };
+        account.id = id;
+        true
+    });
+}
+
+/// Maps an ID of a container to the host. Each range consists of the first ID in the container, the
+/// first ID on the host, and a count.
+fn id_on_host(id: u32, ranges: &[[u32; 3]]) -> Option<u32> {
+    ranges.iter().find_map(|[inside, outside, count]| {
+        let offset = id.checked_sub(*inside).filter(|offset| offset < count)?;
+        outside.checked_add(offset)
+    })
 }
 
 fn of_host(known: Option<Version>) -> Option<(Version, AccountFiles)> {
@@ -107,40 +119,47 @@ fn of_host(known: Option<Version>) -> Option<(Version, AccountFiles)> {
             .modified()
             .ok()
     });
-    let read = || {
-        AccountFiles::read(
-            host_root_of(Path::new("/etc/passwd")),
-            HOST_ACCOUNT_BYTES_MAX,
-        )
-    };
-    (known != Some(version))
-        .then(read)?
-        .map(|files| (version, files))
+    if known == Some(version) {
+        return None;
+    }
+
+    let root = host_root_of(Path::new("/etc/passwd"));
+    let files = AccountFiles::read(root, HOST_ACCOUNT_BYTES_MAX)?;
+    Some((version, files))
 }
 
 fn of_container(pid: u32) -> Option<AccountFiles> {
     let directory = host_proc().join(pid.to_string());
-    let identity = |path: &Path| {
-        fs::metadata(path)
-            .map(|metadata| (metadata.dev(), metadata.ino()))
-            .ok()
-    };
+
     // The process of the runtime is in the container for a while before it changes its root directory.
-    if identity(&directory.join("root/etc"))?
-        == identity(&host_path(Path::new("/etc"))).unwrap_or_default()
-    {
+    let etc = device_and_inode(&directory.join("root/etc"))?;
+    let etc_of_host = device_and_inode(&host_path(Path::new("/etc")));
+    if etc == etc_of_host.unwrap_or_default() {
         return None;
     }
+
     let files = AccountFiles::read(&directory.join("root"), CONTAINER_ACCOUNT_BYTES_MAX)?;
     // A kernel without user namespaces has no maps.
     let [users, groups] =
         ["uid_map", "gid_map"].map(|name| fs::read_to_string(directory.join(name)).ok());
     let maps = users.zip(groups).map(Into::into);
+
+    // The maps are also missing if the process has exited in the meantime.
     directory.exists().then_some(AccountFiles { maps, ..files })
 }
 
-/// A container controls the content of this directory. So links are resolved within its root, only regular files are
-/// read, and the size is limited.
+fn device_and_inode(path: &Path) -> Option<(u64, u64)> {
+    let metadata = fs::metadata(path).ok()?;
+    Some((metadata.dev(), metadata.ino()))
+}
+
+fn read_text(root: &fs::File, path: &str, bytes_max: u64) -> Option<String> {
+    let bytes = read_in_root(root, path, bytes_max)?;
+    Some(String::from_utf8_lossy(&bytes).into_owned())
+}
+
+/// Reads a file below `root`, whose content a container may control. So links are resolved within
+/// `root`, only regular files are read, and the size is limited.
 fn read_in_root(root: &fs::File, path: &str, bytes_max: u64) -> Option<Vec<u8>> {
     let how = OpenHow::new().flags(OFlag::O_RDONLY | OFlag::O_NONBLOCK | OFlag::O_CLOEXEC);
     let file = openat2(root, path, how.resolve(ResolveFlag::RESOLVE_IN_ROOT)).ok()?;
@@ -148,6 +167,7 @@ fn read_in_root(root: &fs::File, path: &str, bytes_max: u64) -> Option<Vec<u8>> 
     if !file.metadata().ok()?.is_file() {
         return None;
     }
+
     let mut bytes = Vec::new();
     file.take(bytes_max).read_to_end(&mut bytes).ok()?;
     Some(bytes)

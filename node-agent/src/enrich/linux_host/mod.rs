@@ -33,6 +33,7 @@ use crate::host_files::{NamedFile, host_namespaces, mount_namespace, own_host_pi
 /// Smaller changes of the wall clock are ignored: they are within the error of reading two clocks.
 const CLOCK_STEP_NS_MIN: u64 = 1_000_000;
 
+/// Given the name and the cgroup of a possible container, searches the state files of the runtimes.
 pub(super) const CONTAINER: Lookup<ContainerCandidate, Option<RuntimeContainer>> = Lookup {
     name: "container_state",
     run: |candidate| containers::find(&candidate),
@@ -101,6 +102,7 @@ impl LinuxHost {
             processes.extend(self.process(pid));
         }
         scan::fill_namespace_starts(&mut processes);
+
         Ok(Snapshot {
             hostname: nix::unistd::gethostname()?.to_string_lossy().into_owned(),
             boot_offset_ns: self.boot_offset_ns,
@@ -117,6 +119,7 @@ impl LinuxHost {
         Some(files.parse())
     }
 
+    /// Runs a lookup in a worker. Returns `None` and counts a timeout if there is no answer.
     fn look_up<Q: Serialize, A: DeserializeOwned>(
         &mut self,
         lookup: &Lookup<Q, A>,
@@ -132,7 +135,8 @@ impl LinuxHost {
 impl Host for LinuxHost {
     fn process(&mut self, pid: u32) -> Option<ScannedProcess> {
         let request = (pid, !self.without_environments);
-        // Self-protection would report a worker that reads the memory of the agent.
+        // The agent reads its own process directly, because self-protection would report a worker
+        // that reads the memory of the agent.
         if pid == own_host_pid() {
             (scan::PROCESS.run)(request)
         } else {
@@ -145,7 +149,9 @@ impl Host for LinuxHost {
     }
 
     fn set_environment_use(&mut self, is_used: bool) -> bool {
-        std::mem::replace(&mut self.without_environments, !is_used) == is_used
+        let was_used = !self.without_environments;
+        self.without_environments = !is_used;
+        was_used != is_used
     }
 
     fn running(&mut self) -> Option<RunningProcesses> {
@@ -158,9 +164,11 @@ impl Host for LinuxHost {
                 )
                 .ok()
         });
+
         let processes = match listed {
             Some(listed) => listed.into_iter().map(running).collect(),
-            // A process that is missing would count as exited.
+            // One lookup without an answer fails the whole list, because a process that is missing
+            // in the list would count as exited.
             None => {
                 let answers: Option<Vec<_>> = scan::pids()
                     .ok()?
@@ -169,6 +177,7 @@ impl Host for LinuxHost {
                 answers?.into_iter().flatten().collect()
             }
         };
+
         Some(RunningProcesses {
             from_ns,
             until_ns: boot_ns(),
@@ -224,13 +233,12 @@ impl Host for LinuxHost {
 
     fn resolve(&mut self, pids: &[u32], path: &str) -> Option<NamedFile> {
         let (pid, found) = resolve::in_cache(pids, path)?;
-        found.or_else(|| {
-            self.look_up(
-                &resolve::RESOLVE,
-                mount_namespace(pid),
-                (pid, path.to_owned()),
-            )?
-        })
+        if found.is_some() {
+            return found;
+        }
+
+        let request = (pid, path.to_owned());
+        self.look_up(&resolve::RESOLVE, mount_namespace(pid), request)?
     }
 
     fn host_change(&mut self) -> Option<HostChange> {
@@ -240,6 +248,7 @@ impl Host for LinuxHost {
         if !stepped && accounts.is_none() {
             return None;
         }
+
         self.boot_offset_ns = offset_ns;
         Some(HostChange {
             boot_offset_ns: offset_ns,

@@ -9,34 +9,36 @@ use rustix::io::Errno;
 use crate::helper::Lookup;
 use crate::host_files::{NamedFile, host_proc};
 
-/// Finds a file without opening it, so that devices and pipes are not affected.
+/// Flags that find a file without opening it, so that devices and pipes are not affected.
 const FIND: OFlags = OFlags::PATH.union(OFlags::CLOEXEC);
 
-/// From a process and a path in its root directory to the file. It can wait for the server of a file system.
+/// Given a process ID and a path in the root directory of that process, returns the file. This
+/// lookup can block on the server of a network file system.
 pub(in crate::enrich) const RESOLVE: Lookup<(u32, String), Option<NamedFile>> = Lookup {
     name: "path",
     run: |(pid, path)| {
-        described(
-            &find(&root_of(pid)?, &path, ResolveFlags::empty()).ok()?,
-            None,
-        )
+        let file = find(&root_of(pid)?, &path, ResolveFlags::empty()).ok()?;
+        described(&file, None)
     },
 };
 
-/// Looks for a path in the cache of the kernel, which never waits. The process has just used the path, so it is usually
-/// there. Returns the first of these processes that is still running, and the file unless it needs [`RESOLVE`]: for a
-/// symbolic link that is not cached, or before Linux 5.12.
+/// Looks for a path in the cache of the kernel, which never blocks. A process has just used the
+/// path, so it is usually cached.
+///
+/// Returns the first of `pids` that is still running, and the file as that process sees it. The
+/// file is `None` if it needs [`RESOLVE`]: for a symbolic link that is not cached, or before Linux
+/// 5.12.
 pub(super) fn in_cache(pids: &[u32], path: &str) -> Option<(u32, Option<NamedFile>)> {
     let (pid, root) = pids.iter().find_map(|pid| Some((*pid, root_of(*pid)?)))?;
-    let file = match find(
-        &root,
-        path,
-        ResolveFlags::CACHED | ResolveFlags::NO_SYMLINKS,
-    ) {
+
+    let without_links = ResolveFlags::CACHED | ResolveFlags::NO_SYMLINKS;
+    let file = match find(&root, path, without_links) {
+        // The path contains a symbolic link.
         Err(Errno::LOOP) => match find(&root, path, ResolveFlags::CACHED) {
             Err(Errno::AGAIN) => None,
             found => Some(described(&found.ok()?, None)?),
         },
+        // The kernel does not support `RESOLVE_CACHED`.
         Err(Errno::INVAL) => None,
         found => Some(described(&found.ok()?, Some(path))?),
     };
@@ -57,7 +59,8 @@ fn find(root: &OwnedFd, path: &str, flags: ResolveFlags) -> Result<OwnedFd, Errn
     )
 }
 
-/// `without_links` is the path of the file, if it contains none.
+/// Returns the path, device and inode number of an open file. `without_links` is the path by which
+/// the file was found, if that path contains no symbolic link.
 fn described(file: &OwnedFd, without_links: Option<&str>) -> Option<NamedFile> {
     let path = match without_links {
         Some(path) => tiercel_detection::event::path::clean(path).into(),
@@ -66,6 +69,7 @@ fn described(file: &OwnedFd, without_links: Option<&str>) -> Option<NamedFile> {
             .to_string_lossy()
             .into(),
     };
+
     let status = statx(
         file,
         "",

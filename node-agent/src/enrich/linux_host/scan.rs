@@ -14,7 +14,7 @@ use tiercel_alert::Text;
 use crate::enrich::host::{RunningProcess, ScannedProcess};
 use crate::enrich::process::ticks_to_boot_ns;
 use crate::helper::Lookup;
-use crate::host_files::{host_proc, namespaces};
+use crate::host_files::{PID_NAMESPACE, host_proc, namespaces};
 
 /// Limit for reading a file in `/proc`. A process controls the length of its command line, which may be gigabytes.
 const PROC_FILE_BYTES_MAX: u64 = 64 << 10;
@@ -47,14 +47,15 @@ const CONTROLLERS: [&str; 14] = [
     "misc",
 ];
 
-/// From a process, and whether to read its environment, to its attributes. Environment variables need more memory than all
-/// others, so they are read only if required.
+/// Given a process ID and whether to read the environment, returns the attributes of the process.
+/// The environment needs more memory than all other attributes, so it is read only if required.
 pub(in crate::enrich) const PROCESS: Lookup<(u32, bool), Option<ScannedProcess>> = Lookup {
     name: "process",
     run: |(pid, environment)| one(pid, environment),
 };
 
-/// From a process to its entry in the list of running processes; `None` for kernel threads and zombies.
+/// Given a process ID, returns its entry in the list of running processes; `None` for kernel
+/// threads and zombies.
 pub(in crate::enrich) const BRIEF: Lookup<u32, Option<RunningProcess>> = Lookup {
     name: "process_list",
     run: brief,
@@ -73,6 +74,7 @@ fn brief(pid: u32) -> Option<RunningProcess> {
     if has_exited || stat.flags & KERNEL_THREAD != 0 {
         return None;
     }
+
     let exe_inode = proc.executable().map_or(0, |status| status.stx_ino);
     Some(RunningProcess {
         pid,
@@ -85,12 +87,13 @@ fn brief(pid: u32) -> Option<RunningProcess> {
 /// Reads one process; `None` if it has exited, or is a kernel thread or a zombie.
 fn one(pid: u32, environment: bool) -> Option<ScannedProcess> {
     let stat = ProcDirectory::of(pid).stat()?;
-    // If the main thread has exited, only the others have memory, files and namespaces.
+    // If the main thread has exited, only the other threads have memory, files and namespaces.
     let thread = if stat.state == 'Z' {
         other_thread(pid)?
     } else {
         pid
     };
+
     let proc = ProcDirectory::of(thread);
     let status = Status::from_read(proc.text("status")?.as_bytes()).ok()?;
     let arguments = split_zero_terminated(
@@ -98,28 +101,26 @@ fn one(pid: u32, environment: bool) -> Option<ScannedProcess> {
         ARGUMENT_BYTES_MAX,
     );
     let exe = proc.link("exe");
-    if arguments.is_empty() && exe.is_none() {
+    let is_kernel_thread_or_zombie = arguments.is_empty() && exe.is_none();
+    if is_kernel_thread_or_zombie {
         return None;
     }
+
     let namespaces = namespaces(thread);
     let environment = if environment {
         proc.bytes("environ").unwrap_or_default()
     } else {
         Vec::new()
     };
-    let innermost = |ids: &Option<Vec<i32>>| {
-        ids.as_ref()
-            .and_then(|ids| ids.last())
-            .map_or(0, |id| number(*id))
-    };
+
     let mut process = ScannedProcess {
         pid,
         start_ticks: stat.starttime,
         parent_pid: number(stat.ppid),
-        virtual_pid: innermost(&status.nstgid),
-        session_id: innermost(&status.nssid),
+        virtual_pid: innermost(status.nstgid.as_deref()),
+        session_id: innermost(status.nssid.as_deref()),
         group_id: number(stat.pgrp),
-        virtual_group_id: innermost(&status.nspgid),
+        virtual_group_id: innermost(status.nspgid.as_deref()),
         tty: stat.tty_nr.cast_unsigned(),
         name: stat.comm.into(),
         arguments,
@@ -143,6 +144,12 @@ fn one(pid: u32, environment: bool) -> Option<ScannedProcess> {
     Some(process)
 }
 
+/// Given the IDs of a process in its nested PID namespaces, returns the ID in the innermost one.
+fn innermost(ids: Option<&[i32]>) -> u32 {
+    ids.and_then(<[i32]>::last).map_or(0, |id| number(*id))
+}
+
+/// Returns a thread of the process other than its main thread.
 fn other_thread(pid: u32) -> Option<u32> {
     let threads = fs::read_dir(host_proc().join(format!("{pid}/task"))).ok()?;
     threads
@@ -161,7 +168,7 @@ impl ProcDirectory {
         Stat::from_read(self.text("stat")?.as_bytes()).ok()
     }
 
-    /// Does not ask the server of a network file system.
+    /// Returns the status of the executable, without asking the server of a network file system.
     fn executable(&self) -> Option<Statx> {
         statx(
             CWD,
@@ -207,40 +214,45 @@ fn fill_executable(process: &mut ScannedProcess, proc: &ProcDirectory) {
 
 /// Returns whether the permission bits allow the user to write. Root is always allowed to.
 fn may_write(status: &Statx, uid: u32, gid: u32) -> bool {
-    const WRITE: u16 = 0o2;
-    let mode = status.stx_mode;
-    match (uid, status.stx_uid == uid, status.stx_gid == gid) {
-        (0, ..) => true,
-        (_, true, _) => mode >> 6 & WRITE != 0,
-        (_, false, true) => mode >> 3 & WRITE != 0,
-        (_, false, false) => mode & WRITE != 0,
-    }
+    const OWNER_WRITE: u16 = 0o200;
+    const GROUP_WRITE: u16 = 0o020;
+    const OTHER_WRITE: u16 = 0o002;
+
+    let bit = if status.stx_uid == uid {
+        OWNER_WRITE
+    } else if status.stx_gid == gid {
+        GROUP_WRITE
+    } else {
+        OTHER_WRITE
+    };
+    uid == 0 || status.stx_mode & bit != 0
 }
 
-/// Selects the cgroup in the same way as the BPF programs.
+/// Selects one path from the content of `/proc/PID/cgroup`, in the same way as the BPF programs.
 fn cgroup(text: &str) -> Text {
-    let Ok(groups) = ProcessCGroups::from_read(text.as_bytes()) else {
+    let Ok(ProcessCGroups(groups)) = ProcessCGroups::from_read(text.as_bytes()) else {
         return "".into();
     };
-    let unified = groups
-        .0
-        .iter()
-        .find(|group| group.hierarchy == 0)
-        .map_or("/", |group| &group.pathname);
-    if unified != "/" {
-        return unified.into();
+
+    // Hierarchy 0 is cgroup v2.
+    let unified = groups.iter().find(|group| group.hierarchy == 0);
+    if let Some(group) = unified
+        && group.pathname != "/"
+    {
+        return group.pathname.as_str().into();
     }
-    let of = |controller: &str| {
+
+    for controller in CONTROLLERS {
         let group = groups
-            .0
             .iter()
-            .find(|group| group.controllers.iter().any(|name| name == controller))?;
-        (group.pathname != "/").then(|| Text::from(group.pathname.as_str()))
-    };
-    CONTROLLERS
-        .iter()
-        .find_map(|controller| of(controller))
-        .unwrap_or_else(|| unified.into())
+            .find(|group| group.controllers.iter().any(|name| name == controller));
+        if let Some(group) = group
+            && group.pathname != "/"
+        {
+            return group.pathname.as_str().into();
+        }
+    }
+    "/".into()
 }
 
 /// Splits zero-terminated texts, after truncating them to `bytes_max`.
@@ -255,16 +267,22 @@ fn split_zero_terminated(bytes: &[u8], bytes_max: usize) -> Vec<Text> {
         .collect()
 }
 
-/// The start of a PID namespace is the start time of its process with ID 1.
+/// Sets in each process when its PID namespace started, which is the start time of the process with
+/// ID 1 in that namespace.
 pub(super) fn fill_namespace_starts(processes: &mut [ScannedProcess]) {
     let starts: FxHashMap<u32, u64> = processes
         .iter()
         .filter(|process| process.virtual_pid == 1)
-        .map(|process| (process.namespaces[0], ticks_to_boot_ns(process.start_ticks)))
+        .map(|init| {
+            (
+                init.namespaces[PID_NAMESPACE],
+                ticks_to_boot_ns(init.start_ticks),
+            )
+        })
         .collect();
     for process in processes {
-        process.pid_namespace_started_boot_ns =
-            starts.get(&process.namespaces[0]).copied().unwrap_or(0);
+        let start = starts.get(&process.namespaces[PID_NAMESPACE]);
+        process.pid_namespace_started_boot_ns = start.copied().unwrap_or(0);
     }
 }
 
@@ -273,12 +291,8 @@ fn number(id: i32) -> u32 {
 }
 
 fn nanoseconds(time: StatxTimestamp) -> u64 {
-    u64::try_from(
-        time.tv_sec
-            .saturating_mul(1_000_000_000)
-            .saturating_add(time.tv_nsec.into()),
-    )
-    .unwrap_or(0)
+    let whole_seconds_ns = time.tv_sec.saturating_mul(1_000_000_000);
+    u64::try_from(whole_seconds_ns.saturating_add(time.tv_nsec.into())).unwrap_or(0)
 }
 
 #[cfg(test)]

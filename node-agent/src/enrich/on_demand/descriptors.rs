@@ -24,12 +24,14 @@ pub(super) fn kinds(directory: &Path) -> Option<Vec<FdKind>> {
     let numbers = entries.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok());
     let mut numbers: Vec<u32> = numbers.take(DESCRIPTORS_MAX).collect();
     numbers.sort_unstable();
+
     let mut kinds = Vec::new();
     for number in numbers {
-        if let Some(kind) =
-            link(directory, number).map(|target| kind_of(directory, number, &target))
-            && !kinds.contains(&kind)
-        {
+        let Some(target) = link(directory, number) else {
+            continue;
+        };
+        let kind = kind_of(directory, number, &target);
+        if !kinds.contains(&kind) {
             kinds.push(kind);
         }
     }
@@ -40,10 +42,10 @@ pub(super) fn kinds(directory: &Path) -> Option<Vec<FdKind>> {
 pub(super) fn one(directory: &Path, number: u32) -> Option<(FdKind, Text)> {
     let target = link(directory, number)?;
     let kind = kind_of(directory, number, &target);
-    let name = match target
+    let socket_inode = target
         .strip_prefix("socket:[")
-        .and_then(|rest| rest.strip_suffix(']'))
-    {
+        .and_then(|rest| rest.strip_suffix(']'));
+    let name = match socket_inode {
         Some(inode) => sockets::name(directory, kind, inode),
         None => target,
     };
@@ -78,19 +80,17 @@ fn kind_of(directory: &Path, number: u32, target: &str) -> FdKind {
 /// Recognises directories by their open flags, as Falco does. Accessing the file itself could block on a network file
 /// system.
 fn file_kind(directory: &Path, number: u32) -> FdKind {
-    let flags = fs::read_to_string(directory.join("fdinfo").join(number.to_string()))
-        .ok()
-        .and_then(|text| {
-            let line = text
-                .lines()
-                .find_map(|line| line.strip_prefix("flags:"))?
-                .trim()
-                .to_owned();
-            i32::from_str_radix(&line, 8).ok()
-        });
+    let flags = open_flags(directory, number);
     if flags.is_some_and(|flags| flags & nix::libc::O_DIRECTORY != 0) {
         FdKind::Directory
     } else {
         FdKind::File
     }
+}
+
+/// Returns the flags with which a file descriptor was opened.
+fn open_flags(directory: &Path, number: u32) -> Option<i32> {
+    let info = fs::read_to_string(directory.join("fdinfo").join(number.to_string())).ok()?;
+    let octal = info.lines().find_map(|line| line.strip_prefix("flags:"))?;
+    i32::from_str_radix(octal.trim(), 8).ok()
 }

@@ -24,7 +24,7 @@ use names::HostNames;
 /// The ID of a process, and its start in nanoseconds since boot.
 type Instance = (u32, u64);
 
-/// The second number is a thread.
+/// Given a process and the ID of one of its threads, returns their resource usage.
 pub(super) const RESOURCES: Lookup<(Instance, i64), Option<Resources>> = Lookup {
     name: "resources",
     run: |(process, thread)| resources::read(&directory_of(process)?, thread),
@@ -52,6 +52,7 @@ thread_local! {
 #[derive(Debug, Default)]
 pub struct OnDemandState {
     host_names: HostNames,
+    /// The number of the latest event whose resources were read, and those resources.
     latest: Mutex<Option<(u64, Option<Resources>)>>,
 }
 
@@ -70,6 +71,7 @@ impl HostState for OnDemandState {
         {
             return resources;
         }
+
         let found = look_up(&RESOURCES, event, (instance(event), event.thread_id));
         *latest = Some((event.number, found));
         found
@@ -96,17 +98,17 @@ impl HostState for OnDemandState {
     }
 }
 
+/// Runs a lookup for the process of an event. Marks the event if the lookup has no answer.
 fn look_up<Q: Serialize, A: DeserializeOwned>(
     lookup: &Lookup<Q, Option<A>>,
     event: &Event,
     request: Q,
 ) -> Option<A> {
-    lookup
-        .call(event.process.key.pid, request)
-        .unwrap_or_else(|| {
-            TIMED_OUT.set(Some(event.number));
-            None
-        })
+    let Some(answer) = lookup.call(event.process.key.pid, request) else {
+        TIMED_OUT.set(Some(event.number));
+        return None;
+    };
+    answer
 }
 
 fn instance(event: &Event) -> Instance {

@@ -15,10 +15,11 @@ pub(super) fn read(directory: &Path, thread_id: i64) -> Option<Resources> {
     let limits = File::open(directory.join("limits")).ok()?;
     let limits = Limits::from_buf_read(BufReader::new(limits)).ok()?;
     let thread = super::stat(&directory.join("task").join(thread_id.to_string()))?;
+
     let memory = [status.vmsize, status.vmrss, status.vmswap];
     Some(Resources {
         threads: status.threads,
-        memory_kib: memory[0].map(|_| memory.map(Option::unwrap_or_default)),
+        memory_kib: status.vmsize.map(|_| memory.map(Option::unwrap_or_default)),
         page_faults: [thread.majflt, thread.minflt],
         cpu_percent: cpu_percent(&thread),
         fd_limit: match limits.max_open_files.soft_limit {

@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::io::{BufRead as _, BufReader, Read as _};
+use std::net::SocketAddr;
 use std::path::Path;
 
 use procfs::net::{TcpNetEntries, TcpState};
@@ -17,6 +18,9 @@ const PROTOCOL_BYTES_MAX: usize = 32;
 /// Column with the inode number in the tables of IP sockets and of Unix sockets.
 const IP_INODE_COLUMN: usize = 9;
 const UNIX_INODE_COLUMN: usize = 6;
+
+/// State of a listening socket in the tables.
+const LISTENING: &str = "0A";
 
 /// Returns the type of a socket by its protocol name, without reading a socket table.
 pub(super) fn kind(descriptor: &Path) -> FdKind {
@@ -56,71 +60,59 @@ pub(super) fn name(directory: &Path, kind: FdKind, inode: &str) -> String {
         .unwrap_or_default()
 }
 
+/// Returns the name of the socket with this inode number in a table such as `/proc/PID/net/tcp`.
 fn ip_name(table: &Path, inode: &str) -> Option<String> {
-    let mut header = None;
+    let mut lines = lines(table)?;
+    let header = lines.next()?;
     let mut found = None;
-    let mut listening = Vec::new();
-    for line in lines(table)? {
+    let mut listening_ports = Vec::new();
+    for line in lines {
         let columns: Vec<&str> = line.split_whitespace().take(IP_INODE_COLUMN + 1).collect();
-        if header.is_none() {
-            header = Some(line);
-            continue;
-        }
         let [_, local, _, state, ..] = columns[..] else {
             continue;
         };
-        if state == LISTENING {
-            listening.extend(local.rsplit_once(':').map(|(_, port)| port.to_owned()));
+        if state == LISTENING
+            && let Some((_, port)) = local.rsplit_once(':')
+        {
+            listening_ports.extend(u16::from_str_radix(port, 16).ok());
         }
-        let is_match = columns.get(IP_INODE_COLUMN) == Some(&inode);
-        if is_match {
+        if columns.get(IP_INODE_COLUMN) == Some(&inode) {
             found = Some(line);
         }
     }
-    let text = format!("{}\n{}\n", header?, found?);
-    let entries = TcpNetEntries::from_buf_read(text.as_bytes(), current_system_info())
-        .ok()?
-        .0;
-    let entry = entries.into_iter().next()?;
-    let local = entry.local_address;
-    let remote = entry.remote_address;
-    let is_server = listening
-        .iter()
-        .any(|port| u16::from_str_radix(port, 16) == Ok(local.port()));
-    let text = |end: std::net::SocketAddr| format!("{}:{}", end.ip().to_canonical(), end.port());
-    Some(
-        match (
-            entry.state == TcpState::Listen || remote.port() == 0,
-            is_server,
-        ) {
-            (true, _) => text(local),
-            (false, true) => format!("{}->{}", text(remote), text(local)),
-            (false, false) => format!("{}->{}", text(local), text(remote)),
-        },
-    )
+
+    // Only the line of this socket is parsed completely, as a table of its own.
+    let text = format!("{header}\n{}\n", found?);
+    let entries = TcpNetEntries::from_buf_read(text.as_bytes(), current_system_info()).ok()?;
+    let entry = entries.0.into_iter().next()?;
+
+    let local = address_text(entry.local_address);
+    if entry.state == TcpState::Listen || entry.remote_address.port() == 0 {
+        return Some(local);
+    }
+
+    // The name of a connection begins with the client.
+    let remote = address_text(entry.remote_address);
+    if listening_ports.contains(&entry.local_address.port()) {
+        Some(format!("{remote}->{local}"))
+    } else {
+        Some(format!("{local}->{remote}"))
+    }
 }
 
-/// State of a listening socket in the tables.
-const LISTENING: &str = "0A";
+fn address_text(address: SocketAddr) -> String {
+    format!("{}:{}", address.ip().to_canonical(), address.port())
+}
 
 fn unix_name(directory: &Path, inode: &str) -> Option<String> {
-    let mut found = lines(&directory.join("net").join("unix"))?
-        .filter(|line| line.split_whitespace().nth(UNIX_INODE_COLUMN) == Some(inode));
-    Some(
-        found
-            .next()?
-            .split_whitespace()
-            .nth(UNIX_INODE_COLUMN + 1)
-            .unwrap_or_default()
-            .to_owned(),
-    )
+    let line = lines(&directory.join("net").join("unix"))?
+        .find(|line| line.split_whitespace().nth(UNIX_INODE_COLUMN) == Some(inode))?;
+    let path = line.split_whitespace().nth(UNIX_INODE_COLUMN + 1);
+    Some(path.unwrap_or_default().to_owned())
 }
 
 fn lines(table: &Path) -> Option<impl Iterator<Item = String> + use<>> {
     let file = File::open(table).ok()?;
-    Some(
-        BufReader::new(file.take(TABLE_BYTES_MAX))
-            .lines()
-            .map_while(Result::ok),
-    )
+    let reader = BufReader::new(file.take(TABLE_BYTES_MAX));
+    Some(reader.lines().map_while(Result::ok))
 }

@@ -1,5 +1,6 @@
 //! Events of dup, dup2, dup3 and fcntl(F_DUPFD).
 
+use tiercel_alert::Text;
 use tiercel_detection::event::flags::{
     FCNTL_COMMANDS, FILE_FLAGS, ppm_descriptor_flags, ppm_fcntl_command,
 };
@@ -43,57 +44,52 @@ pub(in crate::enrich) fn descriptors(
     inherited: &[InheritedDescriptor],
     table: &SocketTable,
 ) -> Descriptors {
-    let stream = |number: usize| {
-        let Some(socket) = &open.sockets[number] else {
-            return open.files[number]
-                .as_ref()
-                .map(|file| (files::kind(file), file.path.clone()));
-        };
-        let fd = sockets::descriptor(
-            0,
-            socket,
-            table.get(socket).unwrap_or_else(|| sockets::infer(socket)),
-        );
-        Some((fd.kind?, fd.name))
-    };
     let inherited = inherited
         .iter()
         .map(|descriptor| (descriptor.number, inherited_kind(descriptor)))
         .collect();
     Descriptors {
-        standard: std::array::from_fn(stream),
+        standard: std::array::from_fn(|number| standard_stream(open, number, table)),
         inherited,
         count: open.count,
     }
 }
 
-fn inherited_kind(
-    InheritedDescriptor {
-        mode, family, name, ..
-    }: &InheritedDescriptor,
-) -> FdKind {
-    match *family {
-        0 => files::kind(&FileObject {
-            path: name.clone(),
-            mode: u32::from(*mode),
+/// Returns the type and the name of standard input, output or error, if it is open.
+fn standard_stream(
+    open: &OpenDescriptors,
+    number: usize,
+    table: &SocketTable,
+) -> Option<(FdKind, Text)> {
+    if let Some(socket) = &open.sockets[number] {
+        let fd = sockets::descriptor(0, socket, table.get_or_infer(socket));
+        return Some((fd.kind?, fd.name));
+    }
+
+    let file = open.files[number].as_ref()?;
+    Some((files::kind(file), file.path.clone()))
+}
+
+fn inherited_kind(descriptor: &InheritedDescriptor) -> FdKind {
+    let is_socket = descriptor.family != 0;
+    if is_socket {
+        let socket = SocketObject {
+            family: descriptor.family,
+            ..SocketObject::default()
+        };
+        sockets::kind(&socket, None)
+    } else {
+        files::kind(&FileObject {
+            path: descriptor.name.clone(),
+            mode: u32::from(descriptor.mode),
             ..FileObject::default()
-        }),
-        family => sockets::kind(
-            &SocketObject {
-                family,
-                ..SocketObject::default()
-            },
-            None,
-        ),
+        })
     }
 }
 
 fn descriptor(dup: &Dup, context: &mut ParameterContext<'_>) -> FileDescriptor {
     if let Some(socket) = &dup.socket {
-        let state = context
-            .sockets
-            .get(socket)
-            .unwrap_or_else(|| sockets::infer(socket));
+        let state = context.sockets.get_or_infer(socket);
         return sockets::descriptor(dup.result, socket, state);
     }
     match &dup.file {
@@ -102,36 +98,32 @@ fn descriptor(dup: &Dup, context: &mut ParameterContext<'_>) -> FileDescriptor {
     }
 }
 
+/// Builds the parameters of a call that has duplicated the descriptor `old` as `fd`.
 fn parameters(kind: EventKind, dup: &Dup, old: i64, fd: &FileDescriptor) -> Parameters {
     let res = new_fd("res", dup.result, fd);
-    let source = |name| {
-        if dup.result < 0 {
-            plain_fd(name, old)
-        } else {
-            used_fd(name, old, fd)
-        }
+    let source_name = if kind == kinds::FCNTL { "fd" } else { "oldfd" };
+    let source = if dup.result < 0 {
+        plain_fd(source_name, old)
+    } else {
+        used_fd(source_name, old, fd)
     };
     let target = || used_fd("newfd", i64::from(int(dup.arguments[1])), fd);
+
     match kind {
-        kinds::DUP2 => vec![res, source("oldfd"), target()],
+        kinds::DUP2 => vec![res, source, target()],
         kinds::DUP3 => {
             let bits = ppm_descriptor_flags(word(dup.arguments[2]));
-            vec![
-                res,
-                source("oldfd"),
-                target(),
-                flags("flags", bits, FILE_FLAGS),
-            ]
+            vec![res, source, target(), flags("flags", bits, FILE_FLAGS)]
         }
         kinds::FCNTL => {
             let command = ppm_fcntl_command(dup.arguments[1]);
             vec![
                 res,
-                source("fd"),
+                source,
                 choice("cmd", command, FCNTL_COMMANDS),
                 hex("arg", dup.arguments[2]),
             ]
         }
-        _ => vec![res, source("oldfd")],
+        _ => vec![res, source],
     }
 }

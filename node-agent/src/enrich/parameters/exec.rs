@@ -2,11 +2,9 @@
 
 use tiercel_alert::Text;
 use tiercel_detection::event::flags::{EXECVE_FLAGS, ppm_execve_flags};
-use tiercel_detection::event::{
-    EventKind, Parameter, ParameterValue, Parameters, Process, Trust, kinds,
-};
+use tiercel_detection::event::{EventKind, Parameter, Parameters, Process, Trust, kinds};
 
-use super::{Built, ParameterContext, bytes, empty, errno, flags, hex, parameter, text, unsigned};
+use super::{Built, ParameterContext, bytes, empty, errno, flags, hex, plain_path, text, unsigned};
 use crate::capture::kernel_event::Exec;
 
 /// Number of parameters of execve, which has the most.
@@ -42,10 +40,7 @@ fn parameters(kind: EventKind, exec: &Exec, context: &mut ParameterContext<'_>) 
         exec.filename.clone()
     };
     let arguments: &[Text] = if succeeded { &process.arguments } else { &[] };
-    let path = |given: &Text| ParameterValue::Path {
-        given: given.clone(),
-        resolved: None,
-    };
+
     let mut list = process_parameters(errno("res", exec.result), exe, arguments, context);
     list.extend([
         bytes("env", &join_zero_terminated(&process.environment)),
@@ -60,17 +55,18 @@ fn parameters(kind: EventKind, exec: &Exec, context: &mut ParameterContext<'_>) 
         unsigned("exe_ino_ctime", process.exe_changed_at.0),
         unsigned("exe_ino_mtime", process.exe_modified_at.0),
         context.user("uid", process.user.id),
-        parameter("trusted_exepath", path(&process.exe_path)),
+        plain_path("trusted_exepath", &process.exe_path),
         context.pid("pgid", process.group_id),
         context.group("gid", process.group.id),
     ]);
     if kind == kinds::EXECVE {
-        list.push(parameter("filename", path(&exec.filename)));
+        list.push(plain_path("filename", &exec.filename));
     }
     list
 }
 
-/// The first parameters of an exec or fork event, which are equal except for the result and the program.
+/// Builds the first parameters of an exec or a fork event. They are the same for both, except for
+/// the result and the program.
 pub(super) fn process_parameters(
     result: Parameter,
     exe: Text,

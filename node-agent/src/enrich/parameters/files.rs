@@ -27,6 +27,7 @@ const ANONYMOUS: [(&str, FdKind); 10] = [
     ("bpf", FdKind::Bpf),
 ];
 
+/// Returns the `fd.*` fields of an open file.
 pub(super) fn descriptor(
     number: i64,
     file: &FileObject,
@@ -36,14 +37,12 @@ pub(super) fn descriptor(
     let name = if kind == FdKind::Pipe {
         EMPTY.clone()
     } else if kind == FdKind::Memfd {
-        file.path
-            .trim_start_matches('/')
-            .strip_prefix("memfd:")
-            .unwrap_or(&file.path)
-            .into()
+        let name = file.path.trim_start_matches('/').strip_prefix("memfd:");
+        name.unwrap_or(&file.path).into()
     } else {
         file.path.clone()
     };
+
     let mut fd = FileDescriptor {
         number,
         kind: Some(kind),
@@ -59,7 +58,8 @@ pub(super) fn descriptor(
     fd
 }
 
-/// Adds further paths of a file: the one resolved by the kernel, and those in rules that refer to the same file.
+/// Adds further paths of a file: the path that the kernel has resolved, and the paths in rules that
+/// refer to the same file.
 pub(super) fn add_aliases(
     fd: &mut FileDescriptor,
     file: &FileObject,
@@ -106,7 +106,8 @@ pub(super) fn directory_parameter(name: &'static str, fd: i32, path: &Text) -> P
     )
 }
 
-/// Returns type and name of a directory argument. Its path is captured only if the other path is relative.
+/// Returns the type and the name of a directory argument such as `dirfd` of openat. The path of the
+/// directory is captured only if the call has a relative path.
 fn directory(fd: i32, path: &Text) -> (Option<FdKind>, Text) {
     if fd == AT_FDCWD || path.is_empty() {
         (None, EMPTY.clone())
@@ -120,16 +121,14 @@ pub(super) fn absolute(path: &UserPath, context: &ParameterContext<'_>) -> Text 
     if path::is_clean(&path.given) {
         return path.given.clone();
     }
+
     let from_cwd = path.directory.is_empty() && path.directory_fd == AT_FDCWD;
-    path::absolute(
-        if from_cwd {
-            &context.process.cwd
-        } else {
-            &path.directory
-        },
-        &path.given,
-    )
-    .into()
+    let directory = if from_cwd {
+        &context.process.cwd
+    } else {
+        &path.directory
+    };
+    path::absolute(directory, &path.given).into()
 }
 
 /// Returns the path as in `fd.nameraw`.

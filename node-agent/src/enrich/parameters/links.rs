@@ -11,12 +11,43 @@ use crate::capture::kernel_event::{FileObject, PathCall, UserPath};
 use crate::enrich::host::Host;
 use crate::host_files::NamedFile;
 
-/// Returns the other forms of the paths of a successful call that changes files by name.
+/// Returns the paths of a successful call that changes files by name, with symbolic links resolved.
+/// Returns nothing if they equal the given paths, except for the reverse direction of an exchange.
 pub(in crate::enrich) fn path_aliases(
     kind: EventKind,
     call: &PathCall,
     context: &mut ParameterContext<'_>,
 ) -> Vec<PathAlias> {
+    let Some(alias) = resolved_paths(kind, call, context) else {
+        return Vec::new();
+    };
+
+    // With RENAME_EXCHANGE, each of the two files is both the source and the target.
+    let exchanges =
+        kind == kinds::RENAMEAT2 && word(call.arguments[4]) & libc::RENAME_EXCHANGE != 0;
+    let reverse = exchanges.then(|| PathAlias {
+        old: alias.new.clone(),
+        new: alias.old.clone(),
+    });
+
+    let resolved = alias.old.iter().chain(&alias.new);
+    let given = std::iter::once(&call.first).chain(&call.second).map(joined);
+    let differs = resolved
+        .zip(given)
+        .any(|(resolved, given)| **resolved != given);
+    differs
+        .then_some(alias)
+        .into_iter()
+        .chain(reverse)
+        .collect()
+}
+
+/// Resolves the old and the new path of a call; `None` if the call changes no file by name.
+fn resolved_paths(
+    kind: EventKind,
+    call: &PathCall,
+    context: &mut ParameterContext<'_>,
+) -> Option<PathAlias> {
     let first = &call.first;
     let (old, new) = match (kind, &call.second) {
         (kinds::UNLINK | kinds::UNLINKAT | kinds::RMDIR, _) => (Some(entry(first, context)), None),
@@ -27,46 +58,23 @@ pub(in crate::enrich) fn path_aliases(
         (kinds::RENAME | kinds::RENAMEAT | kinds::RENAMEAT2, Some(second)) => {
             (Some(entry(first, context)), Some(entry(second, context)))
         }
-        (kinds::LINK | kinds::LINKAT, Some(second)) => (
-            Some(followed(&joined(first), context)),
-            Some(entry(second, context)),
-        ),
-        (kinds::SYMLINK | kinds::SYMLINKAT, Some(second)) => {
-            let link = entry(second, context);
-            let directory = link
-                .rsplit_once('/')
-                .map_or("", |(directory, _)| directory)
-                .into();
-            (
-                Some(followed(
-                    &joined(&UserPath {
-                        directory,
-                        ..first.clone()
-                    }),
-                    context,
-                )),
-                Some(link),
-            )
+        (kinds::LINK | kinds::LINKAT, Some(second)) => {
+            let target = followed(&joined(first), context);
+            (Some(target), Some(entry(second, context)))
         }
-        _ => return Vec::new(),
+        (kinds::SYMLINK | kinds::SYMLINKAT, Some(second)) => {
+            // A relative target refers to the directory of the link.
+            let link = entry(second, context);
+            let directory = link.rsplit_once('/').map_or("", |(directory, _)| directory);
+            let target = UserPath {
+                directory: directory.into(),
+                ..first.clone()
+            };
+            (Some(followed(&joined(&target), context)), Some(link))
+        }
+        _ => return None,
     };
-    let exchanges =
-        kind == kinds::RENAMEAT2 && word(call.arguments[4]) & libc::RENAME_EXCHANGE != 0;
-    let reverse = exchanges.then(|| PathAlias {
-        old: new.clone(),
-        new: old.clone(),
-    });
-    let given = std::iter::once(first).chain(&call.second).map(joined);
-    let differs = old
-        .iter()
-        .chain(&new)
-        .zip(given)
-        .any(|(alias, given)| **alias != given);
-    differs
-        .then_some(PathAlias { old, new })
-        .into_iter()
-        .chain(reverse)
-        .collect()
+    Some(PathAlias { old, new })
 }
 
 /// Returns the file that the path of an open refers to now.
@@ -74,20 +82,18 @@ pub(super) fn opened_file(
     given: &UserPath,
     context: &mut ParameterContext<'_>,
 ) -> Option<FileObject> {
-    let NamedFile {
-        path,
-        device,
-        inode,
-    } = resolve(&without_proc(&joined(given), &context.process.cwd), context)?;
+    let whole = without_proc(&joined(given), &context.process.cwd);
+    let file = resolve(&whole, context)?;
     Some(FileObject {
-        path,
-        device,
-        inode,
+        path: file.path,
+        device: file.device,
+        inode: file.inode,
         ..FileObject::default()
     })
 }
 
-/// Returns the script of a process without links. One in /dev/shm keeps its name: it could replace itself with a link.
+/// Returns the path of a process's script with symbolic links resolved. Returns `None` for a script
+/// below /dev, which keeps its name: a script in /dev/shm could replace itself with a link.
 pub(in crate::enrich) fn followed_script(
     process: &Arc<Process>,
     lineage: &[Arc<Process>],
@@ -98,13 +104,12 @@ pub(in crate::enrich) fn followed_script(
         .as_ref()
         .filter(|script| script.starts_with('/') && !script.starts_with("/dev/"))?;
     let whole = without_proc(script, &process.cwd);
-    Some(
-        host.resolve(&with_same_mounts(process, lineage), &whole)
-            .map_or_else(|| whole.into(), |file| file.path),
-    )
+    let file = host.resolve(&with_same_mounts(process, lineage), &whole);
+    Some(file.map_or_else(|| whole.into(), |file| file.path))
 }
 
-/// Returns the path of a directory entry, which may be a link itself.
+/// Resolves the symbolic links in the directory of a path, but not in its last component: the call
+/// changes that entry itself, even if it is a link.
 fn entry(given: &UserPath, context: &mut ParameterContext<'_>) -> Text {
     let whole = joined(given);
     match whole.trim_end_matches('/').rsplit_once('/') {
@@ -117,7 +122,7 @@ fn entry(given: &UserPath, context: &mut ParameterContext<'_>) -> Text {
     .into()
 }
 
-/// Returns a path without links, or the normalised one if it does not exist any more.
+/// Resolves all symbolic links in a path. Only normalises the path if it does not exist any more.
 fn followed(whole: &str, context: &mut ParameterContext<'_>) -> Text {
     let whole = without_proc(whole, &context.process.cwd);
     resolve(&whole, context).map_or_else(|| path::clean(&whole).into(), |file| file.path)
@@ -129,7 +134,8 @@ fn resolve(whole: &str, context: &mut ParameterContext<'_>) -> Option<NamedFile>
         .resolve(&with_same_mounts(context.process, context.lineage), whole)
 }
 
-/// A short command has exited by now, but its ancestors in the same mount namespace see the same files.
+/// Returns the IDs of a process and of its ancestors in the same mount namespace, oldest first. A
+/// short command has exited before a lookup, but these ancestors see the same files.
 pub(super) fn with_same_mounts(process: &Arc<Process>, lineage: &[Arc<Process>]) -> Vec<u32> {
     let family = lineage.iter().rev().chain([process]);
     family

@@ -53,7 +53,7 @@ static EMPTY: LazyLock<Text> = LazyLock::new(|| "".into());
 pub(super) struct ParameterContext<'a> {
     /// The process, including the effect of the event.
     pub(super) process: &'a Arc<Process>,
-    /// Its ancestors, parent first.
+    /// The ancestors of the process, parent first.
     pub(super) lineage: &'a [Arc<Process>],
     /// Host thread ID.
     pub(super) thread_id: u32,
@@ -66,7 +66,7 @@ pub(super) struct ParameterContext<'a> {
     pub(super) identities: &'a mut FileIdentities,
     /// State of sockets.
     pub(super) sockets: &'a mut SocketTable,
-    /// Further host data.
+    /// Provides the data that is in none of the tables.
     pub(super) host: &'a mut dyn Host,
     /// Time of the event, nanoseconds since boot.
     pub(super) now_ns: u64,
@@ -106,13 +106,8 @@ impl ParameterContext<'_> {
 
     /// Creates a parameter for the process of the event.
     fn own_pid(&self, name: &'static str, id: i64) -> Parameter {
-        parameter(
-            name,
-            ParameterValue::Pid {
-                id,
-                name: Some(self.process.name.clone()),
-            },
-        )
+        let known = Some(self.process.name.clone());
+        parameter(name, ParameterValue::Pid { id, name: known })
     }
 }
 
@@ -205,6 +200,23 @@ fn plain_fd(name: &'static str, number: i64) -> Parameter {
             name: EMPTY.clone(),
         },
     )
+}
+
+/// Creates a parameter for a file descriptor, with its file if that is known.
+fn optional_fd(name: &'static str, number: i64, fd: Option<&FileDescriptor>) -> Parameter {
+    match fd {
+        Some(fd) => used_fd(name, number, fd),
+        None => plain_fd(name, number),
+    }
+}
+
+/// Creates a parameter for a path that has no separate absolute form.
+fn plain_path(name: &'static str, given: &Text) -> Parameter {
+    let value = ParameterValue::Path {
+        given: given.clone(),
+        resolved: None,
+    };
+    parameter(name, value)
 }
 
 /// Creates a parameter for a path; a relative path also has its absolute form.

@@ -15,7 +15,7 @@ use super::{
 use crate::capture::kernel_event::{Address, CONNECT_CONTINUES, Network, SocketObject};
 use crate::enrich::sockets::{self, AF_UNIX, SocketState};
 
-/// `EINPROGRESS`: such a connection is treated as established.
+/// `EINPROGRESS`. A connect with this result is treated as an established connection.
 const IN_PROGRESS: i64 = -115;
 
 /// `MSG_FASTOPEN`: the call connects the socket and sends its data in the first packet.
@@ -35,6 +35,7 @@ pub(in crate::enrich) fn network(
         ..call.clone()
     });
     let call = in_progress.as_ref().unwrap_or(call);
+
     let (parameters, fd) = match kind {
         kinds::SOCKET => socket(call, context),
         kinds::CONNECT => connect(call, context),
@@ -45,6 +46,7 @@ pub(in crate::enrich) fn network(
         kinds::RECVFROM | kinds::RECVMSG | kinds::RECVMMSG => receive(kind, call, context),
         _ => other(kind, call, context),
     };
+
     let trust = if call.socket.is_some() && !depends_on_user_memory(kind, call) {
         Trust::Kernel
     } else {
@@ -62,12 +64,10 @@ pub(in crate::enrich) fn network(
 /// Returns whether the kernel continues to connect although the call has returned: after a signal, or because an
 /// io_uring request was cancelled.
 fn continues_connecting(kind: EventKind, call: &Network) -> bool {
-    let is_tcp = || {
-        call.socket
-            .as_ref()
-            .is_some_and(|socket| sockets::protocol(socket) == L4Protocol::Tcp)
-    };
-    kind == kinds::CONNECT && CONNECT_CONTINUES.contains(&call.result) && is_tcp()
+    let is_tcp = |socket| sockets::protocol(socket) == L4Protocol::Tcp;
+    kind == kinds::CONNECT
+        && CONNECT_CONTINUES.contains(&call.result)
+        && call.socket.as_ref().is_some_and(is_tcp)
 }
 
 /// Returns whether the address in the event was read from user memory, where another thread may have changed it: the
@@ -89,6 +89,7 @@ fn socket(call: &Network, context: &mut ParameterContext<'_>) -> (Parameters, Fi
         }
         _ => no_descriptor(),
     };
+
     let [domain, kind, protocol, ..] = call.arguments.map(word);
     let parameters = vec![
         new_fd("fd", call.result, &fd),
@@ -104,23 +105,30 @@ fn socket(call: &Network, context: &mut ParameterContext<'_>) -> (Parameters, Fi
     (parameters, fd)
 }
 
-/// The peer of an established connection is read from the kernel; that of a failed one is the requested address.
+/// Builds the parameters and the descriptor of a connect. The peer of an established connection is
+/// read from the kernel; the peer of a failed connection is the requested address.
 fn connect(call: &Network, context: &mut ParameterContext<'_>) -> (Parameters, FileDescriptor) {
-    let connected = call.result >= 0 || call.result == IN_PROGRESS;
-    let number = i64::from(call.fd);
-    let address = text_or_empty("addr", call.given.as_ref());
-    let Some(socket) = &call.socket else {
-        let fd = unknown_descriptor(number);
-        return (
-            vec![
-                errno("res", call.result),
-                text_or_null("tuple", None),
-                used_fd("fd", number, &fd),
-                address,
-            ],
-            fd,
-        );
+    let (fd, tuple) = match &call.socket {
+        Some(socket) => connect_socket(call, socket, context),
+        None => (unknown_descriptor(i64::from(call.fd)), None),
     };
+    let parameters = vec![
+        errno("res", call.result),
+        text_or_null("tuple", tuple),
+        used_fd("fd", i64::from(call.fd), &fd),
+        text_or_empty("addr", call.given.as_ref()),
+    ];
+    (parameters, fd)
+}
+
+/// Updates the state of a socket after a connect. Returns its descriptor and the text of the
+/// parameter `tuple`.
+fn connect_socket(
+    call: &Network,
+    socket: &SocketObject,
+    context: &mut ParameterContext<'_>,
+) -> (FileDescriptor, Option<String>) {
+    let connected = call.result >= 0 || call.result == IN_PROGRESS;
     let requested = sockets::endpoint(call.given.as_ref());
     let actual = sockets::endpoint(socket.remote.as_ref()).filter(|end| end.port != 0);
     let peer = if connected {
@@ -133,7 +141,8 @@ fn connect(call: &Network, context: &mut ParameterContext<'_>) -> (Parameters, F
         peer,
         connected,
     };
-    let mut fd = sockets::descriptor(number, socket, state);
+
+    let mut fd = sockets::descriptor(i64::from(call.fd), socket, state);
     let tuple = match socket.family {
         AF_UNIX => Some(sockets::unix_tuple_text(socket, call.given.as_ref())),
         _ => sockets::tuple_text(sockets::endpoint(socket.local.as_ref()), peer),
@@ -146,18 +155,11 @@ fn connect(call: &Network, context: &mut ParameterContext<'_>) -> (Parameters, F
             fd.aliases.push(bound);
         }
     }
+
     if connected {
         fd.name_changed = set_state(socket, state, context);
     }
-    (
-        vec![
-            errno("res", call.result),
-            text_or_null("tuple", tuple),
-            used_fd("fd", number, &fd),
-            address,
-        ],
-        fd,
-    )
+    (fd, tuple)
 }
 
 /// Sets the state of a socket; returns whether its peer has changed.
@@ -197,6 +199,7 @@ fn accept(
         }
         _ => (no_descriptor(), None),
     };
+
     let mut parameters: Parameters =
         vec![new_fd("fd", call.result, &fd), text_or_null("tuple", tuple)];
     parameters.extend(["queuepct", "queuelen", "queuemax"].map(empty));
@@ -206,61 +209,66 @@ fn accept(
     (parameters, fd)
 }
 
-/// An io_uring request has no pointer to the address after its completion; in that case the address of the socket is
-/// used.
+/// Builds the parameters and the descriptor of a bind.
 fn bind(call: &Network, context: &mut ParameterContext<'_>) -> (Parameters, FileDescriptor) {
     let number = i64::from(call.fd);
-    let actual = call
+
+    // A completed io_uring request has no pointer to the given address any more, so the address of
+    // the socket is used instead.
+    let local = call
         .socket
         .as_ref()
-        .and_then(|socket| socket.local.as_ref())
-        .filter(|_| call.result >= 0);
+        .and_then(|socket| socket.local.as_ref());
+    let actual = local.filter(|_| call.result >= 0);
     let given = call.given.as_ref().or(actual);
-    let mut fd = unknown_descriptor(number);
-    if let Some(socket) = &call.socket {
-        let bound = call.result >= 0;
-        let local = sockets::endpoint(socket.local.as_ref());
-        let is_server = bound
-            && sockets::endpoint(given)
-                .or(local)
-                .is_some_and(|end| end.port != 0);
-        let role = if is_server {
+
+    let fd = match &call.socket {
+        Some(socket) if call.result >= 0 => bind_socket(number, socket, given, context),
+        Some(socket) => sockets::descriptor(number, socket, SocketState::default()),
+        None => unknown_descriptor(number),
+    };
+    let parameters = vec![
+        errno("res", call.result),
+        text_or_empty("addr", given),
+        used_fd("fd", number, &fd),
+    ];
+    (parameters, fd)
+}
+
+/// Updates the state of a socket after a successful bind, and returns its descriptor. A socket that
+/// is bound to a specific port is a server.
+fn bind_socket(
+    number: i64,
+    socket: &SocketObject,
+    given: Option<&Address>,
+    context: &mut ParameterContext<'_>,
+) -> FileDescriptor {
+    let local = sockets::endpoint(socket.local.as_ref());
+    let endpoint = sockets::endpoint(given).or(local);
+    let is_server = endpoint.is_some_and(|end| end.port != 0);
+    let state = SocketState {
+        role: if is_server {
             Role::Server
         } else {
             Role::Unknown
-        };
-        let state = SocketState {
-            role,
-            ..SocketState::default()
-        };
-        fd = sockets::descriptor(number, socket, state);
-        if bound {
-            let address = given.and_then(sockets::address_text);
-            fd.name = if is_server {
-                fd.name
-            } else {
-                address.unwrap_or_default().into()
-            };
-            fd.name_changed = !fd.name.is_empty();
-            context.sockets.set(socket, state);
-        }
+        },
+        ..SocketState::default()
+    };
+    context.sockets.set(socket, state);
+
+    let mut fd = sockets::descriptor(number, socket, state);
+    if !is_server {
+        let address = given.and_then(sockets::address_text);
+        fd.name = address.unwrap_or_default().into();
     }
-    let address = text_or_empty("addr", given);
-    (
-        vec![
-            errno("res", call.result),
-            address,
-            used_fd("fd", number, &fd),
-        ],
-        fd,
-    )
+    fd.name_changed = !fd.name.is_empty();
+    fd
 }
 
 fn listen(call: &Network, context: &mut ParameterContext<'_>) -> (Parameters, FileDescriptor) {
     let number = i64::from(call.fd);
-    let fd = call.socket.as_ref().map_or_else(
-        || unknown_descriptor(number),
-        |socket| {
+    let fd = match &call.socket {
+        Some(socket) => {
             let state = SocketState {
                 role: Role::Server,
                 ..SocketState::default()
@@ -269,17 +277,16 @@ fn listen(call: &Network, context: &mut ParameterContext<'_>) -> (Parameters, Fi
                 context.sockets.set(socket, state);
             }
             sockets::descriptor(number, socket, state)
-        },
-    );
-    let backlog = signed("backlog", i64::from(int(call.arguments[1])));
-    (
-        vec![
-            errno("res", call.result),
-            used_fd("fd", number, &fd),
-            backlog,
-        ],
-        fd,
-    )
+        }
+        None => unknown_descriptor(number),
+    };
+
+    let parameters = vec![
+        errno("res", call.result),
+        used_fd("fd", number, &fd),
+        signed("backlog", i64::from(int(call.arguments[1]))),
+    ];
+    (parameters, fd)
 }
 
 fn send(
@@ -308,6 +315,7 @@ fn send(
             .and_then(|socket| sockets::endpoint(socket.local.as_ref()));
         sockets::tuple_text(local, Some(peer))
     });
+
     let res = errno("res", call.result);
     let data = bytes("data", &call.data);
     let number = used_fd("fd", i64::from(call.fd), &fd);
@@ -326,11 +334,14 @@ fn receive(
     context: &mut ParameterContext<'_>,
 ) -> (Parameters, FileDescriptor) {
     let fd = transfer(call, sockets::endpoint(call.given.as_ref()), context);
-    let flow = fd
-        .socket
-        .as_ref()
-        .filter(|socket| socket.protocol != L4Protocol::Tcp);
-    let tuple = flow.and_then(|socket| sockets::tuple_text(Some(socket.remote?), socket.local));
+    // The tuple is the source and the destination of a datagram, so TCP has none.
+    let tuple = match &fd.socket {
+        Some(socket) if socket.protocol != L4Protocol::Tcp && socket.remote.is_some() => {
+            sockets::tuple_text(socket.remote, socket.local)
+        }
+        _ => None,
+    };
+
     let res = errno("res", call.result);
     let data = bytes("data", &call.data);
     let number = used_fd("fd", i64::from(call.fd), &fd);
@@ -355,6 +366,7 @@ fn connect_and_send(
     if call.result < 0 && call.result != IN_PROGRESS {
         return transfer(call, None, context);
     }
+
     let state = SocketState {
         role: Role::Client,
         peer,
@@ -367,7 +379,8 @@ fn connect_and_send(
     }
 }
 
-/// Returns the file descriptor of a socket that sends or receives. A socket other than TCP gets the current peer.
+/// Returns the file descriptor of a socket that sends or receives. Unless the socket uses TCP, a
+/// successful call also stores `peer` as its latest peer.
 fn transfer(
     call: &Network,
     peer: Option<Endpoint>,
@@ -377,15 +390,14 @@ fn transfer(
     let Some(socket) = &call.socket else {
         return unknown_descriptor(number);
     };
-    let before = context
-        .sockets
-        .get(socket)
-        .unwrap_or_else(|| sockets::infer(socket));
+
+    let before = context.sockets.get_or_infer(socket);
     let has_new_peer =
         peer.is_some() && sockets::protocol(socket) != L4Protocol::Tcp && call.result >= 0;
     if !has_new_peer {
         return sockets::descriptor(number, socket, before);
     }
+
     let role = if before.role == Role::Unknown {
         Role::Client
     } else {

@@ -10,7 +10,8 @@ use tiercel_detection::event::{
 };
 
 use super::{
-    Built, EMPTY, ParameterContext, files, flags, hex, links, new_fd, parameter, path, unsigned,
+    Built, EMPTY, ParameterContext, files, flags, hex, links, new_fd, parameter, path, plain_path,
+    unsigned,
 };
 use crate::capture::kernel_event::{Open, UserPath};
 
@@ -34,6 +35,7 @@ pub(in crate::enrich) fn open(
     let (name, raw_name) = names(kind, open, context);
     let mut fd = FileDescriptor::named(-1, name, raw_name);
     describe(&mut fd, open, context);
+
     let is_certain = open.file.is_some() && !open.uncertain;
     // The kernel reports no file for an io_uring request without completion, or if the descriptor was closed at once.
     if open.result >= 0
@@ -42,6 +44,7 @@ pub(in crate::enrich) fn open(
     {
         files::add_aliases(&mut fd, &file, context);
     }
+
     Built {
         kind,
         result: Some(open.result),
@@ -65,16 +68,17 @@ fn given(open: &Open) -> UserPath {
 
 /// Returns `fd.name` and `fd.nameraw`.
 fn names(kind: EventKind, open: &Open, context: &ParameterContext<'_>) -> (Text, Text) {
-    let absolute = || files::absolute(&given(open), context);
-    match kind {
-        kinds::OPEN_BY_HANDLE_AT => (
-            open.file
-                .as_ref()
-                .map_or_else(absolute, |file| file.path.clone()),
-            EMPTY.clone(),
-        ),
-        _ if is_clean(&open.given) => (open.given.clone(), open.given.clone()),
-        _ => (absolute(), files::raw_name(&open.given)),
+    if kind == kinds::OPEN_BY_HANDLE_AT {
+        let name = match &open.file {
+            Some(file) => file.path.clone(),
+            None => files::absolute(&given(open), context),
+        };
+        (name, EMPTY.clone())
+    } else if is_clean(&open.given) {
+        (open.given.clone(), open.given.clone())
+    } else {
+        let name = files::absolute(&given(open), context);
+        (name, files::raw_name(&open.given))
     }
 }
 
@@ -101,61 +105,43 @@ fn describe(fd: &mut FileDescriptor, open: &Open, context: &mut ParameterContext
     }
 }
 
+/// Builds the parameters of an open, in the order that Falco has for each system call.
 fn parameters(kind: EventKind, open: &Open, fd: &FileDescriptor) -> Parameters {
-    let bits = || {
-        flags(
-            "flags",
-            ppm_open_flags(open.flags, open.created, fd.upper_layer, fd.lower_layer),
-            FILE_FLAGS,
-        )
-    };
+    let bits = || open_flags(open, fd);
     let directory = |name| files::directory_parameter(name, open.directory_fd, &open.directory);
     let name = || path("name", &open.given, || fd.name.clone());
+
     let mut list = Parameters::with_capacity(PARAMETERS_MAX);
     list.push(new_fd("fd", open.result, fd));
     match kind {
-        kinds::OPEN_BY_HANDLE_AT => list.extend([
-            directory("mountfd"),
-            bits(),
-            parameter(
-                "path",
-                ParameterValue::Path {
-                    given: fd.name.clone(),
-                    resolved: None,
-                },
-            ),
-        ]),
+        kinds::OPEN_BY_HANDLE_AT => {
+            list.extend([directory("mountfd"), bits(), plain_path("path", &fd.name)])
+        }
         kinds::CREAT => list.extend([name(), mode(open)]),
         kinds::OPEN => list.extend([name(), bits(), mode(open)]),
         _ => list.extend([directory("dirfd"), name(), bits(), mode(open)]),
     }
     if kind == kinds::OPENAT2 {
-        list.push(flags(
-            "resolve",
-            ppm_openat2_resolve(u64::from(open.resolve)),
-            OPENAT2_FLAGS,
-        ));
+        let resolve = ppm_openat2_resolve(u64::from(open.resolve));
+        list.push(flags("resolve", resolve, OPENAT2_FLAGS));
     }
+
     list.extend([hex("dev", fd.device), unsigned("ino", fd.inode)]);
     if kind == kinds::CREAT {
-        list.push(flags(
-            "creat_flags",
-            ppm_creat_flags(fd.upper_layer, fd.lower_layer),
-            CREAT_FLAGS,
-        ));
+        let layers = ppm_creat_flags(fd.upper_layer, fd.lower_layer);
+        list.push(flags("creat_flags", layers, CREAT_FLAGS));
     }
     list
 }
 
-/// The mode is used only if the call may create a file.
+fn open_flags(open: &Open, fd: &FileDescriptor) -> Parameter {
+    let bits = ppm_open_flags(open.flags, open.created, fd.upper_layer, fd.lower_layer);
+    flags("flags", bits, FILE_FLAGS)
+}
+
+/// Creates the parameter `mode`, which is 0 unless the call may create a file.
 fn mode(open: &Open) -> Parameter {
     let is_used = open.syscall == CREAT || open.flags & (O_CREAT | O_TMPFILE) != 0;
-    parameter(
-        "mode",
-        ParameterValue::Octal(if is_used {
-            u64::from(open.mode & 0o7777)
-        } else {
-            0
-        }),
-    )
+    let mode = if is_used { open.mode & 0o7777 } else { 0 };
+    parameter("mode", ParameterValue::Octal(u64::from(mode)))
 }

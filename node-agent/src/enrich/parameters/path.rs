@@ -39,7 +39,8 @@ pub(in crate::enrich) fn path_call(
     }
 }
 
-/// As in Falco, system calls whose first argument is a file descriptor have `fd.*` fields, except rename and link.
+/// Returns the `fd.*` fields of a call. As in Falco, system calls whose first argument is a file
+/// descriptor have these fields, except rename and link.
 fn descriptor(
     kind: EventKind,
     call: &PathCall,
@@ -93,6 +94,7 @@ fn parameters(
     }
 }
 
+/// Builds the parameters of calls such as unlink and chdir, which have one path or descriptor.
 fn one_path(
     kind: EventKind,
     call: &PathCall,
@@ -113,6 +115,7 @@ fn one_path(
     }
 }
 
+/// Builds the parameters of mkdir, mknod and their variants with a directory argument.
 fn creation(kind: EventKind, call: &PathCall, context: &ParameterContext<'_>) -> Parameters {
     let mut list: Parameters = vec![errno("res", call.result)];
     let relative = kind == kinds::MKDIRAT || kind == kinds::MKNODAT;
@@ -120,6 +123,7 @@ fn creation(kind: EventKind, call: &PathCall, context: &ParameterContext<'_>) ->
         list.push(directory("dirfd", &call.first));
     }
     list.push(path_parameter("path", &call.first, context));
+
     let mode = argument(call, if relative { 2 } else { 1 });
     if kind == kinds::MKDIR || kind == kinds::MKDIRAT {
         list.push(hex("mode", u64::from(mode)));
@@ -133,12 +137,14 @@ fn creation(kind: EventKind, call: &PathCall, context: &ParameterContext<'_>) ->
     list
 }
 
+/// Builds the parameters of rename, link and their variants, which have an old and a new path.
 fn from_to(kind: EventKind, call: &PathCall, context: &ParameterContext<'_>) -> Parameters {
     let missing = UserPath::default();
     let to = call.second.as_ref().unwrap_or(&missing);
     let res = errno("res", call.result);
     let old = path_parameter("oldpath", &call.first, context);
     let new = path_parameter("newpath", to, context);
+
     match kind {
         kinds::RENAME | kinds::LINK => vec![res, old, new],
         kinds::LINKAT => vec![
@@ -177,6 +183,7 @@ fn symbolic_link(kind: EventKind, call: &PathCall, context: &ParameterContext<'_
     }
 }
 
+/// Builds the parameters of chmod and its variants.
 fn permissions(
     kind: EventKind,
     call: &PathCall,
@@ -201,6 +208,7 @@ fn permissions(
     }
 }
 
+/// Builds the parameters of chown and its variants.
 fn ownership(
     kind: EventKind,
     call: &PathCall,
@@ -237,6 +245,7 @@ fn ownership(
     }
 }
 
+/// Builds the parameters of mount, umount and umount2.
 fn mounting(kind: EventKind, call: &PathCall, context: &ParameterContext<'_>) -> Parameters {
     let res = errno("res", call.result);
     match kind {

@@ -9,8 +9,8 @@ use crate::capture::syscall::kind_of;
 /// Value of `evt.asynctype`.
 const NAME: &str = "path_changed";
 
-/// Builds the event for a path that differed between start and end of a system call. Its data contain the name of the
-/// system call and both paths.
+/// Builds the event for a path that differed between the start and the end of a system call. The
+/// parameter `data` contains the name of the system call and both paths.
 pub(in crate::enrich) fn path_change(change: &PathChange) -> Built {
     let call = kind_of(change.syscall).map_or("", |kind| kind.name());
     let pairs = change

@@ -9,8 +9,8 @@ use tiercel_detection::event::flags::{
 use tiercel_detection::event::{EventKind, FdKind, FileDescriptor, Parameters, Trust, kinds};
 
 use super::{
-    Built, EMPTY, ParameterContext, choice, empty, errno, files, flags, hex, int, new_fd, plain_fd,
-    signed, text, typed_descriptor, unknown_descriptor, unsigned, used_fd, word,
+    Built, EMPTY, ParameterContext, choice, empty, errno, files, flags, hex, int, new_fd,
+    optional_fd, plain_fd, signed, text, typed_descriptor, unknown_descriptor, unsigned, word,
 };
 use crate::capture::kernel_event::Scalar;
 
@@ -131,11 +131,9 @@ fn identity(
             ]
         }
         kinds::SETNS => {
-            let number = i64::from(int(call.arguments[0]));
-            let target = fd.map_or_else(|| plain_fd("fd", number), |fd| used_fd("fd", number, fd));
             vec![
                 res,
-                target,
+                optional_fd("fd", i64::from(int(call.arguments[0])), fd),
                 flags("nstype", ppm_clone_flags(u64::from(second)), CLONE_FLAGS),
             ]
         }
@@ -144,6 +142,7 @@ fn identity(
             flags("flags", ppm_clone_flags(u64::from(first)), CLONE_FLAGS),
         ],
         kinds::SETSID => vec![context.pid("res", call.result)],
+        // The remaining call is setpgid.
         _ => {
             let [pid, group, ..] = call.arguments.map(int);
             vec![
@@ -162,13 +161,12 @@ fn new_descriptor(
     fd: Option<&FileDescriptor>,
     context: &ParameterContext<'_>,
 ) -> Parameters {
-    let made = |name| {
-        fd.map_or_else(
-            || plain_fd(name, call.result),
-            |fd| new_fd(name, call.result, fd),
-        )
+    let made = |name| match fd {
+        Some(fd) => new_fd(name, call.result, fd),
+        None => plain_fd(name, call.result),
     };
     let [first, second, third, ..] = call.arguments;
+
     match kind {
         kinds::MEMFD_CREATE => vec![
             made("fd"),
@@ -204,6 +202,7 @@ fn new_descriptor(
             plain_fd("target_fd", i64::from(int(second))),
             hex("flags", u64::from(word(third))),
         ],
+        // The remaining call is io_uring_setup.
         _ => {
             let mut list: Parameters = vec![
                 errno("res", call.result),
@@ -217,7 +216,8 @@ fn new_descriptor(
     }
 }
 
-/// Parameters of all other system calls.
+/// Parameters of the system calls that neither change the identity of a process nor create a file
+/// descriptor.
 fn other(
     kind: EventKind,
     call: &Scalar,
@@ -228,6 +228,7 @@ fn other(
     let [first, second, third, ..] = call.arguments;
     let signal = |argument| choice("sig", u64::from(word(argument)), SIGNALS);
     let pid = |name, argument| context.pid(name, i64::from(int(argument)));
+
     match kind {
         kinds::PTRACE => vec![
             res,
@@ -248,10 +249,9 @@ fn other(
             ]
         }
         kinds::FINIT_MODULE => {
-            let number = i64::from(int(first));
             vec![
                 res,
-                fd.map_or_else(|| plain_fd("fd", number), |fd| used_fd("fd", number, fd)),
+                optional_fd("fd", i64::from(int(first)), fd),
                 text("uargs", call.text.clone()),
                 flags(
                     "flags",
@@ -284,14 +284,10 @@ fn other(
             ]
         }
         kinds::SPLICE => {
-            let number = i64::from(int(third));
             vec![
                 res,
                 plain_fd("fd_in", i64::from(int(first))),
-                fd.map_or_else(
-                    || plain_fd("fd_out", number),
-                    |fd| used_fd("fd_out", number, fd),
-                ),
+                optional_fd("fd_out", i64::from(int(third)), fd),
                 unsigned("size", call.arguments[4]),
                 flags(
                     "flags",

@@ -3,7 +3,8 @@
 use tiercel_alert::Text;
 use tiercel_detection::event::Process;
 
-/// The process itself, its table entry, its ancestors, and the headers of its texts.
+/// Fixed size of a process: the struct, its table entry, its list of ancestors, and the headers of
+/// its texts.
 const BASE_BYTES: usize = 1024;
 
 /// Overhead of a text in a list: reference, counters and allocator.
@@ -19,12 +20,6 @@ pub(super) fn memory_size(process: &Process) -> usize {
         &process.command_line,
         &process.cwd,
     ];
-    let listed = |texts: &[Text]| {
-        texts
-            .iter()
-            .map(|text| text.len() + LISTED_BYTES)
-            .sum::<usize>()
-    };
     let streams = process
         .descriptors
         .iter()
@@ -35,20 +30,27 @@ pub(super) fn memory_size(process: &Process) -> usize {
         .chain(streams.map(|(_, name)| name))
         .map(|text| text.len())
         .sum();
-    let exited = process.exited_ancestors.iter();
-    let exited = exited
-        .map(|exited| size_of_val(exited) + exited.exe_path.len() + exited.command_line.len());
-    let exited: usize = exited.sum();
+
+    let exited: usize = process
+        .exited_ancestors
+        .iter()
+        .map(|exited| size_of_val(exited) + exited.exe_path.len() + exited.command_line.len())
+        .sum();
     let inherited = process
         .descriptors
         .as_ref()
         .map_or(0, |descriptors| size_of_val(&*descriptors.inherited));
+
     BASE_BYTES
         + own
         + inherited
         + process.cgroup.len()
-        + listed(&process.arguments)
-        + listed(&process.environment)
+        + list_size(&process.arguments)
+        + list_size(&process.environment)
         + exited
         + size_of_val(&*process.forebears)
+}
+
+fn list_size(texts: &[Text]) -> usize {
+    texts.iter().map(|text| text.len() + LISTED_BYTES).sum()
 }

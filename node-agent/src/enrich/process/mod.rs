@@ -53,7 +53,15 @@ impl ProcessInstance {
         }
     }
 
-    /// Returns whether both can be the same process; an unknown start time matches any.
+    /// Creates a key that matches any running process with this ID.
+    pub(super) fn with_unknown_start(pid: u32) -> Self {
+        Self {
+            pid,
+            start_ticks: 0,
+        }
+    }
+
+    /// Returns whether both keys can refer to the same process; an unknown start time matches any.
     fn matches(self, other: Self) -> bool {
         self.pid == other.pid
             && (self.start_ticks == other.start_ticks
@@ -83,7 +91,9 @@ struct Entry {
     children: FxHashSet<u32>,
     in_scope: bool,
     privileges: Privileges,
+    /// The cached ancestors, and the generation of the table in which they were collected.
     lineage: Option<(u64, Lineage)>,
+    /// The memory size that is counted for this process.
     bytes: usize,
 }
 
@@ -156,10 +166,7 @@ impl ProcessTable {
 
     /// Returns the parent of a running process.
     pub(super) fn parent_of(&self, id: ProcessInstance) -> Option<ProcessInstance> {
-        self.running
-            .get(&id.pid)
-            .filter(|entry| entry.id().matches(id))
-            .map(|entry| entry.parent)
+        self.running_entry(id).map(|entry| entry.parent)
     }
 
     pub(super) fn counters(&self) -> TableCounters {
@@ -173,9 +180,7 @@ impl ProcessTable {
 
     /// Returns whether the process is running, according to the events so far.
     pub(super) fn is_running(&self, id: ProcessInstance) -> bool {
-        self.running
-            .get(&id.pid)
-            .is_some_and(|entry| entry.id().matches(id))
+        self.running_entry(id).is_some()
     }
 
     /// Returns the command name of the running process with this ID.
@@ -196,20 +201,16 @@ impl ProcessTable {
 
     /// Sets the privileges that the process can have acquired legitimately.
     pub(super) fn set_privileges(&mut self, id: ProcessInstance, privileges: Privileges) {
-        if let Some(entry) = self
-            .running
-            .get_mut(&id.pid)
-            .filter(|entry| entry.id().matches(id))
-        {
+        if let Some(entry) = running_entry_mut(&mut self.running, id) {
             entry.privileges = privileges;
         }
     }
 
     /// Resets the privileges of all processes, because an event that extended them may have been dropped.
     pub(super) fn reset_privileges(&mut self) {
-        self.running
-            .values_mut()
-            .for_each(|entry| entry.privileges = Privileges::UNKNOWN);
+        for entry in self.running.values_mut() {
+            entry.privileges = Privileges::UNKNOWN;
+        }
     }
 
     /// Adds a process; replaces another one with the same ID.
@@ -224,6 +225,7 @@ impl ProcessTable {
         self.interner.intern(&mut process);
         let bytes = memory_size(&process);
         self.make_room(bytes);
+
         if self.running.contains_key(&id.pid) {
             self.counters.replaced += 1;
             self.remove(id.pid, 0, now_ns);
@@ -231,6 +233,7 @@ impl ProcessTable {
         if let Some(entry) = self.running.get_mut(&parent.pid) {
             entry.children.insert(id.pid);
         }
+
         let entry = Entry {
             process: Arc::new(process),
             start_ticks: id.start_ticks,
@@ -246,24 +249,25 @@ impl ProcessTable {
         self.insertion_order.push_back(id);
     }
 
-    /// Changes the attributes of a process. Events that refer to it keep the previous ones.
+    /// Changes the attributes of a running process. Events that were already built keep the
+    /// previous attributes.
     pub(super) fn update(&mut self, id: ProcessInstance, change: impl FnOnce(&mut Process)) {
-        let Some(entry) = self
-            .running
-            .get_mut(&id.pid)
-            .filter(|entry| entry.id().matches(id))
-        else {
+        let Some(entry) = running_entry_mut(&mut self.running, id) else {
             return;
         };
+
         let process = Arc::make_mut(&mut entry.process);
         let place = process.place();
         change(process);
         if process.place() != place {
             process.inherited_tree = None;
         }
+
         self.interner.intern(process);
         let before = std::mem::replace(&mut entry.bytes, memory_size(&entry.process));
         self.bytes = self.bytes - before + entry.bytes;
+
+        // The cached ancestors of the children contain the previous attributes.
         if !entry.children.is_empty() {
             self.generation += 1;
         }
@@ -271,40 +275,32 @@ impl ProcessTable {
 
     /// Updates the metadata of a container in all of its processes.
     pub(super) fn update_container(&mut self, container: &Arc<Container>) {
-        let is_in = |process: &Process| {
-            process
-                .container
-                .as_ref()
-                .is_some_and(|old| old.full_id == container.full_id)
-        };
-        for entry in self
-            .running
-            .values_mut()
-            .chain(self.exited.values_mut())
-            .filter(|entry| is_in(&entry.process))
-        {
-            Arc::make_mut(&mut entry.process).container = Some(container.clone());
+        for entry in self.running.values_mut().chain(self.exited.values_mut()) {
+            let old = entry.process.container.as_ref();
+            if old.is_some_and(|old| old.full_id == container.full_id) {
+                Arc::make_mut(&mut entry.process).container = Some(container.clone());
+            }
         }
         self.generation += 1;
     }
 
+    /// Moves a running process to another parent.
     pub(super) fn set_parent(&mut self, id: ProcessInstance, parent: ProcessInstance) {
-        let Some(entry) = self
-            .running
-            .get_mut(&id.pid)
-            .filter(|entry| entry.id().matches(id))
-        else {
+        let Some(entry) = running_entry_mut(&mut self.running, id) else {
             return;
         };
         let before = std::mem::replace(&mut entry.parent, parent);
         if before == parent {
             return;
         }
+
+        // The cached ancestors of the process and of its descendants are now wrong.
         entry.lineage = None;
         let has_children = !entry.children.is_empty();
         if has_children {
             self.generation += 1;
         }
+
         if let Some(entry) = self.running.get_mut(&before.pid) {
             entry.children.remove(&id.pid);
         }
@@ -320,7 +316,7 @@ impl ProcessTable {
         }
     }
 
-    /// Removes processes that exited longer ago than [`EXITED_KEPT_NS`].
+    /// Removes processes that exited longer ago than [`EXITED_KEPT_NS`], or exceed [`EXITED_MAX`].
     pub(super) fn expire(&mut self, now_ns: u64) {
         while let Some((at_ns, _)) = self.exits.front().copied() {
             if now_ns.saturating_sub(at_ns) < EXITED_KEPT_NS && self.exits.len() <= EXITED_MAX {
@@ -349,6 +345,7 @@ impl ProcessTable {
         {
             return lineage.clone();
         }
+
         let lineage = self.ancestors_of(id.pid, entry.parent);
         let generation = self.generation;
         if let Some(entry) = self.entry_mut(id) {
@@ -357,6 +354,7 @@ impl ProcessTable {
         lineage
     }
 
+    /// Collects `parent` and its ancestors. Stops at a loop or at [`LINEAGE_DEPTH_MAX`].
     fn ancestors_of(&self, child: u32, parent: ProcessInstance) -> Lineage {
         let mut ancestors: Vec<Arc<Process>> = Vec::new();
         let mut seen = child;
@@ -380,12 +378,13 @@ impl ProcessTable {
         }
     }
 
+    fn running_entry(&self, id: ProcessInstance) -> Option<&Entry> {
+        let entry = self.running.get(&id.pid)?;
+        entry.id().matches(id).then_some(entry)
+    }
+
     fn entry(&self, id: ProcessInstance) -> Option<&Entry> {
-        let running = self
-            .running
-            .get(&id.pid)
-            .filter(|entry| entry.id().matches(id));
-        running.or_else(|| self.exited.get(&id))
+        self.running_entry(id).or_else(|| self.exited.get(&id))
     }
 
     fn entry_mut(&mut self, id: ProcessInstance) -> Option<&mut Entry> {
@@ -395,6 +394,7 @@ impl ProcessTable {
         }
     }
 
+    /// Moves a process from the running to the exited processes, and its children to `reaper`.
     fn remove(&mut self, pid: u32, reaper: u32, now_ns: u64) {
         let Some(mut entry) = self.running.remove(&pid) else {
             return;
@@ -402,6 +402,7 @@ impl ProcessTable {
         if let Some(parent) = self.running.get_mut(&entry.parent.pid) {
             parent.children.remove(&pid);
         }
+
         let children = std::mem::take(&mut entry.children);
         if !children.is_empty() {
             let exited = entry
@@ -409,6 +410,7 @@ impl ProcessTable {
                 .summarise(&self.ancestors_of(pid, entry.parent));
             self.reparent(children, reaper, &exited.into());
         }
+
         let id = entry.id();
         self.exits.push_back((now_ns, id));
         let previous = self.exited.insert(id, entry);
@@ -416,16 +418,15 @@ impl ProcessTable {
         self.expire(now_ns);
     }
 
-    /// `exited` is the process that has exited, and its ancestors.
+    /// Makes `reaper` the parent of the children of an exited process. `exited` describes that
+    /// process and its ancestors; each child keeps the first such list that it receives.
     fn reparent(&mut self, children: FxHashSet<u32>, reaper: u32, exited: &Arc<[ProcessSummary]>) {
         self.generation += 1;
-        let parent = self.running.get(&reaper).map_or(
-            ProcessInstance {
-                pid: reaper,
-                start_ticks: 0,
-            },
-            Entry::id,
-        );
+        let parent = match self.running.get(&reaper) {
+            Some(entry) => entry.id(),
+            None => ProcessInstance::with_unknown_start(reaper),
+        };
+
         for pid in &children {
             if let Some(child) = self.running.get_mut(pid) {
                 child.parent = parent;
@@ -438,6 +439,7 @@ impl ProcessTable {
                 }
             }
         }
+
         if let Some(entry) = self.running.get_mut(&reaper) {
             entry.children.extend(children);
         }
@@ -445,11 +447,13 @@ impl ProcessTable {
 
     /// Makes room in a full table. Exited processes are removed first, then running ones.
     fn make_room(&mut self, bytes: usize) {
+        // Exited processes stay in `insertion_order` until they far outnumber the running ones.
         if self.insertion_order.len() > 2 * self.running.len() + EXITED_MAX {
             let running = &self.running;
             self.insertion_order
                 .retain(|id| running.get(&id.pid).is_some_and(|entry| entry.id() == *id));
         }
+
         while self.running.len() + self.exited.len() >= self.processes_max
             || self.bytes + bytes > self.bytes_max
         {
@@ -459,8 +463,8 @@ impl ProcessTable {
         }
     }
 
-    /// Evicts the oldest running process without children; returns `false` if there is none. If it causes another
-    /// event, it is read from `/proc`.
+    /// Evicts the oldest running process, if possible one without children. Returns `false` if no
+    /// process is running. If the evicted process causes another event, it is read from `/proc`.
     fn evict_oldest(&mut self) -> bool {
         let mut tries = 0;
         while let Some(oldest) = self.insertion_order.pop_front() {
@@ -493,6 +497,16 @@ impl ProcessTable {
         }
         self.generation += 1;
     }
+}
+
+/// Returns the entry of a running process. It takes only the map, so that the caller can change
+/// other fields of the table while it has the entry.
+fn running_entry_mut(
+    running: &mut FxHashMap<u32, Entry>,
+    id: ProcessInstance,
+) -> Option<&mut Entry> {
+    let entry = running.get_mut(&id.pid)?;
+    entry.id().matches(id).then_some(entry)
 }
 
 impl Entry {

@@ -10,6 +10,7 @@ use super::ticks_to_boot_ns;
 use crate::capture::kernel_event::{Exec, KernelEvent, TaskIdentity};
 use crate::enrich::accounts::{AccountScope, Accounts};
 use crate::enrich::host::ScannedProcess;
+use crate::host_files::{MOUNT_NAMESPACE, PID_NAMESPACE};
 
 /// User, group and audit user of a process.
 #[derive(Debug, Clone)]
@@ -33,7 +34,7 @@ impl AccountNames {
         }
     }
 
-    /// Sets them in a process.
+    /// Sets the user, the group and the audit user of a process.
     pub(crate) fn apply(self, process: &mut Process) {
         process.user = self.user;
         process.group = self.group;
@@ -73,20 +74,18 @@ pub(crate) fn scanned(
     container: Option<Arc<Container>>,
     boot_offset_ns: u64,
 ) -> Process {
-    let started_boot_ns = ticks_to_boot_ns(found.start_ticks);
-    let mut process = created(
-        ProcessKey {
-            pid: found.pid,
-            started_boot_ns,
-        },
-        boot_offset_ns,
-    );
+    let key = ProcessKey {
+        pid: found.pid,
+        started_boot_ns: ticks_to_boot_ns(found.start_ticks),
+    };
+    let mut process = created(key, boot_offset_ns);
     process.parent_pid = i64::from(found.parent_pid);
     process.virtual_pid = i64::from(found.virtual_pid);
     process.session_id = i64::from(found.session_id);
     process.group_id = i64::from(found.group_id);
     process.virtual_group_id = i64::from(found.virtual_group_id);
     process.tty = found.tty;
+
     process.exe_path = found.exe_path.clone();
     process.cwd = with_trailing_slash(&found.cwd).into();
     process.environment = Arc::from(found.environment.as_slice());
@@ -96,12 +95,14 @@ pub(crate) fn scanned(
     process.exe_modified_at = Timestamp(found.exe_modified_ns);
     process.exe_writable = found.exe_writable;
     process.exe_from_memfd = found.exe_path.starts_with("/memfd:");
+
     process.pid_namespace_started_at =
         timestamp_or_zero(found.pid_namespace_started_boot_ns, boot_offset_ns);
-    process.pid_namespace = found.namespaces[0];
-    process.mount_namespace = found.namespaces[1];
+    process.pid_namespace = found.namespaces[PID_NAMESPACE];
+    process.mount_namespace = found.namespaces[MOUNT_NAMESPACE];
     process.cgroup = found.cgroup.clone();
     process.container = container;
+
     names.apply(&mut process);
     apply_arguments(&mut process, &found.arguments);
     set_name(&mut process, &found.name);
@@ -122,8 +123,8 @@ pub(crate) fn apply_task(process: &mut Process, task: &TaskIdentity, boot_offset
     process.started_at = timestamp(process.key.started_boot_ns, boot_offset_ns);
     process.pid_namespace_started_at =
         timestamp_or_zero(task.pid_namespace_started_boot_ns, boot_offset_ns);
-    process.pid_namespace = task.namespaces[0];
-    process.mount_namespace = task.namespaces[1];
+    process.pid_namespace = task.namespaces[PID_NAMESPACE];
+    process.mount_namespace = task.namespaces[MOUNT_NAMESPACE];
     process.cgroup = task.cgroup.clone();
 }
 
@@ -133,10 +134,12 @@ pub(crate) fn apply_exec(process: &mut Process, exec: &Exec) {
         .exe_path
         .strip_suffix(" (deleted)")
         .map_or_else(|| exec.exe_path.clone(), Text::from);
+    // If no environment is captured, no new list is allocated.
     if !(process.environment.is_empty() && exec.environment.is_empty()) {
         process.environment = Arc::from(exec.environment.as_slice());
     }
     process.cwd = with_trailing_slash(&exec.cwd).into();
+
     process.exe_inode = exec.exe_inode;
     process.exe_device = exec.exe_device;
     process.exe_generation = exec.exe_generation;
@@ -147,6 +150,7 @@ pub(crate) fn apply_exec(process: &mut Process, exec: &Exec) {
     process.exe_lower_layer = exec.exe_lower_layer;
     process.exe_from_memfd = exec.exe_from_memfd;
     process.exe_deleted = exec.exe_links == 0;
+
     apply_arguments(process, &exec.arguments);
     set_name(process, &exec.task.name);
     process.script = process.find_script(&exec.filename);
@@ -166,23 +170,20 @@ pub(crate) fn set_name(process: &mut Process, name: &Text) {
 
 /// Returns the thread ID in the PID namespace of the process; -1 if it is unknown.
 pub(crate) fn virtual_thread_id(process: &Process, kernel_event: &KernelEvent) -> i64 {
-    match (
-        kernel_event.tid == kernel_event.pid,
-        process.virtual_pid == i64::from(kernel_event.pid),
-    ) {
-        (true, _) => process.virtual_pid,
-        (false, true) => i64::from(kernel_event.tid),
-        (false, false) => -1,
+    let is_main_thread = kernel_event.tid == kernel_event.pid;
+    let has_host_ids = process.virtual_pid == i64::from(kernel_event.pid);
+    if is_main_thread {
+        process.virtual_pid
+    } else if has_host_ids {
+        i64::from(kernel_event.tid)
+    } else {
+        -1
     }
 }
 
 fn apply_arguments(process: &mut Process, arguments: &[Text]) {
-    let (first, rest) = arguments
-        .split_first()
-        .map_or((Text::from(""), &[][..]), |(first, rest)| {
-            (first.clone(), rest)
-        });
-    process.exe = first;
+    process.exe = arguments.first().cloned().unwrap_or_else(|| "".into());
+    let rest = arguments.get(1..).unwrap_or_default();
     process.arguments = Arc::from(rest);
     process.arguments_text = rest.join(" ").into();
 }

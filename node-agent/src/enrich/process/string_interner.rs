@@ -33,6 +33,7 @@ impl StringInterner {
             text.clone_from(known);
             return;
         }
+
         if self.texts.len() >= 2 * self.used + CLEANUP_MIN {
             self.texts.retain(|known| Text::strong_count(known) > 1);
             self.used = self.texts.len();

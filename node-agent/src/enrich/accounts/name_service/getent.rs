@@ -16,10 +16,10 @@ use crate::host_files::has_entered_host;
 /// How long `getent` may run. Later lookups wait meanwhile.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Where distributions install `getent`; the last one is that of NixOS.
+/// Where distributions install `getent`; the last directory is for NixOS.
 const PATH: &str = "/usr/bin:/bin:/run/current-system/sw/bin";
 
-/// From a database and an ID to the output of `getent`, or why there is none.
+/// Given a database (`passwd` or `group`) and an ID, returns the output of `getent` or an error.
 pub(in crate::enrich) const GETENT: Lookup<(String, u32), Result<String, String>> = Lookup {
     name: "getent",
     run,
@@ -30,29 +30,41 @@ pub(super) fn look_up(
     worker: &mut io::Result<Worker>,
     account: AccountId,
 ) -> Result<Option<User>, String> {
-    let (database, id, parse): (_, _, fn(&str) -> _) = match account {
-        AccountId::User(id) => ("passwd", id, parse_passwd),
-        AccountId::Group(id) => ("group", id, parse_group),
+    let (database, id) = match account {
+        AccountId::User(id) => ("passwd", id),
+        AccountId::Group(id) => ("group", id),
     };
-    let call = |worker: &io::Result<Worker>| {
-        let worker = worker
-            .as_ref()
-            .map_err(|error| format!("failed to start tiercel-names: {error}"))?;
-        let answer = worker.call(&GETENT, &(database.to_owned(), id), TIMEOUT * 2);
-        answer
-            .map(|(output, _)| output)
-            .map_err(|error| format!("tiercel-names did not answer: {error}"))
-    };
-    let output = call(worker).or_else(|_| {
+
+    // The outer error is a failure of the worker, the inner error a failure of `getent`.
+    let output = call(worker, database, id).or_else(|_| {
         *worker = Worker::start(Role::Names);
-        call(worker)
-    });
-    Ok(parse(&output??)
-        .into_iter()
-        .find(|account| account.id == id)
-        .map(User::from))
+        call(worker, database, id)
+    })??;
+
+    let accounts = match account {
+        AccountId::User(_) => parse_passwd(&output),
+        AccountId::Group(_) => parse_group(&output),
+    };
+    let found = accounts.into_iter().find(|account| account.id == id);
+    Ok(found.map(User::from))
 }
 
+/// Lets the worker run `getent`, and returns its result. Fails if the worker does not answer.
+fn call(
+    worker: &io::Result<Worker>,
+    database: &str,
+    id: u32,
+) -> Result<Result<String, String>, String> {
+    let worker = worker
+        .as_ref()
+        .map_err(|error| format!("failed to start tiercel-names: {error}"))?;
+    let (output, _) = worker
+        .call(&GETENT, &(database.to_owned(), id), TIMEOUT * 2)
+        .map_err(|error| format!("tiercel-names did not answer: {error}"))?;
+    Ok(output)
+}
+
+/// Runs `getent DATABASE ID` in the worker, and returns its output.
 fn run((database, id): (String, u32)) -> Result<String, String> {
     if !has_entered_host() {
         return Err(
@@ -60,6 +72,7 @@ fn run((database, id): (String, u32)) -> Result<String, String> {
                 .to_owned(),
         );
     }
+
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
@@ -71,12 +84,13 @@ fn run((database, id): (String, u32)) -> Result<String, String> {
         .env("PATH", PATH)
         .stdin(Stdio::piped())
         .kill_on_drop(true);
+
     match runtime.block_on(async { tokio::time::timeout(TIMEOUT, command.output()).await }) {
         Ok(Ok(output)) => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
         Ok(Err(_)) if !std::path::Path::new("/bin").exists() => {
             Err("the programs of the host are not accessible; permit access to the root directory of init".to_owned())
         }
-        // A host without it has no name service.
+        // A host without `getent` has no name service.
         Ok(Err(error)) if error.kind() == io::ErrorKind::NotFound => Ok(String::new()),
         Ok(Err(error)) => Err(format!("failed to run `getent` of the host: {error}")),
         Err(_) => Err(format!("`getent {database}` timed out after {TIMEOUT:?}; check the directory service")),

@@ -22,13 +22,13 @@ use crate::metrics::counter_with;
 /// Cached IDs: more than the people who use one host, at about 200 bytes each.
 const ENTRIES_MAX: usize = 16_384;
 
-/// IDs that wait for an answer: those of all processes at the start.
+/// Limit of IDs that wait for an answer. It is enough for all processes that run at the start.
 const REQUESTS_MAX: usize = 1_024;
 
 /// How long a name is used before it is requested again, as by nscd.
 const FOUND_LIFETIME: Duration = Duration::from_mins(10);
 
-/// The same for an ID without a name.
+/// How long an ID without a name stays cached before it is requested again.
 const MISSING_LIFETIME: Duration = Duration::from_secs(20);
 
 /// How often a failed lookup is repeated, to notice that the name service works again.
@@ -49,7 +49,7 @@ pub struct NameService {
 struct Entry {
     user: Option<Arc<User>>,
     has_answer: bool,
-    /// `None` during a request.
+    /// When the ID is requested again; `None` while a request is in progress.
     expires_at: Option<Instant>,
 }
 
@@ -62,6 +62,7 @@ impl NameService {
             requests,
             pending: 0.into(),
         });
+
         let thread = std::thread::Builder::new().name("name-service".to_owned());
         if let Err(error) = thread.spawn(move || service.run(&requested)) {
             warn!(%error, "failed to start the name service: users that are not in /etc/passwd have no name");
@@ -78,13 +79,16 @@ impl NameService {
         if matches!(id, AccountId::User(u32::MAX) | AccountId::Group(u32::MAX)) {
             return None;
         }
+
         let mut entries = self.entries();
         if let Some(entry) = entries.get_mut(&id) {
-            entry
-                .expires_at
-                .take_if(|at| *at <= Instant::now() && self.requests.try_send(id).is_ok());
+            let is_expired = entry.expires_at.is_some_and(|at| at <= Instant::now());
+            if is_expired && self.requests.try_send(id).is_ok() {
+                entry.expires_at = None;
+            }
             return entry.user.clone();
         }
+
         if self.requests.try_send(id).is_ok() {
             entries.insert(id, Entry::default());
             self.pending.fetch_add(1, Ordering::Relaxed);
@@ -97,7 +101,7 @@ impl NameService {
     /// Returns an account as [`Self::find`] does, but requests no new ID.
     pub(super) fn find_known(&self, id: AccountId) -> Option<Arc<User>> {
         let is_known = self.entries().contains_key(&id);
-        is_known.then(|| self.find(id))?
+        if is_known { self.find(id) } else { None }
     }
 
     /// Returns whether the first answer for this ID is pending.
@@ -112,66 +116,69 @@ impl NameService {
         self.pending.load(Ordering::Relaxed) > 0
     }
 
+    /// Answers requests, one at a time. This is the main function of the thread.
     fn run(&self, requested: &Receiver<AccountId>) {
         let mut worker = Worker::start(Role::Names);
         let mut failed = None;
-        while let Some(id) = match failed {
-            Some(failed) => requested.recv_timeout(RETRY_INTERVAL).ok().or(Some(failed)),
-            None => requested.recv().ok(),
-        } {
+        while let Some(id) = next_request(requested, failed) {
             let answer = getent::look_up(&mut worker, id);
             failed = answer.is_err().then_some(id);
-            report_problem(
-                "name_service",
-                answer
-                    .as_ref()
-                    .err()
-                    .map(|error| format!("users can lack their names: {error}")),
-            );
-            count(
-                answer.as_ref().map_or(
-                    "failed",
-                    |user| if user.is_some() { "found" } else { "unknown" },
-                ),
-                1,
-            );
+
+            let error = answer.as_ref().err();
+            let problem = error.map(|error| format!("users can lack their names: {error}"));
+            report_problem("name_service", problem);
+
+            let result = match &answer {
+                Ok(Some(_)) => "found",
+                Ok(None) => "unknown",
+                Err(_) => "failed",
+            };
+            count(result, 1);
+
             self.store(id, answer.ok().flatten());
         }
     }
 
-    /// Stores an answer. An earlier name stays if there is none, because `getent` reports an unreachable server that way.
+    /// Stores an answer. If it has no user, an earlier name is kept, because `getent` also finds no
+    /// user when its server is unreachable.
     fn store(&self, id: AccountId, user: Option<User>) {
         let mut entries = self.entries();
         if entries.len() > ENTRIES_MAX {
-            count(
-                "evicted",
-                entries
-                    .extract_if(|_, entry| entry.expires_at.is_some())
-                    .count(),
-            );
+            // Only entries with a request in progress are kept.
+            let evicted = entries.extract_if(|_, entry| entry.expires_at.is_some());
+            count("evicted", evicted.count());
         }
+
         let Some(entry) = entries.get_mut(&id) else {
             return;
         };
-        self.pending
-            .fetch_sub(usize::from(!entry.has_answer), Ordering::Relaxed);
-        let expires_at = Some(
-            Instant::now()
-                + if user.is_some() {
-                    FOUND_LIFETIME
-                } else {
-                    MISSING_LIFETIME
-                },
-        );
+        if !entry.has_answer {
+            self.pending.fetch_sub(1, Ordering::Relaxed);
+        }
+
+        let lifetime = if user.is_some() {
+            FOUND_LIFETIME
+        } else {
+            MISSING_LIFETIME
+        };
         *entry = Entry {
             user: user.map(Arc::new).or(entry.user.take()),
             has_answer: true,
-            expires_at,
+            expires_at: Some(Instant::now() + lifetime),
         };
     }
 
     fn entries(&self) -> MutexGuard<'_, FxHashMap<AccountId, Entry>> {
         self.entries.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Waits for the next ID to look up. If the previous lookup has `failed` and no request arrives
+/// within [`RETRY_INTERVAL`], returns the failed ID again.
+fn next_request(requested: &Receiver<AccountId>, failed: Option<AccountId>) -> Option<AccountId> {
+    match failed {
+        Some(failed) => Some(requested.recv_timeout(RETRY_INTERVAL).unwrap_or(failed)),
+        None => requested.recv().ok(),
     }
 }
 

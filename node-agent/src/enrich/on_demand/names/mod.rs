@@ -23,7 +23,8 @@ pub(super) struct HostNames(Arc<Shared>);
 
 #[derive(Debug)]
 struct Shared {
-    /// Read during evaluation; the lock is held only for a lookup or for the replacement.
+    /// The names that rules read during evaluation. The lock is held only to look up one address or
+    /// to replace the map.
     names: RwLock<NamesByAddress>,
     state: Mutex<State>,
     changed: Condvar,
@@ -61,6 +62,7 @@ impl HostNames {
         let mut state = self.0.state();
         state.table.set(names, self.0.started.elapsed());
         self.0.publish(&state.table);
+
         if !state.table.is_empty() && !state.has_worker {
             let shared = self.0.clone();
             let worker = std::thread::Builder::new()
@@ -70,6 +72,7 @@ impl HostNames {
                 .inspect_err(|error| error!(%error, "failed to start resolving host names"))
                 .is_ok();
         }
+
         drop(state);
         self.0.changed.notify_all();
     }
@@ -83,7 +86,8 @@ impl HostNames {
             .unwrap_or_else(PoisonError::into_inner)
             .get(&address.to_canonical())
             .cloned();
-        // If the lock is not available, the next event records the use.
+
+        // Addresses expire unless they are used. If the lock is taken, a later event records a use.
         if let Ok(mut state) = self.0.state.try_lock()
             && state.table.mark_used(self.0.started.elapsed())
         {

@@ -9,10 +9,11 @@ use tracing::warn;
 
 use super::NamesByAddress;
 
-/// Interval after the addresses of a name have changed; the same as in Falco.
+/// Time until a name is resolved again after its addresses have changed; the same as in Falco.
 const REFRESH_MIN: Duration = Duration::from_secs(10);
 
-/// Maximum interval. It doubles up to this value while the addresses stay the same, as in Falco.
+/// Longest time until a name is resolved again. The time doubles up to this value while the
+/// addresses stay the same, as in Falco.
 const REFRESH_MAX: Duration = Duration::from_secs(320);
 
 /// Addresses are removed and no longer resolved if no event has used them for this time; the same as in Falco.
@@ -30,7 +31,7 @@ pub(super) enum Next {
     Resolve(Text),
     /// All addresses have been removed, because no event has used them for a long time.
     Expired,
-    /// Wait for this time, or until the next use.
+    /// Wait for this time or, if there is none, until an event uses the addresses.
     Wait(Option<Duration>),
 }
 
@@ -49,6 +50,17 @@ struct HostName {
     due_at: Duration,
 }
 
+impl HostName {
+    /// Returns a name that has no addresses and is due immediately.
+    fn unresolved(now: Duration) -> Self {
+        Self {
+            addresses: Vec::new(),
+            refresh: REFRESH_MIN,
+            due_at: now,
+        }
+    }
+}
+
 impl NameTable {
     pub(super) fn is_empty(&self) -> bool {
         self.names.is_empty()
@@ -65,12 +77,7 @@ impl NameTable {
                 );
                 break;
             }
-            let new = HostName {
-                addresses: Vec::new(),
-                refresh: REFRESH_MIN,
-                due_at: now,
-            };
-            let host_name = previous.remove(&name).unwrap_or(new);
+            let host_name = previous.remove(&name).unwrap_or(HostName::unresolved(now));
             self.names.insert(name, host_name);
         }
         self.mark_used(now);
@@ -82,26 +89,25 @@ impl NameTable {
         std::mem::take(&mut self.expired)
     }
 
+    /// Returns the next action of the worker thread. Removes all addresses if they have expired.
     pub(super) fn next(&mut self, now: Duration) -> Next {
         if self.expired || self.names.is_empty() {
             return Next::Wait(None);
         }
+
         if now.saturating_sub(self.used_at) >= EXPIRED_AFTER {
             self.expired = true;
             for host_name in self.names.values_mut() {
-                *host_name = HostName {
-                    addresses: Vec::new(),
-                    refresh: REFRESH_MIN,
-                    due_at: now,
-                };
+                *host_name = HostName::unresolved(now);
             }
             return Next::Expired;
         }
-        match self
+
+        let earliest = self
             .names
             .iter()
-            .min_by_key(|(_, host_name)| host_name.due_at)
-        {
+            .min_by_key(|(_, host_name)| host_name.due_at);
+        match earliest {
             Some((name, host_name)) if host_name.due_at <= now => Next::Resolve(name.clone()),
             Some((_, host_name)) => Next::Wait(Some(host_name.due_at - now)),
             None => Next::Wait(None),
@@ -124,6 +130,7 @@ impl NameTable {
             addresses.truncate(ADDRESSES_MAX);
             addresses
         });
+
         let changed = found
             .as_ref()
             .is_some_and(|addresses| *addresses != host_name.addresses);
