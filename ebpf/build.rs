@@ -7,7 +7,8 @@ use std::process::Command;
 use anyhow::{Context, bail};
 
 const OBJECTS: [&str; 4] = ["sensor", "process_iter", "self_protection", "enforcement"];
-/// Newest first. 12 is the oldest version that supports all relocations of the programs.
+/// Versions of clang to search for, newest first. 12 is the oldest version that supports all
+/// relocations of the programs.
 const CLANG_VERSIONS: [u32; 10] = [21, 20, 19, 18, 17, 16, 15, 14, 13, 12];
 const PACKAGES: &str = "on Debian and Ubuntu: apt-get install clang llvm libbpf-dev linux-libc-dev";
 
@@ -15,9 +16,11 @@ fn main() -> anyhow::Result<()> {
     println!("cargo::rerun-if-changed=src/bpf");
     println!("cargo::rerun-if-env-changed=CLANG");
     println!("cargo::rerun-if-env-changed=LLVM_STRIP");
+
     let directory = PathBuf::from(env::var("OUT_DIR").context("failed to read OUT_DIR")?);
     require_headers()?;
     let clang = find_clang()?;
+
     for name in OBJECTS {
         for (extension, define) in [
             ("bpf.o", "-UDIRECT_READS"),
@@ -28,6 +31,7 @@ fn main() -> anyhow::Result<()> {
             strip(&object);
         }
     }
+
     Ok(())
 }
 
@@ -43,6 +47,7 @@ fn find_clang() -> anyhow::Result<String> {
     if let Ok(clang) = env::var("CLANG") {
         return Ok(clang);
     }
+
     let preferred = ["clang-19".to_owned(), "clang".to_owned()];
     let others = CLANG_VERSIONS
         .iter()
@@ -68,10 +73,11 @@ fn supports_bpf(clang: &str) -> bool {
         })
 }
 
+/// Compiles one source file. `variant` is the option that defines or undefines `DIRECT_READS`.
 fn compile(clang: &str, source: &str, variant: &str, object: &Path) -> anyhow::Result<()> {
     let arch =
         env::var("CARGO_CFG_TARGET_ARCH").context("failed to read the target architecture")?;
-    let define = match arch.as_str() {
+    let arch_define = match arch.as_str() {
         "x86_64" => "-D__TARGET_ARCH_x86",
         "aarch64" => "-D__TARGET_ARCH_arm64",
         other => {
@@ -80,33 +86,20 @@ fn compile(clang: &str, source: &str, variant: &str, object: &Path) -> anyhow::R
             )
         }
     };
-    // Of these headers only `asm/types.h` is used, which is the same on both architectures.
+
+    // The programs use only `asm/types.h` from this directory. That header is the same on both
+    // architectures, so the directory of the build machine also serves for cross-compiling.
     let multiarch = format!("/usr/include/{}-linux-gnu", env::consts::ARCH);
     let output = Command::new(clang)
-        .args([
-            "-target",
-            "bpf",
-            "-mcpu=v3",
-            "-O2",
-            "-g",
-            "-Wall",
-            "-Wextra",
-            "-Werror",
-            "-Wno-unused-parameter",
-        ])
-        .args([
-            "-fno-strict-aliasing",
-            variant,
-            define,
-            "-I",
-            &multiarch,
-            "-c",
-            source,
-            "-o",
-        ])
+        .args(["-target", "bpf", "-mcpu=v3", "-O2", "-g"])
+        .args(["-Wall", "-Wextra", "-Werror", "-Wno-unused-parameter"])
+        .args(["-fno-strict-aliasing", variant, arch_define])
+        .args(["-I", &multiarch])
+        .args(["-c", source, "-o"])
         .arg(object)
         .output()
         .with_context(|| format!("failed to run {clang}; {PACKAGES}"))?;
+
     if !output.status.success() {
         bail!(
             "failed to compile {source} with {clang}:\n{}",
@@ -122,16 +115,15 @@ fn strip(object: &Path) {
     let versioned = CLANG_VERSIONS
         .iter()
         .map(|version| format!("llvm-strip-{version}"));
-    let stripped = named
+    let mut candidates = named
         .chain(["llvm-strip-19".to_owned(), "llvm-strip".to_owned()])
-        .chain(versioned)
-        .any(|strip| {
-            Command::new(strip)
-                .arg("-g")
-                .arg(object)
-                .status()
-                .is_ok_and(|status| status.success())
-        });
+        .chain(versioned);
+
+    let stripped = candidates.any(|program| {
+        let status = Command::new(program).arg("-g").arg(object).status();
+        status.is_ok_and(|status| status.success())
+    });
+
     if !stripped {
         println!(
             "cargo::warning=llvm-strip not found: the embedded BPF object contains debug sections"

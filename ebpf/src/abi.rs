@@ -51,7 +51,7 @@ macro_rules! structures {
 }
 
 structures! {
-    /// A part of the tail.
+    /// A range of bytes in the tail, which is the variable part of a record.
     Span = "span", 4 bytes {
         /// Start in the tail.
         offset: u16,
@@ -88,10 +88,11 @@ structures! {
         flags: u8,
     }
 
+    /// The IDs, credentials and namespaces of a task.
     TaskIdentity = "task_identity", 120 bytes {
         /// Start of the parent's thread group leader.
         parent_started_boot_ns: u64,
-        /// Start of the init of its PID namespace.
+        /// Start time of the init process of the task's PID namespace.
         pid_namespace_started_boot_ns: u64,
         /// Permitted capabilities.
         cap_permitted: u64,
@@ -101,14 +102,14 @@ structures! {
         cap_inheritable: u64,
         /// Thread group of the real parent.
         parent_pid: u32,
-        /// Thread group ID in its own PID namespace.
+        /// Thread group ID in the task's own PID namespace.
         virtual_pid: u32,
-        /// Thread ID in its own PID namespace.
+        /// Thread ID in the task's own PID namespace.
         virtual_tid: u32,
-        /// Session ID in its own PID namespace.
+        /// Session ID in the task's own PID namespace.
         session_id: u32,
         group_id: u32,
-        /// Process group ID in its own PID namespace.
+        /// Process group ID in the task's own PID namespace.
         virtual_group_id: u32,
         /// Controlling terminal, encoded as in stat(2).
         tty: u32,
@@ -128,13 +129,13 @@ structures! {
         user_namespace: u32,
         /// Cgroup path as names from the leaf to the root.
         cgroup: Span,
-        /// 1 if present.
+        /// 1 if the other fields are set.
         present: u32,
         /// Command name, terminated by a zero byte.
         name: [u8; 16],
     }
 
-    /// A file, as the kernel has it.
+    /// A file, as read from the kernel's own structures.
     FileObject = "file_object", 40 bytes {
         /// Device, encoded as in stat(2).
         device: u64,
@@ -142,9 +143,9 @@ structures! {
         inode: u64,
         /// Hard links.
         links: u32,
-        /// `i_mode`.
+        /// File type and permission bits (`i_mode`).
         mode: u32,
-        /// `s_magic`.
+        /// Magic number of the file system (`s_magic`).
         filesystem_magic: u32,
         /// `FILE_*` bits.
         flags: u32,
@@ -168,37 +169,37 @@ structures! {
         directory_fd: i32,
         /// `GIVEN_*` bits.
         flags: u32,
-        /// The text.
+        /// The text of the path argument.
         given: Span,
         /// The directory of a relative path, as names from the leaf to the root.
         directory: Span,
     }
 
-    /// A socket, as the kernel has it.
+    /// A socket, as read from the kernel's own structures.
     SocketObject = "socket_object", 80 bytes {
         /// Inode number.
         inode: u64,
         /// Kernel address of a Unix socket.
         unix_self: u64,
-        /// Kernel address of its peer.
+        /// Kernel address of the peer of a Unix socket.
         unix_peer: u64,
         /// Address family.
         family: u16,
-        /// SOCK_*.
+        /// Socket type (`SOCK_*`).
         kind: u16,
-        /// IPPROTO_*.
+        /// Protocol (`IPPROTO_*`).
         protocol: u16,
         /// TCP state.
         state: u8,
-        /// 1 if present.
+        /// 1 if the other fields are set.
         present: u8,
         /// Local port, host byte order.
         local_port: u16,
         /// Remote port, host byte order.
         remote_port: u16,
-        /// Bytes of a sockaddr_un.
+        /// Local address of a Unix socket, as the bytes of a `sockaddr_un`.
         unix_local: Span,
-        /// Bytes of a sockaddr_un.
+        /// Remote address of a Unix socket, as the bytes of a `sockaddr_un`.
         unix_remote: Span,
         padding: u32,
         /// IPv4 in the first four bytes, or IPv6.
@@ -209,7 +210,8 @@ structures! {
 
     /// The descriptors of a process; all zero if they were not captured.
     Descriptors = "descriptors", 16 bytes {
-        /// The standard streams: a [`FileObject`] or a [`SocketObject`], according to the length.
+        /// The standard streams. The length of a span shows whether it holds a [`FileObject`] or a
+        /// [`SocketObject`].
         streams: [Span; 3],
         /// Number of open descriptors.
         count: u32,
@@ -218,7 +220,7 @@ structures! {
     /// The type of a descriptor above the standard streams.
     InheritedDescriptor = "inherited_descriptor", 20 bytes {
         number: u16,
-        /// `i_mode` of its file.
+        /// File type and permission bits (`i_mode`) of the descriptor's file.
         mode: u16,
         /// Address family of a socket, otherwise 0.
         family: u16,
@@ -233,11 +235,11 @@ structures! {
         task: TaskIdentity,
         /// The executable.
         exe: FileObject,
-        /// Change time of its inode, nanoseconds since the epoch.
+        /// Change time of the executable's inode, nanoseconds since the epoch.
         exe_changed_ns: u64,
-        /// Modification time of its inode, nanoseconds since the epoch.
+        /// Modification time of the executable's inode, nanoseconds since the epoch.
         exe_modified_ns: u64,
-        /// The given path.
+        /// The path as passed to the system call.
         filename: Span,
         /// Arguments, each terminated by a zero byte.
         arguments: Span,
@@ -261,11 +263,11 @@ structures! {
         /// Header of the creator.
         header: RecordHeader,
         child: TaskIdentity,
-        /// Start of its thread group leader.
+        /// Start time of the child's thread group leader.
         child_started_boot_ns: u64,
-        /// Thread group ID.
+        /// Thread group ID of the child.
         child_pid: u32,
-        /// Thread ID.
+        /// Thread ID of the child.
         child_tid: u32,
     }
 
@@ -274,7 +276,7 @@ structures! {
         header: RecordHeader,
         /// Status as in wait(2).
         code: i32,
-        /// Process that adopts its children.
+        /// The process that adopts the children of the exiting thread.
         reaper_pid: u32,
         /// 1 if no thread of the group is alive.
         last_thread: u32,
@@ -285,11 +287,11 @@ structures! {
     OpenRecord = "open_record", 144 bytes {
         header: RecordHeader,
         path: GivenPath,
-        /// `O_*`.
+        /// The `O_*` flags of the call.
         flags: u32,
         /// Mode argument.
         mode: u32,
-        /// `RESOLVE_*`.
+        /// The `RESOLVE_*` flags of `openat2`.
         resolve: u32,
         /// 1 if the call created the file.
         created: u32,
@@ -359,17 +361,17 @@ structures! {
     /// Paths that changed while the call was running.
     PathChangeRecord = "path_change_record", 72 bytes {
         header: RecordHeader,
-        /// The paths at the end.
+        /// The paths at the end of the call.
         now: [Span; 2],
-        /// The paths at the start.
+        /// The paths at the start of the call.
         then: [Span; 2],
     }
 
     /// A running process, as listed by the iterator.
     RunningProcess = "running_process", 32 bytes {
-        /// Start of its thread group leader.
+        /// Start time of the process's thread group leader.
         started_boot_ns: u64,
-        /// Inode of its executable, 0 if it has none.
+        /// Inode number of the executable; 0 if the process has no executable.
         exe_inode: u64,
         /// Thread group.
         pid: u32,
@@ -382,11 +384,11 @@ structures! {
 
     /// Creation or removal of a cgroup directory.
     CgroupRecord = "cgroup_record", 72 bytes {
-        /// Header of the task that did it.
+        /// Header of the task that created or removed the cgroup.
         header: RecordHeader,
         /// Inode number of the directory.
         id: u64,
-        /// Its path as names from the leaf to the root.
+        /// Path of the cgroup, as names from the leaf to the root.
         path: Span,
         /// 1 if created, 0 if removed.
         made: u32,
@@ -408,33 +410,33 @@ structures! {
         /// Directory descriptor of the second path, or `DIRECTORY_CURRENT`.
         second_directory: i8,
         second_path: i8,
-        /// Descriptor, `FILE_CWD` or `FILE_ROOT`.
+        /// Position of the descriptor argument, or `FILE_CWD` or `FILE_ROOT`.
         fd: i8,
-        /// Text argument.
+        /// Position of a text argument.
         text: i8,
-        /// Socket address; its length is the next argument.
+        /// Position of the socket address. The next argument is the length of the address.
         address: i8,
-        /// Data; its length is the next argument.
+        /// Position of the data buffer. The next argument is the length of the data.
         data: i8,
-        /// `struct msghdr`.
+        /// Position of the `struct msghdr`.
         message: i8,
-        /// `O_*` flags.
+        /// Position of the `O_*` flags.
         open_flags: i8,
-        /// Mode argument of an open.
+        /// Position of the mode argument of an open.
         open_mode: i8,
-        /// `struct open_how`.
+        /// Position of the `struct open_how`.
         open_how: i8,
         /// Native number of the call.
         number: u16,
-        /// Index of its [`ValueFilter`] plus 1; 0 for none.
+        /// Index of the call's [`ValueFilter`] plus 1; 0 if the call has no filter.
         values: u16,
     }
 
     /// A row of the system call table.
     CallRow = "call_row", 24 bytes {
-        /// The native call with this number.
+        /// The plan of the 64-bit call whose number is the index of this row.
         plan: CallPlan,
-        /// Native number of the 32-bit call with this number.
+        /// For the 32-bit call whose number is the index of this row: the row with its plan.
         compat: u16,
         padding: u16,
     }
@@ -449,19 +451,20 @@ structures! {
         rate_limited: u64,
         /// Processes that did not fit into the scope map.
         untracked: u64,
-        /// Calls that no rule can match, because of their values and because of their paths.
+        /// Calls that were filtered because no rule can match them: first the count of calls
+        /// excluded by their values, then the count of calls excluded by their paths.
         filtered: [u64; 2],
     }
 
-    /// The alternatives that are possible if certain bits are not set.
+    /// A test of the bits of an argument, as part of a [`ValueFilter`].
     BitTest = "bit_test", 8 bytes {
-        /// The bits. One set bit is enough for all alternatives.
+        /// If the argument has any of these bits, the test excludes no alternative.
         any: u32,
-        /// The alternatives that are possible if none is set.
+        /// The alternatives that remain possible if the argument has none of the bits in `any`.
         otherwise: u32,
     }
 
-    /// The alternatives that are possible for a range of ports.
+    /// The alternatives of a [`ValueFilter`] that remain possible for a range of ports.
     PortRange = "port_range", 8 bytes {
         /// The first port.
         first: u16,
@@ -470,15 +473,21 @@ structures! {
         alternatives: u32,
     }
 
-    /// The alternatives of a filter that are possible for each value of a call, one bit per alternative.
+    /// Lookup tables that decide whether any rule can match a system call.
+    ///
+    /// The conditions of the rules are reduced to a few alternatives, which are bits in a mask. For
+    /// each value of the call, a table has the mask of the alternatives that remain possible. If no
+    /// bit is in all of these masks, the call is not recorded.
     ValueFilter = "value_filter", 1072 bytes {
-        /// By error number, 0 for success. Larger error numbers allow all alternatives.
+        /// Possible alternatives by error number, 0 for success. Error numbers beyond the table
+        /// allow all alternatives.
         by_errno: [u32; 160],
-        /// By an argument or the result. The last row applies to all larger values.
+        /// Possible alternatives by the value that `choice` selects. The last row applies to all
+        /// larger values.
         by_choice: [u32; 64],
         /// Tests of the bits of an argument.
         bits: [BitTest; 4],
-        /// By local and remote port. A range without alternatives is unused.
+        /// Possible alternatives by local and remote port. A range without alternatives is unused.
         ports: [PortRange; 16],
         /// Alternatives that do not depend on a port.
         without_port: u32,
@@ -495,17 +504,19 @@ structures! {
         trigrams: u16,
     }
 
-    /// The alternatives that are possible for paths with a certain trigram.
+    /// The alternatives of a [`ValueFilter`] that are possible for a path, by the trigrams (three
+    /// consecutive bytes) that the path contains.
     PathTrigrams = "path_trigrams", 32768 bytes {
-        /// By hash of the trigram. The lower half is for the first trigram of a text, the upper half for the second.
+        /// Indexed by the hash of a trigram. Each path pattern requires two trigrams: the lower
+        /// half of an entry is the mask for the first trigram, the upper half for the second.
         alternatives: [u64; 4096],
     }
 
     /// Drops and rate limit of a cgroup.
     CgroupAccount = "cgroup_account", 40 bytes {
-        /// Time until which its rate limit is used up, nanoseconds since boot.
+        /// Time until which the cgroup has used up its rate limit, nanoseconds since boot.
         used_until_ns: u64,
-        /// Bulk records above its rate limit.
+        /// Bulk records that were dropped because they exceeded the cgroup's rate limit.
         rate_limited: u64,
         /// Records dropped because the ring was full, by class.
         dropped: [u64; 3],
@@ -570,8 +581,9 @@ pub const CLASS_CRITICAL: u8 = 0;
 pub const CLASS_NORMAL: u8 = 1;
 /// Class of high-volume records.
 pub const CLASS_BULK: u8 = 2;
-/// [`CallPlan::class`] of records that are critical while their part of the critical ring lasts, then normal. Records
-/// never have this class.
+/// [`CallPlan::class`] of frequent records about processes. They go to the critical ring buffer
+/// until they have filled their share of it, and then to the normal one. The header of a record
+/// never has this class.
 pub const CLASS_PROCESS: u8 = 3;
 
 /// [`CallPlan::handler`]: the call is not captured.
@@ -637,12 +649,12 @@ pub const COMPAT_SOCKETCALL: u16 = 0xfffe;
 
 /// Size of the system call table.
 pub const CALLS_MAX: u32 = 576;
-/// Size of the map of value filters: one half is active while the other is written.
+/// Size of the map of value filters: one half is in use while the agent writes the other half.
 pub const VALUE_FILTERS_MAX: u32 = 256;
-/// Size of the map of trigrams, also in two halves.
+/// Size of the map of trigrams: one half is in use while the agent writes the other half.
 pub const TRIGRAMS_MAX: u32 = 16;
 
-/// Flag added to the bits of an open that did not open a directory.
+/// A bit that the filter adds to the flags of an open unless the call certainly opened a directory.
 pub const BIT_NO_DIRECTORY: u32 = 1 << 4;
 
 /// Size of the table for socketcall.

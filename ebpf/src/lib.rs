@@ -1,6 +1,22 @@
-//! The BPF programs of Tiercel as relocatable objects, and the layout of the data that they share with user space.
+//! The kernel side of the sensor: Tiercel's BPF programs, and the layout of the data that they
+//! share with the agent.
 //!
-//! The programs are written in C (`src/bpf`) and compiled by the build script. The agent's `capture` module loads them.
+//! The programs are written in C (`src/bpf`). The build script compiles them, and this crate embeds
+//! the resulting ELF files. The crate loads nothing into the kernel; the agent's `capture` module
+//! does that.
+//!
+//! An [`Object`] is one set of programs. [`SENSOR`] captures events, [`PROCESS_ITER`] lists the
+//! running processes, [`SELF_PROTECTION`] detects access to the agent, and [`ENFORCEMENT`] also
+//! denies that access. Each set is compiled twice: a portable variant for all supported kernels,
+//! and a faster variant for Linux 6.2 and later.
+//!
+//! The modules [`abi`] and [`self_protection`] repeat the C structures in Rust: the records that
+//! the programs write to ring buffers, and the values of the maps by which the agent controls the
+//! programs.
+//!
+//! Start reading at [`abi::RecordHeader`], with which every record begins, and at
+//! [`abi::CallPlan`], which describes how one system call is recorded. On the C side, start at
+//! `src/bpf/syscall.bpf.c`.
 
 #[macro_use]
 pub mod abi;
@@ -17,6 +33,7 @@ pub struct Object {
     direct: &'static [u8],
 }
 
+/// Embeds both variants of an object that the build script has compiled.
 macro_rules! object {
     ($name:literal) => {{
         const PORTABLE: &Aligned<[u8]> = &Aligned(*include_bytes!(concat!(
@@ -38,14 +55,16 @@ pub static SENSOR: Object = object!("sensor");
 pub static PROCESS_ITER: Object = object!("process_iter");
 /// The programs that detect access to the agent.
 pub static SELF_PROTECTION: Object = object!("self_protection");
-/// The same programs, and those for BPF LSM that deny the access.
+/// The programs of [`SELF_PROTECTION`], plus BPF LSM programs that deny access to the agent.
 pub static ENFORCEMENT: Object = object!("enforcement");
 
-/// Operation code of a call of a helper, and of a kernel function (`BPF_PSEUDO_KFUNC_CALL`). The upper half of the
-/// instruction names the function.
+/// Lower half of a BPF instruction that calls a helper. The upper half is the helper's number.
 const CALL_HELPER: u64 = 0x85;
+/// Lower half of a BPF instruction that calls a kernel function (`BPF_PSEUDO_KFUNC_CALL`). The
+/// upper half is the BTF ID of the function.
 const CALL_KERNEL_FUNCTION: u64 = 0x2085;
-/// The number by which `kernel.h` calls `bpf_rdonly_cast`.
+/// The made-up helper number that `kernel.h` uses in place of `bpf_rdonly_cast`, whose BTF ID is
+/// known only at run time.
 const PLACEHOLDER: u64 = 0x7ca5_7ca5;
 
 impl Object {
@@ -57,11 +76,15 @@ impl Object {
     /// Returns the faster variant that reads kernel memory by plain loads, given the BTF ID of the kernel function
     /// `bpf_rdonly_cast` (Linux 6.2).
     pub fn with_direct_reads(&self, rdonly_cast: u32) -> Vec<u8> {
+        let placeholder_call = PLACEHOLDER << 32 | CALL_HELPER;
+        let real_call = u64::from(rdonly_cast) << 32 | CALL_KERNEL_FUNCTION;
+
+        // Sections with instructions are aligned in the file, so the whole file can be searched in
+        // steps of one instruction.
         let mut object = self.direct.to_vec();
-        // Sections with instructions are aligned in the file.
         for instruction in object.as_chunks_mut().0 {
-            if u64::from_le_bytes(*instruction) == PLACEHOLDER << 32 | CALL_HELPER {
-                *instruction = (u64::from(rdonly_cast) << 32 | CALL_KERNEL_FUNCTION).to_le_bytes();
+            if u64::from_le_bytes(*instruction) == placeholder_call {
+                *instruction = real_call.to_le_bytes();
             }
         }
         object

@@ -8,7 +8,7 @@ structures! {
     Actor = "actor", 224 bytes {
         /// Start of the thread group leader.
         started_boot_ns: u64,
-        /// Its cgroup in the unified hierarchy.
+        /// ID of the process's cgroup in the unified hierarchy.
         cgroup: u64,
         /// Thread group ID.
         pid: u32,
@@ -36,15 +36,16 @@ structures! {
         result: i64,
         /// One of `TAMPER_*`.
         action: u32,
-        /// The signal, request or command, or 1 for writing.
+        /// Depends on `action`: the signal number, the ptrace request, the bpf command, the number
+        /// of the resource limit, or 1 if the access was a write.
         detail: u32,
-        /// The ID or descriptor; for signals 1 if the kernel sent it.
+        /// The ID of the BPF object, or the file descriptor. For a signal: 1 if the kernel sent it.
         object: u32,
         /// One of `OWN_*` if `object` is an ID.
         kind: u32,
         /// Name of the file below /proc/<agent>.
         file: [u8; 16],
-        /// The process that did it.
+        /// The process that performed the operation.
         actor: Actor,
     }
 
@@ -71,7 +72,7 @@ pub const TAMPER_PROC_FILE: u32 = 5;
 pub const TAMPER_BPF: u32 = 6;
 /// [`TamperEvent::action`]: a change of a file of the agent was denied.
 pub const TAMPER_FILE: u32 = 7;
-/// A resource limit of the agent was set.
+/// [`TamperEvent::action`]: a resource limit of the agent was set.
 pub const TAMPER_LIMIT: u32 = 8;
 
 /// [`OwnObject::kind`]: a thread.
