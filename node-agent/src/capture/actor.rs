@@ -26,13 +26,15 @@ const MAILBOX_MAX: usize = 16;
 /// Batches read in one turn before other actors of this arbiter run.
 const TURN_BATCHES_MAX: usize = 8;
 
-/// Turns after a wake-up, while new events keep arriving. The timer then takes over.
+/// Limit of consecutive turns after a wake-up while new events keep arriving. After that, the timer
+/// starts the next turn.
 const WAKE_TURNS_MAX: usize = 3;
 
 /// Delay before a batch is sent again after the mailbox of detection was full.
 const RETRY: Duration = Duration::from_millis(1);
 
-/// Batches read at shutdown: the content of the ring buffers at that moment, without the events that follow.
+/// Limit of batches read at shutdown. The actor forwards what the ring buffers hold at that moment,
+/// but a steady stream of new events must not delay the shutdown.
 const LAST_BATCHES_MAX: usize = 64;
 
 /// Events in the order of their timestamps.
@@ -77,7 +79,7 @@ pub struct CaptureActor {
     failure: Failure,
     shutdown_report: Arc<ShutdownReport>,
     finished: bool,
-    /// The next turn.
+    /// The timer that starts the next turn of reading.
     timer: Option<SpawnHandle>,
 }
 
@@ -138,6 +140,7 @@ impl CaptureActor {
         let Some(batch) = self.pending.take() else {
             return true;
         };
+
         match self.detect.try_send(batch) {
             Ok(()) => {
                 self.metrics.queued.increment(1);
@@ -155,6 +158,7 @@ impl CaptureActor {
         }
     }
 
+    /// Reads the next batch from the source into `self.pending`.
     fn read_batch(&mut self) -> Progress {
         let mut batch = Vec::new();
         let result = self.source.next_batch(&mut batch);
@@ -162,6 +166,7 @@ impl CaptureActor {
         if !batch.is_empty() {
             self.pending = Some(KernelEventBatch(batch));
         }
+
         match result {
             Ok(read) => read.progress,
             Err(error) => {
@@ -179,6 +184,7 @@ impl CaptureActor {
                 self.source.buffer_critical_events();
                 return Some(RETRY);
             }
+
             match self.read_batch() {
                 Progress::More => {}
                 Progress::CaughtUp if self.pending.is_none() => {
@@ -204,19 +210,23 @@ impl CaptureActor {
         None
     }
 
+    /// Runs one turn and schedules the next one. After the source has ended, only the pending batch
+    /// remains to be sent.
     fn drain(&mut self, ctx: &mut Context<Self>) {
         if self.finished && self.pending.is_none() {
             return;
         }
-        let next = if self.finished {
+
+        let delay = if self.finished {
             (!self.send_pending()).then_some(RETRY)
         } else {
             self.turn()
         };
-        self.schedule(next, ctx);
+        self.schedule(delay, ctx);
     }
 
-    /// Replaces the next turn by one after this delay; `None` continues immediately.
+    /// Schedules the next turn after `delay`, or immediately for `None`. Cancels the turn that was
+    /// scheduled before.
     fn schedule(&mut self, delay: Option<Duration>, ctx: &mut Context<Self>) {
         let wait = async move {
             match delay {
@@ -224,6 +234,7 @@ impl CaptureActor {
                 None => tokio::task::yield_now().await,
             }
         };
+
         let timer = ctx.spawn(wait.into_actor(self).map(|(), actor, ctx| {
             actor.timer = None;
             actor.drain(ctx);
@@ -250,6 +261,7 @@ impl CaptureActor {
     fn heartbeat(&mut self) {
         Stage::Capture.report_progress();
         self.source.refresh();
+
         let report = self.source.drops();
         self.metrics.publish(&report);
         if self.drops.try_send(DropCounts(report)).is_err() {
@@ -265,7 +277,8 @@ pub(crate) fn register(descriptor: OwnedFd) -> io::Result<AsyncFd<OwnedFd>> {
     unsafe { AsyncFd::register(descriptor) }.map_err(io::Error::from)
 }
 
-/// Ignores a full mailbox: the actor runs again by itself.
+/// Sends [`Wake`] to the actor whenever the ring buffer becomes readable. A full mailbox is
+/// ignored, because the timer of the actor starts the next turn anyway.
 async fn forward_wakeups(ring_buffer: AsyncFd<OwnedFd>, capture: Addr<CaptureActor>) {
     while let Ok(mut ready) = ring_buffer.readable().await {
         ready.clear_ready();
@@ -294,12 +307,15 @@ impl Handler<Wake> for CaptureActor {
         if self.finished {
             return;
         }
+
         for _ in 0..WAKE_TURNS_MAX {
-            // Timers of the runtime take at least a millisecond.
+            // Wait until the new events are old enough to be released in order. The thread sleeps,
+            // because a timer of the runtime would take at least a millisecond.
             std::thread::sleep(Duration::from_nanos(SETTLE_NS));
-            let next = self.turn();
-            self.schedule(next, ctx);
-            if next.is_none() || !self.source.has_unsettled_events() {
+
+            let delay = self.turn();
+            self.schedule(delay, ctx);
+            if delay.is_none() || !self.source.has_unsettled_events() {
                 break;
             }
         }
@@ -328,6 +344,7 @@ impl Handler<VerifyHooks> for CaptureActor {
             );
             Vec::new()
         });
+
         if !repairs.is_empty() {
             self.publish_capabilities();
         }
@@ -347,10 +364,13 @@ impl Handler<StopCapture> for CaptureActor {
                 break;
             }
         }
+
         self.finished = true;
         let report = self.source.drops();
         self.metrics.publish(&report);
         self.metrics.queued.increment(last.len() as f64);
+
+        // Unlike a normal turn, the last one waits for space in the mailbox of detection.
         let detect = self.detect.clone();
         let drops = self.drops.clone();
         let forward = async move {

@@ -22,11 +22,12 @@ impl BackEnd {
     }
 }
 
+/// Whether a hook is attached, and if not, why.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum HookState {
     /// Loaded and attached.
     Attached(BackEnd),
-    /// No active rule needs it.
+    /// No active rule needs the hook.
     NotNeeded,
     /// Needed, but loading or attaching failed; the text is the reason.
     Failed(String),
@@ -61,9 +62,9 @@ impl fmt::Display for HookState {
 pub struct Hook {
     /// Name of the tracepoint.
     pub name: &'static str,
-    /// The events that it captures.
+    /// The events that the hook captures.
     pub purpose: &'static str,
-    /// The reason for which it is needed; empty if it is not.
+    /// Why the hook is needed; empty if it is not needed.
     pub needed_for: String,
     pub state: HookState,
 }

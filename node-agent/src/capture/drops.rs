@@ -20,9 +20,9 @@ pub struct ClassDrops {
 /// Dropped events of one cgroup. The counts restart from 0 if the BPF map has evicted the cgroup in between.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CgroupDrops {
-    /// Its ID: the inode number of its directory in the unified hierarchy.
+    /// ID of the cgroup: the inode number of its directory in the unified hierarchy.
     pub id: u64,
-    /// Its path in the unified hierarchy; `None` if it was not found.
+    /// Path of the cgroup in the unified hierarchy; `None` if it was not found.
     pub path: Option<Text>,
     /// Events dropped because a ring buffer was full.
     pub dropped: u64,
@@ -31,7 +31,7 @@ pub struct CgroupDrops {
 }
 
 impl CgroupDrops {
-    /// Returns the number of events that were dropped for either reason.
+    /// Returns the number of events dropped by a full ring buffer or by the rate limit.
     pub fn undelivered(&self) -> u64 {
         self.dropped + self.rate_limited
     }
@@ -40,9 +40,9 @@ impl CgroupDrops {
 /// System calls that were filtered in the kernel because no rule can match them, by the deciding criterion.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct FilteredSyscalls {
-    /// Result, arguments, or the condition that the process is in a container.
+    /// Calls excluded by their result or arguments, or because the process is not in a container.
     pub values: u64,
-    /// Path of the opened file.
+    /// Calls excluded by the path of the opened file.
     pub path: u64,
 }
 
@@ -72,7 +72,7 @@ impl DropReport {
         self.classes.iter().map(|row| row.dropped).sum()
     }
 
-    /// Returns the number of events that were captured but not delivered, for either reason.
+    /// Returns the number of events dropped by a full ring buffer or by a rate limit.
     pub fn undelivered(&self) -> u64 {
         self.dropped() + self.rate_limited()
     }

@@ -24,7 +24,7 @@ pub enum Class {
 pub enum Entry {
     /// The native system call table, or no system call at all.
     Syscall,
-    /// The 32-bit system call table, or that of x32.
+    /// The system call table for 32-bit or x32 programs.
     Compat,
     /// io_uring; the task is the one that submitted the request or that owns the ring.
     IoUring,
@@ -46,11 +46,11 @@ pub struct KernelEvent {
     pub tid: u32,
     /// Start time of the thread group leader, nanoseconds since boot.
     pub started_boot_ns: u64,
-    /// Effective user ID at that time.
+    /// Effective user ID at the time of the event.
     pub uid: u32,
-    /// Effective group ID at that time.
+    /// Effective group ID at the time of the event.
     pub gid: u32,
-    /// Kernel interface.
+    /// The kernel interface through which the task caused the event.
     pub entry: Entry,
     /// Data of the event type.
     pub data: KernelEventData,
@@ -90,15 +90,15 @@ pub struct TaskIdentity {
     pub parent_pid: u32,
     /// Start time of the parent's thread group leader, nanoseconds since boot.
     pub parent_started_boot_ns: u64,
-    /// Process ID in its own PID namespace.
+    /// Process ID in the task's own PID namespace.
     pub virtual_pid: u32,
-    /// Thread ID in its own PID namespace.
+    /// Thread ID in the task's own PID namespace.
     pub virtual_tid: u32,
-    /// Session ID in its own PID namespace.
+    /// Session ID in the task's own PID namespace.
     pub session_id: u32,
     /// Process group ID on the host.
     pub group_id: u32,
-    /// Process group ID in its own PID namespace.
+    /// Process group ID in the task's own PID namespace.
     pub virtual_group_id: u32,
     /// Controlling terminal as a device number; 0 if there is none.
     pub tty: u32,
@@ -112,9 +112,11 @@ pub struct TaskIdentity {
     pub capabilities: [u64; 3],
     /// Inode numbers of the PID, mount, network and user namespaces.
     pub namespaces: [u32; 4],
-    /// Start time of the init process of its PID namespace, nanoseconds since boot; 0 if unknown.
+    /// Start time of the init process of the task's PID namespace, nanoseconds since boot; 0 if
+    /// unknown.
     pub pid_namespace_started_boot_ns: u64,
-    /// Path of its cgroup in cgroup v2, or that of a v1 controller if v2 has only the root.
+    /// Path of the task's cgroup in cgroup v2. If that is only the root, the path of its cgroup in
+    /// a v1 controller.
     #[serde(deserialize_with = "text")]
     pub cgroup: Text,
     /// Command name (`comm`).
@@ -165,10 +167,11 @@ pub struct Exec {
     /// The descriptors of the new program.
     #[serde(deserialize_with = "or_default")]
     pub descriptors: Option<Box<OpenDescriptors>>,
-    /// Its descriptors 3 to 63.
+    /// The open descriptors from 3 to 63 that the new program has inherited.
     #[serde(deserialize_with = "or_default")]
     pub inherited: Vec<InheritedDescriptor>,
-    /// Tells the executable from deleted files with the same inode number.
+    /// Generation of the inode. It distinguishes the executable from deleted files that had the
+    /// same inode number.
     #[serde(deserialize_with = "or_default")]
     pub exe_generation: u32,
 }
@@ -177,7 +180,7 @@ pub struct Exec {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct InheritedDescriptor {
     pub number: u16,
-    /// `i_mode` of its file.
+    /// File type and permission bits (`i_mode`) of the descriptor's file.
     pub mode: u16,
     /// Address family of a socket, otherwise 0.
     pub family: u16,
@@ -215,9 +218,9 @@ pub struct Fork {
 pub struct Exit {
     /// Exit code, encoded as by wait(2).
     pub code: i32,
-    /// It was the last thread, so the process has exited.
+    /// This was the last thread, so the whole process has exited.
     pub last_thread: bool,
-    /// Host process ID of the new parent of its children; 0 if unknown.
+    /// Host process ID of the process that adopts the children; 0 if unknown.
     pub reaper_pid: u32,
 }
 
@@ -275,14 +278,15 @@ pub struct Open {
     pub created: bool,
     /// The opened file; `None` if the call failed.
     pub file: Option<FileObject>,
-    /// Its own path in the root file system of the process, if it was opened through a hard link, a bind mount or an
-    /// overlay.
+    /// The file's own path in the root file system of the process, if the file was opened through a
+    /// hard link, a bind mount or an overlay.
     #[serde(deserialize_with = "or_default")]
     pub origin: Option<Text>,
     /// Another thread may have replaced the file descriptor before `file` was read.
     #[serde(deserialize_with = "or_default")]
     pub uncertain: bool,
-    /// Tells the file from deleted ones with the same inode number.
+    /// Generation of the inode. It distinguishes the file from deleted files that had the same
+    /// inode number.
     #[serde(deserialize_with = "or_default")]
     pub generation: u32,
 }
@@ -305,7 +309,7 @@ pub struct SocketObject {
     pub family: u16,
     /// Socket type (`SOCK_*`) without flags.
     pub kind: u16,
-    /// IPPROTO_*.
+    /// Protocol (`IPPROTO_*`).
     pub protocol: u16,
     /// TCP state; 0 for other protocols.
     pub state: u8,
@@ -324,8 +328,7 @@ pub(crate) const CONNECT_CONTINUES: [i64; 3] = [-4, -512, -125];
 /// A system call on a socket.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Network {
-    /// Number of the system call: socket, connect, accept, accept4, bind, listen, sendto, sendmsg, recvfrom, recvmsg
-    /// ...
+    /// Number of the system call, such as socket, connect, accept, bind, listen, sendto or recvmsg.
     pub syscall: u32,
     pub result: i64,
     /// File descriptor argument; for accept the listening socket, for socket -1.
@@ -380,21 +383,21 @@ pub struct PathChange {
     /// Number of the system call (x86-64).
     pub syscall: u32,
     pub result: i64,
-    /// The paths at the end, as in the event of the system call; empty if there is no such argument.
+    /// The paths at the end of the system call, as in its event; empty for a missing argument.
     pub now: [Text; 2],
-    /// The paths at the start.
+    /// The paths at the start of the system call.
     pub then: [Text; 2],
 }
 
 /// A cgroup was created or removed. Runtimes create the cgroup of a container before its first process.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CgroupChange {
-    /// Inode number of its directory.
+    /// Inode number of the cgroup's directory.
     pub id: u64,
-    /// Its path, in the same form as [`TaskIdentity::cgroup`].
+    /// Path of the cgroup, in the same form as [`TaskIdentity::cgroup`].
     #[serde(deserialize_with = "text")]
     pub path: Text,
-    /// Whether it was created; otherwise it was removed.
+    /// `true` if the cgroup was created, `false` if it was removed.
     pub created: bool,
 }
 
@@ -434,7 +437,8 @@ pub struct Scalar {
     pub task: Option<Box<TaskIdentity>>,
 }
 
-/// Reads a member at the end of an event, which older capture files do not contain.
+/// Deserialises a field at the end of an event. Older capture files do not contain the field, so it
+/// gets its default value there.
 fn or_default<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(
     deserializer: D,
 ) -> Result<T, D::Error> {

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use metrics::{Counter, Gauge};
 
-use super::{CapabilityMatrix, Class, ClassDrops, DropReport, HookState};
+use super::{CapabilityMatrix, Class, DropReport, HookState};
 use crate::metrics::{counter, counter_with, gauge, gauge_with};
 
 /// Classes of events with the values of the label `class`.
@@ -14,7 +14,8 @@ const CLASSES: [(Class, &str); 3] = [
     (Class::Bulk, "bulk"),
 ];
 
-/// Values of the label `drop` in Falco. The first three stand for the classes above, the others are always 0.
+/// Values of the label `drop` in Falco's metrics. The first three stand for the entries of
+/// [`CLASSES`]; the counters of the others are always 0.
 const FALCO_DROPS: [&str; 8] = [
     "execve",
     "other_interest",
@@ -46,47 +47,13 @@ pub(super) struct CaptureMetrics {
 
 impl Default for CaptureMetrics {
     fn default() -> Self {
-        let captured = |class| {
-            let description =
-                "Events recorded by the kernel programs, including dropped ones, by class.";
-            counter_with(
-                "tiercel_agent_events_captured_total",
-                description,
-                &[("class", class)],
-            )
-        };
-        let dropped = |class| {
-            let description = "Events dropped before detection, by class. Class rate_limited: bulk events above the rate limit \
-                               of their cgroup. Class malformed: records that could not be decoded.";
-            counter_with(
-                "tiercel_agent_events_dropped_total",
-                description,
-                &[("class", class)],
-            )
-        };
-        let filtered = |reason| {
-            let description =
-                "System calls excluded in the kernel because no rule can match them, by reason.";
-            counter_with(
-                "tiercel_agent_syscalls_filtered_total",
-                description,
-                &[("reason", reason)],
-            )
-        };
-        let falco_dropped = |dir: &'static str, drop| {
-            let description = "Events dropped because a ring buffer was full. execve: class critical, open: class bulk, \
-                               other_interest: class normal.";
-            counter_with(
-                "falcosecurity_scap_n_drops_buffer_total",
-                description,
-                &[("dir", dir), ("drop", drop)],
-            )
-        };
-        // Neither exists here: events are recorded at the end of a system call, directly in the ring buffer.
+        // Falco has these counters, but Tiercel cannot drop events in these ways: it records events
+        // only at the end of a system call, and directly in the ring buffer.
         for drop in FALCO_DROPS {
-            falco_dropped("enter", drop).absolute(0);
+            falco_dropped_counter("enter", drop).absolute(0);
         }
         counter("falcosecurity_scap_n_drops_scratch_map_total", "Always 0.").absolute(0);
+
         Self {
             captured: counter(
                 "falcosecurity_scap_n_evts_total",
@@ -97,17 +64,17 @@ impl Default for CaptureMetrics {
                 "Events dropped before detection.",
             ),
             by_cpu: HashMap::new(),
-            captured_by_class: CLASSES.map(|(_, name)| captured(name)),
-            dropped_by_class: CLASSES.map(|(_, name)| dropped(name)),
-            falco_dropped: FALCO_DROPS.map(|drop| falco_dropped("exit", drop)),
-            dropped_malformed: dropped("malformed"),
-            dropped_rate_limited: dropped("rate_limited"),
+            captured_by_class: CLASSES.map(|(_, name)| captured_counter(name)),
+            dropped_by_class: CLASSES.map(|(_, name)| dropped_counter(name)),
+            falco_dropped: FALCO_DROPS.map(|drop| falco_dropped_counter("exit", drop)),
+            dropped_malformed: dropped_counter("malformed"),
+            dropped_rate_limited: dropped_counter("rate_limited"),
             processes_untracked: counter(
                 "tiercel_agent_processes_untracked_total",
                 "Processes in capture.scope that are not monitored because the scope table is full.",
             ),
-            filtered_by_values: filtered("values"),
-            filtered_by_path: filtered("path"),
+            filtered_by_values: filtered_counter("values"),
+            filtered_by_path: filtered_counter("path"),
             queued: queued_batches(),
         }
     }
@@ -119,19 +86,16 @@ impl CaptureMetrics {
         self.captured.absolute(report.captured());
         self.dropped
             .absolute(report.undelivered() + report.malformed);
+
         for (index, (class, _)) in CLASSES.into_iter().enumerate() {
-            let sum = |count: fn(&ClassDrops) -> u64| {
-                report
-                    .classes
-                    .iter()
-                    .filter(|row| row.class == class)
-                    .map(count)
-                    .sum()
-            };
-            self.captured_by_class[index].absolute(sum(|row| row.captured));
-            self.dropped_by_class[index].absolute(sum(|row| row.dropped));
-            self.falco_dropped[index].absolute(sum(|row| row.dropped));
+            let rows = report.classes.iter().filter(|row| row.class == class);
+            let captured = rows.clone().map(|row| row.captured).sum();
+            let dropped = rows.map(|row| row.dropped).sum();
+            self.captured_by_class[index].absolute(captured);
+            self.dropped_by_class[index].absolute(dropped);
+            self.falco_dropped[index].absolute(dropped);
         }
+
         self.dropped_malformed.absolute(report.malformed);
         self.dropped_rate_limited.absolute(report.rate_limited());
         self.processes_untracked.absolute(report.untracked);
@@ -147,29 +111,69 @@ impl CaptureMetrics {
             *captured += row.captured;
             *dropped += row.dropped + row.rate_limited;
         }
+
         for (cpu, [captured, dropped]) in sums {
-            let counters = self.by_cpu.entry(cpu).or_insert_with(|| {
-                let labels = [("cpu", cpu.to_string())];
-                [
-                    counter_with(
-                        "falcosecurity_scap_n_evts_cpu_total",
-                        "Events recorded on this CPU.",
-                        &labels,
-                    ),
-                    counter_with(
-                        "falcosecurity_scap_n_drops_cpu_total",
-                        "Events dropped on this CPU.",
-                        &labels,
-                    ),
-                ]
-            });
-            counters[0].absolute(captured);
-            counters[1].absolute(dropped);
+            let [captured_total, dropped_total] =
+                self.by_cpu.entry(cpu).or_insert_with(|| cpu_counters(cpu));
+            captured_total.absolute(captured);
+            dropped_total.absolute(dropped);
         }
     }
 }
 
-/// Returns the length of the queue between capture, which increments it, and detection, which decrements it.
+fn captured_counter(class: &'static str) -> Counter {
+    counter_with(
+        "tiercel_agent_events_captured_total",
+        "Events recorded by the kernel programs, including dropped ones, by class.",
+        &[("class", class)],
+    )
+}
+
+fn dropped_counter(class: &'static str) -> Counter {
+    counter_with(
+        "tiercel_agent_events_dropped_total",
+        "Events dropped before detection, by class. Class rate_limited: bulk events above the rate \
+         limit of their cgroup. Class malformed: records that could not be decoded.",
+        &[("class", class)],
+    )
+}
+
+fn filtered_counter(reason: &'static str) -> Counter {
+    counter_with(
+        "tiercel_agent_syscalls_filtered_total",
+        "System calls excluded in the kernel because no rule can match them, by reason.",
+        &[("reason", reason)],
+    )
+}
+
+fn falco_dropped_counter(dir: &'static str, drop: &'static str) -> Counter {
+    counter_with(
+        "falcosecurity_scap_n_drops_buffer_total",
+        "Events dropped because a ring buffer was full. execve: class critical, open: class bulk, \
+         other_interest: class normal.",
+        &[("dir", dir), ("drop", drop)],
+    )
+}
+
+/// Returns the counters of the captured and of the dropped events of one CPU.
+fn cpu_counters(cpu: u16) -> [Counter; 2] {
+    let labels = [("cpu", cpu.to_string())];
+    [
+        counter_with(
+            "falcosecurity_scap_n_evts_cpu_total",
+            "Events recorded on this CPU.",
+            &labels,
+        ),
+        counter_with(
+            "falcosecurity_scap_n_drops_cpu_total",
+            "Events dropped on this CPU.",
+            &labels,
+        ),
+    ]
+}
+
+/// Returns the gauge for the length of the queue between capture and detection. Capture increments
+/// the gauge, and detection decrements it.
 pub(crate) fn queued_batches() -> Gauge {
     gauge(
         "tiercel_agent_detect_queue_batches",

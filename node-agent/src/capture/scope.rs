@@ -52,6 +52,7 @@ impl CgroupScope {
         if !is_unified(&directory).map_err(failed)? {
             return Err(ScopeError::NotUnified(path.to_owned()));
         }
+
         let id = directory.metadata().map_err(failed)?.ino();
         let above = directory
             .ancestors()
@@ -75,12 +76,13 @@ pub(super) fn descendants_of(root: u32) -> BTreeSet<u32> {
     for (pid, parent) in parents() {
         children.entry(parent).or_default().push(pid);
     }
+
     let mut found = BTreeSet::from([root]);
-    let mut left = vec![root];
-    while let Some(pid) = left.pop() {
+    let mut unvisited = vec![root];
+    while let Some(pid) = unvisited.pop() {
         for child in children.get(&pid).into_iter().flatten() {
             if found.insert(*child) {
-                left.push(*child);
+                unvisited.push(*child);
             }
         }
     }
@@ -94,10 +96,9 @@ fn parents() -> impl Iterator<Item = (u32, u32)> {
         .flatten();
     processes.filter_map(Result::ok).filter_map(|process| {
         let stat = process.stat().ok()?;
-        Some((
-            u32::try_from(stat.pid).ok()?,
-            u32::try_from(stat.ppid).ok()?,
-        ))
+        let pid = u32::try_from(stat.pid).ok()?;
+        let parent = u32::try_from(stat.ppid).ok()?;
+        Some((pid, parent))
     })
 }
 

@@ -7,58 +7,21 @@
 //! If the supervisor does not answer, threads take the place of workers. In commands that capture no events, lookups run on
 //! the calling thread.
 
+mod lookup;
+mod message;
 mod pool;
 mod serve;
 mod worker;
 
-use std::time::SystemTime;
+use crate::host_files::{NamedFile, NamedFilesQuery, named_files};
 
-use serde::Serialize;
-use serde::de::DeserializeOwned;
-use tiercel_alert::Text;
-
-use crate::host_files::{NamedFile, named_files};
-
+pub use lookup::{AnyLookup, Lookup};
 pub(crate) use pool::{report_health, reset_budget, start};
 pub use serve::{COMMAND, Role, serve};
 pub(crate) use worker::{Supervisor, Worker};
 
-/// Capture and enrichment both need the files that rules name.
-pub(crate) const NAMED_FILES: Lookup<(Vec<Text>, bool, Option<SystemTime>), Vec<NamedFile>> =
-    Lookup {
-        name: "rule_paths",
-        run: named_files,
-    };
-
-/// A function from a request `Q` to an answer `A` that a worker can run.
-#[derive(Debug)]
-pub struct Lookup<Q, A> {
-    /// Unique. It is also a label of a metric.
-    pub name: &'static str,
-    pub run: fn(Q) -> A,
-}
-
-/// A [`Lookup`] without its types.
-pub trait AnyLookup: Sync {
-    fn name(&self) -> &'static str;
-
-    /// Returns the answer to a request, and the time that it has taken. Both are encoded.
-    ///
-    /// # Errors
-    /// If the request has another type.
-    fn answer(&self, request: &[u8]) -> postcard::Result<Vec<u8>>;
-}
-
-impl<Q: DeserializeOwned, A: Serialize> AnyLookup for Lookup<Q, A> {
-    fn name(&self) -> &'static str {
-        self.name
-    }
-
-    fn answer(&self, request: &[u8]) -> postcard::Result<Vec<u8>> {
-        let started = std::time::Instant::now();
-        postcard::to_stdvec(&(
-            (self.run)(postcard::from_bytes(request)?),
-            started.elapsed(),
-        ))
-    }
-}
+/// Finds the files at the paths in rules. Both capture and enrichment use this lookup.
+pub(crate) const NAMED_FILES: Lookup<NamedFilesQuery, Vec<NamedFile>> = Lookup {
+    name: "rule_paths",
+    run: named_files,
+};

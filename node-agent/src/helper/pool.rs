@@ -1,7 +1,8 @@
 //! The workers that read files, and the limits for waiting for them.
 //!
-//! Overflow policy: a lookup that times out or exceeds a limit has no answer, and is counted. A worker that is stuck is set
-//! aside until it answers. Meanwhile only the lookups of its kind and subject are refused; all others get a new worker.
+//! Overflow policy: a lookup that times out or exceeds a limit has no answer, and is counted. A
+//! worker that is stuck is set aside until it answers. Meanwhile only lookups with the same name and
+//! subject are rejected; all others get a new worker.
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
@@ -11,27 +12,35 @@ use std::time::{Duration, Instant};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::{AnyLookup, Lookup, Role, Supervisor, Worker};
+use super::lookup::{AnyLookup, Lookup};
+use super::serve::Role;
+use super::worker::{Supervisor, Worker};
 use crate::health::{components, report_problem};
 use crate::metrics::counter_with;
 
-/// A thousand times what a lookup takes.
+/// Time after which a worker counts as stuck: a thousand times what a normal lookup takes.
 const TIMEOUT: Duration = Duration::from_millis(250);
 
-/// Stuck workers of one kind of lookup, at which all lookups of that kind are refused.
+/// When this many workers are stuck in one kind of lookup, all lookups of that kind are rejected.
 const STUCK_MAX: usize = 16;
 
-/// Longer lookups count against the budget. The wait for a CPU before and after does not, or a busy machine would use it up.
+/// A lookup that takes longer counts against the time budget. Only the time in the worker is
+/// measured, not the wait for a CPU, because otherwise a busy machine would use up the budget.
 const SLOW: Duration = Duration::from_millis(20);
 
-/// The budget: slow lookups take at most a third of the time, and about two timeouts in a row.
+/// A slow lookup adds this multiple of its duration to the debt, which decreases in real time. So
+/// slow lookups take at most a third of the time.
 const SLOW_FACTOR: u32 = 3;
+
+/// Lookups are rejected while the debt is larger than this. It allows about two timeouts in a row.
 const DEBT_MAX: Duration = Duration::from_secs(1);
 
-/// Shorter than an outage that raises an alert, so that a single timeout does not.
+/// How long a lookup without an answer stays in the agent's health report. This is shorter than an
+/// outage that raises an alert, so that a single timeout raises none.
 const LOSS_SHOWN: Duration = Duration::from_secs(10);
 
-/// After this time the supervisor gets another chance, because the machine may only have been busy.
+/// Time after which a supervisor that failed to start a worker is asked again. The machine may only
+/// have been busy.
 const RETRY: Duration = Duration::from_secs(20);
 
 static POOL: Mutex<Pool> = Mutex::new(Pool {
@@ -44,14 +53,20 @@ static POOL: Mutex<Pool> = Mutex::new(Pool {
 static LOOKUPS: OnceLock<&[&dyn AnyLookup]> = OnceLock::new();
 
 struct Pool {
-    /// At most one for each thread that makes lookups.
+    /// Workers that are ready: at most one for each thread that makes lookups.
     idle: Vec<Worker>,
-    /// With the name and the subject of their lookups.
-    stuck: Vec<(&'static str, u32, Worker)>,
-    /// When the slow lookups so far are within the budget.
+    stuck: Vec<StuckWorker>,
+    /// The time at which the debt of the slow lookups so far will have decreased to zero.
     paid_at: Option<Instant>,
-    /// When the supervisor has failed to start the newest worker, which is a thread instead.
+    /// Set if the supervisor failed to start the newest worker, so that a thread took its place.
     failed_at: Option<Instant>,
+}
+
+/// A worker that did not answer in time, with the name and the subject of its lookup.
+struct StuckWorker {
+    name: &'static str,
+    subject: u32,
+    worker: Worker,
 }
 
 /// Lets workers run these lookups from now on. Must be called before the agent drops its privileges.
@@ -60,26 +75,32 @@ pub(crate) fn start(lookups: &'static [&dyn AnyLookup]) -> std::io::Result<()> {
     Supervisor::start()
 }
 
+/// Starts a worker process, or a thread if the supervisor fails to start a process.
 fn new_worker() -> Option<Worker> {
     let process = Worker::start(Role::Files);
-    let failed_before =
-        std::mem::replace(&mut pool().failed_at, process.is_err().then(Instant::now));
+
+    let failed_at = process.is_err().then(Instant::now);
+    let failed_before = std::mem::replace(&mut pool().failed_at, failed_at);
     if failed_before.is_some() && process.is_ok() {
+        // The supervisor works again, so the threads that replaced its workers are not needed.
         pool().idle.clear();
     }
+
     process
         .ok()
         .or_else(|| Worker::start_thread(LOOKUPS.get()?).ok())
 }
 
-/// Returns the pool, without the workers that have come back.
+/// Locks the pool, and removes the stuck workers that have since answered or exited.
 fn pool() -> MutexGuard<'static, Pool> {
     let mut pool = POOL.lock().unwrap_or_else(PoisonError::into_inner);
-    pool.stuck.retain(|(.., worker)| worker.is_stuck());
+    pool.stuck.retain(|stuck| stuck.worker.is_stuck());
     pool
 }
 
 impl Pool {
+    /// Returns an idle worker. If it is time to try a failed supervisor again, the idle worker is
+    /// dropped instead, so that the caller starts a new one.
     fn take_idle(&mut self) -> Option<Worker> {
         self.idle.pop().filter(|_| {
             self.failed_at
@@ -87,27 +108,50 @@ impl Pool {
         })
     }
 
+    /// Returns whether a lookup may run, given the stuck workers and the time budget.
     fn admits(&self, name: &str, subject: u32) -> bool {
-        let mut stuck = self.stuck.iter().filter(|(stuck, ..)| *stuck == name);
-        stuck.clone().count() < STUCK_MAX
-            && !stuck.any(|(_, stuck, _)| *stuck == subject)
+        let mut same_name = self.stuck.iter().filter(|stuck| stuck.name == name);
+        same_name.clone().count() < STUCK_MAX
+            && !same_name.any(|stuck| stuck.subject == subject)
             && self
                 .paid_at
                 .is_none_or(|paid_at| paid_at <= Instant::now() + DEBT_MAX)
     }
+
+    /// Counts the duration of a lookup against the time budget, if the lookup was slow.
+    fn charge(&mut self, took: Duration) {
+        if took > SLOW {
+            let now = Instant::now();
+            let earlier_debt_paid_at = self.paid_at.map_or(now, |paid_at| paid_at.max(now));
+            self.paid_at = Some(earlier_debt_paid_at + took * SLOW_FACTOR);
+        }
+    }
+}
+
+/// The result of sending a request to a worker that is alive.
+enum Attempt<A> {
+    Answered {
+        answer: A,
+        took: Duration,
+        worker: Worker,
+    },
+    TimedOut(Worker),
 }
 
 impl<Q: Serialize, A: DeserializeOwned> Lookup<Q, A> {
-    /// Returns `None` if there is no answer in time. `subject` is equal for requests that would hang for the same reason, such
-    /// as those about one process or one mount namespace.
+    /// Runs the lookup in a worker; returns `None` if there is no answer in time. `subject` must be
+    /// equal for requests that would hang for the same reason, such as requests about one process or
+    /// one mount namespace.
     pub(crate) fn call(&self, subject: u32, request: Q) -> Option<A> {
         if LOOKUPS.get().is_none() {
             return Some((self.run)(request));
         }
+
         let is_admitted = pool().admits(self.name, subject);
         let answer = is_admitted
             .then(|| self.call_worker(subject, &request))
             .flatten();
+
         if answer.is_none() {
             let description = "Lookups in /proc and in file systems that timed out or were omitted because others hang.";
             counter_with(
@@ -125,51 +169,63 @@ impl<Q: Serialize, A: DeserializeOwned> Lookup<Q, A> {
         answer
     }
 
+    /// Sends the request to an idle or a new worker, and puts that worker back into the pool.
     fn call_worker(&self, subject: u32, request: &Q) -> Option<A> {
+        // An idle worker may have been killed. Then a new worker gets the request.
         let idle = pool().take_idle();
-        // An idle worker may have been killed.
-        let workers = idle
-            .into_iter()
-            .chain(std::iter::once_with(new_worker).flatten());
-        let mut results = workers.map(|worker| (worker.call(self, request, TIMEOUT), worker));
-        let result = results.find(|(answer, _)| {
-            answer
-                .as_ref()
-                .err()
-                .is_none_or(|error| error.kind() == ErrorKind::WouldBlock)
-        });
-        let (mut pool, now) = (pool(), Instant::now());
-        let (answer, worker) = result?;
-        let took = answer.as_ref().map_or(TIMEOUT, |(_, took)| *took);
-        if took > SLOW {
-            pool.paid_at =
-                Some(pool.paid_at.map_or(now, |paid_at| paid_at.max(now)) + took * SLOW_FACTOR);
+        let attempt = idle
+            .and_then(|worker| self.attempt(worker, request))
+            .or_else(|| self.attempt(new_worker()?, request));
+
+        let mut pool = pool();
+        match attempt? {
+            Attempt::Answered {
+                answer,
+                took,
+                worker,
+            } => {
+                pool.charge(took);
+                pool.idle.push(worker);
+                Some(answer)
+            }
+            Attempt::TimedOut(worker) => {
+                pool.charge(TIMEOUT);
+                pool.stuck.push(StuckWorker {
+                    name: self.name,
+                    subject,
+                    worker,
+                });
+                None
+            }
         }
-        match answer {
-            Ok(_) => pool.idle.push(worker),
-            Err(_) => pool.stuck.push((self.name, subject, worker)),
+    }
+
+    /// Sends the request to one worker; returns `None` if that worker is broken.
+    fn attempt(&self, worker: Worker, request: &Q) -> Option<Attempt<A>> {
+        match worker.call(self, request, TIMEOUT) {
+            Ok((answer, took)) => Some(Attempt::Answered {
+                answer,
+                took,
+                worker,
+            }),
+            Err(error) if error.kind() == ErrorKind::WouldBlock => Some(Attempt::TimedOut(worker)),
+            Err(_) => None,
         }
-        Some(answer.ok()?.0)
     }
 }
 
-/// For callers that no event waits for.
+/// Clears the debt of slow lookups. This is for callers whose lookups delay no event.
 pub(crate) fn reset_budget() {
     pool().paid_at = None;
 }
 
-/// Updates the component `lookups`.
+/// Updates the component `lookups` in the agent's health report.
 pub(crate) fn report_health() {
-    let stuck = Vec::from_iter(
-        pool()
-            .stuck
-            .iter()
-            .map(|(name, ..)| *name)
-            .collect::<BTreeSet<_>>(),
-    )
-    .join(", ");
+    let stuck_names: BTreeSet<_> = pool().stuck.iter().map(|stuck| stuck.name).collect();
+    let stuck = Vec::from_iter(stuck_names).join(", ");
     let has_supervisor =
         Supervisor::get().is_some_and(Supervisor::is_running) && pool().failed_at.is_none();
+
     let problem = if stuck.is_empty() {
         (!has_supervisor).then(|| {
             "tiercel-helper does not answer, so getent cannot be used; restart the agent".to_owned()

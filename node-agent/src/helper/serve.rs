@@ -14,21 +14,21 @@ use rustix::thread::{
     CapabilitySet, CapabilitySets, capabilities, set_capabilities, set_name, set_no_new_privs,
 };
 
-use super::AnyLookup;
-use super::worker::{receive, send};
+use super::lookup::AnyLookup;
+use super::message::{receive, send};
 use crate::host_files::{enter_host, own_host_pid};
 use crate::seccomp;
 
 /// The hidden command of the agent that calls [`serve`].
 pub const COMMAND: &str = "helper";
 
-/// For files of other users, and for their processes in /proc.
+/// The capabilities for reading the files of other users, and their processes in /proc.
 const READING: CapabilitySet = CapabilitySet::DAC_READ_SEARCH.union(CapabilitySet::SYS_PTRACE);
 
 /// What a helper process does, and so which privileges it has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum Role {
-    /// Starts the others.
+    /// Starts the workers.
     Supervisor,
     /// Reads files, and cannot start programs.
     Files,
@@ -37,7 +37,7 @@ pub enum Role {
 }
 
 impl Role {
-    /// Returns its argument, and the name of its process.
+    /// Returns the command-line argument of this role, and the name of its process.
     fn names(self) -> (&'static str, &'static std::ffi::CStr) {
         match self {
             Self::Supervisor => ("supervisor", c"tiercel-helper"),
@@ -46,7 +46,8 @@ impl Role {
         }
     }
 
-    /// A process that is stuck must not keep the output of the agent open.
+    /// Returns the command that starts a process in this role. The process does not inherit the
+    /// agent's output, because a stuck process would keep that output open.
     pub(super) fn command(self, socket: OwnedFd) -> Command {
         let (argument, name) = self.names();
         let mut command = Command::new("/proc/self/exe");
@@ -67,7 +68,9 @@ impl Role {
 /// If the privileges cannot be dropped, or the agent has exited.
 pub fn serve(role: Role, lookups: &[&dyn AnyLookup]) -> anyhow::Result<()> {
     set_name(role.names().1)?;
-    // Service managers and `pkill` send them to these processes too, while the agent still needs them.
+
+    // Service managers and `pkill` send these signals to the helper processes too, while the agent
+    // still needs the helpers.
     SigSet::from_iter([
         Signal::SIGHUP,
         Signal::SIGINT,
@@ -75,6 +78,7 @@ pub fn serve(role: Role, lookups: &[&dyn AnyLookup]) -> anyhow::Result<()> {
         Signal::SIGUSR1,
     ])
     .thread_block()?;
+
     let socket = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
     match role {
         Role::Supervisor => keep_only(READING | CapabilitySet::SYS_CHROOT)?,
@@ -87,6 +91,7 @@ pub fn serve(role: Role, lookups: &[&dyn AnyLookup]) -> anyhow::Result<()> {
             keep_only(CapabilitySet::empty())?;
         }
     }
+
     nix::sys::prctl::set_pdeathsig(Signal::SIGKILL)?;
     if role == Role::Supervisor {
         supervise(&socket)
@@ -95,7 +100,8 @@ pub fn serve(role: Role, lookups: &[&dyn AnyLookup]) -> anyhow::Result<()> {
     }
 }
 
-/// Says that it is ready, and then answers one request after the other.
+/// The main loop of a worker: sends an empty message to show that it is ready, and then answers one
+/// request after the other.
 pub(super) fn answer(socket: &UnixStream, lookups: &[&dyn AnyLookup]) -> anyhow::Result<()> {
     send(socket, &[])?;
     loop {
@@ -109,14 +115,14 @@ pub(super) fn answer(socket: &UnixStream, lookups: &[&dyn AnyLookup]) -> anyhow:
     }
 }
 
-/// Each request is a byte with the role, and the socket for the worker.
+/// The main loop of the supervisor: sends its process ID, and then starts a worker for each request.
+/// A request is one byte with the role, and carries the socket for the new worker.
 fn supervise(socket: &UnixStream) -> anyhow::Result<()> {
     send(socket, &postcard::to_stdvec(&own_host_pid())?)?;
+
     loop {
-        let (mut role, mut space) = (
-            [0],
-            [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))],
-        );
+        let mut role = [0];
+        let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
         let mut control = RecvAncillaryBuffer::new(&mut space);
         recvmsg(
             socket,
@@ -125,31 +131,38 @@ fn supervise(socket: &UnixStream) -> anyhow::Result<()> {
             RecvFlags::CMSG_CLOEXEC,
         )?;
         let Some(RecvAncillaryMessage::ScmRights(mut sockets)) = control.drain().next() else {
+            // The agent has closed the socket.
             return Ok(());
         };
+
         let role = if role == [Role::Names as u8] {
             Role::Names
         } else {
             Role::Files
         };
-        // The agent notices a failure, because the socket is closed.
-        if let Some(Ok(mut worker)) = sockets.next().map(|socket| role.command(socket).spawn()) {
+
+        // If the worker cannot be started, its socket is closed, and the agent notices that.
+        if let Some(socket) = sockets.next()
+            && let Ok(mut worker) = role.command(socket).spawn()
+        {
+            // The thread reaps the worker when it exits.
             drop(std::thread::Builder::new().spawn(move || worker.wait()));
         }
     }
 }
 
+/// Drops all capabilities except `kept`.
 fn keep_only(kept: CapabilitySet) -> io::Result<()> {
     let held = capabilities(None)?;
     let own = held.permitted & kept;
     set_no_new_privs(true)?;
-    // Without root, the workers inherit their capabilities.
-    Ok(set_capabilities(
-        None,
-        CapabilitySets {
-            effective: own,
-            permitted: own,
-            inheritable: held.inheritable & own,
-        },
-    )?)
+
+    // If the agent does not run as root, the workers get their capabilities through the inheritable
+    // set, so that set is not cleared.
+    let sets = CapabilitySets {
+        effective: own,
+        permitted: own,
+        inheritable: held.inheritable & own,
+    };
+    Ok(set_capabilities(None, sets)?)
 }

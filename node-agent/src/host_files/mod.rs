@@ -1,7 +1,7 @@
 //! Files and processes of the host, for an agent in a container.
 //!
-//! Falco's DaemonSet mounts parts of the host below `HOST_ROOT`, among them /proc. Everything else is found through the root
-//! directory of init.
+//! Falco's DaemonSet mounts parts of the host below `HOST_ROOT`, including /proc. All other files of
+//! the host are found through the root directory of init, `/proc/1/root`.
 
 mod mounts;
 mod named_files;
@@ -16,23 +16,26 @@ use std::sync::{LazyLock, OnceLock};
 use nix::fcntl::{OFlag, OpenHow, ResolveFlag, openat2};
 
 pub use named_files::NamedFile;
-pub(crate) use named_files::{NAMED_PATHS_MAX, named_files};
+pub(crate) use named_files::{NAMED_PATHS_MAX, NamedFilesQuery, named_files};
 pub(crate) use namespaces::{
     MOUNT_NAMESPACE, PID_NAMESPACE, USER_NAMESPACE, host_namespaces, mount_namespace, namespaces,
 };
 
-/// The agent has the files of the host if these are the same as for init. Its mount namespace can differ on the host too.
+/// If these paths lead to the same files for the agent as for init, the agent sees the files of the
+/// host. Comparing mount namespaces would not work: a service on the host can have its own too.
 const LANDMARKS: [&str; 3] = ["/", "/etc/passwd", "/etc/shadow"];
 
-/// `PROC_PID_INIT_INO`
+/// Inode number of the kernel's initial PID namespace (`PROC_PID_INIT_INO`).
 const INITIAL_PID_NAMESPACE: u32 = 0xEFFF_FFFC;
 
+/// The directory in `HOST_ROOT`, unless it is missing or the root directory itself.
 static MOUNTED_ROOT: LazyLock<Option<PathBuf>> = LazyLock::new(|| {
     fs::canonicalize(std::env::var_os("HOST_ROOT")?)
         .ok()
         .filter(|root| root != Path::new("/"))
 });
 
+/// The host's /proc: below `HOST_ROOT` if it is mounted there, otherwise the agent's own.
 static PROC: LazyLock<PathBuf> = LazyLock::new(|| {
     let mounted = MOUNTED_ROOT.as_ref().map(|root| root.join("proc"));
     mounted
@@ -40,33 +43,40 @@ static PROC: LazyLock<PathBuf> = LazyLock::new(|| {
         .unwrap_or_else(|| "/proc".into())
 });
 
-/// The directories that contain files of the host, the preferred one first. Empty on the host.
+/// The directories that contain files of the host, the preferred one first. The list is empty if the
+/// agent runs directly on the host.
 static ROOTS: LazyLock<Vec<PathBuf>> = LazyLock::new(|| {
-    let identity = |path: &Path| {
-        fs::metadata(path)
-            .map(|metadata| (metadata.dev(), metadata.ino()))
-            .ok()
-    };
-    let of_init = host_proc().join("1/root");
-    let differs = |path: &Path| {
-        identity(&below(&of_init, path)).is_some_and(|file| Some(file) != identity(path))
-    };
-    let is_other = LANDMARKS.map(Path::new).into_iter().any(differs);
-    MOUNTED_ROOT
+    let init_root = host_proc().join("1/root");
+    let has_other_files = LANDMARKS
         .iter()
-        .cloned()
-        .chain(is_other.then_some(of_init))
-        .collect()
+        .any(|landmark| differs_below(&init_root, Path::new(landmark)));
+
+    let mut roots = Vec::from_iter(MOUNTED_ROOT.clone());
+    if has_other_files {
+        roots.push(init_root);
+    }
+    roots
 });
 
-/// Returns whether the host has other files than the agent.
+/// Returns whether `path` exists below `root`, and is another file there than for the agent.
+fn differs_below(root: &Path, path: &Path) -> bool {
+    identity(&below(root, path)).is_some_and(|file| Some(file) != identity(path))
+}
+
+/// Returns the device and inode number of a file.
+fn identity(path: &Path) -> Option<(u64, u64)> {
+    let metadata = fs::metadata(path).ok()?;
+    Some((metadata.dev(), metadata.ino()))
+}
+
+/// Returns whether the agent sees other files than the host, as it does in a pod.
 pub(crate) fn is_in_pod() -> bool {
     !ROOTS.is_empty()
 }
 
 static HAS_ENTERED_HOST: OnceLock<bool> = OnceLock::new();
 
-/// Makes the root directory of the host that of this process.
+/// Changes the root directory of this process to the root directory of the host.
 pub(crate) fn enter_host() {
     let chroot = || std::os::unix::fs::chroot(host_root_of(Path::new("/bin/getent"))).is_ok();
     HAS_ENTERED_HOST
@@ -77,10 +87,12 @@ pub(crate) fn has_entered_host() -> bool {
     HAS_ENTERED_HOST.get() == Some(&true)
 }
 
-/// Reports if the agent runs in a container and takes the files of its image for those of the host.
+/// Reports a problem if the agent runs in a container and would mistake the files of its image for
+/// the files of the host.
 pub(crate) fn check_access() {
     const PROBLEM: &str = "the agent has no access to the root directory of the host, so names of users and paths in rules refer \
         to its own image; run it in the PID namespace of the host with the capability SYS_PTRACE, or set HOST_ROOT";
+
     let has_host_root = ROOTS
         .iter()
         .any(|root| open_in(root, Path::new("/etc")).is_some())
@@ -88,6 +100,7 @@ pub(crate) fn check_access() {
     if has_host_root {
         return;
     }
+
     if ["KUBERNETES_SERVICE_HOST", "HOST_ROOT"]
         .iter()
         .any(|name| std::env::var_os(name).is_some())
@@ -102,7 +115,7 @@ pub(crate) fn check_access() {
     }
 }
 
-/// Returns /proc of the host, which has the process IDs of the BPF programs.
+/// Returns the host's /proc, whose process IDs are the ones that the BPF programs report.
 pub fn host_proc() -> &'static Path {
     &PROC
 }
@@ -119,7 +132,7 @@ pub(crate) fn has_host_pids() -> bool {
     own_host_pid() == std::process::id()
 }
 
-/// Returns the directory that is the root of the host for this file.
+/// Returns the directory below which the agent finds this file of the host.
 pub(crate) fn host_root_of(path: &Path) -> &'static Path {
     let root = ROOTS
         .iter()
@@ -145,6 +158,7 @@ pub(crate) fn resolve_on_host(path: &Path) -> Option<PathBuf> {
     })
 }
 
+/// Opens a path as if `root` were the root directory, so that links cannot lead out of it.
 fn open_in(root: &Path, path: &Path) -> Option<OwnedFd> {
     let how = OpenHow::new()
         .flags(OFlag::O_PATH | OFlag::O_CLOEXEC)

@@ -8,8 +8,8 @@ use super::{host_proc, is_in_pod};
 
 /// Mount points with the device numbers of their file systems.
 ///
-/// For btrfs and overlayfs, `stat` reports another device number than the kernel uses in records; the mount table
-/// contains the latter.
+/// For btrfs and overlayfs, `stat` reports another device number than the BPF programs do. The mount
+/// table has the same number as the BPF programs.
 #[derive(Debug, Default)]
 pub(super) struct Mounts(Vec<(PathBuf, u64)>);
 
@@ -25,19 +25,20 @@ impl Mounts {
             .and_then(|process| process.mountinfo())
             .map(|infos| infos.0)
             .unwrap_or_default();
-        Self(
-            mounts
-                .into_iter()
-                .filter_map(|mount| Some((mount.mount_point, device(&mount.majmin)?)))
-                .collect(),
-        )
+
+        let devices = mounts
+            .into_iter()
+            .filter_map(|mount| Some((mount.mount_point, device(&mount.majmin)?)));
+        Self(devices.collect())
     }
 
-    /// Returns the kernel's device number for a file; `reported` is that of `stat`.
+    /// Returns the device number that the BPF programs report for a file. `reported` is the number
+    /// that `stat` reports.
     pub(super) fn device_of(&self, canonical: &Path, reported: u64) -> u64 {
         if self.0.iter().any(|(_, device)| *device == reported) {
             return reported;
         }
+
         let containing = self
             .0
             .iter()

@@ -11,33 +11,44 @@ use tiercel_alert::Text;
 use super::mounts::Mounts;
 use super::{host_path, resolve_on_host};
 
-/// Paths that are looked up. A lookup of this many takes about 15 ms. The official rules contain about 150 paths.
+/// Limit of paths that are looked up. A lookup of this many takes about 15 ms. The official rules
+/// contain about 150 paths.
 pub(crate) const NAMED_PATHS_MAX: usize = 1_024;
 
 /// A file whose path is in a rule.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NamedFile {
     pub path: Text,
-    /// The device of its file system, encoded as in `stat`.
+    /// The device of the file's file system, encoded as in `stat`.
     pub device: u64,
     /// The inode number.
     pub inode: u64,
 }
 
-/// Returns the files that currently exist at the paths, with the devices that records contain. With `with_volumes`, a file for
-/// which `stat` reports another device is followed by a copy with that one. Files that were created after `until` are left
-/// out, if their file system knows that. It can block.
-pub(crate) fn named_files(
-    (paths, with_volumes, until): (Vec<Text>, bool, Option<SystemTime>),
-) -> Vec<NamedFile> {
+/// A request for [`named_files`].
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct NamedFilesQuery {
+    pub(crate) paths: Vec<Text>,
+    /// If `stat` reports another device for a file than the BPF programs do, as for a subvolume of
+    /// btrfs, the file is returned a second time with the device of `stat`.
+    pub(crate) with_volumes: bool,
+    /// Files that were created after this time are left out, if their file system stores the time
+    /// of creation.
+    pub(crate) until: Option<SystemTime>,
+}
+
+/// Returns the files that currently exist at the paths, with the device numbers that the BPF
+/// programs report. This function can block on a file system that does not respond.
+pub(crate) fn named_files(query: NamedFilesQuery) -> Vec<NamedFile> {
     let mounts = Mounts::read();
     let mut files = Vec::new();
-    for (file, device) in paths
-        .iter()
-        .filter_map(|path| named_file(path, until, &mounts))
-    {
-        let in_volume = (with_volumes && device != file.device).then(|| NamedFile {
-            device,
+
+    for path in &query.paths {
+        let Some((file, stat_device)) = named_file(path, query.until, &mounts) else {
+            continue;
+        };
+        let in_volume = (query.with_volumes && stat_device != file.device).then(|| NamedFile {
+            device: stat_device,
             ..file.clone()
         });
         files.push(file);
@@ -56,20 +67,20 @@ fn named_file(path: &Text, until: Option<SystemTime>, mounts: &Mounts) -> Option
     let metadata = fs::metadata(host_path(&canonical))
         .ok()
         .filter(fs::Metadata::is_file)?;
-    // A time in the future says only that the clock was set back.
-    if until
-        .zip(metadata.created().ok())
-        .is_some_and(|(until, created)| until < created && created.elapsed().is_ok())
+
+    // A creation time in the future shows only that the clock was set back, so it is ignored.
+    if let Some(until) = until
+        && let Ok(created) = metadata.created()
+        && until < created
+        && created.elapsed().is_ok()
     {
         return None;
     }
-    let device = mounts.device_of(&canonical, metadata.dev());
-    Some((
-        NamedFile {
-            path: path.clone(),
-            device,
-            inode: metadata.ino(),
-        },
-        metadata.dev(),
-    ))
+
+    let file = NamedFile {
+        path: path.clone(),
+        device: mounts.device_of(&canonical, metadata.dev()),
+        inode: metadata.ino(),
+    };
+    Some((file, metadata.dev()))
 }

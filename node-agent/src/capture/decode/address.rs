@@ -1,8 +1,8 @@
-//! Socket addresses.
+//! Decodes the socket addresses in records.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use super::tail::{empty, lossy};
+use super::text::{empty, lossy, until_zero};
 use crate::capture::kernel_event::{Address, Text};
 
 pub(super) fn v4(bytes: [u8; 16]) -> IpAddr {
@@ -22,20 +22,20 @@ pub(super) fn endpoint(ip: IpAddr, port: u16) -> Option<Address> {
 pub(super) fn socket_address(bytes: &[u8]) -> Option<Address> {
     let (family, rest) = bytes.split_first_chunk::<2>()?;
     let family = u16::from_ne_bytes(*family);
-    let port = || {
-        rest.first_chunk::<2>()
-            .map(|port| u16::from_be_bytes(*port))
-    };
+
+    // Both internet families have the port directly after the family.
+    let port = || rest.first_chunk::<2>().copied().map(u16::from_be_bytes);
+
     Some(match i32::from(family) {
-        libc::AF_INET => Address::Ip(
-            Ipv4Addr::from(*rest.get(2..)?.first_chunk::<4>()?).into(),
-            port()?,
-        ),
-        // Port, flow label, address.
-        libc::AF_INET6 => Address::Ip(
-            Ipv6Addr::from(*rest.get(6..)?.first_chunk::<16>()?).to_canonical(),
-            port()?,
-        ),
+        libc::AF_INET => {
+            let ip = Ipv4Addr::from(*rest.get(2..)?.first_chunk::<4>()?);
+            Address::Ip(ip.into(), port()?)
+        }
+        libc::AF_INET6 => {
+            // The port (2 bytes) and the flow label (4 bytes) precede the address.
+            let ip = Ipv6Addr::from(*rest.get(6..)?.first_chunk::<16>()?);
+            Address::Ip(ip.to_canonical(), port()?)
+        }
         libc::AF_UNIX => Address::Unix(unix_name(rest)),
         _ => Address::Other(family),
     })
@@ -49,7 +49,7 @@ fn unix_name(bytes: &[u8]) -> Text {
         Some((0, name)) => {
             format!("@{}", String::from_utf8_lossy(name).trim_end_matches('\0')).into()
         }
-        Some(_) => lossy(bytes.split(|byte| *byte == 0).next().unwrap_or_default()),
+        Some(_) => lossy(until_zero(bytes)),
     }
 }
 

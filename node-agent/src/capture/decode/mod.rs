@@ -2,10 +2,12 @@
 
 mod address;
 mod tail;
+mod text;
 
 use tiercel_ebpf::abi;
 
-use self::tail::{Tail, empty, is_cut};
+use self::tail::{Tail, is_cut};
+use self::text::empty;
 use super::kernel_event::{
     CgroupChange, Class, Dup, Entry, Exec, Exit, Fork, KernelEvent, KernelEventData, Network, Open,
     PathCall, PathChange, Scalar,
@@ -28,6 +30,7 @@ pub enum Malformed {
 pub fn kernel_event(bytes: &[u8]) -> Result<KernelEvent, Malformed> {
     let header = abi::RecordHeader::read(bytes).ok_or(Malformed::Short(bytes.len()))?;
     let class = class(header.class)?;
+
     let data = match header.kind {
         abi::RECORD_EXEC => exec(bytes),
         abi::RECORD_FORK => fork(bytes),
@@ -37,11 +40,12 @@ pub fn kernel_event(bytes: &[u8]) -> Result<KernelEvent, Malformed> {
         abi::RECORD_PATH => path(bytes),
         abi::RECORD_DUP => dup(bytes),
         abi::RECORD_SCALAR => scalar(bytes),
-        abi::RECORD_PATH_CHANGE => changed(bytes),
+        abi::RECORD_PATH_CHANGE => path_change(bytes),
         abi::RECORD_CGROUP => cgroup(bytes),
         other => return Err(Malformed::Kind(other)),
     }
     .ok_or(Malformed::Short(bytes.len()))?;
+
     Ok(KernelEvent {
         boot_ns: header.boot_ns,
         cpu: header.cpu,
@@ -80,6 +84,7 @@ fn exec(bytes: &[u8]) -> Option<KernelEventData> {
     let record = abi::ExecRecord::read(bytes)?;
     let tail = Tail::after::<abi::ExecRecord>(bytes);
     let exe = tail.file(&record.exe).unwrap_or_default();
+
     Some(KernelEventData::Exec(Box::new(Exec {
         syscall: record.header.syscall.into(),
         result: record.header.result,
@@ -206,7 +211,7 @@ fn scalar(bytes: &[u8]) -> Option<KernelEventData> {
     }))
 }
 
-fn changed(bytes: &[u8]) -> Option<KernelEventData> {
+fn path_change(bytes: &[u8]) -> Option<KernelEventData> {
     let record = abi::PathChangeRecord::read(bytes)?;
     let tail = Tail::after::<abi::PathChangeRecord>(bytes);
     Some(KernelEventData::PathChange(PathChange {

@@ -3,46 +3,33 @@
 use tiercel_ebpf::abi::{self, Span};
 
 use super::address::{endpoint, socket_address, v4, v6};
+use super::text::{empty, lossy, until_zero};
 use crate::capture::kernel_event::{
     Address, FileObject, InheritedDescriptor, OpenDescriptors, SocketObject, TaskIdentity, Text,
     UserPath,
 };
 
-/// Prefix of a path whose first components are missing, so that no rule takes the rest for a complete path: a process
-/// in a deep directory could otherwise choose what the path looks like.
+/// Prefix of a path whose first components are missing. It keeps rules from mistaking the rest for
+/// a complete path; otherwise a process in a very deep directory could choose how its paths look.
 const TRUNCATED: &[u8] = b"<cut>";
 
 pub(super) fn is_cut(span: Span) -> bool {
     span.length & abi::SPAN_CUT != 0
 }
 
-/// Returns an empty text without an allocation. A record can contain thousands of them.
-pub(super) fn empty() -> Text {
-    Text::default()
-}
-
-pub(super) fn lossy(bytes: &[u8]) -> Text {
-    // The strict conversion is much faster for valid text.
-    match str::from_utf8(bytes) {
-        Ok("") => empty(),
-        Ok(text) => text.into(),
-        Err(_) => String::from_utf8_lossy(bytes).into(),
-    }
-}
-
 /// The bytes after the fixed part of a record. A span outside of them is treated as empty.
 pub(super) struct Tail<'a>(&'a [u8]);
 
 impl<'a> Tail<'a> {
+    /// Returns the tail of `bytes`, which begin with a fixed part of type `Record`.
     pub(super) fn after<Record>(bytes: &'a [u8]) -> Self {
         Self(bytes.get(size_of::<Record>()..).unwrap_or_default())
     }
 
     pub(super) fn bytes(&self, span: Span) -> &'a [u8] {
         let start = usize::from(span.offset);
-        self.0
-            .get(start..start + usize::from(span.length & !abi::SPAN_CUT))
-            .unwrap_or_default()
+        let length = usize::from(span.length & !abi::SPAN_CUT);
+        self.0.get(start..start + length).unwrap_or_default()
     }
 
     pub(super) fn text(&self, span: Span) -> Text {
@@ -70,6 +57,7 @@ impl<'a> Tail<'a> {
         if names.is_empty() {
             return "/".into();
         }
+
         let mut path = Vec::with_capacity(names.len() + TRUNCATED.len() + 1);
         if is_cut(span) {
             path.extend_from_slice(TRUNCATED);
@@ -85,13 +73,16 @@ impl<'a> Tail<'a> {
         if file.flags & abi::FILE_PRESENT == 0 {
             return None;
         }
+
         let rootless = file.flags & abi::FILE_ROOTLESS != 0;
+        let path = match pseudo_prefix(file.filesystem_magic) {
+            Some(prefix) => format!("{prefix}:[{}]", file.inode).into(),
+            None if rootless => self.rootless_name(file),
+            None => self.path(file.path),
+        };
+
         Some(FileObject {
-            path: match pseudo_prefix(file.filesystem_magic) {
-                Some(prefix) => format!("{prefix}:[{}]", file.inode).into(),
-                None if rootless => self.rootless_name(file),
-                None => self.path(file.path),
-            },
+            path,
             deleted: file.flags & abi::FILE_DELETED != 0,
             truncated: is_cut(file.path),
             device: file.device,
@@ -108,11 +99,7 @@ impl<'a> Tail<'a> {
 
     /// Returns the name of a file outside a directory tree, as in `/proc/PID/fd`.
     fn rootless_name(&self, file: &abi::FileObject) -> Text {
-        let name = self
-            .bytes(file.path)
-            .split(|byte| *byte == 0)
-            .next()
-            .unwrap_or_default();
+        let name = until_zero(self.bytes(file.path));
         let prefix = if file.filesystem_magic == ANON_INODE_MAGIC {
             "anon_inode:"
         } else {
@@ -121,41 +108,27 @@ impl<'a> Tail<'a> {
         format!("{prefix}{}", String::from_utf8_lossy(name)).into()
     }
 
+    /// Decodes the standard streams of a process; `None` if the record does not contain them.
     pub(super) fn descriptors(
         &self,
         descriptors: &abi::Descriptors,
     ) -> Option<Box<OpenDescriptors>> {
         let streams = descriptors.streams.map(|span| self.bytes(span));
-        let file = |bytes: &[u8]| {
-            abi::FileObject::read(bytes).filter(|file| size_of_val(file) == bytes.len())
-        };
-        (!streams[0].is_empty()).then(|| {
-            Box::new(OpenDescriptors {
-                files: streams.map(|bytes| self.file(&file(bytes)?)),
-                sockets: streams.map(|bytes| self.socket(&abi::SocketObject::read(bytes)?)),
-                count: descriptors.count,
-            })
-        })
+        if streams[0].is_empty() {
+            return None;
+        }
+
+        Some(Box::new(OpenDescriptors {
+            files: streams.map(|bytes| self.file(&stream_as_file(bytes)?)),
+            sockets: streams.map(|bytes| self.socket(&abi::SocketObject::read(bytes)?)),
+            count: descriptors.count,
+        }))
     }
 
     pub(super) fn inherited(&self, span: abi::Span) -> Vec<InheritedDescriptor> {
-        let decode = |bytes| {
-            let abi::InheritedDescriptor {
-                number,
-                mode,
-                family,
-                name,
-            } = abi::InheritedDescriptor::read(bytes)?;
-            Some(InheritedDescriptor {
-                number,
-                mode,
-                family,
-                name: lossy(name.split(|byte| *byte == 0).next()?),
-            })
-        };
         self.bytes(span)
             .chunks(size_of::<abi::InheritedDescriptor>())
-            .filter_map(decode)
+            .filter_map(inherited_descriptor)
             .collect()
     }
 
@@ -194,12 +167,7 @@ impl<'a> Tail<'a> {
             ],
             pid_namespace_started_boot_ns: task.pid_namespace_started_boot_ns,
             cgroup: self.path(task.cgroup),
-            name: lossy(
-                task.name
-                    .split(|byte| *byte == 0)
-                    .next()
-                    .unwrap_or_default(),
-            ),
+            name: lossy(until_zero(&task.name)),
         }
     }
 
@@ -207,6 +175,7 @@ impl<'a> Tail<'a> {
         if socket.present == 0 {
             return None;
         }
+
         let (local, remote) = match i32::from(socket.family) {
             libc::AF_INET => (
                 endpoint(v4(socket.local_address), socket.local_port),
@@ -222,6 +191,7 @@ impl<'a> Tail<'a> {
             ),
             _ => (None, None),
         };
+
         Some(SocketObject {
             family: socket.family,
             kind: socket.kind,
@@ -241,6 +211,21 @@ impl<'a> Tail<'a> {
     fn unix(&self, span: Span) -> Address {
         socket_address(self.bytes(span)).unwrap_or(Address::Unix(empty()))
     }
+}
+
+/// Reads a standard stream as a file. Returns `None` for a socket, which has a different length.
+fn stream_as_file(bytes: &[u8]) -> Option<abi::FileObject> {
+    abi::FileObject::read(bytes).filter(|file| size_of_val(file) == bytes.len())
+}
+
+fn inherited_descriptor(bytes: &[u8]) -> Option<InheritedDescriptor> {
+    let descriptor = abi::InheritedDescriptor::read(bytes)?;
+    Some(InheritedDescriptor {
+        number: descriptor.number,
+        mode: descriptor.mode,
+        family: descriptor.family,
+        name: lossy(until_zero(&descriptor.name)),
+    })
 }
 
 const IPPROTO_TCP: u16 = 6;

@@ -12,6 +12,7 @@ use super::map_value::MapValue;
 use crate::capture::{
     CgroupDrops, Class, ClassDrops, DropReport, FilteredSyscalls, RequiredSyscalls,
 };
+
 /// A BPF map is missing or cannot be accessed.
 #[derive(Debug, thiserror::Error)]
 #[error("failed to access the BPF map `{name}`")]
@@ -70,10 +71,12 @@ impl BpfMaps {
         &mut self,
         required: &RequiredSyscalls,
     ) -> Result<usize, BpfMapError> {
-        Ok(self.filters.restore(required.filters())? + self.write_entries(required)?)
+        let restored_filters = self.filters.restore(required.filters())?;
+        let restored_entries = self.write_entries(required)?;
+        Ok(restored_filters + restored_entries)
     }
 
-    /// Writes the entries that differ; returns their number.
+    /// Writes the map entries that differ from `required`; returns how many were written.
     fn write_entries(&mut self, required: &RequiredSyscalls) -> Result<usize, BpfMapError> {
         let mut changed = 0;
         for (index, row) in (0..).zip(required.rows(self.first_filter)) {
@@ -85,6 +88,7 @@ impl BpfMaps {
                 changed += 1;
             }
         }
+
         changed += write_numbers(&mut self.socketcalls, required.socketcalls())
             .map_err(failed("socketcalls"))?;
         changed += write_numbers(&mut self.ring_operations, required.ring_operations())
@@ -92,6 +96,7 @@ impl BpfMaps {
         let with_environment = [u16::from(required.has_environment())];
         changed += write_numbers(&mut self.with_environment, with_environment)
             .map_err(failed("with_environment"))?;
+
         Ok(changed)
     }
 
@@ -111,15 +116,10 @@ impl BpfMaps {
             .flat_map(|(cpu, counters)| class_drops(cpu, &counters.0))
             .collect();
         let untracked = cpus.iter().map(|counters| counters.0.untracked).sum();
-        let sum = |reason: usize| {
-            cpus.iter()
-                .map(|counters| counters.0.filtered[reason])
-                .sum()
-        };
-        // In the order of `FILTERED_*`.
+        // The array `filtered` is indexed by the `FILTERED_*` constants of the BPF programs.
         let filtered = FilteredSyscalls {
-            values: sum(0),
-            path: sum(1),
+            values: cpus.iter().map(|counters| counters.0.filtered[0]).sum(),
+            path: cpus.iter().map(|counters| counters.0.filtered[1]).sum(),
         };
         let mut report = DropReport {
             classes,
@@ -127,6 +127,7 @@ impl BpfMaps {
             filtered,
             ..DropReport::default()
         };
+
         let has_new_drops = report.undelivered() != self.last.undelivered();
         report.cgroups = if has_new_drops {
             self.cgroup_drops()
@@ -137,23 +138,20 @@ impl BpfMaps {
         Ok(report)
     }
 
-    /// Cgroups that are evicted from the map while it is read are left out.
+    /// Returns the cgroups that have dropped events, with their paths. A cgroup that the kernel
+    /// evicts from the map while the map is being read is left out.
     fn cgroup_drops(&mut self) -> Vec<CgroupDrops> {
-        let rows: Vec<(u64, CgroupAccount)> = self
-            .cgroup_counters
-            .iter()
-            .filter_map(Result::ok)
-            .map(|(id, account)| (id, account.0))
+        let accounts = self.cgroup_counters.iter().filter_map(Result::ok);
+        let mut drops: Vec<_> = accounts
+            .map(|(id, MapValue(account))| CgroupDrops {
+                id,
+                path: None,
+                dropped: account.dropped.iter().sum(),
+                rate_limited: account.rate_limited,
+            })
+            .filter(|row| row.undelivered() > 0)
             .collect();
-        let drops = rows.into_iter().map(|(id, account)| CgroupDrops {
-            id,
-            path: None,
-            dropped: account.dropped.iter().sum(),
-            rate_limited: account.rate_limited,
-        });
-        let mut drops: Vec<_> = drops
-            .filter(|row| row.dropped + row.rate_limited > 0)
-            .collect();
+
         self.cgroup_names.look_up(drops.iter().map(|row| row.id));
         for row in &mut drops {
             row.path = self.cgroup_names.path_of(row.id);
@@ -162,7 +160,7 @@ impl BpfMaps {
     }
 }
 
-/// Writes the entries that differ; returns their number.
+/// Writes those of `numbers` that differ from the entries of `map`; returns how many were written.
 fn write_numbers(
     map: &mut Array<MapData, u16>,
     numbers: impl IntoIterator<Item = u16>,
@@ -183,14 +181,13 @@ pub(super) fn take<T>(
     name: &'static str,
     typed: impl FnOnce(Map) -> Result<T, MapError>,
 ) -> Result<T, BpfMapError> {
-    typed(
-        programs
-            .take_map(name)
-            .ok_or(BpfMapError { name, source: None })?,
-    )
-    .map_err(failed(name))
+    let map = programs
+        .take_map(name)
+        .ok_or(BpfMapError { name, source: None })?;
+    typed(map).map_err(failed(name))
 }
 
+/// Returns a function for `map_err` that adds the name of the map to an error.
 pub(super) fn failed(name: &'static str) -> impl FnOnce(MapError) -> BpfMapError {
     move |error| BpfMapError {
         name,
@@ -199,7 +196,7 @@ pub(super) fn failed(name: &'static str) -> impl FnOnce(MapError) -> BpfMapError
 }
 
 fn class_drops(cpu: u16, counters: &ClassCounters) -> [ClassDrops; 3] {
-    // In the order of `CLASS_*`.
+    // The arrays of counters are indexed by the `CLASS_*` constants, which have this order.
     let classes = [Class::Critical, Class::Normal, Class::Bulk];
     std::array::from_fn(|index| ClassDrops {
         class: classes[index],

@@ -1,4 +1,4 @@
-//! The BPF objects that the agent holds, as listed by the kernel. They include those that other modules have loaded.
+//! All BPF objects that the agent holds, as the kernel lists them, whichever module loaded them.
 
 use std::collections::BTreeSet;
 use std::{fs, io};
@@ -28,24 +28,19 @@ impl BpfObjects {
             if !target.to_string_lossy().starts_with("anon_inode:bpf") {
                 continue;
             }
-            let name = entry.file_name();
-            if let Ok(text) =
-                fs::read_to_string(format!("/proc/self/fdinfo/{}", name.to_string_lossy()))
-            {
+
+            let info_path = format!("/proc/self/fdinfo/{}", entry.file_name().to_string_lossy());
+            if let Ok(text) = fs::read_to_string(info_path) {
                 objects.add(&text);
             }
         }
         Ok(objects)
     }
 
-    /// Adds one object, given its `fdinfo`. That of a link also contains the ID of its program.
+    /// Adds one object, given the text of its `fdinfo` file. The `fdinfo` of a link also contains
+    /// the ID of the attached program.
     fn add(&mut self, text: &str) {
-        let id = |key: &str| {
-            let value = text
-                .lines()
-                .find_map(|line| line.strip_prefix(key)?.strip_prefix(':'));
-            value.and_then(|id| id.trim().parse::<u32>().ok())
-        };
+        let id = |key| fdinfo_number(text, key);
         if let Some(link) = id("link_id") {
             self.links.insert(link);
             self.attached.extend(id("prog_id"));
@@ -56,6 +51,14 @@ impl BpfObjects {
             self.skipped_runs += id("recursion_misses").map_or(0, u64::from);
         }
     }
+}
+
+/// Returns the number in the line `key: number` of an `fdinfo` file.
+fn fdinfo_number(text: &str, key: &str) -> Option<u32> {
+    let value = text
+        .lines()
+        .find_map(|line| line.strip_prefix(key)?.strip_prefix(':'))?;
+    value.trim().parse().ok()
 }
 
 #[cfg(test)]

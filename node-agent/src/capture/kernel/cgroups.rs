@@ -1,6 +1,6 @@
 //! Paths of cgroups, found by their IDs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -36,8 +36,8 @@ impl CgroupNames {
         }
     }
 
-    /// Looks up the paths of all cgroups that are not cached yet, in one search. A cgroup that has been removed has
-    /// none.
+    /// Looks up the paths of all cgroups that are not cached yet, in one search. A cgroup that has
+    /// been removed is cached without a path.
     pub(super) fn look_up(&mut self, ids: impl IntoIterator<Item = u64>) {
         let mut missing: Vec<u64> = ids
             .into_iter()
@@ -46,14 +46,14 @@ impl CgroupNames {
         if missing.is_empty() {
             return;
         }
+
         if self.known.len() + missing.len() > NAMES_MAX {
             self.known.clear();
         }
-        let root = self.root.clone();
-        let found = root
-            .as_deref()
-            .map(|root| search(root, &missing))
-            .unwrap_or_default();
+        let found = match &self.root {
+            Some(root) => search(root, &missing),
+            None => BTreeMap::new(),
+        };
         missing.sort_unstable();
         self.known
             .extend(missing.into_iter().map(|id| (id, found.get(&id).cloned())));
@@ -65,24 +65,26 @@ impl CgroupNames {
     }
 }
 
-/// Searches the hierarchy breadth first.
+/// Searches the cgroup hierarchy breadth first; returns the path of each ID that was found.
 fn search(root: &Path, ids: &[u64]) -> BTreeMap<u64, Text> {
     let mut found = BTreeMap::new();
-    let mut queue = std::collections::VecDeque::from([root.to_owned()]);
+    let mut queue = VecDeque::from([root.to_owned()]);
     let mut seen = 0;
+
     while let Some(directory) = queue.pop_front() {
         seen += 1;
         if seen > DIRECTORIES_MAX || found.len() == ids.len() {
             break;
         }
-        if let Some(id) = fs::metadata(&directory)
-            .ok()
-            .map(|metadata| metadata.ino())
-            .filter(|id| ids.contains(id))
+
+        // The ID of a cgroup is the inode number of its directory.
+        if let Ok(metadata) = fs::metadata(&directory)
+            && ids.contains(&metadata.ino())
         {
             let below = directory.strip_prefix(root).unwrap_or(&directory);
-            found.insert(id, format!("/{}", below.display()).into());
+            found.insert(metadata.ino(), format!("/{}", below.display()).into());
         }
+
         let entries = fs::read_dir(&directory)
             .into_iter()
             .flatten()

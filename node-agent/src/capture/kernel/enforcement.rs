@@ -14,7 +14,7 @@ use super::kernel_support;
 use super::loader::find;
 use crate::host_files::{has_host_pids, is_in_pod};
 
-/// Name and LSM hook.
+/// The name of a BPF program, and the LSM hook that it is attached to.
 type Program = (&'static str, &'static str);
 
 const PROGRAMS: [Program; 9] = [
@@ -29,12 +29,12 @@ const PROGRAMS: [Program; 9] = [
     ("deny_rename", "inode_rename"),
 ];
 
-/// Implements [`F_PROTECT`] during the start.
+/// The program that implements [`F_PROTECT`]. It is attached only while the agent starts.
 const PROTECT_FILE: Program = ("protect_file", "file_fcntl");
-/// A command of `fcntl` that adds the file to the protected ones.
+/// Tiercel's own command for `fcntl`, which adds a file to the map of protected files.
 const F_PROTECT: libc::c_int = 0x7ce1;
 
-/// Accesses to the agent cannot be denied.
+/// Enforcement could not be started, so accesses to the agent are not denied.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum EnforcementError {
     #[error(
@@ -61,18 +61,22 @@ pub(super) fn enforce(object: &mut Ebpf, paths: &[PathBuf]) -> Result<Vec<File>,
         return Err(EnforcementError::Container);
     }
     let btf = Btf::from_sys_fs()?;
+
     attach(object, PROTECT_FILE, &btf)?;
     let files: Result<Vec<File>, _> = paths.iter().map(|path| protect(path)).collect();
     unload(object, &[PROTECT_FILE]);
     let files = files?;
-    let attached = PROGRAMS
-        .into_iter()
-        .try_for_each(|program| attach(object, program, &btf));
-    attached
-        .inspect_err(|_| unload(object, &PROGRAMS))
-        .map(|()| files)
+
+    for program in PROGRAMS {
+        if let Err(error) = attach(object, program, &btf) {
+            unload(object, &PROGRAMS);
+            return Err(error);
+        }
+    }
+    Ok(files)
 }
 
+/// Opens a file or directory and adds it to the map of protected files.
 fn protect(path: &Path) -> Result<File, EnforcementError> {
     let failed = |error| EnforcementError::File(path.to_owned(), error);
     let file = File::options()
@@ -80,8 +84,13 @@ fn protect(path: &Path) -> Result<File, EnforcementError> {
         .custom_flags(libc::O_NONBLOCK)
         .open(path)
         .map_err(failed)?;
+
     // SAFETY: the descriptor is open, and the argument is a number.
-    match Errno::result(unsafe { libc::fcntl(file.as_raw_fd(), F_PROTECT, file.as_raw_fd()) }) {
+    let result = unsafe { libc::fcntl(file.as_raw_fd(), F_PROTECT, file.as_raw_fd()) };
+
+    // The BPF program reports success as EALREADY. The kernel itself would not return that error,
+    // so it proves that the kernel runs BPF LSM programs.
+    match Errno::result(result) {
         Err(Errno::EALREADY) => Ok(file),
         Ok(_) | Err(Errno::EINVAL) => Err(EnforcementError::Inactive),
         Err(error) => Err(failed(error.into())),
@@ -101,7 +110,7 @@ fn attach(object: &mut Ebpf, (name, hook): Program, btf: &Btf) -> Result<(), Enf
 
 fn unload(object: &mut Ebpf, programs: &[Program]) {
     for (name, _) in programs {
-        // Fails if the program is not loaded.
+        // Unloading fails for a program that is not loaded, which is harmless.
         drop(find(object, name).and_then(Lsm::unload));
     }
 }

@@ -12,16 +12,16 @@ use super::map_value::MapValue;
 use crate::capture::kernel_event::Text;
 use crate::capture::syscall::kernel_filter::SyscallFilters;
 use crate::helper::NAMED_FILES;
-use crate::host_files::NAMED_PATHS_MAX;
+use crate::host_files::{NAMED_PATHS_MAX, NamedFilesQuery};
 
-/// Interval at which the files behind the paths in rules are determined again, as in `enrich`.
+/// How often the paths in rules are resolved to files again. `enrich` uses the same interval.
 const REFRESH: Duration = Duration::from_secs(10);
 
 /// Maps with the filters of the system calls.
 ///
-/// Filters in use are never modified. Those of new rules are written into the other half of the maps, and each system
-/// call switches to them by its own entry. So system calls that both the old and the new rules can match are captured
-/// at any time.
+/// Filters in use are never modified. The filters of new rules are written into the other half of
+/// the maps, and each system call switches to its new filter when its own entry is written. So a
+/// reload never loses a system call that both the old and the new rules can match.
 pub(super) struct FilterMaps {
     filters: Array<MapData, MapValue<ValueFilter>>,
     trigrams: Array<MapData, MapValue<PathTrigrams>>,
@@ -29,8 +29,9 @@ pub(super) struct FilterMaps {
     container_processes: HashMap<MapData, u32, u8>,
     container_processes_state: Array<MapData, [u32; 2]>,
     uses_second_half: bool,
-    /// Content of `named_files`, and the paths that it belongs to.
+    /// The content of the map `named_files`, as pairs of device and inode number.
     files: BTreeSet<(u64, u64)>,
+    /// The paths in rules from which `files` was determined.
     paths: Vec<Text>,
     refreshed_at: Instant,
 }
@@ -50,11 +51,12 @@ impl FilterMaps {
         })
     }
 
-    /// Writes the filters into the unused half; returns the index of the first one.
+    /// Writes the filters into the unused half of the maps; returns the index of the first filter.
     pub(super) fn write(&mut self, filters: &SyscallFilters) -> Result<u16, BpfMapError> {
         self.uses_second_half = !self.uses_second_half;
         let [first, first_trigrams] = self.first_indices();
         self.set_paths(filters)?;
+
         for (index, trigrams) in (first_trigrams..).zip(filters.trigrams()) {
             self.trigrams
                 .set(index, MapValue(**trigrams), 0)
@@ -72,34 +74,33 @@ impl FilterMaps {
     pub(super) fn restore(&mut self, filters: &SyscallFilters) -> Result<usize, BpfMapError> {
         let mut changed = 0;
         let [first, first_trigrams] = self.first_indices();
+
         for (index, trigrams) in (first_trigrams..).zip(filters.trigrams()) {
-            if self
+            let stored = self
                 .trigrams
                 .get(&index, 0)
-                .map_err(failed("path_trigrams"))?
-                .0
-                != **trigrams
-            {
+                .map_err(failed("path_trigrams"))?;
+            if stored.0 != **trigrams {
                 self.trigrams
                     .set(index, MapValue(**trigrams), 0)
                     .map_err(failed("path_trigrams"))?;
                 changed += 1;
             }
         }
+
         for (index, filter) in (first..).zip(filters.filters(narrow(first_trigrams))) {
-            if self
+            let stored = self
                 .filters
                 .get(&index, 0)
-                .map_err(failed("value_filters"))?
-                .0
-                != filter
-            {
+                .map_err(failed("value_filters"))?;
+            if stored.0 != filter {
                 self.filters
                     .set(index, MapValue(filter), 0)
                     .map_err(failed("value_filters"))?;
                 changed += 1;
             }
         }
+
         for identity in &self.files {
             if self.named_files.get(&file(*identity), 0).is_err() {
                 self.named_files
@@ -108,6 +109,7 @@ impl FilterMaps {
                 changed += 1;
             }
         }
+
         Ok(changed)
     }
 
@@ -122,6 +124,7 @@ impl FilterMaps {
         if self.paths.is_empty() || self.refreshed_at.elapsed() < REFRESH {
             return Ok(());
         }
+
         let found = self.find_files();
         self.add_files(&found)?;
         for removed in self.files.difference(&found) {
@@ -138,41 +141,53 @@ impl FilterMaps {
         if processes.is_empty() {
             return Ok(());
         }
+
         processes
             .iter()
             .try_for_each(|pid| self.container_processes.insert(pid, 1, 0))
             .map_err(failed("joined_host"))?;
-        // `any` is set: such processes exist. `unsure` is not: all of them are in the map.
+
+        // The state has two flags. `any` = 1: such processes exist. `unsure` = 0: the map contains
+        // all of them.
         self.container_processes_state
             .set(0, [1, 0], 0)
             .map_err(failed("joined_host_states"))
     }
 
-    /// Adds the files behind the paths in new rules. Those of the previous rules remain until the next refresh.
+    /// Adds the files behind the paths in new rules. The files of the previous rules remain in the
+    /// map until the next refresh.
     fn set_paths(&mut self, filters: &SyscallFilters) -> Result<(), BpfMapError> {
-        // `enrich` has the same limit.
+        // `enrich` applies the same limit to the paths that it resolves.
         self.paths = filters
             .paths()
             .iter()
             .take(NAMED_PATHS_MAX)
             .cloned()
             .collect();
+
         let found = self.find_files();
         self.add_files(&found)?;
         self.files.extend(found);
         Ok(())
     }
 
+    /// Returns the entries that the map `named_files` should have: the files at the paths in rules,
+    /// and a hash of each path. If the lookup times out, the previous files are kept.
     fn find_files(&mut self) -> BTreeSet<(u64, u64)> {
         self.refreshed_at = Instant::now();
         if self.paths.is_empty() {
             return BTreeSet::new();
         }
-        let found = NAMED_FILES.call(0, (self.paths.clone(), false, None));
-        let mut files = found.map_or_else(
-            || self.files.clone(),
-            |found| found.iter().map(|it| (it.device, it.inode)).collect(),
-        );
+
+        let query = NamedFilesQuery {
+            paths: self.paths.clone(),
+            with_volumes: false,
+            until: None,
+        };
+        let mut files = match NAMED_FILES.call(0, query) {
+            Some(found) => found.iter().map(|file| (file.device, file.inode)).collect(),
+            None => self.files.clone(),
+        };
         files.extend(self.paths.iter().map(|path| path_identity(path)));
         files
     }
@@ -184,19 +199,20 @@ impl FilterMaps {
     }
 }
 
-/// Returns the entry of `named_files` for a path. As in `is_named_path` of the BPF programs, the hash is that of its
-/// names from the leaf to the root.
+/// Returns the entry of `named_files` that stands for a path: device 0, and a hash in place of the
+/// inode number. Like `is_named_path` in the BPF programs, it hashes the names of the path from the
+/// leaf to the root.
 fn path_identity(path: &str) -> (u64, u64) {
+    const FNV_PRIME: u64 = 0x100_0000_01b3;
+
     let bytes = path
         .rsplit('/')
         .filter(|name| !name.is_empty())
         .flat_map(|name| name.bytes().chain([0]));
-    (
-        0,
-        bytes.fold(0, |hash: u64, byte| {
-            (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3)
-        }),
-    )
+    let hash = bytes.fold(0, |hash: u64, byte| {
+        (hash ^ u64::from(byte)).wrapping_mul(FNV_PRIME)
+    });
+    (0, hash)
 }
 
 fn file((device, inode): (u64, u64)) -> MapValue<FileIdentity> {

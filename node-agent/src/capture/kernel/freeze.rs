@@ -10,7 +10,7 @@ use nix::errno::Errno;
 /// `BPF_MAP_FREEZE` of `enum bpf_cmd`.
 const MAP_FREEZE: libc::c_int = 22;
 
-/// Constants are frozen by aya when they are loaded.
+/// Prefix of the maps that hold constants. aya freezes these maps itself when it loads them.
 const CONSTANTS: &str = ".rodata";
 
 /// Freezes all maps of an object except `writable`. Ring buffers cannot be frozen, because their reader writes its

@@ -64,9 +64,17 @@ fn list(what: &str, calls: &RequiredSyscalls, matches: impl Fn(&Call) -> bool) -
         .filter(|call| matches(call))
         .map(|call| call.kind.name())
         .collect();
+    if names.is_empty() {
+        return None;
+    }
+
     let (named, more) = names.split_at(names.len().min(NAMED_MAX));
     let dots = if more.is_empty() { "" } else { ", ..." };
-    (!names.is_empty()).then(|| format!("{} {what} ({}{dots})", names.len(), named.join(", ")))
+    Some(format!(
+        "{} {what} ({}{dots})",
+        names.len(),
+        named.join(", ")
+    ))
 }
 
 /// A BPF program, in a typed and a raw variant, and the tracepoint that it is attached to.
@@ -79,7 +87,8 @@ struct Program {
     need: Need,
 }
 
-/// In the order in which they are attached: the process table must be up to date before system calls are captured.
+/// All programs, in the order in which they are attached: the process table must be up to date
+/// before system calls are captured.
 const PROGRAMS: &[Program] = &[
     Program {
         typed: "on_fork",
@@ -163,7 +172,7 @@ const PROGRAMS: &[Program] = &[
 /// Returns the name that a tracepoint had in older kernels, or its current name.
 fn former_name(tracepoint: &'static str) -> &'static str {
     match tracepoint {
-        // Up to 6.2.
+        // The tracepoint had this name up to Linux 6.2.
         "io_uring_submit_req" => "io_uring_submit_sqe",
         other => other,
     }
@@ -187,12 +196,14 @@ enum Link {
     Failed(String),
 }
 
-/// A hook and its attachment; `None` while it is not needed.
+/// A hook and its attachment.
 #[derive(Debug)]
 struct Slot {
     program: &'static Program,
+    /// `None` while the hook is not needed.
     link: Option<Link>,
-    /// The self-protection program runs after this one, so the hook is needed independent of the rules.
+    /// The program of this hook also calls the self-protection program, so the hook is needed even
+    /// if no rule needs it.
     has_self_protection: bool,
 }
 
@@ -221,18 +232,15 @@ pub(super) struct Hooks {
 
 impl Hooks {
     pub(super) fn new(object: Ebpf, attachment: Attachment, self_protection: bool) -> Self {
-        let slot = |program: &'static Program| {
-            let has_self_protection = self_protection && program.need == Need::Syscalls;
-            Slot {
-                program,
-                link: None,
-                has_self_protection,
-            }
-        };
+        let slots = PROGRAMS.iter().map(|program| Slot {
+            program,
+            link: None,
+            has_self_protection: self_protection && program.need == Need::Syscalls,
+        });
         Self {
             object,
             attachment,
-            slots: PROGRAMS.iter().map(slot).collect(),
+            slots: slots.collect(),
         }
     }
 
@@ -243,9 +251,10 @@ impl Hooks {
             .iter_mut()
             .find(|slot| slot.has_self_protection)?;
         slot.has_self_protection = matches!(slot.link, Some(Link::Typed(_)));
-        slot.has_self_protection
-            .then(|| self.object.take_map(name))
-            .flatten()
+        if !slot.has_self_protection {
+            return None;
+        }
+        self.object.take_map(name)
     }
 
     /// Attaches the needed hooks that are not attached yet. A hook that failed is not tried again.
@@ -260,10 +269,12 @@ impl Hooks {
         }
     }
 
-    /// Lets the kernel verify the typed programs in parallel. One that fails is loaded again when it is attached.
+    /// Loads the needed typed programs in parallel, because the kernel's verification takes time.
+    /// Errors are ignored here: a program that failed is loaded again when it is attached.
     fn load_needed(&mut self, calls: &RequiredSyscalls, btf: &Btf) {
         let needed = self.slots.iter().filter(|slot| slot.is_pending(calls));
         let needed: Vec<&Program> = needed.map(|slot| slot.program).collect();
+
         std::thread::scope(|scope| {
             for (name, code) in self.object.programs_mut() {
                 if let Some(program) = needed.iter().find(|program| program.typed == name) {
@@ -280,18 +291,15 @@ impl Hooks {
         self.slots.iter().any(|slot| slot.is_pending(calls))
     }
 
-    /// Returns why the first program failed whose tracepoint exists in this kernel.
+    /// Returns why the kernel rejected a program. Programs whose tracepoint does not exist in this
+    /// kernel are ignored; of the others, the first failure is returned.
     pub(super) fn rejection(&self, btf: &Btf) -> Option<String> {
-        let exists = |tracepoint| {
-            btf.id_by_type_name_kind(&format!("btf_trace_{tracepoint}"), BtfKind::Typedef)
-                .is_ok()
-        };
         self.slots.iter().find_map(|slot| {
             let Some(Link::Failed(reason)) = &slot.link else {
                 return None;
             };
             let tracepoint = slot.program.tracepoint;
-            (exists(tracepoint) || exists(former_name(tracepoint)))
+            (has_tracepoint(btf, tracepoint) || has_tracepoint(btf, former_name(tracepoint)))
                 .then(|| format!("{tracepoint}: {reason}"))
         })
     }
@@ -328,8 +336,8 @@ impl Hooks {
         Ok(repairs)
     }
 
-    /// Returns a digest of the tags that the kernel computes for the loaded programs. It is the same on nodes with the
-    /// same agent, kernel and hooks.
+    /// Returns a digest of the tags that the kernel computes for the loaded programs. The digest is
+    /// the same on nodes with the same agent, kernel and hooks.
     fn programs_sha256(&self) -> String {
         let infos = self
             .object
@@ -363,6 +371,11 @@ impl Hooks {
     }
 }
 
+fn has_tracepoint(btf: &Btf, tracepoint: &str) -> bool {
+    btf.id_by_type_name_kind(&format!("btf_trace_{tracepoint}"), BtfKind::Typedef)
+        .is_ok()
+}
+
 /// Attaches the best variant of a program that the kernel accepts.
 fn attach(object: &mut Ebpf, program: &Program, attachment: Attachment, btf: &Btf) -> Link {
     let typed_error = match attachment {
@@ -372,6 +385,7 @@ fn attach(object: &mut Ebpf, program: &Program, attachment: Attachment, btf: &Bt
             Err(error) => kernel_support::reason(&error),
         },
     };
+
     match attach_raw(object, program) {
         Ok(link) => {
             tracing::warn!(
@@ -393,7 +407,7 @@ fn is_attached(object: &Ebpf, program: &Program, link: &Link, attached: &BTreeSe
     let name = match link {
         Link::Typed(_) => program.typed,
         Link::Raw(_) => program.raw,
-        // Was never attached.
+        // The program was never attached, so there is nothing to restore.
         Link::Failed(_) => return true,
     };
     let info = object.program(name).and_then(|program| program.info().ok());
@@ -414,6 +428,7 @@ fn reattach(object: &mut Ebpf, program: &Program, link: Link) -> Link {
         }),
         Link::Failed(reason) => Ok(Link::Failed(reason)),
     };
+
     attached.unwrap_or_else(|error| {
         Link::Failed(format!(
             "detached by another process: {}",
@@ -429,12 +444,7 @@ fn attach_typed(
 ) -> Result<BtfTracePointLinkId, ProgramError> {
     let tracepoint = find::<BtfTracePoint>(object, program.typed)?;
     if tracepoint.fd().is_err() {
-        tracepoint.load(program.tracepoint, btf).or_else(|error| {
-            match former_name(program.tracepoint) {
-                same if same == program.tracepoint => Err(error),
-                former => tracepoint.load(former, btf).map_err(|_| error),
-            }
-        })?;
+        try_both_names(program.tracepoint, |name| tracepoint.load(name, btf))?;
     }
     tracepoint.attach()
 }
@@ -444,12 +454,20 @@ fn attach_raw(object: &mut Ebpf, program: &Program) -> Result<RawTracePointLinkI
     if tracepoint.fd().is_err() {
         tracepoint.load()?;
     }
-    tracepoint
-        .attach(program.tracepoint)
-        .or_else(|error| match former_name(program.tracepoint) {
-            same if same == program.tracepoint => Err(error),
-            former => tracepoint.attach(former).map_err(|_| error),
-        })
+    try_both_names(program.tracepoint, |name| tracepoint.attach(name))
+}
+
+/// Runs `operation` with the current name of a tracepoint and, if that fails, with its name in
+/// older kernels. If both fail, the error for the current name is returned.
+fn try_both_names<T>(
+    tracepoint: &'static str,
+    mut operation: impl FnMut(&'static str) -> Result<T, ProgramError>,
+) -> Result<T, ProgramError> {
+    let former = former_name(tracepoint);
+    match operation(tracepoint) {
+        Err(error) if former != tracepoint => operation(former).map_err(|_| error),
+        result => result,
+    }
 }
 
 fn detach(object: &mut Ebpf, program: &Program, link: Link) -> Result<(), ProgramError> {

@@ -7,7 +7,7 @@ use aya::EbpfError;
 use aya::programs::ProgramError;
 use nix::sys::utsname::uname;
 
-use super::OpenError;
+use super::error::OpenError;
 use crate::host_files::host_namespaces;
 
 /// First version with BPF ring buffers, CLOCK_BOOTTIME for BPF programs, and typed tracepoints.
@@ -66,19 +66,21 @@ pub(super) fn is_permission_error(error: &EbpfError) -> bool {
     false
 }
 
-/// Shortens an error to one line. The reason is in the last line of a verifier log before its statistics.
+/// Shortens an error to one line. If the error contains a log of the verifier, the reason is the
+/// last line of that log before the statistics.
 pub(super) fn reason(error: &ProgramError) -> String {
     let text = error.to_string();
     let mut lines = text.lines().map(str::trim).filter(|line| !line.is_empty());
     let first = lines.next().unwrap_or_default();
+
     let statistics = ["processed ", "stack depth ", "verification time "];
-    match lines.rfind(|line| !statistics.iter().any(|start| line.starts_with(start))) {
-        None => first.to_owned(),
-        Some(line) => format!(
-            "{}: {line}",
-            first.split(". Verifier output").next().unwrap_or(first)
-        ),
-    }
+    let last = lines.rfind(|line| !statistics.iter().any(|start| line.starts_with(start)));
+    let Some(last) = last else {
+        return first.to_owned();
+    };
+
+    let summary = first.split(". Verifier output").next().unwrap_or(first);
+    format!("{summary}: {last}")
 }
 
 /// Returns the inode number by which the BPF programs recognise the mount namespace of the host; 0 if it is unknown, or

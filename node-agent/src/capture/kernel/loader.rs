@@ -14,7 +14,8 @@ pub(super) enum Reads {
     Portable,
 }
 
-/// The loader of all objects. There is only one, because aya parses the BTF of the kernel for each.
+/// Loads BPF objects. All objects share one loader, because aya parses the BTF of the kernel again
+/// for each new loader.
 pub(super) struct Loader<'a> {
     aya: EbpfLoader<'a>,
     /// The types of the kernel.

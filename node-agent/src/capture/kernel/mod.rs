@@ -4,6 +4,7 @@ mod bpf_maps;
 mod bpf_objects;
 mod cgroups;
 mod enforcement;
+mod error;
 mod filter_maps;
 mod freeze;
 mod hooks;
@@ -18,10 +19,11 @@ use std::os::fd::BorrowedFd;
 use std::time::Duration;
 
 use aya::maps::{Map, RingBuf};
-use aya::{Btf, Ebpf, EbpfError, EbpfLoader};
+use aya::{Btf, Ebpf, EbpfLoader};
 
 pub use bpf_maps::BpfMapError;
 pub(crate) use bpf_objects::BpfObjects;
+pub use error::OpenError;
 pub use hooks::Attachment;
 pub use process_iter::{ProcessIter, ProcessIterError};
 pub use self_protection::SelfProtectionLevel;
@@ -32,7 +34,7 @@ use self::hooks::Hooks;
 use self::loader::{Loader, Reads};
 use self::self_protection::{SelfProtectionError, SelfProtectionPrograms, SelfProtectionSlot};
 use super::ring::{PollInterval, RingBuffers};
-use super::scope::{CgroupScope, Scope, ScopeError, descendants_of};
+use super::scope::{CgroupScope, Scope, descendants_of};
 use super::{
     CapabilityMatrix, DropReport, KernelEvent, ReadResult, Repair, RequiredSyscalls, Source,
     SourceError,
@@ -45,8 +47,9 @@ const RING_BYTES_MAX: u32 = 1 << 30;
 /// Events that a cgroup may write above its rate limit: one burst of a build step or a package installation.
 const CGROUP_BURST_EVENTS: u64 = 1_000;
 
-/// Maps that the agent writes while the programs run; all others are frozen. They depend on the rules, and
-/// [`Source::verify_hooks`] compares them with the values that the agent has written.
+/// Maps that the agent writes while the programs run; all other maps are frozen. The content of
+/// these maps depends on the rules, and [`Source::verify_hooks`] compares it with the values that
+/// the agent has written.
 const WRITABLE_MAPS: [&str; 9] = [
     "calls",
     "socketcalls",
@@ -58,14 +61,15 @@ const WRITABLE_MAPS: [&str; 9] = [
     "joined_host",
     "joined_host_states",
 ];
-/// Written once more after the programs are attached, and only for this scope.
+/// The map with the captured processes of [`Scope::ProcessTree`]. With that scope it is not frozen,
+/// because the agent writes it once more after the programs are attached.
 const SCOPE_MAP: &str = "scope_tree";
 
 /// Options of [`KernelSource`].
 #[derive(Debug, Clone)]
 pub struct KernelOptions {
-    /// Size of the ring buffer for bulk events in bytes, rounded up to a power of two; each of the other two has half
-    /// of it.
+    /// Size of the ring buffer for bulk events in bytes, rounded up to a power of two. The ring
+    /// buffers for critical and normal events have half that size each.
     pub ring_buffer_size: u32,
     /// A ring buffer wakes its reader for its first record, and when it contains this many bytes or an eighth of its
     /// size; 0 disables wake-ups, so that only the timer reads it.
@@ -82,7 +86,7 @@ pub struct KernelOptions {
     pub attachment: Attachment,
     /// The programs of self-protection that are loaded together with those of the capture.
     pub self_protection: Option<SelfProtectionLevel>,
-    /// Whether they include the programs for BPF LSM.
+    /// Whether self-protection includes the BPF LSM programs, which deny access to the agent.
     pub enforce: bool,
 }
 
@@ -110,47 +114,6 @@ impl Default for KernelOptions {
             enforce: false,
         }
     }
-}
-
-/// [`KernelSource::open`] failed.
-#[derive(Debug, thiserror::Error)]
-pub enum OpenError {
-    /// The kernel lacks ring buffers or CLOCK_BOOTTIME for BPF programs.
-    #[error("failed to start capture: kernel {0} is too old; update it to 5.8 or later")]
-    KernelTooOld(String),
-    /// The kernel has no BTF.
-    #[error(
-        "failed to start capture: the kernel has no BTF (/sys/kernel/btf/vmlinux is missing); use a kernel built with \
-         CONFIG_DEBUG_INFO_BTF=y, as all current distributions do; in a container, mount /sys"
-    )]
-    NoBtf,
-    /// The BTF of the kernel cannot be read.
-    #[error("failed to read the BTF of the kernel")]
-    Btf(#[source] aya::BtfError),
-    /// The agent lacks the privileges to load BPF programs.
-    #[error(
-        "failed to start capture: not permitted to load BPF programs; run as root, or with the capabilities CAP_BPF, \
-         CAP_PERFMON and CAP_SYS_RESOURCE"
-    )]
-    NotAllowed,
-    /// The kernel or aya rejected the object file.
-    #[error("failed to load the BPF programs")]
-    Load(#[source] EbpfError),
-    /// A BPF map could not be accessed.
-    #[error(transparent)]
-    Map(#[from] BpfMapError),
-    /// A BPF map could not be frozen.
-    #[error(transparent)]
-    Freeze(std::io::Error),
-    /// The cgroup to capture was not found.
-    #[error("failed to set the capture scope")]
-    Scope(#[from] ScopeError),
-    /// The kernel rejected every program.
-    #[error("failed to attach any BPF program: {0}")]
-    NothingAttached(String),
-    /// The kernel rejected a program with direct reads. [`KernelSource::open`] then loads the other variant.
-    #[error("failed to attach all BPF programs: {0}")]
-    DirectReads(String),
 }
 
 /// Reads events of the running kernel. Dropping it detaches and frees all BPF objects: nothing is pinned.
@@ -184,11 +147,14 @@ impl KernelSource {
     pub fn open(options: &KernelOptions) -> Result<Self, OpenError> {
         kernel_support::check()?;
         crate::memory::raise_locked_memory_limit();
+
         let cgroup = match &options.scope {
             Scope::Cgroup(path) => CgroupScope::find(path)?,
             Scope::Host | Scope::ProcessTree(_) => CgroupScope::default(),
         };
         let constants = Constants::new(options, cgroup);
+
+        // Try the faster variant first, and fall back if the kernel rejects it.
         if options.attachment == Attachment::Best {
             match Self::open_with(options, &constants, Reads::Direct) {
                 Err(OpenError::DirectReads(error)) => {
@@ -203,6 +169,7 @@ impl KernelSource {
         Self::open_with(options, &constants, Reads::Portable)
     }
 
+    /// Loads and attaches one variant of the programs.
     fn open_with(
         options: &KernelOptions,
         constants: &Constants,
@@ -212,6 +179,7 @@ impl KernelSource {
         let btf = Btf::from_sys_fs().map_err(OpenError::Btf)?;
         let mut loader = Loader::new(aya, &btf, reads);
         let mut object = load_sensor(&mut loader, options)?;
+
         let mut maps = BpfMaps::take(&mut object)?;
         let ring_maps = ["critical", "normal", "bulk"]
             .map(|name| (name, bpf_maps::take(&mut object, name, Ok)));
@@ -220,32 +188,41 @@ impl KernelSource {
         if let Scope::ProcessTree(root) = options.scope {
             maps.add_to_scope(&BTreeSet::from([root]))?;
         }
+
+        // The kernel takes a while to verify programs, so the other two objects are loaded while a
+        // second thread attaches the hooks.
         let mut hooks = Hooks::new(object, options.attachment, options.protects_syscalls());
         let (process_iter, self_protection) = std::thread::scope(|scope| {
             scope.spawn(|| hooks.attach_needed(&options.syscalls, &btf));
-            let process_iter = ProcessIter::load(&mut loader)
-                .inspect_err(|error| tracing::warn!(%error, "BPF process iterator is not available, using /proc"));
+            let process_iter = ProcessIter::load(&mut loader).inspect_err(|error| {
+                tracing::warn!(%error, "BPF process iterator is not available, using /proc");
+            });
             let load = |level| SelfProtectionPrograms::load(&mut loader, level, options.enforce);
             (process_iter, options.self_protection.map(load))
         });
+
         let capabilities = hooks.matrix(&options.syscalls);
         let has_direct_reads = loader.has_direct_reads();
-        let rejection = hooks
-            .rejection(&btf)
-            .or_else(|| Some(self_protection.as_ref()?.as_ref().err()?.to_string()));
-        if let Some(reason) = rejection.filter(|_| has_direct_reads) {
+        let rejection = hooks.rejection(&btf).or_else(|| match &self_protection {
+            Some(Err(error)) => Some(error.to_string()),
+            Some(Ok(_)) | None => None,
+        });
+        if has_direct_reads && let Some(reason) = rejection {
             return Err(OpenError::DirectReads(reason));
         }
         if capabilities.attached() == 0 {
             return Err(OpenError::NothingAttached(reasons(&capabilities)));
         }
+
         if let Scope::ProcessTree(root) = options.scope {
-            // Processes that were created before the fork program was attached.
+            // Add the processes that were created before the fork program was attached.
             maps.add_to_scope(&descendants_of(root))?;
         }
-        // Before the ring buffers are mapped, to keep the peak of the memory low.
+
+        // Free the BTF before the ring buffers are mapped, to keep the peak memory usage low.
         drop(btf);
         crate::memory::release_free();
+
         Ok(Self {
             ring_buffers: map_ring_buffers(ring_maps)?,
             poll_interval: PollInterval::default(),
@@ -268,7 +245,8 @@ impl KernelSource {
         self.process_iter.take()
     }
 
-    /// Returns the programs of self-protection, or why they could not be loaded; `None` if they were not requested.
+    /// Returns the programs of self-protection, or why they could not be loaded; `None` if they
+    /// were not requested.
     pub(crate) fn take_self_protection(
         &mut self,
     ) -> Option<Result<SelfProtectionPrograms, SelfProtectionError>> {
@@ -325,10 +303,12 @@ impl Source for KernelSource {
             let btf = Btf::from_sys_fs().map_err(SourceError::Types)?;
             self.hooks.attach_needed(syscalls, &btf);
         }
+
         self.syscalls = with_filtering(syscalls, self.kernel_filtering);
         self.maps
             .write_syscalls(&self.syscalls)
             .map_err(SourceError::Configure)?;
+
         self.hooks.detach_unneeded(syscalls);
         self.capabilities = self.hooks.matrix(syscalls);
         Ok(())
@@ -339,11 +319,14 @@ impl Source for KernelSource {
         if !repairs.is_empty() {
             self.capabilities = self.hooks.matrix(&self.syscalls);
         }
+
         let entries = self
             .maps
             .restore_syscalls(&self.syscalls)
             .map_err(SourceError::Configure)?;
-        repairs.extend((entries > 0).then_some(Repair::Maps(entries)));
+        if entries > 0 {
+            repairs.push(Repair::Maps(entries));
+        }
         Ok(repairs)
     }
 
@@ -378,7 +361,8 @@ fn with_filtering(syscalls: &RequiredSyscalls, enabled: bool) -> RequiredSyscall
     }
 }
 
-/// Values that are set before the programs are loaded, by their names in `maps.h`.
+/// Values that are set before the programs are loaded, by their names in `maps.h`: constants of 32
+/// bits (`short`) and of 64 bits (`long`), and the sizes of the ring buffers.
 struct Constants {
     short: [(&'static str, u32); 7],
     long: [(&'static str, u64); 3],
@@ -392,9 +376,14 @@ impl Constants {
             .clamp(RING_BYTES_MIN, RING_BYTES_MAX)
             .next_power_of_two();
         let other_bytes = (bulk_bytes / 2).max(RING_BYTES_MIN);
+
+        // The time that one bulk event costs a cgroup under the rate limit; 0 disables the limit.
         let fair_interval_ns = 1_000_000_000_u64
             .checked_div(options.cgroup_rate_limit.into())
             .unwrap_or(0);
+        let fair_burst_ns = CGROUP_BURST_EVENTS * fair_interval_ns;
+        let is_tree_scope = matches!(options.scope, Scope::ProcessTree(_));
+
         Self {
             short: [
                 ("config_own_pid", crate::host_files::own_host_pid()),
@@ -403,17 +392,11 @@ impl Constants {
                 ("config_process_bytes", other_bytes / 2),
                 ("config_fair_bytes", bulk_bytes / 4 * 3),
                 ("config_scope_level", cgroup.level),
-                (
-                    "config_scope_tree",
-                    matches!(options.scope, Scope::ProcessTree(_)).into(),
-                ),
+                ("config_scope_tree", is_tree_scope.into()),
             ],
             long: [
                 ("config_fair_interval_ns", fair_interval_ns),
-                (
-                    "config_fair_burst_ns",
-                    CGROUP_BURST_EVENTS * fair_interval_ns,
-                ),
+                ("config_fair_burst_ns", fair_burst_ns),
                 ("config_scope_cgroup", cgroup.id),
             ],
             ring_bytes: [
@@ -429,6 +412,7 @@ impl Constants {
         let mut loader = EbpfLoader::new();
         // Frees aya's private copy of the BTF, about 25 MB, before ours is parsed.
         loader.btf(None);
+
         for (name, value) in &self.short {
             loader.override_global(name, value, false);
         }
@@ -451,6 +435,7 @@ fn load_sensor(loader: &mut Loader<'_>, options: &KernelOptions) -> Result<Ebpf,
             OpenError::Load(error)
         }
     })?;
+
     let scope_map = matches!(options.scope, Scope::ProcessTree(_)).then_some(SCOPE_MAP);
     // The self-protection module freezes its map after it has written its program into it.
     let self_protection_map = options
@@ -473,6 +458,7 @@ fn map_ring_buffers(
     Ok(RingBuffers::new(critical?, normal?, bulk?))
 }
 
+/// Lists the state of each hook in one line, for an error message.
 fn reasons(capabilities: &CapabilityMatrix) -> String {
     let reasons: Vec<String> = capabilities
         .hooks

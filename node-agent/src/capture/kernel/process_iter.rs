@@ -7,7 +7,7 @@ use aya::programs::{Iter, ProgramError};
 use aya::{Ebpf, EbpfError};
 use tiercel_ebpf::abi::RunningProcess;
 
-use super::loader::Loader;
+use super::loader::{Loader, find};
 
 /// Name of the program in the object file.
 const PROGRAM: &str = "process_iter";
@@ -29,8 +29,8 @@ pub enum ProcessIterError {
     Read(#[from] std::io::Error),
 }
 
-/// Lists all processes. A process that runs during the whole read is always included, as with /proc, but it takes a
-/// twentieth of the time.
+/// Lists all processes in a twentieth of the time that a scan of /proc takes. As with /proc, a
+/// process that runs during the whole read is always included.
 #[derive(Debug)]
 pub struct ProcessIter {
     object: Ebpf,
@@ -43,7 +43,7 @@ impl ProcessIter {
     /// If the kernel does not support it; use /proc instead.
     pub(super) fn load(loader: &mut Loader<'_>) -> Result<Self, ProcessIterError> {
         let mut object = loader.load(tiercel_ebpf::PROCESS_ITER)?;
-        program(&mut object)?.load("task", loader.btf)?;
+        find::<Iter>(&mut object, PROGRAM)?.load("task", loader.btf)?;
         Ok(Self { object })
     }
 
@@ -52,23 +52,17 @@ impl ProcessIter {
     /// # Errors
     /// If the iterator returns an error.
     pub fn processes(&mut self) -> Result<Vec<RunningProcess>, ProcessIterError> {
-        let program = program(&mut self.object)?;
+        let program = find::<Iter>(&mut self.object, PROGRAM)?;
         let link = program.attach()?;
         let mut records = Vec::new();
         program
             .take_link(link)?
             .into_file()?
             .read_to_end(&mut records)?;
+
         Ok(records
             .chunks_exact(size_of::<RunningProcess>())
             .filter_map(RunningProcess::read)
             .collect())
     }
-}
-
-fn program(object: &mut Ebpf) -> Result<&mut Iter, ProgramError> {
-    object
-        .program_mut(PROGRAM)
-        .ok_or(ProgramError::NotLoaded)?
-        .try_into()
 }

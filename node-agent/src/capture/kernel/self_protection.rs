@@ -20,10 +20,10 @@ use super::loader::{Loader, find};
 use super::map_value::MapValue;
 use crate::capture::BpfObjects;
 
-/// Name and tracepoint.
+/// The name of a BPF program, and the tracepoint that it is attached to.
 type Program = (&'static str, &'static str);
 
-/// In the order in which they are attached.
+/// The programs of every level of self-protection, in the order in which they are attached.
 const PROGRAMS: [Program; 2] = [
     ("on_executed", "sched_process_exec"),
     ("on_signal", "signal_generate"),
@@ -32,8 +32,8 @@ const PROGRAMS: [Program; 2] = [
 /// The only program that adds cost to every system call.
 const SYSCALL_PROGRAM: Program = ("on_call", "sys_exit");
 
-/// Map entry through which the `sys_exit` program of the capture calls [`SYSCALL_PROGRAM`]. One program on that
-/// tracepoint costs less than two.
+/// Map entry through which the `sys_exit` program of the capture calls [`SYSCALL_PROGRAM`]. That
+/// call costs less than attaching a second program to the tracepoint.
 #[derive(Debug)]
 pub(super) struct SelfProtectionSlot(Map);
 
@@ -56,7 +56,7 @@ impl SelfProtectionSlot {
 /// The agent opens this file once, so that the BPF program can recognise files of this type.
 const OWN_MEMORY: &str = "/proc/self/mem";
 
-/// The only map that the agent writes.
+/// The only map of self-protection that the agent writes, and so the only one that is not frozen.
 const OWN_MAP_NAME: &str = "own_objects";
 
 /// Self-protection could not be started or queried.
@@ -90,7 +90,7 @@ pub(crate) struct SelfProtection {
     /// Keeps the programs attached.
     object: Ebpf,
     protected_files: Vec<File>,
-    /// The kernel removes the program from the map when the map is no longer open.
+    /// Kept open, because the kernel removes the program from this map when the map is closed.
     _slot: Option<SelfProtectionSlot>,
 }
 
@@ -104,7 +104,8 @@ impl std::fmt::Debug for SelfProtection {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SelfProtectionLevel {
     Signals,
-    /// Also debuggers, memory accesses and bpf(2), which needs the `sys_exit` hook even if no rule does.
+    /// Signals, and also debuggers, memory accesses and bpf(2). This level needs the `sys_exit`
+    /// hook even if no rule does.
     Syscalls,
 }
 
@@ -122,12 +123,14 @@ impl SelfProtectionPrograms {
         level: SelfProtectionLevel,
         enforce: bool,
     ) -> Result<Self, SelfProtectionError> {
-        let mut object = loader.load(if enforce {
+        let programs = if enforce {
             tiercel_ebpf::ENFORCEMENT
         } else {
             tiercel_ebpf::SELF_PROTECTION
-        })?;
+        };
+        let mut object = loader.load(programs)?;
         freeze_maps(&object, &[OWN_MAP_NAME])?;
+
         let syscalls = (level == SelfProtectionLevel::Syscalls).then_some(SYSCALL_PROGRAM);
         for program @ (name, tracepoint) in PROGRAMS.into_iter().chain(syscalls) {
             let found = find::<BtfTracePoint>(&mut object, name);
@@ -149,14 +152,18 @@ impl SelfProtection {
             mut object,
             mut slot,
         } = programs;
+
         for program in PROGRAMS {
             attach(&mut object, program)?;
         }
-        if find::<BtfTracePoint>(&mut object, SYSCALL_PROGRAM.0)
-            .is_ok_and(|program| program.fd().is_ok())
-        {
+
+        // The program for system calls is loaded only at the level `Syscalls`.
+        let has_syscall_program = find::<BtfTracePoint>(&mut object, SYSCALL_PROGRAM.0)
+            .is_ok_and(|program| program.fd().is_ok());
+        if has_syscall_program {
             watch_syscalls(&mut object, slot.as_mut())?;
         }
+
         let mut protection = Self {
             events: RingBuf::try_from(take(&mut object, "tamper_events")?)?,
             unreported: Array::try_from(take(&mut object, "unreported_events")?)?,
@@ -171,7 +178,8 @@ impl SelfProtection {
         Ok(protection)
     }
 
-    /// Denies accesses to the agent, and changes of these files and directories, except by its parent and by init.
+    /// Denies accesses to the agent, and changes of these files and directories. Only init and the
+    /// agent's parent process are exempt.
     pub(crate) fn enforce(&mut self, paths: &[PathBuf]) -> Result<(), EnforcementError> {
         self.protected_files = enforcement::enforce(&mut self.object, paths)?;
         Ok(())
@@ -189,7 +197,8 @@ impl SelfProtection {
             .and_then(|record| TamperEvent::read(&record))
     }
 
-    /// Returns the number of events since the start that were not reported for a reason, one of `UNREPORTED_*`.
+    /// Returns how many events since the start were not reported for `reason`, which is one of the
+    /// `UNREPORTED_*` constants.
     pub(crate) fn unreported(&self, reason: u32) -> Result<u64, SelfProtectionError> {
         Ok(self.unreported.get(&reason, 0)?)
     }
@@ -204,49 +213,34 @@ impl SelfProtection {
         &mut self,
         objects: &BpfObjects,
     ) -> Result<(), SelfProtectionError> {
-        let threads = std::fs::read_dir(crate::host_files::host_proc().join("self/task"))?
-            .filter_map(|entry| {
-                Some((OWN_THREAD, entry.ok()?.file_name().to_str()?.parse().ok()?))
-            });
-        let objects = [
-            vec![(OWN_PARENT, std::os::unix::process::parent_id())],
-            objects
-                .programs
-                .iter()
-                .map(|id| (OWN_PROGRAM, *id))
-                .collect(),
-            objects.maps.iter().map(|id| (OWN_MAP, *id)).collect(),
-            objects.links.iter().map(|id| (OWN_LINK, *id)).collect(),
-        ];
-        let current: BTreeSet<(u32, u32)> = threads.chain(objects.into_iter().flatten()).collect();
-        // Read each time, because another process can have changed the map.
-        let stored = self
-            .own
-            .keys()
-            .map(|key| key.map(|key| (key.0.kind, key.0.id)))
-            .collect::<Result<BTreeSet<_>, _>>()?;
-        for (kind, id) in stored.difference(&current) {
-            self.own.remove(&MapValue(OwnObject {
-                kind: *kind,
-                id: *id,
-            }))?;
+        let threads = std::fs::read_dir(crate::host_files::host_proc().join("self/task"))?;
+        let thread_ids = threads.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok());
+
+        let mut current = BTreeSet::from([(OWN_PARENT, std::os::unix::process::parent_id())]);
+        current.extend(thread_ids.map(|id| (OWN_THREAD, id)));
+        current.extend(objects.programs.iter().map(|id| (OWN_PROGRAM, *id)));
+        current.extend(objects.maps.iter().map(|id| (OWN_MAP, *id)));
+        current.extend(objects.links.iter().map(|id| (OWN_LINK, *id)));
+
+        // The map is read each time, because another process may have changed it.
+        let mut stored = BTreeSet::new();
+        for key in self.own.keys() {
+            let MapValue(object) = key?;
+            stored.insert((object.kind, object.id));
         }
-        for (kind, id) in current.difference(&stored) {
-            self.own.insert(
-                MapValue(OwnObject {
-                    kind: *kind,
-                    id: *id,
-                }),
-                1,
-                0,
-            )?;
+
+        for &(kind, id) in stored.difference(&current) {
+            self.own.remove(&MapValue(OwnObject { kind, id }))?;
+        }
+        for &(kind, id) in current.difference(&stored) {
+            self.own.insert(MapValue(OwnObject { kind, id }), 1, 0)?;
         }
         Ok(())
     }
 }
 
 impl AsFd for SelfProtection {
-    /// Readable when there are events.
+    /// Returns a descriptor that is readable when there are events.
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.events.as_fd()
     }
@@ -254,13 +248,12 @@ impl AsFd for SelfProtection {
 
 /// Returns the last signal that was sent to the previous run of the agent, from the pinned map.
 pub(crate) fn pinned_signal(path: &Path) -> Option<TamperEvent> {
-    let map =
-        Array::<_, MapValue<TamperEvent>>::try_from(Map::Array(MapData::from_pin(path).ok()?))
-            .ok()?;
-    map.get(&0, 0)
-        .ok()
-        .map(|value| value.0)
-        .filter(|event| event.action != 0)
+    let data = MapData::from_pin(path).ok()?;
+    let map = Array::<_, MapValue<TamperEvent>>::try_from(Map::Array(data)).ok()?;
+    let MapValue(event) = map.get(&0, 0).ok()?;
+
+    // The entry is all zero if no signal was sent.
+    (event.action != 0).then_some(event)
 }
 
 fn take(object: &mut Ebpf, name: &'static str) -> Result<Map, MapError> {
@@ -269,7 +262,8 @@ fn take(object: &mut Ebpf, name: &'static str) -> Result<Map, MapError> {
     })
 }
 
-/// Adds the program for system calls.
+/// Starts the program for system calls: through the slot in the capture's `sys_exit` program if
+/// there is one, otherwise attached by itself.
 fn watch_syscalls(
     object: &mut Ebpf,
     slot: Option<&mut SelfProtectionSlot>,
@@ -280,6 +274,7 @@ fn watch_syscalls(
         }
         None => attach(object, SYSCALL_PROGRAM)?,
     }
+
     if let Err(error) = File::open(OWN_MEMORY) {
         debug!(%error, "failed to open {OWN_MEMORY}; self-protection checks every open in full");
     }

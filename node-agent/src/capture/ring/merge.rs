@@ -2,7 +2,7 @@
 
 use crate::capture::KernelEvent;
 
-/// Keeps events until no older one can follow.
+/// Holds events back until no older event can arrive, and releases them in order.
 #[derive(Debug, Default)]
 pub(super) struct Merge {
     pending: Vec<KernelEvent>,

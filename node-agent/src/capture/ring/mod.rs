@@ -16,17 +16,19 @@ use crate::clock::boot_ns;
 /// Limit of records per ring buffer in one read; it takes about 4 ms at 1 µs per record.
 const RECORDS_PER_BUFFER_MAX: usize = 4096;
 
-/// Limit of events that wait in memory while detection is busy: half of the critical events that its mailbox can hold.
+/// Limit of events that wait in memory while detection is busy. The value is half the number of
+/// critical events that the mailbox of detection can hold.
 const BUFFERED_MAX: usize = 32_768;
 
-/// A BPF program takes the timestamp at its start and submits the record at its end, some microseconds later, with
-/// preemption disabled. Younger events stay in [`Merge`], because older ones may still be on their way.
+/// How long events are held back in [`Merge`], because older events may still be on their way. A
+/// BPF program takes the timestamp at its start and submits the record at its end, some
+/// microseconds later, with preemption disabled.
 pub(super) const SETTLE_NS: u64 = 200_000;
 
 /// Reads the ring buffers of all classes.
 pub(super) struct RingBuffers {
-    /// From frequent to critical: an exec that precedes an open of the same process is then in the same batch or an
-    /// earlier one.
+    /// The ring buffers in the order of reading: bulk, normal, critical. Because the critical one
+    /// is read last, an exec is never in a later batch than an open that followed it.
     buffers: [RingBuf<MapData>; 3],
     merge: Merge,
     malformed: u64,
@@ -57,12 +59,15 @@ impl RingBuffers {
     pub(super) fn drain(&mut self, batch: &mut Vec<KernelEvent>) -> ReadResult {
         let mut horizon_ns = boot_ns().saturating_sub(SETTLE_NS);
         let mut progress = Progress::CaughtUp;
+
         for ring in 0..self.buffers.len() {
             if let Some(last_ns) = self.read(ring, RECORDS_PER_BUFFER_MAX) {
+                // This ring buffer has unread records, so newer events of the others must wait.
                 progress = Progress::More;
                 horizon_ns = horizon_ns.min(last_ns.saturating_sub(SETTLE_NS));
             }
         }
+
         ReadResult {
             events: self.merge.release(horizon_ns, batch),
             progress,
@@ -70,13 +75,13 @@ impl RingBuffers {
     }
 
     pub(super) fn buffer_critical_events(&mut self) {
-        self.read(
-            self.buffers.len() - 1,
-            BUFFERED_MAX.saturating_sub(self.merge.len()),
-        );
+        let critical = self.buffers.len() - 1;
+        let space = BUFFERED_MAX.saturating_sub(self.merge.len());
+        self.read(critical, space);
     }
 
-    /// Reads up to `limit` records of one ring buffer. Returns the time of the last one if there may be more.
+    /// Reads up to `limit` records of one ring buffer. Returns `None` if the ring buffer ran empty,
+    /// otherwise the timestamp of the last record that was read.
     fn read(&mut self, ring: usize, limit: usize) -> Option<u64> {
         let mut last_ns = 0;
         for _ in 0..limit {

@@ -28,7 +28,9 @@ use crate::containers::{
     self, ContainerCandidate, ContainerUpdate, LookupCounts, Lookups, RuntimeContainer,
 };
 use crate::helper::{self, Lookup, NAMED_FILES};
-use crate::host_files::{NamedFile, host_namespaces, mount_namespace, own_host_pid};
+use crate::host_files::{
+    NamedFile, NamedFilesQuery, host_namespaces, mount_namespace, own_host_pid,
+};
 
 /// Smaller changes of the wall clock are ignored: they are within the error of reading two clocks.
 const CLOCK_STEP_NS_MIN: u64 = 1_000_000;
@@ -227,8 +229,12 @@ impl Host for LinuxHost {
     fn named_files(&mut self, paths: &[Text], until_ns: Option<u64>) -> Vec<NamedFile> {
         let age = until_ns.map(|until_ns| Duration::from_nanos(boot_ns().saturating_sub(until_ns)));
         let until = age.and_then(|age| SystemTime::now().checked_sub(age));
-        self.look_up(&NAMED_FILES, 0, (paths.to_vec(), true, until))
-            .unwrap_or_default()
+        let query = NamedFilesQuery {
+            paths: paths.to_vec(),
+            with_volumes: true,
+            until,
+        };
+        self.look_up(&NAMED_FILES, 0, query).unwrap_or_default()
     }
 
     fn resolve(&mut self, pids: &[u32], path: &str) -> Option<NamedFile> {

@@ -1,6 +1,10 @@
 //! Converts the filter of an event type into the lookup tables by which the BPF programs filter a system call.
 //!
-//! Conditions that the tables cannot express are omitted, so that more events pass.
+//! A filter is a list of alternatives, and a system call passes if it meets all tests of at least
+//! one alternative. Each alternative owns some bits of a mask. For each value of the system call, a
+//! table has the mask of the alternatives that remain possible with that value.
+//!
+//! Tests that the tables cannot express are omitted, so that more events pass.
 
 use tiercel_detection::event::flags::{CHMOD_MODE, FILE_FLAGS, ppm_open_flags, ppm_ptrace_request};
 use tiercel_detection::event::{EventKind, FdKind, kinds};
@@ -14,31 +18,39 @@ use tiercel_ebpf::abi::{
 
 use super::trigrams;
 use crate::capture::kernel_event::CONNECT_CONTINUES;
-use crate::capture::syscall::Call;
+use crate::capture::syscall::call::Call;
 
 /// `EINPROGRESS`: the socket table treats such a connection like an established one.
 const IN_PROGRESS: usize = 115;
 
-/// Bits for the alternatives of a filter. There are fewer alternatives.
+/// Bits of a mask that are divided among the alternatives of a filter. A filter always has fewer
+/// alternatives than this.
 const BITS_MAX: usize = 31;
 
 /// Number of access modes of an open; each has its own bit in the tested word.
 const ACCESS_MODES: u32 = 4;
 
-/// Falco's flags of an open that the kernel sets at the end: the file was created, or is in a layer of an overlay.
+/// The bits for reading and writing in Falco's flags of an open.
+const READ_WRITE: u64 = 3;
+/// Falco's flag for an open that created the file. It is known only at the end of the call.
 const CREATED: u64 = 0x4000;
+/// Falco's flags for a file in a layer of an overlay. They do not depend on the call's arguments.
 const LAYERS: u64 = 0x1_8000;
 /// `O_CREAT` and the bit of `O_TMPFILE`; without one of them no file is created.
 const CREATING: u32 = 0o20_000_100;
 
-/// Builds the filter of one system call. Each alternative of the condition has its own bits, and is possible while one
-/// of them is set.
+/// Builds the filter of one system call. At first every value allows all alternatives; each test
+/// then clears the bits of its alternative for the values that fail the test.
 pub(super) struct FilterBuilder<'a> {
     call: &'a Call,
+    /// Successful calls change state that the agent tracks, so they must not be filtered.
     updates_state: bool,
+    /// The mask with the bits of all alternatives.
     all: u32,
     filter: ValueFilter,
+    /// Number of used entries in `filter.bits`.
     bit_tests: usize,
+    /// Number of used entries in `filter.ports`.
     port_ranges: usize,
     /// Alternatives that require a port.
     by_port: u32,
@@ -57,21 +69,26 @@ pub(super) fn compile(
     if filter.passes_all() || filter.passes_none() {
         return None;
     }
-    let width = BITS_MAX / filter.terms().len();
+
+    let bits_per_alternative = BITS_MAX / filter.terms().len();
     let mut builder = FilterBuilder::new(
         call,
-        width * filter.terms().len(),
+        bits_per_alternative * filter.terms().len(),
         updates_state(call, tracks_sockets),
     );
-    for (at, term) in filter.terms().iter().enumerate() {
-        term.tests()
-            .iter()
-            .for_each(|test| builder.add(((1 << width) - 1) << (at * width), test));
+
+    for (index, term) in filter.terms().iter().enumerate() {
+        let alternative = ((1 << bits_per_alternative) - 1) << (index * bits_per_alternative);
+        for test in term.tests() {
+            builder.add(alternative, test);
+        }
     }
     builder.finish()
 }
 
 impl<'a> FilterBuilder<'a> {
+    /// Starts with tables that let every call pass. `bits` is the total number of bits that the
+    /// alternatives own.
     fn new(call: &'a Call, bits: usize, updates_state: bool) -> Self {
         let all = (1 << bits) - 1;
         let filter = ValueFilter {
@@ -96,6 +113,7 @@ impl<'a> FilterBuilder<'a> {
         let paths = PathTrigrams {
             alternatives: [0; 4096],
         };
+
         Self {
             call,
             updates_state,
@@ -109,6 +127,8 @@ impl<'a> FilterBuilder<'a> {
         }
     }
 
+    /// Adds one test of an alternative to the tables, if they can express it. `alternative` is the
+    /// mask with the bits of that alternative.
     fn add(&mut self, alternative: u32, test: &KernelTest) {
         match test {
             KernelTest::Number(Quantity::Result, ranges) => {
@@ -150,6 +170,7 @@ impl<'a> FilterBuilder<'a> {
                 table: Some(table),
                 any,
             } if *table == CHMOD_MODE => {
+                // The mode is the third argument of fchmodat, and the second one otherwise.
                 let position = if self.call.kind == kinds::FCHMODAT {
                     2
                 } else {
@@ -168,6 +189,7 @@ impl<'a> FilterBuilder<'a> {
         }
     }
 
+    /// Restricts an alternative to calls whose result is in `ranges`.
     fn restrict_results(&mut self, alternative: u32, ranges: &Ranges) {
         for (error, passing) in (0..).zip(&mut self.filter.by_errno) {
             let possible = if error == 0 {
@@ -179,33 +201,35 @@ impl<'a> FilterBuilder<'a> {
                 *passing &= !alternative;
             }
         }
+
+        // `by_errno` has only one row for success. `by_choice` can distinguish successful results,
+        // unless it is already used for an argument.
         if !self.updates_state && [ARGUMENT_NONE, CHOICE_RESULT].contains(&self.filter.choice) {
             self.filter.choice = CHOICE_RESULT;
             self.restrict_choices(alternative, |result| ranges.contains(result));
         }
     }
 
-    /// A failed call has the file descriptor -1.
+    /// Restricts an alternative to calls whose new file descriptor is in `ranges`. A failed call
+    /// counts as descriptor -1.
     fn restrict_descriptor(&mut self, alternative: u32, ranges: &Ranges) {
         let [success, errors @ ..] = &mut self.filter.by_errno;
         if !reaches(ranges, 0) {
             *success &= !alternative;
         }
         if !ranges.contains(-1) {
-            errors
-                .iter_mut()
-                .for_each(|passing| *passing &= !alternative);
+            for passing in errors {
+                *passing &= !alternative;
+            }
         }
     }
 
-    /// The type of the file is unknown if the open failed.
+    /// Restricts an alternative to opens of the file types in `ranges`. Failed opens still pass,
+    /// because the type of their file is unknown.
     fn restrict_kind(&mut self, alternative: u32, ranges: &Ranges) {
-        let has = |kind| {
-            (0..)
-                .zip(DESCRIPTOR_KINDS)
-                .any(|(place, known)| known == kind && ranges.contains(place))
-        };
-        match (has(FdKind::File), has(FdKind::Directory)) {
+        let allows_files = contains_kind(ranges, FdKind::File);
+        let allows_directories = contains_kind(ranges, FdKind::Directory);
+        match (allows_files, allows_directories) {
             (false, false) => self.filter.by_errno[0] &= !alternative,
             (true, false) => {
                 self.require_bits(alternative, self.call.open_flags(), BIT_NO_DIRECTORY)
@@ -214,25 +238,31 @@ impl<'a> FilterBuilder<'a> {
         }
     }
 
+    /// Restricts an alternative to calls whose parameter `name` is in `ranges`. Only three
+    /// parameters are supported, and each is the first argument of its call.
     fn restrict_choice(&mut self, alternative: u32, name: &str, ranges: &Ranges) {
+        // The ranges contain Falco's values, which can differ from the kernel's.
         let portable: fn(u64) -> u64 = match (self.call.kind, name) {
             (kinds::PTRACE, "request") => ppm_ptrace_request,
             (kinds::SOCKET, "domain") | (kinds::BPF, "cmd") => |value| value,
             _ => return,
         };
-        // A filter tests only one value besides errno and bits. An argument is more selective than the result.
+
+        // `by_choice` can test only one value. An argument is more selective than the result, so
+        // it replaces a test of the result.
         if self.filter.choice == CHOICE_RESULT {
             self.filter.by_choice = [self.all; 64];
         }
         self.filter.choice = 0;
-        let contains = |value: i64| {
+
+        self.restrict_choices(alternative, |value| {
             let value = u64::try_from(value).map(portable).unwrap_or(u64::MAX);
             i64::try_from(value).is_ok_and(|value| ranges.contains(value))
-        };
-        self.restrict_choices(alternative, contains);
+        });
     }
 
-    /// The last entry is for all other values; it passes all alternatives.
+    /// Removes an alternative from the rows of `by_choice` whose value `contains` rejects. The last
+    /// row stands for all other values, so it keeps all alternatives.
     fn restrict_choices(&mut self, alternative: u32, contains: impl Fn(i64) -> bool) {
         let last = self.filter.by_choice.len() - 1;
         for (value, passing) in (0..).zip(&mut self.filter.by_choice[..last]) {
@@ -242,7 +272,9 @@ impl<'a> FilterBuilder<'a> {
         }
     }
 
-    /// Equal tests share an entry. Tests beyond the limit are omitted.
+    /// Restricts an alternative to calls whose argument at `position` has one of the bits in `any`.
+    /// Equal tests share an entry of the table. A test is omitted if the table is full or already
+    /// tests another argument.
     fn require_bits(&mut self, alternative: u32, position: i8, any: u32) {
         if position == ARGUMENT_NONE
             || ![ARGUMENT_NONE, position].contains(&self.filter.bits_argument)
@@ -250,6 +282,7 @@ impl<'a> FilterBuilder<'a> {
             return;
         }
         self.filter.bits_argument = position;
+
         let used = &mut self.filter.bits[..self.bit_tests];
         if let Some(known) = used.iter_mut().find(|test| test.any == any) {
             known.otherwise &= !alternative;
@@ -262,7 +295,8 @@ impl<'a> FilterBuilder<'a> {
         }
     }
 
-    /// A transfer without an address neither renames its socket nor changes the state of the socket.
+    /// Restricts an alternative to sends and receives that have an address. A transfer without an
+    /// address changes neither the name nor the state of its socket.
     fn require_address(&mut self, alternative: u32) {
         let position = match self.call.kind {
             kinds::SENDTO | kinds::RECVFROM => self.call.address(),
@@ -273,23 +307,28 @@ impl<'a> FilterBuilder<'a> {
         self.restrict_choices(alternative, |address| address != 0);
     }
 
+    /// Restricts an alternative to sockets with a port in `ranges`. The test is omitted if the
+    /// alternative already tests a port, or if the table has no space for the ranges.
     fn require_port(&mut self, alternative: u32, ranges: &Ranges) {
         let bound = |port: i64| u16::try_from(port.clamp(0, u16::MAX.into())).unwrap_or(u16::MAX);
         let intervals = ranges
             .intervals()
             .iter()
             .filter(|(low, high)| *low <= u16::MAX.into() && *high >= 0);
-        // A connection that was closed before `connect` returned has no port any more, but it can match by the
-        // requested one.
+
+        // A connection that was closed before `connect` returned has port 0, but a rule can still
+        // match it by the port that was requested.
         let closed = (self.call.kind == kinds::CONNECT).then_some((0, 0));
         let intervals: Vec<(u16, u16)> = intervals
             .map(|(low, high)| (bound(*low), bound(*high)))
             .chain(closed)
             .collect();
+
         let free = &mut self.filter.ports[self.port_ranges..];
         if self.by_port & alternative != 0 || intervals.len() > free.len() {
             return;
         }
+
         self.by_port |= alternative;
         self.port_ranges += intervals.len();
         for (entry, (first, last)) in free.iter_mut().zip(intervals) {
@@ -301,64 +340,68 @@ impl<'a> FilterBuilder<'a> {
         }
     }
 
+    /// Restricts an alternative to paths that contain the trigrams of one of the patterns. Only the
+    /// first usable path test of an alternative is applied.
     fn require_path(&mut self, alternative: u32, patterns: &PathPatterns) {
         if self.by_path & alternative != 0 {
             return;
         }
-        if let Some(trigrams) = trigrams::of_patterns(patterns) {
-            self.by_path |= alternative;
-            // A path passes with trigrams of two patterns that share a bit, so as few as possible do.
-            let bits = (0..BITS_MAX)
-                .map(|at| 1 << at)
-                .filter(|bit| bit & alternative != 0)
-                .cycle();
-            trigrams
-                .into_iter()
-                .zip(bits)
-                .for_each(|(pair, bit)| trigrams::add(&mut self.paths, pair, bit));
+        let Some(pairs) = trigrams::of_patterns(patterns) else {
+            return;
+        };
+        self.by_path |= alternative;
+
+        // If two patterns share a bit, a path also passes with one trigram from each of them. So
+        // the patterns are spread over all bits of the alternative.
+        let bits = (0..BITS_MAX)
+            .map(|at| 1 << at)
+            .filter(|bit| bit & alternative != 0)
+            .cycle();
+        for (pair, bit) in pairs.into_iter().zip(bits) {
+            trigrams::add(&mut self.paths, pair, bit);
         }
     }
 
+    /// Returns the filter, with its trigrams if it tests paths; `None` if it would filter nothing.
     fn finish(mut self) -> Option<(ValueFilter, Option<Box<PathTrigrams>>)> {
         if self.updates_state {
             self.filter.by_errno[0] = self.all;
             self.filter.by_errno[IN_PROGRESS] = self.all;
         }
         if self.call.kind == kinds::CONNECT {
-            // The event describes these results as a connection in progress.
+            // Events report these errors as a connection in progress, so they pass wherever
+            // EINPROGRESS passes.
             let in_progress = self.filter.by_errno[IN_PROGRESS];
-            let rows = (0..).zip(&mut self.filter.by_errno);
-            let continuing =
-                rows.filter(|(error, _): &(i64, _)| CONNECT_CONTINUES.contains(&-error));
-            continuing.for_each(|(_, passing)| *passing |= in_progress);
+            for (error, passing) in (0_i64..).zip(&mut self.filter.by_errno) {
+                if CONNECT_CONTINUES.contains(&-error) {
+                    *passing |= in_progress;
+                }
+            }
         }
+
         self.filter.without_path = self.all & !self.by_path;
         self.filter.without_port = self.all & !self.by_port;
-        if self
+        let tests_choice = self
             .filter
             .by_choice
             .iter()
-            .all(|passing| *passing == self.all)
-        {
+            .any(|passing| *passing != self.all);
+        if !tests_choice {
             self.filter.choice = ARGUMENT_NONE;
         }
-        let filters = self.filter.by_errno.contains(&0)
-            || self
-                .filter
-                .by_choice
-                .iter()
-                .any(|passing| *passing != self.all)
+
+        let excludes_calls = self.filter.by_errno.contains(&0)
+            || tests_choice
             || self.bit_tests > 0
             || self.by_port != 0
             || self.filter.in_containers != 0
             || self.by_path != 0;
-        // Paths are tested only if every alternative requires one.
-        filters.then(|| {
-            (
-                self.filter,
-                (self.by_path != 0).then(|| Box::new(self.paths)),
-            )
-        })
+        if !excludes_calls {
+            return None;
+        }
+
+        let trigrams = (self.by_path != 0).then(|| Box::new(self.paths));
+        Some((self.filter, trigrams))
     }
 }
 
@@ -394,6 +437,13 @@ fn creates_descriptor(call: &Call) -> bool {
     is_open(call) || OTHERS.contains(&call.kind)
 }
 
+/// Returns whether `ranges`, a set of positions in [`DESCRIPTOR_KINDS`], contains this kind.
+fn contains_kind(ranges: &Ranges, kind: FdKind) -> bool {
+    (0..)
+        .zip(DESCRIPTOR_KINDS)
+        .any(|(position, known)| known == kind && ranges.contains(position))
+}
+
 /// Returns whether the set contains a number not less than `least`.
 fn reaches(ranges: &Ranges, least: i64) -> bool {
     ranges
@@ -402,24 +452,39 @@ fn reaches(ranges: &Ranges, least: i64) -> bool {
         .is_some_and(|(_, high)| *high >= least)
 }
 
-/// Returns the bits of an open of which at least one must be set so that one of the given flags of Falco can be set.
-/// `None` if the kernel can set a flag independent of the arguments.
+/// Translates a test of Falco's flags of an open to the kernel's flags. The event can have a flag
+/// in `any` only if the call has one of the returned bits. Returns `None` if one of the flags does
+/// not depend on the arguments of the call.
 fn open_bits(any: u64) -> Option<u32> {
     if any & LAYERS != 0 {
         return None;
     }
-    let has = |flags: u32| ppm_open_flags(flags, false, false, false) & any;
-    let access = (0..ACCESS_MODES)
-        .filter(|mode| has(*mode) & 3 != 0)
-        .fold(0, |bits, mode| bits | 1 << mode);
-    let every = !0o3;
-    // A flag that consists of several bits requires each of them.
-    let matters = |bit: &u32| has(*bit) & !3 != 0 || has(every) & !3 != has(every & !bit) & !3;
-    let flags = (ACCESS_MODES + 1..u32::BITS)
-        .map(|at| 1 << at)
-        .filter(matters)
-        .fold(0, |bits, bit| bits | bit);
-    Some(access | flags | if any & CREATED != 0 { CREATING } else { 0 })
+
+    // Returns the flags in `any` that an open with these kernel flags gets.
+    let tested_flags = |flags: u32| ppm_open_flags(flags, false, false, false) & any;
+    let mut bits = 0;
+
+    for mode in 0..ACCESS_MODES {
+        if tested_flags(mode) & READ_WRITE != 0 {
+            bits |= 1 << mode;
+        }
+    }
+
+    // A kernel bit matters if it alone causes a tested flag, or if a tested flag is lost without
+    // it. The second case finds flags that consist of several bits, such as `O_TMPFILE`.
+    let other_flags = |flags: u32| tested_flags(flags) & !READ_WRITE;
+    let every_bit = !(ACCESS_MODES - 1);
+    for position in ACCESS_MODES + 1..u32::BITS {
+        let bit = 1 << position;
+        if other_flags(bit) != 0 || other_flags(every_bit) != other_flags(every_bit & !bit) {
+            bits |= bit;
+        }
+    }
+
+    if any & CREATED != 0 {
+        bits |= CREATING;
+    }
+    Some(bits)
 }
 
 #[cfg(test)]

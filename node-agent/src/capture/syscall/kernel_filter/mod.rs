@@ -13,14 +13,15 @@ use tiercel_detection::RuleSet;
 use tiercel_detection::field::FieldId;
 use tiercel_ebpf::abi::{PathTrigrams, TRIGRAMS_MAX, VALUE_FILTERS_MAX, ValueFilter};
 
-use super::Call;
+use super::call::Call;
 
 /// Filters of the captured system calls, by index.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct SyscallFilters {
+    /// The system call numbers, in the same order as `filters`.
     numbers: Vec<u16>,
     filters: Vec<ValueFilter>,
-    /// System calls of the same kind usually share them.
+    /// The distinct tables of trigrams. Related system calls usually share one table.
     trigrams: Vec<Box<PathTrigrams>>,
     /// Paths in rules whose files must be recognised under any name.
     paths: Vec<Text>,
@@ -31,9 +32,11 @@ impl SyscallFilters {
     pub(crate) fn new<'a>(calls: impl Iterator<Item = &'a Call>, rules: &RuleSet) -> Self {
         let of_kinds = rules.value_filters();
         let calls: Vec<&Call> = calls.collect();
+
         // The event of `connect` depends on earlier calls on the socket if a rule tests whether its name has changed.
         let tracks_sockets = calls.iter().any(|call| compile::uses_socket_state(call))
             || rules.reads(|field| field == FieldId::FdNameChanged);
+
         let mut all = Self {
             paths: rules.literal_paths().into_iter().collect(),
             ..Self::default()
@@ -48,7 +51,8 @@ impl SyscallFilters {
         all
     }
 
-    /// Returns no filters, but the same paths: their files also have a reserve in the ring buffers.
+    /// Returns a copy with the paths but without filters. The paths are needed even without
+    /// filtering, because events about their files have reserved space in the ring buffers.
     pub(crate) fn only_paths(&self) -> Self {
         Self {
             paths: self.paths.clone(),
@@ -65,6 +69,8 @@ impl SyscallFilters {
             });
             filter.trigrams = u16::try_from(index + 1).unwrap_or_default();
         }
+
+        // One set of filters can use only half of each map.
         if self.filters.len() < VALUE_FILTERS_MAX as usize / 2
             && self.trigrams.len() <= TRIGRAMS_MAX as usize / 2
         {
@@ -83,16 +89,12 @@ impl SyscallFilters {
 
     /// Returns the filters; the indices of their trigrams start at `first_trigrams`.
     pub(crate) fn filters(&self, first_trigrams: u16) -> impl Iterator<Item = ValueFilter> {
-        let shifted = move |index: u16| {
-            if index == 0 {
-                0
-            } else {
-                index + first_trigrams
+        self.filters.iter().copied().map(move |mut filter| {
+            // 0 means that the filter has no trigrams.
+            if filter.trigrams != 0 {
+                filter.trigrams += first_trigrams;
             }
-        };
-        self.filters.iter().map(move |filter| ValueFilter {
-            trigrams: shifted(filter.trigrams),
-            ..*filter
+            filter
         })
     }
 

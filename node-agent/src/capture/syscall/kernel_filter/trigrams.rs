@@ -12,7 +12,8 @@ const COMMON: &[u8] = b"/usr/lib/x86_64-linux-gnu/libc.so.6/libstdc++.so/usr/sha
     /home/user/src/main/target/debug/deps/include/linux/node_modules/index.js/package.json/tmp/run/systemd/log/\
     /app/config.yaml/private/archive/";
 
-/// How often each byte occurs in [`COMMON`]. It decides between trigrams that do not occur there.
+/// How often each byte occurs in [`COMMON`]. Of two equally rare trigrams, the one with the rarer
+/// bytes is chosen.
 static BYTE_COUNTS: LazyLock<[usize; 256]> = LazyLock::new(|| {
     std::array::from_fn(|byte| {
         COMMON
@@ -45,44 +46,49 @@ pub(super) fn of_patterns(patterns: &PathPatterns) -> Option<Vec<[Trigram; 2]>> 
         .collect()
 }
 
-/// Returns the two trigrams of a text that are rarest in common paths; twice the same if it has only one.
+/// Returns the two trigrams of a text that are rarest in common paths. If the text has only one
+/// usable trigram, that trigram is returned twice.
 fn rarest(text: &[u8]) -> Option<[Trigram; 2]> {
-    // U+FFFD replaces invalid bytes, which the BPF program sees unchanged.
+    // In events, U+FFFD stands for invalid bytes. The BPF program sees the original bytes, so it
+    // would not find the trigrams of such a text.
     if text.windows(3).any(|three| three == "\u{fffd}".as_bytes()) {
         return None;
     }
+
     let candidates = text
         .windows(3)
         .filter(|three| three[1] != b'/' && !three.contains(&0));
-    let count = |part: &[u8]| COMMON.windows(3).filter(|known| *known == part).count();
-    let frequency = |three: &&[u8]| {
-        (
-            count(three),
-            three
-                .iter()
-                .map(|byte| BYTE_COUNTS[usize::from(*byte)])
-                .sum::<usize>(),
-        )
-    };
-    let first = candidates.clone().min_by_key(frequency)?;
+    let first = candidates.clone().min_by_key(|three| frequency(three))?;
     let second = candidates
         .rev()
         .filter(|three| *three != first)
-        .min_by_key(frequency)
+        .min_by_key(|three| frequency(three))
         .unwrap_or(first);
     Some([first.try_into().ok()?, second.try_into().ok()?])
 }
 
-/// Adds an alternative that requires both trigrams. The BPF program sees a zero byte instead of a slash around the
-/// given path, and within the paths that the kernel walks from leaf to root.
+/// Returns how common a trigram is: how often it occurs in [`COMMON`], and how often its bytes do.
+fn frequency(trigram: &[u8]) -> (usize, usize) {
+    let occurrences = COMMON.windows(3).filter(|known| *known == trigram).count();
+    let byte_occurrences = trigram
+        .iter()
+        .map(|byte| BYTE_COUNTS[usize::from(*byte)])
+        .sum();
+    (occurrences, byte_occurrences)
+}
+
+/// Adds an alternative that requires both trigrams.
 pub(super) fn add(table: &mut PathTrigrams, trigrams: [Trigram; 2], alternative: u32) {
+    // The BPF program sees a zero byte instead of a slash at both ends of the given path, and
+    // between the names of a path that it walks from leaf to root. So both forms are added.
     let forms = |byte| [byte, if byte == b'/' { 0 } else { byte }];
+
+    // The first trigram uses the lower half of an entry, the second trigram the upper half.
     for ([first, second, third], shift) in trigrams.into_iter().zip([0, u32::BITS]) {
-        for bytes in forms(first)
-            .into_iter()
-            .flat_map(|first| forms(third).map(|third| [first, second, third]))
-        {
-            table.alternatives[hash(bytes)] |= u64::from(alternative) << shift;
+        for first in forms(first) {
+            for third in forms(third) {
+                table.alternatives[hash([first, second, third])] |= u64::from(alternative) << shift;
+            }
         }
     }
 }

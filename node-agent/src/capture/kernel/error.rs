@@ -1,0 +1,47 @@
+//! Why the capture of kernel events could not be started.
+
+use aya::EbpfError;
+
+use super::bpf_maps::BpfMapError;
+use crate::capture::scope::ScopeError;
+
+/// [`KernelSource::open`](super::KernelSource::open) failed.
+#[derive(Debug, thiserror::Error)]
+pub enum OpenError {
+    /// The kernel lacks ring buffers or CLOCK_BOOTTIME for BPF programs.
+    #[error("failed to start capture: kernel {0} is too old; update it to 5.8 or later")]
+    KernelTooOld(String),
+    /// The kernel has no BTF.
+    #[error(
+        "failed to start capture: the kernel has no BTF (/sys/kernel/btf/vmlinux is missing); use a kernel built with \
+         CONFIG_DEBUG_INFO_BTF=y, as all current distributions do; in a container, mount /sys"
+    )]
+    NoBtf,
+    /// The BTF of the kernel cannot be read.
+    #[error("failed to read the BTF of the kernel")]
+    Btf(#[source] aya::BtfError),
+    /// The agent lacks the privileges to load BPF programs.
+    #[error(
+        "failed to start capture: not permitted to load BPF programs; run as root, or with the capabilities CAP_BPF, \
+         CAP_PERFMON and CAP_SYS_RESOURCE"
+    )]
+    NotAllowed,
+    /// The kernel or aya rejected the object file.
+    #[error("failed to load the BPF programs")]
+    Load(#[source] EbpfError),
+    /// A BPF map could not be accessed.
+    #[error(transparent)]
+    Map(#[from] BpfMapError),
+    /// A BPF map could not be frozen.
+    #[error(transparent)]
+    Freeze(std::io::Error),
+    /// The cgroup to capture was not found.
+    #[error("failed to set the capture scope")]
+    Scope(#[from] ScopeError),
+    /// The kernel rejected every program.
+    #[error("failed to attach any BPF program: {0}")]
+    NothingAttached(String),
+    /// The kernel rejected a program with direct reads. The portable variant is loaded instead.
+    #[error("failed to attach all BPF programs: {0}")]
+    DirectReads(String),
+}
