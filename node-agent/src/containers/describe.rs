@@ -11,6 +11,7 @@ use tiercel_detection::event::{Container, Mount};
 /// Labels and annotations, sorted by key.
 pub(super) type Labels = Vec<(Text, Text)>;
 
+/// A mount of a container.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ContainerMount {
     /// Path on the host.
@@ -39,11 +40,11 @@ pub struct ContainerDetails {
     pub image_tag: Text,
     pub image_digest: Text,
     pub privileged: bool,
-    /// Whether it uses the network namespace of the host.
+    /// Whether the container uses the network namespace of the host.
     pub host_network: bool,
-    /// Whether it uses the PID namespace of the host.
+    /// Whether the container uses the PID namespace of the host.
     pub host_pid: bool,
-    /// Whether it uses the IPC namespace of the host.
+    /// Whether the container uses the IPC namespace of the host.
     pub host_ipc: bool,
     /// Mounts, in the order of the runtime.
     pub mounts: Vec<ContainerMount>,
@@ -75,13 +76,15 @@ pub struct RuntimeContainer {
     pub id: Text,
     /// The runtime: `runc` or `containerd`.
     pub engine: Text,
-    /// Whether it has all capabilities and no masked or read-only paths; `None` if the state does not contain it.
+    /// Whether the container has all capabilities and no masked or read-only paths; `None` if the
+    /// state files do not say.
     pub privileged: Option<bool>,
     /// Annotations and labels, sorted by key.
     pub labels: Vec<(Text, Text)>,
 }
 
-/// Returns a container that is known only by its cgroup path. Without an ID, its name is also used as ID.
+/// Returns a container that is known only by its cgroup path. If the path has a plain name instead
+/// of a hexadecimal ID, that name serves as both name and ID.
 pub(crate) fn from_id(engine: &'static str, id: &str) -> Arc<Container> {
     Arc::new(Container {
         id: short_id(id).into(),
@@ -113,6 +116,7 @@ pub(crate) fn from_state(runtime: &RuntimeContainer) -> Arc<Container> {
 pub(crate) fn from_details(id: &Text, details: &ContainerDetails) -> Arc<Container> {
     let label = |key: &str| find_label(&details.labels, key);
     let some = |text: &Text| Some(text.clone());
+
     Arc::new(Container {
         id: short_id(id).into(),
         full_id: id.clone(),

@@ -16,6 +16,7 @@ pub(super) fn parse(reference: &str) -> ImageReference {
     if name.starts_with("sha256:") || tiercel_detection::event::cgroup::is_id(name) {
         return ImageReference::default();
     }
+
     // A colon before the last slash belongs to the port number of the registry.
     let (repository, tag) = match name.rsplit_once(':') {
         Some((repository, tag)) if !tag.contains('/') => (repository, tag),

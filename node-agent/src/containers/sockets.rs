@@ -37,7 +37,7 @@ impl Default for ContainerOptions {
     }
 }
 
-/// Sockets by protocol. Missing ones are ignored.
+/// Paths of the sockets of container runtimes, by protocol. Sockets that do not exist are ignored.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RuntimeSockets {
     /// Docker Engine API.
@@ -108,31 +108,29 @@ pub struct Socket {
 }
 
 impl RuntimeSockets {
-    /// Returns the existing sockets. Those of the system are first, so that a user can only describe containers that no
-    /// system runtime knows.
+    /// Returns the existing sockets, with the paths at which the agent can open them. The sockets
+    /// of rootless podman are last, so that a user can only describe containers that no runtime of
+    /// the system knows.
     pub fn existing(&self) -> Vec<Socket> {
-        let with_engine = |engine: Engine, paths: &[PathBuf]| -> Vec<Socket> {
-            paths
-                .iter()
-                .map(|path| Socket {
-                    engine,
-                    path: path.clone(),
-                })
-                .collect()
+        let rootless = if self.podman_rootless {
+            rootless_sockets(Path::new(USER_DIRECTORIES))
+        } else {
+            Vec::new()
         };
-        let mut sockets = with_engine(Engine::Docker, &self.docker);
-        sockets.extend(with_engine(Engine::Podman, &self.podman));
-        sockets.extend(with_engine(Engine::Cri, &self.cri));
-        if self.podman_rootless {
-            sockets.extend(with_engine(
-                Engine::Podman,
-                &rootless_sockets(Path::new(USER_DIRECTORIES)),
-            ));
+        let candidates = [
+            (Engine::Docker, &self.docker),
+            (Engine::Podman, &self.podman),
+            (Engine::Cri, &self.cri),
+            (Engine::Podman, &rootless),
+        ];
+
+        let mut sockets = Vec::new();
+        for (engine, paths) in candidates {
+            for resolved in paths.iter().filter_map(|path| resolve_on_host(path)) {
+                let path = host_path(&resolved);
+                sockets.push(Socket { engine, path });
+            }
         }
-        sockets.retain_mut(|socket| {
-            let path = resolve_on_host(&socket.path).map(|path| host_path(&path));
-            path.map(|path| socket.path = path).is_some()
-        });
         sockets
     }
 
@@ -144,6 +142,7 @@ impl RuntimeSockets {
     }
 }
 
+/// Returns the path that the socket of rootless podman would have for each user in `directory`.
 fn rootless_sockets(directory: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(host_path(directory))
         .into_iter()

@@ -9,7 +9,7 @@ use super::describe::{ContainerDetails, ContainerMount};
 /// Number of capabilities in Linux 4.19; a container with at least as many is considered to have all.
 const ALL_CAPABILITIES_MIN: usize = 38;
 
-/// The parts that are used in events.
+/// The parts of the OCI runtime specification that are used in events.
 #[derive(Deserialize, Default)]
 #[serde(default)]
 pub(super) struct Specification {
@@ -72,36 +72,38 @@ impl Specification {
 
     /// Returns the metadata in the specification, which contains neither name nor image.
     pub(super) fn into_details(self) -> ContainerDetails {
-        // Without an entry, the container uses the namespace of the host.
-        let shares = |kind: &str| {
-            !self
-                .linux
-                .namespaces
-                .iter()
-                .any(|namespace| namespace.kind == kind)
-        };
         let propagation = &self.linux.rootfs_propagation;
-        let mount = |mount: &Mount| {
-            let options = mount.options.as_deref().unwrap_or_default();
-            ContainerMount {
-                source: mount.source.as_str().into(),
-                destination: mount.destination.as_str().into(),
-                mode: options
-                    .iter()
-                    .find_map(|option| option.strip_prefix("mode="))
-                    .unwrap_or_default()
-                    .into(),
-                writable: !options.iter().any(|option| option == "ro"),
-                propagation: propagation.as_str().into(),
-            }
-        };
+        let mounts = self.mounts.iter().map(|mount| mount.describe(propagation));
         ContainerDetails {
             privileged: self.is_privileged(),
-            host_network: shares("network"),
-            host_pid: shares("pid"),
-            host_ipc: shares("ipc"),
-            mounts: self.mounts.iter().map(mount).collect(),
+            host_network: self.uses_host_namespace("network"),
+            host_pid: self.uses_host_namespace("pid"),
+            host_ipc: self.uses_host_namespace("ipc"),
+            mounts: mounts.collect(),
             ..ContainerDetails::default()
+        }
+    }
+
+    /// Returns whether the container shares a namespace with the host, which is the case if the
+    /// specification has no entry for that kind of namespace.
+    fn uses_host_namespace(&self, kind: &str) -> bool {
+        let mut namespaces = self.linux.namespaces.iter();
+        !namespaces.any(|namespace| namespace.kind == kind)
+    }
+}
+
+impl Mount {
+    fn describe(&self, propagation: &str) -> ContainerMount {
+        let options = self.options.as_deref().unwrap_or_default();
+        let mode = options
+            .iter()
+            .find_map(|option| option.strip_prefix("mode="));
+        ContainerMount {
+            source: self.source.as_str().into(),
+            destination: self.destination.as_str().into(),
+            mode: mode.unwrap_or_default().into(),
+            writable: !options.iter().any(|option| option == "ro"),
+            propagation: propagation.into(),
         }
     }
 }

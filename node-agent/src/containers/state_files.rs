@@ -26,7 +26,8 @@ pub(crate) fn find(candidate: &ContainerCandidate) -> Option<RuntimeContainer> {
         .or_else(|| runc(&host_path(Path::new(RUNC_STATES)), candidate))
 }
 
-/// The state of runc contains the cgroups that it has created, which confirms the candidate.
+/// Reads a candidate from the state of runc. The candidate is confirmed only if that state lists
+/// its cgroup among the cgroups that runc has created.
 fn runc(states: &Path, candidate: &ContainerCandidate) -> Option<RuntimeContainer> {
     let state: RuncState = read(&states.join(&*candidate.name).join("state.json"))?;
     let created = state
@@ -36,42 +37,34 @@ fn runc(states: &Path, candidate: &ContainerCandidate) -> Option<RuntimeContaine
     if !created {
         return None;
     }
+
+    let config = state.config;
+    let capabilities = config.capabilities.unwrap_or_default();
     let privileged = is_privileged(
-        state
-            .config
-            .capabilities
-            .unwrap_or_default()
-            .bounding
-            .as_ref(),
-        state.config.mask_paths.as_ref(),
-        state.config.readonly_paths.as_ref(),
+        capabilities.bounding.as_ref(),
+        config.mask_paths.as_ref(),
+        config.readonly_paths.as_ref(),
     );
-    let labels = state
-        .config
+    let labels = config
         .labels
         .iter()
         .flatten()
-        .filter_map(|label| label.split_once('='));
+        .filter_map(|label| label.split_once('='))
+        .map(|(key, value)| (key.to_owned(), value.to_owned()));
+
     Some(RuntimeContainer {
         id: state.id.into(),
         engine: "runc".into(),
         privileged: Some(privileged),
-        labels: sorted_labels(
-            labels
-                .map(|(key, value)| (key.to_owned(), value.to_owned()))
-                .collect(),
-        ),
+        labels: sorted_labels(labels.collect()),
     })
 }
 
+/// Reads a candidate from its bundle in containerd.
 fn containerd(bundles: &Path, candidate: &ContainerCandidate) -> Option<RuntimeContainer> {
     let namespace = candidate.namespace.as_ref()?;
-    let bundle: Specification = read(
-        &bundles
-            .join(&**namespace)
-            .join(&*candidate.name)
-            .join("config.json"),
-    )?;
+    let directory = bundles.join(&**namespace).join(&*candidate.name);
+    let bundle: Specification = read(&directory.join("config.json"))?;
     Some(RuntimeContainer {
         id: candidate.name.clone(),
         engine: "containerd".into(),

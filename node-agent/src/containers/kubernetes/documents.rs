@@ -1,4 +1,4 @@
-//! The used parts of the pod and node objects in the Kubernetes API.
+//! The parts of Kubernetes API objects that the agent reads.
 
 use std::collections::BTreeMap;
 
@@ -30,7 +30,8 @@ pub(super) enum Change {
     Added(Box<Pod>),
     Modified(Box<Pod>),
     Deleted(Box<Pod>),
-    /// No change; the watch can continue from this version. It is no valid pod: its list of containers is null.
+    /// Nothing has changed, but the watch can continue from this version. The object cannot be
+    /// parsed as a pod, because its list of containers is null.
     Bookmark {
         metadata: Box<Metadata>,
     },
@@ -118,7 +119,7 @@ pub(super) struct ContainerStatus {
     /// `containerd://ID`; empty until the container runs.
     #[serde(rename = "containerID")]
     pub(super) container_id: String,
-    /// Contains the digest.
+    /// The reference of the running image, with its digest.
     #[serde(rename = "imageID")]
     pub(super) image_id: String,
 }

@@ -13,38 +13,67 @@ use tiercel_http_client::{HttpClient, StatusCode, read_text};
 
 use super::documents::{Metadata, Object, OwnerReference};
 use super::pods::SharedPods;
+use super::server::{ApiServer, COMPONENT};
 use super::watcher::client;
-use super::{ApiServer, COMPONENT};
 use crate::containers::describe::sorted_labels;
 use crate::health::components;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How often the server is asked for its version. A watch would notice a server that hangs only after minutes.
+/// How often the agent requests the server's version, to check that the server responds. With the
+/// watch alone, a server that hangs would be noticed only after minutes.
 const CHECK_INTERVAL: Duration = Duration::from_secs(15);
 
-/// Average age at which an object is requested again, and the same after a failure.
+/// Average time after which a cached object is requested again.
 const LIFETIME: Duration = Duration::from_mins(10);
+/// Average time after which a failed request is repeated.
 const FAILED_LIFETIME: Duration = Duration::from_secs(30);
 
+/// Value of the header `Accept` that asks for only the metadata of an object.
 const ONLY_METADATA: &str =
     "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1,application/json";
 
-/// The owners that are requested, for their labels or their own owner: API version, kind and resource. The reference to any
-/// other kind has all that rules can read.
-const REQUESTED: [(&str, &str, &str); 4] = [
-    ("apps/v1", "Deployment", "deployments"),
-    ("apps/v1", "ReplicaSet", "replicasets"),
-    ("batch/v1", "Job", "jobs"),
-    ("v1", "ReplicationController", "replicationcontrollers"),
+/// A kind of owner that is requested from the API server.
+struct RequestedKind {
+    api_version: &'static str,
+    kind: &'static str,
+    /// The name of the kind in URLs.
+    resource: &'static str,
+}
+
+/// The kinds of owners that are requested, because rules can read their labels or their own owner.
+/// For any other kind, the owner reference already has everything that rules can read.
+const REQUESTED: [RequestedKind; 4] = [
+    RequestedKind {
+        api_version: "apps/v1",
+        kind: "Deployment",
+        resource: "deployments",
+    },
+    RequestedKind {
+        api_version: "apps/v1",
+        kind: "ReplicaSet",
+        resource: "replicasets",
+    },
+    RequestedKind {
+        api_version: "batch/v1",
+        kind: "Job",
+        resource: "jobs",
+    },
+    RequestedKind {
+        api_version: "v1",
+        kind: "ReplicationController",
+        resource: "replicationcontrollers",
+    },
 ];
 
-/// A ReplicaSet and its Deployment, or a Job and its CronJob. The operator that has created those is no workload.
+/// Levels of owners that are followed: a ReplicaSet and its Deployment, or a Job and its CronJob.
+/// An owner above these, such as the resource of an operator, does not count as the workload.
 const OWNERS_MAX: usize = 2;
 
 /// The segments of the path of an object, and its UID if it is known.
 type Key = (Vec<String>, String);
 
+/// The result of the latest request for one object.
 struct Cached {
     /// `None` if the object does not exist, or no request has succeeded.
     metadata: Option<Metadata>,
@@ -52,12 +81,14 @@ struct Cached {
     expires_at: Instant,
 }
 
+/// Requests and caches the namespaces and the owners of pods.
 struct Owners {
     server: ApiServer,
     /// `None` while the server does not respond.
     client: Option<HttpClient>,
     cache: FxHashMap<Key, Cached>,
-    /// The entries that no pod has needed in this round.
+    /// Entries of the previous round that no pod has needed in this round yet. The next round
+    /// discards them.
     unused: FxHashMap<Key, Cached>,
 }
 
@@ -71,6 +102,7 @@ pub(in crate::containers) async fn follow_owners(server: ApiServer, pods: Shared
     };
     let mut checks = tokio::time::interval(CHECK_INTERVAL);
     checks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+
     loop {
         let checked = tokio::select! {
             biased;
@@ -78,18 +110,12 @@ pub(in crate::containers) async fn follow_owners(server: ApiServer, pods: Shared
             () = pods.changed.notified() => Ok(()),
         };
         owners.update(&pods).await;
-        let failed = || {
-            owners
-                .cache
-                .values()
-                .filter_map(|cached| cached.error.clone())
-                .min()
+
+        let error = match checked {
+            Ok(()) => owners.request_error(),
+            Err(error) => Some(format!("{error:#}")),
         };
-        if let Some(error) = checked
-            .err()
-            .map(|error| format!("{error:#}"))
-            .or_else(failed)
-        {
+        if let Some(error) = error {
             components().warn(
                 COMPONENT,
                 &format!("pods can lack their owners: {error}"),
@@ -100,29 +126,39 @@ pub(in crate::containers) async fn follow_owners(server: ApiServer, pods: Shared
 }
 
 impl Owners {
+    /// Checks that the server responds. If it does not, `self.client` stays `None`, so that no
+    /// objects are requested until the next check.
     async fn check_server(&mut self) -> anyhow::Result<()> {
-        let client = self
-            .client
-            .take()
-            .map_or_else(|| client(&self.server), Ok)?;
-        match client
-            .send(
-                client
-                    .get(self.server.url.join("/version")?)
-                    .timeout(TIMEOUT),
-            )
-            .await
+        let client = match self.client.take() {
+            Some(client) => client,
+            None => client(&self.server)?,
+        };
+
+        // A response with any HTTP status shows that the server is alive.
+        let url = self.server.url.join("/version")?;
+        if let Err(error) = client.send(client.get(url).timeout(TIMEOUT)).await
+            && error.status.is_none()
         {
-            Err(error) if error.status.is_none() => {
-                return Err(error).context("the API server does not respond");
-            }
-            _ => self.client = Some(client),
+            return Err(error).context("the API server does not respond");
         }
+
+        self.client = Some(client);
         Ok(())
     }
 
+    /// Returns the error of one of the failed requests; the same one as long as they keep failing.
+    fn request_error(&self) -> Option<String> {
+        let errors = self
+            .cache
+            .values()
+            .filter_map(|cached| cached.error.clone());
+        errors.min()
+    }
+
+    /// Runs one round: determines the namespace and the owners of every pod.
     async fn update(&mut self, pods: &SharedPods) {
         self.unused = std::mem::take(&mut self.cache);
+
         let listed: Vec<Metadata> = pods
             .lock()
             .by_uid
@@ -132,89 +168,92 @@ impl Owners {
         pods.lock()
             .objects
             .retain(|uid, _| listed.iter().any(|pod| pod.uid == *uid));
+
         for pod in &listed {
             let objects = self.objects_of(pod).await;
             pods.lock().objects.insert(pod.uid.clone(), objects.into());
         }
     }
 
-    /// Returns the namespace, the pod and its owners.
+    /// Returns the pod's namespace, the pod and its owners, in this order. The last object is marked
+    /// as the workload, unless the chain of owners could not be followed to its end.
     async fn objects_of(&mut self, pod: &Metadata) -> Vec<KubernetesObject> {
+        let mut objects = Vec::new();
         let namespace = self
             .get(&["api", "v1", "namespaces", &pod.namespace], "")
-            .await
-            .metadata
-            .as_ref();
-        let mut objects = Vec::from_iter(namespace.map(|namespace| object("Namespace", namespace)));
+            .await;
+        if let Some(namespace) = &namespace.metadata {
+            objects.push(object("Namespace", namespace));
+        }
         objects.push(object("Pod", pod));
+
         let mut next = controller(pod);
         for depth in 1..=OWNERS_MAX {
-            let Some(OwnerReference {
-                api_version,
-                kind,
-                name,
-                uid,
-                ..
-            }) = next.take()
-            else {
+            let Some(reference) = next.take() else {
                 break;
             };
-            let mut owner = Metadata {
-                name,
-                uid,
-                ..Metadata::default()
-            };
-            let mut is_missing = false;
-            if let Some((.., resource)) = REQUESTED
-                .iter()
-                .find(|it| (it.0, it.1) == (&api_version, &kind))
-            {
-                let group = if api_version == "v1" { "api" } else { "apis" };
-                let path = [group].into_iter().chain(api_version.split('/'));
-                let path: Vec<&str> = path
-                    .chain(["namespaces", &pod.namespace, resource, &owner.name])
-                    .collect();
-                let cached = self.get(&path, &owner.uid).await;
-                is_missing = cached.metadata.is_none();
-                owner = cached
-                    .metadata
-                    .clone()
-                    .filter(|found| found.uid == owner.uid)
-                    .unwrap_or(owner);
-            }
-            objects.push(object(&kind, &owner));
+
+            let (owner, is_missing) = self.resolve(&reference, &pod.namespace).await;
+            objects.push(object(&reference.kind, &owner));
             if is_missing && depth < OWNERS_MAX {
-                // The workload is unknown.
+                // The missing owner may have an owner itself, so the workload is unknown.
                 return objects;
             }
             next = controller(&owner);
         }
-        objects
-            .last_mut()
-            .into_iter()
-            .for_each(|top| top.is_workload = true);
+
+        if let Some(top) = objects.last_mut() {
+            top.is_workload = true;
+        }
         objects
     }
 
-    /// After a failure, the previous metadata stays.
-    async fn get(&mut self, path: &[&str], uid: &str) -> &Cached {
-        let key: Key = (
-            path.iter().map(|segment| (*segment).to_owned()).collect(),
-            uid.to_owned(),
-        );
-        let new = || Cached {
-            metadata: None,
-            error: None,
-            expires_at: Instant::now(),
+    /// Returns the metadata of an owner, and whether the owner should have been requested but is
+    /// not available. Without a response, the metadata has only the name and UID of the reference.
+    async fn resolve(&mut self, reference: &OwnerReference, namespace: &str) -> (Metadata, bool) {
+        let from_reference = Metadata {
+            name: reference.name.clone(),
+            uid: reference.uid.clone(),
+            ..Metadata::default()
         };
-        let cached = self
-            .cache
-            .entry(key)
-            .or_insert_with_key(|key| self.unused.remove(key).unwrap_or_else(new));
-        if let Some(client) = self
-            .client
-            .as_ref()
-            .filter(|_| cached.expires_at <= Instant::now())
+        let Some(requested) = REQUESTED.iter().find(|known| {
+            known.api_version == reference.api_version && known.kind == reference.kind
+        }) else {
+            return (from_reference, false);
+        };
+
+        let root = if requested.api_version == "v1" {
+            "api"
+        } else {
+            "apis"
+        };
+        let mut path = vec![root];
+        path.extend(requested.api_version.split('/'));
+        path.extend(["namespaces", namespace, requested.resource, &reference.name]);
+
+        match &self.get(&path, &reference.uid).await.metadata {
+            Some(found) if found.uid == reference.uid => (found.clone(), false),
+            // Another object has replaced the owner under the same name.
+            Some(_) => (from_reference, false),
+            None => (from_reference, true),
+        }
+    }
+
+    /// Returns the cache entry of an object, and requests the object first if the entry has
+    /// expired. If the request fails or finds nothing, the entry keeps its previous metadata.
+    async fn get(&mut self, path: &[&str], uid: &str) -> &Cached {
+        let segments = path.iter().map(|segment| (*segment).to_owned()).collect();
+        let key: Key = (segments, uid.to_owned());
+        let cached = self.cache.entry(key).or_insert_with_key(|key| {
+            self.unused.remove(key).unwrap_or_else(|| Cached {
+                metadata: None,
+                error: None,
+                expires_at: Instant::now(),
+            })
+        });
+
+        if let Some(client) = &self.client
+            && cached.expires_at <= Instant::now()
         {
             let result = request(client, &self.server, path).await;
             let lifetime = if result.is_ok() {
@@ -222,6 +261,8 @@ impl Owners {
             } else {
                 FAILED_LIFETIME
             };
+
+            // The random factor spreads the requests of all agents over time.
             cached.expires_at = Instant::now() + lifetime.mul_f64(rand::random_range(0.5..1.5));
             cached.error = result.as_ref().err().map(|error| format!("{error:#}"));
             cached.metadata = result.ok().flatten().or(cached.metadata.take());
@@ -230,6 +271,7 @@ impl Owners {
     }
 }
 
+/// Requests the metadata of the object at `path`; `None` if the object does not exist.
 async fn request(
     client: &HttpClient,
     server: &ApiServer,
@@ -240,20 +282,19 @@ async fn request(
         .map_err(|()| anyhow!("invalid URL"))?
         .clear()
         .extend(path);
-    match client
-        .send(
-            client
-                .get(url)
-                .header(ACCEPT, ONLY_METADATA)
-                .timeout(TIMEOUT),
-        )
-        .await
-    {
-        Ok(response) => Ok(Some(
-            serde_json::from_str::<Object>(&read_text(response).await?)?.metadata,
-        )),
+
+    let request = client
+        .get(url)
+        .header(ACCEPT, ONLY_METADATA)
+        .timeout(TIMEOUT);
+    match client.send(request).await {
+        Ok(response) => {
+            let object: Object = serde_json::from_str(&read_text(response).await?)?;
+            Ok(Some(object.metadata))
+        }
         Err(error) if error.status == Some(StatusCode::NOT_FOUND) => Ok(None),
         Err(error) if error.status == Some(StatusCode::FORBIDDEN) => {
+            // The path ends with the resource and the name of the object.
             let resource = path[path.len() - 2];
             Err(anyhow!(
                 "the service account is not permitted to get {resource}; apply deploy/kubernetes/pods-reader.yaml"
@@ -263,7 +304,8 @@ async fn request(
     }
 }
 
-/// The node owns the copies of static pods.
+/// Returns the owner that controls an object. A node does not count: it owns the mirrors of static
+/// pods, but is not their workload.
 fn controller(object: &Metadata) -> Option<OwnerReference> {
     object
         .owner_references

@@ -17,14 +17,14 @@ const PODS_MAX: usize = 2_048;
 #[derive(Debug, Clone, Default)]
 pub(in crate::containers) struct SharedPods {
     pods: Arc<Mutex<Pods>>,
-    /// Notified by the watcher.
+    /// The watcher notifies this after each change of the pods, so that their owners are updated.
     pub(super) changed: Arc<Notify>,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Pods {
     pub(super) by_uid: FxHashMap<String, Pod>,
-    /// By the UID of the pod.
+    /// For the UID of each pod: its namespace, the pod itself and its owners.
     pub(super) objects: FxHashMap<String, Arc<[KubernetesObject]>>,
 }
 
@@ -38,7 +38,8 @@ impl SharedPods {
         self.lock().objects.get(uid).cloned()
     }
 
-    /// Adds the current labels of the pod to a container.
+    /// Adds the current labels of a container's pod to the container, and the pod's IP address if
+    /// the container has none.
     pub(in crate::containers) fn complete(&self, details: &mut ContainerDetails) {
         self.lock().complete(details);
     }
@@ -99,6 +100,7 @@ impl Pods {
         let Some(pod) = uid.and_then(|(_, uid)| self.by_uid.get(&**uid)) else {
             return;
         };
+
         details.pod_labels = Some(sorted_labels(pod.metadata.labels.clone()));
         for address in [&mut details.pod_ip, &mut details.ip] {
             if address.is_empty() {
@@ -112,12 +114,15 @@ impl Pods {
     }
 }
 
+/// Returns the metadata of the container with this ID; `None` if the pod has no such container.
 fn describe(pod: &Pod, id: &str) -> Option<ContainerDetails> {
     let Pod {
         metadata,
         spec,
         status,
     } = pod;
+
+    // Only the status of a container has its ID. The name then leads to its specification.
     let statuses = [
         &status.container_statuses,
         &status.init_container_statuses,
@@ -136,9 +141,15 @@ fn describe(pod: &Pod, id: &str) -> Option<ContainerDetails> {
         .into_iter()
         .flatten()
         .find(|container| container.name == found.name)?;
+
     let reference = image::parse(&specified.image);
     let digest = image::parse(&found.image_id).digest;
+    let privileged = specified
+        .security_context
+        .as_ref()
+        .and_then(|context| context.privileged);
     let ip = &*status.pod_ip;
+
     Some(ContainerDetails {
         engine: engine.into(),
         name: found.name.as_str().into(),
@@ -150,11 +161,7 @@ fn describe(pod: &Pod, id: &str) -> Option<ContainerDetails> {
         } else {
             digest
         },
-        privileged: specified
-            .security_context
-            .as_ref()
-            .and_then(|context| context.privileged)
-            .unwrap_or(false),
+        privileged: privileged.unwrap_or(false),
         host_network: spec.host_network,
         host_pid: spec.host_pid,
         host_ipc: spec.host_ipc,

@@ -9,13 +9,13 @@ use tracing::{info, warn};
 
 use super::documents::{Change, Object, PodList};
 use super::pods::SharedPods;
-use super::{ApiServer, COMPONENT};
+use super::server::{ApiServer, COMPONENT};
 use crate::health::report_problem;
 
 /// Timeout for the response of the server, and for the list of pods.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Duration of a watch; the next one continues from its last version.
+/// Duration of one watch request. The next watch continues from the last version of this one.
 const WATCH_SECONDS: u64 = 240;
 
 /// Delays after failures. They are randomised, so that thousands of agents do not connect at the same time when an API
@@ -36,6 +36,7 @@ pub(in crate::containers) async fn watch(server: ApiServer, pods: SharedPods) {
         if listed {
             delay = RETRY_DELAY_MIN;
         }
+
         if let Err(error) = result {
             let error = format!("{error:#}");
             warn!(error, server = %server.url, retry_s = delay.as_secs(), "failed to watch the pods of this node, retrying");
@@ -44,6 +45,7 @@ pub(in crate::containers) async fn watch(server: ApiServer, pods: SharedPods) {
                 Some(format!("failed to watch the pods of this node: {error}")),
             );
         }
+
         tokio::time::sleep(delay.mul_f64(rand::random_range(0.5..1.5))).await;
         delay = (delay * 2).min(RETRY_DELAY_MAX);
     }
@@ -55,21 +57,24 @@ pub(in crate::containers) async fn watch(server: ApiServer, pods: SharedPods) {
 /// If the request fails.
 pub async fn node_labels(server: &ApiServer) -> anyhow::Result<BTreeMap<String, String>> {
     let client = client(server)?;
-    // With this version, the server responds from its cache.
+    // With `resourceVersion=0`, the server responds from its cache.
     let url = server
         .url
         .join(&format!("/api/v1/nodes/{}?resourceVersion=0", server.node))?;
-    let node: Object =
-        serde_json::from_str(&read_text(client.send(client.get(url)).await?).await?)?;
+
+    let response = client.send(client.get(url)).await?;
+    let node: Object = serde_json::from_str(&read_text(response).await?)?;
     Ok(node.metadata.labels)
 }
 
-/// Lists the pods once, then watches them until an error occurs.
+/// Lists the pods once, then watches them until an error occurs. Sets `listed` as soon as the list
+/// has been received.
 async fn session(server: &ApiServer, pods: &SharedPods, listed: &mut bool) -> anyhow::Result<()> {
     let client = client(server)?;
     let response = get(&client, server, &[]).await?;
     let list: PodList = serde_json::from_slice(&body(response).await?)
         .context("failed to parse the list of pods")?;
+
     let mut version = list.metadata.resource_version.clone();
     info!(
         pods = list.items.len(),
@@ -80,6 +85,7 @@ async fn session(server: &ApiServer, pods: &SharedPods, listed: &mut bool) -> an
     pods.changed.notify_one();
     report_problem(COMPONENT, None);
     *listed = true;
+
     loop {
         let seconds = WATCH_SECONDS.to_string();
         let watch = [
@@ -106,6 +112,8 @@ async fn watch_changes(
         .context("failed to read pod changes")?
     {
         buffer.extend_from_slice(&chunk);
+
+        // Each complete line is one change.
         while let Some(end) = buffer.iter().position(|byte| *byte == b'\n') {
             let change: Change =
                 serde_json::from_slice(&buffer[..end]).context("failed to parse a pod change")?;
@@ -113,6 +121,7 @@ async fn watch_changes(
             version = pods.lock().apply(change)?;
             pods.changed.notify_one();
         }
+
         if buffer.len() > LINE_BYTES_MAX {
             bail!("a pod change exceeds {LINE_BYTES_MAX} bytes");
         }
@@ -133,6 +142,7 @@ pub(super) fn client(server: &ApiServer) -> anyhow::Result<HttpClient> {
         .context("failed to set up the HTTP client")
 }
 
+/// Requests the pods of this node, with additional query parameters.
 async fn get(
     client: &HttpClient,
     server: &ApiServer,
@@ -145,11 +155,13 @@ async fn get(
     url.query_pairs_mut()
         .append_pair("fieldSelector", &format!("spec.nodeName={}", server.node))
         .extend_pairs(query);
-    // The server ends a watch; a connection without an end is dead.
+
+    // The server ends each watch after `WATCH_SECONDS`. A connection that lasts longer is dead.
     let request = client
         .get(url)
         .timeout(Duration::from_secs(WATCH_SECONDS) + RESPONSE_TIMEOUT);
     let response = tokio::time::timeout(RESPONSE_TIMEOUT, client.send(request)).await;
+
     match response.context("the API server did not respond in time")? {
         Err(error) if error.status == Some(StatusCode::FORBIDDEN) => Err(error)
             .context("the service account is not permitted to list pods; apply deploy/kubernetes/pods-reader.yaml"),
@@ -157,6 +169,7 @@ async fn get(
     }
 }
 
+/// Reads the body of the list of pods, within the limits for its size and its time.
 async fn body(mut response: Response) -> anyhow::Result<Vec<u8>> {
     let read = async {
         let mut body = Vec::new();
@@ -172,6 +185,7 @@ async fn body(mut response: Response) -> anyhow::Result<Vec<u8>> {
         }
         Ok(body)
     };
+
     tokio::time::timeout(RESPONSE_TIMEOUT, read)
         .await
         .context("the list of pods was not received in time")?

@@ -24,12 +24,9 @@ pub(super) async fn inspect(rpc: &mut Rpc, id: &str) -> anyhow::Result<Option<Co
             Empty {},
         )
         .await?;
-    for Namespace { name } in list
-        .unwrap_or_default()
-        .namespaces
-        .into_iter()
-        .take(NAMESPACES_MAX)
-    {
+    let namespaces = list.unwrap_or_default().namespaces;
+
+    for Namespace { name } in namespaces.into_iter().take(NAMESPACES_MAX) {
         let request = ById { id: id.to_owned() };
         let found: Option<FoundContainer> = rpc
             .call_in_namespace(
@@ -41,6 +38,7 @@ pub(super) async fn inspect(rpc: &mut Rpc, id: &str) -> anyhow::Result<Option<Co
         let Some(container) = found.and_then(|found| found.container) else {
             continue;
         };
+
         let request = ById {
             id: container.image.clone(),
         };
@@ -75,6 +73,7 @@ fn describe(container: Container, digest: &str) -> ContainerDetails {
         .get(NERDCTL_NAME)
         .cloned()
         .unwrap_or_else(|| short_id(&container.id).to_owned());
+
     ContainerDetails {
         engine: "containerd".into(),
         name: name.into(),

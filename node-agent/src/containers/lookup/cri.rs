@@ -6,13 +6,14 @@ use anyhow::Context as _;
 use serde_json::Value;
 use tiercel_alert::Text;
 
+use super::containerd;
 use super::cri_messages::{
     ContainerFilter, ContainerStatus, ContainerStatusRequest, ContainerStatusResponse, CriMount,
     ListContainersRequest, ListContainersResponse, NamespaceOption, PodSandboxStatus,
     PodSandboxStatusRequest, PodSandboxStatusResponse, VersionRequest, VersionResponse,
 };
+use super::response::{Found, Runtime};
 use super::rpc::Rpc;
-use super::{Found, Runtime, containerd};
 use crate::containers::describe::{ContainerDetails, ContainerMount, sorted_labels};
 use crate::containers::image::{self, bare_id};
 
@@ -25,12 +26,16 @@ const SANDBOX_NAME: &str = "POD";
 /// Requests the metadata of a container from one socket.
 pub(super) async fn inspect(socket: &Path, id: &str) -> anyhow::Result<Found> {
     let mut client = Client(Rpc::connect(socket).await?);
-    // CRI also accepts the beginning of an ID, and a plain name may look like one.
+
+    // CRI also accepts the beginning of an ID, and a plain name may look like such a beginning. So
+    // only full IDs are requested through CRI.
     let details = if tiercel_detection::event::cgroup::is_id(id) {
         client.details(id).await?
     } else {
         None
     };
+
+    // containerd does not list a container in CRI unless it was created through CRI.
     let details = match details {
         Some(details) => Some(details),
         None => containerd::inspect(&mut client.0, id).await?,
@@ -46,7 +51,7 @@ pub(super) async fn version(socket: &Path) -> anyhow::Result<Runtime> {
             name: version.runtime_name,
             version: version.runtime_version,
         }),
-        // The containerd of Docker has no CRI service.
+        // The containerd that Docker runs has no CRI service, so try containerd's own API.
         Err(error) => match containerd::version(&mut client.0).await? {
             Some(version) => Ok(Runtime {
                 name: "containerd".to_owned(),
@@ -60,6 +65,7 @@ pub(super) async fn version(socket: &Path) -> anyhow::Result<Runtime> {
 struct Client(Rpc);
 
 impl Client {
+    /// Returns the metadata of the container or pod sandbox with this ID.
     async fn details(&mut self, id: &str) -> anyhow::Result<Option<ContainerDetails>> {
         let request = ContainerStatusRequest {
             container_id: id.to_owned(),
@@ -68,11 +74,13 @@ impl Client {
         let response: Option<ContainerStatusResponse> =
             self.call("ContainerStatus", request).await?;
         let Some(response) = response else {
-            return Ok(match self.sandbox(id).await? {
-                Some(sandbox) => Some(of_sandbox(self.engine().await?, &sandbox)),
-                None => None,
-            });
+            // The ID may belong to the sandbox of a pod, which CRI does not count as a container.
+            let Some(sandbox) = self.sandbox(id).await? else {
+                return Ok(None);
+            };
+            return Ok(Some(of_sandbox(self.engine().await?, &sandbox)));
         };
+
         let sandbox = match self.sandbox_of(id).await? {
             Some(sandbox_id) => self.sandbox(&sandbox_id).await?,
             None => None,
@@ -82,8 +90,10 @@ impl Client {
             .info
             .get("info")
             .is_some_and(|info| is_privileged(info));
+
+        let engine = self.engine().await?;
         Ok(Some(of_container(
-            self.engine().await?,
+            engine,
             status,
             privileged,
             sandbox.as_ref(),
@@ -101,14 +111,12 @@ impl Client {
     }
 
     async fn version(&mut self) -> anyhow::Result<VersionResponse> {
-        self.call(
-            "Version",
-            VersionRequest {
-                version: "v1".to_owned(),
-            },
-        )
-        .await?
-        .context("the server does not support CRI v1")
+        let request = VersionRequest {
+            version: "v1".to_owned(),
+        };
+        self.call("Version", request)
+            .await?
+            .context("the server does not support CRI v1")
     }
 
     /// Returns Falco's name of the engine.
@@ -116,6 +124,7 @@ impl Client {
         Ok(self.version().await?.runtime_name.into())
     }
 
+    /// Returns the ID of the pod sandbox that a container belongs to.
     async fn sandbox_of(&mut self, id: &str) -> anyhow::Result<Option<String>> {
         let filter = Some(ContainerFilter { id: id.to_owned() });
         let list: Option<ListContainersResponse> = self
@@ -139,6 +148,7 @@ impl Client {
     }
 }
 
+/// Converts the status of a container, and of its pod's sandbox if there is one, to metadata.
 fn of_container(
     engine: Text,
     status: ContainerStatus,
@@ -151,19 +161,24 @@ fn of_container(
     } else {
         spec.user_specified_image
     };
+
+    // The image as requested and the image as resolved by the runtime complement each other.
     let mut reference = image::parse(&requested);
-    let found = image::parse(&status.image_ref);
+    let resolved = image::parse(&status.image_ref);
     if reference.repository.is_empty() {
-        reference.repository = found.repository;
+        reference.repository = resolved.repository;
     }
-    let digest = if found.digest.is_empty() {
+    let digest = if resolved.digest.is_empty() {
         reference.digest
     } else {
-        found.digest
+        resolved.digest
     };
+
+    // Older runtimes have no `image_id`, but one of the other fields may contain the ID.
     let image_id = [&status.image_id, &status.image_ref, &requested]
         .into_iter()
         .find(|id| tiercel_detection::event::cgroup::is_id(bare_id(id)));
+
     let details = ContainerDetails {
         engine,
         name: status.metadata.unwrap_or_default().name.into(),
@@ -185,18 +200,16 @@ fn of_container(
 
 /// Returns the metadata of a sandbox container, which holds the namespaces of a pod.
 fn of_sandbox(engine: Text, sandbox: &PodSandboxStatus) -> ContainerDetails {
-    let labels = sorted_labels(sandbox.labels.clone());
-    in_pod(
-        ContainerDetails {
-            engine,
-            name: SANDBOX_NAME.into(),
-            labels,
-            ..ContainerDetails::default()
-        },
-        sandbox,
-    )
+    let details = ContainerDetails {
+        engine,
+        name: SANDBOX_NAME.into(),
+        labels: sorted_labels(sandbox.labels.clone()),
+        ..ContainerDetails::default()
+    };
+    in_pod(details, sandbox)
 }
 
+/// Adds the identity, labels, IP address and namespace modes of a pod to one of its containers.
 fn in_pod(mut details: ContainerDetails, sandbox: &PodSandboxStatus) -> ContainerDetails {
     let options = sandbox
         .linux
@@ -208,6 +221,7 @@ fn in_pod(mut details: ContainerDetails, sandbox: &PodSandboxStatus) -> Containe
         .as_ref()
         .map_or("", |network| network.ip.as_str())
         .into();
+
     let pod = sandbox.metadata.clone().unwrap_or_default();
     // Kubernetes sets these labels for each container, other CRI clients may not.
     for (key, value) in [
@@ -221,6 +235,7 @@ fn in_pod(mut details: ContainerDetails, sandbox: &PodSandboxStatus) -> Containe
         }
     }
     details.labels.sort();
+
     ContainerDetails {
         host_network: options.network == NAMESPACE_NODE,
         host_pid: options.pid == NAMESPACE_NODE,
@@ -233,7 +248,8 @@ fn in_pod(mut details: ContainerDetails, sandbox: &PodSandboxStatus) -> Containe
     }
 }
 
-/// containerd and CRI-O use different fields of the runtime-specific information.
+/// Reads from the runtime-specific JSON whether a container is privileged. containerd and CRI-O
+/// store that in different fields.
 fn is_privileged(info: &str) -> bool {
     let Ok(info) = serde_json::from_str::<Value>(info) else {
         return false;

@@ -65,7 +65,7 @@ pub struct ContainerStatusRequest {
 
 #[derive(Clone, PartialEq, Message)]
 pub struct ContainerStatusResponse {
-    /// Standard fields.
+    /// The part of the status that CRI defines for all runtimes.
     #[prost(message, optional, tag = "1")]
     pub status: Option<ContainerStatus>,
     /// Runtime-specific information as JSON.
@@ -98,10 +98,10 @@ pub struct CriMount {
     /// Path on the host.
     #[prost(string, tag = "2")]
     pub host_path: String,
-    /// Whether it is read-only.
+    /// Whether the mount is read-only.
     #[prost(bool, tag = "3")]
     pub readonly: bool,
-    /// 0: private, 1: host to container, 2: bidirectional.
+    /// Mount propagation: 0 is private, 1 is from host to container, 2 is bidirectional.
     #[prost(int32, tag = "5")]
     pub propagation: i32,
 }
@@ -137,7 +137,7 @@ pub struct PodSandboxStatusRequest {
 
 #[derive(Clone, PartialEq, Message)]
 pub struct PodSandboxStatusResponse {
-    /// Standard fields.
+    /// The part of the status that CRI defines for all runtimes.
     #[prost(message, optional, tag = "1")]
     pub status: Option<PodSandboxStatus>,
 }
@@ -175,7 +175,7 @@ pub struct NamespaceOption {
 /// Namespaces of a pod sandbox.
 #[derive(Clone, PartialEq, Message)]
 pub struct SandboxNamespaces {
-    /// Modes.
+    /// Which namespaces the pod shares with the node.
     #[prost(message, optional, tag = "2")]
     pub options: Option<NamespaceOption>,
 }
@@ -195,10 +195,10 @@ pub struct PodSandboxStatus {
     /// Identity of the pod.
     #[prost(message, optional, tag = "2")]
     pub metadata: Option<PodSandboxMetadata>,
-    /// Addresses.
+    /// IP addresses of the pod.
     #[prost(message, optional, tag = "5")]
     pub network: Option<PodSandboxNetworkStatus>,
-    /// Namespaces.
+    /// Linux namespaces of the pod.
     #[prost(message, optional, tag = "6")]
     pub linux: Option<LinuxPodSandboxStatus>,
     #[prost(btree_map = "string, string", tag = "7")]

@@ -1,17 +1,16 @@
 //! Client for the Docker Engine API, which Docker and podman provide on a Unix socket.
 
-use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::{Context as _, bail};
 use reqwest::{Client, StatusCode};
-use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use tiercel_alert::Text;
 
-use super::{Found, REQUEST_TIMEOUT, Runtime, docker_state};
-use crate::containers::describe::{ContainerDetails, ContainerMount, find_label, sorted_labels};
-use crate::containers::image::{self, bare_id};
+use super::docker_documents::{Daemon, Image, Inspection, Version};
+use super::docker_state;
+use super::response::{Found, REQUEST_TIMEOUT, Runtime};
+use crate::containers::describe::ContainerDetails;
+use crate::containers::image::bare_id;
 use crate::containers::sockets::Engine;
 use crate::host_files::host_path;
 
@@ -21,20 +20,14 @@ const RESPONSE_BYTES_MAX: usize = 4 << 20;
 /// Requests the metadata of a container from one socket.
 pub(super) async fn inspect(engine: Engine, socket: &Path, id: &str) -> anyhow::Result<Found> {
     let client = client(socket)?;
-    let Some(container): Option<Inspection> =
-        get(&client, &format!("/containers/{id}/json")).await?
-    else {
+    let container: Option<Inspection> = get(&client, &format!("/containers/{id}/json")).await?;
+    let Some(container) = container else {
         return Ok(Found::Unknown);
     };
-    // The image may have been deleted; the other metadata is still valid.
-    let image: Option<Image> = get(
-        &client,
-        &format!("/images/{}/json", bare_id(&container.image)),
-    )
-    .await
-    .unwrap_or(None);
+
+    let image = image_of(&client, &container).await;
     Ok(Found::Known(Box::new(
-        container.into_details(engine, image.unwrap_or_default()),
+        container.into_details(engine, image),
     )))
 }
 
@@ -51,15 +44,18 @@ pub(super) async fn inspect_files(
     let Some(container) = docker_state::read(&host_path(Path::new(&root)), id) else {
         return Ok(None);
     };
-    let image: Option<Image> = get(
-        &client,
-        &format!("/images/{}/json", bare_id(&container.image)),
-    )
-    .await
-    .unwrap_or(None);
+
+    let image = image_of(&client, &container).await;
     Ok(Some(Box::new(
-        container.into_details(Engine::Docker, image.unwrap_or_default()),
+        container.into_details(Engine::Docker, image),
     )))
+}
+
+/// Requests the tags and digests of a container's image. They are empty if the request fails: the
+/// image may have been deleted, and the other metadata of the container is still valid.
+async fn image_of(client: &Client, container: &Inspection) -> Image {
+    let path = format!("/images/{}/json", bare_id(&container.image));
+    get(client, &path).await.ok().flatten().unwrap_or_default()
 }
 
 /// Returns the name and version of the runtime.
@@ -79,7 +75,8 @@ pub(super) async fn version(socket: &Path) -> anyhow::Result<Runtime> {
 }
 
 fn client(socket: &Path) -> anyhow::Result<Client> {
-    // reqwest uses the default provider of the process. If another one is already installed, this has no effect.
+    // reqwest needs a default TLS provider in the process. If one is already installed, this call
+    // has no effect.
     drop(rustls::crypto::ring::default_provider().install_default());
     Client::builder()
         .unix_socket(socket)
@@ -102,6 +99,7 @@ async fn get<T: DeserializeOwned>(client: &Client, path: &str) -> anyhow::Result
         StatusCode::NOT_FOUND => return Ok(None),
         status => bail!("the server returned status {status}"),
     }
+
     let mut body = Vec::new();
     while let Some(chunk) = response.chunk().await.context("failed to read response")? {
         if body.len() + chunk.len() > RESPONSE_BYTES_MAX {
@@ -109,167 +107,8 @@ async fn get<T: DeserializeOwned>(client: &Client, path: &str) -> anyhow::Result
         }
         body.extend_from_slice(&chunk);
     }
+
     serde_json::from_slice(&body)
         .map(Some)
         .context("failed to parse response")
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Version {
-    version: String,
-    components: Option<Vec<Component>>,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Component {
-    name: String,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Daemon {
-    docker_root_dir: String,
-}
-
-#[derive(Deserialize, Default)]
-#[serde(rename_all = "PascalCase", default)]
-pub(super) struct Inspection {
-    pub(super) name: String,
-    pub(super) image: String,
-    pub(super) config: Settings,
-    pub(super) host_config: HostSettings,
-    pub(super) mounts: Option<Vec<MountPoint>>,
-    pub(super) network_settings: NetworkSettings,
-}
-
-#[derive(Deserialize, Default)]
-#[serde(rename_all = "PascalCase", default)]
-pub(super) struct Settings {
-    /// Image as requested.
-    image: String,
-    labels: Option<BTreeMap<String, String>>,
-}
-
-#[derive(Deserialize, Default)]
-#[serde(rename_all = "PascalCase", default)]
-pub(super) struct HostSettings {
-    privileged: bool,
-    network_mode: String,
-    pid_mode: String,
-    ipc_mode: String,
-}
-
-#[derive(Deserialize, Default)]
-#[serde(rename_all = "PascalCase", default)]
-pub(super) struct MountPoint {
-    pub(super) source: Text,
-    pub(super) destination: Text,
-    /// The files of the daemon use the former name of this key.
-    #[serde(alias = "Relabel")]
-    pub(super) mode: Text,
-    #[serde(rename = "RW")]
-    pub(super) writable: bool,
-    pub(super) propagation: Text,
-}
-
-#[derive(Deserialize, Default)]
-#[serde(default)]
-pub(super) struct NetworkSettings {
-    #[serde(rename = "IPAddress")]
-    address: String,
-    #[serde(rename = "Networks")]
-    networks: Option<BTreeMap<String, Network>>,
-}
-
-#[derive(Deserialize, Default)]
-#[serde(default)]
-pub(super) struct Network {
-    #[serde(rename = "IPAddress")]
-    address: String,
-}
-
-#[derive(Deserialize, Default)]
-#[serde(rename_all = "PascalCase", default)]
-struct Image {
-    repo_tags: Option<Vec<String>>,
-    repo_digests: Option<Vec<String>>,
-}
-
-impl Inspection {
-    fn into_details(self, engine: Engine, image: Image) -> ContainerDetails {
-        let mut reference = image::parse(&self.config.image);
-        let tags = image.repo_tags.unwrap_or_default();
-        if reference.repository.is_empty() {
-            // The container was started by image ID; the image may have a tag.
-            reference = tags
-                .first()
-                .map(|tag| image::parse(tag))
-                .unwrap_or_default();
-        }
-        let digests = image.repo_digests.unwrap_or_default();
-        let digest = digests
-            .iter()
-            .find(|digest| digest.starts_with(&*reference.repository))
-            .or(digests.first());
-        if let Some((_, digest)) = digest.and_then(|digest| digest.split_once('@')) {
-            reference.digest = digest.into();
-        }
-        let labels = sorted_labels(self.config.labels.unwrap_or_default());
-        // With Kubernetes, the name in Docker is generated and the actual one is a label.
-        let name = find_label(&labels, "io.kubernetes.container.name");
-        let name = name.unwrap_or_else(|| self.name.trim_start_matches('/').into());
-        let networks = self.network_settings.networks.unwrap_or_default();
-        let addresses = networks.into_values().map(|network| network.address);
-        let mut addresses = std::iter::once(self.network_settings.address).chain(addresses);
-        let ip: Text = addresses
-            .find(|address| !address.is_empty())
-            .unwrap_or_default()
-            .into();
-        ContainerDetails {
-            engine: engine.name().into(),
-            name,
-            image: self.config.image.into(),
-            image_id: bare_id(&self.image).into(),
-            image_repository: reference.repository,
-            image_tag: reference.tag,
-            image_digest: reference.digest,
-            privileged: self.host_config.privileged,
-            host_network: self.host_config.network_mode == "host",
-            host_pid: self.host_config.pid_mode == "host",
-            host_ipc: self.host_config.ipc_mode == "host",
-            mounts: self
-                .mounts
-                .unwrap_or_default()
-                .into_iter()
-                .map(MountPoint::into_mount)
-                .collect(),
-            sandbox_id: find_label(&labels, "io.kubernetes.sandbox.id")
-                .unwrap_or_else(|| "".into()),
-            pod_ip: "".into(),
-            pod_labels: None,
-            ip,
-            labels,
-        }
-    }
-}
-
-impl MountPoint {
-    fn into_mount(self) -> ContainerMount {
-        let Self {
-            source,
-            destination,
-            mode,
-            writable,
-            propagation,
-        } = self;
-        ContainerMount {
-            source,
-            destination,
-            mode,
-            writable,
-            propagation,
-        }
-    }
 }

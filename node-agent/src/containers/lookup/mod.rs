@@ -5,7 +5,9 @@ mod containerd;
 mod cri;
 pub mod cri_messages;
 mod docker;
+mod docker_documents;
 mod docker_state;
+mod response;
 mod rpc;
 #[cfg(test)]
 mod tests;
@@ -20,6 +22,9 @@ use tiercel_detection::event::KubernetesObject;
 use tokio::sync::{Semaphore, mpsc};
 use tracing::{debug, warn};
 
+pub use response::Runtime;
+
+use self::response::Found;
 use super::describe::{ContainerDetails, ContainerUpdate};
 use super::kubernetes::{self, SharedPods};
 use super::sockets::{ContainerOptions, Engine, Socket};
@@ -30,9 +35,6 @@ const REQUESTS_MAX: usize = 4_096;
 
 /// Limit of concurrent requests to runtimes, which are under load when many containers start.
 const CONCURRENT_MAX: usize = 8;
-
-/// Timeout for one request to a runtime.
-pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Delays after failed attempts. The first ones are for runtimes that register a container after creating its cgroup,
 /// the others for runtimes that are being restarted.
@@ -48,7 +50,8 @@ const RETRY_DELAYS: [Duration; 6] = [
 /// Delay after which Docker is queried for the metadata that its files do not contain.
 const REMAINDER_DELAY: Duration = Duration::from_secs(1);
 
-/// How long a failure is shown: longer than the time between two repeated requests.
+/// How long a failure stays in the agent's health report: longer than the interval of repeated
+/// requests, so that a lasting failure is shown without a gap.
 const FAILURE_SHOWN: Duration = Duration::from_secs(18);
 
 /// Counters of requests: `requests = rejected + found + unknown + failed + pending`.
@@ -86,14 +89,9 @@ fn add(counter: &AtomicU64) {
 struct LookupRequest {
     id: Text,
     engine: Text,
-    /// For a repeated request: whether the container is known.
+    /// `None` for the first request about a container. For a repeated request: whether the
+    /// container's metadata is already known.
     repeated: Option<bool>,
-}
-
-/// Response of one runtime.
-enum Found {
-    Known(Box<ContainerDetails>),
-    Unknown,
 }
 
 /// Result of a lookup in all runtimes.
@@ -103,14 +101,6 @@ enum Outcome {
     Unknown,
     /// A runtime could not be queried, with the reason.
     Failed(String),
-}
-
-/// A container runtime.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Runtime {
-    /// Name, as reported by the runtime.
-    pub name: String,
-    pub version: String,
 }
 
 /// Handle of the lookup thread. Dropping it stops the thread.
@@ -129,27 +119,29 @@ impl Lookups {
     /// If the thread or its event loop cannot be created.
     pub fn start(options: ContainerOptions) -> io::Result<Self> {
         let (requests, received) = mpsc::channel(REQUESTS_MAX);
-        // If this channel is full, the lookup thread waits, not the event pipeline.
+        // If the channel of updates is full, the lookup thread waits, not the event pipeline.
         let (sender, updates) = mpsc::channel(REQUESTS_MAX + CONCURRENT_MAX);
         let counters = Arc::new(Counters::default());
+
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()?;
-        let shared = Arc::clone(&counters);
+
         let pods = options.kubernetes_api.clone().map(|server| {
             let pods = SharedPods::default();
             runtime.spawn(kubernetes::watch(server.clone(), pods.clone()));
             runtime.spawn(kubernetes::follow_owners(server, pods.clone()));
             pods
         });
-        let concurrent = Semaphore::new(CONCURRENT_MAX);
+
         let context = LookupContext {
             options,
-            counters: shared,
+            counters: Arc::clone(&counters),
             updates: sender,
             pods: pods.clone(),
-            concurrent,
+            concurrent: Semaphore::new(CONCURRENT_MAX),
         };
+
         thread::Builder::new()
             .name("containers".to_owned())
             .spawn(move || runtime.block_on(run(received, Arc::new(context))))?;
@@ -164,23 +156,23 @@ impl Lookups {
     /// Requests the metadata of a container by its full ID. Returns whether there will be an update.
     pub fn request(&self, id: &Text, engine: &Text) -> bool {
         add(&self.counters.requests);
-        let is_accepted = self
-            .requests
-            .try_send(LookupRequest {
-                id: id.clone(),
-                engine: engine.clone(),
-                repeated: None,
-            })
-            .is_ok();
+        let request = LookupRequest {
+            id: id.clone(),
+            engine: engine.clone(),
+            repeated: None,
+        };
+        let is_accepted = self.requests.try_send(request).is_ok();
         if !is_accepted {
             add(&self.counters.rejected);
         }
         is_accepted
     }
 
-    /// Makes one more attempt. Returns whether there will be an update.
+    /// Requests the metadata of a container again, with a single attempt. Returns whether there
+    /// will be an update.
     pub fn repeat(&self, id: &Text, engine: &Text, is_known: bool) -> bool {
-        // Each request starts the service of podman, so it gets none that only checks it.
+        // Each request starts the service of podman, so podman is not asked again about a container
+        // that is already known.
         let is_useful =
             Engine::Cri.may_know(engine) || Engine::Podman.may_know(engine) && !is_known;
         let request = LookupRequest {
@@ -236,12 +228,14 @@ fn probe(socket: &Socket) -> anyhow::Result<Runtime> {
     })
 }
 
+/// The main loop of the lookup thread: starts a task for each request, up to [`REQUESTS_MAX`] tasks.
 async fn run(mut requests: mpsc::Receiver<LookupRequest>, context: Arc<LookupContext>) {
     let open = Arc::new(Semaphore::new(REQUESTS_MAX));
     while let Some(request) = requests.recv().await {
         let Ok(permit) = Arc::clone(&open).acquire_owned().await else {
             return;
         };
+
         let context = Arc::clone(&context);
         tokio::spawn(async move {
             let details = match request.repeated {
@@ -266,12 +260,15 @@ struct LookupContext {
 }
 
 impl LookupContext {
+    /// Looks up a new container, and retries with growing delays until a runtime knows it.
     async fn look_up(&self, request: &LookupRequest) -> Option<Box<ContainerDetails>> {
         let early = self.look_up_starting(request).await;
         if early.is_some() {
-            // No event waits for the remainder, and Docker would not respond until the container has started.
+            // No event waits for the remaining metadata, and Docker would not respond until the
+            // container has started.
             tokio::time::sleep(REMAINDER_DELAY).await;
         }
+
         for attempt in 0..=RETRY_DELAYS.len() {
             let sockets = self.options.sockets.for_engine(&request.engine);
             let outcome = self.query_all(request, &sockets).await;
@@ -308,15 +305,20 @@ impl LookupContext {
         early
     }
 
-    /// Only these failures are reported: their containers still run, and a stale socket of another runtime is harmless.
+    /// Makes a single attempt for a repeated request.
+    ///
+    /// Only failures of repeated requests appear in the agent's health report, because their
+    /// container is still running. A first request can fail for a harmless reason, such as the
+    /// stale socket of another runtime.
     async fn look_up_again(
         &self,
         request: &LookupRequest,
         is_known: bool,
     ) -> Option<Box<ContainerDetails>> {
-        self.counters
-            .retries
-            .fetch_add((!is_known).into(), Ordering::Relaxed);
+        if !is_known {
+            add(&self.counters.retries);
+        }
+
         let sockets = self.options.sockets.for_engine(&request.engine);
         let error = match self.query_runtimes(request, &sockets).await {
             Outcome::Known(details) => return Some(details),
@@ -333,10 +335,12 @@ impl LookupContext {
                 FAILURE_SHOWN,
             );
         }
-        self.pods
-            .as_ref()
-            .filter(|_| !is_known)?
-            .describe(&request.id)
+
+        // The Kubernetes API has less metadata than a runtime, so it never replaces known metadata.
+        if is_known {
+            return None;
+        }
+        self.pods.as_ref()?.describe(&request.id)
     }
 
     /// Returns whether the container may be in a pod of Kubernetes.
@@ -365,17 +369,20 @@ impl LookupContext {
         None
     }
 
+    /// Queries the runtimes. If none knows the container, falls back to the pods of the Kubernetes
+    /// API.
     async fn query_all(&self, request: &LookupRequest, sockets: &[Socket]) -> Outcome {
-        match self.query_runtimes(request, sockets).await {
-            known @ Outcome::Known(_) => known,
-            outcome @ (Outcome::Unknown | Outcome::Failed(_)) => self
-                .pods
-                .as_ref()
-                .and_then(|pods| pods.describe(&request.id))
-                .map_or(outcome, Outcome::Known),
+        let outcome = self.query_runtimes(request, sockets).await;
+        if !matches!(outcome, Outcome::Known(_))
+            && let Some(pods) = &self.pods
+            && let Some(details) = pods.describe(&request.id)
+        {
+            return Outcome::Known(details);
         }
+        outcome
     }
 
+    /// Queries one socket after the other, until a runtime knows the container.
     async fn query_runtimes(&self, request: &LookupRequest, sockets: &[Socket]) -> Outcome {
         let _permit = self.concurrent.acquire().await;
         let mut outcome = Outcome::Unknown;
@@ -398,6 +405,7 @@ impl LookupContext {
         outcome
     }
 
+    /// Completes the metadata of a container with that of its pod, and sends it to enrichment.
     async fn send(
         &self,
         request: &LookupRequest,
@@ -410,16 +418,13 @@ impl LookupContext {
             }
             remove_long_labels(details, self.options.label_max_len);
         }
-        if self
-            .updates
-            .send(ContainerUpdate {
-                id: request.id.clone(),
-                details,
-                is_partial,
-            })
-            .await
-            .is_err()
-        {
+
+        let update = ContainerUpdate {
+            id: request.id.clone(),
+            details,
+            is_partial,
+        };
+        if self.updates.send(update).await.is_err() {
             debug!("enrichment has stopped, discarding container metadata");
         }
     }

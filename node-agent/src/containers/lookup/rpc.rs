@@ -11,7 +11,7 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Status};
 use tonic_prost::ProstCodec;
 
-use super::REQUEST_TIMEOUT;
+use super::response::REQUEST_TIMEOUT;
 
 /// Connection to one socket.
 pub(super) struct Rpc(Grpc<Channel>);
@@ -22,9 +22,8 @@ impl Rpc {
             .context("invalid socket path")?
             .connect_timeout(REQUEST_TIMEOUT)
             .timeout(REQUEST_TIMEOUT);
-        Ok(Self(Grpc::new(
-            endpoint.connect().await.context("failed to connect")?,
-        )))
+        let channel = endpoint.connect().await.context("failed to connect")?;
+        Ok(Self(Grpc::new(channel)))
     }
 
     /// Calls `SERVICE/METHOD`; returns `None` if the object or the service does not exist.
@@ -66,6 +65,7 @@ impl Rpc {
             .0
             .unary(request, path, ProstCodec::<Q, A>::default())
             .await;
+
         match response {
             Ok(response) => Ok(Some(response.into_inner())),
             Err(status) if matches!(status.code(), Code::NotFound | Code::Unimplemented) => {
