@@ -60,6 +60,7 @@ pub enum Damage {
     /// The content cannot be decoded.
     #[error("undecodable frame")]
     Encoding,
+    /// The first frame is not a snapshot, or the file has a second snapshot.
     #[error("missing or repeated snapshot")]
     Order,
 }

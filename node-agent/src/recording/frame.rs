@@ -13,7 +13,7 @@ use crate::enrich::{Answer, Snapshot};
 /// Maximum length of a frame. The snapshot is the largest one: 10 KiB for each of 100,000 processes.
 pub(super) const FRAME_BYTES_MAX: u32 = 1 << 30;
 
-/// Size of length and checksum.
+/// Size of the length and the checksum that precede the payload of a frame.
 const HEAD_BYTES: usize = 8;
 
 /// The payload of a frame. Its first byte is the position of the variant.
@@ -24,7 +24,7 @@ pub(super) enum FrameRef<'a> {
     Answer(&'a Answer),
 }
 
-/// The variants of [`FrameRef`].
+/// The kind of value in a frame. It has the same variants as [`FrameRef`], without their data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Content {
     Snapshot,
@@ -84,6 +84,7 @@ impl Frames {
             path: path.to_owned(),
             source,
         })?;
+
         let mut input = ReadBuffer::new(file);
         let header = input
             .take(MAGIC.len() + size_of::<u16>())
@@ -92,6 +93,7 @@ impl Frames {
             .strip_prefix(&MAGIC)
             .and_then(<[u8]>::first_chunk)
             .ok_or(RecordingError::NotARecording)?;
+
         match u16::from_le_bytes(*version) {
             VERSION_MIN..=VERSION => Ok(Self(input)),
             found => Err(RecordingError::Version { found }),
@@ -103,6 +105,7 @@ impl Frames {
     pub(super) fn next(&mut self) -> Result<Option<Frame<'_>>, RecordingError> {
         let offset = self.0.offset();
         let damaged = |damage| Err(RecordingError::Damaged { offset, damage });
+
         let head = self.0.take(HEAD_BYTES).map_err(RecordingError::Read)?;
         if head.is_empty() {
             return Ok(None);
@@ -113,6 +116,7 @@ impl Frames {
         if length > FRAME_BYTES_MAX {
             return damaged(Damage::Length);
         }
+
         let payload = self.0.take(length as usize).map_err(RecordingError::Read)?;
         if payload.len() < length as usize {
             return damaged(Damage::Cut);

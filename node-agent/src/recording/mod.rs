@@ -4,8 +4,8 @@
 //! file   = magic (8 bytes) version (u16) frame*
 //! frame  = length (u32) checksum (u32, CRC-32 of the payload) payload (postcard)
 //! ```
-//! Numbers are little-endian. The first frame is the snapshot of the host. Answers of the host are written before the
-//! event that follows the one for which they were requested.
+//! Numbers are little-endian. The first frame is the snapshot of the host. Each event is followed by
+//! the answers of the host to the lookups that the enricher made for that event.
 
 mod error;
 mod frame;
@@ -25,7 +25,7 @@ const MAGIC: [u8; 8] = *b"TIERCEL\n";
 /// Version of the format.
 const VERSION: u16 = 7;
 
-/// The oldest version that can be read. Its events lack their last members.
+/// The oldest version that can be read. In older versions, events lack some fields at their end.
 const VERSION_MIN: u16 = 4;
 
 const HEADER_BYTES: u64 = (MAGIC.len() + size_of::<u16>()) as u64;

@@ -32,6 +32,7 @@ impl Recording {
         let mut frames = Frames::open(path)?;
         let mut snapshot = None;
         let mut answers = HostRecording::default();
+
         while let Some(frame) = frames.next()? {
             frame.verify()?;
             match (frame.content()?, &snapshot) {
@@ -43,6 +44,7 @@ impl Recording {
                 (Content::Answer, Some(_)) => answers.add(frame.decode()?),
             }
         }
+
         let snapshot = snapshot.ok_or(RecordingError::Damaged {
             offset: HEADER_BYTES,
             damage: Damage::Order,
@@ -90,7 +92,8 @@ impl RecordingSource {
         Ok(Progress::More)
     }
 
-    /// Gaps in the sequence numbers of a class on a CPU are dropped events.
+    /// Updates the drop counts with an event. A gap in the sequence numbers of a class on a CPU
+    /// means that events were dropped during the recording.
     fn count(&mut self, event: &KernelEvent) {
         let KernelEvent {
             class,
@@ -103,6 +106,7 @@ impl RecordingSource {
             .classes
             .iter_mut()
             .find(|row| row.class == class && row.cpu == cpu);
+
         match known {
             Some(row) => {
                 let step = sequence.saturating_sub(row.captured);
@@ -126,7 +130,10 @@ impl Source for RecordingSource {
         let progress = self
             .read(batch)
             .map_err(|error| SourceError::Read(io::Error::other(error)))?;
-        batch[before..].iter().for_each(|event| self.count(event));
+
+        for event in &batch[before..] {
+            self.count(event);
+        }
         Ok(ReadResult {
             events: batch.len() - before,
             progress,

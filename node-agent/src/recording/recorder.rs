@@ -18,7 +18,7 @@ use crate::enrich::{Enricher, HostRecorder, LinuxHost, Options, Snapshot};
 pub struct Recorder {
     /// The size of the largest ring buffer.
     pub ring_buffer_size: u32,
-    /// The part of the machine.
+    /// The processes to record.
     pub scope: Scope,
     /// Whether to record the environment of processes, up to 4 KiB per exec. It often contains secrets.
     pub environment: bool,
@@ -40,8 +40,8 @@ pub struct Summary {
 }
 
 impl Recorder {
-    /// Records all supported events until the file is full or `is_finished` returns true. It is called after each read of
-    /// the ring buffers.
+    /// Records all supported events until the file is full or `is_finished` returns true.
+    /// `is_finished` is called before each read of the ring buffers.
     ///
     /// # Errors
     /// If the BPF programs cannot be attached, or the file cannot be written.
@@ -57,6 +57,7 @@ impl Recorder {
             ..KernelOptions::default()
         };
         let mut source = KernelSource::open(&options)?;
+
         let runtimes = Lookups::start(ContainerOptions::default())
             .context("failed to start container metadata lookups")?;
         let host = if self.environment {
@@ -69,8 +70,11 @@ impl Recorder {
             .snapshot()
             .context("failed to read the processes of this host")?;
         limit_to_scope(&mut snapshot, &self.scope);
+
         let mut writer = Writer::create(file, &snapshot)?;
-        // The enricher makes the same lookups as in a replay, and their results are recorded.
+
+        // The enricher makes the same lookups as it will in a replay, so that their answers can be
+        // recorded.
         let (recorder, answers) = HostRecorder::new(Box::new(host));
         let mut enricher = Enricher::new(
             &snapshot,
@@ -78,6 +82,7 @@ impl Recorder {
             Options::for_scope(&self.scope),
         );
         enricher.set_paths(self.paths);
+
         let mut batch = Vec::new();
         loop {
             let is_last = is_finished();
@@ -89,6 +94,7 @@ impl Recorder {
                     writer.answer(&answer)?;
                 }
             }
+
             match read.progress {
                 _ if is_last || writer.bytes() >= self.bytes_max => break,
                 Progress::More => {}
@@ -96,6 +102,7 @@ impl Recorder {
                 Progress::Finished => break,
             }
         }
+
         let summary = Summary {
             events: writer.events(),
             bytes: writer.bytes(),

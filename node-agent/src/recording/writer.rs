@@ -42,6 +42,7 @@ impl<W: Write> Writer<W> {
         output
             .write_all(&VERSION.to_le_bytes())
             .map_err(RecordingError::Write)?;
+
         let mut writer = Self {
             output,
             events: 0,
@@ -84,6 +85,7 @@ impl<W: Write> Writer<W> {
             .ok()
             .filter(|length| *length <= FRAME_BYTES_MAX);
         let length = length.ok_or(RecordingError::Encode(postcard::Error::SerializeBufferFull))?;
+
         let mut head = [0; 8];
         head[..4].copy_from_slice(&length.to_le_bytes());
         head[4..].copy_from_slice(&crc32fast::hash(&payload).to_le_bytes());
@@ -93,6 +95,7 @@ impl<W: Write> Writer<W> {
         self.output
             .write_all(&payload)
             .map_err(RecordingError::Write)?;
+
         self.bytes += head.len() as u64 + u64::from(length);
         Ok(())
     }

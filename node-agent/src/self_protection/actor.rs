@@ -1,7 +1,7 @@
 //! The actor of self-protection, on its own arbiter: waits for events of the [`Monitor`] and sends alerts to detection.
 //!
-//! Overflow policy: alerts are kept here while the mailbox of detection is full, critical ones first. Above a limit
-//! the last ones are dropped, counted and reported.
+//! Overflow policy: while the mailbox of detection is full, alerts wait in a queue, with critical
+//! alerts first. Alerts beyond the limit of that queue are dropped, counted and reported.
 
 use std::collections::VecDeque;
 use std::io;
@@ -27,10 +27,12 @@ use crate::rules::{RuleWriter, TakeRuleWriter};
 /// The mailbox receives only control messages.
 const MAILBOX_MAX: usize = 16;
 
-/// How often hooks and BPF maps are compared with their expected state. This takes some milliseconds.
+/// How often hooks and BPF maps are compared with their expected state. One comparison takes some
+/// milliseconds.
 const INSPECT_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Pending alerts: far more than one attack causes, at a few hundred bytes each.
+/// Limit of alerts that wait for detection: far more than one attack causes. An alert takes a few
+/// hundred bytes.
 const PENDING_MAX: usize = 1_024;
 
 /// A descriptor of the monitor is readable.
@@ -83,21 +85,25 @@ impl SelfProtectionActor {
         self.send(alerts);
     }
 
+    /// Queues alerts and sends as many as detection accepts. Drops what exceeds [`PENDING_MAX`].
     fn send(&mut self, alerts: Vec<Alert>) {
         for alert in alerts {
             warn!(alert = &*alert.output, "self-protection alert");
             self.pending.push_back(alert);
         }
+
         self.pending
             .make_contiguous()
             .sort_by_key(|alert| alert.priority != Priority::Critical);
         self.flush();
+
         let excess = self.pending.len().saturating_sub(PENDING_MAX) as u64;
         self.pending.truncate(PENDING_MAX);
         self.dropped.increment(excess);
         self.unreported_drops += excess;
     }
 
+    /// Sends pending alerts until the mailbox of detection is full.
     fn flush(&mut self) {
         while let Some(alert) = self.pending.pop_front() {
             match self.detect.try_send(InternalAlert(Box::new(alert))) {
@@ -120,12 +126,14 @@ impl SelfProtectionActor {
         Ok(())
     }
 
+    /// Reports the alerts that were dropped since the last check, and runs the monitor's own check.
     fn check(&mut self) {
         let drops = std::mem::take(&mut self.unreported_drops);
         if drops > 0 {
             self.pending
                 .push_front(drop_alert(drops, "alerts", now(), &self.context));
         }
+
         match self.monitor.check(now(), &self.context) {
             Ok(alerts) => self.send(alerts),
             Err(error) => {
@@ -150,7 +158,8 @@ impl SelfProtectionActor {
     }
 }
 
-/// Wakes the actor for each event. With a full mailbox this is not necessary, because the actor will read the events anyway.
+/// Sends [`Wake`] to the actor whenever the descriptor becomes readable. A full mailbox is ignored,
+/// because the actor will then read the events anyway.
 async fn wake_when_readable(descriptor: AsyncFd<OwnedFd>, actor: Addr<SelfProtectionActor>) {
     while let Ok(mut ready) = descriptor.readable().await {
         ready.clear_ready();
@@ -166,6 +175,7 @@ impl Actor for SelfProtectionActor {
     fn started(&mut self, ctx: &mut Self::Context) {
         Stage::SelfProtection.report_progress();
         ctx.set_mailbox_capacity(MAILBOX_MAX);
+
         ctx.run_interval(HEARTBEAT, |actor, _| {
             Stage::SelfProtection.report_progress();
             actor.monitor.beat();
@@ -175,6 +185,7 @@ impl Actor for SelfProtectionActor {
             actor.check();
             actor.inspect(ctx);
         });
+
         if let Err(error) = self.watch_descriptors(ctx) {
             warn!(%error, "failed to wait for self-protection events, polling every second");
         }
@@ -208,6 +219,7 @@ impl Handler<StopSelfProtection> for SelfProtectionActor {
     fn handle(&mut self, _: StopSelfProtection, _: &mut Self::Context) -> Self::Result {
         let alerts = self.monitor.finish(now(), &self.context);
         self.send(alerts);
+
         let detect = self.detect.clone();
         let pending = std::mem::take(&mut self.pending);
         let send_all = async move {

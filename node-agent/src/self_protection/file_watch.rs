@@ -1,7 +1,7 @@
 //! Detects changes of the agent's own files with fanotify.
 //!
-//! Editors and package managers replace files, so their directories are watched. Each directory has its own fanotify group.
-//! Then the name in an event is sufficient to identify the file.
+//! Editors and package managers replace files, so the directories of the files are watched. Each
+//! directory has its own fanotify group, so that the name in an event identifies the file.
 
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
@@ -19,14 +19,19 @@ use crate::rules::with_contents;
 /// Size of the read buffer: some hundred events.
 pub(super) const READ_BYTES: usize = 16 << 10;
 
-/// The kernel allows a user 128 fanotify groups. SigmaHQ's `rules/linux` needs 15.
+/// Limit of watched directories with Sigma rules. Each needs a fanotify group, and the kernel allows
+/// a user 128 groups. SigmaHQ's `rules/linux` needs 15.
 const SIGMA_DIRECTORIES_MAX: usize = 48;
 
 /// Size of `struct fanotify_event_metadata`.
 const EVENT_BYTES: usize = 24;
 
-/// Offset of the file handle in the information record: after its header and the file system ID.
+/// Offset of the file handle in the information record, after the record's header and the file
+/// system ID.
 const HANDLE_OFFSET: usize = 4 + 8;
+
+/// Size of the fields `handle_bytes` and `handle_type`, with which `struct file_handle` begins.
+const HANDLE_HEADER_BYTES: usize = 8;
 
 /// Which files of a directory belong to the agent.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -66,9 +71,9 @@ impl FileWatch {
         for path in input_paths(config, config_files) {
             add(&mut directories, &path);
         }
-        sigma_directories(config)
-            .iter()
-            .for_each(|path| add(&mut directories, path));
+        for path in sigma_directories(config) {
+            add(&mut directories, &path);
+        }
         if let Some(uplink) = &config.uplink {
             let path = uplink.spool.directory.clone();
             directories.push(Directory {
@@ -77,6 +82,7 @@ impl FileWatch {
                 is_spool: true,
             });
         }
+
         let watched = directories
             .into_iter()
             .map(|directory| open_group().map(|group| WatchedDirectory { group, directory }));
@@ -124,28 +130,28 @@ fn input_paths(config: &Config, config_files: &[PathBuf]) -> impl Iterator<Item 
 
 /// Returns the directories below `rules.sigma.files` that contain rules.
 fn sigma_directories(config: &Config) -> Vec<PathBuf> {
-    let is_sigma = |file: &&PathBuf| {
-        config
-            .rules
-            .sigma_files
-            .iter()
-            .any(|top| file.starts_with(top) && *file != top)
-    };
     let files = with_contents(&config.rules);
-    let all: BTreeSet<_> = files
+    let sigma_roots = &config.rules.sigma_files;
+    let directories: BTreeSet<_> = files
         .iter()
-        .filter(is_sigma)
+        .filter(|file| {
+            sigma_roots
+                .iter()
+                .any(|root| file.starts_with(root) && *file != root)
+        })
         .filter_map(|file| file.parent())
         .collect();
-    if all.len() > SIGMA_DIRECTORIES_MAX {
-        let (found, limit) = (all.len(), SIGMA_DIRECTORIES_MAX);
+
+    if directories.len() > SIGMA_DIRECTORIES_MAX {
         tracing::warn!(
-            found,
-            limit,
+            found = directories.len(),
+            limit = SIGMA_DIRECTORIES_MAX,
             "too many directories with Sigma rules: only a reload reports changes in the last ones"
         );
     }
-    all.into_iter()
+
+    directories
+        .into_iter()
         .take(SIGMA_DIRECTORIES_MAX)
         .map(Path::to_owned)
         .collect()
@@ -169,13 +175,15 @@ pub fn protected_paths(config: &Config, config_files: &[PathBuf]) -> Vec<PathBuf
     let paths = input_paths(config, config_files)
         .chain(rules.filter(|path| path.is_file()))
         .chain(spool);
-    // Not devices: the configuration file can be /dev/null.
+
+    // Devices are not protected: the configuration file can be /dev/null.
     paths
         .filter(|path| path.is_file() || path.is_dir())
         .collect()
 }
 
-/// Adds a file to its directory, or a whole directory.
+/// Adds a path to the watched directories. A directory is watched with all its files; a single file
+/// is added to the names that are watched in its parent directory.
 fn add(directories: &mut Vec<Directory>, path: &Path) {
     let path = path.canonicalize().unwrap_or_else(|_| path.to_owned());
     if path.is_dir() {
@@ -187,6 +195,7 @@ fn add(directories: &mut Vec<Directory>, path: &Path) {
         });
         return;
     }
+
     let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else {
         return;
     };
@@ -243,10 +252,13 @@ impl WatchedDirectory {
         changes
     }
 
+    /// Converts an event to a change; `None` if the agent caused the event itself, or if the file
+    /// does not belong to the agent.
     fn change(&self, event: Event<'_>) -> Option<Change> {
         if event.pid == std::process::id() || event.pid == 0 {
             return None;
         }
+
         let Directory {
             path,
             names,
@@ -257,7 +269,8 @@ impl WatchedDirectory {
                 path.join(name),
                 names.is_empty() || names.contains(Path::new(name)),
             ),
-            // The directory itself. Its attributes are relevant only if all its files belong to the agent.
+            // The event is about the directory itself. A removal always matters, but a change of
+            // its attributes only if all its files belong to the agent.
             None => {
                 let is_gone = event
                     .mask
@@ -265,6 +278,7 @@ impl WatchedDirectory {
                 (path.clone(), names.is_empty() || is_gone)
             }
         };
+
         is_own.then(|| Change {
             path,
             verb: verb(event.mask),
@@ -274,7 +288,8 @@ impl WatchedDirectory {
     }
 }
 
-/// Returns the most serious change, because the kernel merges the events of a file until they are read.
+/// Returns the verb for the most serious change in `mask`. A mask can have several changes, because
+/// the kernel merges the events of a file until they are read.
 fn verb(mask: MaskFlags) -> &'static str {
     if mask.intersects(MaskFlags::FAN_DELETE | MaskFlags::FAN_DELETE_SELF) {
         "removed"
@@ -291,6 +306,7 @@ fn verb(mask: MaskFlags) -> &'static str {
     }
 }
 
+/// An event of fanotify.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Event<'a> {
     mask: MaskFlags,
@@ -306,21 +322,26 @@ pub(super) fn events(mut bytes: &[u8]) -> impl Iterator<Item = Event<'_>> {
             .get(..length)
             .filter(|event| event.len() >= EVENT_BYTES)?;
         bytes = &bytes[length..];
+
+        // The offsets are those of `mask`, `pid` and `metadata_len` in `fanotify_event_metadata`.
         let mask = MaskFlags::from_bits_retain(u64::from_ne_bytes(event[8..16].try_into().ok()?));
         let pid = u32::from_ne_bytes(event[20..24].try_into().ok()?);
+        let metadata_bytes = number(event, 6, 2)?.min(length);
+
         Some(Event {
             mask,
             pid,
-            name: name(&event[number(event, 6, 2)?.min(length)..]),
+            name: name(&event[metadata_bytes..]),
         })
     })
 }
 
 /// Returns the name in the first information record, after the handle of the directory.
 fn name(information: &[u8]) -> Option<&OsStr> {
-    let information = information.get(..number(information, 2, 2)?)?;
-    let handle_bytes = number(information, HANDLE_OFFSET, 4)?;
-    let name = information.get(HANDLE_OFFSET + 8 + handle_bytes..)?;
+    let record_bytes = number(information, 2, 2)?;
+    let record = information.get(..record_bytes)?;
+    let handle_bytes = number(record, HANDLE_OFFSET, 4)?;
+    let name = record.get(HANDLE_OFFSET + HANDLE_HEADER_BYTES + handle_bytes..)?;
     name.split(|byte| *byte == 0).next().map(OsStr::from_bytes)
 }
 

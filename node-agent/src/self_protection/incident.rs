@@ -80,7 +80,8 @@ pub(super) struct Incident {
 }
 
 impl BpfCommand {
-    /// Converts a number of `enum bpf_cmd`. The BPF program reports only these and the commands that open an object.
+    /// Converts a number of `enum bpf_cmd`. Besides the commands listed here, the BPF program
+    /// reports only commands that open an object.
     fn from_number(number: u32) -> Self {
         match number {
             // MAP_UPDATE_ELEM, MAP_UPDATE_BATCH
@@ -121,6 +122,7 @@ impl TamperAction {
                 writes,
             },
             TAMPER_FILE => {
+                // The event has the descriptor by which the agent keeps the protected file open.
                 let path = std::fs::read_link(format!("/proc/self/fd/{}", event.object))
                     .unwrap_or_default();
                 Self::File {
@@ -144,6 +146,17 @@ impl TamperAction {
             }
             _ => return None,
         })
+    }
+
+    /// Returns whether this is a signal that the kernel itself has sent.
+    pub(super) fn is_signal_from_kernel(&self) -> bool {
+        matches!(
+            self,
+            Self::Signal {
+                from_kernel: true,
+                ..
+            }
+        )
     }
 
     /// Returns the name of the alert.
@@ -239,7 +252,8 @@ impl std::fmt::Display for TamperAction {
     }
 }
 
-/// Returns whether the kernel sends this signal for a key on a terminal. SIGHUP is missing because it only reloads the rules.
+/// Returns whether the kernel sends this signal for a key on a terminal. SIGHUP is not in the list,
+/// because it only makes the agent reload its rules.
 fn is_from_terminal(signal: i32) -> bool {
     [Signal::SIGINT, Signal::SIGQUIT, Signal::SIGTSTP]
         .iter()
@@ -254,43 +268,36 @@ fn signal_name(number: i32) -> String {
 }
 
 impl Incident {
-    /// Returns whether the service manager stops the agent. The cluster reports it if the agent does not come back.
+    /// Returns whether this is a service manager that stops the agent. That needs no alert, because
+    /// the cluster reports an agent that does not come back.
     pub(super) fn is_orderly_stop(&self) -> bool {
         let program = self.process.program.rsplit('/').next().unwrap_or_default();
-        matches!(
+        let is_sigterm_from_manager = matches!(
             self.action,
             TamperAction::Signal {
                 number: libc::SIGTERM,
                 from_manager: true,
                 ..
             }
-        ) && SERVICE_MANAGERS.contains(&program)
+        );
+        is_sigterm_from_manager && SERVICE_MANAGERS.contains(&program)
     }
 
     /// Returns the access and its process as a sentence without a period.
     pub(super) fn sentence(&self) -> String {
-        if matches!(
-            self.action,
-            TamperAction::Signal {
-                from_kernel: true,
-                ..
-            }
-        ) {
+        if self.action.is_signal_from_kernel() {
             return format!(
                 "The kernel {} while {} was running",
                 self.action, self.process
             );
         }
-        format!(
-            "{} {}{}",
-            self.process,
-            self.action,
-            if self.is_denied {
-                " (denied by the kernel)"
-            } else {
-                ""
-            }
-        )
+
+        let denied = if self.is_denied {
+            " (denied by the kernel)"
+        } else {
+            ""
+        };
+        format!("{} {}{denied}", self.process, self.action)
     }
 
     /// Returns the alert fields.
@@ -300,7 +307,8 @@ impl Incident {
         fields
     }
 
-    /// Returns the alert for this incident, or for `repeats` similar ones of which this is the last.
+    /// Returns the alert for this incident. If `repeats` is not 0, the alert summarises that many
+    /// similar incidents, of which this one is the last.
     pub(super) fn alert(&self, repeats: u64, context: &OutputContext) -> Alert {
         let rule = self.action.rule();
         let suffix = if repeats == 0 {
@@ -308,6 +316,7 @@ impl Incident {
         } else {
             format!(", the last of {repeats} similar accesses")
         };
+
         let mut fields = self.fields();
         fields.push(number("n_times", repeats.max(1)));
         let message = format!("{rule}. {}{suffix}.", self.sentence());

@@ -1,4 +1,5 @@
-//! Limits the alerts about similar incidents: the first one causes an alert, all others within a window cause one more.
+//! Limits the alerts about similar incidents. The first incident causes an alert and opens a window
+//! of time. All similar incidents within that window are summarised in one more alert.
 
 use std::collections::VecDeque;
 use std::mem::{Discriminant, discriminant};
@@ -8,11 +9,11 @@ use tiercel_detection::OutputContext;
 
 use super::incident::{Incident, TamperAction};
 
-/// Time in which incidents of the same kind and process are combined. A tool that lists all BPF programs opens a dozen of the
-/// agent.
+/// Time in which incidents of the same kind and process are combined. For example, a tool that lists
+/// all BPF programs opens a dozen of the agent's programs.
 const WINDOW_NS: u64 = 5_000_000_000;
 
-/// Open windows. Above this limit the oldest one is closed early.
+/// Limit of open windows. When it is reached, the oldest window is closed early.
 const WINDOWS_MAX: usize = 256;
 
 /// The incidents of one kind and one process.
@@ -23,17 +24,29 @@ struct Window {
     repeats: u64,
 }
 
-impl Window {
-    /// Returns what similar incidents have in common. A serious incident stays out of the window of minor or denied ones.
-    fn key(incident: &Incident) -> (u32, Discriminant<TamperAction>, Priority, bool) {
-        (
-            incident.process.pid,
-            discriminant(&incident.action),
-            incident.action.priority(),
-            incident.is_denied,
-        )
-    }
+/// What the incidents in one window have in common. The key includes the priority and whether the
+/// access was denied, so that minor or denied incidents cannot hide a serious one.
+#[derive(PartialEq)]
+struct WindowKey {
+    pid: u32,
+    action: Discriminant<TamperAction>,
+    priority: Priority,
+    is_denied: bool,
+}
 
+impl WindowKey {
+    fn of(incident: &Incident) -> Self {
+        Self {
+            pid: incident.process.pid,
+            action: discriminant(&incident.action),
+            priority: incident.action.priority(),
+            is_denied: incident.is_denied,
+        }
+    }
+}
+
+impl Window {
+    /// Returns the alert that summarises the window; `None` if the first incident was not repeated.
     fn alert(self, context: &OutputContext) -> Option<Alert> {
         (self.repeats > 0).then(|| self.latest.alert(self.repeats, context))
     }
@@ -49,22 +62,24 @@ impl IncidentLog {
     /// Adds an incident and returns the alerts that are due.
     pub(super) fn add(&mut self, incident: Incident, context: &OutputContext) -> Vec<Alert> {
         let mut alerts = self.expire(incident.time, context);
-        if let Some(window) = self
+
+        let key = WindowKey::of(&incident);
+        let similar = self
             .windows
             .iter_mut()
-            .find(|it| Window::key(&it.latest) == Window::key(&incident))
-        {
+            .find(|window| WindowKey::of(&window.latest) == key);
+        if let Some(window) = similar {
             window.repeats += 1;
             window.latest = incident;
             return alerts;
         }
-        if self.windows.len() == WINDOWS_MAX {
-            alerts.extend(
-                self.windows
-                    .pop_front()
-                    .and_then(|window| window.alert(context)),
-            );
+
+        if self.windows.len() == WINDOWS_MAX
+            && let Some(oldest) = self.windows.pop_front()
+        {
+            alerts.extend(oldest.alert(context));
         }
+
         alerts.push(incident.alert(0, context));
         self.windows.push_back(Window {
             first: incident.time,

@@ -9,7 +9,8 @@ use serde::{Deserialize, Serialize};
 /// CPU time that the threads of the agent can use between two heartbeats.
 const CPU_MARGIN_SECONDS: u64 = 8;
 
-/// cgroup v1 shows no limit as a number near 2^63.
+/// cgroup v1 shows the absence of a memory limit as a number near 2^63, so values from this one
+/// upwards mean unlimited.
 const UNLIMITED_BYTES_MIN: u64 = 1 << 62;
 
 /// Limits and usage at one time.
@@ -19,7 +20,8 @@ pub(super) struct Limits {
     cpu_seconds: u64,
     cpu_seconds_max: Option<u64>,
     memory_bytes_max: Option<u64>,
-    /// Processes of the whole host that the OOM killer has killed. The counter of the cgroup is gone after a restart.
+    /// Number of processes on the whole host that the OOM killer has killed. The counter of the
+    /// agent's cgroup cannot be used, because that cgroup is gone after a restart.
     oom_kills: u64,
 }
 
@@ -32,33 +34,32 @@ impl Limits {
             LimitValue::Value(seconds) => Some(seconds),
             LimitValue::Unlimited => None,
         };
+
         let counters = fs::read_to_string("/proc/vmstat").ok()?;
+        let oom_kills = counters
+            .lines()
+            .find_map(|line| line.strip_prefix("oom_kill ")?.parse().ok())?;
+        let cgroups = agent.cgroups().ok()?.0;
+
         Some(Self {
             cpu_seconds: (stat.utime + stat.stime) / procfs::ticks_per_second(),
             cpu_seconds_max,
-            memory_bytes_max: agent
-                .cgroups()
-                .ok()?
-                .0
-                .iter()
-                .filter_map(memory_limit)
-                .min(),
-            oom_kills: counters
-                .lines()
-                .find_map(|line| line.strip_prefix("oom_kill ")?.parse().ok())?,
+            memory_bytes_max: cgroups.iter().filter_map(memory_limit).min(),
+            oom_kills,
         })
     }
 
-    /// Returns which limit has probably ended the run with these last values, and the solution.
+    /// Describes which limit has probably ended an earlier run, and how to raise it. `self` has the
+    /// last values of that run, and `now` the current values.
     pub(super) fn exceeded(&self, now: &Self) -> Option<String> {
-        if let Some(limit) = self
-            .cpu_seconds_max
-            .filter(|limit| self.cpu_seconds + CPU_MARGIN_SECONDS >= *limit)
+        if let Some(limit) = self.cpu_seconds_max
+            && self.cpu_seconds + CPU_MARGIN_SECONDS >= limit
         {
             return Some(format!(
                 "its CPU time limit of {limit} s; remove `LimitCPU` or `ulimit -t`"
             ));
         }
+
         (now.oom_kills > self.oom_kills).then(|| match self.memory_bytes_max {
             Some(bytes) => format!(
                 "the OOM killer, with a memory limit of {} MiB; increase `MemoryMax` or `resources.limits.memory`",
@@ -69,25 +70,23 @@ impl Limits {
     }
 }
 
-/// Returns the lowest limit of a cgroup and its parents.
+/// Returns the lowest memory limit of a cgroup and its parents.
 fn memory_limit(cgroup: &procfs::ProcessCGroup) -> Option<u64> {
     let (root, file) = match cgroup.controllers.concat().as_str() {
         "" if cgroup.hierarchy == 0 => ("/sys/fs/cgroup", "memory.max"),
         "memory" => ("/sys/fs/cgroup/memory", "memory.limit_in_bytes"),
         _ => return None,
     };
-    let limit = |path: &Path| {
-        fs::read_to_string(format!("{root}{}/{file}", path.display()))
-            .ok()?
-            .trim()
-            .parse()
-            .ok()
-    };
+
     Path::new(&cgroup.pathname)
         .ancestors()
-        .filter_map(limit)
+        .filter_map(|path| read_number(&format!("{root}{}/{file}", path.display())))
         .filter(|bytes| *bytes < UNLIMITED_BYTES_MIN)
         .min()
+}
+
+fn read_number(path: &str) -> Option<u64> {
+    fs::read_to_string(path).ok()?.trim().parse().ok()
 }
 
 #[cfg(test)]

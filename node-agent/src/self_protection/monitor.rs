@@ -29,8 +29,8 @@ use crate::rules::RuleWriter;
 /// The mount point of the BPF file system.
 const BPF_FILE_SYSTEM: &str = "/sys/fs/bpf";
 
-/// Limit of events in one read, so that a flood cannot delay the alerts for ever. The ring buffer holds fewer, and each
-/// later event wakes the reader again.
+/// Limit of events in one read, so that a flood cannot delay the alerts for ever. No event is left
+/// behind: the ring buffer holds fewer events than this, and each new event wakes the reader again.
 const EVENTS_MAX: usize = 1_024;
 
 /// What to monitor.
@@ -39,7 +39,7 @@ pub struct MonitorOptions {
     /// The BPF programs, or why they could not be loaded.
     pub(crate) programs: Result<SelfProtectionPrograms, SelfProtectionError>,
     pub files: FileWatch,
-    /// Who changes the rule files.
+    /// Finds out which process changes the rule files.
     pub rule_writers: RuleWriters,
     /// If accesses are denied and not only reported: the files and directories to protect.
     pub enforce: Option<Vec<PathBuf>>,
@@ -88,6 +88,7 @@ impl Monitor {
             dropped: 0,
             startup_alert: None,
         };
+
         if let Some(directory) = options.state_directory {
             monitor.create_marker(&directory, now, context);
         }
@@ -125,11 +126,14 @@ impl Monitor {
                 return;
             }
         };
-        // Several agents can run on one machine, each with its own state directory.
+
+        // The pinned map outlives the agent, so it has the signal that ended the previous run.
+        // Several agents can run on one machine, so its name includes the state directory's ID.
         let pinned =
             Path::new(BPF_FILE_SYSTEM).join(format!("tiercel_agent_{}", marker.directory_id()));
-        let signal = pinned_signal(&pinned)
-            .and_then(|event| self.incident(&event, now.0.saturating_sub(boot_ns())));
+        let boot_offset_ns = now.0.saturating_sub(boot_ns());
+        let signal = pinned_signal(&pinned).and_then(|event| self.incident(&event, boot_offset_ns));
+
         self.marker = Some(marker);
         drop(fs::remove_file(&pinned));
         match self.programs.pin_last_signal(&pinned) {
@@ -142,6 +146,7 @@ impl Monitor {
                 );
             }
         }
+
         self.startup_alert = unclean.map(|unclean| unclean.alert(signal.as_ref(), now, context));
     }
 
@@ -150,17 +155,18 @@ impl Monitor {
         // The clocks are read once, so that the timestamps of all events are comparable.
         let boot_offset_ns = now.0.saturating_sub(boot_ns());
         let mut alerts: Vec<Alert> = self.startup_alert.take().into_iter().collect();
+
         for _ in 0..EVENTS_MAX {
             let Some(event) = self.programs.next() else {
                 break;
             };
-            if let Some(incident) = self
-                .incident(&event, boot_offset_ns)
-                .filter(|it| !it.is_orderly_stop())
+            if let Some(incident) = self.incident(&event, boot_offset_ns)
+                && !incident.is_orderly_stop()
             {
                 alerts.extend(self.log.add(incident, context));
             }
         }
+
         self.update_rule_writer();
         for change in self.files.changes() {
             let incident = self.file_incident(change, now);
@@ -169,6 +175,8 @@ impl Monitor {
         alerts
     }
 
+    /// Converts an event of the BPF programs. `boot_offset_ns` is the time of the boot, in
+    /// nanoseconds since the Unix epoch.
     fn incident(&mut self, event: &TamperEvent, boot_offset_ns: u64) -> Option<Incident> {
         let mut process = OffendingProcess::from_kernel(&event.actor);
         let from_manager = process.is_manager(self.own_parent);
@@ -181,8 +189,9 @@ impl Monitor {
         })
     }
 
-    /// fanotify returns only a process ID, and a short command has exited by now. So the BPF programs remember the last
-    /// program that each process executed.
+    /// Describes the process with this ID. fanotify reports only the ID, and a short command has
+    /// exited by now. For that case, the BPF programs store the last program that each process
+    /// executed.
     fn process_with_id(&mut self, pid: u32) -> OffendingProcess {
         let executed = self.programs.executed(pid);
         let mut process = executed.map_or_else(
@@ -199,7 +208,8 @@ impl Monitor {
         }
     }
 
-    /// Returns the process that has changed a rule file last since the previous call, and watches these paths.
+    /// Returns the last process that has changed a rule file since the previous call. From now on,
+    /// `paths` are watched.
     pub(super) fn take_rule_writer(&mut self, paths: &[PathBuf]) -> Option<RuleWriter> {
         self.rule_writers.watch(paths);
         self.update_rule_writer();
@@ -239,15 +249,18 @@ impl Monitor {
     ) -> Result<Vec<Alert>, SelfProtectionError> {
         let mut alerts = self.read_events(now, context);
         alerts.extend(self.log.expire(now, context));
+
         let objects = BpfObjects::read()?;
         self.programs.update_own_objects(&objects)?;
         let description = "Runs of BPF programs that the kernel skipped, because they had been interrupted on that CPU.";
         counter("tiercel_agent_bpf_runs_skipped_total", description).absolute(objects.skipped_runs);
+
         let dropped = self.programs.unreported(UNREPORTED_DROPPED)?;
         if dropped > self.dropped {
             alerts.push(drop_alert(dropped - self.dropped, "events", now, context));
         }
         self.dropped = dropped;
+
         counter(
             "tiercel_agent_self_protection_events_dropped_total",
             "Self-protection events dropped because the ring buffer was full.",
@@ -274,8 +287,8 @@ impl Monitor {
         alerts
     }
 
-    /// Returns descriptors that are readable when there are events. The spool is missing, because the agent itself writes to
-    /// it all the time; its changes are read with each heartbeat.
+    /// Returns descriptors that are readable when there are events. The spool is not included,
+    /// because the agent itself writes to it all the time; its changes are read with each heartbeat.
     pub(super) fn descriptors(&self) -> Vec<BorrowedFd<'_>> {
         std::iter::once(self.programs.as_fd())
             .chain(self.files.descriptors())

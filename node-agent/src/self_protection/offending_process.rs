@@ -28,7 +28,7 @@ pub(super) struct OffendingProcess {
     pub(super) command: Text,
     pub(super) uid: u32,
     pub(super) user: Text,
-    /// `u32::MAX` without a login.
+    /// The audit user ID; `u32::MAX` if the process does not belong to a login.
     pub(super) login_uid: u32,
     pub(super) container: Option<Text>,
 }
@@ -72,8 +72,8 @@ impl OffendingProcess {
         }
     }
 
-    /// Adds data from /proc if the process is still running. The start time excludes a later process with the same ID;
-    /// `None` accepts any process.
+    /// Adds data from /proc if the process is still running. `started_boot_ns` guards against a later
+    /// process with the same ID; with `None`, any process with that ID is accepted.
     pub(super) fn complete(&mut self, started_boot_ns: Option<u64>, host: &mut LinuxHost) {
         let is_same = |process: &ScannedProcess| {
             started_boot_ns.is_none_or(|started| started / TICK_NS == process.start_ticks)
@@ -87,6 +87,8 @@ impl OffendingProcess {
             self.uid = process.uid;
             self.login_uid = process.login_uid;
         }
+
+        // Without a name, nothing is known about the process, and `uid` is only a default.
         if self.name.is_empty() {
             return;
         }

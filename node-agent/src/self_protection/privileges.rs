@@ -1,7 +1,8 @@
 //! Drops the privileges that the agent does not need after the start.
 //!
-//! Capabilities belong to a thread and are inherited by new threads, so they are dropped before the first one is started.
-//! The agent keeps those for loading BPF programs, because changed rules may need other programs.
+//! Capabilities belong to a thread and are inherited by new threads, so they are dropped before the
+//! agent starts any thread. The agent keeps the capabilities for loading BPF programs, because
+//! changed rules may need other programs.
 
 use anyhow::Context as _;
 use rustix::thread::{
@@ -12,7 +13,7 @@ use rustix::thread::{
 
 use crate::config::{Config, GrpcOutput};
 
-/// Lower ports need a capability.
+/// The lowest port on which a process can listen without a capability.
 const UNPRIVILEGED_PORTS: u16 = 1024;
 
 /// The capabilities for BPF programs, for data of other users' processes in /proc, and for files and sockets of other users.
@@ -41,6 +42,7 @@ fn kept(config: &Config) -> CapabilitySet {
         .chain(config.webserver_listen)
         .chain(webhook)
         .any(|address| address.port() < UNPRIVILEGED_PORTS);
+
     if has_low_port {
         NEEDED | CapabilitySet::NET_BIND_SERVICE
     } else {
@@ -48,7 +50,8 @@ fn kept(config: &Config) -> CapabilitySet {
     }
 }
 
-/// Drops all other capabilities of this thread and of all threads that it starts.
+/// Drops the capabilities that the agent does not need, for this thread and all threads that it
+/// starts.
 ///
 /// An output program may need any capability, for example to block an address. If one is configured, programs that the agent
 /// starts keep the privileges of root.
@@ -57,17 +60,19 @@ fn kept(config: &Config) -> CapabilitySet {
 /// If a capability cannot be dropped.
 pub fn restrict(config: &Config) -> anyhow::Result<()> {
     let held = capabilities(None).context("failed to read the capabilities of the agent")?;
+
     let mut kept = kept(config);
-    // Some container engines, such as Docker of Debian 12, can permit BPF programs only with this one.
-    kept.set(
-        CapabilitySet::SYS_ADMIN,
-        !held
-            .permitted
-            .contains(CapabilitySet::BPF | CapabilitySet::PERFMON),
-    );
+    // Some container engines, such as Docker of Debian 12, cannot grant CAP_BPF and CAP_PERFMON.
+    // BPF programs then need CAP_SYS_ADMIN.
+    let has_bpf_capabilities = held
+        .permitted
+        .contains(CapabilitySet::BPF | CapabilitySet::PERFMON);
+    kept.set(CapabilitySet::SYS_ADMIN, !has_bpf_capabilities);
+
     if !config.starts_programs() {
         restrict_programs(kept, held.effective)?;
     }
+
     let own = held.permitted & kept;
     let sets = CapabilitySets {
         effective: own,

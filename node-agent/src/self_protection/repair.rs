@@ -1,4 +1,5 @@
-//! Alerts about changed BPF objects of the agent that capture has restored. Another alert names the process that changed them.
+//! Alerts that report that capture has restored a BPF object of the agent. The process that changed
+//! the object is named in a separate alert.
 
 use tiercel_alert::{Alert, Priority, Timestamp};
 use tiercel_detection::OutputContext;
@@ -23,6 +24,7 @@ pub(super) fn alert(repair: Repair, now: Timestamp, context: &OutputContext) -> 
             number("rows", rows as u64),
         ),
     };
+
     internal_alert::alert(
         context,
         RULE,

@@ -10,11 +10,12 @@ use nix::sys::fanotify::{EventFFlags, Fanotify, InitFlags, MarkFlags, MaskFlags}
 use super::file_watch::{READ_BYTES, events};
 use crate::host_files::has_host_pids;
 
-/// The events of a file or link.
+/// The events that are watched on a file or link.
 const OF_FILE: MaskFlags = MaskFlags::FAN_MODIFY
     .union(MaskFlags::FAN_DELETE_SELF)
     .union(MaskFlags::FAN_MOVE_SELF);
 
+/// The events that are watched on a directory: changes of its entries.
 const OF_ENTRIES: MaskFlags = MaskFlags::FAN_CREATE
     .union(MaskFlags::FAN_DELETE)
     .union(MaskFlags::FAN_MOVE);
@@ -24,42 +25,34 @@ const OF_ENTRIES: MaskFlags = MaskFlags::FAN_CREATE
 pub struct RuleWriters(Option<Fanotify>);
 
 impl RuleWriters {
-    /// Opens the group. As for [`FileWatch`](super::FileWatch), which logs a failure, this needs all privileges.
+    /// Opens the fanotify group, which needs all privileges. A failure is not logged here, because
+    /// [`FileWatch`](super::FileWatch) fails for the same reason and logs it.
     pub fn open() -> Self {
         let flags = InitFlags::FAN_CLOEXEC
             | InitFlags::FAN_NONBLOCK
             | InitFlags::from_bits_retain(libc::FAN_REPORT_FID);
-        Self(
-            Fanotify::init(flags, EventFFlags::O_RDONLY)
-                .ok()
-                .filter(|_| has_host_pids()),
-        )
+        let group = Fanotify::init(flags, EventFFlags::O_RDONLY).ok();
+        Self(group.filter(|_| has_host_pids()))
     }
 
     /// Replaces the watched files and directories. For a link, both the link and its target are watched.
     pub(super) fn watch(&self, paths: &[PathBuf]) {
         let Some(group) = &self.0 else { return };
-        let mark = |flags, mask, path: &Path| {
-            if let Err(error) = group.mark(flags, mask, AT_FDCWD, Some(path)) {
-                tracing::debug!(%error, path = %path.display(), "failed to watch who changes a rule file");
-            }
-        };
+
+        // Remove all previous marks.
         mark(
+            group,
             MarkFlags::FAN_MARK_FLUSH,
             MaskFlags::empty(),
             Path::new("/"),
         );
+
         for path in paths {
-            mark(
-                MarkFlags::FAN_MARK_ADD | MarkFlags::FAN_MARK_DONT_FOLLOW,
-                OF_FILE,
-                path,
-            );
-            mark(
-                MarkFlags::FAN_MARK_ADD,
-                if path.is_dir() { OF_ENTRIES } else { OF_FILE },
-                path,
-            );
+            let add_link = MarkFlags::FAN_MARK_ADD | MarkFlags::FAN_MARK_DONT_FOLLOW;
+            mark(group, add_link, OF_FILE, path);
+
+            let target_events = if path.is_dir() { OF_ENTRIES } else { OF_FILE };
+            mark(group, MarkFlags::FAN_MARK_ADD, target_events, path);
         }
     }
 
@@ -72,5 +65,11 @@ impl RuleWriters {
         }
         // The ID is 0 if the agent was started without CAP_SYS_ADMIN.
         last.filter(|pid| *pid != 0)
+    }
+}
+
+fn mark(group: &Fanotify, flags: MarkFlags, mask: MaskFlags, path: &Path) {
+    if let Err(error) = group.mark(flags, mask, AT_FDCWD, Some(path)) {
+        tracing::debug!(%error, path = %path.display(), "failed to watch who changes a rule file");
     }
 }

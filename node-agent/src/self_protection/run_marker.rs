@@ -1,7 +1,8 @@
 //! Detects that the previous run of the agent was killed. An agent cannot report a SIGKILL before it is killed.
 //!
-//! A file in the state directory exists while the agent runs. Its modification time is the last heartbeat. A clean shutdown
-//! removes it. It contains the boot ID, and in a second line the resource limits.
+//! The run marker is a file in the state directory that exists while the agent runs; a clean
+//! shutdown removes it. Its modification time is the last heartbeat. Its first line is the boot ID,
+//! and its second line has the resource limits.
 
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Read as _, Write as _};
@@ -12,7 +13,7 @@ use std::time::UNIX_EPOCH;
 use tiercel_alert::{Alert, Priority, Timestamp};
 use tiercel_detection::OutputContext;
 
-use super::incident::{Incident, TamperAction};
+use super::incident::Incident;
 use super::limits::Limits;
 use crate::internal_alert::{self, number};
 
@@ -36,7 +37,7 @@ pub(super) struct UncleanShutdown {
     last_heartbeat: Timestamp,
     /// The machine has not rebooted since.
     is_same_boot: bool,
-    /// The limit that it has probably exceeded.
+    /// The resource limit that the run has probably exceeded, as text for the alert.
     limit: Option<String>,
 }
 
@@ -57,10 +58,13 @@ impl RunMarker {
             .create(true)
             .truncate(false)
             .open(&path)?;
+
         file.try_lock().map_err(|error| match error {
             TryLockError::WouldBlock => io::Error::other("another agent uses this directory"),
             TryLockError::Error(error) => error,
         })?;
+
+        // The file is empty unless an earlier run has left it behind.
         let mut previous = String::new();
         file.read_to_string(&mut previous)?;
         let (previous_boot_id, limits) = previous.split_once('\n').unwrap_or_default();
@@ -68,22 +72,20 @@ impl RunMarker {
         let limits = serde_json::from_str::<Limits>(limits)
             .ok()
             .filter(|_| is_same_boot);
-        let last_heartbeat = file
-            .metadata()?
-            .modified()?
-            .duration_since(UNIX_EPOCH)
-            .unwrap_or_default();
+        let last_heartbeat = modified_at(&file)?;
         let unclean = (!previous.is_empty()).then(|| UncleanShutdown {
-            last_heartbeat: Timestamp(u64::try_from(last_heartbeat.as_nanos()).unwrap_or(u64::MAX)),
+            last_heartbeat,
             is_same_boot,
             limit: limits.and_then(|limits| limits.exceeded(&Limits::read()?)),
         });
+
         if !is_same_boot {
             file.set_len(0)?;
             io::Seek::rewind(&mut file)?;
             writeln!(file, "{boot_id}")?;
             file.sync_all()?;
         }
+
         let marker = Self {
             file,
             path,
@@ -116,6 +118,14 @@ impl RunMarker {
     }
 }
 
+fn modified_at(file: &File) -> io::Result<Timestamp> {
+    let modified = file.metadata()?.modified()?;
+    let since_epoch = modified.duration_since(UNIX_EPOCH).unwrap_or_default();
+    Ok(Timestamp(
+        u64::try_from(since_epoch.as_nanos()).unwrap_or(u64::MAX),
+    ))
+}
+
 impl UncleanShutdown {
     /// Returns an alert with the time without monitoring. `last_signal` is the last signal that the earlier run received.
     pub(super) fn alert(
@@ -132,6 +142,7 @@ impl UncleanShutdown {
             number("interval_start_ns", self.last_heartbeat.0),
             number("interval_end_ns", now.0),
         ];
+
         let signal = last_signal.filter(|_| self.is_same_boot);
         let mut cause = match (signal, self.is_same_boot) {
             (Some(signal), _) => {
@@ -141,22 +152,14 @@ impl UncleanShutdown {
             (None, true) => "The agent was killed or crashed.".to_owned(),
             (None, false) => "The machine has rebooted.".to_owned(),
         };
-        let is_from_kernel = |signal: &Incident| {
-            matches!(
-                signal.action,
-                TamperAction::Signal {
-                    from_kernel: true,
-                    ..
-                }
-            )
-        };
-        if let Some(limit) = self
-            .limit
-            .as_ref()
-            .filter(|_| signal.is_none_or(is_from_kernel))
+
+        // A resource limit is not the cause if a process has sent the signal.
+        if let Some(limit) = &self.limit
+            && signal.is_none_or(|signal| signal.action.is_signal_from_kernel())
         {
             cause = format!("{cause} The probable cause is {limit}.");
         }
+
         let message = format!(
             "{RULE}. No events were captured for {seconds} s, without a clean shutdown. {cause}"
         );
