@@ -1,11 +1,12 @@
 //! Rate limit for lookups of unknown processes.
 
-/// Lookups per second. One takes about 0.2 ms, so at the limit they use 2 % of a core.
+/// Limit of lookups per second. A lookup takes about 0.2 ms, so at the limit lookups use 2 % of a
+/// core.
 const LOOKUPS_PER_SECOND: u32 = 100;
 
 const SECOND_NS: u64 = 1_000_000_000;
 
-/// Number of lookups in the current second.
+/// Counts the lookups in the current second, to enforce [`LOOKUPS_PER_SECOND`].
 #[derive(Debug, Default)]
 pub(super) struct LookupBudget {
     second: u64,
@@ -19,6 +20,7 @@ impl LookupBudget {
         if second != self.second {
             *self = Self { second, count: 0 };
         }
+
         self.count += 1;
         self.count <= LOOKUPS_PER_SECOND
     }

@@ -10,8 +10,6 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use procfs::FromRead;
-use procfs::process::Stat;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tiercel_alert::Text;
@@ -118,12 +116,8 @@ fn instance(event: &Event) -> Instance {
 /// Returns the directory of a process in `/proc`; `None` if it has exited.
 fn directory_of((pid, started_boot_ns): Instance) -> Option<PathBuf> {
     let directory = crate::host_files::host_proc().join(pid.to_string());
-    let started = stat(&directory)?.starttime;
+    let started = resources::stat(&directory)?.starttime;
     (started_boot_ns == 0 || started == ticks_of(started_boot_ns)).then_some(directory)
-}
-
-fn stat(directory: &std::path::Path) -> Option<Stat> {
-    Stat::from_read(std::fs::File::open(directory.join("stat")).ok()?).ok()
 }
 
 #[cfg(test)]

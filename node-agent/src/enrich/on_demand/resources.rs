@@ -4,17 +4,18 @@ use std::fs::File;
 use std::io::BufReader;
 use std::path::Path;
 
-use crate::clock::boot_ns;
 use procfs::process::{LimitValue, Limits, Stat, Status};
 use procfs::{FromBufRead, FromRead};
 use tiercel_detection::event::Resources;
+
+use crate::clock::boot_ns;
 
 /// Reads the resource usage; `None` if the process has exited.
 pub(super) fn read(directory: &Path, thread_id: i64) -> Option<Resources> {
     let status = Status::from_read(File::open(directory.join("status")).ok()?).ok()?;
     let limits = File::open(directory.join("limits")).ok()?;
     let limits = Limits::from_buf_read(BufReader::new(limits)).ok()?;
-    let thread = super::stat(&directory.join("task").join(thread_id.to_string()))?;
+    let thread = stat(&directory.join("task").join(thread_id.to_string()))?;
 
     let memory = [status.vmsize, status.vmrss, status.vmswap];
     Some(Resources {
@@ -27,6 +28,11 @@ pub(super) fn read(directory: &Path, thread_id: i64) -> Option<Resources> {
             LimitValue::Value(limit) => i64::try_from(limit).unwrap_or(i64::MAX),
         },
     })
+}
+
+/// Reads the file `stat` in the directory of a process or thread in `/proc`.
+pub(super) fn stat(directory: &Path) -> Option<Stat> {
+    Stat::from_read(File::open(directory.join("stat")).ok()?).ok()
 }
 
 /// Returns the CPU usage of a thread since its start, in user mode and in kernel mode.

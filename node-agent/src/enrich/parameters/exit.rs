@@ -8,17 +8,19 @@ use crate::capture::kernel_event::Exit;
 
 /// Builds the event of an exit. The code is decoded as by wait(2).
 pub(in crate::enrich) fn exit(exit: &Exit, context: &mut ParameterContext<'_>) -> Built {
-    const SIGNAL: i32 = 0x7f;
-    const CORE: i32 = 0x80;
-    let signal = u64::from((exit.code & SIGNAL).unsigned_abs());
+    const SIGNAL_MASK: i32 = 0x7f;
+    const CORE_DUMPED: i32 = 0x80;
+
+    let signal = u64::from((exit.code & SIGNAL_MASK).unsigned_abs());
+    let exit_status = exit.code >> 8 & 0xff;
     Built {
         kind: kinds::PROCEXIT,
         result: Some(i64::from(exit.code)),
         parameters: vec![
             errno("status", i64::from(exit.code)),
-            errno("ret", i64::from(exit.code >> 8 & 0xff)),
+            errno("ret", i64::from(exit_status)),
             choice("sig", signal, SIGNALS),
-            unsigned("core", u64::from(exit.code & CORE != 0)),
+            unsigned("core", u64::from(exit.code & CORE_DUMPED != 0)),
             context.pid("reaper_tid", i64::from(exit.reaper_pid)),
         ],
         fd: None,

@@ -27,15 +27,13 @@ pub(in crate::enrich) fn fork(
 
 fn parameters(fork: &Fork, context: &mut ParameterContext<'_>) -> Parameters {
     let process = context.process;
-    let bits = if fork.child_tid == fork.child_pid {
-        0
-    } else {
-        CLONE_THREAD
-    };
+    let is_thread = fork.child_tid != fork.child_pid;
+    let clone_flags = if is_thread { CLONE_THREAD } else { 0 };
+
     let result = context.pid("res", i64::from(fork.child_tid));
     let mut list = process_parameters(result, process.exe.clone(), &process.arguments, context);
     list.extend([
-        flags("flags", bits, CLONE_FLAGS),
+        flags("flags", clone_flags, CLONE_FLAGS),
         unsigned("uid", u64::from(process.user.id)),
         unsigned("gid", u64::from(process.group.id)),
         context.own_pid("vtid", i64::from(context.thread_id)),

@@ -30,6 +30,7 @@ pub(in crate::enrich) fn network(
     call: &Network,
     context: &mut ParameterContext<'_>,
 ) -> Built {
+    // A connect that goes on in the kernel is reported as if it had returned EINPROGRESS.
     let in_progress = continues_connecting(kind, call).then(|| Network {
         result: IN_PROGRESS,
         ..call.clone()
@@ -176,6 +177,7 @@ fn set_state(
     has_changed
 }
 
+/// Builds the parameters of an accept and the descriptor of the new connection.
 fn accept(
     kind: EventKind,
     call: &Network,
@@ -202,6 +204,7 @@ fn accept(
 
     let mut parameters: Parameters =
         vec![new_fd("fd", call.result, &fd), text_or_null("tuple", tuple)];
+    // Falco has parameters for the queue of the listening socket, which Tiercel does not capture.
     parameters.extend(["queuepct", "queuelen", "queuemax"].map(empty));
     if kind == kinds::ACCEPT4 {
         parameters.push(hex("flags", u64::from(word(call.arguments[3]))));
@@ -289,6 +292,7 @@ fn listen(call: &Network, context: &mut ParameterContext<'_>) -> (Parameters, Fi
     (parameters, fd)
 }
 
+/// Builds the parameters and the descriptor of sendto, sendmsg and sendmmsg.
 fn send(
     kind: EventKind,
     call: &Network,
@@ -308,6 +312,7 @@ fn send(
         }
         _ => transfer(call, peer, context),
     };
+
     let tuple = peer.and_then(|peer| {
         let local = call
             .socket
@@ -321,6 +326,8 @@ fn send(
     let number = used_fd("fd", i64::from(call.fd), &fd);
     let size = unsigned("size", size(kind, call));
     let tuple = text_or_null("tuple", tuple);
+
+    // Falco's order of the parameters depends on the system call.
     let parameters = match kind {
         kinds::SENDMMSG => vec![res, number, size, data, tuple],
         _ => vec![res, data, number, size, tuple],
@@ -328,12 +335,14 @@ fn send(
     (parameters, fd)
 }
 
+/// Builds the parameters and the descriptor of recvfrom, recvmsg and recvmmsg.
 fn receive(
     kind: EventKind,
     call: &Network,
     context: &mut ParameterContext<'_>,
 ) -> (Parameters, FileDescriptor) {
     let fd = transfer(call, sockets::endpoint(call.given.as_ref()), context);
+
     // The tuple is the source and the destination of a datagram, so TCP has none.
     let tuple = match &fd.socket {
         Some(socket) if socket.protocol != L4Protocol::Tcp && socket.remote.is_some() => {
@@ -348,6 +357,8 @@ fn receive(
     let size = unsigned("size", size(kind, call));
     let tuple = text_or_null("tuple", tuple);
     let control = || text_or_null("msgcontrol", None);
+
+    // Falco's order of the parameters depends on the system call.
     let parameters = match kind {
         kinds::RECVFROM => vec![res, data, tuple, number, size],
         kinds::RECVMSG => vec![res, size, data, tuple, control(), number],

@@ -359,6 +359,7 @@ impl ProcessTable {
         let mut ancestors: Vec<Arc<Process>> = Vec::new();
         let mut seen = child;
         let mut next = parent;
+
         while let Some(entry) = self.entry(next) {
             let looped = next.pid == seen
                 || ancestors
@@ -371,6 +372,7 @@ impl ProcessTable {
             seen = next.pid;
             next = entry.parent;
         }
+
         if ancestors.is_empty() {
             self.no_ancestors.clone()
         } else {
@@ -468,18 +470,18 @@ impl ProcessTable {
     fn evict_oldest(&mut self) -> bool {
         let mut tries = 0;
         while let Some(oldest) = self.insertion_order.pop_front() {
-            let Some(entry) = self
-                .running
-                .get(&oldest.pid)
-                .filter(|entry| entry.id() == oldest)
-            else {
+            // The queue can still contain processes that have exited.
+            let entry = self.running.get(&oldest.pid);
+            let Some(entry) = entry.filter(|entry| entry.id() == oldest) else {
                 continue;
             };
+
             tries += 1;
             if !entry.children.is_empty() && tries < EVICTION_TRIES_MAX {
                 self.insertion_order.push_back(oldest);
                 continue;
             }
+
             self.counters.evicted += 1;
             self.evict(oldest.pid);
             return true;

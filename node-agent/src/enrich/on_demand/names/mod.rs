@@ -8,14 +8,10 @@ use std::net::{IpAddr, ToSocketAddrs};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::Instant;
 
-use rustc_hash::FxHashMap;
 use tiercel_alert::Text;
 use tracing::{debug, error};
 
-use table::{NameTable, Next};
-
-/// Host names by address.
-type NamesByAddress = FxHashMap<IpAddr, Arc<[Text]>>;
+use table::{NameTable, NamesByAddress, Next};
 
 /// The host names in the rules and their addresses.
 #[derive(Debug)]

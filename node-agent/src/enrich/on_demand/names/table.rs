@@ -2,12 +2,15 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
+use rustc_hash::FxHashMap;
 use tiercel_alert::Text;
 use tracing::warn;
 
-use super::NamesByAddress;
+/// Host names by address.
+pub(super) type NamesByAddress = FxHashMap<IpAddr, Arc<[Text]>>;
 
 /// Time until a name is resolved again after its addresses have changed; the same as in Falco.
 const REFRESH_MIN: Duration = Duration::from_secs(10);
