@@ -199,7 +199,7 @@ pub struct OpenDescriptors {
     pub count: u32,
 }
 
-/// A process or thread was created. `pid` and `tid` of the event are those of the caller.
+/// A process or thread was created. `pid` and `tid` of the event identify the creator.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Fork {
     /// Number of the system call: clone (56), fork (57), vfork (58), clone3 (435); 0 if unknown.
@@ -245,9 +245,9 @@ pub struct FileObject {
     pub mode: u32,
     /// Magic number of the file system (`statfs.f_type`).
     pub filesystem_magic: u32,
-    /// In the upper layer of an overlay.
+    /// The file is in the upper layer of an overlay.
     pub upper_layer: bool,
-    /// In a lower layer of an overlay.
+    /// The file is in a lower layer of an overlay.
     pub lower_layer: bool,
     /// Device and inode number of the file in the layer that the overlay shows.
     pub in_layer: Option<(u64, u64)>,

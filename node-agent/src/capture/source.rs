@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::capability::CapabilityMatrix;
 use super::drops::DropReport;
-use super::kernel::BpfMapError;
+use super::kernel::map_access::BpfMapError;
 use super::kernel_event::KernelEvent;
 use super::syscall::RequiredSyscalls;
 

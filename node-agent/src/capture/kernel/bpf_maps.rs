@@ -3,25 +3,16 @@
 use std::collections::BTreeSet;
 
 use aya::Ebpf;
-use aya::maps::{Array, HashMap, Map, MapData, MapError, PerCpuArray};
+use aya::maps::{Array, HashMap, MapData, MapError, PerCpuArray};
 use tiercel_ebpf::abi::{CallRow, CgroupAccount, ClassCounters};
 
 use super::cgroups::CgroupNames;
 use super::filter_maps::FilterMaps;
+use super::map_access::{BpfMapError, failed, take};
 use super::map_value::MapValue;
 use crate::capture::{
     CgroupDrops, Class, ClassDrops, DropReport, FilteredSyscalls, RequiredSyscalls,
 };
-
-/// A BPF map is missing or cannot be accessed.
-#[derive(Debug, thiserror::Error)]
-#[error("failed to access the BPF map `{name}`")]
-pub struct BpfMapError {
-    pub name: &'static str,
-    /// The cause; `None` if the object file has no such map.
-    #[source]
-    pub source: Option<MapError>,
-}
 
 /// Maps that select the captured system calls and processes, and the counters.
 pub(super) struct BpfMaps {
@@ -160,7 +151,7 @@ impl BpfMaps {
     }
 }
 
-/// Writes those of `numbers` that differ from the entries of `map`; returns how many were written.
+/// Writes the numbers that differ from the entries of `map`; returns how many were written.
 fn write_numbers(
     map: &mut Array<MapData, u16>,
     numbers: impl IntoIterator<Item = u16>,
@@ -173,26 +164,6 @@ fn write_numbers(
         }
     }
     Ok(changed)
-}
-
-/// Takes a map out of the object; `typed` converts it to its type.
-pub(super) fn take<T>(
-    programs: &mut Ebpf,
-    name: &'static str,
-    typed: impl FnOnce(Map) -> Result<T, MapError>,
-) -> Result<T, BpfMapError> {
-    let map = programs
-        .take_map(name)
-        .ok_or(BpfMapError { name, source: None })?;
-    typed(map).map_err(failed(name))
-}
-
-/// Returns a function for `map_err` that adds the name of the map to an error.
-pub(super) fn failed(name: &'static str) -> impl FnOnce(MapError) -> BpfMapError {
-    move |error| BpfMapError {
-        name,
-        source: Some(error),
-    }
 }
 
 fn class_drops(cpu: u16, counters: &ClassCounters) -> [ClassDrops; 3] {

@@ -2,7 +2,7 @@
 
 use aya::EbpfError;
 
-use super::bpf_maps::BpfMapError;
+use super::map_access::BpfMapError;
 use crate::capture::scope::ScopeError;
 
 /// [`KernelSource::open`](super::KernelSource::open) failed.

@@ -7,7 +7,7 @@ use aya::Ebpf;
 use aya::maps::{Array, HashMap, MapData};
 use tiercel_ebpf::abi::{FileIdentity, PathTrigrams, TRIGRAMS_MAX, VALUE_FILTERS_MAX, ValueFilter};
 
-use super::bpf_maps::{BpfMapError, failed, take};
+use super::map_access::{BpfMapError, failed, take};
 use super::map_value::MapValue;
 use crate::capture::kernel_event::Text;
 use crate::capture::syscall::kernel_filter::SyscallFilters;

@@ -8,9 +8,9 @@ use tiercel_ebpf::Object;
 /// How the programs read kernel memory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Reads {
-    /// By plain loads, if the kernel supports them.
+    /// The programs read kernel memory by plain loads, if the kernel supports that.
     Direct,
-    /// By helper calls.
+    /// The programs read kernel memory by helper calls, which every kernel supports.
     Portable,
 }
 

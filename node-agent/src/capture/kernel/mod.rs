@@ -10,6 +10,7 @@ mod freeze;
 mod hooks;
 mod kernel_support;
 mod loader;
+pub(super) mod map_access;
 mod map_value;
 mod process_iter;
 pub(crate) mod self_protection;
@@ -21,10 +22,10 @@ use std::time::Duration;
 use aya::maps::{Map, RingBuf};
 use aya::{Btf, Ebpf, EbpfLoader};
 
-pub use bpf_maps::BpfMapError;
 pub(crate) use bpf_objects::BpfObjects;
 pub use error::OpenError;
 pub use hooks::Attachment;
+pub use map_access::BpfMapError;
 pub use process_iter::{ProcessIter, ProcessIterError};
 pub use self_protection::SelfProtectionLevel;
 
@@ -47,9 +48,9 @@ const RING_BYTES_MAX: u32 = 1 << 30;
 /// Events that a cgroup may write above its rate limit: one burst of a build step or a package installation.
 const CGROUP_BURST_EVENTS: u64 = 1_000;
 
-/// Maps that the agent writes while the programs run; all other maps are frozen. The content of
-/// these maps depends on the rules, and [`Source::verify_hooks`] compares it with the values that
-/// the agent has written.
+/// Maps that the agent writes while the programs run; all other maps are frozen.
+/// [`Source::verify_hooks`] restores entries of these maps that another process has modified,
+/// except in `joined_host` and `joined_host_states`.
 const WRITABLE_MAPS: [&str; 9] = [
     "calls",
     "socketcalls",
@@ -84,7 +85,7 @@ pub struct KernelOptions {
     pub scope: Scope,
     /// Program types that may be used.
     pub attachment: Attachment,
-    /// The programs of self-protection that are loaded together with those of the capture.
+    /// The programs of self-protection to load together with the programs of the capture.
     pub self_protection: Option<SelfProtectionLevel>,
     /// Whether self-protection includes the BPF LSM programs, which deny access to the agent.
     pub enforce: bool,
@@ -182,7 +183,7 @@ impl KernelSource {
 
         let mut maps = BpfMaps::take(&mut object)?;
         let ring_maps = ["critical", "normal", "bulk"]
-            .map(|name| (name, bpf_maps::take(&mut object, name, Ok)));
+            .map(|name| (name, map_access::take(&mut object, name, Ok)));
         let syscalls = with_filtering(&options.syscalls, options.kernel_filtering);
         maps.write_syscalls(&syscalls)?;
         if let Scope::ProcessTree(root) = options.scope {
@@ -454,7 +455,7 @@ fn map_ring_buffers(
     maps: [(&'static str, Result<Map, BpfMapError>); 3],
 ) -> Result<RingBuffers, BpfMapError> {
     let [critical, normal, bulk] =
-        maps.map(|(name, map)| RingBuf::try_from(map?).map_err(bpf_maps::failed(name)));
+        maps.map(|(name, map)| RingBuf::try_from(map?).map_err(map_access::failed(name)));
     Ok(RingBuffers::new(critical?, normal?, bulk?))
 }
 

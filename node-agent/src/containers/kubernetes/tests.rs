@@ -9,6 +9,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use rustls::{ServerConnection, StreamOwned};
 use tiercel_certs::{Ca, KeyPairFiles, Request, Validity};
+use tiercel_http_client::Url;
 use tiercel_tls::{Credentials, Role, ServerTls, TlsFiles};
 
 use super::*;
