@@ -986,7 +986,7 @@ fn simultaneous_exits() {
         // SAFETY: the only other thread of this process waits for this one, and holds no lock.
         match unsafe { nix::unistd::fork() }.unwrap() {
             nix::unistd::ForkResult::Parent { child } => {
-                drop(nix::sys::wait::waitpid(child, None).unwrap())
+                nix::sys::wait::waitpid(child, None).unwrap();
             }
             nix::unistd::ForkResult::Child => {
                 (0..4).for_each(|_| drop(thread::spawn(thread::park)));
