@@ -8,13 +8,14 @@ use tiercel_ebpf::Object;
 /// How the programs read kernel memory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Reads {
-    /// By plain loads, if the kernel supports them.
+    /// The programs read kernel memory by plain loads, if the kernel supports that.
     Direct,
-    /// By helper calls.
+    /// The programs read kernel memory by helper calls, which every kernel supports.
     Portable,
 }
 
-/// The loader of all objects. There is only one, because aya parses the BTF of the kernel for each.
+/// Loads BPF objects. All objects share one loader, because aya parses the BTF of the kernel again
+/// for each new loader.
 pub(super) struct Loader<'a> {
     aya: EbpfLoader<'a>,
     /// The types of the kernel.

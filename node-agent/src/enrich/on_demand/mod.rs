@@ -10,8 +10,6 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use procfs::FromRead;
-use procfs::process::Stat;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tiercel_alert::Text;
@@ -24,7 +22,7 @@ use names::HostNames;
 /// The ID of a process, and its start in nanoseconds since boot.
 type Instance = (u32, u64);
 
-/// The second number is a thread.
+/// Given a process and the ID of one of its threads, returns their resource usage.
 pub(super) const RESOURCES: Lookup<(Instance, i64), Option<Resources>> = Lookup {
     name: "resources",
     run: |(process, thread)| resources::read(&directory_of(process)?, thread),
@@ -52,6 +50,7 @@ thread_local! {
 #[derive(Debug, Default)]
 pub struct OnDemandState {
     host_names: HostNames,
+    /// The number of the latest event whose resources were read, and those resources.
     latest: Mutex<Option<(u64, Option<Resources>)>>,
 }
 
@@ -70,6 +69,7 @@ impl HostState for OnDemandState {
         {
             return resources;
         }
+
         let found = look_up(&RESOURCES, event, (instance(event), event.thread_id));
         *latest = Some((event.number, found));
         found
@@ -96,17 +96,17 @@ impl HostState for OnDemandState {
     }
 }
 
+/// Runs a lookup for the process of an event. Marks the event if the lookup has no answer.
 fn look_up<Q: Serialize, A: DeserializeOwned>(
     lookup: &Lookup<Q, Option<A>>,
     event: &Event,
     request: Q,
 ) -> Option<A> {
-    lookup
-        .call(event.process.key.pid, request)
-        .unwrap_or_else(|| {
-            TIMED_OUT.set(Some(event.number));
-            None
-        })
+    let Some(answer) = lookup.call(event.process.key.pid, request) else {
+        TIMED_OUT.set(Some(event.number));
+        return None;
+    };
+    answer
 }
 
 fn instance(event: &Event) -> Instance {
@@ -116,12 +116,8 @@ fn instance(event: &Event) -> Instance {
 /// Returns the directory of a process in `/proc`; `None` if it has exited.
 fn directory_of((pid, started_boot_ns): Instance) -> Option<PathBuf> {
     let directory = crate::host_files::host_proc().join(pid.to_string());
-    let started = stat(&directory)?.starttime;
+    let started = resources::stat(&directory)?.starttime;
     (started_boot_ns == 0 || started == ticks_of(started_boot_ns)).then_some(directory)
-}
-
-fn stat(directory: &std::path::Path) -> Option<Stat> {
-    Stat::from_read(std::fs::File::open(directory.join("stat")).ok()?).ok()
 }
 
 #[cfg(test)]

@@ -8,14 +8,10 @@ use std::net::{IpAddr, ToSocketAddrs};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::Instant;
 
-use rustc_hash::FxHashMap;
 use tiercel_alert::Text;
 use tracing::{debug, error};
 
-use table::{NameTable, Next};
-
-/// Host names by address.
-type NamesByAddress = FxHashMap<IpAddr, Arc<[Text]>>;
+use table::{NameTable, NamesByAddress, Next};
 
 /// The host names in the rules and their addresses.
 #[derive(Debug)]
@@ -23,7 +19,8 @@ pub(super) struct HostNames(Arc<Shared>);
 
 #[derive(Debug)]
 struct Shared {
-    /// Read during evaluation; the lock is held only for a lookup or for the replacement.
+    /// The names that rules read during evaluation. The lock is held only to look up one address or
+    /// to replace the map.
     names: RwLock<NamesByAddress>,
     state: Mutex<State>,
     changed: Condvar,
@@ -61,6 +58,7 @@ impl HostNames {
         let mut state = self.0.state();
         state.table.set(names, self.0.started.elapsed());
         self.0.publish(&state.table);
+
         if !state.table.is_empty() && !state.has_worker {
             let shared = self.0.clone();
             let worker = std::thread::Builder::new()
@@ -70,6 +68,7 @@ impl HostNames {
                 .inspect_err(|error| error!(%error, "failed to start resolving host names"))
                 .is_ok();
         }
+
         drop(state);
         self.0.changed.notify_all();
     }
@@ -83,7 +82,8 @@ impl HostNames {
             .unwrap_or_else(PoisonError::into_inner)
             .get(&address.to_canonical())
             .cloned();
-        // If the lock is not available, the next event records the use.
+
+        // Addresses expire unless they are used. If the lock is taken, a later event records a use.
         if let Ok(mut state) = self.0.state.try_lock()
             && state.table.mark_used(self.0.started.elapsed())
         {
