@@ -1,7 +1,7 @@
 //! The components of the agent and their states.
 //!
-//! A component has *failed* if the agent misses events or cannot keep alerts because of it; the agent is then not ready. It
-//! is *degraded* if alerts only lack something.
+//! A component has *failed* if it makes the agent miss events or lose alerts; the agent is then
+//! not ready. A component is *degraded* if the alerts only lack some information.
 
 use std::sync::LazyLock;
 use std::time::Duration;
@@ -27,7 +27,7 @@ pub enum Stage {
 impl Stage {
     pub const ALL: [Self; 3] = [Self::Capture, Self::Detect, Self::SelfProtection];
 
-    /// Returns the name of its component.
+    /// Returns the name of the health component of the stage.
     pub fn name(self) -> &'static str {
         match self {
             Self::Capture => "capture_loop",
@@ -36,13 +36,14 @@ impl Stage {
         }
     }
 
-    /// Must be called when it starts, and then once per [`HEARTBEAT`].
+    /// Records that the stage is alive. Must be called when the stage starts, and then once per
+    /// [`HEARTBEAT`].
     pub fn report_progress(self) {
         components().progress(self.name(), PROGRESS_TIMEOUT);
     }
 }
 
-/// Returns the components. Like the metrics, they exist once in a process.
+/// Returns the health of all components. Like the metrics, it is global to the process.
 pub fn components() -> &'static Components {
     &COMPONENTS
 }

@@ -52,7 +52,8 @@ impl Input {
         containers: &ContainerOptions,
         node_name: &str,
     ) -> anyhow::Result<Self> {
-        // Events are filtered by container only after the existing containers are known.
+        // The kernel filter depends on containers, so it is enabled only at the end of this function,
+        // when the existing containers are known.
         let unfiltered = KernelOptions {
             syscalls: options.syscalls.clone().unfiltered(),
             ..options.clone()
@@ -64,6 +65,7 @@ impl Input {
             "loaded BPF programs"
         );
         log_hooks(source.capabilities());
+
         let runtimes = Lookups::start(containers.clone())
             .context("failed to start container metadata lookups")?;
         let host = if options.syscalls.has_environment() {
@@ -81,6 +83,7 @@ impl Input {
             processes = snapshot.processes.len(),
             "read running processes"
         );
+
         let host_state = Some(Arc::new(OnDemandState::default()));
         let enrich_options = enrich::Options {
             host_state,
@@ -92,6 +95,7 @@ impl Input {
         // A process whose parent exited while /proc was read may be missing in both the snapshot and the events.
         enricher.start_resync();
         source.add_container_processes(&enricher.container_processes_in_host_namespaces())?;
+
         let self_protection = source.take_self_protection();
         source.set_syscalls(&options.syscalls)?;
         Ok(Self {

@@ -30,6 +30,7 @@ pub fn alert(
     if !fields.is_empty() {
         output.push(')');
     }
+
     Alert {
         time,
         rule: rule.into(),
@@ -53,7 +54,7 @@ pub fn number(name: &str, value: impl Into<u64>) -> (Text, FieldValue) {
     (name.into(), FieldValue::Unsigned(value.into()))
 }
 
-/// Texts are quoted, as in Falco's internal alerts.
+/// Formats a value for the text of an alert. Texts are quoted, as in Falco's internal alerts.
 fn quoted(value: &FieldValue) -> String {
     match value {
         FieldValue::Text(text) => serde_json::Value::from(&**text).to_string(),

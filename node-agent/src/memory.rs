@@ -9,7 +9,8 @@ use nix::sys::resource::{RLIM_INFINITY, Resource, getrlimit, setrlimit};
 use procfs::process::Process;
 use procfs::{Current as _, Meminfo};
 
-/// A record is built in a per-CPU map, whose values the kernel limits to this size.
+/// The largest record in a ring buffer. A record is built in a per-CPU map, whose values the kernel
+/// limits to this size.
 const RECORD_BYTES_MAX: usize = 32 * 1024;
 
 /// Makes the peak of the memory independent of the layout of the heap.
@@ -18,7 +19,7 @@ const RECORD_BYTES_MAX: usize = 32 * 1024;
 /// second time each growth of its vectors would then leave a hole: 5 to 12 MB in all.
 pub(crate) fn configure_allocator() {
     #[cfg(target_env = "gnu")]
-    // SAFETY: the calls only set thresholds. The first one ends the automatic adjustment of the second.
+    // SAFETY: the calls only set thresholds. Setting either one ends their automatic adjustment.
     unsafe {
         libc::mallopt(libc::M_MMAP_THRESHOLD, 2 << 20);
         libc::mallopt(libc::M_TRIM_THRESHOLD, 32 << 20);
@@ -35,30 +36,38 @@ pub(crate) fn release_free() {
     }
 }
 
-/// Removes the code from the resident memory; most of it runs only during the start. It stays in the page cache, from
-/// which the kernel maps what is used again. Not in debug builds, because it would remove breakpoints.
+/// Removes the code of the agent from the resident memory, because most of it runs only during the
+/// start. The code stays in the page cache, from which the kernel maps what is used again.
+///
+/// Does nothing in debug builds, where it would remove breakpoints.
 pub(crate) fn release_startup_code() {
     if !cfg!(debug_assertions) {
-        unmap(|line| {
-            addresses(
-                line.split_once(" r-xp ")
-                    .filter(|(_, rest)| rest.contains('/'))?
-                    .0,
-            )
-        });
+        unmap(executable_part);
     }
 }
 
-/// Up to kernel 5.10, the memory of BPF maps counts against this limit.
+/// Returns the addresses of a line of /proc/self/maps, if the line maps the code of a file.
+fn executable_part(line: &str) -> Option<Range<usize>> {
+    let (range, rest) = line.split_once(" r-xp ")?;
+    if rest.contains('/') {
+        addresses(range)
+    } else {
+        None
+    }
+}
+
+/// Removes the limit of locked memory. Up to kernel 5.10, BPF maps count against this limit.
 pub(crate) fn raise_locked_memory_limit() {
     if let Err(error) = setrlimit(Resource::RLIMIT_MEMLOCK, RLIM_INFINITY, RLIM_INFINITY) {
         tracing::debug!(%error, "failed to raise the limit of locked memory (RLIMIT_MEMLOCK)");
     }
 }
 
-/// Locks the memory if the machine has swap space, because the TLS library leaves copies of keys on the heap and on
-/// stacks. Not otherwise, because locked memory that is free cannot be returned; and not under a limit, at which
-/// allocations would fail.
+/// Locks the memory if it could be swapped, because the TLS library leaves copies of keys on the
+/// heap and on stacks.
+///
+/// Without swap space the memory is not locked, because locked memory that is free cannot be
+/// returned. Nor is it locked under `RLIMIT_MEMLOCK`, because allocations would fail at the limit.
 pub(crate) fn prevent_swapping() {
     if Meminfo::current().is_ok_and(|memory| memory.swap_total == 0) || cgroup_forbids_swapping() {
         return;
@@ -74,7 +83,8 @@ pub(crate) fn prevent_swapping() {
     }
 }
 
-/// The systemd unit and Kubernetes do so. The limit of a cgroup also applies to those below it.
+/// Returns whether the cgroup of the agent or one of its ancestors has a swap limit of 0, as the
+/// systemd unit and Kubernetes set it.
 fn cgroup_forbids_swapping() -> bool {
     let Ok(cgroups) = Process::myself().and_then(|agent| agent.cgroups()) else {
         return false;
@@ -123,13 +133,14 @@ fn addresses(text: &str) -> Option<Range<usize>> {
 /// Returns the addresses that are never read, if the line describes a ring buffer: a page with the position of the
 /// writer, and two copies of the data.
 fn unused_part(line: &str, page_bytes: usize) -> Option<Range<usize>> {
-    let mapping = addresses(
-        line.strip_suffix("anon_inode:bpf-map")?
-            .split_once(&format!(" r--s {page_bytes:08x} "))?
-            .0,
-    )?;
+    let mapping = line.strip_suffix("anon_inode:bpf-map")?;
+    let (range, _) = mapping.split_once(&format!(" r--s {page_bytes:08x} "))?;
+    let mapping = addresses(range)?;
+
+    // A record that wraps around reaches at most this far into the second copy.
+    let overhang = RECORD_BYTES_MAX.max(page_bytes);
     let data = mapping.start + page_bytes..mapping.end;
-    let unused = data.start + data.len() / 2 + RECORD_BYTES_MAX.max(page_bytes)..data.end;
+    let unused = data.start + data.len() / 2 + overhang..data.end;
     (data.len().is_power_of_two() && !unused.is_empty()).then_some(unused)
 }
 

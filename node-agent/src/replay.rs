@@ -13,7 +13,8 @@ use crate::detect::Detector;
 use crate::input::Input;
 use crate::scap;
 
-/// Batches of a `.tcap` file that exist at the same time. The reader waits when all of them are filled.
+/// The number of batches of a `.tcap` file that exist at the same time. The reader waits when all
+/// batches are filled.
 const BATCHES: usize = 8;
 
 /// The result of a replay.
@@ -37,15 +38,15 @@ pub fn replay(
     mut output: impl FnMut(Alert) -> anyhow::Result<()>,
 ) -> anyhow::Result<Replayed> {
     if scap::is_scap(path)? {
-        scap(path, rules, &mut output)
+        replay_scap(path, rules, &mut output)
     } else {
-        tcap(path, rules, threads, &mut output)
+        replay_tcap(path, rules, threads, &mut output)
     }
 }
 
 type Output<'a> = &'a mut dyn FnMut(Alert) -> anyhow::Result<()>;
 
-fn tcap(
+fn replay_tcap(
     path: &Path,
     rules: RuleSet,
     threads: NonZeroUsize,
@@ -58,6 +59,7 @@ fn tcap(
         ..
     } = Input::recording(path)?;
     let mut detector = Detector::new(enricher, rules, context);
+
     let read = |batch: &mut Vec<_>| {
         batch.clear();
         Ok(source.next_batch(batch)?.progress != Progress::Finished)
@@ -68,17 +70,20 @@ fn tcap(
             .into_iter()
             .try_for_each(&mut *output)
     })?;
+
     Ok(Replayed {
         events: detector.counters().received,
         dropped: source.drops().dropped(),
     })
 }
 
-/// Uses one thread: passing an event to another core costs as much as decoding or evaluating it.
-fn scap(path: &Path, rules: RuleSet, output: Output<'_>) -> anyhow::Result<Replayed> {
+/// Replays a `.scap` file on one thread: passing an event to another core would cost as much as
+/// decoding or evaluating it.
+fn replay_scap(path: &Path, rules: RuleSet, output: Output<'_>) -> anyhow::Result<Replayed> {
     let (hostname, records) = scap::read(path, &rules)?;
     let context = OutputContext::new(hostname.into(), TimeZone::system());
     let mut engine = Engine::new(rules, context);
+
     let mut alerts = Vec::new();
     let mut events = 0;
     for record in records {
@@ -91,8 +96,10 @@ fn scap(path: &Path, rules: RuleSet, output: Output<'_>) -> anyhow::Result<Repla
     Ok(Replayed { events, dropped: 0 })
 }
 
-/// Calls `read` and then `evaluate` for each batch, until `read` returns false or one of them fails. With several threads,
-/// `read` has its own. It gets the used batches back, because memory is freed faster by the thread that has allocated it.
+/// Calls `read` and then `evaluate` for each batch, until `read` returns false or either fails.
+///
+/// With several threads, `read` runs on a thread of its own. That thread gets the used batches
+/// back, because memory is freed faster by the thread that has allocated it.
 fn read_ahead<T: Send>(
     threads: NonZeroUsize,
     mut read: impl FnMut(&mut Vec<T>) -> anyhow::Result<bool> + Send,
@@ -101,6 +108,7 @@ fn read_ahead<T: Send>(
     if threads == NonZeroUsize::MIN {
         let mut batch = Vec::new();
         loop {
+            // The events before a read error are still evaluated.
             let has_more = read(&mut batch);
             evaluate(&batch)?;
             if !has_more? {
@@ -108,6 +116,7 @@ fn read_ahead<T: Send>(
             }
         }
     }
+
     thread::scope(|scope| {
         let (to_evaluation, filled) = crossbeam_channel::bounded(BATCHES);
         let (to_reader, used) = crossbeam_channel::bounded(BATCHES);
@@ -120,6 +129,7 @@ fn read_ahead<T: Send>(
             }
             Ok(())
         });
+
         for batch in filled {
             evaluate(&batch)?;
             // This fails only if the reader has finished.

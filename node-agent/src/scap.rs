@@ -40,7 +40,7 @@ pub fn is_scap(path: &Path) -> anyhow::Result<bool> {
         .is_some_and(|extension| extension == "scap" || extension == "gz"))
 }
 
-/// Always fails.
+/// Always fails, because this build cannot read `.scap` files.
 #[cfg(not(feature = "scap"))]
 pub fn read(path: &Path, _: &RuleSet) -> anyhow::Result<(String, std::iter::Empty<Record>)> {
     anyhow::bail!(

@@ -1,6 +1,6 @@
 //! Restricts the running agent to the system calls that it needs.
 //!
-//! Its capabilities would otherwise let an exploit start programs, take over other processes (`ptrace`,
+//! The capabilities of the agent would otherwise let an exploit start programs, take over other processes (`ptrace`,
 //! `process_vm_writev`, `pidfd_getfd`) and leave its mounts (`open_by_handle_at`).
 
 use anyhow::Context as _;
@@ -46,7 +46,7 @@ const ALLOWED: &[i64] = &[
     libc::SYS_bpf,
 ];
 
-/// Older forms of these calls, which arm64 does not have.
+/// Older forms of the calls in [`ALLOWED`], which arm64 does not have.
 #[cfg(target_arch = "x86_64")]
 #[rustfmt::skip]
 const LEGACY: &[i64] = &[
@@ -65,9 +65,11 @@ pub fn restrict(starts_programs: bool) {
         "1 if the agent has restricted its own system calls.",
     );
     active.set(0.0);
+
     if starts_programs {
         return info!("no seccomp filter is installed, because an output starts a program");
     }
+
     match filter().and_then(|filter| Ok(seccompiler::apply_filter_all_threads(&filter)?)) {
         Ok(()) => active.set(1.0),
         Err(error) => warn!(
@@ -77,7 +79,8 @@ pub fn restrict(starts_programs: bool) {
     }
 }
 
-/// Other calls fail with `ENOSYS`, so that a newer C library falls back to those that it used before.
+/// Builds the filter. Calls that are not allowed fail with `ENOSYS`, so that a newer C library falls
+/// back to the calls that it used before.
 fn filter() -> anyhow::Result<BpfProgram> {
     let allowed = ALLOWED
         .iter()

@@ -11,6 +11,7 @@ use tracing::{error, info};
 /// has not reached it.
 pub const GRACE_PERIOD: Duration = Duration::from_secs(10);
 
+/// Why the agent stops.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Stop {
     /// A signal, by name.
@@ -52,8 +53,11 @@ impl ShutdownSignal {
         let (sender, failures) = mpsc::channel(1);
         let terminate = signal(SignalKind::terminate())?;
         let interrupt = signal(SignalKind::interrupt())?;
-        // Log rotation may send SIGUSR1, but the file output finds a new file by itself. The handler outlives the stream.
+
+        // Log rotation may send SIGUSR1, which must not kill the agent. Nothing needs to be done: the
+        // file output finds a new file by itself. The handler stays when the stream is dropped.
         drop(signal(SignalKind::user_defined1())?);
+
         Ok((
             Self {
                 failures,

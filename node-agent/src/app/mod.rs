@@ -34,13 +34,15 @@ pub fn run(config: &Config, config_source: Box<dyn ConfigSource>) -> anyhow::Res
     shutdown::abort_on_panic();
     memory::configure_allocator();
     let watches = drop_privileges(config, &*config_source)?;
+
     System::with_tokio_rt(runtime).block_on(async {
         let (mut signals, failure) = ShutdownSignal::new().context("failed to register signal handlers")?;
         let hangup = signal(SignalKind::hangup()).context("failed to register a handler for SIGHUP")?;
-        let metrics = (config.webserver_listen.is_some() || config.snapshots.is_some())
-            .then(metrics::install)
-            .transpose()
-            .context("failed to install the metrics recorder")?;
+let needs_metrics = config.webserver_listen.is_some() || config.snapshots.is_some();
+let metrics = needs_metrics
+    .then(metrics::install)
+    .transpose()
+    .context("failed to install the metrics recorder")?;
         let mut supervision = Supervision::new(failure);
         if watches.is_some() {
             supervision.add_probe(helper::report_health);
@@ -49,6 +51,7 @@ pub fn run(config: &Config, config_source: Box<dyn ConfigSource>) -> anyhow::Res
         let parts = Parts::build(config, watches, &mut supervision)?;
         let engine_name = parts.engine_name;
         let running = Running::start(config, metrics.as_ref(), config_source, hangup, parts, &mut supervision).await?;
+
         seccomp::restrict(config.starts_programs());
         let status = supervision.start(metrics, engine_name);
         let server = config
@@ -56,6 +59,7 @@ pub fn run(config: &Config, config_source: Box<dyn ConfigSource>) -> anyhow::Res
             .zip(status)
             .map(|(listen, status)| status::serve(listen, &config.webserver, status))
             .transpose()?;
+
         settle_memory();
         info!(node = config.node_name, source = engine_name, took = ?started.elapsed(), "agent is ready");
 
@@ -68,19 +72,23 @@ pub fn run(config: &Config, config_source: Box<dyn ConfigSource>) -> anyhow::Res
     })
 }
 
-/// Opens what needs all privileges, and then drops them. Must be called before the first thread is started, which would keep
-/// them.
+/// Opens what needs all privileges, and then drops the privileges. Must be called before the first
+/// thread is started, because a thread keeps the privileges that it was started with.
+///
+/// Returns the watches of self-protection if the agent captures from the kernel.
 fn drop_privileges(
     config: &Config,
     config_source: &dyn ConfigSource,
 ) -> anyhow::Result<Option<Watches>> {
     let is_live = matches!(config.capture.source, CaptureSource::Kernel { .. });
     let watches = is_live.then(|| Watches::open(config, config_source.files()));
-    if let Some(Err(error)) = is_live.then(|| helper::start(enrich::LOOKUPS)) {
+    if is_live && let Err(error) = helper::start(enrich::LOOKUPS) {
         warn!(%error, "failed to start tiercel-helper");
     }
+
     memory::raise_locked_memory_limit();
     privileges::restrict(config)?;
+
     if is_live {
         host_files::check_access();
         NameService::start();

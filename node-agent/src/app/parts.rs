@@ -47,6 +47,7 @@ pub(super) struct RuleSources {
     pub(super) pulled: watch::Receiver<Pulled>,
 }
 
+/// The parts of the agent, built but not started.
 pub(super) struct Parts {
     pub(super) source: Box<dyn Source>,
     pub(super) engine_name: &'static str,
@@ -59,6 +60,7 @@ pub(super) struct Parts {
 }
 
 impl Parts {
+    /// Loads the rules, and opens the source of events, the outputs and the uplink.
     pub(super) fn build(
         config: &Config,
         watches: Option<Watches>,
@@ -80,6 +82,7 @@ impl Parts {
         };
         memory::unmap_ring_copies();
         status::publish_identity(&config.node_name, engine_name, boot_ns);
+
         let outputs =
             Outputs::start(&config.outputs).context("failed to open the local outputs")?;
         let uplink = config.uplink.as_ref().map(open_uplink).transpose()?;
@@ -115,6 +118,7 @@ impl Parts {
                     .then(|| protected_paths(config, &watches.config_files)),
                 state_directory: config.state_directory(),
             });
+
         Ok(Self {
             source,
             engine_name,
@@ -131,31 +135,32 @@ impl Parts {
 fn load_rules(config: &Config) -> anyhow::Result<(LoadedRules, RuleSources)> {
     let watch = RuleWatch::of(&config.rules);
     let recorded = rules::recorded_by(&config.capture.source);
-    let artifacts = config
-        .rules
-        .pull
-        .clone()
-        .map(|pull| Artifacts::open(pull, config.state_directory()).start());
-    let mut pulled = artifacts
-        .transpose()?
-        .unwrap_or_else(|| watch::channel(Pulled::Unused).1);
+
+    let mut pulled = match config.rules.pull.clone() {
+        Some(pull) => Artifacts::open(pull, config.state_directory()).start()?,
+        None => watch::channel(Pulled::Unused).1,
+    };
+
     let mut loader = RuleLoader::new(config.rules.clone(), recorded, config.state_directory())
         .with_pulled(pulled.borrow_and_update().clone())
         .with_kubernetes_api(config.containers.kubernetes_api.is_some());
+
     let mut bundles = config.bundles.clone().map(Bundles::new);
-    let rules = bundles
+    let saved_bundle = bundles
         .as_mut()
-        .and_then(|bundles| bundles.start(&mut loader))
-        .map_or_else(|| loader.start(), Ok)?;
-    Ok((
-        rules,
-        RuleSources {
-            loader,
-            watch,
-            bundles,
-            pulled,
-        },
-    ))
+        .and_then(|bundles| bundles.start(&mut loader));
+    let rules = match saved_bundle {
+        Some(rules) => rules,
+        None => loader.start()?,
+    };
+
+    let sources = RuleSources {
+        loader,
+        watch,
+        bundles,
+        pulled,
+    };
+    Ok((rules, sources))
 }
 
 fn open_input(config: &Config, rules: &RuleSet) -> anyhow::Result<Input> {
@@ -181,11 +186,13 @@ fn open_input(config: &Config, rules: &RuleSet) -> anyhow::Result<Input> {
     }
 }
 
+/// Opens the spool and the fallback output, and starts the connection to the aggregators.
 fn open_uplink(config: &UplinkConfig) -> anyhow::Result<UplinkHandle> {
     let fallback = config.fallback.as_ref().map(open_fallback).transpose()?;
     let boot_id = fs::read_to_string("/proc/sys/kernel/random/boot_id")
         .context("failed to read the boot ID")?;
     let kernel = nix::sys::utsname::uname().context("failed to read the kernel release")?;
+
     let uplink_config = uplink::UplinkConfig {
         aggregators: config.aggregators.clone(),
         server_name: config.server_name.clone(),
@@ -199,10 +206,12 @@ fn open_uplink(config: &UplinkConfig) -> anyhow::Result<UplinkHandle> {
         boot_id: boot_id.trim().to_owned(),
         kernel_release: kernel.release().to_string_lossy().into_owned(),
     };
+
     let handle = uplink::start(uplink_config, fallback).context("failed to start the uplink")?;
-    if let Some(Err(error)) = handle
-        .verify_certificate()
-        .filter(|_| config.join.is_none())
+
+    // An agent that can join replaces an invalid certificate by itself.
+    if let Some(Err(error)) = handle.verify_certificate()
+        && config.join.is_none()
     {
         error!(%error, "alerts are kept in the spool until the certificate is replaced");
     }

@@ -40,6 +40,7 @@ const AFTER_DETECT: Duration = Duration::from_secs(3);
 /// Part of the grace period that is reserved for the steps after the flush of the uplink.
 const AFTER_FLUSH: Duration = Duration::from_secs(1);
 
+/// The stages of a running agent, kept in order to stop them.
 pub(super) struct Running {
     audit: Option<Webhook>,
     self_protection: Option<Addr<SelfProtectionActor>>,
@@ -50,6 +51,7 @@ pub(super) struct Running {
 }
 
 impl Running {
+    /// Starts detection first, then the sources that send to it, and last the reloader of rules.
     pub(super) async fn start(
         config: &Config,
         metrics: Option<&PrometheusHandle>,
@@ -67,12 +69,14 @@ impl Running {
             rule_sources,
             monitor,
         } = parts;
+
         let express = detect.express();
         let detect = start_on_arbiter(c"detect", detect);
         if let Some(uplink) = &uplink {
             supervision.check_uplink(uplink);
             report_lost_alerts(uplink, &context, &detect).await?;
         }
+
         let capture = start_capture(source, engine_name, &detect, supervision).await?;
         let self_protection =
             monitor.and_then(|monitor| start_self_protection(monitor, &context, &detect, &capture));
@@ -85,6 +89,7 @@ impl Running {
                 detect.clone().recipient(),
             )?;
         }
+
         let RuleSources {
             loader,
             watch,
@@ -105,6 +110,7 @@ impl Running {
             writers: self_protection.clone().map(Addr::recipient),
         };
         reloader.start(hangup).await?;
+
         let shutdown_report = Arc::clone(&supervision.shutdown_report);
         Ok(Self {
             audit,
@@ -118,6 +124,7 @@ impl Running {
 
     /// Stops reading events, evaluates those that were read, sends the alerts, and closes the connections.
     pub(super) async fn stop(self, config: &Config, stop: &Stop, server: &Server) -> Statistics {
+        // After a clean shutdown, the next start must not blame the bundle on trial for a crash.
         if let (Stop::Signal(_), Some(bundles)) = (stop, &config.bundles) {
             Bundles::end_trial(bundles);
         }
@@ -132,6 +139,7 @@ impl Running {
             )
             .await;
         }
+
         info!(reason = ?stop, "stopping");
         let deadline = Instant::now() + GRACE_PERIOD;
         shutdown::step(
@@ -140,15 +148,18 @@ impl Running {
             self.capture.send(StopCapture),
         )
         .await;
+
         let finish = Finish {
             deadline: (deadline - AFTER_DETECT).into_std(),
         };
         let statistics =
             shutdown::step("detect", deadline - AFTER_FLUSH, self.detect.send(finish)).await;
+
         if let Some(uplink) = &self.uplink {
             stop_uplink(uplink, deadline).await;
         }
         shutdown::step("status", deadline, server.stop()).await;
+
         self.shutdown_report
             .log(self.uplink.map(|uplink| uplink.status().spool.spooled));
         statistics.and_then(Result::ok).unwrap_or_default()
@@ -181,6 +192,7 @@ async fn report_lost_alerts(
         .context("detection has stopped")
 }
 
+/// Starts the capture actor, and subscribes it to the changes of the rules in detection.
 async fn start_capture(
     source: Box<dyn Source>,
     engine_name: &'static str,
@@ -195,10 +207,12 @@ async fn start_capture(
     );
     let capabilities = capture.capabilities();
     supervision.check_hooks(capabilities.clone(), engine_name);
+
     let capture = start_on_arbiter(
         c"capture",
         capture.with_shutdown_report(Arc::clone(&supervision.shutdown_report)),
     );
+
     let subscribers = RuleSubscribers {
         capture: capture.clone().recipient(),
         capabilities,
@@ -223,6 +237,7 @@ fn start_self_protection(
         "1 if the BPF programs of self-protection are loaded.",
     )
     .set(if monitor.is_ok() { 1.0 } else { 0.0 });
+
     match monitor {
         Ok(monitor) => {
             let detect = detect.clone().recipient();
@@ -245,6 +260,7 @@ fn start_self_protection(
     }
 }
 
+/// Waits for the acks of the spooled alerts, and then tells the cluster that the agent stops.
 async fn stop_uplink(uplink: &UplinkHandle, deadline: Instant) {
     let is_connected = matches!(
         uplink.status().connection,

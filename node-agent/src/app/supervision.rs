@@ -1,4 +1,5 @@
-//! What all stages report to: failures and lost events. It also watches the components, and shows their states.
+//! Supervises the stages: collects their failures and lost events, polls the health of all
+//! components, and feeds the watchdog of systemd.
 
 use std::collections::BTreeMap;
 use std::os::linux::net::SocketAddrExt as _;
@@ -20,12 +21,13 @@ use crate::shutdown::{Failure, ShutdownReport};
 use crate::status::Status;
 use crate::uplink::{ConnectionState, UplinkHandle, UplinkMetrics};
 
+/// Time between two rounds of health checks.
 const ROUND_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Rounds with a stalled stage after which the agent asks to be restarted. The cluster has raised its alert by then.
 const STALLED_ROUNDS_MAX: u32 = 20;
 
-/// Sets the state of a component that cannot do so itself. It must not block.
+/// Updates the health of a component that cannot report it by itself. A probe must not block.
 type Probe = Box<dyn Fn() + Send + Sync>;
 
 pub(super) struct Supervision {
@@ -51,7 +53,7 @@ impl Supervision {
         self.probes.push(Box::new(probe));
     }
 
-    /// Capture has failed while a hook that the rules need is not attached.
+    /// Adds a probe that marks capture as failed while a hook that the rules need is not attached.
     pub(super) fn check_hooks(
         &mut self,
         capabilities: SharedCapabilities,
@@ -60,15 +62,12 @@ impl Supervision {
         self.add_probe(move || {
             let capabilities = capabilities.get();
             let reason = format!("{engine_name}: {}", capabilities.hook_states().join(" "));
-            components().set(
-                "capture",
-                if capabilities.is_complete() {
-                    State::Ok
-                } else {
-                    State::Failed
-                },
-                &reason,
-            );
+            let state = if capabilities.is_complete() {
+                State::Ok
+            } else {
+                State::Failed
+            };
+            components().set("capture", state, &reason);
         });
     }
 
@@ -93,12 +92,14 @@ impl Supervision {
         let probe = Arc::new(move || probes.iter().for_each(|probe| probe()));
         let is_stuck = Arc::new(AtomicBool::new(false));
         actix_rt::spawn(watch(probe.clone(), Arc::clone(&is_stuck)));
+
         let uplink = uplink.map(|uplink| (uplink, UplinkMetrics::default()));
         let refresh = Box::new(move || {
-            uplink
-                .iter()
-                .for_each(|(uplink, metrics)| metrics.publish(&uplink.status()))
+            if let Some((uplink, metrics)) = &uplink {
+                metrics.publish(&uplink.status());
+            }
         });
+
         Some(Status {
             probe,
             is_stuck,
@@ -123,15 +124,14 @@ async fn watch(probe: Arc<dyn Fn() + Send + Sync>, is_stuck: Arc<AtomicBool>) {
                 publish(component, previous);
             }
         }
-        let is_stalled = |it: &Component| {
-            it.state == State::Failed && Stage::ALL.map(Stage::name).contains(&&*it.name)
-        };
-        stalled_rounds = if all.iter().any(is_stalled) {
+
+        stalled_rounds = if all.iter().any(is_stalled_stage) {
             stalled_rounds + 1
         } else {
             0
         };
         is_stuck.store(stalled_rounds >= STALLED_ROUNDS_MAX, Ordering::Relaxed);
+
         let message = if stalled_rounds < STALLED_ROUNDS_MAX {
             "WATCHDOG=1"
         } else {
@@ -144,15 +144,18 @@ async fn watch(probe: Arc<dyn Fn() + Send + Sync>, is_stuck: Arc<AtomicBool>) {
     }
 }
 
-fn publish(
-    Component {
+fn is_stalled_stage(component: &Component) -> bool {
+    component.state == State::Failed && Stage::ALL.map(Stage::name).contains(&&*component.name)
+}
+
+/// Updates the metrics of a component whose state has changed, and logs the change.
+fn publish(component: &Component, previous: Option<State>) {
+    let Component {
         name,
         state,
         reason,
         ..
-    }: &Component,
-    previous: Option<State>,
-) {
+    } = component;
     for other in State::ALL {
         let labels = [
             ("component", name.clone()),
@@ -165,6 +168,7 @@ fn publish(
         )
         .set(u8::from(other == *state));
     }
+
     if *state != State::Ok {
         warn!(
             component = name,
@@ -177,22 +181,24 @@ fn publish(
     }
 }
 
-/// Does nothing unless the unit has `WatchdogSec`. See sd_notify(3).
+/// Sends a message to systemd: see sd_notify(3). Does nothing unless the unit has `WatchdogSec`.
 fn notify_systemd(message: &str) -> std::io::Result<()> {
     let Some((path, _)) = std::env::var_os("NOTIFY_SOCKET").zip(std::env::var_os("WATCHDOG_USEC"))
     else {
         return Ok(());
     };
-    let address = path.as_bytes().strip_prefix(b"@").map_or_else(
-        || SocketAddr::from_pathname(&path),
-        SocketAddr::from_abstract_name,
-    );
+
+    let address = match path.as_bytes().strip_prefix(b"@") {
+        Some(name) => SocketAddr::from_abstract_name(name),
+        None => SocketAddr::from_pathname(&path),
+    };
     let socket = UnixDatagram::unbound()?;
     socket.set_nonblocking(true)?;
     socket.send_to_addr(message.as_bytes(), &address?).map(drop)
 }
 
-/// The uplink is healthy without a connection, as long as alerts are stored on disk.
+/// Updates the health of the components `uplink` and `certificate`. The uplink is healthy even
+/// without a connection, as long as it can store alerts on disk.
 fn check_uplink(uplink: &UplinkHandle) {
     let status = uplink.status();
     let connection = match status.connection {
@@ -205,8 +211,9 @@ fn check_uplink(uplink: &UplinkHandle) {
             )
         }
     };
-    let (state, reason) = if !uplink.is_running() || status.progress_at.elapsed() > PROGRESS_TIMEOUT
-    {
+
+    let is_stalled = !uplink.is_running() || status.progress_at.elapsed() > PROGRESS_TIMEOUT;
+    let (state, reason) = if is_stalled {
         (
             State::Failed,
             "the spool makes no progress, so no alert is sent; check its disk".to_owned(),
@@ -223,6 +230,7 @@ fn check_uplink(uplink: &UplinkHandle) {
         )
     };
     components().set("uplink", state, &reason);
+
     // Unlike a connection, a certificate does not recover without an operator.
     match uplink.verify_certificate() {
         None => components().set(

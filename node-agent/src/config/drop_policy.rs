@@ -37,13 +37,13 @@ impl DropAction {
 /// When to act on dropped events, and how.
 #[derive(Debug, Clone, PartialEq)]
 pub struct DropPolicy {
-    /// Dropped events divided by captured events. Actions are taken above it.
+    /// The share of dropped events (dropped divided by captured) above which the agent acts.
     pub threshold: f64,
     /// What to do.
     pub actions: Vec<DropAction>,
-    /// Actions per second, on average.
+    /// How often per second the agent may act, on average.
     pub rate: f64,
-    /// Actions in a row.
+    /// How often the agent may act in a row before `rate` applies.
     pub max_burst: f64,
 }
 

@@ -6,6 +6,7 @@ mod raw;
 mod rules;
 mod source;
 mod validate;
+mod values;
 
 use std::net::SocketAddr;
 use std::num::NonZeroUsize;
@@ -64,7 +65,7 @@ pub struct Config {
     pub time_format: TimeFormat,
     /// The agent stops by itself after this time.
     pub time_limit: Option<Duration>,
-    /// To find out which keys have changed since the start.
+    /// Hashes of the keys as written, to find out which keys have changed since the start.
     pub keys: KeyHashes,
 }
 
@@ -90,38 +91,41 @@ impl Default for WebserverOptions {
     }
 }
 
-/// `metrics` in `falco.yaml`.
+/// Periodic snapshots of the metrics: the section `metrics` in `falco.yaml`.
 #[derive(Debug, Clone, PartialEq)]
 pub struct SnapshotConfig {
     pub interval: Duration,
     /// Whether each snapshot is an alert.
     pub as_alert: bool,
-    /// Gets a line of JSON for each snapshot.
+    /// The file to which each snapshot is appended as a line of JSON.
     pub file: Option<PathBuf>,
-    /// Beginnings of the keys that are left out.
+    /// Prefixes of the keys that are left out of a snapshot.
     pub omitted: Vec<&'static str>,
+    /// Whether keys with the value 0 are included.
     pub with_zeros: bool,
-    /// Otherwise memory is in kilobytes.
+    /// Whether memory is in megabytes instead of kilobytes.
     pub in_megabytes: bool,
 }
 
 /// Rules that events are tested against.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct RulesConfig {
-    /// Files and directories.
+    /// Rule files, and directories of them.
     pub files: Vec<PathBuf>,
     /// Sigma files, and directories that have them at any depth.
     pub sigma_files: Vec<PathBuf>,
-    /// Whether the agent runs without those that do not exist.
+    /// Whether the agent runs without those entries of `files` that do not exist.
     pub skip_missing: bool,
-    /// Whether the built-in rules are loaded before them. They are always loaded if there are no other rules.
+    /// Whether the built-in rules are loaded before `files`. If there are no other rules, the
+    /// built-in rules are loaded regardless.
     pub builtin: bool,
     pub pull: Option<PullConfig>,
     /// Which rules are enabled, and what is added to their outputs.
     pub options: LoadOptions,
     /// Reload when a file changes.
     pub watch: bool,
-    /// Further files that are watched. If there are any, each change of a file reloads these settings too.
+    /// Configuration files that are watched in addition to the rule files. If there are any, each
+    /// change of a watched file reloads the settings of the rules too.
     pub settings_files: Vec<PathBuf>,
     /// Whether the built-in rules include those for Kubernetes audit events.
     pub with_audit: bool,
@@ -130,7 +134,7 @@ pub struct RulesConfig {
 /// Rules from OCI registries. `RawPull` describes the fields.
 #[derive(Debug, Clone, PartialEq)]
 pub struct PullConfig {
-    /// Never empty.
+    /// The artifacts to pull; never empty.
     pub artifacts: Vec<Reference>,
     pub files: Vec<String>,
     pub at_start: bool,
@@ -153,11 +157,11 @@ pub struct JoinConfig {
 /// Rules from the cluster.
 #[derive(Debug, Clone, PartialEq)]
 pub struct BundlesConfig {
-    /// One of them must have signed a bundle.
+    /// The trusted keys. A bundle is accepted only if one of these keys has signed it.
     pub public_keys: Vec<PublicKey>,
     /// Labels of the node, including `hostname`.
     pub labels: Labels,
-    /// Has further labels of the node.
+    /// The API server from which further labels of the node are read.
     pub kubernetes_api: Option<ApiServer>,
     /// Where the bundle is saved.
     pub directory: PathBuf,
@@ -175,7 +179,7 @@ pub struct KubernetesAuditConfig {
 }
 
 impl KubernetesAuditConfig {
-    /// Returns whether there is any source.
+    /// Returns whether any source of audit events is configured.
     pub fn is_on(&self) -> bool {
         self.webhook.is_some() || self.file.is_some()
     }
@@ -260,7 +264,7 @@ pub struct UplinkConfig {
 /// Alerts on disk until they are acked.
 #[derive(Debug, Clone, PartialEq)]
 pub struct SpoolConfig {
-    /// Where they are.
+    /// The directory of the spool files.
     pub directory: PathBuf,
     /// Above this number of bytes, the oldest alerts are evicted, those with a low priority first.
     pub max_size: u64,
@@ -271,7 +275,7 @@ pub struct SpoolConfig {
 pub struct FallbackConfig {
     /// Time to wait for the ack.
     pub after: Duration,
-    /// Exactly one output.
+    /// The fallback output. Exactly one of the outputs in it is enabled.
     pub output: OutputsConfig,
 }
 
@@ -284,7 +288,7 @@ pub struct OutputsConfig {
     /// The local syslog.
     pub syslog: Option<SyslogOutput>,
     pub program: Option<ProgramOutput>,
-    /// A server.
+    /// An HTTP server that receives each alert.
     pub http: Option<HttpOutput>,
     /// Listeners of Falco's gRPC API.
     pub grpc: Vec<GrpcOutput>,
@@ -371,7 +375,8 @@ pub enum Format {
 }
 
 impl Config {
-    /// Returns the directory for files that outlive the agent: the spool, else the one from the service manager.
+    /// Returns the directory for files that outlive the agent: the directory of the spool or, without
+    /// an uplink, the state directory that systemd provides.
     pub fn state_directory(&self) -> Option<PathBuf> {
         let spool = self
             .uplink
@@ -386,14 +391,8 @@ impl Config {
             .uplink
             .as_ref()
             .and_then(|uplink| uplink.fallback.as_ref());
-        let outputs = [
-            Some(&self.outputs),
-            fallback.map(|fallback| &fallback.output),
-        ];
-        outputs
-            .into_iter()
-            .flatten()
-            .any(|outputs| outputs.program.is_some())
+        self.outputs.program.is_some()
+            || fallback.is_some_and(|fallback| fallback.output.program.is_some())
     }
 
     /// Reads the file, or the default one if it exists, and the environment.

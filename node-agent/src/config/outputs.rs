@@ -5,7 +5,7 @@ use std::time::Duration;
 use tiercel_config::{Document, Located, TimeSpan};
 
 use super::raw::{RawFallback, RawFile, RawGrpc, RawHttp, RawOutputs, RawProgram, RawServerTls};
-use super::validate::{address, existing_file};
+use super::values::{address, existing_file};
 use super::{
     FallbackConfig, FileOutput, Format, GrpcOutput, HttpOutput, JsonKeys, OutputsConfig,
     ProgramOutput, SyslogOutput, TlsFiles,
@@ -14,13 +14,15 @@ use super::{
 /// Falco's socket, so that its clients need no configuration.
 const GRPC_SOCKET: &str = "/run/falco/falco.sock";
 
-/// As for an HTTP server.
+/// The default timeout of the program output, the same as for the HTTP output.
 const TIMEOUT_DEFAULT: TimeSpan = TimeSpan(Duration::from_secs(5));
-/// With a longer timeout, the queue of a busy node is full before the first attempt has failed.
+/// The allowed timeouts of the program output. With a longer timeout, the queue of a busy node
+/// would be full before the first attempt has failed.
 const TIMEOUTS: std::ops::RangeInclusive<TimeSpan> =
     TimeSpan(Duration::from_millis(1))..=TimeSpan(Duration::from_secs(60));
 
-/// Longer than an election, a restart of the cluster or a short network failure.
+/// The default wait before the fallback output is used. It is longer than an election, a restart
+/// of the cluster or a short network failure.
 const FALLBACK_AFTER_DEFAULT: TimeSpan = TimeSpan(Duration::from_secs(60));
 const FALLBACK_AFTER: std::ops::RangeInclusive<TimeSpan> =
     TimeSpan(Duration::from_secs(1))..=TimeSpan(Duration::from_hours(24));
@@ -41,7 +43,7 @@ pub(super) fn outputs(raw: RawOutputs, document: &mut Document) -> OutputsConfig
     }
 }
 
-/// `None` if no output is enabled.
+/// Checks `uplink.fallback`. Returns `None` if no output is enabled in it.
 pub(super) fn fallback(
     raw: RawFallback,
     has_cluster: bool,
@@ -55,6 +57,8 @@ pub(super) fn fallback(
         program,
         http,
     } = raw;
+
+    // The `enabled: true` keys are kept with their positions, for the errors below.
     let http_enabled = http.as_ref().and_then(|http| http.value.enabled.as_ref());
     let others = [
         &stdout.enabled,
@@ -64,6 +68,7 @@ pub(super) fn fallback(
     ];
     let switches = others.into_iter().flatten().chain(http_enabled);
     let enabled: Vec<_> = switches.filter(|enabled| enabled.value).cloned().collect();
+
     let after = document
         .in_range(after, FALLBACK_AFTER, FALLBACK_AFTER_DEFAULT)
         .0;
@@ -76,6 +81,7 @@ pub(super) fn fallback(
         grpc: RawGrpc::default(),
     };
     let output = outputs(raw, document);
+
     let first = enabled.first()?;
     if !has_cluster {
         document.error(
@@ -126,6 +132,7 @@ fn http(raw: Option<Located<RawHttp>>, document: &mut Document) -> Option<HttpOu
     Some(output)
 }
 
+/// Returns the listeners of the gRPC API: `listen`, and `socket` unless it is the same.
 fn grpc(raw: RawGrpc, document: &mut Document) -> Vec<GrpcOutput> {
     if !raw.enabled.is_some_and(|enabled| enabled.value) {
         return Vec::new();
@@ -138,6 +145,7 @@ fn grpc(raw: RawGrpc, document: &mut Document) -> Vec<GrpcOutput> {
     first.into_iter().chain(second).collect()
 }
 
+/// Checks `grpc.listen`, which is a Unix socket or a TCP address that requires client certificates.
 fn grpc_listener(
     listen: Option<Located<String>>,
     tls: Option<RawServerTls>,
@@ -149,6 +157,7 @@ fn grpc_listener(
     if let Some(path) = listen.value.strip_prefix("unix://") {
         return Some(GrpcOutput::Unix(path.into()));
     }
+
     let address = address(&listen, document)?;
     let Some(RawServerTls {
         cert_file,
@@ -162,6 +171,7 @@ fn grpc_listener(
         );
         return None;
     };
+
     let tls = TlsFiles {
         ca: existing_file(client_ca_file, document),
         certificate: existing_file(cert_file, document),

@@ -14,47 +14,29 @@ use tiercel_oci::Reference;
 use super::raw::{RawAddition, RawMatching, RawPull, RawRules, RawSelector, RawSwitch};
 use super::{PullConfig, RulesConfig};
 
-/// The lower limit has room for the largest entries of several correlations.
+/// The allowed values of `rules.correlation_memory`, in bytes. The lower limit has room for the
+/// largest entries of several correlations.
 const CORRELATION_MEMORY: RangeInclusive<u64> = 64 << 10..=1 << 30;
 
+/// Checks the section `rules`. `with_audit` says whether the agent gets Kubernetes audit events.
 pub(super) fn rules(raw: RawRules, with_audit: bool, document: &mut Document) -> RulesConfig {
-    let minimum_priority = raw.minimum_priority.and_then(|text| {
-        let priority = Priority::from_name(&text.value);
-        if priority.is_none() {
-            let names = Priority::ALL
-                .map(|priority| priority.name().to_lowercase())
-                .join(", ");
-            document.error(
-                &text,
-                format!("expected one of {names}, found `{}`", text.value),
-            );
-        }
-        priority
-    });
-    let minimum_sigma_level = raw.sigma.minimum_level.and_then(|text| {
-        let level = LEVELS.into_iter().find(|(name, _)| *name == text.value);
-        if level.is_none() {
-            document.error(
-                &text,
-                format!(
-                    "expected one of {}, found `{}`",
-                    LEVELS.map(|it| it.0).join(", "),
-                    text.value
-                ),
-            );
-        }
-        level.map(|(_, priority)| priority)
-    });
-    if let Some(size) = raw
-        .correlation_memory
-        .as_ref()
-        .filter(|size| !CORRELATION_MEMORY.contains(&size.value.0))
+    let minimum_priority = raw
+        .minimum_priority
+        .and_then(|text| priority(&text, document));
+    let minimum_sigma_level = raw
+        .sigma
+        .minimum_level
+        .and_then(|text| sigma_level(&text, document));
+
+    if let Some(size) = &raw.correlation_memory
+        && !CORRELATION_MEMORY.contains(&size.value.0)
     {
         document.error(size, "expected 64KiB to 1GiB");
     }
     let correlation_memory = raw
         .correlation_memory
         .and_then(|size| size.value.0.try_into().ok());
+
     RulesConfig {
         files: raw.files,
         sigma_files: raw.sigma.files,
@@ -83,6 +65,34 @@ pub(super) fn rules(raw: RawRules, with_audit: bool, document: &mut Document) ->
     }
 }
 
+fn priority(text: &Located<String>, document: &mut Document) -> Option<Priority> {
+    let priority = Priority::from_name(&text.value);
+    if priority.is_none() {
+        let names = Priority::ALL
+            .map(|priority| priority.name().to_lowercase())
+            .join(", ");
+        document.error(
+            text,
+            format!("expected one of {names}, found `{}`", text.value),
+        );
+    }
+    priority
+}
+
+/// Returns the priority that corresponds to a level of Sigma.
+fn sigma_level(text: &Located<String>, document: &mut Document) -> Option<Priority> {
+    let level = LEVELS.into_iter().find(|(name, _)| *name == text.value);
+    if level.is_none() {
+        let names = LEVELS.map(|(name, _)| name).join(", ");
+        document.error(
+            text,
+            format!("expected one of {names}, found `{}`", text.value),
+        );
+    }
+    level.map(|(_, priority)| priority)
+}
+
+/// Checks `rules.pull`. Returns `None` if it names no valid artifact.
 fn pull(raw: &Located<RawPull>, document: &mut Document) -> Option<PullConfig> {
     let RawPull {
         artifacts: texts,
@@ -94,21 +104,22 @@ fn pull(raw: &Located<RawPull>, document: &mut Document) -> Option<PullConfig> {
         ca_file,
         plain_http,
     } = raw.value.clone();
+
     if texts.is_none() {
         document.error(
             raw,
             "expected `artifacts`, such as [\"falco-rules:5\"]; without them nothing is pulled",
         );
     }
-    if let Some(mirror) = mirror
-        .as_ref()
-        .filter(|mirror| mirror.value.contains("://"))
+    if let Some(mirror) = &mirror
+        && mirror.value.contains("://")
     {
         document.error(
             mirror,
             "expected HOST or HOST/PATH without a scheme; for HTTP, set `plain_http`",
         );
     }
+
     let mut artifacts = Vec::new();
     for text in texts.iter().flatten() {
         match Reference::parse(&text.value, mirror.as_ref().map(|mirror| &*mirror.value)) {
@@ -119,6 +130,7 @@ fn pull(raw: &Located<RawPull>, document: &mut Document) -> Option<PullConfig> {
             ),
         }
     }
+
     let at_start = at_start.unwrap_or(true);
     let interval = interval
         .map(|interval| interval.0)
@@ -135,27 +147,23 @@ fn pull(raw: &Located<RawPull>, document: &mut Document) -> Option<PullConfig> {
     (!config.artifacts.is_empty()).then_some(config)
 }
 
-/// As in Falco, an entry with a rule and a tag applies to both.
+/// Checks one entry of `rules.switches`. As in Falco, an entry with both a rule and a tag yields a
+/// switch for each.
 fn switches(raw: &Located<RawSwitch>, document: &mut Document) -> Vec<Switch> {
     let RawSwitch { enable, disable } = &raw.value;
-    let selectors = |RawSelector { rule, tag }: &RawSelector| {
-        [
+    let enabled = enable.is_some();
+
+    let mut switches = Vec::new();
+    if let Some(RawSelector { rule, tag }) = enable.as_ref().xor(disable.as_ref()) {
+        let selectors = [
             rule.clone().map(Selector::Name),
             tag.clone().map(Selector::Tag),
-        ]
-    };
-    let selectors = enable
-        .as_ref()
-        .xor(disable.as_ref())
-        .into_iter()
-        .flat_map(selectors)
-        .flatten();
-    let switches: Vec<_> = selectors
-        .map(|selector| Switch {
-            selector,
-            enabled: enable.is_some(),
-        })
-        .collect();
+        ];
+        for selector in selectors.into_iter().flatten() {
+            switches.push(Switch { selector, enabled });
+        }
+    }
+
     if switches.is_empty() {
         document.error(
             raw,
@@ -165,31 +173,21 @@ fn switches(raw: &Located<RawSwitch>, document: &mut Document) -> Vec<Switch> {
     switches
 }
 
-fn addition(
-    RawAddition {
-        rule,
-        source,
-        tags,
-        text,
-        fields,
-        formatted_fields,
-    }: RawAddition,
-) -> Addition {
-    let formatted = formatted_fields
+/// Converts one entry of `rules.append_output`.
+fn addition(raw: RawAddition) -> Addition {
+    let plain = raw.fields.into_iter().map(AddedField::Field);
+    let formatted = raw
+        .formatted_fields
         .into_iter()
         .map(|(key, format)| AddedField::Formatted {
             key: key.into(),
             format,
         });
     Addition {
-        rule,
-        source,
-        tags,
-        text,
-        fields: fields
-            .into_iter()
-            .map(AddedField::Field)
-            .chain(formatted)
-            .collect(),
+        rule: raw.rule,
+        source: raw.source,
+        tags: raw.tags,
+        text: raw.text,
+        fields: plain.chain(formatted).collect(),
     }
 }

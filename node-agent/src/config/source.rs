@@ -7,24 +7,25 @@ use tracing::{error, warn};
 
 use super::{Config, DEFAULT_PATH, RulesConfig};
 
-/// `agent.yaml`, or Falco's flags and `falco.yaml`.
+/// The origin of the configuration: `agent.yaml`, or Falco's flags and `falco.yaml`.
 pub trait ConfigSource: std::fmt::Debug + Send {
-    /// Returns the files, for self-protection.
+    /// Returns the configuration files, so that self-protection can watch them.
     fn files(&self) -> Vec<PathBuf>;
 
-    /// Reads the files again, and logs the changes that need a restart. Returns the settings of the rules if they need none.
+    /// Reads the files again, and logs the changes that need a restart. Returns the new settings of
+    /// the rules if this source can apply them without a restart.
     ///
     /// # Errors
     /// If settings that need no restart cannot be read.
     fn reload(&self) -> anyhow::Result<Option<RulesConfig>>;
 }
 
-/// `agent.yaml`. All its changes take effect at the next start.
+/// The file `agent.yaml`. Changes of the file take effect only at the next start.
 #[derive(Debug)]
 pub struct AgentFile {
     /// `None` for the default file.
     pub path: Option<PathBuf>,
-    /// The configuration at the start.
+    /// The hashes of the keys at the start, with which a reload compares the file.
     pub keys: KeyHashes,
 }
 

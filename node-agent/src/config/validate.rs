@@ -1,7 +1,6 @@
 //! From the file as written to the configuration: defaults, ranges, and keys that need each other.
 
-use std::fs::File;
-use std::net::{SocketAddr, ToSocketAddrs};
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -13,9 +12,10 @@ use tiercel_proto::bundle::PublicKey;
 use super::outputs::{fallback, outputs};
 use super::raw::{
     RawAuditWebhook, RawCapture, RawConfig, RawContainers, RawEventDrops, RawKubernetesApi,
-    RawNode, RawScope, RawServerTls, RawSource, RawTls, RawUplink,
+    RawNode, RawScope, RawSource, RawTls, RawUplink,
 };
 use super::rules::rules;
+use super::values::{address, existing_file};
 use super::{
     BundlesConfig, CaptureConfig, CaptureSource, Config, DropAction, DropPolicy, JoinConfig,
     KubernetesAuditConfig, Scope, SelfProtectionConfig, SpoolConfig, TlsFiles, UplinkConfig,
@@ -24,15 +24,16 @@ use super::{
 use crate::capture::CGROUP_RATE_LIMIT_DEFAULT;
 use crate::containers::{ApiServer, ContainerOptions, RuntimeSockets};
 
-/// The kernel needs whole pages; above 1 GiB a ring buffer is a mistake in the unit.
+/// The allowed sizes of a ring buffer. The kernel needs whole pages, and a size above 1 GiB is
+/// most likely a mistake in the unit.
 const RING_BUFFER_SIZES: std::ops::RangeInclusive<ByteSize> = ByteSize(4096)..=ByteSize(1 << 30);
-/// A day of alerts of a noisy host (1 kB each, 6 a second) without an aggregator.
+/// Holds a day of alerts of a noisy host (1 kB each, 6 a second) while no aggregator is reachable.
 const SPOOL_SIZE_DEFAULT: ByteSize = ByteSize(512 << 20);
-/// Room for one segment; less could not hold a single batch.
+/// The spool needs room for one segment; a smaller spool could not hold a single batch.
 const SPOOL_SIZE_MIN: ByteSize = ByteSize(1 << 20);
-/// Longer waits would delay alerts for longer than anybody who reads them expects.
+/// The longest wait for container metadata. A longer wait would delay alerts too much.
 const METADATA_TIMEOUT_MAX: TimeSpan = TimeSpan(Duration::from_secs(10));
-/// Falco's port, so that probes and scrapers find what they know.
+/// Falco's port, so that probes and scrapers that are set up for Falco keep working.
 const WEBSERVER_LISTEN_DEFAULT: SocketAddr =
     SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), 8765);
 /// Falco's path, so that existing webhook configurations need another address only.
@@ -41,7 +42,8 @@ const AUDIT_PATH_DEFAULT: &str = "/k8s-audit";
 const KUBERNETES_API: &str = "https://kubernetes.default.svc";
 const SERVICE_ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 
-/// Checks every key. Errors are reported to `document`, and the values in question read as defaults.
+/// Checks every key. Each error is reported to `document`, and the invalid value is replaced by its
+/// default, so that all errors are found in one run.
 pub(super) fn validate(raw: RawConfig, host_name: &str, document: &mut Document) -> Config {
     let node_name = raw
         .node
@@ -56,10 +58,14 @@ pub(super) fn validate(raw: RawConfig, host_name: &str, document: &mut Document)
         file: raw.kubernetes_audit.file,
         reads_old_events: false,
     };
+
     let uses_api = raw.containers.kubernetes_api.enabled || raw.node.kubernetes_labels;
-    let api = uses_api
-        .then(|| kubernetes_api(&raw.containers.kubernetes_api, &node_name, document))
-        .flatten();
+    let api = if uses_api {
+        kubernetes_api(&raw.containers.kubernetes_api, &node_name, document)
+    } else {
+        None
+    };
+
     let uplink = uplink(raw.uplink, &node_name, document);
     Config {
         bundles: bundles(
@@ -96,17 +102,14 @@ pub(super) fn validate(raw: RawConfig, host_name: &str, document: &mut Document)
 }
 
 fn node_name(name: Located<String>, document: &mut Document) -> String {
-    if name.value.is_empty()
-        || name
-            .value
-            .chars()
-            .any(|c| c.is_whitespace() || c.is_control())
-    {
+    let is_blank = |c: char| c.is_whitespace() || c.is_control();
+    if name.value.is_empty() || name.value.chars().any(is_blank) {
         document.error(&name, "expected a name without blanks");
     }
     name.value
 }
 
+/// Checks the keys for rule bundles. Returns `None` unless there are both keys and an uplink.
 fn bundles(
     keys: &[Located<String>],
     node: RawNode,
@@ -122,19 +125,20 @@ fn bundles(
             Err(error) => document.error(key, error.to_string()),
         }
     }
-    // A host may have the keys before it joins a cluster.
-    let directory = uplink
-        .filter(|_| !public_keys.is_empty())?
-        .spool
-        .directory
-        .clone();
+
+    // Keys without an uplink are no error: a host may have the keys before it joins a cluster.
+    let uplink = uplink?;
+    if public_keys.is_empty() {
+        return None;
+    }
+
     let mut labels = node.labels;
     labels.insert("hostname".to_owned(), node_name.to_owned());
     Some(BundlesConfig {
         public_keys,
         labels,
         kubernetes_api: api.filter(|_| node.kubernetes_labels),
-        directory,
+        directory: uplink.spool.directory.clone(),
     })
 }
 
@@ -150,46 +154,9 @@ fn capture(raw: RawCapture, document: &mut Document) -> CaptureConfig {
     if let Some(size) = size.filter(|size| !size.value.0.is_power_of_two()) {
         document.error(&size, "expected a power of two, such as 8MiB");
     }
-    let source = match (raw.source, raw.recording) {
-        (
-            Some(Located {
-                value: RawSource::Recording,
-                ..
-            }),
-            Some(path),
-        ) => CaptureSource::Recording(existing_file(path, document)),
-        (
-            Some(
-                source @ Located {
-                    value: RawSource::Recording,
-                    ..
-                },
-            ),
-            None,
-        ) => {
-            document.error(
-                &source,
-                "`capture.recording` is required with `source: recording`",
-            );
-            CaptureSource::Recording(PathBuf::new())
-        }
-        (
-            Some(Located {
-                value: RawSource::None,
-                ..
-            }),
-            None,
-        ) => CaptureSource::Nothing,
-        (_, recording) => {
-            if let Some(path) = recording {
-                document.error(&path, "has no effect without `source: recording`");
-            }
-            // A size out of range was reported.
-            CaptureSource::Kernel {
-                ring_buffer_size: u32::try_from(ring_buffer_size).unwrap_or(u32::MAX),
-            }
-        }
-    };
+
+    let source = capture_source(raw.source, raw.recording, ring_buffer_size, document);
+
     CaptureConfig {
         source,
         cgroup_rate_limit: raw.cgroup_rate_limit.unwrap_or(CGROUP_RATE_LIMIT_DEFAULT),
@@ -199,12 +166,44 @@ fn capture(raw: RawCapture, document: &mut Document) -> CaptureConfig {
     }
 }
 
+/// Checks that `capture.source` and `capture.recording` fit together.
+fn capture_source(
+    source: Option<Located<RawSource>>,
+    recording: Option<Located<PathBuf>>,
+    ring_buffer_size: u64,
+    document: &mut Document,
+) -> CaptureSource {
+    match (source, recording) {
+        (Some(source), Some(path)) if source.value == RawSource::Recording => {
+            CaptureSource::Recording(existing_file(path, document))
+        }
+        (Some(source), None) if source.value == RawSource::Recording => {
+            document.error(
+                &source,
+                "`capture.recording` is required with `source: recording`",
+            );
+            CaptureSource::Recording(PathBuf::new())
+        }
+        (Some(source), None) if source.value == RawSource::None => CaptureSource::Nothing,
+        (_, recording) => {
+            if let Some(path) = recording {
+                document.error(&path, "has no effect without `source: recording`");
+            }
+            // The caller has already reported a size that is out of range.
+            let ring_buffer_size = u32::try_from(ring_buffer_size).unwrap_or(u32::MAX);
+            CaptureSource::Kernel { ring_buffer_size }
+        }
+    }
+}
+
 fn event_drops(raw: RawEventDrops, document: &mut Document) -> DropPolicy {
     let default = DropPolicy::default();
     let actions = raw.actions.map_or(default.actions, |actions| {
-        if let Some(ignore) = actions
+        let ignore = actions
             .iter()
-            .find(|it| it.value == DropAction::Ignore && actions.len() > 1)
+            .find(|action| action.value == DropAction::Ignore);
+        if let Some(ignore) = ignore
+            && actions.len() > 1
         {
             document.error(ignore, "`ignore` cannot be combined with other actions");
         }
@@ -239,10 +238,8 @@ fn scope(raw: RawScope, document: &mut Document) -> Scope {
 }
 
 fn audit_webhook(raw: RawAuditWebhook, document: &mut Document) -> Option<WebhookConfig> {
-    if let Some(path) = raw
-        .path
-        .as_ref()
-        .filter(|it| !it.value.starts_with('/') || it.value.contains(['{', '}', '?', '#']))
+    if let Some(path) = &raw.path
+        && (!path.value.starts_with('/') || path.value.contains(['{', '}', '?', '#']))
     {
         document.error(
             path,
@@ -252,22 +249,17 @@ fn audit_webhook(raw: RawAuditWebhook, document: &mut Document) -> Option<Webhoo
             ),
         );
     }
+
     Some(WebhookConfig {
         listen: address(&raw.listen, document)?,
         path: raw
             .path
             .map_or_else(|| AUDIT_PATH_DEFAULT.to_owned(), |path| path.value),
-        tls: raw.tls.map(
-            |RawServerTls {
-                 cert_file,
-                 key_file,
-                 client_ca_file,
-             }| WebhookTls {
-                certificate: existing_file(cert_file, document),
-                key: existing_file(key_file, document),
-                client_ca: client_ca_file.map(|path| existing_file(path, document)),
-            },
-        ),
+        tls: raw.tls.map(|tls| WebhookTls {
+            certificate: existing_file(tls.cert_file, document),
+            key: existing_file(tls.key_file, document),
+            client_ca: tls.client_ca_file.map(|path| existing_file(path, document)),
+        }),
     })
 }
 
@@ -277,40 +269,46 @@ fn containers(
     document: &mut Document,
 ) -> ContainerOptions {
     let default = ContainerOptions::default();
-    let timeouts = TimeSpan(Duration::ZERO)..=METADATA_TIMEOUT_MAX;
-    let mut paths = |given: Option<Vec<Located<PathBuf>>>, default| match given {
-        None => default,
-        Some(paths) => {
-            for path in paths.iter().filter(|path| !path.value.is_absolute()) {
-                document.error(path, "expected an absolute path");
-            }
-            paths.into_iter().map(|path| path.value).collect()
-        }
-    };
+
     let sockets = RuntimeSockets {
-        docker: paths(raw.sockets.docker, default.sockets.docker),
-        podman: paths(raw.sockets.podman, default.sockets.podman),
+        docker: socket_paths(raw.sockets.docker, default.sockets.docker, document),
+        podman: socket_paths(raw.sockets.podman, default.sockets.podman, document),
         podman_rootless: raw
             .sockets
             .podman_rootless
             .unwrap_or(default.sockets.podman_rootless),
-        cri: paths(raw.sockets.cri, default.sockets.cri),
+        cri: socket_paths(raw.sockets.cri, default.sockets.cri, document),
     };
+
+    let timeouts = TimeSpan(Duration::ZERO)..=METADATA_TIMEOUT_MAX;
+    let default_timeout = TimeSpan(default.metadata_timeout);
+    let metadata_timeout = document.in_range(raw.metadata_timeout, timeouts, default_timeout);
+
     ContainerOptions {
-        metadata_timeout: document
-            .in_range(
-                raw.metadata_timeout,
-                timeouts,
-                TimeSpan(default.metadata_timeout),
-            )
-            .0,
+        metadata_timeout: metadata_timeout.0,
         label_max_len: raw.label_max_len.unwrap_or(default.label_max_len),
         sockets,
         kubernetes_api: api.filter(|_| raw.kubernetes_api.enabled),
     }
 }
 
-/// The token is not opened: it may appear later than the agent.
+/// Checks the sockets of one container runtime.
+fn socket_paths(
+    given: Option<Vec<Located<PathBuf>>>,
+    default: Vec<PathBuf>,
+    document: &mut Document,
+) -> Vec<PathBuf> {
+    let Some(paths) = given else {
+        return default;
+    };
+    for path in paths.iter().filter(|path| !path.value.is_absolute()) {
+        document.error(path, "expected an absolute path");
+    }
+    paths.into_iter().map(|path| path.value).collect()
+}
+
+/// Checks the connection to the Kubernetes API. The token file is not opened, because it may
+/// appear after the agent has started.
 fn kubernetes_api(
     raw: &RawKubernetesApi,
     node_name: &str,
@@ -348,23 +346,23 @@ fn https_url(text: &Located<String>, document: &mut Document) -> Option<Url> {
     url
 }
 
+/// Checks the section `uplink`. Returns `None` if no aggregator is configured.
 fn uplink(raw: RawUplink, node_name: &str, document: &mut Document) -> Option<UplinkConfig> {
-    let server = raw.join.as_ref().map(|join| &join.server);
-    if let Some(server) = server.filter(|_| raw.aggregators.is_empty()) {
+    let join_server = raw.join.as_ref().map(|join| &join.server);
+    if let Some(server) = join_server
+        && raw.aggregators.is_empty()
+    {
         document.error(server, "has no effect without `uplink.aggregators`");
     }
-    for address in raw
-        .aggregators
-        .iter()
-        .chain(server)
-        .filter(|address| !is_host_and_port(&address.value))
-    {
+    let addresses = raw.aggregators.iter().chain(join_server);
+    for address in addresses.filter(|address| !is_host_and_port(&address.value)) {
         document.error(
             address,
             format!("expected host:port, found `{}`", address.value),
         );
     }
     let fallback = fallback(raw.fallback, !raw.aggregators.is_empty(), document);
+
     let first = raw.aggregators.first()?;
     let Some(RawTls {
         ca_file,
@@ -378,6 +376,7 @@ fn uplink(raw: RawUplink, node_name: &str, document: &mut Document) -> Option<Up
         );
         return None;
     };
+
     let spool = SpoolConfig {
         directory: raw
             .spool
@@ -395,7 +394,7 @@ fn uplink(raw: RawUplink, node_name: &str, document: &mut Document) -> Option<Up
             .collect(),
         server_name: raw.server_name,
         tls: TlsFiles {
-            // They are missing until the agent has joined.
+            // With `join`, the files need not exist: the agent writes them when it has joined.
             ca: if raw.join.is_some() {
                 ca_file.value
             } else {
@@ -423,32 +422,8 @@ fn is_host_and_port(text: &str) -> bool {
     })
 }
 
-pub(super) fn address(text: &Located<String>, document: &mut Document) -> Option<SocketAddr> {
-    let address = text
-        .value
-        .to_socket_addrs()
-        .ok()
-        .and_then(|mut addresses| addresses.next());
-    if address.is_none() {
-        document.error(
-            text,
-            format!("expected address:port, found `{}`", text.value),
-        );
-    }
-    address
-}
-
-pub(super) fn existing_file(path: Located<PathBuf>, document: &mut Document) -> PathBuf {
-    if let Err(error) = File::open(&path.value) {
-        document.error(
-            &path,
-            format!("failed to open `{}`: {error}", path.value.display()),
-        );
-    }
-    path.value
-}
-
-/// All CPUs of the machine write into the ring buffers, whichever the agent may use.
+/// Returns the default size of a ring buffer. It depends on the CPUs of the machine, not on those
+/// that the agent may use, because all CPUs write into the ring buffers.
 fn ring_buffer_size_default() -> ByteSize {
     let cpus = nix::unistd::sysconf(nix::unistd::SysconfVar::_NPROCESSORS_CONF);
     ByteSize(if matches!(cpus, Ok(Some(..=4))) {

@@ -39,17 +39,18 @@ pub struct Finish {
     pub deadline: Instant,
 }
 
-/// Receives the system calls that the rules need, at each change of the rules.
+/// Tells detection whom to notify of the system calls that the rules need, whenever the rules
+/// change.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct RuleSubscribers {
     /// The capture actor.
     pub capture: Recipient<SetSyscalls>,
-    /// The state of its hooks, for heartbeats.
+    /// The state of the hooks of capture, which heartbeats report.
     pub capabilities: SharedCapabilities,
 }
 
-/// The uplink with the report that detection keeps up to date.
+/// The uplink, together with the node report that detection keeps up to date.
 #[derive(Debug)]
 pub struct AlertForwarder {
     pub uplink: UplinkHandle,
@@ -151,14 +152,17 @@ impl DetectActor {
         self.express.clone()
     }
 
+    /// Counts the alerts, and passes them to the local outputs and the uplink.
     fn send(&mut self, alerts: Vec<Alert>, ctx: &mut Context<Self>) {
         if alerts.is_empty() {
             return;
         }
+
         self.metrics.count(&alerts);
         alerts.iter().for_each(|alert| self.statistics.count(alert));
         self.usage.count(&alerts);
         self.outputs.try_send(&alerts);
+
         let Some(AlertForwarder { uplink, .. }) = &self.forwarder else {
             return;
         };
@@ -166,25 +170,24 @@ impl DetectActor {
         let Err(alerts) = uplink.try_send(alerts) else {
             return;
         };
+
+        // The queue of the uplink is full. The actor handles no other message until the uplink has
+        // accepted the alerts.
         let count = alerts.len() as u64;
-        // The actor handles no other message until the uplink has accepted the alerts.
-        ctx.wait(
-            uplink
-                .send(alerts)
-                .into_actor(self)
-                .map(move |is_sent, actor, _| {
-                    if !is_sent {
-                        error!(
-                            alerts = count,
-                            "dropped alerts because the uplink has stopped"
-                        );
-                        actor.metrics.alerts_dropped.increment(count);
-                    }
-                }),
-        );
+        let sending = uplink.send(alerts).into_actor(self);
+        ctx.wait(sending.map(move |is_sent, actor, _| {
+            if !is_sent {
+                error!(
+                    alerts = count,
+                    "dropped alerts because the uplink has stopped"
+                );
+                actor.metrics.alerts_dropped.increment(count);
+            }
+        }));
     }
 
-    /// Does the periodic work.
+    /// Handles an express request, evaluates the delayed events that are due, and sends the
+    /// heartbeat when it is due.
     fn tick(&mut self, ctx: &mut Context<Self>) {
         self.ticked_at = Instant::now();
         match self.requests.try_recv() {
@@ -194,6 +197,7 @@ impl DetectActor {
             Ok(Request::ReplaceRules(loaded)) => self.handle(ReplaceRules(loaded), ctx),
             Err(_) => {}
         }
+
         let mut alerts = self.detector.tick();
         if self.ticked_at >= self.heartbeat_at + HEARTBEAT {
             self.heartbeat_at = self.ticked_at;
@@ -210,6 +214,7 @@ impl DetectActor {
         if self.must_notify_capture {
             self.notify_capture();
         }
+
         let Some(AlertForwarder { uplink, report }) = &mut self.forwarder else {
             return;
         };
@@ -219,6 +224,7 @@ impl DetectActor {
             report.not_monitored = capabilities.not_monitored().collect();
             report.programs_sha256 = capabilities.programs_sha256;
         }
+
         report.events_total = self.detector.counters().evaluated;
         report.lost_total = self.dropped.total();
         report.dropped_by_class = self.dropped.by_class().into();
@@ -227,22 +233,23 @@ impl DetectActor {
         }
     }
 
-    /// Sends the system calls that the rules need to capture.
+    /// Tells capture which system calls the rules need.
     fn notify_capture(&mut self) {
         let Some(RuleSubscribers { capture, .. }) = &self.subscribers else {
             return;
         };
-        self.must_notify_capture =
-            match capture.try_send(SetSyscalls(self.detector.required_syscalls())) {
-                Ok(()) => false,
-                Err(SendError::Full(_)) => true,
-                Err(SendError::Closed(_)) => {
-                    error!("failed to apply new rules to capture: it has stopped");
-                    false
-                }
-            };
+        let message = SetSyscalls(self.detector.required_syscalls());
+        self.must_notify_capture = match capture.try_send(message) {
+            Ok(()) => false,
+            Err(SendError::Full(_)) => true,
+            Err(SendError::Closed(_)) => {
+                error!("failed to apply new rules to capture: it has stopped");
+                false
+            }
+        };
     }
 
+    /// Takes the configured actions about dropped events.
     fn apply(&mut self, notice: DropNotice, ctx: &mut Context<Self>) {
         if let Some(message) = notice.log {
             warn!("{message}");

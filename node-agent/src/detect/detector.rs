@@ -32,7 +32,8 @@ pub struct DetectCounters {
     pub audit_events: u64,
 }
 
-/// Enrichment and rules. It reads no clock: the events carry the time.
+/// Enriches events and evaluates them against the rules. The detector reads no clock: the events
+/// carry the time.
 ///
 /// Enrichment runs on the calling thread, in the order of time, and only the evaluation is distributed. So the number of
 /// threads changes neither the alerts nor their order.
@@ -95,7 +96,7 @@ impl Detector {
         self.evaluate_ready()
     }
 
-    /// Evaluates delayed events whose time is over. Must be called once per [`TICK`].
+    /// Evaluates the delayed events that have waited long enough. Must be called once per [`TICK`].
     pub fn tick(&mut self) -> Vec<Alert> {
         self.enricher.update_containers();
         self.enricher.continue_resync_when_idle();
@@ -114,7 +115,8 @@ impl Detector {
         self.enricher.renew_containers();
     }
 
-    /// Takes the current number of dropped events. If the process table may have become wrong, it is resynchronised.
+    /// Records the current numbers of dropped events. If the drops may have made the process table
+    /// wrong, the table is resynchronised.
     pub fn update_drops(&mut self, dropped: &DroppedEvents) {
         let dropped = dropped.of_processes();
         self.enricher.report_drops(dropped > self.dropped);
@@ -199,7 +201,8 @@ impl Detector {
         self.evaluate_delayed(ready)
     }
 
-    /// Adds the metadata that has arrived, evaluates the events, and returns all alerts of this round.
+    /// Adds the metadata that has arrived to the delayed events, and evaluates them. Returns their
+    /// alerts, together with those of all other events since the previous call.
     fn evaluate_delayed(&mut self, delayed: Vec<Event>) -> Vec<Alert> {
         for mut event in delayed {
             self.enricher.complete(&mut event);

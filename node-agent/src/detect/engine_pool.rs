@@ -2,7 +2,8 @@
 //!
 //! An event contains everything that rules read, and rules have no state about earlier events. So any engine can
 //! evaluate any event. Events are distributed in chunks, and the calling thread evaluates chunks as well when the other
-//! threads are busy. Its engine alone gets the hits of correlations.
+//! threads are busy. Correlations do have state, so only the engine of the calling thread gets the
+//! events that match a step of a correlation (the hits).
 
 use std::num::NonZeroUsize;
 use std::thread;
@@ -19,7 +20,8 @@ use super::hit_queue::HitQueue;
 /// Events in one chunk: about 50 µs of work, ten times the cost of waking a thread.
 const CHUNK_EVENTS: usize = 128;
 
-/// Further threads would be idle: enrichment, which is sequential, takes almost as long for an event as the evaluation.
+/// The default limit of threads. Further threads would be idle: enrichment, which is sequential,
+/// takes almost as long for an event as the evaluation.
 const THREADS_MAX: usize = 4;
 
 /// Returns the number of threads that are useful on this machine.
@@ -37,11 +39,12 @@ pub struct EnginePool {
     hits: HitQueue,
 }
 
-/// The other threads. They exit when this is dropped.
+/// The threads besides the calling thread. They exit when this value is dropped.
 #[derive(Debug)]
 struct Workers {
     /// The position of the next chunk in the order of events.
     position: usize,
+    /// The events of the next chunk, collected so far.
     next: Vec<Event>,
     queue: Sender<Chunk>,
     /// The same queue, from which the calling thread takes chunks that no worker has started.
@@ -65,10 +68,10 @@ struct Chunk {
 struct Evaluated {
     position: usize,
     alerts: Vec<Alert>,
-    /// With the index of their event.
+    /// The hits of correlations, each with the index of its event in `events`.
     hits: Vec<(usize, SmallVec<[Hit; 2]>)>,
-    /// Returned to be dropped by the thread that created them, so that the reference counts of shared data change on one
-    /// core only.
+    /// The events are returned so that the thread that created them also drops them. The reference
+    /// counts of shared data then change on one core only.
     events: Vec<Event>,
 }
 
@@ -91,7 +94,9 @@ impl EnginePool {
     pub fn continue_from(&mut self, mut previous: Self) {
         self.engine.continue_from(&mut previous.engine);
         self.hits.unordered = previous.hits.unordered;
-        // Their hits refer to the previous rules, which have also raised their alerts.
+
+        // The hits of the waiting events refer to the previous rules, so they are found again. The
+        // alerts are discarded, because the previous rules have already raised them.
         while let Some((event, _)) = previous.hits.next(None) {
             let hits = self.engine.evaluate_rules(&event, &mut Vec::new()).into();
             self.hits.add((event, hits));
@@ -126,8 +131,11 @@ impl EnginePool {
         }
     }
 
-    /// Finishes the evaluation of all events, and appends the alerts since the last call in the order of their events, first
-    /// those of rules. Correlations get only the events before `delayed`, the number of the oldest one that comes later.
+    /// Finishes the evaluation of all events, and appends the alerts since the last call: first the
+    /// alerts of rules, then those of correlations, each in the order of their events.
+    ///
+    /// `delayed` is the number of the oldest event that still waits for metadata. Correlations get
+    /// only the events before it.
     pub fn finish(&mut self, delayed: Option<u64>, alerts: &mut Vec<Alert>) {
         if let Some(workers) = &mut self.workers {
             workers.finish(&mut self.engine, &mut self.hits, &mut self.alerts);
@@ -170,6 +178,7 @@ impl Workers {
                 .spawn(work)
                 .expect("the kernel grants a thread");
         }
+
         Self {
             position: 0,
             next: Vec::with_capacity(CHUNK_EVENTS),
@@ -182,11 +191,14 @@ impl Workers {
         }
     }
 
+    /// Adds an event to the next chunk. A full chunk is queued for the workers or, if they are all
+    /// busy, evaluated with `engine` on the calling thread.
     fn add(&mut self, event: Event, engine: &mut Engine, hits: &mut HitQueue) {
         self.next.push(event);
         if self.next.len() < CHUNK_EVENTS {
             return;
         }
+
         while let Ok(evaluated) = self.evaluated.try_recv() {
             self.pending -= 1;
             self.collect(evaluated, hits);
@@ -200,6 +212,7 @@ impl Workers {
         }
     }
 
+    /// Evaluates or awaits all remaining chunks, and appends the alerts in the order of the events.
     fn finish(&mut self, engine: &mut Engine, hits: &mut HitQueue, alerts: &mut Vec<Alert>) {
         if !self.next.is_empty() {
             let chunk = self.take_chunk();
@@ -217,11 +230,12 @@ impl Workers {
             self.pending -= 1;
             self.collect(evaluated, hits);
         }
+
         self.position = 0;
         self.results.sort_unstable_by_key(|(position, _)| *position);
-        self.results
-            .drain(..)
-            .for_each(|(_, mut found)| alerts.append(&mut found));
+        for (_, mut found) in self.results.drain(..) {
+            alerts.append(&mut found);
+        }
     }
 
     fn take_chunk(&mut self) -> Chunk {
@@ -237,13 +251,14 @@ impl Workers {
         chunk
     }
 
+    /// Keeps the alerts of an evaluated chunk, and moves its events with hits to the queue.
     fn collect(&mut self, mut evaluated: Evaluated, queue: &mut HitQueue) {
         if !evaluated.alerts.is_empty() {
             self.results.push((evaluated.position, evaluated.alerts));
         }
         let mut hits = evaluated.hits.into_iter().peekable();
         for (index, event) in evaluated.events.drain(..).enumerate() {
-            if let Some((_, hits)) = hits.next_if(|(of, _)| *of == index) {
+            if let Some((_, hits)) = hits.next_if(|(hit_index, _)| *hit_index == index) {
                 queue.add((event, hits));
             }
         }
@@ -254,12 +269,13 @@ impl Workers {
 impl Chunk {
     fn evaluate(self, engine: &mut Engine) -> Evaluated {
         let mut alerts = Vec::new();
-        let hits = self.events.iter().enumerate().filter_map(|(index, event)| {
-            Some(engine.evaluate_rules(event, &mut alerts))
-                .filter(|hits| !hits.is_empty())
-                .map(|hits| (index, hits.into()))
-        });
-        let hits = hits.collect();
+        let mut hits = Vec::new();
+        for (index, event) in self.events.iter().enumerate() {
+            let event_hits = engine.evaluate_rules(event, &mut alerts);
+            if !event_hits.is_empty() {
+                hits.push((index, event_hits.into()));
+            }
+        }
         Evaluated {
             position: self.position,
             alerts,

@@ -11,14 +11,14 @@ use crate::config::{DropAction, DropPolicy};
 use crate::containers::container_id_in_path;
 use crate::internal_alert::{self, number, text};
 
-/// The alert about dropped events.
+/// The rule name of the alert about dropped events.
 const DROP_RULE: &str = "Tiercel internal: syscall event drop";
 
-/// The alert about the cgroup that caused them.
+/// The rule name of the alert about the cgroup that caused the drops.
 const RATE_RULE: &str = "Tiercel internal: event rate limit exceeded";
 
-/// Dropped events of one cgroup between two alerts above which the cgroup gets an alert of its own. Fewer drops are normal
-/// on a busy machine.
+/// A cgroup gets an alert of its own if at least this many of its events were dropped since the
+/// previous alert. Fewer drops are normal on a busy machine.
 const CGROUP_DROPS_MIN: u64 = 1_000;
 
 /// Events that were captured but not evaluated, by class and reason.
@@ -67,7 +67,7 @@ impl DroppedEvents {
         self.critical + self.normal + self.bulk + self.rate_limited + self.malformed
     }
 
-    /// Returns the number of dropped events with the classes that metrics have.
+    /// Returns the number of dropped events of each class, with the name of the class in metrics.
     pub fn by_class(self) -> [(&'static str, u64); 5] {
         [
             ("critical", self.critical),
@@ -139,11 +139,14 @@ impl DropLog {
             .captured()
             .saturating_sub(self.reported.captured());
         let ratio = dropped.total() as f64 / captured.max(1) as f64;
+
+        // Drops below the threshold count as reported, so that they do not add up over time.
         if dropped.untracked == 0 && ratio <= self.threshold {
             self.reported = self.latest.clone();
             self.reported_at = now;
             return DropNotice::default();
         }
+
         if self.rate_limit.take(now) {
             self.report(now, context)
         } else {
@@ -164,6 +167,7 @@ impl DropLog {
         DroppedEvents::of(&self.latest).since(DroppedEvents::of(&self.reported))
     }
 
+    /// Returns the configured actions for all drops since the last report, and starts a new interval.
     fn report(&mut self, now: Timestamp, context: &OutputContext) -> DropNotice {
         let dropped = self.unreported();
         let reported = mem::replace(&mut self.reported, self.latest.clone());
@@ -174,6 +178,7 @@ impl DropLog {
             start: mem::replace(&mut self.reported_at, now),
             end: now,
         };
+
         let mut notice = DropNotice::default();
         for action in &self.actions {
             match action {
@@ -195,19 +200,19 @@ impl DropLog {
 fn drops_by_cgroup(before: &[CgroupDrops], after: &[CgroupDrops]) -> Vec<CgroupDrops> {
     let before: BTreeMap<u64, &CgroupDrops> = before.iter().map(|row| (row.id, row)).collect();
     let increase = |now: u64, then: u64| now.checked_sub(then).unwrap_or(now);
-    let drops = |row: &CgroupDrops| {
+
+    let mut cgroups = Vec::new();
+    for row in after {
         let earlier = before.get(&row.id);
-        CgroupDrops {
+        let cgroup = CgroupDrops {
             dropped: increase(row.dropped, earlier.map_or(0, |row| row.dropped)),
             rate_limited: increase(row.rate_limited, earlier.map_or(0, |row| row.rate_limited)),
             ..row.clone()
+        };
+        if cgroup.undelivered() > 0 {
+            cgroups.push(cgroup);
         }
-    };
-    let mut cgroups: Vec<_> = after
-        .iter()
-        .map(drops)
-        .filter(|cgroup| cgroup.undelivered() > 0)
-        .collect();
+    }
     cgroups.sort_by_key(|cgroup| std::cmp::Reverse(cgroup.undelivered()));
     cgroups
 }
@@ -232,11 +237,8 @@ struct Interval {
 
 impl Interval {
     fn message(&self) -> String {
-        let seconds = self
-            .end
-            .0
-            .saturating_sub(self.start.0)
-            .div_ceil(1_000_000_000);
+        let nanoseconds = self.end.0.saturating_sub(self.start.0);
+        let seconds = nanoseconds.div_ceil(1_000_000_000);
         let mut message = format!(
             "{DROP_RULE}. {} events dropped in the last {seconds} s.",
             self.dropped.total()
@@ -264,10 +266,12 @@ impl Interval {
             number("interval_start_ns", self.start.0),
             number("interval_end_ns", self.end.0),
         ];
+
         if let Some(first) = self.cgroups.first() {
             fields.push(number("n_drops_cgroup", first.undelivered()));
             fields.extend(cgroup_fields(first));
         }
+
         // Without exec, fork and credential events the process table is wrong.
         let priority = if dropped.critical > 0 {
             Priority::Critical
@@ -298,6 +302,7 @@ impl Interval {
             number("interval_start_ns", self.start.0),
             number("interval_end_ns", self.end.0),
         ]);
+
         let name = first
             .path
             .as_ref()

@@ -1,6 +1,7 @@
 //! Restores the order of events for correlations: events that wait for metadata are evaluated after later ones.
 //!
-//! Overflow policy: the oldest event is correlated without the earlier ones that are still delayed. None is dropped.
+//! Overflow policy: if the queue is full, its oldest event is correlated although earlier events
+//! are still delayed. No event is dropped.
 
 use std::collections::VecDeque;
 
@@ -8,7 +9,7 @@ use smallvec::SmallVec;
 use tiercel_detection::Event;
 use tiercel_detection::correlation::Hit;
 
-/// As many as can be delayed.
+/// The limit of the queue: as many events as can wait for metadata.
 const EVENTS_MAX: usize = 8_192;
 
 /// An event that has matched steps of correlations.
@@ -30,7 +31,8 @@ impl HitQueue {
         self.events.insert(position, matched);
     }
 
-    /// Returns the oldest event, unless it has to wait for the oldest delayed one, whose number is given.
+    /// Removes and returns the oldest event, unless an earlier event is still delayed. `delayed` is
+    /// the number of the oldest delayed event.
     pub(super) fn next(&mut self, delayed: Option<u64>) -> Option<Matched> {
         let (oldest, _) = self.events.front()?;
         if delayed.is_some_and(|delayed| delayed < oldest.number) {

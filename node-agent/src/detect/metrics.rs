@@ -17,7 +17,7 @@ use crate::metrics::{counter, counter_with, gauge, gauge_with};
 /// Metrics of the stages from enrichment to alerts.
 #[derive(Debug)]
 pub(super) struct DetectMetrics {
-    /// Also with the name in Falco's dashboard.
+    /// The received events, under Tiercel's name and under the name in Falco's dashboard.
     received: [Counter; 2],
     evaluated: Counter,
     out_of_scope: Counter,
@@ -81,22 +81,19 @@ impl CorrelationMetrics {
         }
     }
 
-    fn add(
-        &self,
-        CorrelationCounters {
+    fn add(&self, counters: CorrelationCounters) {
+        let CorrelationCounters {
             hits,
             alerts,
             expired,
             evicted,
             missing_key,
             bytes,
-        }: CorrelationCounters,
-    ) {
-        let counts = self
-            .counters
-            .iter()
-            .zip([hits, alerts, expired, evicted, missing_key]);
-        counts.for_each(|(counter, count)| counter.increment(count));
+        } = counters;
+        let counts = [hits, alerts, expired, evicted, missing_key];
+        for (counter, count) in self.counters.iter().zip(counts) {
+            counter.increment(count);
+        }
         self.bytes.set(bytes as f64);
     }
 }
@@ -168,17 +165,19 @@ impl DetectMetrics {
             state_only,
             audit_events,
         } = detector.counters();
-        self.received
-            .iter()
-            .for_each(|counter| counter.absolute(received));
+        for counter in &self.received {
+            counter.absolute(received);
+        }
         self.evaluated.absolute(evaluated);
         self.out_of_scope.absolute(out_of_scope);
         self.state_only.absolute(state_only);
         self.audit_events.absolute(audit_events);
+
         let pending = detector.pending_counts();
         self.delayed.absolute(pending.delayed);
         self.without_metadata.absolute(pending.without_metadata);
         self.pending.set(pending.pending as f64);
+
         self.enrich.publish(detector.enricher());
         self.unordered.absolute(detector.engines().unordered());
         for (name, counters) in detector.engines().take_correlation_counters() {
@@ -201,7 +200,8 @@ impl DetectMetrics {
         }
     }
 
-    /// Registers the counters of the rules again: after a reload, a rule may have another priority or other tags.
+    /// Discards the counters of rules and correlations, so that they are registered again: after a
+    /// reload, a rule may have another priority or other tags.
     pub(super) fn rules_changed(&mut self) {
         self.alerts_by_rule.clear();
         std::mem::take(&mut self.correlations)

@@ -1,15 +1,16 @@
 //! Delays events of new containers until their metadata is available, so that alerts contain the image and the pod.
 //! Events of the host are delayed in the same way while the name of their user is looked up.
 //!
-//! Overflow policy: if there are too many, the oldest is evaluated without metadata. No event is dropped.
+//! Overflow policy: if too many events are delayed, the oldest is evaluated without metadata. No
+//! event is dropped.
 
 use std::collections::VecDeque;
 
 use tiercel_alert::Text;
 use tiercel_detection::event::Event;
 
-/// Delayed events of all containers together. A container with 50,000 events per second fills this in a moment; its further
-/// events are then evaluated immediately.
+/// The limit for the delayed events of all containers together. A container with 50,000 events per
+/// second reaches it in a moment; the oldest events are then evaluated without metadata.
 const EVENTS_MAX: usize = 8_192;
 
 /// Stands for the host among the IDs of containers.
@@ -50,11 +51,12 @@ impl PendingEvents {
         if self.ticks_max == 0 {
             return Some(event);
         }
-        match self
+
+        let container = self
             .containers
             .iter()
-            .find(|(id, _)| **id == *place(&event))
-        {
+            .find(|(id, _)| **id == *place(&event));
+        match container {
             Some((_, 0)) => {
                 self.counts.without_metadata += 1;
                 return Some(event);
@@ -62,6 +64,7 @@ impl PendingEvents {
             Some(_) => {}
             None => self.containers.push((place(&event).into(), self.ticks_max)),
         }
+
         self.counts.delayed += 1;
         self.events.push_back(event);
         None
@@ -73,6 +76,7 @@ impl PendingEvents {
         if self.events.is_empty() {
             return Vec::new();
         }
+
         let mut ready = Vec::new();
         let mut excess = self.events.len().saturating_sub(EVENTS_MAX);
         for event in std::mem::take(&mut self.events) {

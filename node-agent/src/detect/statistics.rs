@@ -1,4 +1,4 @@
-//! The statistics that Falco prints at the end.
+//! The statistics of alerts that are printed when the agent stops, as in Falco.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
@@ -9,7 +9,7 @@ use tiercel_alert::{Alert, Priority, Text};
 #[derive(Debug, Default)]
 pub struct Statistics {
     by_priority: BTreeMap<Priority, u64>,
-    /// In the order of the first alerts.
+    /// The rules are in the order of their first alerts.
     by_rule: Vec<(Text, u64)>,
 }
 

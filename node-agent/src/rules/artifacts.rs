@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 use std::{fs, io};
 
-use anyhow::{Context as _, anyhow, ensure};
+use anyhow::{Context as _, bail, ensure};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde_json::Value;
 use tiercel_detection::{LoadOptions, RuleFile, RuleSet};
@@ -20,13 +20,14 @@ use crate::uplink::spool::atomic_file::{self, Durability};
 
 const COMPONENT: &str = "rule_artifacts";
 
-/// The file in the state directory. The number is that of its format.
+/// The file with the copies, in the state directory. The number is the version of its format.
 const FILE_NAME: &str = "artifacts-1.json";
 
-/// Rule files that an image for a closed network contains. They count as a copy.
+/// The directory of the rule files in an image for a closed network. These files are used as long
+/// as nothing has been pulled.
 const PREINSTALLED: &str = "/usr/share/tiercel/rules";
 
-/// The pause after a failure doubles from the first to the second.
+/// The pause after a failed pull starts at this time, and doubles up to [`RETRY_MAX`].
 const RETRY_MIN: Duration = Duration::from_secs(2);
 const RETRY_MAX: Duration = Duration::from_mins(10);
 
@@ -37,11 +38,11 @@ const SPREAD: Duration = Duration::from_mins(1);
 #[derive(Debug, Clone)]
 pub struct Artifacts {
     config: PullConfig,
-    /// Without it, copies are only in memory.
+    /// The state directory. Without one, the copies are kept only in memory.
     directory: Option<PathBuf>,
-    /// By repository, with the tag or digest that was requested.
+    /// The copies by repository, each with the tag or digest that was requested.
     copies: BTreeMap<String, (String, Artifact)>,
-    /// The directory has older copies.
+    /// Whether the copies in memory are newer than those in the state directory.
     is_unsaved: bool,
 }
 
@@ -62,29 +63,33 @@ impl Artifacts {
         }
     }
 
-    /// Returns the files of the copies, or else pulls them without saving them, and why any are missing. It blocks.
+    /// Returns the files of the copies. If there are none, pulls them first, without saving them,
+    /// and blocks meanwhile. The second value says why files are missing.
     pub fn get(mut self) -> (Pulled, anyhow::Result<()>) {
         let pulled = if self.files().is_none() {
-            runtime().map(|it| it.block_on(self.pull()))
+            self.pull_blocking()
         } else {
-            Ok(Ok(()))
+            Ok(())
         };
-        let result = pulled
-            .unwrap_or_else(|error| Err(error.into()))
-            .and(self.check_files());
+        let result = pulled.and(self.check_files());
         (self.files().map_or(Pulled::Missing, Pulled::Files), result)
     }
 
-    /// Starts a thread that pulls. The receiver has the files of the copies, and is notified after each attempt.
+    fn pull_blocking(&mut self) -> anyhow::Result<()> {
+        runtime()?.block_on(self.pull())
+    }
+
+    /// Starts a thread that pulls the artifacts. The returned receiver holds the files of the
+    /// copies, and is notified after each attempt.
     pub fn start(self) -> io::Result<watch::Receiver<Pulled>> {
         let (sender, receiver) =
             watch::channel(self.files().map_or(Pulled::Pending, Pulled::Files));
-        report_problem(
-            COMPONENT,
-            self.files()
-                .is_none()
-                .then(|| "waiting for the registry".to_owned()),
-        );
+        let problem = self
+            .files()
+            .is_none()
+            .then(|| "waiting for the registry".to_owned());
+        report_problem(COMPONENT, problem);
+
         let runtime = runtime()?;
         std::thread::Builder::new()
             .name("rules-pull".to_owned())
@@ -92,31 +97,36 @@ impl Artifacts {
         Ok(receiver)
     }
 
+    /// Pulls until an attempt succeeds, and then at the configured interval, if there is one.
     async fn run(mut self, sender: watch::Sender<Pulled>) {
         let mut is_due = self.config.at_start || !self.is_complete();
         let mut retry = RETRY_MIN;
         loop {
             let result = if is_due { self.pull().await } else { Ok(()) };
             let result = result.and(self.save()).and(self.check_files());
+
             let files = self.files();
             let active = if files.is_some() {
                 "the last copy is"
             } else {
                 "the built-in rules are"
             };
-            report_problem(
-                COMPONENT,
-                result
-                    .as_ref()
-                    .err()
-                    .map(|error| format!("{active} active: {error:#}")),
-            );
+            let problem = result
+                .as_ref()
+                .err()
+                .map(|error| format!("{active} active: {error:#}"));
+            report_problem(COMPONENT, problem);
             sender.send_replace(files.map_or(Pulled::Missing, Pulled::Files));
-            let pause;
-            (pause, retry) = match (result, self.config.interval) {
-                (Err(_), _) => (retry, (retry * 2).min(RETRY_MAX)),
-                (Ok(()), Some(interval)) => (until_next(interval), RETRY_MIN),
-                (Ok(()), None) => return,
+
+            let pause = if result.is_err() {
+                let pause = retry;
+                retry = (retry * 2).min(RETRY_MAX);
+                pause
+            } else if let Some(interval) = self.config.interval {
+                retry = RETRY_MIN;
+                until_next(interval)
+            } else {
+                return;
             };
             is_due = true;
             tokio::time::sleep(pause).await;
@@ -127,48 +137,64 @@ impl Artifacts {
         self.copies.get(&repository(reference))
     }
 
+    /// Returns whether nothing needs to be pulled: the node has the configured version of each
+    /// artifact, or uses preinstalled files.
     fn is_complete(&self) -> bool {
-        let is_current = |it: &Reference| {
-            self.copy(it)
-                .is_some_and(|(version, _)| *version == it.version)
-        };
+        let mut artifacts = self.config.artifacts.iter();
         self.files().is_some()
-            && (self.copies.is_empty() || self.config.artifacts.iter().all(is_current))
+            && (self.copies.is_empty() || artifacts.all(|reference| self.has_version(reference)))
     }
 
-    /// Returns the selected files; `None` if there are none, or no copy of the first artifact.
+    fn has_version(&self, reference: &Reference) -> bool {
+        self.copy(reference)
+            .is_some_and(|(version, _)| *version == reference.version)
+    }
+
+    /// Returns the files that `rules.pull.files` selects, in its order; `None` if there are none.
     fn files(&self) -> Option<Vec<RuleFile>> {
-        let mut all: Vec<(String, String)> = if self.copy(self.config.artifacts.first()?).is_some()
-        {
-            let copies = self
-                .config
-                .artifacts
-                .iter()
-                .filter_map(|reference| self.copy(reference));
-            copies
-                .flat_map(|(_, artifact)| artifact.files.clone())
-                .collect()
-        } else {
-            files::read(&[PREINSTALLED.into()])
-                .ok()?
-                .into_iter()
-                .map(|file| (file.name, file.text))
-                .collect()
-        };
-        let file_name = |name: &str| name.rsplit('/').next().unwrap_or_default().to_owned();
+        let mut all = self.all_files()?;
+
+        let selection = &self.config.files;
         let position = |name: &str| {
-            self.config
-                .files
+            selection
                 .iter()
-                .position(|selected| *selected == file_name(name))
+                .position(|selected| selected == file_name(name))
         };
-        all.retain(|(name, _)| self.config.files.is_empty() || position(name).is_some());
+        all.retain(|(name, _)| selection.is_empty() || position(name).is_some());
         all.sort_by_key(|(name, _)| position(name));
+        if all.is_empty() {
+            return None;
+        }
+
         let files = all.into_iter().map(|(name, text)| RuleFile {
             name: format!("pulled/{}", file_name(&name)),
             text,
         });
-        Some(files.collect::<Vec<_>>()).filter(|files| !files.is_empty())
+        Some(files.collect())
+    }
+
+    /// Returns the name and the text of each file in the copies. As long as there is no copy of the
+    /// first artifact, returns the preinstalled files instead.
+    fn all_files(&self) -> Option<Vec<(String, String)>> {
+        let artifacts = &self.config.artifacts;
+        if self.copy(artifacts.first()?).is_none() {
+            let preinstalled = files::read(&[PREINSTALLED.into()]).ok()?;
+            return Some(
+                preinstalled
+                    .into_iter()
+                    .map(|file| (file.name, file.text))
+                    .collect(),
+            );
+        }
+
+        let copies = artifacts
+            .iter()
+            .filter_map(|reference| self.copy(reference));
+        Some(
+            copies
+                .flat_map(|(_, artifact)| artifact.files.clone())
+                .collect(),
+        )
     }
 
     /// Replaces the copies of the artifacts that can be pulled. Returns the first error.
@@ -179,19 +205,19 @@ impl Artifacts {
         };
         let mut result = Ok(());
         for reference in &self.config.artifacts {
-            let pulled =
-                async { tiercel_oci::pull(reference, &self.registry(&reference.host)?).await }
-                    .await;
+            let pulled = self.pull_one(reference).await;
             let pulled = pulled.map(|artifact| (reference.version.clone(), artifact));
-            let copy = pulled.as_ref().ok().or(self.copy(reference));
-            new.copies
-                .extend(copy.map(|copy| (repository(reference), copy.clone())));
-            result = result.and(
-                pulled
-                    .map(drop)
-                    .with_context(|| format!("failed to pull {reference}")),
-            );
+
+            // An artifact that cannot be pulled keeps its previous copy.
+            if let Some(copy) = pulled.as_ref().ok().or(self.copy(reference)) {
+                new.copies.insert(repository(reference), copy.clone());
+            }
+            let outcome = pulled
+                .map(drop)
+                .with_context(|| format!("failed to pull {reference}"));
+            result = result.and(outcome);
         }
+
         if new.copies != self.copies {
             self.check(&new)?;
             *self = Self {
@@ -210,6 +236,11 @@ impl Artifacts {
         result
     }
 
+    async fn pull_one(&self, reference: &Reference) -> anyhow::Result<Artifact> {
+        tiercel_oci::pull(reference, &self.registry(&reference.host)?).await
+    }
+
+    /// Checks that the copies contain each selected file, and at least one file.
     fn check_files(&self) -> anyhow::Result<()> {
         let files = self.files().unwrap_or_default();
         for name in &self.config.files {
@@ -224,30 +255,34 @@ impl Artifacts {
         Ok(())
     }
 
-    /// Rejects rules with errors, such as those for a newer engine, unless they are better than none.
+    /// Rejects new copies whose rules have errors, such as rules for a newer engine. They are
+    /// accepted nevertheless if some of their rules are enabled and the node has no files yet.
     fn check(&self, new: &Self) -> anyhow::Result<()> {
         let (_, report) = RuleSet::load(&new.files().unwrap_or_default(), &LoadOptions::default());
-        let error = report
-            .errors()
-            .next()
-            .filter(|_| report.rules_enabled == 0 || self.files().is_some());
-        error.map_or(Ok(()), |error| {
-            Err(anyhow!("the pulled rules are invalid: {}", one_line(error)))
-        })
+        let is_better_than_nothing = report.rules_enabled > 0 && self.files().is_none();
+        if let Some(error) = report.errors().next()
+            && !is_better_than_nothing
+        {
+            bail!("the pulled rules are invalid: {}", one_line(error));
+        }
+        Ok(())
     }
 
     fn save(&mut self) -> anyhow::Result<()> {
         let Some(directory) = self.directory.as_ref().filter(|_| self.is_unsaved) else {
             return Ok(());
         };
-        let (path, bytes) = (directory.join(FILE_NAME), serde_json::to_vec(&self.copies)?);
+
+        let path = directory.join(FILE_NAME);
+        let bytes = serde_json::to_vec(&self.copies)?;
         let written = fs::create_dir_all(directory)
             .and_then(|()| atomic_file::replace(&path, &bytes, Durability::Synced));
         self.is_unsaved = written.is_err();
         written.with_context(|| format!("failed to write {} for the next start", path.display()))
     }
 
-    /// Reads the credentials for each attempt, because they can expire.
+    /// Returns the settings for a registry. The credentials are read for each attempt, because they
+    /// can expire.
     fn registry(&self, host: &str) -> anyhow::Result<Registry> {
         let text = match &self.config.credentials_file {
             Some(file) => fs::read_to_string(file)
@@ -271,13 +306,19 @@ fn repository(reference: &Reference) -> String {
     format!("{}/{}", reference.host, reference.name)
 }
 
+/// Returns the last segment of a path.
+fn file_name(path: &str) -> &str {
+    path.rsplit('/').next().unwrap_or_default()
+}
+
 fn runtime() -> io::Result<tokio::runtime::Runtime> {
     tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
 }
 
-/// Returns the time until the wall clock is a multiple of the interval, which is the same moment on all nodes.
+/// Returns the time until the wall clock is a multiple of the interval, which is the same moment on
+/// all nodes, plus a random delay of at most [`SPREAD`].
 fn until_next(interval: Duration) -> Duration {
     let now = SystemTime::UNIX_EPOCH
         .elapsed()
@@ -289,33 +330,42 @@ fn until_next(interval: Duration) -> Duration {
 
 /// Finds user and password for a host in Docker's `config.json`, or in falcoctl's `HOST,USER,PASSWORD;...`.
 fn credentials(text: &str, host: &str) -> Option<(String, String)> {
-    let split = |text: &str, at| {
-        text.split_once(at)
-            .map(|(user, password)| (user.to_owned(), password.to_owned()))
-    };
-    let Ok(docker) = serde_json::from_str::<Value>(text) else {
-        return text
-            .split(';')
-            .find_map(|entry| split(entry.trim().strip_prefix(host)?.strip_prefix(',')?, ','));
-    };
-    let is_host = |key: &str| {
-        key.trim_start_matches("https://")
-            .trim_start_matches("index.")
-            .split('/')
-            .next()
-            == Some(host)
-    };
-    let (_, entry) = docker["auths"]
-        .as_object()?
-        .iter()
-        .find(|(key, _)| is_host(key))?;
-    match entry["username"].as_str().zip(entry["password"].as_str()) {
-        Some((user, password)) => Some((user.to_owned(), password.to_owned())),
-        None => split(
-            std::str::from_utf8(&BASE64_STANDARD.decode(entry["auth"].as_str()?).ok()?).ok()?,
-            ':',
-        ),
+    match serde_json::from_str::<Value>(text) {
+        Ok(config) => docker_credentials(&config, host),
+        Err(_) => text.split(';').find_map(|entry| {
+            let login = entry.trim().strip_prefix(host)?.strip_prefix(',')?;
+            split_login(login, ',')
+        }),
     }
+}
+
+fn docker_credentials(config: &Value, host: &str) -> Option<(String, String)> {
+    let entries = config["auths"].as_object()?;
+    let (_, entry) = entries
+        .iter()
+        .find(|(key, _)| docker_host(key) == Some(host))?;
+    if let Some(user) = entry["username"].as_str()
+        && let Some(password) = entry["password"].as_str()
+    {
+        return Some((user.to_owned(), password.to_owned()));
+    }
+
+    let login = BASE64_STANDARD.decode(entry["auth"].as_str()?).ok()?;
+    split_login(std::str::from_utf8(&login).ok()?, ':')
+}
+
+/// Returns the host of a key in Docker's `auths`, such as `https://index.docker.io/v1/`.
+fn docker_host(key: &str) -> Option<&str> {
+    let address = key
+        .trim_start_matches("https://")
+        .trim_start_matches("index.");
+    address.split('/').next()
+}
+
+/// Splits a text into user and password.
+fn split_login(login: &str, separator: char) -> Option<(String, String)> {
+    let (user, password) = login.split_once(separator)?;
+    Some((user.to_owned(), password.to_owned()))
 }
 
 #[cfg(test)]

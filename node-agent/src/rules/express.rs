@@ -1,5 +1,5 @@
-//! Requests that overtake the events in the mailbox of detection. Behind them, a rollback would wait until the wrong rule
-//! has raised an alert for each of some 100,000 events.
+//! Requests that overtake the events in the mailbox of detection. If a rollback waited in the
+//! mailbox, a wrong rule could first raise an alert for each of some 100,000 events.
 
 use tokio::sync::{mpsc, oneshot};
 

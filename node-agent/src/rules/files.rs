@@ -24,10 +24,12 @@ use crate::health::report_problem;
 /// Largest rule file. All official files together have 140 kB, a list of a million hashes has 70 MB.
 const FILE_BYTES_MAX: u64 = 128 << 20;
 
-/// Falco lists these by default, so most installations do not have them.
+/// Paths whose absence is not reported: Falco lists them by default, but most installations do not
+/// have them.
 const OPTIONAL: [&str; 2] = ["/etc/falco/falco_rules.local.yaml", "/etc/falco/rules.d"];
 
-/// Longest expanded condition that the cluster gets. Longer ones contain a threat feed.
+/// The longest expanded condition that is sent to the cluster. Longer conditions contain a threat
+/// feed.
 const DESCRIBED_BYTES_MAX: usize = 128 << 10;
 
 /// The result of loading rule files.
@@ -39,12 +41,12 @@ pub struct LoadedRules {
     pub digests: Vec<FileDigest>,
     /// A digest of all files and of the options that select rules. The cluster uses it to compare the nodes.
     pub sha256: String,
-    /// A message for each switch that selects no rule, and for Sigma files without a usable one.
+    /// A message for each switch that selects no rule, and one if the Sigma files have no usable rule.
     pub unused_switches: Vec<String>,
 }
 
 impl LoadedRules {
-    /// Returns what makes valid rules detect less than the configuration suggests.
+    /// Returns the reasons why the rules, although valid, detect less than the configuration suggests.
     pub fn warnings(&self) -> impl Iterator<Item = &str> {
         let none = (self.report.rules_enabled == 0)
             .then_some("no rule is enabled, so nothing is detected without a rule bundle");
@@ -56,16 +58,16 @@ impl LoadedRules {
     pub fn description(&self) -> Bytes {
         let mut document = self.rules.describe_conditions();
         for items in ["rules", "macros"] {
-            document[items]
-                .as_array_mut()
-                .into_iter()
-                .flatten()
-                .for_each(shorten_condition);
+            for item in document[items].as_array_mut().into_iter().flatten() {
+                shorten_condition(item);
+            }
         }
+
         let described = document["rules"].as_array_mut().into_iter().flatten();
         for (described, rule) in described.zip(self.rules.rules()) {
             described["position"] = json!({"file": rule.position.file, "line": rule.position.line});
         }
+
         let mut gzip = GzEncoder::new(Vec::new(), Compression::default());
         serde_json::to_writer(&mut gzip, &document).expect("writing to memory does not fail");
         gzip.finish()
@@ -111,8 +113,9 @@ pub enum Pulled {
 /// Which files a directory stands for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Depth {
-    /// Its own, as in Falco.
+    /// Only the files directly in the directory, as in Falco.
     Top,
+    /// The files in all subdirectories too.
     Any,
 }
 
@@ -145,32 +148,32 @@ pub fn load_for(
     recorded: Option<KindSet>,
 ) -> Result<LoadedRules, ReadError> {
     let mut files = base_files(config, pulled);
-    files.extend(
-        read_each(&config.sigma_files, Depth::Any, open)
-            .into_iter()
-            .collect::<Result<Vec<_>, _>>()?,
-    );
+    for file in read_each(&config.sigma_files, Depth::Any, open) {
+        files.push(file?);
+    }
     files.extend(read(&configured(config))?);
     Ok(compile(&files, config, recorded))
 }
 
-/// Returns the configured paths, without those that are skipped.
+/// Returns the paths of `rules.files`. With `skip_missing`, leaves out the paths that do not exist,
+/// and reports them as a health problem.
 pub(super) fn configured(config: &RulesConfig) -> Vec<PathBuf> {
     if !config.skip_missing {
         return config.files.clone();
     }
+
     let (missing, present): (Vec<_>, _) = config
         .files
         .iter()
         .cloned()
         .partition(|path| path.try_exists().is_ok_and(|exists| !exists));
-    let missing = missing
+
+    let missing: Vec<_> = missing
         .iter()
-        .filter(|path| !OPTIONAL.map(Path::new).contains(&path.as_path()));
-    let missing = missing
+        .filter(|path| !OPTIONAL.map(Path::new).contains(&path.as_path()))
         .map(|path| path.display().to_string())
-        .collect::<Vec<_>>()
-        .join(", ");
+        .collect();
+    let missing = missing.join(", ");
     report_problem(
         "rule_files",
         (!missing.is_empty()).then(|| format!("skipped rules that do not exist: {missing}")),
@@ -178,7 +181,7 @@ pub(super) fn configured(config: &RulesConfig) -> Vec<PathBuf> {
     present
 }
 
-/// Returns the events that the source records; `None` for capture files.
+/// Returns the kinds of events that the source records; `None` unless the source is the kernel.
 pub fn recorded_by(source: &CaptureSource) -> Option<KindSet> {
     match source {
         CaptureSource::Kernel { .. } => Some(recorded_kinds()),
@@ -193,12 +196,13 @@ pub(super) fn base_files(config: &RulesConfig, pulled: &Pulled) -> Vec<RuleFile>
         Pulled::Pending | Pulled::Missing => (true, &[][..]),
         Pulled::Files(files) => (false, &files[..]),
     };
-    let builtin = (config.builtin || needs_builtin).then(|| builtin_files(config));
-    builtin
-        .into_iter()
-        .flatten()
-        .chain(pulled.iter().cloned())
-        .collect()
+
+    let mut files = Vec::new();
+    if config.builtin || needs_builtin {
+        files = builtin_files(config);
+    }
+    files.extend_from_slice(pulled);
+    files
 }
 
 pub(super) fn builtin_files(config: &RulesConfig) -> Vec<RuleFile> {
@@ -221,45 +225,61 @@ pub(super) fn compile(
     };
     let (rules, report) = RuleSet::load(files, &options);
     let digests = digests(files);
-    let mut lines: Vec<_> = digests
-        .iter()
-        .map(|file| format!("{} {}\n", file.sha256, file.name))
-        .collect();
-    lines.extend(
-        (options.minimum_priority != Priority::Debug)
-            .then(|| options.minimum_priority.name().to_owned()),
-    );
-    lines.extend((options.matching == Matching::All).then(|| "all".to_owned()));
-    lines.extend(
-        (report.sigma.below_level > 0)
-            .then(|| format!("Sigma {}", options.minimum_sigma_level.name())),
-    );
-    lines.extend(options.switches.iter().map(|switch| format!("{switch:?}")));
-    let selects = |selector: &Selector| {
-        rules
-            .rules()
-            .iter()
-            .any(|rule| selector.selects(&rule.name, &rule.tags))
-    };
-    let unused = options
-        .switches
-        .iter()
-        .map(|switch| &switch.selector)
-        .filter(|selector| !selects(selector));
-    let mut unused_switches = Vec::from_iter(unused.map(|selector| match selector {
-        Selector::Name(name) => format!("a switch has no effect: no rule is named `{name}`"),
-        Selector::Tag(tag) => format!("a switch has no effect: no rule has the tag `{tag}`"),
-    }));
+    let sha256 = combined_digest(&digests, &options, &report);
+
+    let mut unused_switches = unused_switches(&rules, &options);
     if !config.sigma_files.is_empty() && report.sigma.loaded == 0 {
         unused_switches.push(format!("rules.sigma.files has no effect. {}", report.sigma));
     }
+
     LoadedRules {
         rules,
         report,
         digests,
-        sha256: sha256(lines.concat().as_bytes()),
+        sha256,
         unused_switches,
     }
+}
+
+/// Returns one digest of all files, and of the options that change which rules can match.
+fn combined_digest(digests: &[FileDigest], options: &LoadOptions, report: &LoadReport) -> String {
+    let mut parts: Vec<_> = digests
+        .iter()
+        .map(|file| format!("{} {}\n", file.sha256, file.name))
+        .collect();
+
+    if options.minimum_priority != Priority::Debug {
+        parts.push(options.minimum_priority.name().to_owned());
+    }
+    if options.matching == Matching::All {
+        parts.push("all".to_owned());
+    }
+    if report.sigma.below_level > 0 {
+        parts.push(format!("Sigma {}", options.minimum_sigma_level.name()));
+    }
+    parts.extend(options.switches.iter().map(|switch| format!("{switch:?}")));
+
+    sha256(parts.concat().as_bytes())
+}
+
+/// Returns a message for each switch that selects no rule.
+fn unused_switches(rules: &RuleSet, options: &LoadOptions) -> Vec<String> {
+    let mut messages = Vec::new();
+    for switch in &options.switches {
+        let selector = &switch.selector;
+        if rules
+            .rules()
+            .iter()
+            .any(|rule| selector.selects(&rule.name, &rule.tags))
+        {
+            continue;
+        }
+        messages.push(match selector {
+            Selector::Name(name) => format!("a switch has no effect: no rule is named `{name}`"),
+            Selector::Tag(tag) => format!("a switch has no effect: no rule has the tag `{tag}`"),
+        });
+    }
+    messages
 }
 
 pub(super) fn digests(files: &[RuleFile]) -> Vec<FileDigest> {
@@ -280,20 +300,16 @@ pub fn read(paths: &[PathBuf]) -> Result<Vec<RuleFile>, ReadError> {
     read_each(paths, Depth::Top, open).into_iter().collect()
 }
 
-/// Reads the files of a command: as [`read`], but first the Sigma files in all subdirectories.
+/// Reads the files that a command-line tool is given: first the Sigma files in all subdirectories,
+/// then the files that [`read`] finds.
 ///
 /// # Errors
 /// If a file or directory cannot be read.
 pub fn read_with_sigma(paths: &[PathBuf]) -> Result<Vec<RuleFile>, ReadError> {
-    let find = |depth| {
-        paths
-            .iter()
-            .map(|path| expand(path, depth))
-            .collect::<Result<Vec<_>, _>>()
-            .map(|it| it.concat())
-    };
-    let (top, mut nested) = (find(Depth::Top)?, find(Depth::Any)?);
+    let top = expand_all(paths, Depth::Top)?;
+    let mut nested = expand_all(paths, Depth::Any)?;
     nested.retain(|file| !top.contains(file));
+
     let mut files = read(&nested)?;
     files.retain(|file| sigma::is_file(&file.text));
     files.extend(read(&top)?);
@@ -310,30 +326,33 @@ pub(super) fn read_each(
     depth: Depth,
     open: fn(&Path) -> io::Result<fs::File>,
 ) -> Vec<Result<RuleFile, ReadError>> {
-    let read_file = |file: &PathBuf| {
-        let text = open(file).and_then(read_text).map_err(|source| ReadError {
-            path: file.clone(),
-            source,
-        })?;
-        Ok(RuleFile {
-            name: file.display().to_string(),
-            text,
-        })
-    };
-    let read_path = |path: &PathBuf| match expand(path, depth) {
-        Ok(files) => files.iter().map(read_file).collect(),
-        Err(error) => vec![Err(error)],
-    };
-    paths.iter().flat_map(read_path).collect()
+    let mut results = Vec::new();
+    for path in paths {
+        match expand(path, depth) {
+            Ok(files) => results.extend(files.iter().map(|file| read_file(file, open))),
+            Err(error) => results.push(Err(error)),
+        }
+    }
+    results
+}
+
+fn read_file(path: &Path, open: fn(&Path) -> io::Result<fs::File>) -> Result<RuleFile, ReadError> {
+    let text = open(path).and_then(read_text).map_err(|source| ReadError {
+        path: path.to_owned(),
+        source,
+    })?;
+    Ok(RuleFile {
+        name: path.display().to_string(),
+        text,
+    })
 }
 
 /// Returns the configured paths, and the rule files in those that are directories.
 pub(crate) fn with_contents(config: &RulesConfig) -> Vec<PathBuf> {
-    let paths = config
-        .files
-        .iter()
-        .map(|path| (path, Depth::Top))
-        .chain(config.sigma_files.iter().map(|path| (path, Depth::Any)));
+    let rule_paths = config.files.iter().map(|path| (path, Depth::Top));
+    let sigma_paths = config.sigma_files.iter().map(|path| (path, Depth::Any));
+    let paths = rule_paths.chain(sigma_paths);
+
     let contents = paths
         .clone()
         .filter(|(path, _)| path.is_dir())
@@ -366,6 +385,15 @@ pub(super) fn one_line(diagnostic: &Diagnostic) -> String {
     )
 }
 
+fn expand_all(paths: &[PathBuf], depth: Depth) -> Result<Vec<PathBuf>, ReadError> {
+    let mut files = Vec::new();
+    for path in paths {
+        files.extend(expand(path, depth)?);
+    }
+    Ok(files)
+}
+
+/// Returns the YAML files of a directory in alphabetical order, or the path itself if it is a file.
 fn expand(path: &Path, depth: Depth) -> Result<Vec<PathBuf>, ReadError> {
     let failed = |source| ReadError {
         path: path.to_owned(),
@@ -374,6 +402,7 @@ fn expand(path: &Path, depth: Depth) -> Result<Vec<PathBuf>, ReadError> {
     if !fs::metadata(path).map_err(failed)?.is_dir() {
         return Ok(vec![path.to_owned()]);
     }
+
     let mut files = match depth {
         Depth::Top => {
             fs::read_dir(path).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect())
@@ -381,16 +410,19 @@ fn expand(path: &Path, depth: Depth) -> Result<Vec<PathBuf>, ReadError> {
         Depth::Any => sigma::find(path),
     }
     .map_err(failed)?;
+
     files.retain(|file| {
-        file.extension()
-            .is_some_and(|it| it == "yaml" || it == "yml")
-            && file.is_file()
+        let is_yaml = file
+            .extension()
+            .is_some_and(|extension| extension == "yaml" || extension == "yml");
+        is_yaml && file.is_file()
     });
     files.sort();
     Ok(files)
 }
 
-/// Opens a file for the daemon. A named pipe or a terminal in its place would block all later reloads.
+/// Opens a rule file for the daemon, and rejects a named pipe. A blocking read of a pipe or a
+/// terminal would prevent all later reloads.
 pub(super) fn open_without_blocking(path: &Path) -> io::Result<fs::File> {
     let file = fs::File::options()
         .read(true)
@@ -403,7 +435,7 @@ pub(super) fn open_without_blocking(path: &Path) -> io::Result<fs::File> {
     }
 }
 
-/// Devices and files in /proc have more content than their size says.
+/// Reads a file of at most [`FILE_BYTES_MAX`] bytes.
 fn read_text(file: fs::File) -> io::Result<String> {
     let too_large = || {
         io::Error::new(
@@ -415,6 +447,8 @@ fn read_text(file: fs::File) -> io::Result<String> {
     if size > FILE_BYTES_MAX {
         return Err(too_large());
     }
+
+    // The read has a limit too: devices and files in /proc have more content than their size says.
     let mut text = String::with_capacity(size.try_into().unwrap_or(0));
     let read = file.take(FILE_BYTES_MAX + 1).read_to_string(&mut text)?;
     if read as u64 > FILE_BYTES_MAX {

@@ -11,21 +11,21 @@ use tiercel_detection::rule::{Code, Diagnostic, Rule};
 use super::files::{LoadedRules, sha256};
 use crate::internal_alert::{number, text};
 
-/// Rule names in one field of an alert. The field `n_...` has their number.
+/// The limit for the rule names in one field of an alert. The field `n_...` has the full number.
 const NAMES_MAX: usize = 30;
 
 /// Why a rule in the files cannot match.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum InactiveReason {
-    /// It has `enabled: false`.
+    /// The rule has `enabled: false`.
     Disabled,
     Invalid,
-    /// It has `skip-if-unknown-filter` and uses an unknown field.
+    /// The rule has `skip-if-unknown-filter` and uses an unknown field.
     UnknownField,
-    /// Its source is unknown or not configured.
+    /// The source of the rule is unknown or not configured.
     NoSource,
-    /// The agent captures none of its event types.
+    /// The agent captures none of the event types of the rule.
     NotCaptured,
 }
 
@@ -47,7 +47,7 @@ pub(super) struct Inventory {
     pub(super) sha256: String,
     /// The rules that can match, in their order, each with a digest of its meaning.
     pub(super) active: Vec<(Text, String)>,
-    /// The others.
+    /// The rules that cannot match, each with the reason.
     pub(super) inactive: BTreeMap<Text, InactiveReason>,
 }
 
@@ -75,19 +75,21 @@ impl Inventory {
 
     /// Compares with earlier rules. Returns `None` if they detect the same.
     pub(super) fn changes_since(&self, old: &Self) -> Option<RuleChanges> {
-        let [before, after] =
-            [old, self].map(|rules| rules.active.iter().cloned().collect::<BTreeMap<_, _>>());
+        let before: BTreeMap<_, _> = old.active.iter().cloned().collect();
+        let after: BTreeMap<_, _> = self.active.iter().cloned().collect();
         let (kept, added): (Vec<_>, _) = self.names().partition(|name| before.contains_key(name));
         let (kept_before, removed): (Vec<_>, _) =
             old.names().partition(|name| after.contains_key(name));
-        // The order decides which rule matches first.
+
+        // A rule that has moved counts as changed, because the order decides which rule matches first.
         let changed = kept
             .into_iter()
             .zip(kept_before)
-            .filter(|(name, was)| name != was || before[name] != after[name]);
+            .filter(|(name, old_name)| name != old_name || before[name] != after[name]);
         let inactive = self.inactive.iter().filter(|(name, reason)| {
             **reason != InactiveReason::Disabled && old.inactive.get(*name) != Some(reason)
         });
+
         let changes = RuleChanges {
             added,
             removed,
@@ -111,7 +113,7 @@ pub(super) struct RuleChanges {
     added: Vec<Text>,
     removed: Vec<Text>,
     changed: Vec<Text>,
-    /// Rules that are enabled but cannot match, unless this was so before.
+    /// Rules that are enabled but cannot match, unless they had the same problem before.
     inactive: Vec<Text>,
     old_sha256: String,
     new_sha256: String,
@@ -197,7 +199,8 @@ fn inactive_reason(
     }
 }
 
-/// The condition contains the lists, macros and exceptions. Routes can depend on the tags.
+/// Returns a digest of all that decides what a rule detects and where its alerts go. The condition
+/// already contains the lists, macros and exceptions. The tags count because routes can use them.
 fn digest(rule: &Rule, matching: Matching) -> String {
     let Rule {
         condition,
@@ -213,16 +216,8 @@ fn digest(rule: &Rule, matching: Matching) -> String {
         "first"
     };
     let condition = sha256(condition.as_bytes());
-    sha256(
-        [
-            &condition,
-            output,
-            priority.name(),
-            source,
-            &tags.join(" "),
-            matching,
-        ]
-        .join("\n")
-        .as_bytes(),
-    )
+    let tags = tags.join(" ");
+
+    let parts = [&condition, output, priority.name(), source, &tags, matching];
+    sha256(parts.join("\n").as_bytes())
 }

@@ -1,7 +1,8 @@
 //! Decides which rule files become active.
 //!
 //! A reload takes all files or none. At the start there are no rules to keep, so an invalid file is replaced with its last
-//! valid version. If there is none, its valid rules are loaded. A rule bundle replaces all configured files.
+//! valid version. If no such version is saved, the valid rules of the file are loaded. A rule bundle
+//! replaces all configured files.
 
 use std::path::{Path, PathBuf};
 
@@ -10,7 +11,7 @@ use jiff::tz::TimeZone;
 use tiercel_detection::event::KindSet;
 use tiercel_detection::rule::{Code, FileReport, SigmaReport};
 use tiercel_detection::{Engine, LoadReport, OutputContext, RuleFile};
-use tiercel_proto::v1::{Bundle, BundleFile};
+use tiercel_proto::v1::Bundle;
 use tracing::{info, warn};
 
 use super::files::{self, Depth, LoadedRules, Pulled, ReadError, one_line};
@@ -31,14 +32,14 @@ pub struct RuleLoader {
     changes: Option<RuleChanges>,
     unsaved: Option<SavedRules>,
     uses_bundle: bool,
-    /// The active rules were loaded with other settings.
+    /// Whether the settings have changed since the active rules were loaded.
     is_outdated: bool,
 }
 
 /// The result of a reload.
 #[derive(Debug)]
 pub(super) enum Outcome {
-    /// The files are the active ones.
+    /// The files on disk are the same as the active files.
     Unchanged,
     /// The files have no errors and replace the active ones.
     Loaded(Box<LoadedRules>),
@@ -46,7 +47,7 @@ pub(super) enum Outcome {
     Failed,
 }
 
-/// Rule files with their rules.
+/// Rule files with their compiled rules, which are not active yet.
 struct Candidate {
     files: Vec<RuleFile>,
     loaded: LoadedRules,
@@ -74,7 +75,8 @@ impl RuleLoader {
         }
     }
 
-    /// Unless the agent uses the Kubernetes API, rules that need it are reported.
+    /// Sets whether the agent uses the Kubernetes API. If it does not, rules that need the API get a
+    /// warning.
     #[must_use]
     pub fn with_kubernetes_api(self, is_used: bool) -> Self {
         Self {
@@ -95,16 +97,16 @@ impl RuleLoader {
     /// If a file or directory cannot be read and has no saved version.
     pub fn start(&mut self) -> Result<LoadedRules, ReadError> {
         let saved = self.state_directory.as_deref().and_then(SavedRules::read);
+
         let mut errors = FileErrors::new();
         let mut files = Vec::new();
         for file in self.read() {
             match file {
                 Ok(file) => files.push(file),
                 Err(error) => {
-                    let previous = saved
-                        .as_ref()
-                        .map(|saved| saved.files_at(&error.path))
-                        .unwrap_or_default();
+                    // A file that cannot be read is replaced with its saved version.
+                    let previous = saved.as_ref().map(|saved| saved.files_at(&error.path));
+                    let previous = previous.unwrap_or_default();
                     if previous.is_empty() {
                         return Err(error);
                     }
@@ -113,34 +115,37 @@ impl RuleLoader {
                 }
             }
         }
+
         let mut candidate = self.compile(files);
         errors.extend(load_errors(&candidate.loaded.report));
-        if let Some(saved) = saved.as_ref().filter(|_| !candidate.loaded.report.is_ok()) {
+        if let Some(saved) = &saved
+            && !candidate.loaded.report.is_ok()
+        {
             candidate = self.restore(candidate, saved);
         }
+
         self.uses_bundle = false;
         Ok(self.activate(candidate, errors, saved.map(|saved| saved.inventory)))
     }
 
     /// Loads the rules of a bundle if they are valid and their examples pass.
     pub(super) fn load_bundle(&mut self, bundle: &Bundle) -> anyhow::Result<LoadedRules> {
-        let builtin = bundle.builtin.then(|| files::builtin_files(&self.config));
-        let file = |file: &BundleFile| RuleFile {
+        let mut files = Vec::new();
+        if bundle.builtin {
+            files = files::builtin_files(&self.config);
+        }
+        files.extend(bundle.files.iter().map(|file| RuleFile {
             name: format!("bundle/{}", file.name),
             text: file.text.clone(),
-        };
-        let candidate = self.compile(
-            builtin
-                .into_iter()
-                .flatten()
-                .chain(bundle.files.iter().map(file))
-                .collect(),
-        );
+        }));
+        let candidate = self.compile(files);
         check_bundle(&candidate.loaded)?;
+
         let saved = self.state_directory.as_deref().and_then(SavedRules::read);
         let (inventory, configured) = saved.map(|saved| (saved.inventory, saved.files)).unzip();
         let loaded = self.activate(candidate, FileErrors::new(), inventory);
-        // The last valid configured files stay saved.
+
+        // The saved versions of the configured files are kept for the time after the bundle.
         self.unsaved = Some(SavedRules {
             inventory: self.status.inventory.clone(),
             files: configured.unwrap_or_default(),
@@ -154,6 +159,7 @@ impl RuleLoader {
         if self.uses_bundle {
             return Outcome::Unchanged;
         }
+
         let files = match self.read().into_iter().collect::<Result<Vec<_>, _>>() {
             Ok(files) => files,
             Err(error) => return self.reject(read_errors(error)),
@@ -162,6 +168,7 @@ impl RuleLoader {
             self.status.errors = self.status.active_errors.clone();
             return Outcome::Unchanged;
         }
+
         let candidate = self.compile(files);
         if !candidate.loaded.report.is_ok() {
             return self.reject(load_errors(&candidate.loaded.report));
@@ -169,16 +176,18 @@ impl RuleLoader {
         Outcome::Loaded(Box::new(self.activate(candidate, FileErrors::new(), None)))
     }
 
-    /// Uses new rule files from registries. The first ones are loaded as at the start: even with errors in the configured files,
-    /// they are better than the rules that have stood in for them.
+    /// Uses new rule files from registries. The first pulled files are loaded as at the start, that
+    /// is, even if the configured files have errors: they are still better than the built-in rules
+    /// that were active meanwhile.
     pub(super) fn use_pulled(&mut self, pulled: Pulled) -> Outcome {
         let previous = std::mem::replace(&mut self.pulled, pulled);
         if self.uses_bundle || previous == self.pulled {
             return Outcome::Unchanged;
         }
+
         match previous {
             Pulled::Unused | Pulled::Files(_) => return self.reload(),
-            // Changes are reported against the previous run.
+            // The changes are reported against the previous run, not against the interim rules.
             Pulled::Pending => self.status.inventory = Inventory::default(),
             Pulled::Missing => {}
         }
@@ -204,7 +213,7 @@ impl RuleLoader {
         &self.status
     }
 
-    /// Returns how the last load has changed the active rules, once.
+    /// Returns how the last load has changed the active rules. A second call returns `None`.
     pub(super) fn take_changes(&mut self) -> Option<RuleChanges> {
         self.changes.take()
     }
@@ -218,7 +227,8 @@ impl RuleLoader {
         }
     }
 
-    /// Returns all files in the order of loading. The configured ones wait for the first pull, because they may need its macros.
+    /// Returns all files in the order of loading. Until the first pull has ended, the configured
+    /// files are left out, because they may need macros of the pulled files.
     fn read(&self) -> Vec<Result<RuleFile, ReadError>> {
         let configured = if self.pulled == Pulled::Pending {
             Vec::new()
@@ -239,7 +249,8 @@ impl RuleLoader {
             .collect()
     }
 
-    /// Returns the files that are loaded before the configured ones. They are not saved.
+    /// Returns the built-in and pulled files, which are loaded before the configured files. They are
+    /// not part of the saved rules.
     fn base_files(&self) -> Vec<RuleFile> {
         files::base_files(&self.config, &self.pulled)
     }
@@ -253,33 +264,31 @@ impl RuleLoader {
         }
     }
 
-    /// Replaces the invalid files with their saved versions. If one of these is invalid now, the cause is in another file,
-    /// such as a macro that was removed. Then all files are replaced.
+    /// Replaces the invalid files with their saved versions.
+    ///
+    /// If a saved version is invalid now too, the cause is in another file, such as a macro that was
+    /// removed. Then all files are replaced with their saved versions.
     fn restore(&self, invalid: Candidate, saved: &SavedRules) -> Candidate {
-        let saved_version = |name: &str| saved.files_at(Path::new(name)).pop();
-        let files = invalid
-            .files
-            .into_iter()
-            .zip(&invalid.loaded.report.files)
-            .map(|(file, report)| {
-                if report.errors.is_empty() {
-                    file
-                } else {
-                    saved_version(&file.name).unwrap_or(file)
-                }
-            });
-        let restored = self.compile(files.collect());
-        let previous = self
-            .config
-            .sigma_files
-            .iter()
-            .chain(&self.config.files)
-            .flat_map(|path| saved.files_at(path));
-        let previous: Vec<_> = self.base_files().into_iter().chain(previous).collect();
+        let mut files = Vec::new();
+        for (file, report) in invalid.files.into_iter().zip(&invalid.loaded.report.files) {
+            if report.errors.is_empty() {
+                files.push(file);
+            } else {
+                let saved_version = saved.files_at(Path::new(&file.name)).pop();
+                files.push(saved_version.unwrap_or(file));
+            }
+        }
+        let restored = self.compile(files);
+
+        let mut previous = self.base_files();
+        for path in self.config.sigma_files.iter().chain(&self.config.files) {
+            previous.extend(saved.files_at(path));
+        }
         let errors = load_errors(&restored.loaded.report);
         if !previous.iter().any(|file| errors.contains_key(&file.name)) {
             return restored;
         }
+
         let previous = self.compile(previous);
         if previous.loaded.report.is_ok() {
             previous
@@ -293,7 +302,11 @@ impl RuleLoader {
         Outcome::Failed
     }
 
-    /// The first load is compared with the `saved` rules of the previous run, all others with the active ones.
+    /// Makes the candidate the active rules: updates the status, finds the changes, and prepares
+    /// what [`Self::save`] writes.
+    ///
+    /// The first load is compared with the `saved` rules of the previous run, all later loads with
+    /// the active rules.
     fn activate(
         &mut self,
         candidate: Candidate,
@@ -307,46 +320,43 @@ impl RuleLoader {
         };
         let Candidate { files, loaded } = candidate;
         self.is_outdated = false;
-        for diagnostic in loaded.report.warnings() {
-            warn!(warning = one_line(diagnostic), "rule has a warning");
-        }
-        if loaded.report.sigma != SigmaReport::default() {
-            info!("{}", loaded.report.sigma);
-        }
-        // Rules that stand in for pulled ones have other names.
-        let has_its_rules = !matches!(self.pulled, Pulled::Pending | Pulled::Missing);
-        let unused_switches = if has_its_rules {
-            loaded.unused_switches.clone()
-        } else {
-            Vec::new()
-        };
+
+        log_report(&loaded.report);
+
         let inventory = Inventory::of(&loaded, self.recorded, self.config.with_audit);
         self.changes = previous.and_then(|previous| inventory.changes_since(&previous));
+
         let active_errors = load_errors(&loaded.report);
         let configured = files.into_iter().skip(self.base_files().len());
         let valid = configured.filter(|file| !active_errors.contains_key(&file.name));
-        let files = valid.map(|file| (file.name, file.text)).collect();
         self.unsaved = Some(SavedRules {
             inventory: inventory.clone(),
-            files,
+            files: valid.map(|file| (file.name, file.text)).collect(),
         });
+
+        // The interim rules before the first pull are neither reported as a change nor saved.
         if self.pulled == Pulled::Pending {
-            (self.changes, self.unsaved) = (None, None);
+            self.changes = None;
+            self.unsaved = None;
         }
-        let enabled = loaded.report.rules_enabled;
-        let without_plugin = without_plugin(&loaded.report);
+
+        // Switches that are meant for pulled rules select nothing among the interim rules.
+        let unused_switches = if matches!(self.pulled, Pulled::Pending | Pulled::Missing) {
+            Vec::new()
+        } else {
+            loaded.unused_switches.clone()
+        };
         let lacks_owners = loaded
             .report
             .warnings()
             .any(|warning| warning.code == Code::NoKubernetesApi);
-        let files = loaded.digests.clone();
         self.status = RulesStatus {
-            files,
+            files: loaded.digests.clone(),
             errors,
             active_errors,
-            enabled,
+            enabled: loaded.report.rules_enabled,
             inventory,
-            without_plugin,
+            without_plugin: loaded.report.files.iter().map(rules_without_plugin).sum(),
             lacks_owners,
             unused_switches,
         };
@@ -354,54 +364,61 @@ impl RuleLoader {
     }
 }
 
-/// Returns the first error. The aggregator has reported all that do not depend on this node.
+fn log_report(report: &LoadReport) {
+    for diagnostic in report.warnings() {
+        warn!(warning = one_line(diagnostic), "rule has a warning");
+    }
+    if report.sigma != SigmaReport::default() {
+        info!("{}", report.sigma);
+    }
+}
+
+/// Checks the rules of a bundle and their examples. Returns only the first error: the aggregator
+/// has already reported all errors that do not depend on this node.
 fn check_bundle(loaded: &LoadedRules) -> anyhow::Result<()> {
     if let Some(error) = loaded.report.errors().next() {
         bail!(one_line(error));
     }
     ensure!(loaded.report.rules_enabled > 0, "no rule is enabled");
+
     let context = OutputContext::new("".into(), TimeZone::UTC);
     let (_, failures) = Engine::new(loaded.rules.clone(), context).check_examples();
-    failures
-        .first()
-        .map_or(Ok(()), |failure| bail!("{failure}"))
+    if let Some(failure) = failures.first() {
+        bail!("{failure}");
+    }
+    Ok(())
 }
 
-/// Counts the rules of unknown sources, and those with unknown fields in a file that requires an unknown plugin.
-fn without_plugin(report: &LoadReport) -> usize {
-    let of_file = |file: &FileReport| {
-        let count = |code| {
-            file.warnings
-                .iter()
-                .filter(|warning| warning.code == code)
-                .count()
-        };
-        count(Code::UnknownSource)
-            + if count(Code::UnknownPlugin) > 0 {
-                count(Code::UnknownFilter)
-            } else {
-                0
-            }
+/// Counts the rules of a file that lack their plugin: the rules of unknown sources and, if the file
+/// requires an unknown plugin, the rules with unknown fields.
+fn rules_without_plugin(file: &FileReport) -> usize {
+    let count = |code| {
+        file.warnings
+            .iter()
+            .filter(|warning| warning.code == code)
+            .count()
     };
-    report.files.iter().map(of_file).sum()
+
+    let mut rules = count(Code::UnknownSource);
+    if count(Code::UnknownPlugin) > 0 {
+        rules += count(Code::UnknownFilter);
+    }
+    rules
 }
 
 fn read_errors(error: ReadError) -> FileErrors {
-    [(
-        error.path.display().to_string(),
-        vec![format!("{:#}", anyhow::Error::new(error))],
-    )]
-    .into()
+    let path = error.path.display().to_string();
+    let message = format!("{:#}", anyhow::Error::new(error));
+    FileErrors::from([(path, vec![message])])
 }
 
 fn load_errors(report: &LoadReport) -> FileErrors {
-    let invalid = report.files.iter().filter(|file| !file.errors.is_empty());
-    invalid
-        .map(|file| {
-            (
-                file.name.clone(),
-                file.errors.iter().map(one_line).collect(),
-            )
-        })
-        .collect()
+    let mut errors = FileErrors::new();
+    for file in report.files.iter().filter(|file| !file.errors.is_empty()) {
+        errors.insert(
+            file.name.clone(),
+            file.errors.iter().map(one_line).collect(),
+        );
+    }
+    errors
 }

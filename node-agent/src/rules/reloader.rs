@@ -13,7 +13,7 @@ use tracing::{debug, error, info};
 use super::bundles::{Bundles, Step};
 use super::express::Express;
 use super::files::{LoadedRules, Pulled, with_contents};
-use super::inventory::CHANGE_KINDS;
+use super::inventory::{CHANGE_KINDS, RuleChanges};
 use super::loader::{Outcome, RuleLoader};
 use super::state::RulesState;
 use super::watch::RuleWatch;
@@ -33,17 +33,19 @@ const BUNDLE_FAILED: &str = "Tiercel internal: rule bundle failed";
 /// How often the limits of a trial are checked, and so about how long a wrong rule can raise alerts.
 const BUNDLE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Errors in an alert. The log contains all of them.
+/// The limit for the errors in one alert. The log contains all errors.
 const ERRORS_IN_ALERT_MAX: usize = 5;
 
 /// How long a reload waits for self-protection, which an attacker can keep busy.
 const WRITER_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// Makes detection use these rules from now on.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct ReplaceRules(pub Box<LoadedRules>);
 
-/// Returns the process that has changed a rule file last since the previous message, and sets the files to watch.
+/// Asks self-protection which process has last changed a rule file since the previous such message.
+/// The paths are the files to watch from now on.
 #[derive(Debug, Message)]
 #[rtype(result = "Option<RuleWriter>")]
 pub struct TakeRuleWriter(pub Vec<PathBuf>);
@@ -51,7 +53,7 @@ pub struct TakeRuleWriter(pub Vec<PathBuf>);
 /// A process that has changed a rule file.
 #[derive(Debug)]
 pub struct RuleWriter {
-    /// The process in words.
+    /// A description of the process, for the text of an alert.
     pub description: String,
     pub fields: Vec<(Text, FieldValue)>,
 }
@@ -59,26 +61,26 @@ pub struct RuleWriter {
 /// Reloads the rules.
 #[derive(Debug)]
 pub struct Reloader {
-    /// Is read again on SIGHUP.
+    /// The configuration, which is read again on SIGHUP.
     pub config_source: Box<dyn ConfigSource>,
-    /// Has loaded the first rules.
+    /// The loader that has loaded the first rules.
     pub loader: RuleLoader,
     /// Rules from the cluster and the connection to it, if the agent accepts them.
     pub bundles: Option<(Bundles, BundleExchange)>,
-    /// Rules from registries. It is closed if no more will come.
+    /// The rules from registries. The channel is closed when no more rules will be pulled.
     pub pulled: watch::Receiver<Pulled>,
     /// Watches the files since before the first load.
     pub watch: RuleWatch,
     pub context: OutputContext,
     /// Receives the status after each load.
     pub state: RulesState,
-    /// Detection, for new rules.
+    /// The detection actor, as the recipient of new rules.
     pub detect: Recipient<ReplaceRules>,
-    /// Detection, for alerts.
+    /// The detection actor, as the recipient of alerts.
     pub alerts: Recipient<InternalAlert>,
-    /// Receives the rules of bundles.
+    /// Passes the rules of bundles to detection, ahead of the events in its mailbox.
     pub express: Express,
-    /// Self-protection, if it runs.
+    /// The self-protection actor, which knows who changed a rule file; `None` if it does not run.
     pub writers: Option<Recipient<TakeRuleWriter>>,
 }
 
@@ -89,12 +91,13 @@ impl Reloader {
     /// If a thread cannot be started.
     pub async fn start(mut self, hangup: Signal) -> anyhow::Result<()> {
         // The counters exist from the start, so that the first failure is visible as an increase.
-        ["loaded", "failed"]
-            .into_iter()
-            .for_each(|result| count_reload(result, 0));
-        CHANGE_KINDS
-            .into_iter()
-            .for_each(|kind| count_changes(kind, 0));
+        for result in ["loaded", "failed"] {
+            count_reload(result, 0);
+        }
+        for kind in CHANGE_KINDS {
+            count_changes(kind, 0);
+        }
+
         let writer = self.take_writer().await;
         let is_complete = self.loader.status().active_errors.is_empty();
         let consequence = if is_complete {
@@ -104,6 +107,7 @@ impl Reloader {
         };
         self.report_errors(LOAD_FAILED, consequence).await;
         self.report_load("start", writer).await;
+
         // Reading and compiling rules blocks, so the reloader has its own thread.
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_time()
@@ -114,6 +118,7 @@ impl Reloader {
         Ok(())
     }
 
+    /// Waits for reasons to reload: bundles, pulled rules, SIGHUP and changed files.
     async fn run(mut self, mut hangup: Signal) {
         let mut bundle_ticks = tokio::time::interval(BUNDLE_INTERVAL);
         bundle_ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -129,6 +134,7 @@ impl Reloader {
                 () = tokio::time::sleep(RuleWatch::INTERVAL), if watches => {}
                 else => return,
             }
+
             if watches && self.watch.take_change(Instant::now()) {
                 if !self.loader.config().settings_files.is_empty() {
                     self.reload_settings().await;
@@ -138,6 +144,7 @@ impl Reloader {
         }
     }
 
+    /// Reads the configuration again, and uses its settings of the rules for the next reload.
     async fn reload_settings(&mut self) {
         match self.config_source.reload() {
             Ok(Some(config)) if config != *self.loader.config() => {
@@ -176,6 +183,7 @@ impl Reloader {
         self.apply(outcome, "pull", None).await;
     }
 
+    /// Passes reloaded rules to detection, and reports the outcome.
     async fn apply(&mut self, outcome: Outcome, trigger: &'static str, writer: Option<RuleWriter>) {
         match outcome {
             Outcome::Unchanged => debug!(trigger, "rule files have not changed"),
@@ -194,29 +202,25 @@ impl Reloader {
                     .await;
             }
         }
+
         self.state.replace(self.loader.status());
         release_free();
     }
 
+    /// Advances the trial of a bundle, and applies the bundle that the cluster wants.
     async fn update_bundle(&mut self) {
-        let (Some((bundles, uplink)), Some(usage)) =
-            (&mut self.bundles, self.express.take_usage().await)
-        else {
+        let Some(usage) = self.express.take_usage().await else {
             return;
         };
+        let Some((bundles, uplink)) = &mut self.bundles else {
+            return;
+        };
+
         let Step { rules, failure } = bundles.step(usage, uplink.wanted(), &mut self.loader);
         let status = bundles.status();
-        gauge(
-            "tiercel_agent_rule_bundle_version",
-            "Version of the active rule bundle; 0 for the configured rules.",
-        )
-        .set(status.version as f64);
-        counter(
-            "tiercel_agent_rule_bundle_failures_total",
-            "Rule bundles that were rejected or rolled back.",
-        )
-        .increment(failure.is_some().into());
+        publish_bundle(status.version, failure.is_some());
         uplink.report(status);
+
         if let Some(rules) = rules
             && self.express.replace_rules(rules).await
         {
@@ -229,6 +233,7 @@ impl Reloader {
             .await;
             release_free();
         }
+
         if let Some((version, reason)) = failure {
             error!(
                 version,
@@ -264,9 +269,10 @@ impl Reloader {
         if errors.is_empty() {
             return;
         }
-        errors
-            .iter()
-            .for_each(|error| error!(error, consequence, "failed to load rules"));
+
+        for error in &errors {
+            error!(error, consequence, "failed to load rules");
+        }
         let reason = errors[..errors.len().min(ERRORS_IN_ALERT_MAX)].join("; ");
         let fields = vec![
             number("errors", errors.len() as u64),
@@ -289,6 +295,7 @@ impl Reloader {
         if status.enabled == 0 {
             error!("no rule is enabled: nothing will be detected");
         }
+
         if status.without_plugin > 0 || self.loader.config().options.lacks_plugins {
             let message = "Rules that need a plugin which is not built in or not loaded cannot match. The log names them.";
             self.alert(
@@ -299,24 +306,37 @@ impl Reloader {
             )
             .await;
         }
+
         if let Some(changes) = self.loader.take_changes() {
-            changes
-                .lists()
-                .for_each(|(kind, names)| count_changes(kind, names.len() as u64));
-            let mut message = format!("Rules: {}.", changes.summary());
-            let mut fields = changes.fields();
-            fields.push(text("trigger", trigger));
-            if let Some(writer) = writer {
-                message = format!(
-                    "{message} The last change of a file was by {}.",
-                    writer.description
-                );
-                fields.extend(writer.fields);
-            }
-            self.alert(CHANGED, changes.priority(), &message, fields)
-                .await;
+            self.report_changes(&changes, trigger, writer).await;
         }
+
         self.loader.save();
+    }
+
+    /// Counts the changes of the rules, and sends an alert about them.
+    async fn report_changes(
+        &self,
+        changes: &RuleChanges,
+        trigger: &'static str,
+        writer: Option<RuleWriter>,
+    ) {
+        for (kind, names) in changes.lists() {
+            count_changes(kind, names.len() as u64);
+        }
+
+        let mut message = format!("Rules: {}.", changes.summary());
+        let mut fields = changes.fields();
+        fields.push(text("trigger", trigger));
+        if let Some(writer) = writer {
+            message = format!(
+                "{message} The last change of a file was by {}.",
+                writer.description
+            );
+            fields.extend(writer.fields);
+        }
+        self.alert(CHANGED, changes.priority(), &message, fields)
+            .await;
     }
 
     async fn alert(
@@ -338,6 +358,19 @@ impl Reloader {
             error!(%error, rule, "failed to send an alert to detection");
         }
     }
+}
+
+fn publish_bundle(version: u64, has_failed: bool) {
+    gauge(
+        "tiercel_agent_rule_bundle_version",
+        "Version of the active rule bundle; 0 for the configured rules.",
+    )
+    .set(version as f64);
+    counter(
+        "tiercel_agent_rule_bundle_failures_total",
+        "Rule bundles that were rejected or rolled back.",
+    )
+    .increment(has_failed.into());
 }
 
 fn count_changes(kind: &'static str, rules: u64) {

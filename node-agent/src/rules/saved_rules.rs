@@ -11,13 +11,13 @@ use tracing::warn;
 use super::inventory::Inventory;
 use crate::uplink::spool::atomic_file::{self, Durability};
 
-/// The file in the state directory. The number is that of its format.
+/// The file in the state directory. The number is the version of its format.
 const FILE_NAME: &str = "rules-1.json";
 
 /// The rules that were active last.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct SavedRules {
-    /// To report changes while the agent was not running.
+    /// The rules by name, so that the next start can report what has changed meanwhile.
     pub(super) inventory: Inventory,
     /// Names and texts of the configured files that had no errors.
     pub(super) files: Vec<(String, String)>,
@@ -36,7 +36,7 @@ impl SavedRules {
         saved.ok()
     }
 
-    /// Replaces the file.
+    /// Saves these rules in place of the previous ones.
     pub(super) fn write(&self, directory: &Path) -> io::Result<()> {
         fs::create_dir_all(directory)?;
         atomic_file::replace(

@@ -31,7 +31,7 @@ pub(super) struct RulesStatus {
     pub(super) files: Vec<FileDigest>,
     /// The errors in the files on disk.
     pub(super) errors: FileErrors,
-    /// The errors in the active files. There are only any if the agent was started with them.
+    /// The errors in the active files. Only the start activates files with errors; a reload does not.
     pub(super) active_errors: FileErrors,
     /// The number of enabled rules.
     pub(super) enabled: usize,
@@ -48,57 +48,61 @@ pub(super) struct RulesStatus {
 impl RulesStatus {
     /// Returns the state of each active or invalid file.
     pub(super) fn file_states(&self) -> BTreeMap<&str, &'static str> {
-        let is_active = |name: &str| {
-            self.files
-                .iter()
-                .any(|file| Path::new(&file.name).starts_with(name))
-        };
-        let state = |name: &str| {
-            if self.active_errors.contains_key(name) || !is_active(name) {
-                REJECTED
-            } else if self
-                .errors
-                .keys()
-                .any(|invalid| Path::new(name).starts_with(invalid))
-            {
-                PREVIOUS_VERSION
-            } else {
-                LOADED
-            }
-        };
         let names = self
             .files
             .iter()
             .map(|file| &file.name)
             .chain(self.errors.keys());
-        names.map(|name| (name.as_str(), state(name))).collect()
+        names
+            .map(|name| (name.as_str(), self.file_state(name)))
+            .collect()
     }
 
-    /// The rules have failed if none is enabled, or if some are missing because of errors.
+    /// Returns the state of a file or directory.
+    fn file_state(&self, name: &str) -> &'static str {
+        let is_active = self
+            .files
+            .iter()
+            .any(|file| Path::new(&file.name).starts_with(name));
+        let is_invalid_on_disk = self
+            .errors
+            .keys()
+            .any(|invalid| Path::new(name).starts_with(invalid));
+
+        if self.active_errors.contains_key(name) || !is_active {
+            REJECTED
+        } else if is_invalid_on_disk {
+            PREVIOUS_VERSION
+        } else {
+            LOADED
+        }
+    }
+
+    /// Updates the health of the component `rules`. The component has failed if no rule is enabled,
+    /// or if rules are missing because of errors.
     fn report_health(&self) {
         let errors = self.errors.values().flatten().count();
         let mut parts = vec![format!(
             "{} rules enabled, {errors} errors at the last load",
             self.enabled
         )];
-        let invalid = self
-            .file_states()
-            .into_iter()
-            .filter(|(_, state)| *state != LOADED);
-        parts.extend(invalid.map(|(name, state)| format!("{name}: {state}")));
-        parts.extend(
-            (self.without_plugin > 0)
-                .then(|| format!("{} rules lack their plugin", self.without_plugin)),
-        );
-        // Hosts without pods often share their rules with a cluster, and miss nothing.
+        for (name, state) in self.file_states() {
+            if state != LOADED {
+                parts.push(format!("{name}: {state}"));
+            }
+        }
+        if self.without_plugin > 0 {
+            parts.push(format!("{} rules lack their plugin", self.without_plugin));
+        }
+        // Owners matter only in Kubernetes. Hosts without pods often share their rules with a
+        // cluster, and miss nothing.
         let lacks_owners =
             self.lacks_owners && std::env::var_os("KUBERNETES_SERVICE_HOST").is_some();
-        parts.extend(
-            lacks_owners.then(|| {
-                "rules use k8smeta.*, so set containers.kubernetes_api.enabled".to_owned()
-            }),
-        );
+        if lacks_owners {
+            parts.push("rules use k8smeta.*, so set containers.kubernetes_api.enabled".to_owned());
+        }
         parts.extend(self.unused_switches.clone());
+
         let state = if self.enabled == 0 || !self.active_errors.is_empty() {
             State::Failed
         } else if errors > 0
@@ -113,12 +117,14 @@ impl RulesStatus {
         components().set("rules", state, &parts.join(", "));
     }
 
+    /// Updates the health and the metrics of the rules.
     fn publish(&self) {
         self.report_health();
         gauge("tiercel_agent_rules_enabled", "Enabled rules.").set(self.enabled as f64);
+
         let states = self.file_states();
         for state in [LOADED, PREVIOUS_VERSION, REJECTED] {
-            let files = states.values().filter(|it| **it == state).count();
+            let files = states.values().filter(|other| **other == state).count();
             gauge_with(
                 "tiercel_agent_rule_files",
                 "Rule files, by state.",
@@ -126,13 +132,10 @@ impl RulesStatus {
             )
             .set(files as f64);
         }
+
         for (reason, name) in InactiveReason::ALL {
-            let rules = self
-                .inventory
-                .inactive
-                .values()
-                .filter(|it| **it == reason)
-                .count();
+            let reasons = self.inventory.inactive.values();
+            let rules = reasons.filter(|other| **other == reason).count();
             gauge_with(
                 "tiercel_agent_rules_inactive",
                 "Rules that cannot match, by reason.",
@@ -160,18 +163,17 @@ impl RulesState {
     /// Returns the body of `/rules`.
     pub fn to_json(&self) -> Value {
         let status = self.0.load();
-        let file = |(name, state): (&str, &str)| {
-            let sha256 = status
-                .files
-                .iter()
-                .find(|file| file.name == name)
-                .map(|file| &file.sha256);
+        let mut files = Vec::new();
+        for (name, state) in status.file_states() {
+            let active = status.files.iter().find(|file| file.name == name);
+            let sha256 = active.map(|file| &file.sha256);
             let errors = status.errors.get(name).cloned().unwrap_or_default();
-            json!({"name": name, "state": state, "sha256": sha256, "errors": errors})
-        };
+            files.push(json!({"name": name, "state": state, "sha256": sha256, "errors": errors}));
+        }
+
         json!({
             "sha256": status.inventory.sha256,
-            "files": status.file_states().into_iter().map(file).collect::<Vec<_>>(),
+            "files": files,
             "active": status.inventory.active.iter().map(|(name, _)| name).collect::<Vec<_>>(),
             "inactive": status.inventory.inactive,
         })

@@ -11,10 +11,11 @@ use std::time::{Duration, Instant};
 use super::files::with_contents;
 use crate::config::RulesConfig;
 
-/// Checks after which a change is reported although the files are still changing.
+/// After this many checks, a change is reported although the files are still changing.
 const UNSETTLED_CHECKS_MAX: u32 = 4;
 
-/// A collection of Sigma rules has hundreds of files, which are checked less often.
+/// The time between checks grows by this much with each file, because a collection of Sigma rules
+/// has hundreds of files.
 const INTERVAL_PER_FILE: Duration = Duration::from_millis(10);
 const INTERVAL_MAX: Duration = Duration::from_secs(10);
 
@@ -28,7 +29,8 @@ pub struct RuleWatch {
     checked_at: Instant,
 }
 
-/// Differs after each change of a file. Unlike the modification time, the change time cannot be set.
+/// The metadata of a file that differs after each change. It has the change time (ctime), which
+/// cannot be set as the modification time can.
 #[derive(Debug, PartialEq, Eq)]
 struct Version {
     path: PathBuf,
@@ -53,20 +55,10 @@ impl RuleWatch {
 
     /// Returns whether files have changed. A change is reported when it is over, because editors write in several steps.
     pub fn take_change(&mut self, now: Instant) -> bool {
-        let files = u32::try_from(self.versions.len()).unwrap_or(u32::MAX);
-        let interval = INTERVAL_PER_FILE
-            .saturating_mul(files)
-            .clamp(Self::INTERVAL, INTERVAL_MAX);
-        if now
-            < self.checked_at
-                + if self.unsettled_checks == 0 {
-                    interval
-                } else {
-                    Self::INTERVAL
-                }
-        {
+        if now < self.checked_at + self.interval() {
             return false;
         }
+
         self.checked_at = now;
         let previous = std::mem::replace(&mut self.versions, versions(&self.config));
         if previous != self.versions && self.unsettled_checks < UNSETTLED_CHECKS_MAX {
@@ -75,23 +67,37 @@ impl RuleWatch {
         }
         std::mem::take(&mut self.unsettled_checks) > 0
     }
+
+    /// Returns the time between two checks, which is shortest while a change is in progress.
+    fn interval(&self) -> Duration {
+        if self.unsettled_checks > 0 {
+            return Self::INTERVAL;
+        }
+        let files = u32::try_from(self.versions.len()).unwrap_or(u32::MAX);
+        INTERVAL_PER_FILE
+            .saturating_mul(files)
+            .clamp(Self::INTERVAL, INTERVAL_MAX)
+    }
 }
 
-fn versions(config: &RulesConfig) -> Vec<Version> {
-    let version = |path: PathBuf| {
+impl Version {
+    /// Returns `None` if the path is not a file.
+    fn read(path: PathBuf) -> Option<Self> {
         let file = fs::metadata(&path).ok().filter(fs::Metadata::is_file)?;
-        let changed_at = [file.ctime(), file.ctime_nsec()];
-        Some(Version {
+        Some(Self {
             path,
             device_and_inode: [file.dev(), file.ino()],
             bytes: file.len(),
-            changed_at,
+            changed_at: [file.ctime(), file.ctime_nsec()],
         })
-    };
+    }
+}
+
+fn versions(config: &RulesConfig) -> Vec<Version> {
     with_contents(config)
         .into_iter()
         .chain(config.settings_files.iter().cloned())
-        .filter_map(version)
+        .filter_map(Version::read)
         .collect()
 }
 

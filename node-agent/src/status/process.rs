@@ -17,9 +17,11 @@ pub(super) fn refresh() {
     let Ok(system) = Uptime::current() else {
         return;
     };
+
     let seconds = |ticks: u64| ticks as f64 / procfs::ticks_per_second() as f64;
     let uptime =
         Duration::try_from_secs_f64(system.uptime - seconds(stat.starttime)).unwrap_or_default();
+
     counter(
         "falcosecurity_falco_duration_seconds_total",
         "Uptime of the agent.",
@@ -44,7 +46,8 @@ pub(super) fn refresh() {
     }
 }
 
-/// Publishes what stays the same until the agent stops.
+/// Publishes the metrics that stay the same until the agent stops, such as versions and the host
+/// name.
 pub fn publish_identity(hostname: &str, engine_name: &'static str, boot_ns: u64) {
     let info = |name, description, labels: &[(&'static str, String)]| {
         gauge_with(name, description, labels).set(1.0)
@@ -74,6 +77,7 @@ pub fn publish_identity(hostname: &str, engine_name: &'static str, boot_ns: u64)
         "Source of events.",
         &engine,
     );
+
     gauge(
         "falcosecurity_falco_start_timestamp_nanoseconds",
         "Start time of the agent.",

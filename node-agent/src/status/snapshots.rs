@@ -18,7 +18,8 @@ use crate::internal_alert::{self, InternalAlert, number, text};
 
 const RULE: &str = "Falco internal: metrics snapshot";
 
-/// Metrics without their prefix `falcosecurity_`, and their keys in snapshots.
+/// The metrics that snapshots contain: the name without the prefix `falcosecurity_`, and the key in
+/// a snapshot.
 const KEYS: [(&str, &str); 13] = [
     ("falco_cpu_usage_ratio", "falco.cpu_usage_perc"),
     ("falco_duration_seconds_total", "falco.duration_sec"),
@@ -47,103 +48,136 @@ const KEYS: [(&str, &str); 13] = [
 /// Starts the thread that takes the snapshots.
 ///
 /// # Errors
-/// If it cannot be started.
+/// If the thread cannot be started.
 pub fn start_snapshots(
     config: SnapshotConfig,
     metrics: PrometheusHandle,
     context: OutputContext,
     alerts: Recipient<InternalAlert>,
 ) -> std::io::Result<()> {
-    let run = move || {
-        let mut previous = BTreeMap::new();
-        for sample in 1_u64.. {
-            std::thread::sleep(config.interval);
-            process::refresh();
-            let mut values = values(&metrics.render());
-            add_rates(&mut values, &previous, config.interval.as_secs_f64());
-            let (time, mut fields) = (now(), selected(&values, &config));
-            fields.extend([
-                number("evt.time", time.0),
-                text("evt.hostname", &context.hostname),
-                text("evt.source", "syscall"),
-            ]);
-            fields.extend([
-                text("falco.version", VERSION),
-                text("falco.kernel_release", &kernel_release()),
-            ]);
-            let alert = internal_alert::alert(
-                &context,
-                RULE,
-                Priority::Informational,
-                "Falco metrics snapshot",
-                fields,
-                time,
-            );
-            let mut problem = config.file.as_ref().and_then(|file| {
-                append(file, sample, &alert)
-                    .err()
-                    .map(|error| format!("failed to write {}: {error}", file.display()))
-            });
-            if config.as_alert && alerts.try_send(InternalAlert(Box::new(alert))).is_err() {
-                problem = Some("a snapshot was dropped, because detection is busy".to_owned());
-            }
-            report_problem("metrics_snapshots", problem);
-            previous = values;
-        }
-    };
+    let run = move || take_snapshots(&config, &metrics, &context, &alerts);
     std::thread::Builder::new()
         .name("snapshots".to_owned())
         .spawn(run)
         .map(drop)
 }
 
-/// Returns the sums of the series of a Prometheus page, by key.
-fn values(page: &str) -> BTreeMap<String, f64> {
-    let mut values = BTreeMap::new();
-    for (series, value) in page
-        .lines()
-        .filter_map(|line| line.strip_prefix("falcosecurity_")?.rsplit_once(' '))
-    {
-        let mut add = |key: String| {
-            *values.entry(key).or_default() += value.parse::<f64>().unwrap_or_default()
-        };
-        if let Some((_, rest)) = series.split_once("rule_name=\"") {
-            let name = rest.split("\",").next().unwrap_or_default();
-            let words: Vec<_> = name
-                .split(|c: char| !c.is_ascii_alphanumeric())
-                .filter(|word| !word.is_empty())
-                .collect();
-            add(format!("falco.rules.{}", words.join("_")));
-            add("falco.rules.matches_total".to_owned());
-        } else if let Some((_, key)) = KEYS
-            .iter()
-            .find(|(name, _)| series.split('{').next() == Some(name))
+/// Takes a snapshot at each interval, for as long as the agent runs.
+fn take_snapshots(
+    config: &SnapshotConfig,
+    metrics: &PrometheusHandle,
+    context: &OutputContext,
+    alerts: &Recipient<InternalAlert>,
+) {
+    let mut previous = BTreeMap::new();
+    for sample in 1_u64.. {
+        std::thread::sleep(config.interval);
+
+        process::refresh();
+        let mut values = values(&metrics.render());
+        add_rates(&mut values, &previous, config.interval.as_secs_f64());
+        let alert = snapshot_alert(&values, config, context);
+
+        let mut problem = None;
+        if let Some(file) = &config.file
+            && let Err(error) = append(file, sample, &alert)
         {
-            add((*key).to_owned());
+            problem = Some(format!("failed to write {}: {error}", file.display()));
+        }
+        if config.as_alert && alerts.try_send(InternalAlert(Box::new(alert))).is_err() {
+            problem = Some("a snapshot was dropped, because detection is busy".to_owned());
+        }
+        report_problem("metrics_snapshots", problem);
+        previous = values;
+    }
+}
+
+fn snapshot_alert(
+    values: &BTreeMap<String, f64>,
+    config: &SnapshotConfig,
+    context: &OutputContext,
+) -> Alert {
+    let time = now();
+    let mut fields = selected(values, config);
+    fields.extend([
+        number("evt.time", time.0),
+        text("evt.hostname", &context.hostname),
+        text("evt.source", "syscall"),
+        text("falco.version", VERSION),
+        text("falco.kernel_release", &kernel_release()),
+    ]);
+    internal_alert::alert(
+        context,
+        RULE,
+        Priority::Informational,
+        "Falco metrics snapshot",
+        fields,
+        time,
+    )
+}
+
+/// Reads a page of Prometheus metrics, and returns the values by their key in snapshots. Series that
+/// have the same key are added up.
+fn values(page: &str) -> BTreeMap<String, f64> {
+    let samples = page
+        .lines()
+        .filter_map(|line| line.strip_prefix("falcosecurity_")?.rsplit_once(' '));
+
+    let mut values = BTreeMap::new();
+    for (series, value) in samples {
+        let value = value.parse::<f64>().unwrap_or_default();
+        for key in keys_of(series) {
+            *values.entry(key).or_default() += value;
         }
     }
     values
 }
 
+/// Returns the keys to which a series, such as `name{label="value"}`, is added.
+fn keys_of(series: &str) -> Vec<String> {
+    if let Some((_, rest)) = series.split_once("rule_name=\"") {
+        let rule = rest.split("\",").next().unwrap_or_default();
+        let words: Vec<_> = rule
+            .split(|c: char| !c.is_ascii_alphanumeric())
+            .filter(|word| !word.is_empty())
+            .collect();
+        return vec![
+            format!("falco.rules.{}", words.join("_")),
+            "falco.rules.matches_total".to_owned(),
+        ];
+    }
+
+    let metric = series.split('{').next();
+    match KEYS.iter().find(|(name, _)| metric == Some(name)) {
+        Some((_, key)) => vec![(*key).to_owned()],
+        None => Vec::new(),
+    }
+}
+
+/// Adds the rates of events and drops since the previous snapshot, which was `seconds` ago.
 fn add_rates(values: &mut BTreeMap<String, f64>, previous: &BTreeMap<String, f64>, seconds: f64) {
-    let rates = [
-        ("falco.num_evts", "falco.evts"),
-        ("scap.n_evts", "scap.evts"),
-        ("scap.n_drops", "scap.evts_drop"),
-    ];
-    let [_, events, drops] = rates.map(|(key, rate)| {
-        let [now, before] =
-            [&*values, previous].map(|values| values.get(key).copied().unwrap_or_default());
-        values.extend([
-            (format!("{key}_prev"), before),
-            (format!("{rate}_rate_sec"), (now - before) / seconds),
-        ]);
-        now - before
-    });
+    add_rate(values, previous, seconds, "falco.num_evts", "falco.evts");
+    let events = add_rate(values, previous, seconds, "scap.n_evts", "scap.evts");
+    let drops = add_rate(values, previous, seconds, "scap.n_drops", "scap.evts_drop");
     values.insert(
         "scap.n_drops_perc".to_owned(),
         100.0 * drops / events.max(1.0),
     );
+}
+
+/// Adds the previous value and the rate of the counter `key`. Returns the increase of the counter.
+fn add_rate(
+    values: &mut BTreeMap<String, f64>,
+    previous: &BTreeMap<String, f64>,
+    seconds: f64,
+    key: &str,
+    rate_key: &str,
+) -> f64 {
+    let before = previous.get(key).copied().unwrap_or_default();
+    let increase = values.get(key).copied().unwrap_or_default() - before;
+    values.insert(format!("{key}_prev"), before);
+    values.insert(format!("{rate_key}_rate_sec"), increase / seconds);
+    increase
 }
 
 /// Returns the configured values, in Falco's units.
@@ -152,32 +186,38 @@ fn selected(values: &BTreeMap<String, f64>, config: &SnapshotConfig) -> Vec<(Tex
     let wanted = values
         .iter()
         .filter(|(key, value)| is_wanted(key) && (config.with_zeros || **value != 0.0));
+    wanted
+        .map(|(key, value)| field(key, *value, config))
+        .collect()
+}
+
+/// Converts a value to the unit and the precision that Falco uses for its key.
+fn field(key: &str, value: f64, config: &SnapshotConfig) -> (Text, FieldValue) {
     let rounded = |value: f64| FieldValue::Float((value * 10.0).round() / 10.0);
-    let field = |(key, value): (&String, &f64)| match &**key {
-        "falco.cpu_usage_perc" => (key.as_str().into(), rounded(value * 100.0)),
+    match key {
+        "falco.cpu_usage_perc" => (key.into(), rounded(value * 100.0)),
         "falco.memory_rss" | "falco.memory_vsz" if config.in_megabytes => {
             (format!("{key}_mb").into(), rounded(value / 1_048_576.0))
         }
         "falco.memory_rss" | "falco.memory_vsz" => {
             (format!("{key}_kb").into(), rounded(value / 1024.0))
         }
-        _ if key.ends_with("_rate_sec") || key.ends_with("_perc") => {
-            (key.as_str().into(), rounded(*value))
-        }
+        _ if key.ends_with("_rate_sec") || key.ends_with("_perc") => (key.into(), rounded(value)),
         _ => number(
             key,
             format!("{value:.0}").parse::<u64>().unwrap_or_default(),
         ),
-    };
-    wanted.map(field).collect()
+    }
 }
 
 fn append(file: &Path, sample: u64, alert: &Alert) -> anyhow::Result<()> {
     let document: serde_json::Value = serde_json::from_str(&alert.to_falco_json())?;
     let line = serde_json::json!({"sample": sample, "output_fields": document["output_fields"]});
-    Ok(std::fs::File::options()
+
+    let mut file = std::fs::File::options()
         .create(true)
         .append(true)
-        .open(file)?
-        .write_all(format!("{line}\n").as_bytes())?)
+        .open(file)?;
+    file.write_all(format!("{line}\n").as_bytes())?;
+    Ok(())
 }

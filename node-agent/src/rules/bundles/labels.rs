@@ -12,7 +12,8 @@ use crate::containers::{ApiServer, node_labels};
 /// How often the labels are read from Kubernetes: 5,000 nodes send 83 requests per second.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Returns the current labels. There are none until all are known: with only some, the node could belong to another pool.
+/// Returns a receiver of the node's labels. It holds no labels until those from Kubernetes are
+/// known: with only some of its labels, the node could get the bundle of another pool.
 pub(super) fn watch(config: &BundlesConfig) -> watch::Receiver<Labels> {
     let Some(server) = config.kubernetes_api.clone() else {
         return watch::channel(config.labels.clone()).1;

@@ -1,4 +1,4 @@
-//! Compares the usage during a trial with that before it.
+//! The limits of a bundle on trial: compares the usage during the trial with the usage before it.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -33,36 +33,47 @@ impl Window {
         self.0.iter().map(|usage| usage.elapsed).sum()
     }
 
-    /// Returns which limit of the bundle is exceeded. The limits are for a minute, but can be reached in its first second.
+    /// Returns an error that says which limit of the bundle is exceeded, if any. The limits are per
+    /// minute, but a shorter window can already exceed them.
     pub(super) fn check(&self, baseline: &Self, bundle: &Bundle) -> Result<(), String> {
-        let check = |what: &str, additional: f64, value: &dyn Fn(&Usage) -> f64| {
-            let before = baseline.0.iter().map(value).sum::<f64>()
-                * MINUTE.div_duration_f64(baseline.elapsed());
-            let limit = before * TOLERANCE + additional;
-            let found: f64 = self.0.iter().map(value).sum();
-            if found <= limit {
-                return Ok(());
+        // Only a rule with alerts in the latest period can have newly exceeded its limit.
+        if let Some(latest) = self.0.back() {
+            for rule in latest.alerts.keys() {
+                let what = format!("alerts of the rule '{rule}'");
+                let alerts = |usage: &Usage| usage.alerts.get(rule).copied().unwrap_or(0) as f64;
+                self.check_limit(baseline, &what, bundle.max_alerts.into(), &alerts)?;
             }
-            let seconds = self.elapsed().as_secs_f64();
-            Err(format!(
-                "{found:.0} {what} in {seconds:.0} s (limit: {limit:.0} per minute, before: {before:.0})"
-            ))
-        };
-        for rule in self
-            .0
-            .back()
-            .into_iter()
-            .flat_map(|usage| usage.alerts.keys())
-        {
-            let alerts = |usage: &Usage| usage.alerts.get(rule).copied().unwrap_or(0) as f64;
-            check(
-                &format!("alerts of the rule '{rule}'"),
-                bundle.max_alerts.into(),
-                &alerts,
-            )?;
         }
+
         let cpu_seconds = MINUTE.as_secs_f64() * f64::from(bundle.max_cpu_percent) / 100.0;
-        check("CPU seconds", cpu_seconds, &|usage| usage.cpu.as_secs_f64())?;
-        check("dropped events", DROPPED_MAX, &|usage| usage.dropped as f64)
+        self.check_limit(baseline, "CPU seconds", cpu_seconds, &|usage| {
+            usage.cpu.as_secs_f64()
+        })?;
+        self.check_limit(baseline, "dropped events", DROPPED_MAX, &|usage| {
+            usage.dropped as f64
+        })
+    }
+
+    /// Checks that the sum of `value` in this window is at most [`TOLERANCE`] times its sum per
+    /// minute in the baseline, plus `additional`.
+    fn check_limit(
+        &self,
+        baseline: &Self,
+        what: &str,
+        additional: f64,
+        value: &dyn Fn(&Usage) -> f64,
+    ) -> Result<(), String> {
+        let baseline_sum: f64 = baseline.0.iter().map(value).sum();
+        let before = baseline_sum * MINUTE.div_duration_f64(baseline.elapsed());
+        let limit = before * TOLERANCE + additional;
+        let found: f64 = self.0.iter().map(value).sum();
+        if found <= limit {
+            return Ok(());
+        }
+
+        let seconds = self.elapsed().as_secs_f64();
+        Err(format!(
+            "{found:.0} {what} in {seconds:.0} s (limit: {limit:.0} per minute, before: {before:.0})"
+        ))
     }
 }

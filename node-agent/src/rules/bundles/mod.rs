@@ -28,7 +28,8 @@ use crate::uplink::spool::atomic_file::{self, Durability};
 /// The file with the accepted bundle, a [`SignedBundle`].
 const ACCEPTED_FILE: &str = "rule-bundle";
 
-/// The file with the signature of the bundle on trial. If it exists at the start, this bundle may have ended the agent.
+/// The file with the signature of the bundle on trial. If the file exists at the start, that bundle
+/// may have crashed the agent.
 const TRIAL_FILE: &str = "rule-bundle-trial";
 
 /// How long a new agent measures its usage before it starts a trial.
@@ -39,20 +40,20 @@ const BASELINE_MIN: Duration = Duration::from_secs(5);
 pub struct Bundles {
     config: BundlesConfig,
     labels: watch::Receiver<Labels>,
-    /// Active except during a trial. `None` stands for the configured rules.
+    /// The bundle that is active except during a trial. `None` stands for the configured rules.
     accepted: Option<Verified>,
     /// The usage with the accepted rules.
     baseline: Window,
     trial: Option<Trial>,
     /// The signature of the bundle that the cluster has sent last.
     received: Bytes,
-    /// Why that bundle is not active.
+    /// Why the bundle that was received last is not active; empty if it has not failed.
     failure: String,
     /// The signature of the bundle that was on trial when the previous run ended.
     interrupted: Option<Vec<u8>>,
 }
 
-/// What the caller must do.
+/// What the caller of [`Bundles::step`] must do.
 #[derive(Debug, Default)]
 pub(super) struct Step {
     /// Rules to pass to detection.
@@ -92,12 +93,22 @@ impl Bundles {
 
     /// Loads the bundle that the previous run has accepted, if there is one and it is still valid.
     pub fn start(&mut self, loader: &mut RuleLoader) -> Option<LoadedRules> {
-        let path = Some(self.config.directory.join(ACCEPTED_FILE)).filter(|path| path.exists())?;
-        let loaded = self.load_saved(&path, loader);
-        loaded.inspect_err(|error| error!(%error, "failed to load saved rule bundle, using the configured rules")).ok()
+        let path = self.config.directory.join(ACCEPTED_FILE);
+        if !path.exists() {
+            return None;
+        }
+
+        match self.load_saved(&path, loader) {
+            Ok(rules) => Some(rules),
+            Err(error) => {
+                error!(%error, "failed to load saved rule bundle, using the configured rules");
+                None
+            }
+        }
     }
 
-    /// Records that the bundle on trial, if there is one, has not ended the agent. To be called at a clean shutdown.
+    /// Records that the bundle on trial, if there is one, has not crashed the agent. Must also be
+    /// called at a clean shutdown.
     pub fn end_trial(config: &BundlesConfig) {
         store(&config.directory.join(TRIAL_FILE), None);
     }
@@ -118,7 +129,8 @@ impl Bundles {
         }
     }
 
-    /// Handles the usage since the previous call, and the last message of the cluster.
+    /// Advances a running trial by `usage`, which is the usage since the previous call. Then switches
+    /// to the bundle that the cluster wants, if it is a new one.
     pub(super) fn step(
         &mut self,
         usage: Usage,
@@ -128,6 +140,7 @@ impl Bundles {
         if let Err(reason) = self.measure(usage) {
             return self.fail(self.status().version, reason, loader);
         }
+
         let Some(UseBundle {
             bundle,
             needs_trial,
@@ -139,17 +152,22 @@ impl Bundles {
             .as_ref()
             .map(|signed| signed.signature.clone())
             .unwrap_or_default();
-        if signature == self.received || needs_trial && self.baseline.elapsed() < BASELINE_MIN {
+        let lacks_baseline = needs_trial && self.baseline.elapsed() < BASELINE_MIN;
+        if signature == self.received || lacks_baseline {
             return Step::default();
         }
+
         self.received = signature;
         self.failure.clear();
+
+        // If the cluster returns to the accepted bundle, only a running trial has to end.
         if bundle.as_ref() == self.accepted.as_ref().map(|accepted| &accepted.signed) {
             return Step {
                 rules: self.roll_back(loader),
                 failure: None,
             };
         }
+
         match self.load(bundle.clone(), needs_trial, loader) {
             Ok(rules) => Step {
                 rules: Some(rules),
@@ -172,7 +190,8 @@ impl Bundles {
         Ok(rules)
     }
 
-    /// Returns which limit the bundle on trial has exceeded. Accepts it at the end of the trial.
+    /// Adds the usage to the trial or, without a trial, to the baseline. Accepts the bundle at the
+    /// end of its trial. The error says which limit the bundle has exceeded.
     fn measure(&mut self, usage: Usage) -> Result<(), String> {
         let Some(trial) = &mut self.trial else {
             self.baseline.add(usage);
@@ -190,6 +209,8 @@ impl Bundles {
         Ok(())
     }
 
+    /// Loads a bundle from the cluster, and either accepts it at once or starts its trial. Without a
+    /// bundle, loads the configured rules.
     fn load(
         &mut self,
         signed: Option<SignedBundle>,
@@ -197,8 +218,11 @@ impl Bundles {
         loader: &mut RuleLoader,
     ) -> anyhow::Result<LoadedRules> {
         let Some(signed) = signed else {
-            return Ok(loader.start().inspect(|_| self.accept(None))?);
+            let rules = loader.start()?;
+            self.accept(None);
+            return Ok(rules);
         };
+
         let candidate = self.verify(signed)?;
         for text in &candidate.bundle.selector {
             ensure!(
@@ -206,18 +230,22 @@ impl Bundles {
                 "the bundle is for nodes with {text}"
             );
         }
+
         let remaining = Duration::from_secs(candidate.bundle.trial_seconds);
         if !needs_trial || remaining.is_zero() {
-            return loader
-                .load_bundle(&candidate.bundle)
-                .inspect(|_| self.accept(Some(candidate)));
+            let rules = loader.load_bundle(&candidate.bundle)?;
+            self.accept(Some(candidate));
+            return Ok(rules);
         }
+
+        // The trial file keeps a bundle that crashes the agent from being tried again.
         let signature = Some(&*candidate.signed.signature);
         ensure!(
             self.interrupted.as_deref() != signature,
             "the agent has crashed or was killed during the trial"
         );
         store(&self.config.directory.join(TRIAL_FILE), signature);
+
         let rules = loader.load_bundle(&candidate.bundle)?;
         info!(version = candidate.bundle.version, duration = ?remaining, "started trial of rule bundle");
         self.trial = Some(Trial {
@@ -272,7 +300,8 @@ impl Bundles {
     }
 }
 
-/// Replaces or removes a file. Bundles also work with a full disk: after a restart, the cluster sends them again.
+/// Replaces a file or, without `bytes`, removes it. A failure is only logged: bundles also work
+/// with a full disk, because the cluster sends them again after a restart.
 fn store(path: &Path, bytes: Option<&[u8]>) {
     let stored = match bytes {
         Some(bytes) => atomic_file::replace(path, bytes, Durability::Synced),

@@ -1,0 +1,34 @@
+//! Checks of values that several sections of the configuration have: addresses and files.
+
+use std::fs::File;
+use std::net::{SocketAddr, ToSocketAddrs};
+use std::path::PathBuf;
+
+use tiercel_config::{Document, Located};
+
+/// Resolves `address:port`. Reports an error to `document` if that fails.
+pub(super) fn address(text: &Located<String>, document: &mut Document) -> Option<SocketAddr> {
+    let address = text
+        .value
+        .to_socket_addrs()
+        .ok()
+        .and_then(|mut addresses| addresses.next());
+    if address.is_none() {
+        document.error(
+            text,
+            format!("expected address:port, found `{}`", text.value),
+        );
+    }
+    address
+}
+
+/// Returns the path. Reports an error to `document` if the file cannot be opened.
+pub(super) fn existing_file(path: Located<PathBuf>, document: &mut Document) -> PathBuf {
+    if let Err(error) = File::open(&path.value) {
+        document.error(
+            &path,
+            format!("failed to open `{}`: {error}", path.value.display()),
+        );
+    }
+    path.value
+}
