@@ -46,18 +46,19 @@ impl AuditFile {
     pub fn next_event(&mut self) -> io::Result<Option<AuditEvent>> {
         while self.ready.is_empty() {
             let mut line = Vec::new();
-            let end = self.reader.read_until(b'\n', &mut line)? == 0;
-            let text = if end {
+            let is_at_end = self.reader.read_until(b'\n', &mut line)? == 0;
+            let text = if is_at_end {
                 self.splitter.finish()
             } else {
                 self.splitter.push(&line)
             };
             match text {
                 Some(text) => self.invalid += parse_logged(&text, &mut self.ready),
-                None if end => return Ok(None),
+                None if is_at_end => return Ok(None),
                 None => {}
             }
         }
+
         let Some(mut event) = self.ready.pop_front() else {
             return Ok(None);
         };

@@ -11,6 +11,7 @@ use tracing::{error, info};
 use super::{AuditSink, Overloaded, Webhook, serve, tail};
 use crate::config::{KubernetesAuditConfig, WebhookConfig};
 
+/// Audit events for detection to evaluate.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct AuditBatch(pub Vec<AuditEvent>);
@@ -27,12 +28,12 @@ pub fn start(
         tail(file.clone(), config.reads_old_events, sink(detect.clone()));
         info!(file = %file.display(), "tailing audit log");
     }
+
     let Some(WebhookConfig { listen, path, tls }) = &config.webhook else {
         return Ok(None);
     };
-    if let Some(Err(error)) = tls
-        .as_ref()
-        .map(|tls| check_validity(&tls.certificate, &tls.key))
+    if let Some(tls) = tls
+        && let Err(error) = check_validity(&tls.certificate, &tls.key)
     {
         error!(%error, "the API server cannot connect to the audit webhook");
     }
@@ -45,7 +46,8 @@ pub fn start(
     serve(*listen, path, tls, sink(detect.clone())).map(Some)
 }
 
-/// Waits for the evaluation of each batch, which delays the reply to the API server or the next read of the log file.
+/// Returns a sink that waits for the evaluation of each batch. A busy detection stage thus delays
+/// the reply to the API server, or the next read of the log file.
 fn sink(detect: Recipient<AuditBatch>) -> AuditSink {
     Arc::new(move |events| {
         let evaluated = detect.send(AuditBatch(events));

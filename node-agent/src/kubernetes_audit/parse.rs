@@ -31,14 +31,15 @@ pub struct Parsed {
     pub invalid: u64,
 }
 
-/// Parses a text.
+/// Parses a JSON text into audit events.
 ///
 /// # Errors
 /// When the text, or an item of its array, is neither an event nor a list of events.
 pub fn parse(text: &[u8]) -> Result<Parsed, NotAudit> {
     let mut parsed = Parsed::default();
     let value = serde_json::from_slice(text).or_else(|error| {
-        // Whoever creates an object chooses how deep it is nested, and must not hide the other events of the batch.
+        // The text may be nested too deeply for the parser. Whoever creates a Kubernetes object
+        // chooses its depth, and must not be able to hide the other events of the batch.
         let corrected =
             lenient_json::correct(String::from_utf8_lossy(text).trim_start()).ok_or(error)?;
         serde_json::from_str(&corrected.text)
@@ -47,13 +48,14 @@ pub fn parse(text: &[u8]) -> Result<Parsed, NotAudit> {
     Ok(parsed)
 }
 
+/// Adds the events of an `Event`, an `EventList`, or an array of these.
 fn collect(value: Json, parsed: &mut Parsed) -> Result<(), NotAudit> {
     match value {
         Json::Array(items) => items.into_iter().try_for_each(|item| collect(item, parsed)),
         Json::Object(mut object) => match object.get("kind").and_then(Json::as_str) {
             Some("EventList") => match object.remove("items") {
                 Some(Json::Array(items)) => {
-                    items.into_iter().for_each(|item| event(item, parsed));
+                    items.into_iter().for_each(|item| add_event(item, parsed));
                     Ok(())
                 }
                 // Go encodes an empty list as null.
@@ -62,7 +64,7 @@ fn collect(value: Json, parsed: &mut Parsed) -> Result<(), NotAudit> {
                 | None => Err(NotAudit::Kind),
             },
             Some("Event") => {
-                event(Json::Object(object), parsed);
+                add_event(Json::Object(object), parsed);
                 Ok(())
             }
             Some(_) | None => Err(NotAudit::Kind),
@@ -71,7 +73,8 @@ fn collect(value: Json, parsed: &mut Parsed) -> Result<(), NotAudit> {
     }
 }
 
-/// Appends the events of a part of a log file to `events`. Invalid parts are logged; returns their number.
+/// Appends the events in a part of a log file to `events`. Returns the number of invalid events. A
+/// part that cannot be parsed at all is logged, and counts as one.
 pub(super) fn parse_logged(text: &[u8], events: &mut impl Extend<AuditEvent>) -> u64 {
     match parse(text) {
         Ok(parsed) => {
@@ -85,7 +88,7 @@ pub(super) fn parse_logged(text: &[u8], events: &mut impl Extend<AuditEvent>) ->
     }
 }
 
-fn event(value: Json, parsed: &mut Parsed) {
+fn add_event(value: Json, parsed: &mut Parsed) {
     match stage_time(&value) {
         Some(time) => parsed.events.push(AuditEvent {
             number: 0,

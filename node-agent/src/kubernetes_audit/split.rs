@@ -1,6 +1,9 @@
 //! Splits a stream of lines into JSON texts.
 
-/// Ends a text after the first line in which all brackets are closed, so that formatted JSON stays together.
+use super::parse::BODY_BYTES_MAX;
+
+/// Collects lines into JSON texts. A text ends with the first line in which all brackets are
+/// closed, so that JSON that is formatted over several lines stays together.
 #[derive(Debug, Default)]
 pub(super) struct Splitter {
     text: Vec<u8>,
@@ -14,10 +17,14 @@ impl Splitter {
     pub(super) fn push(&mut self, line: &[u8]) -> Option<Vec<u8>> {
         self.text.extend_from_slice(line);
         line.iter().for_each(|byte| self.scan(*byte));
-        // Bounds memory if brackets are never closed.
-        let complete =
-            self.depth == 0 && !self.in_string || self.text.len() > super::BODY_BYTES_MAX;
-        if complete { self.finish() } else { None }
+
+        // The size limit bounds the memory if brackets are never closed.
+        let is_closed = self.depth == 0 && !self.in_string;
+        if is_closed || self.text.len() > BODY_BYTES_MAX {
+            self.finish()
+        } else {
+            None
+        }
     }
 
     /// Returns the remaining text, complete or not.

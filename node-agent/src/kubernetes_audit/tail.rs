@@ -25,6 +25,7 @@ pub fn tail(path: PathBuf, reads_old_events: bool, sink: AuditSink) {
     actix_rt::spawn(async move {
         let mut tail = Tail::new(path, !reads_old_events);
         loop {
+            // Reading blocks, so the reader moves to another thread and comes back with the events.
             let read = tokio::task::spawn_blocking(move || {
                 let events = tail.read();
                 (tail, events)
@@ -34,6 +35,7 @@ pub fn tail(path: PathBuf, reads_old_events: bool, sink: AuditSink) {
                 return;
             };
             tail = returned;
+
             match read {
                 Ok(events) if events.is_empty() => tokio::time::sleep(POLL_INTERVAL).await,
                 Ok(events) => {
@@ -68,7 +70,8 @@ pub(super) struct Tail {
 }
 
 impl Tail {
-    /// With `at_end`, a restarted agent does not evaluate old events again.
+    /// Opens the log file, if it exists. With `at_end`, reading starts at the end of the file, so
+    /// that a restarted agent does not evaluate old events again.
     pub(super) fn new(path: PathBuf, at_end: bool) -> Self {
         let mut tail = Self {
             path,
@@ -93,6 +96,7 @@ impl Tail {
                 result => result?,
             }
         }
+
         while events.len() < BATCH_EVENTS_MAX {
             let Some(file) = &mut self.file else {
                 return Ok(events);
@@ -100,12 +104,14 @@ impl Tail {
             let count = file.read_until(b'\n', &mut self.line)?;
             self.position += count as u64;
             if !self.line.ends_with(b"\n") {
-                // The line is incomplete, or the end of the file is reached.
+                // The line is incomplete, or the end of the file is reached. A rotated file is closed
+                // only at its end; the next call opens the new file.
                 if count == 0 && self.is_replaced() {
                     self.file = None;
                 }
                 return Ok(events);
             }
+
             let line = std::mem::take(&mut self.line);
             if let Some(text) = self.splitter.push(&line) {
                 count_invalid(parse_logged(&text, &mut events));

@@ -1,7 +1,8 @@
 //! Local outputs: alerts as lines on stdout, in a file, in the system log, to a program or to an HTTP server, and Falco's
 //! gRPC API.
 //!
-//! Each output has its own thread and queue. One that is not available is retried, and never prevents detection.
+//! Each output has its own thread and queue. An output that is not available is retried, and never
+//! holds up detection.
 
 mod grpc;
 mod http;
@@ -86,16 +87,15 @@ impl Outputs {
         let mut threads = Vec::new();
         let (removed, removals) = sync_channel(1);
         let workers = start_workers(config, &counters, removed, &mut threads)?;
-        let start_grpc = |grpc| {
-            let stats = OutputStats::new(&counters, "grpc", format!("{grpc}"));
-            Grpc::start(grpc, stats, &mut threads)
-                .with_context(|| format!("failed to serve gRPC clients on {grpc}"))
-        };
-        let grpc = config
-            .grpc
-            .iter()
-            .map(start_grpc)
-            .collect::<anyhow::Result<_>>()?;
+
+        let mut grpc = Vec::new();
+        for listener in &config.grpc {
+            let stats = OutputStats::new(&counters, "grpc", format!("{listener}"));
+            let server = Grpc::start(listener, stats, &mut threads)
+                .with_context(|| format!("failed to serve gRPC clients on {listener}"))?;
+            grpc.push(server);
+        }
+
         Ok(Self {
             workers,
             grpc,
@@ -126,7 +126,8 @@ impl Outputs {
         self.workers.iter().for_each(|worker| worker.send(&alert));
     }
 
-    /// Returns alerts about lost alerts. To be called about once per second.
+    /// Returns internal alerts about outputs that have dropped alerts, and about a removed output
+    /// file. Must be called about once per second.
     pub fn tick(&mut self, now: Instant, context: &OutputContext) -> Vec<Alert> {
         let mut alerts = Vec::new();
         if now >= self.next_report_at {
@@ -136,6 +137,7 @@ impl Outputs {
         if !alerts.is_empty() {
             self.next_report_at = now + REPORT_INTERVAL;
         }
+
         if let Ok(path) = self.removals.try_recv() {
             let message = format!(
                 "{FILE_REMOVED}. The alerts in it are lost; new alerts are written to a new file."
@@ -168,6 +170,7 @@ impl Outputs {
     pub fn finish(&mut self, deadline: Instant) -> bool {
         self.workers.clear();
         self.grpc.clear();
+
         while !self.threads.iter().all(JoinHandle::is_finished) {
             if Instant::now() >= deadline {
                 return false;
@@ -178,7 +181,7 @@ impl Outputs {
     }
 }
 
-/// Starts the outputs that write lines, and adds their threads.
+/// Starts the outputs that write lines, and adds their threads to `threads`.
 fn start_workers(
     config: &OutputsConfig,
     counters: &OutputCounters,
@@ -188,6 +191,7 @@ fn start_workers(
     let keys = config.json_keys;
     let lines = |format: Format| move |alert: &Alert| Style { format, keys }.line(alert);
     let mut workers = Vec::new();
+
     if let Some(format) = config.stdout {
         let stats = OutputStats::new(counters, "stdout", "stdout");
         workers.push(Worker::start(
@@ -197,6 +201,7 @@ fn start_workers(
             threads,
         )?);
     }
+
     if let Some(file) = &config.file {
         let stats = OutputStats::new(counters, "file", file.path.display().to_string());
         workers.push(Worker::start(
@@ -206,6 +211,7 @@ fn start_workers(
             threads,
         )?);
     }
+
     if let Some(syslog) = &config.syslog {
         let stats = OutputStats::new(counters, "syslog", syslog.socket.display().to_string());
         let line = lines(syslog.format);
@@ -219,6 +225,7 @@ fn start_workers(
             threads,
         )?);
     }
+
     if let Some(program) = &config.program {
         let stats = OutputStats::new(counters, "program", &program.command);
         workers.push(Worker::start(
@@ -228,11 +235,13 @@ fn start_workers(
             threads,
         )?);
     }
+
     if let Some(http) = &config.http {
         let writer = Http::new(http)?;
         let stats = OutputStats::new(counters, "http", writer.target());
         workers.push(Worker::start(writer, lines(http.format), stats, threads)?);
     }
+
     Ok(workers)
 }
 

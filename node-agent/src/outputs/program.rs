@@ -146,7 +146,8 @@ impl Running {
 }
 
 impl Drop for Running {
-    /// Kills the process group, because the shell may have started other processes. After `wait` there is no process ID.
+    /// Kills the whole process group, because the shell may have started other processes. A child
+    /// that has already been waited for has no ID, and is left alone.
     fn drop(&mut self) {
         if let Some(id) = self.child.id().and_then(|id| i32::try_from(id).ok()) {
             // Fails if the group has just exited.

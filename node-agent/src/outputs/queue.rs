@@ -11,10 +11,11 @@ use tiercel_alert::Alert;
 use tiercel_proto::Lane;
 use tokio::sync::Notify;
 
-/// Alerts in one lane: about 8 MB, which the outputs share. A busy node has as many in two minutes.
+/// The limit for the alerts in one lane: about 8 MB, which the outputs share. A busy node raises
+/// that many alerts in two minutes.
 pub(super) const LANE_ALERTS_MAX: usize = 8_192;
 
-/// After this time in the queue, an alert overtakes those in lower lanes.
+/// After this time in the queue, an alert overtakes the alerts in less urgent lanes.
 const OVERTAKE_AFTER: Duration = Duration::from_millis(100);
 
 /// An alert in the queue.
@@ -22,7 +23,7 @@ const OVERTAKE_AFTER: Duration = Duration::from_millis(100);
 pub(super) struct Queued {
     pub(super) alert: Arc<Alert>,
     pub(super) lane: Lane,
-    /// When the first attempt to deliver it failed.
+    /// When the first attempt to deliver the alert failed.
     pub(super) failed_at: Option<Instant>,
     number: u64,
     at: Instant,
@@ -37,7 +38,7 @@ pub(super) struct Queue {
 
 #[derive(Debug, Default)]
 struct State {
-    /// The most urgent first.
+    /// The lanes, the most urgent first.
     lanes: [VecDeque<Queued>; Lane::ALL.len()],
     pushed: u64,
     is_closed: bool,
@@ -114,12 +115,12 @@ impl State {
         &mut self.lanes[lane.number() as usize]
     }
 
+    /// Removes the next alert: the most urgent one that has waited too long, or else the oldest.
     fn pop(&mut self, now: Instant) -> Option<Queued> {
         let heads = || self.lanes.iter().filter_map(VecDeque::front);
         let overdue = heads().find(|head| now >= head.at + OVERTAKE_AFTER);
-        let lane = overdue
-            .or_else(|| heads().min_by_key(|head| head.number))?
-            .lane;
+        let next = overdue.or_else(|| heads().min_by_key(|head| head.number))?;
+        let lane = next.lane;
         self.lane(lane).pop_front()
     }
 }

@@ -36,6 +36,7 @@ impl<W: Write + Send + 'static> LineWriter for Lines<W> {
     const IS_LOCAL: bool = true;
 
     async fn deliver(&mut self, line: &str) -> Result<(), Failure> {
+        // After a torn line, a line break keeps this line apart from the fragment.
         let text = format!("{}{line}\n", if self.is_torn { "\n" } else { "" });
         let written = self.writer.write(text.as_bytes())?;
         self.is_torn = true;
@@ -55,6 +56,7 @@ pub(super) struct LogFile {
 
 struct OpenFile {
     lines: Lines<File>,
+    /// The device and the inode.
     identity: [u64; 2],
     /// The path that the kernel reported when the file was opened.
     resolved: PathBuf,
@@ -69,6 +71,7 @@ impl LogFile {
         }
     }
 
+    /// Returns the open file, after opening it again if the path refers to another file now.
     fn current(&mut self) -> io::Result<&mut Lines<File>> {
         let at_path = fs::metadata(&self.path).ok().as_ref().map(identity);
         if let Some(old) = self.open.take_if(|open| Some(open.identity) != at_path) {
@@ -78,10 +81,11 @@ impl LogFile {
                 _ = self.removals.try_send(self.path.clone());
             }
         }
-        let open = self
-            .open
-            .take()
-            .map_or_else(|| OpenFile::new(&self.path), Ok)?;
+
+        let open = match self.open.take() {
+            Some(open) => open,
+            None => OpenFile::new(&self.path)?,
+        };
         Ok(&mut self.open.insert(open).lines)
     }
 }
@@ -100,7 +104,8 @@ impl LineWriter for LogFile {
 
 impl OpenFile {
     fn new(path: &Path) -> io::Result<Self> {
-        // Opening a named pipe would block until it has a reader. Only writes may block.
+        // Without `O_NONBLOCK`, opening a named pipe would block until it has a reader. The flag is
+        // cleared below, because writes may block.
         let flags = libc::O_NONBLOCK | link_flags(path)?;
         let file = OpenOptions::new()
             .create(true)
@@ -109,6 +114,7 @@ impl OpenFile {
             .custom_flags(flags)
             .open(path)?;
         fcntl(&file, FcntlArg::F_SETFL(OFlag::O_APPEND))?;
+
         let identity = identity(&file.metadata()?);
         Ok(Self {
             identity,
@@ -130,14 +136,14 @@ impl OpenFile {
     }
 }
 
-/// Returns the flags with which `open` follows only links of root and of the agent's user. Otherwise whoever can write to the
-/// directory could append their command lines to any file.
+/// Returns flags for `open` with which it follows a symbolic link only if the link belongs to root
+/// or to the agent's user. Otherwise whoever can write to the directory could make the agent append
+/// their command lines to any file.
 fn link_flags(path: &Path) -> io::Result<i32> {
-    match fs::symlink_metadata(path)
+    let link = fs::symlink_metadata(path)
         .ok()
-        .filter(fs::Metadata::is_symlink)
-        .map(|link| link.uid())
-    {
+        .filter(fs::Metadata::is_symlink);
+    match link.map(|link| link.uid()) {
         None => Ok(libc::O_NOFOLLOW),
         Some(owner) if owner == 0 || owner == geteuid().as_raw() => Ok(0),
         Some(owner) => Err(io::Error::other(format!(

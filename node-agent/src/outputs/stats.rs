@@ -107,9 +107,9 @@ impl OutputStats {
         target: impl Into<String>,
     ) -> Self {
         let Metric { name, description } = counters.written;
-        REASONS
-            .into_iter()
-            .for_each(|reason| counters.failed(output, reason).increment(0));
+        for reason in REASONS {
+            counters.failed(output, reason).increment(0);
+        }
         Self {
             counters: counters.clone(),
             output,
@@ -131,7 +131,7 @@ impl OutputStats {
         self.recovered();
     }
 
-    /// Ends a failure, if there is one.
+    /// Reports that the output works again, if it has been failing.
     pub(super) fn recovered(&mut self) {
         if std::mem::take(&mut self.is_failing) {
             info!(

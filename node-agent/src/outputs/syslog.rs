@@ -43,7 +43,8 @@ impl LineWriter for Syslog {
         self.path.metadata().map(drop)
     }
 
-    /// The socket is not connected, because a restarted log daemon has a new socket at the same path.
+    /// Sends the datagram to the path. The socket is never connected, because a restarted log
+    /// daemon has a new socket at the same path.
     async fn deliver(&mut self, datagram: &str) -> Result<(), Failure> {
         match self.socket.send_to(datagram.as_bytes(), &self.path) {
             Ok(_) => Ok(()),

@@ -1,8 +1,8 @@
 //! The thread of one output, so that it delays neither detection nor other outputs.
 //!
 //! A failed attempt is repeated until it succeeds, so that no alert is lost while a directory is missing or a server
-//! restarts. Overflow policy: while a lane of the queue is full, its new alerts are dropped, and also the oldest one if it
-//! fails again. Both are counted.
+//! restarts. Overflow policy: while a lane of the queue is full, new alerts of that lane are
+//! dropped, and so is its oldest alert if it fails again. All dropped alerts are counted.
 
 use std::future::Future;
 use std::io;
@@ -20,7 +20,7 @@ use tracing::{debug, warn};
 use super::queue::{Queue, Queued};
 use super::stats::OutputStats;
 
-/// The alert about dropped alerts.
+/// The rule name of the alert about dropped alerts.
 pub(super) const DROPPED: &str = "Tiercel internal: output dropped alerts";
 
 /// How often a destination is checked while there are no alerts.
@@ -40,7 +40,8 @@ const RETRY_DELAY_MAX: Duration = Duration::from_secs(10);
 
 /// Delivers lines to one destination.
 pub(super) trait LineWriter: Send + 'static {
-    /// Whether the destination is a file or socket of this machine. It is retried often, but not during shutdown.
+    /// Whether the destination is a file or socket of this machine. A local destination is retried
+    /// without a growing delay, and not at all during shutdown.
     const IS_LOCAL: bool = false;
 
     /// Checks the destination at the start and while there are no alerts.
@@ -48,7 +49,7 @@ pub(super) trait LineWriter: Send + 'static {
         Ok(())
     }
 
-    /// Makes one attempt. The implementation limits its duration.
+    /// Makes one attempt to deliver the line. The implementation must limit how long that takes.
     fn deliver(&mut self, line: &str) -> impl Future<Output = Result<(), Failure>>;
 
     /// Closes the destination after the last line.
@@ -83,7 +84,7 @@ pub(super) struct Worker {
     shared: Arc<Shared>,
 }
 
-/// What both ends use.
+/// The state that the [`Worker`] and its thread share.
 struct Shared {
     queue: Queue,
     stats: OutputStats,
@@ -121,15 +122,13 @@ impl Worker {
 
     /// Queues an alert by its priority, or drops it.
     pub(super) fn try_send(&self, alert: &Arc<Alert>) {
-        // The report of a flood must not be lost in it.
-        self.push(
-            alert,
-            if *alert.rule == *DROPPED {
-                Lane::Critical
-            } else {
-                Lane::of(alert.priority)
-            },
-        );
+        // The report about a flood of alerts must not be dropped in that flood.
+        let lane = if *alert.rule == *DROPPED {
+            Lane::Critical
+        } else {
+            Lane::of(alert.priority)
+        };
+        self.push(alert, lane);
     }
 
     /// Queues an alert after all earlier ones. Waits for a slow destination, but not for one that fails.
@@ -163,7 +162,8 @@ impl Drop for Worker {
 
 impl Shared {
     fn count_dropped(&self, alert: &Alert, reason: &'static str) {
-        // Otherwise an output that rejects everything would cause reports forever.
+        // A dropped report is not reported again. Otherwise an output that rejects everything would
+        // cause reports forever.
         self.dropped
             .fetch_add(u64::from(*alert.rule != *DROPPED), Ordering::Relaxed);
         self.stats.count_failed(reason);
@@ -182,11 +182,8 @@ impl<W: LineWriter> Delivery<W> {
         loop {
             match tokio::time::timeout(CHECK_INTERVAL, self.shared.queue.pop()).await {
                 Ok(Some(queued)) => {
-                    if self
-                        .deliver(&format(&queued.alert), queued)
-                        .await
-                        .is_break()
-                    {
+                    let line = format(&queued.alert);
+                    if self.deliver(&line, queued).await.is_break() {
                         let output = self.stats.output();
                         let alerts = self.shared.queue.len() + 1;
                         return warn!(
@@ -207,31 +204,30 @@ impl<W: LineWriter> Delivery<W> {
         }
     }
 
-    /// Delivers or drops one line, or puts it back if it fails while a more urgent one waits. Breaks if no further line can
-    /// be delivered.
+    /// Tries to deliver one line until that succeeds or the alert must be dropped. If a more urgent
+    /// alert arrives between two attempts, puts the alert back into the queue instead.
+    ///
+    /// Returns `Break` if a local destination fails during shutdown, so that the thread must end.
     async fn deliver(&mut self, line: &str, mut queued: Queued) -> ControlFlow<()> {
         let mut retry_delay = RETRY_DELAY_MIN;
         let reason = loop {
             let is_last_attempt = W::IS_LOCAL && self.shared.queue.is_closed();
             let delay = match self.attempt(line).await {
                 Ok(()) => return ControlFlow::Continue(()),
-                Err(Failure::Permanent(_)) => {
-                    break if W::IS_LOCAL {
-                        "write_failed"
-                    } else {
-                        "delivery_failed"
-                    };
-                }
+                Err(Failure::Permanent(_)) if W::IS_LOCAL => break "write_failed",
+                Err(Failure::Permanent(_)) => break "delivery_failed",
                 Err(Failure::Retryable { .. }) if is_last_attempt => return ControlFlow::Break(()),
                 Err(Failure::Retryable { delay, .. }) => delay.max(retry_delay),
             };
+
             let retried_for = queued.failed_at.get_or_insert_with(Instant::now).elapsed();
             let drop_reason = drop_reason(self.shared.queue.is_full(queued.lane), retried_for);
-            // The next line waits as well, because the delay protects the destination.
+            // The delay also precedes a drop, because it protects the destination from the next line.
             tokio::time::sleep(delay).await;
             if let Some(reason) = drop_reason {
                 break reason;
             }
+
             if self.shared.queue.has_alerts_above(queued.lane) {
                 self.shared.queue.put_back(queued);
                 return ControlFlow::Continue(());
@@ -240,6 +236,7 @@ impl<W: LineWriter> Delivery<W> {
                 retry_delay = (retry_delay * 2).min(RETRY_DELAY_MAX);
             }
         };
+
         self.shared.count_dropped(&queued.alert, reason);
         ControlFlow::Continue(())
     }

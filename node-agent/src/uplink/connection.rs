@@ -4,24 +4,24 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
-use tiercel_health::{Component, State};
+use tiercel_health::State;
 use tiercel_http_client::read_secret;
 use tiercel_proto::error::{Chain, WireError};
 use tiercel_proto::v1;
 use tiercel_proto::v1::ingest_client::IngestClient;
 use tiercel_tls::{ClientTls, Credentials, Role, TlsFiles};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 
 use super::join::{REVOKED, has_certificate, join};
+use super::messages::{Attempt, ConnectionCommand, ConnectionEvent, WorkerCommand};
 use super::state_machine::WINDOW_BATCHES_MAX;
-use super::worker::WorkerCommand;
 use crate::config::JoinConfig;
 use crate::health::components;
 
-/// Commands in the queue: the windows of all lanes, the greeting and heartbeats. The worker never sends more at a time, so
-/// the queue is never full.
+/// The capacity of the queue of commands: the windows of all lanes, plus the greeting and
+/// heartbeats. The worker never sends more at a time, so the queue is never full.
 pub(super) const COMMANDS_MAX: usize = 3 * WINDOW_BATCHES_MAX + 8;
 
 /// How long an aggregator may take to open the stream.
@@ -33,43 +33,9 @@ const GOODBYE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How often the states of the components are compared with those in the last heartbeat.
 const HEALTH_INTERVAL: Duration = Duration::from_secs(2);
 
-/// After this time, the last heartbeat is repeated: the worker, which sends one every 10 s, is waiting for its disk.
+/// After this time, the connection repeats the last heartbeat. The worker sends a heartbeat every
+/// 10 s, so it must be waiting for its disk.
 const HEARTBEAT_AGE_MAX: Duration = Duration::from_secs(15);
-
-/// Commands of the worker.
-#[derive(Debug)]
-pub(super) enum ConnectionCommand {
-    /// Connect and send the greeting.
-    Connect {
-        attempt: Attempt,
-        address: String,
-        hello: v1::Hello,
-    },
-    /// Send a request.
-    Request {
-        attempt: Attempt,
-        request: Box<v1::ForwardRequest>,
-    },
-    /// Close the connection.
-    Disconnect { attempt: Attempt },
-    /// Announce a clean shutdown, close the connection and confirm it.
-    Goodbye {
-        attempt: Attempt,
-        done: oneshot::Sender<()>,
-    },
-}
-
-/// The number of a connection. Commands for and events of earlier connections are ignored.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Attempt(pub(super) u64);
-
-/// Events for the worker.
-#[derive(Debug)]
-pub(super) enum ConnectionEvent {
-    Connected,
-    Response(v1::ForwardResponse),
-    Disconnected { reason: String },
-}
 
 /// Opens one connection after the other.
 #[derive(Debug)]
@@ -78,7 +44,7 @@ pub(super) struct Connection {
     pub(super) credentials: Arc<OnceLock<Credentials>>,
     pub(super) files: TlsFiles,
     pub(super) join: Option<JoinConfig>,
-    /// The last attempt was refused for that reason.
+    /// Whether the last attempt was rejected because the certificate is revoked.
     pub(super) is_revoked: bool,
     pub(super) server_name: Option<String>,
     pub(super) inbox: mpsc::Receiver<ConnectionCommand>,
@@ -104,7 +70,7 @@ impl Connection {
         }
     }
 
-    /// Returns why the connection ended.
+    /// Opens one connection and uses it until it ends. Returns why it ended.
     async fn run_connection(
         &mut self,
         attempt: Attempt,
@@ -116,6 +82,7 @@ impl Connection {
             kind: Some(v1::forward_request::Kind::Hello(hello)),
         };
         requests.try_send(greeting).expect("the channel is empty");
+
         match self.open(address, receiver).await {
             Ok(responses) => {
                 self.report(attempt, ConnectionEvent::Connected).await;
@@ -125,12 +92,11 @@ impl Connection {
         }
     }
 
-    /// Joins the cluster if that is needed and configured, and loads the files again.
+    /// Returns the credentials, freshly read from their files. First joins the cluster if joining is
+    /// configured and the certificate is missing, invalid or revoked.
     async fn credentials(&self, is_revoked: bool) -> anyhow::Result<&Credentials> {
-        if let Some(config) = self
-            .join
-            .as_ref()
-            .filter(|config| is_revoked || !has_certificate(&self.files, &config.name))
+        if let Some(config) = &self.join
+            && (is_revoked || !has_certificate(&self.files, &config.name))
         {
             let token = read_secret(&config.token_file)
                 .map_err(anyhow::Error::msg)
@@ -140,6 +106,7 @@ impl Connection {
                 .context("failed to join")?;
             tracing::info!(server = config.server, "joined the cluster");
         }
+
         let Some(credentials) = self.credentials.get() else {
             let loaded = Credentials::load(self.files.clone(), Role::Agent)?;
             return Ok(self.credentials.get_or_init(|| loaded));
@@ -150,53 +117,58 @@ impl Connection {
         Ok(credentials)
     }
 
+    /// Connects to an aggregator and opens the stream, whose requests come from `requests`.
     async fn open(
         &mut self,
         address: &str,
         requests: mpsc::Receiver<v1::ForwardRequest>,
     ) -> Result<Streaming<v1::ForwardResponse>, String> {
-        // Only every other attempt joins, because `tiercel-agent join` may have replaced the certificate.
+        // The flag is cleared, so that after a failed join the next attempt tries the files as they
+        // are: `tiercel-agent join` may have replaced the certificate.
         let is_revoked = std::mem::take(&mut self.is_revoked);
-        let tls = ClientTls::new(
-            self.credentials(is_revoked)
-                .await
-                .map_err(|error| Chain(&*error).to_string())?,
-        );
+        let credentials = self.credentials(is_revoked).await;
+        let tls = ClientTls::new(credentials.map_err(|error| Chain(&*error).to_string())?);
+
         let connection = tls.connect(address, self.server_name.as_deref()).await;
         let channel = connection.map_err(|error| Chain(&error).to_string())?;
+
         let mut client = IngestClient::new(channel);
         let opened =
             tokio::time::timeout(OPEN_TIMEOUT, client.forward(ReceiverStream::new(requests))).await;
         let response = opened
             .map_err(|_| format!("aggregator did not open the stream within {OPEN_TIMEOUT:?}"))?;
-        self.is_revoked = response
-            .as_ref()
-            .is_err_and(|status| status.code() == REVOKED);
-        Ok(response
-            .map_err(|status| WireError::from(&status).to_string())?
-            .into_inner())
+        match response {
+            Ok(response) => Ok(response.into_inner()),
+            Err(status) => {
+                self.is_revoked = status.code() == REVOKED;
+                Err(WireError::from(&status).to_string())
+            }
+        }
     }
 
+    /// Passes requests from the worker to the aggregator, and responses back, until the connection
+    /// ends. Returns why it ended.
     async fn transfer(
         &mut self,
         attempt: Attempt,
         requests: mpsc::Sender<v1::ForwardRequest>,
         mut responses: Streaming<v1::ForwardResponse>,
     ) -> String {
-        let mut last = None;
+        let mut last_heartbeat = None;
         let mut checks = tokio::time::interval(HEALTH_INTERVAL);
         checks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+
         loop {
             tokio::select! {
-                _ = checks.tick() => if let Some(request) = last.as_mut().and_then(repeated) {
-                    // If the queue is full, a later one gets through.
+                _ = checks.tick() => if let Some(request) = last_heartbeat.as_mut().and_then(repeat_heartbeat) {
+                    // If the queue is full, a later heartbeat gets through.
                     requests.try_send(request).unwrap_or_default();
                 },
                 command = self.inbox.recv() => match command {
                     Some(ConnectionCommand::Request { attempt: of, mut request }) if of == attempt => {
                         if let Some(v1::forward_request::Kind::Heartbeat(heartbeat)) = &mut request.kind {
                             heartbeat.components = problems();
-                            last = Some((Instant::now(), heartbeat.clone()));
+                            last_heartbeat = Some((Instant::now(), heartbeat.clone()));
                         }
                         if requests.send(*request).await.is_err() {
                             return "connection was closed".to_owned();
@@ -211,6 +183,7 @@ impl Connection {
                         done.send(()).unwrap_or_default();
                         return "the agent is stopping".to_owned();
                     }
+                    // These commands are for an earlier connection.
                     Some(
                         ConnectionCommand::Connect { .. }
                         | ConnectionCommand::Request { .. }
@@ -248,28 +221,29 @@ fn problems() -> Vec<v1::Component> {
         .all()
         .into_iter()
         .filter(|component| component.state != State::Ok);
-    let convert = |Component {
-                       name,
-                       state,
-                       reason,
-                       since_ms,
-                   }| v1::Component {
-        name,
-        has_failed: state == State::Failed,
-        reason,
-        since_unix_millis: since_ms,
-    };
-    problems.map(convert).collect()
+    problems
+        .map(|component| v1::Component {
+            name: component.name,
+            has_failed: component.state == State::Failed,
+            reason: component.reason,
+            since_unix_millis: component.since_ms,
+        })
+        .collect()
 }
 
-/// Returns the last heartbeat with the current states, if they have changed or it is old.
-fn repeated((sent_at, heartbeat): &mut (Instant, v1::Heartbeat)) -> Option<v1::ForwardRequest> {
+/// Updates the states of the components in the last heartbeat. Returns the heartbeat if it must be
+/// sent again, because the states have changed or it is old.
+fn repeat_heartbeat(
+    (sent_at, heartbeat): &mut (Instant, v1::Heartbeat),
+) -> Option<v1::ForwardRequest> {
     let previous = std::mem::replace(&mut heartbeat.components, problems());
-    (previous != heartbeat.components || sent_at.elapsed() >= HEARTBEAT_AGE_MAX).then(|| {
-        *sent_at = Instant::now();
-        v1::ForwardRequest {
-            kind: Some(v1::forward_request::Kind::Heartbeat(heartbeat.clone())),
-        }
+    if previous == heartbeat.components && sent_at.elapsed() < HEARTBEAT_AGE_MAX {
+        return None;
+    }
+
+    *sent_at = Instant::now();
+    Some(v1::ForwardRequest {
+        kind: Some(v1::forward_request::Kind::Heartbeat(heartbeat.clone())),
     })
 }
 

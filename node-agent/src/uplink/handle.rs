@@ -15,10 +15,11 @@ use tokio::sync::{mpsc, oneshot};
 use super::config::UplinkConfig;
 use super::connection::{self, Connection};
 use super::fallback::Fallback;
+use super::messages::WorkerCommand;
 use super::metrics::{NodeReport, UplinkStatus};
 use super::renewal::Renewal;
 use super::spool::{Spool, SpoolError};
-use super::worker::{BundleExchange, COMMANDS_MAX, SharedStatus, Worker, WorkerCommand};
+use super::worker::{BundleExchange, COMMANDS_MAX, SharedStatus, Worker};
 
 /// The running uplink. It stops when the last handle is dropped.
 #[derive(Debug, Clone)]
@@ -73,7 +74,8 @@ impl UplinkHandle {
             .clone()
     }
 
-    /// Returns an error if aggregators will reject the certificate of the agent; `None` before it has joined.
+    /// Checks whether aggregators will accept the certificate of the agent. Returns `None` if the
+    /// agent has not joined the cluster yet.
     pub fn verify_certificate(&self) -> Option<Result<(), TlsFileError>> {
         self.credentials
             .get()
@@ -117,7 +119,8 @@ impl UplinkHandle {
     }
 }
 
-/// Queues the critical alerts with the commands, and the others separately.
+/// Queues the critical alerts with the commands of the worker, and all other alerts in the bulk
+/// queue.
 fn append(
     mut alerts: Vec<Alert>,
     urgent: mpsc::Permit<'_, WorkerCommand>,
@@ -153,11 +156,13 @@ pub enum StartError {
 /// # Errors
 /// If the spool or the certificates cannot be read, or a thread cannot be started.
 pub fn start(config: UplinkConfig, fallback: Option<Fallback>) -> Result<UplinkHandle, StartError> {
+    // An agent that can join may start without a certificate.
     let credentials = Arc::new(match Credentials::load(config.tls.clone(), Role::Agent) {
         Err(_) if config.join.is_some() => OnceLock::new(),
         loaded => loaded?.into(),
     });
     let spool = Spool::open(config.spool.clone())?;
+
     let (commands, worker_inbox) = mpsc::channel(COMMANDS_MAX);
     let (bulk, bulk_inbox) = mpsc::channel(COMMANDS_MAX);
     let (connection, connection_inbox) = mpsc::channel(connection::COMMANDS_MAX);
@@ -176,6 +181,7 @@ pub fn start(config: UplinkConfig, fallback: Option<Fallback>) -> Result<UplinkH
         bundles: worker.bundles(),
         credentials: credentials.clone(),
     };
+
     let renewal = Renewal {
         credentials: credentials.clone(),
         files: config.tls.clone(),
@@ -191,6 +197,7 @@ pub fn start(config: UplinkConfig, fallback: Option<Fallback>) -> Result<UplinkH
         inbox: connection_inbox,
         worker: handle.commands.downgrade(),
     };
+
     run_on_thread("uplink-spool", worker.run())?;
     run_on_thread("uplink-connection", async move {
         tokio::select! {
@@ -201,7 +208,8 @@ pub fn start(config: UplinkConfig, fallback: Option<Fallback>) -> Result<UplinkH
     Ok(handle)
 }
 
-/// Starts a thread, so that a disk that hangs blocks neither the network nor detection.
+/// Runs a future on a thread of its own, so that a disk that hangs blocks neither the network nor
+/// detection.
 fn run_on_thread(name: &str, work: impl Future<Output = ()> + Send + 'static) -> io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()

@@ -21,12 +21,13 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Returns whether the files contain a certificate with this name that aggregators accept.
 pub fn has_certificate(tls: &TlsFiles, name: &str) -> bool {
-    Credentials::load(tls.clone(), Role::Agent)
-        .is_ok_and(|it| it.identity().name() == name && it.verify(None).is_ok())
+    Credentials::load(tls.clone(), Role::Agent).is_ok_and(|credentials| {
+        credentials.identity().name() == name && credentials.verify(None).is_ok()
+    })
 }
 
-/// Returns whether one of the aggregators says that the certificate is revoked; `None` if none responds. The stream that it
-/// opens stays empty.
+/// Asks the aggregators whether the certificate is revoked, by opening an empty stream to each.
+/// Returns `None` if no aggregator responds.
 pub async fn is_revoked(config: &UplinkConfig) -> Option<bool> {
     let credentials = Credentials::load(config.tls.clone(), Role::Agent).ok()?;
     let mut answer = None;
@@ -47,7 +48,8 @@ pub async fn is_revoked(config: &UplinkConfig) -> Option<bool> {
     answer
 }
 
-/// Writes the certificates, and returns the addresses of the aggregators. `server` is the `host:port` of the API.
+/// Joins the cluster with a token: requests a certificate, and writes it to the files of `tls`.
+/// Returns the addresses of the aggregators. `server` is the `host:port` of the API.
 ///
 /// # Errors
 /// A [`RequestError`](tiercel_http_client::RequestError) if the request fails; others if a file cannot be used.
@@ -57,12 +59,14 @@ pub async fn join(
     name: &str,
     tls: &TlsFiles,
 ) -> anyhow::Result<Vec<String>> {
+    // A token can contain the CA certificate of the cluster.
     let (secret, ca) = split_token(token);
     if let Some(ca) = ca {
         let written = fs::create_dir_all(tls.ca.parent().unwrap_or(Path::new("")))
             .and_then(|()| fs::write(&tls.ca, ca));
         written.with_context(|| format!("failed to write {}", tls.ca.display()))?;
     }
+
     let request = SigningRequest::create()?;
     let signing_request = request.request_pem.clone();
     let agent = NewAgent {
@@ -70,6 +74,7 @@ pub async fn join(
         token: Secret(secret.to_owned()),
         signing_request,
     };
+
     let url = Some(format!("https://{server}/api/v1/agents"));
     let client = HttpOptions {
         url,
@@ -78,6 +83,7 @@ pub async fn join(
     }
     .client(&[])?;
     let response = read_text(client.send(client.post().json(&agent)).await?).await?;
+
     let AgentAdded {
         certificate,
         aggregators,

@@ -47,7 +47,7 @@ pub struct UplinkStatus {
     /// Batches that an aggregator rejected or deferred.
     pub rejected: u64,
     pub connection: ConnectionState,
-    /// When the worker last made progress. It does so every 500 ms unless the disk hangs.
+    /// When the worker last finished a step, which it does every 500 ms unless the disk hangs.
     pub progress_at: Instant,
 }
 
@@ -65,7 +65,7 @@ pub struct NodeReport {
     pub not_monitored: Vec<&'static str>,
     /// The digest of the rule files.
     pub rules_sha256: String,
-    /// The rules, for a cluster that does not know them.
+    /// The description of the rules, which is sent if the cluster asks for it.
     pub rules: Bytes,
     /// The digest of the BPF programs.
     pub programs_sha256: String,
@@ -185,6 +185,7 @@ impl UplinkMetrics {
         self.write_errors.absolute(spool.write_errors);
         self.disk_bytes.set(spool.disk_bytes as f64);
         self.memory_bytes.set(spool.memory_bytes as f64);
+
         self.sent.absolute(status.sent);
         self.retransmitted.absolute(status.retransmitted);
         self.reconnects.absolute(status.reconnects);

@@ -12,6 +12,7 @@ mod connection;
 mod fallback;
 mod handle;
 mod join;
+mod messages;
 mod metrics;
 mod renewal;
 pub mod spool;

@@ -9,10 +9,11 @@ use tiercel_proto::v1::RenewCertificateRequest;
 use tiercel_proto::v1::ingest_client::IngestClient;
 use tiercel_tls::{ClientTls, Credentials, TlsFiles};
 
-/// One day after an aggregator has issued it. So long the host can be off, or whatever prevents the renewal can last.
+/// A certificate is renewed this long before it expires, which is one day after an aggregator has
+/// issued it. The host can be off, or the renewal can fail, for this long.
 const RENEW_BEFORE: Duration = Duration::from_hours(6 * 24);
 
-/// How often the expiration is checked. A host may be on for a short time only.
+/// How often the expiration is checked. The interval is short because a host may be on only briefly.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Pause after an attempt.
@@ -31,14 +32,12 @@ pub(super) struct Renewal {
 }
 
 impl Renewal {
-    /// Never returns.
+    /// Renews the certificate whenever it is about to expire. Never returns.
     pub(super) async fn run(self) {
         loop {
-            let expires_soon = |it: &Credentials| it.not_after() < SystemTime::now() + RENEW_BEFORE;
-            if let Some(credentials) = self
-                .credentials
-                .get()
-                .filter(|it| it.are_renewable() && expires_soon(it))
+            if let Some(credentials) = self.credentials.get()
+                && credentials.are_renewable()
+                && credentials.not_after() < SystemTime::now() + RENEW_BEFORE
             {
                 self.renew(credentials).await;
                 tokio::time::sleep(RENEWAL_PAUSE).await;

@@ -9,8 +9,8 @@ use tiercel_proto::{Lane, Sequence};
 
 use super::spool::StreamId;
 
-/// Unacked batches of one lane. Four hide the latency of a quorum, and limit the retransmission after a failure to 1,000
-/// alerts per lane.
+/// The limit for the unacked batches of one lane. Four batches hide the latency of a quorum, and
+/// limit the retransmission after a failure to 1,000 alerts per lane.
 pub(super) const WINDOW_BATCHES_MAX: usize = 4;
 
 /// Shortest delay before a reconnect: a failover stays unnoticed by users.
@@ -28,7 +28,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(10);
 /// Shortest pause after a rejection, so that the other batches in the window do not cause a retransmission each.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 
-/// Member addresses accepted from the cluster, which has at most five members.
+/// The limit for the member addresses that are accepted from the cluster. A cluster has at most five
+/// members.
 const MEMBERS_MAX: usize = 16;
 
 /// How often the agent sends a heartbeat.
@@ -67,7 +68,7 @@ pub(super) enum Input {
     /// The cluster rejected a batch and all later batches of the lane.
     Rejected {
         lane: Lane,
-        /// The stream; `None` for that of the oldest unacked batch.
+        /// The stream of the batch; `None` stands for the stream of the oldest unacked batch.
         stream: Option<StreamId>,
         /// How long to pause the lane.
         pause: Duration,
@@ -76,7 +77,7 @@ pub(super) enum Input {
     },
     /// The cluster sent its current members.
     Members {
-        /// Their addresses for agents.
+        /// The addresses at which the members accept agents.
         addresses: Vec<String>,
     },
     /// The aggregator belongs to a cluster that was replaced by a recovered or restored one.
@@ -161,12 +162,14 @@ enum Phase {
 /// The unacked batches of one lane.
 #[derive(Debug, Default)]
 struct Window {
+    /// The stream of each unacked batch, and the sequence after its last item; oldest first.
     sent: VecDeque<(StreamId, Sequence)>,
     paused_until: Option<Instant>,
-    /// Batches without a response, also those that were given up after a rejection.
+    /// The number of batches without a response, including those removed from `sent` by a rejection.
     unanswered: usize,
-    /// Those of them that were sent before the last ack arrived. While the leader changes, such a batch can reach the log
-    /// before the acked one, so the sequence that its rejection expects may be out of date.
+    /// How many of the unanswered batches were sent before the last ack arrived. While the leader
+    /// changes, such a batch can reach the log before the acked batch. If it is then rejected, the
+    /// sequence that the rejection expects may be out of date.
     older_than_ack: usize,
 }
 
@@ -237,7 +240,8 @@ impl StateMachine {
         }
     }
 
-    /// Adds the members to the configured addresses, all of which may be decommissioned some day.
+    /// Replaces the addresses that the cluster has sent, which follow the configured addresses. The
+    /// agent needs them because all configured aggregators may be decommissioned some day.
     fn update_members(&mut self, members: Vec<String>) {
         let current = self.addresses[self.current].clone();
         self.addresses.truncate(self.configured);
@@ -287,6 +291,7 @@ impl StateMachine {
         }
     }
 
+    /// Closes a connection that has stalled. Otherwise sends a heartbeat if it is due, and a batch.
     fn tick_connected(
         &mut self,
         unsent: [bool; 3],
@@ -303,12 +308,10 @@ impl StateMachine {
                 reason: "no ack within 20s",
             }];
         }
+
         let mut commands = Vec::new();
-        let heartbeat_due = now >= heartbeat_at;
-        if heartbeat_due {
+        let heartbeat_at = if now >= heartbeat_at {
             commands.push(Command::SendHeartbeat);
-        }
-        let heartbeat_at = if heartbeat_due {
             now + HEARTBEAT_INTERVAL
         } else {
             heartbeat_at
@@ -317,7 +320,8 @@ impl StateMachine {
             progress_at,
             heartbeat_at,
         };
-        // One batch of the most urgent lane; the caller sends another tick after each batch.
+
+        // Only one batch is sent, from the most urgent lane. The caller ticks again after each batch.
         let lane = Lane::ALL
             .into_iter()
             .find(|lane| unsent[lane.index()] && self.lanes[lane.index()].may_send(now));
@@ -344,6 +348,7 @@ impl StateMachine {
         if let Phase::Connected { progress_at, .. } = &mut self.phase {
             *progress_at = now;
         }
+
         let Window {
             sent,
             unanswered,
@@ -361,6 +366,7 @@ impl StateMachine {
         vec![Command::Ack { stream, through }]
     }
 
+    /// Pauses the lane, and makes it start again at its first unacked alert.
     fn rejected(
         &mut self,
         lane: Lane,
@@ -373,10 +379,12 @@ impl StateMachine {
         let expected = expected.filter(|_| window.older_than_ack == 0);
         window.older_than_ack = window.older_than_ack.saturating_sub(1);
         window.unanswered = window.unanswered.saturating_sub(1);
+
         // An empty window means that this batch was sent before the first rejection arrived.
         let Some((oldest, _)) = window.sent.front().copied() else {
             return Vec::new();
         };
+
         window.sent.clear();
         window.paused_until = Some(now + pause.clamp(PAUSE_MIN, PAUSE_MAX));
         let mut commands = Vec::new();

@@ -10,16 +10,18 @@ use tiercel_proto::{Generation, Lane, RULES_BYTES_MAX, Sequence, SpoolId};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::config::UplinkConfig;
-use super::connection::{Attempt, ConnectionCommand, ConnectionEvent};
 use super::fallback::Fallback;
+use super::messages::{Attempt, ConnectionCommand, ConnectionEvent, WorkerCommand};
 use super::metrics::{ConnectionState, NodeReport, UplinkStatus};
 use super::spool::{Batch, BatchLimits, Spool, StreamId};
 use super::state_machine::{Command, Input, Jitter, StateMachine};
 
-/// Commands in the queue: some 10,000 alerts. If it is full, detection waits.
+/// The capacity of the worker's queues, which hold some 10,000 alerts. While a queue is full,
+/// detection waits.
 pub(super) const COMMANDS_MAX: usize = 256;
 
-/// Alerts below critical after which the worker handles commands again: the work of some milliseconds.
+/// After appending this many non-critical alerts, the worker handles commands again. They are the
+/// work of a few milliseconds.
 const TURN_ALERTS_MAX: usize = 1_024;
 
 /// Size of a batch: large enough that one fsync of the cluster stores many alerts, far below the limit of a gRPC message.
@@ -30,25 +32,6 @@ const BATCH_LIMITS: BatchLimits = BatchLimits {
 
 /// How long alerts below critical may stay in the page cache. A power failure loses at most these.
 const SYNC_INTERVAL: Duration = Duration::from_millis(500);
-
-#[derive(Debug)]
-pub(super) enum WorkerCommand {
-    /// Append critical alerts to the spool and send them.
-    AppendCritical(Vec<Alert>),
-    /// Set the content of the next heartbeats.
-    Report(NodeReport),
-    Connection {
-        attempt: Attempt,
-        event: ConnectionEvent,
-    },
-    /// Write all alerts to disk. Answer with the number of pending alerts when there are none, or at the deadline.
-    Flush {
-        deadline: Instant,
-        done: oneshot::Sender<u64>,
-    },
-    /// Announce a clean shutdown to the cluster and do not connect again.
-    Goodbye(oneshot::Sender<()>),
-}
 
 /// The status that the worker updates after each step.
 pub(super) type SharedStatus = Arc<Mutex<UplinkStatus>>;
@@ -66,7 +49,7 @@ impl BundleExchange {
         self.wanted.borrow().clone()
     }
 
-    /// Sets the status in heartbeats. A change is sent without waiting for the next one.
+    /// Sets the status of the bundle in heartbeats. A change triggers a heartbeat at once.
     pub fn report(&self, status: v1::BundleStatus) {
         self.status
             .send_if_modified(|known| known.replace(status) != *known);
@@ -79,7 +62,8 @@ pub(super) struct Worker {
     fallback: Option<Fallback>,
     state: StateMachine,
     inbox: mpsc::Receiver<WorkerCommand>,
-    /// Alerts below critical. A flood of them must not delay critical alerts and acks.
+    /// The queue of non-critical alerts. It is separate so that a flood of these alerts delays
+    /// neither critical alerts nor acks.
     bulk: mpsc::Receiver<Vec<Alert>>,
     connection: mpsc::Sender<ConnectionCommand>,
     status: SharedStatus,
@@ -88,10 +72,11 @@ pub(super) struct Worker {
     report: NodeReport,
     bundles: BundleExchange,
     bundle_status: watch::Receiver<Option<v1::BundleStatus>>,
+    /// The callers that wait for a flush, each with its deadline.
     flushes: Vec<(Instant, oneshot::Sender<u64>)>,
     sync_at: Instant,
     has_unsynced_critical: bool,
-    /// The last logged rejection, until there is an ack.
+    /// The reason of the last logged rejection. An ack clears it.
     logged_rejection: Option<String>,
     /// Whether the aggregator belongs to a cluster that was replaced.
     is_superseded: bool,
@@ -176,6 +161,7 @@ impl Worker {
                 () = tokio::time::sleep_until(wake_at.into()) => {}
             }
             self.append_bulk(TURN_ALERTS_MAX);
+
             let now = Instant::now();
             self.sync(now);
             if self.bundle_status.borrow_and_update().has_changed() {
@@ -188,6 +174,7 @@ impl Worker {
             self.complete_flushes(now);
             self.publish(now);
         }
+
         self.sync_all();
         let counts = self.spool.counts();
         tracing::info!(
@@ -276,27 +263,25 @@ impl Worker {
                 self.counters.connection = ConnectionState::Disconnected {
                     reason: Some(reason),
                 };
-                self.apply(
-                    Input::Disconnected {
-                        jitter: Jitter::from_bits(rand::random()),
-                    },
-                    now,
-                );
+                let jitter = Jitter::from_bits(rand::random());
+                self.apply(Input::Disconnected { jitter }, now);
             }
             ConnectionEvent::Response(response) => {
-                if let Some(input) = self.parse(response) {
+                if let Some(input) = self.handle_response(response) {
                     self.apply(input, now);
                 }
             }
         }
     }
 
-    /// Converts a response of the aggregator. Invalid ones are logged and ignored.
-    fn parse(&mut self, response: v1::ForwardResponse) -> Option<Input> {
+    /// Handles a response of the aggregator, and returns the input for the state machine that
+    /// follows from it, if any. Invalid responses are ignored.
+    fn handle_response(&mut self, response: v1::ForwardResponse) -> Option<Input> {
         if self.is_superseded {
             // The connection is being closed.
             return None;
         }
+
         match response.kind? {
             forward_response::Kind::Ack(ack) => {
                 let Some(stream) = stream_id(&ack.spool_id, ack.generation, ack.lane) else {
@@ -324,29 +309,35 @@ impl Worker {
                 self.is_superseded = !self
                     .spool
                     .accept_cluster(&members.cluster_id, &members.ancestors);
-                Some(match self.is_superseded {
-                    true => Input::Superseded,
-                    false => Input::Members {
+                if self.is_superseded {
+                    Some(Input::Superseded)
+                } else {
+                    Some(Input::Members {
                         addresses: members.addresses,
-                    },
-                })
+                    })
+                }
             }
             forward_response::Kind::UseBundle(wanted) => {
                 self.bundles.wanted.send_replace(Some(wanted));
                 None
             }
             forward_response::Kind::SendRules(v1::SendRules {}) => {
-                let description = self.report.rules.clone();
-                if description.len() > RULES_BYTES_MAX {
-                    tracing::debug!(
-                        bytes = description.len(),
-                        "rules are too large to be shown by the cluster"
-                    );
-                } else {
-                    self.request(forward_request::Kind::Rules(v1::Rules { description }));
-                }
+                self.send_rules();
                 None
             }
+        }
+    }
+
+    /// Sends the description of the rules, unless it is too large.
+    fn send_rules(&mut self) {
+        let description = self.report.rules.clone();
+        if description.len() > RULES_BYTES_MAX {
+            tracing::debug!(
+                bytes = description.len(),
+                "rules are too large to be shown by the cluster"
+            );
+        } else {
+            self.request(forward_request::Kind::Rules(v1::Rules { description }));
         }
     }
 
@@ -382,9 +373,9 @@ impl Worker {
     fn sync_all(&mut self) {
         self.append_bulk(usize::MAX);
         let now = Instant::now();
-        Lane::ALL
-            .into_iter()
-            .for_each(|lane| self.spool.sync(lane, now));
+        for lane in Lane::ALL {
+            self.spool.sync(lane, now);
+        }
         self.has_unsynced_critical = false;
         self.spool.checkpoint();
     }
@@ -406,9 +397,9 @@ impl Worker {
         let has_sent = commands
             .iter()
             .any(|command| matches!(command, Command::Send(_)));
-        commands
-            .into_iter()
-            .for_each(|command| self.execute(command, now));
+        for command in commands {
+            self.execute(command, now);
+        }
         has_sent
     }
 
@@ -499,10 +490,7 @@ impl Worker {
             .duration_since(SystemTime::UNIX_EPOCH)
             .unwrap_or_default();
         let report = self.report.clone();
-        let class_drops = |(class, dropped): (&str, u64)| v1::ClassDrops {
-            class: class.to_owned(),
-            dropped,
-        };
+
         v1::Heartbeat {
             time_unix_nanos: u64::try_from(since_epoch.as_nanos()).unwrap_or(u64::MAX),
             events_total: report.events_total,
@@ -519,18 +507,23 @@ impl Worker {
             dropped_by_class: report
                 .dropped_by_class
                 .into_iter()
-                .map(class_drops)
+                .map(|(class, dropped)| v1::ClassDrops {
+                    class: class.to_owned(),
+                    dropped,
+                })
                 .collect(),
-            // The connection adds them.
+            // The connection adds the components.
             components: Vec::new(),
             bundle: self.bundle_status.borrow().clone(),
         }
     }
 
+    /// Answers the flushes for which no alert is pending any more, or whose deadline has passed.
     fn complete_flushes(&mut self, now: Instant) {
         if self.flushes.is_empty() {
             return;
         }
+
         let pending = self.spool.counts().pending;
         let (completed, open): (Vec<_>, Vec<_>) = self
             .flushes
@@ -540,12 +533,14 @@ impl Worker {
         if completed.is_empty() {
             return;
         }
+
         // The process exits after a flush, so alerts that are only in memory must be written now.
         if let Some(fallback) = &mut self.fallback {
             fallback.finish(&mut self.spool, now);
         }
         self.spool.save_memory();
         self.spool.checkpoint();
+
         let pending = self.spool.counts().pending;
         for (_, done) in completed {
             // The caller may have timed out.

@@ -5,15 +5,15 @@ use std::time::{Duration, Instant};
 
 use tiercel_proto::Sequence;
 
-/// Number of samples in the time limit. An alert is overdue at most one sample late, and the memory does not depend on the
-/// number of alerts.
+/// How many samples are taken within the time limit. Sampling makes the memory independent of the
+/// number of alerts, and an alert is found to be overdue at most one sample late.
 const SAMPLES: u32 = 60;
 
-/// Samples the next sequence over time.
+/// Finds the overdue alerts by recording, at intervals, which sequence was next at that time.
 #[derive(Debug)]
 pub(super) struct Deadline {
     after: Duration,
-    /// Times with the sequence that was next then, oldest first.
+    /// Each sample is a time and the sequence that was next at that time; oldest first.
     samples: VecDeque<(Instant, Sequence)>,
     overdue: Option<Sequence>,
 }
@@ -38,10 +38,12 @@ impl Deadline {
             self.overdue = Some(before);
             self.samples.pop_front();
         }
+
+        let interval = self.after / SAMPLES;
         if self
             .samples
             .back()
-            .is_none_or(|(last, _)| now >= *last + self.after / SAMPLES)
+            .is_none_or(|(last, _)| now >= *last + interval)
         {
             self.samples.push_back((now, next));
         }

@@ -17,11 +17,12 @@ use crate::outputs::Outputs;
 /// How often alerts are written. The worker calls [`Fallback::tick`] at least as often.
 const INTERVAL: Duration = Duration::from_millis(500);
 
-/// Alerts per interval; further ones stay in the spool. The socket of the system log accepts this many datagrams with the
-/// default of `net.unix.max_dgram_qlen`.
+/// The limit for the alerts per interval; further alerts wait in the spool. With the default of
+/// `net.unix.max_dgram_qlen`, the socket of the system log accepts this many datagrams at once.
 const ALERTS_MAX: usize = 10;
 
-/// Alerts that are written during shutdown if the disk fails: they fit into the queue of an output.
+/// The limit for the alerts that are written during shutdown if the disk fails. This many fit into
+/// the queue of an output.
 const LAST_ALERTS_MAX: usize = 4_096;
 
 /// How long the output may take to write the remaining alerts during shutdown.
@@ -40,7 +41,8 @@ pub struct Fallback {
 }
 
 impl Fallback {
-    /// Writes an alert to the output if it is not acked within `after`. For alerts of earlier runs, this time starts `now`.
+    /// Creates a fallback that writes each critical alert to `output` unless it is acked within
+    /// `after`. For alerts of earlier runs, this time starts at `now`.
     pub fn new(after: Duration, output: Outputs, now: Instant) -> Self {
         Self {
             after,
@@ -58,6 +60,7 @@ impl Fallback {
             return;
         }
         self.next_at = now + INTERVAL;
+
         let next = spool.next_critical();
         let overdue = self.deadline.overdue(next, now);
         // Alerts that the spool may evict soon are written early.
@@ -68,6 +71,7 @@ impl Fallback {
         };
         let end = end.filter(|end| spool.has_unacked_critical(*end));
         self.set_active(end.is_some());
+
         if self.output.completed() >= self.sent {
             spool.confirm_fallback();
             if let Some(end) = end {
@@ -105,22 +109,20 @@ impl Fallback {
     }
 }
 
-/// Marks the alert as fallback, and adds the ID that it has in the cluster.
+/// Marks an alert as written by the fallback, and adds the ID that it has in the cluster.
 fn marked(Envelope { id, mut alert }: Envelope) -> Alert {
-    alert.output = format!(
+    let output = format!(
         "{} | tiercel.fallback=true tiercel.alert_id={id}",
         alert.output
-    )
-    .into();
-    alert.fields.push((
+    );
+    alert.output = output.into();
+
+    let fields = &mut alert.fields;
+    fields.push((
         "tiercel.alert_id".into(),
         FieldValue::Text(id.to_string().into()),
     ));
-    alert
-        .fields
-        .push(("tiercel.fallback".into(), FieldValue::Bool(true)));
-    alert
-        .fields
-        .sort_by(|(left, _), (right, _)| left.cmp(right));
+    fields.push(("tiercel.fallback".into(), FieldValue::Bool(true)));
+    fields.sort_by(|(left, _), (right, _)| left.cmp(right));
     alert
 }

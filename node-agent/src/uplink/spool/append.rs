@@ -14,7 +14,7 @@ use super::{Spool, atomic_file, record};
 /// Size at which a segment is closed: a full spool has few files, and evicting one drops only a small part of a lane.
 const SEGMENT_BYTES_MAX: u64 = 8 * 1024 * 1024;
 
-/// Smallest number of segments in a full lane, for the same reason.
+/// A full lane has at least this many segments, so that evicting one drops only a part of the lane.
 const SEGMENTS_PER_LANE_MIN: u64 = 4;
 
 /// Smallest segment size, for the small spools of tests.
@@ -23,7 +23,7 @@ pub(super) const SEGMENT_BYTES_MIN: u64 = 4 * 1024;
 /// Size at which a segment in memory is closed.
 const MEMORY_SEGMENT_BYTES: u64 = 1024 * 1024;
 
-/// Largest write. A segment exceeds its size by at most this.
+/// The size of one write. A segment exceeds its size limit by at most one write.
 const WRITE_BYTES_MAX: u64 = 64 * 1024;
 
 /// Time between a disk failure and the next attempt. Alerts are kept in memory until then.
@@ -35,6 +35,7 @@ impl Spool {
     pub fn append(&mut self, alerts: &[Alert], now: Instant) {
         // The checkpoint contains the last assigned sequence, which reveals alerts that are missing at the end of a file.
         self.has_changed |= !alerts.is_empty();
+
         for lane in Lane::ALL {
             let mut records = Vec::new();
             for alert in alerts
@@ -46,17 +47,21 @@ impl Spool {
             self.write(lane, &mut records, now);
             self.enforce_limits(lane);
         }
+
         if self.counts.is_degraded {
             // If the agent is killed now, the next run reports the alerts that are only in memory.
             self.checkpoint();
         }
     }
 
+    /// Assigns the next sequence to an alert and adds it to `records`, which are written when they
+    /// are large enough.
     fn append_one(&mut self, lane: Lane, alert: &Alert, records: &mut Vec<u8>, now: Instant) {
         self.counts.spooled += 1;
         let mut message = v1::Alert::from(alert);
         message.truncate();
         let payload = message.encode_to_vec();
+
         let write_bytes_max = self.segment_bytes_max(lane).min(WRITE_BYTES_MAX);
         let stream = self.current(lane);
         record::encode(stream.next, &payload, records);
@@ -74,6 +79,7 @@ impl Spool {
         if self.needs_segment(lane, now) {
             self.add_segment(lane, first_sequence(records), now);
         }
+
         let stream = self.current(lane);
         let end = stream.next;
         let head = stream
@@ -101,18 +107,21 @@ impl Spool {
         self.current(lane).segments.push_back(memory);
     }
 
+    /// Returns whether the next write must start a new segment.
     fn needs_segment(&mut self, lane: Lane, now: Instant) -> bool {
         let bytes_max = self.segment_bytes_max(lane);
         let retry_due = self.disk_retry_at.is_some_and(|at| now >= at);
-        self.current(lane)
-            .segments
-            .back()
-            .is_none_or(|head| match head.is_memory() {
-                true => head.bytes() >= MEMORY_SEGMENT_BYTES || retry_due,
-                false => head.bytes() >= bytes_max || head.is_broken(),
-            })
+        let Some(head) = self.current(lane).segments.back() else {
+            return true;
+        };
+        if head.is_memory() {
+            head.bytes() >= MEMORY_SEGMENT_BYTES || retry_due
+        } else {
+            head.bytes() >= bytes_max || head.is_broken()
+        }
     }
 
+    /// Starts a new segment: on disk if possible, otherwise in memory.
     fn add_segment(&mut self, lane: Lane, first: Sequence, now: Instant) {
         self.sync(lane, now);
         let stream = self.current(lane).id;
@@ -133,11 +142,13 @@ impl Spool {
     /// Syncs the lane. All alerts that were appended before survive a power failure.
     pub fn sync(&mut self, lane: Lane, now: Instant) {
         let synced = self.current(lane).sync();
-        let names_synced = match std::mem::take(&mut self.has_unsynced_names) {
-            true => atomic_file::sync_directory(&self.options.directory),
-            false => Ok(()),
+        let names_synced = if std::mem::take(&mut self.has_unsynced_names) {
+            atomic_file::sync_directory(&self.options.directory)
+        } else {
+            Ok(())
         };
         self.has_unsynced_names |= names_synced.is_err();
+
         match synced.and_then(|had_unsynced| names_synced.map(|()| had_unsynced)) {
             Ok(true) => self.disk_recovered(),
             Ok(false) => {}
@@ -157,8 +168,8 @@ impl Spool {
         }
     }
 
-    /// Called after a successful sync, the only proof that the disk works: creating files and writing to them may succeed on a
-    /// full or defective one.
+    /// Records that the disk works again. Only a successful sync proves that: creating files and
+    /// writing to them may succeed on a full or defective disk.
     fn disk_recovered(&mut self) {
         self.disk_retry_at = None;
         if self.counts.is_degraded {

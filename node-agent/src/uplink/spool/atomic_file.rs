@@ -11,9 +11,9 @@ pub(super) const FILE_MODE: u32 = 0o600;
 /// What a write must survive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Durability {
-    /// A power failure.
+    /// The write survives a power failure.
     Synced,
-    /// The end of the process.
+    /// The write survives the end of the process, but not a power failure.
     Cached,
 }
 

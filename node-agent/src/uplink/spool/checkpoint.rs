@@ -1,10 +1,12 @@
 //! The checkpoint of the spool: how far each stream is acked, and which alerts were dropped.
 //!
-//! It may be older than the segments, or missing. Then some alerts are sent again under the same ID, or a gap is reported
-//! without the names of its rules. No alert is lost or counted twice, but some may be written to the fallback output again.
+//! The checkpoint may be older than the segments, or missing. Then some alerts are sent again under
+//! the same ID, or a gap is reported without the names of its rules. No alert is lost or counted
+//! twice, but some may be written to the fallback output again.
 //!
-//! While the disk is full, the checkpoint is written to a reserve, a file that was allocated before. It contains which alerts
-//! are only in memory, so that the next run reports them if the agent is killed.
+//! While the disk is full, the checkpoint is written to the reserve, a file that was allocated
+//! beforehand. The checkpoint lists the alerts that are only in memory, so that the next run can
+//! report them as lost if the agent is killed.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -35,7 +37,7 @@ pub(super) struct Entry {
     lane: Lane,
     /// All earlier sequences are acked.
     pub(super) unacked: Sequence,
-    /// At least all earlier sequences are assigned.
+    /// All earlier sequences are assigned. Later ones may have been assigned after this checkpoint.
     pub(super) next: Sequence,
     pub(super) skipped: Vec<SkippedRange>,
     /// The first sequence of each segment in memory, and the sequence after its last alert.
@@ -83,7 +85,7 @@ pub(super) struct Checkpoint {
 #[derive(Debug)]
 pub(super) struct CheckpointFile {
     path: PathBuf,
-    /// `None` if it could not be allocated.
+    /// The reserve, or `None` if it could not be allocated.
     reserve: Option<File>,
     /// Whether the reserve may contain a checkpoint, which is then newer than the file.
     is_reserve_used: bool,
@@ -111,6 +113,7 @@ impl CheckpointFile {
         {
             return checkpoint;
         }
+
         let error = match fs::read(&self.path) {
             Ok(bytes) => match decode(&bytes) {
                 Some(checkpoint) => return checkpoint,
@@ -131,6 +134,7 @@ impl CheckpointFile {
     ) -> io::Result<()> {
         let mut body = postcard::to_stdvec(checkpoint).map_err(io::Error::other)?;
         let written = atomic_file::replace(&self.path, &encode(&body), durability);
+
         let Some(reserve) = &self.reserve else {
             return written;
         };
@@ -140,6 +144,7 @@ impl CheckpointFile {
             reserve.write_all_at(&encode(&body), 0)?;
             self.is_reserve_used = true;
         } else if written.is_ok() && self.is_reserve_used {
+            // Invalidates the reserve, which would otherwise be read instead of the newer file.
             reserve.write_all_at(&[0; HEADER_BYTES], 0)?;
             self.is_reserve_used = false;
         }

@@ -18,6 +18,7 @@ impl Spool {
         if !self.settled.is_empty() && self.counts().disk_bytes > self.options.bytes_max {
             self.checkpoint();
         }
+
         let quota = self.lane_bytes_max(lane);
         while self.lane_bytes(lane, Segment::disk_bytes) > quota
             && self.evict_oldest(lane, SkipReason::OverQuota, |segment| !segment.is_memory())
@@ -28,8 +29,9 @@ impl Spool {
         {}
     }
 
-    /// Writes the alerts in memory to disk, because the process exits. Those that still cannot be written are evicted with
-    /// the reason that the disk failed. Otherwise the next run would report them as damaged.
+    /// Writes the alerts in memory to disk, because the process exits. Alerts that still cannot be
+    /// written are evicted with the reason that the disk failed; otherwise the next run would report
+    /// them as damaged.
     pub fn save_memory(&mut self) {
         for lane in Lane::ALL {
             let stream = self.lanes[lane.index()]
@@ -51,21 +53,23 @@ impl Spool {
         }
     }
 
+    /// Evicts the oldest eligible segment of the lane. Returns false if there is none.
     fn evict_oldest(
         &mut self,
         lane: Lane,
         reason: SkipReason,
         eligible: fn(&Segment) -> bool,
     ) -> bool {
-        let streams = self.lanes[lane.index()].iter_mut();
-        let oldest = streams
-            .filter_map(|stream| Some((stream.oldest(eligible)?, stream)))
-            .next();
-        let Some((segment, dropped)) =
-            oldest.and_then(|(index, stream)| stream.evict(index, reason))
+        let mut streams = self.lanes[lane.index()].iter_mut();
+        let Some((index, stream)) =
+            streams.find_map(|stream| Some((stream.oldest(eligible)?, stream)))
         else {
             return false;
         };
+        let Some((segment, dropped)) = stream.evict(index, reason) else {
+            return false;
+        };
+
         self.count_skipped(reason, dropped);
         tracing::warn!(%lane, reason = reason.name(), alerts = dropped, "spool is full, dropped oldest alerts");
         self.settled.push(segment);

@@ -1,18 +1,9 @@
 //! Reads the critical alerts for the fallback output. Each alert is returned once, and stays in the spool for the cluster.
 
-use tiercel_proto::{Envelope, Lane, Sequence};
+use tiercel_proto::{Lane, Sequence};
 
-use super::stream::Stream;
+use super::stream::{FallbackBatch, Stream};
 use super::{Spool, StreamId};
-
-/// Critical alerts for the fallback output.
-#[derive(Debug, Default)]
-pub struct FallbackBatch {
-    /// The alerts, oldest first.
-    pub alerts: Vec<Envelope>,
-    /// The number of alerts between them that are no longer in the spool.
-    pub missing: u64,
-}
 
 impl Spool {
     /// Returns the sequence of the next critical alert.
@@ -52,6 +43,8 @@ impl Spool {
         }
     }
 
+    /// Returns a function that says where to stop reading a critical stream: at `end` in the stream
+    /// of this run, and after the last alert in the streams of earlier runs.
     fn end_of_critical(&self, end: Sequence) -> impl Fn(&Stream) -> Sequence + use<> {
         let current = StreamId {
             spool: self.claim.id,

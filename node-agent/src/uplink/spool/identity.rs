@@ -8,8 +8,8 @@ use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};
 use tiercel_proto::{Generation, SpoolId};
 
-use super::SpoolError;
 use super::atomic_file::{self, Durability};
+use super::error::SpoolError;
 
 const LOCK_FILE: &str = "lock";
 const IDENTITY_FILE: &str = "identity";
@@ -20,7 +20,7 @@ const DIRECTORY_MODE: u32 = 0o700;
 pub(super) struct Claim {
     pub(super) id: SpoolId,
     pub(super) generation: Generation,
-    /// Released when this is dropped.
+    /// The lock, which is released when the claim is dropped.
     _lock: Flock<File>,
 }
 
@@ -38,6 +38,7 @@ impl Claim {
             .create(directory);
         created.map_err(failed("create"))?;
         let lock = lock(directory)?;
+
         let identity = renew(&directory.join(IDENTITY_FILE), machine_id()).unwrap_or_else(|error| {
             let directory = directory.display();
             tracing::error!(%error, %directory, "failed to write spool identity, using a temporary one for this run");
@@ -76,7 +77,7 @@ fn lock(directory: &Path) -> Result<Flock<File>, SpoolError> {
 struct Identity {
     id: SpoolId,
     generation: Generation,
-    /// The machine that wrote it, if the machine has an ID.
+    /// The ID of the machine that wrote the file, if the machine has one.
     machine: Option<String>,
 }
 
@@ -90,7 +91,8 @@ impl Identity {
     }
 }
 
-/// Returns the ID that the hypervisor or the vendor assigned. Everything else is the same on a copied disk.
+/// Returns the ID that the hypervisor or the vendor has assigned to the machine. An ID that is
+/// stored on disk would be the same on a copy of the disk.
 fn machine_id() -> Option<String> {
     let uuid = fs::read_to_string("/sys/class/dmi/id/product_uuid").ok()?;
     Some(uuid.trim().to_owned()).filter(|uuid| !uuid.is_empty())

@@ -15,6 +15,7 @@ mod append;
 pub(crate) mod atomic_file;
 mod checkpoint;
 mod cluster_history;
+mod error;
 mod eviction;
 mod fallback_cursor;
 mod identity;
@@ -27,14 +28,14 @@ mod stream;
 #[cfg(test)]
 mod tests;
 
-pub use fallback_cursor::FallbackBatch;
+pub use error::SpoolError;
 pub use segment::StreamId;
 pub use skipped_ranges::SkipReason;
-pub use stream::{Batch, BatchLimits};
+pub use stream::{Batch, BatchLimits, FallbackBatch};
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Instant;
 
 use tiercel_proto::{AlertId, Generation, Lane, Sequence, SpoolId};
@@ -56,38 +57,10 @@ pub struct SpoolOptions {
     pub bytes_max: u64,
 }
 
-/// Why the spool cannot be opened. Later errors are handled by the spool itself.
-#[derive(Debug, thiserror::Error)]
-pub enum SpoolError {
-    /// Another process uses the directory.
-    #[error("spool {} is in use by another process", directory.display())]
-    Busy { directory: PathBuf },
-    /// The directory cannot be used.
-    #[error("failed to {operation} spool {}: {source}", directory.display())]
-    Io {
-        /// The failed operation.
-        operation: &'static str,
-        directory: PathBuf,
-        #[source]
-        source: io::Error,
-    },
-}
-
-impl SpoolError {
-    fn io(operation: &'static str, directory: &Path) -> impl FnOnce(io::Error) -> Self {
-        let directory = directory.to_owned();
-        move |source| Self::Io {
-            operation,
-            directory,
-            source,
-        }
-    }
-}
-
 /// The counters of one run.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SpoolCounts {
-    /// Alerts that earlier runs left.
+    /// Unacked alerts that earlier runs left in the spool.
     pub recovered: u64,
     /// Alerts that were appended.
     pub spooled: u64,
@@ -115,7 +88,7 @@ pub struct Spool {
     claim: Claim,
     cluster_history: ClusterHistory,
     checkpoint_file: CheckpointFile,
-    /// The streams by lane, oldest first. The last one is that of this run.
+    /// The streams of each lane, oldest first. The last stream of a lane belongs to this run.
     lanes: [VecDeque<Stream>; 3],
     /// Segments that are deleted after the next checkpoint.
     settled: Vec<Segment>,
@@ -127,7 +100,7 @@ pub struct Spool {
     has_unsynced_names: bool,
     /// The last critical alert that was sent to the fallback output and is not confirmed.
     fallback_sent: Option<AlertId>,
-    /// The last one that was written.
+    /// The last critical alert that the fallback output has written.
     fallback_written: Option<AlertId>,
     counts: SpoolCounts,
 }
@@ -141,6 +114,7 @@ impl Spool {
         let claim = Claim::new(&options.directory)?;
         let checkpoint_file = CheckpointFile::in_directory(&options.directory);
         let recovery = recovery::recover(&options.directory, &checkpoint_file, claim.id)?;
+
         let lost = recovery.lost_in_memory;
         let counts = SpoolCounts {
             recovered: recovery.pending() + lost,
@@ -151,6 +125,7 @@ impl Spool {
             torn_bytes: recovery.torn_bytes,
             ..SpoolCounts::default()
         };
+
         let mut lanes = recovery.streams;
         for lane in Lane::ALL {
             let id = StreamId {
@@ -164,6 +139,7 @@ impl Spool {
                 SkippedRanges::default(),
             ));
         }
+
         tracing::info!(
             directory = %options.directory.display(), spool = %claim.id, generation = %claim.generation,
             recovered = counts.recovered, torn_bytes = counts.torn_bytes, "opened spool"
@@ -174,6 +150,7 @@ impl Spool {
                 "alerts were lost: the agent was killed while it could not write the spool"
             );
         }
+
         Ok(Self {
             cluster_history: ClusterHistory::in_directory(&options.directory),
             options,
@@ -254,8 +231,10 @@ impl Spool {
         true
     }
 
-    /// Continues the stream at the sequence that the cluster expects. A later one than the next unacked one means that an
-    /// ack was lost. An earlier one means that the cluster has lost its state.
+    /// Continues the stream at the sequence that the cluster expects.
+    ///
+    /// If that sequence is after the first unacked one, an ack was lost. If it is before, the
+    /// cluster has lost its state.
     pub fn expect(&mut self, stream: StreamId, expected: Sequence) {
         if let Some(found) = self.stream_mut(stream)
             && expected < found.unacked
@@ -276,6 +255,7 @@ impl Spool {
         if !std::mem::take(&mut self.has_changed) {
             return;
         }
+
         // Before a segment is deleted, the checkpoint must survive a power failure: an older one would expect the segment.
         let durability = if self.settled.is_empty() {
             Durability::Cached
@@ -284,14 +264,18 @@ impl Spool {
         };
         let checkpoint = self.to_checkpoint();
         let written = self.checkpoint_file.write(&checkpoint, durability);
-        // An old checkpoint causes only retransmissions. So segments are deleted in any case, because disk space is needed.
+        // The segments are deleted even if the write has failed: disk space is needed, and an old
+        // checkpoint causes only retransmissions.
         self.has_changed = written.is_err();
         self.log_checkpoint_error(written);
+
         for segment in std::mem::take(&mut self.settled) {
             if let Err(error) = segment.delete() {
                 tracing::error!(%error, directory = %self.options.directory.display(), "failed to delete spool segment");
             }
         }
+
+        // Removes the fully acked streams of earlier runs. The stream of this run always stays.
         for streams in &mut self.lanes {
             let current = streams.pop_back();
             let before = streams.len();
@@ -301,7 +285,8 @@ impl Spool {
         }
     }
 
-    /// Logs only the first of several failures in a row, because a checkpoint is written twice per second.
+    /// Counts a failure to write the checkpoint. Logs only the first of several failures in a row,
+    /// because a checkpoint is written twice per second.
     fn log_checkpoint_error(&mut self, written: io::Result<()>) {
         let was_failing = std::mem::replace(&mut self.is_checkpoint_failing, written.is_err());
         if let Err(error) = written {

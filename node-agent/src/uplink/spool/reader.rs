@@ -16,7 +16,7 @@ const WINDOW_BYTES: usize = 512 * 1024 + record::PAYLOAD_BYTES_MAX + record::HEA
 pub(super) enum Found {
     /// The alert with this sequence, and its size.
     Alert { alert: v1::Alert, bytes: usize },
-    /// There is no alert before this sequence.
+    /// The requested alert is missing, and so are all alerts before this sequence.
     GapUntil(Sequence),
 }
 
@@ -43,18 +43,20 @@ pub(super) struct Reader {
     window: Option<Window>,
 }
 
+/// What the bytes at an offset mean for the search for a sequence.
 enum Step {
+    /// The record has the sequence. `alert` is `None` if its payload cannot be decoded.
     Found {
         alert: Option<v1::Alert>,
         length: usize,
     },
-    Earlier {
-        length: usize,
-    },
-    Gap {
-        until: Sequence,
-    },
+    /// The record has an earlier sequence, and is skipped.
+    Earlier { length: usize },
+    /// The record has the later sequence `until`, so the alerts before it are missing.
+    Gap { until: Sequence },
+    /// The record continues beyond the window, which must be read again.
     ReadOn,
+    /// The bytes are damaged, so the next valid record must be searched for.
     Search,
 }
 
@@ -133,6 +135,7 @@ impl Reader {
         })
     }
 
+    /// Returns the bytes from the offset on. Reads a new window unless the current one has them.
     fn window_at(&mut self, segment: &Segment, offset: u64) -> io::Result<&[u8]> {
         let start = self
             .window
@@ -140,14 +143,15 @@ impl Reader {
             .and_then(|window| window.index_of(segment, offset));
         let (window, start) = match (self.window.take(), start) {
             (Some(window), Some(start)) => (window, start),
-            (_, _) => (
-                Window {
+            (_, _) => {
+                let bytes = segment.read(offset, WINDOW_BYTES)?;
+                let window = Window {
                     segment: segment.first,
                     offset,
-                    bytes: segment.read(offset, WINDOW_BYTES)?,
-                },
-                0,
-            ),
+                    bytes,
+                };
+                (window, 0)
+            }
         };
         Ok(&self.window.insert(window).bytes[start..])
     }

@@ -31,7 +31,7 @@ impl Record<'_> {
 pub(super) enum Parsed<'a> {
     /// A valid record.
     Record(Record<'a>),
-    /// The bytes end before the record. It has `needed` bytes, if its length field is valid.
+    /// The bytes end within the record. The record has `needed` bytes, if its length field is valid.
     Short { needed: usize },
     /// No valid record.
     Damaged,
@@ -53,11 +53,16 @@ pub(super) fn parse(bytes: &[u8]) -> Parsed<'_> {
             needed: HEADER_BYTES,
         };
     };
-    let (length, expected, sequence) = fields(header);
+    let Header {
+        length,
+        checksum: expected,
+        sequence,
+    } = Header::parse(header);
     let size = usize::try_from(length).unwrap_or(usize::MAX);
     if size == 0 || size > PAYLOAD_BYTES_MAX {
         return Parsed::Damaged;
     }
+
     match rest.get(..size) {
         None => Parsed::Short {
             needed: HEADER_BYTES + size,
@@ -81,8 +86,7 @@ pub(super) fn find(
 ) -> Option<(usize, Record<'_>)> {
     (from..bytes.len().saturating_sub(HEADER_BYTES)).find_map(|start| {
         let header = bytes[start..].first_chunk::<HEADER_BYTES>()?;
-        let (_, _, sequence) = fields(header);
-        if !sequences.contains(&Sequence(sequence)) {
+        if !sequences.contains(&Sequence(Header::parse(header).sequence)) {
             return None;
         }
         match parse(&bytes[start..]) {
@@ -94,20 +98,29 @@ pub(super) fn find(
 
 /// Returns the length according to the header at the start of the bytes, which may be damaged.
 pub(super) fn claimed_length(bytes: &[u8]) -> Option<usize> {
-    let (length, _, _) = fields(bytes.first_chunk()?);
-    usize::try_from(length)
+    let header = Header::parse(bytes.first_chunk()?);
+    usize::try_from(header.length)
         .ok()
         .filter(|length| *length > 0)
         .map(|length| HEADER_BYTES + length)
 }
 
-fn fields(header: &[u8; HEADER_BYTES]) -> (u32, u32, u64) {
-    let [a, b, c, d, e, f, g, h, sequence @ ..] = *header;
-    (
-        u32::from_le_bytes([a, b, c, d]),
-        u32::from_le_bytes([e, f, g, h]),
-        u64::from_le_bytes(sequence),
-    )
+/// The fields before the payload, as they are on disk.
+struct Header {
+    length: u32,
+    checksum: u32,
+    sequence: u64,
+}
+
+impl Header {
+    fn parse(bytes: &[u8; HEADER_BYTES]) -> Self {
+        let [a, b, c, d, e, f, g, h, sequence @ ..] = *bytes;
+        Self {
+            length: u32::from_le_bytes([a, b, c, d]),
+            checksum: u32::from_le_bytes([e, f, g, h]),
+            sequence: u64::from_le_bytes(sequence),
+        }
+    }
 }
 
 fn checksum(length: u32, sequence: u64, payload: &[u8]) -> u32 {

@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 
 use tiercel_proto::{AlertId, Lane, Sequence, SpoolId};
 
-use super::SpoolError;
 use super::checkpoint::{Checkpoint, CheckpointFile, Entry};
+use super::error::SpoolError;
 use super::segment::{self, Segment, StreamId};
 use super::skipped_ranges::{SkipReason, SkippedRanges};
 use super::stream::Stream;
@@ -40,10 +40,12 @@ pub(super) fn recover(
         .map(|entry| (entry.id(), entry))
         .collect();
     let mut files = segment_files(directory).map_err(SpoolError::io("list", directory))?;
+
     let mut ids: Vec<StreamId> = entries.keys().chain(files.keys()).copied().collect();
     // Streams with another spool ID are older than all streams with the current one.
     ids.sort_by_key(|id| (id.spool == own, id.spool, id.generation, id.lane));
     ids.dedup();
+
     let mut recovery = Recovery {
         fallback_written: fallback,
         ..Recovery::default()
@@ -70,13 +72,14 @@ fn segment_files(directory: &Path) -> io::Result<BTreeMap<StreamId, Files>> {
 }
 
 impl Recovery {
+    /// Rebuilds one stream from its entry in the checkpoint and its segment files.
     fn add(&mut self, id: StreamId, entry: Option<Entry>, files: Files) {
         let oldest = files.keys().next().copied();
         let mut in_memory = Vec::new();
         let mut stream = match entry {
             Some(entry) => {
                 in_memory = entry.in_memory;
-                // These were written to files before the run ended.
+                // A segment that has a file was saved from memory before the run ended.
                 in_memory.retain(|(first, _)| !files.contains_key(first));
                 let mut stream =
                     Stream::new(id, entry.unacked, SkippedRanges::from_ranges(entry.skipped));
@@ -90,6 +93,7 @@ impl Recovery {
                 SkippedRanges::default(),
             ),
         };
+
         for (first, path) in files {
             let Some(segment) = self.open(path, first) else {
                 continue;
@@ -101,18 +105,20 @@ impl Recovery {
                 stream.segments.push_back(segment)
             }
         }
+
         for (first, end) in in_memory {
             self.lost_in_memory +=
                 stream.skip(first.max(stream.unacked), end, SkipReason::DiskFailed);
         }
+
         stream.fallback_next = self.fallback_next(&stream);
         if !stream.is_settled() {
             self.streams[id.lane.index()].push_back(stream);
         }
     }
 
-    /// Returns the first sequence that was not written to the fallback output. Streams are written in their order, so the
-    /// last written alert determines this for all of them.
+    /// Returns the first sequence of the stream that was not written to the fallback output. The
+    /// fallback writes the streams in their order, so its last alert determines this for all streams.
     fn fallback_next(&self, stream: &Stream) -> Sequence {
         let written = self
             .fallback_written

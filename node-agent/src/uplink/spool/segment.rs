@@ -1,4 +1,5 @@
-//! A file of records. Only the newest one of a stream is appended to. A file is deleted as a whole.
+//! A segment is a file of records. Only the newest segment of a stream is appended to, and a segment
+//! is only ever deleted as a whole.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -8,14 +9,14 @@ use std::path::{Path, PathBuf};
 use tiercel_proto::{Generation, Lane, Sequence, SpoolId};
 
 use super::atomic_file::FILE_MODE;
-use super::record::{self, Parsed, Record};
+use super::record::{self, Parsed};
 
 const EXTENSION: &str = "segment";
 
 /// Smallest size of a file on disk. Counting it prevents a crash loop from filling the disk with tiny files.
 const BLOCK_BYTES: u64 = 4096;
 
-/// The lane of one run of an agent.
+/// Identifies a stream: the alerts of one lane in one run of an agent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct StreamId {
     pub spool: SpoolId,
@@ -113,10 +114,12 @@ impl Segment {
                 .open(&path)?
                 .set_len(scan.length as u64)?;
         }
+
         // The earlier run may have been killed before it synced the file.
         if let Err(error) = File::open(&path).and_then(|file| file.sync_data()) {
             tracing::warn!(%error, file = %path.display(), "failed to sync recovered spool segment");
         }
+
         let segment = Self {
             first,
             end: scan.end,
@@ -130,7 +133,8 @@ impl Segment {
         Ok((segment, torn_bytes as u64))
     }
 
-    /// Appends encoded records before the sequence `end`. After an error the segment is unchanged.
+    /// Appends encoded records. `end` is the sequence after the last of them. After an error, the
+    /// segment is unchanged.
     pub(super) fn append(&mut self, records: &[u8], end: Sequence) -> io::Result<()> {
         match &mut self.store {
             Store::Memory(bytes) => bytes.extend_from_slice(records),
@@ -173,6 +177,7 @@ impl Segment {
                 state: state @ State::Unsynced,
                 ..
             } => {
+                // The state stays broken if the sync fails.
                 *state = State::Broken;
                 file.sync_data()?;
                 *state = State::Synced;
@@ -268,7 +273,7 @@ impl Segment {
 struct Scan {
     /// The sequence after the last record.
     end: Sequence,
-    /// The size up to there.
+    /// The number of bytes up to the end of the last record.
     length: usize,
 }
 
@@ -277,39 +282,35 @@ fn scan(bytes: &[u8], first: Sequence) -> Scan {
     let mut end = first;
     let mut offset = 0;
     loop {
-        match record::parse(&bytes[offset..]) {
-            Parsed::Record(record) if record.sequence >= end => {
-                end = record.sequence.plus(1);
-                offset += record.length();
-            }
-            Parsed::Record(_) | Parsed::Damaged | Parsed::Short { .. } => {
-                match record::find(
-                    bytes,
-                    offset + 1,
-                    end..sequence_limit(end, bytes.len() - offset),
-                ) {
-                    Some((start, Record { sequence, payload })) => {
-                        end = sequence.plus(1);
-                        offset = start + record::HEADER_BYTES + payload.len();
-                    }
-                    // A damaged record with the right length: it contained one alert.
-                    None if record::claimed_length(&bytes[offset..])
-                        == Some(bytes.len() - offset) =>
-                    {
-                        return Scan {
-                            end: end.plus(1),
-                            length: bytes.len(),
-                        };
-                    }
-                    None => {
-                        return Scan {
-                            end,
-                            length: offset,
-                        };
-                    }
-                }
-            }
+        if let Parsed::Record(record) = record::parse(&bytes[offset..])
+            && record.sequence >= end
+        {
+            end = record.sequence.plus(1);
+            offset += record.length();
+            continue;
         }
+
+        // There is no valid record here. Continue after the next valid one, if there is one.
+        let remaining = bytes.len() - offset;
+        let plausible = end..sequence_limit(end, remaining);
+        if let Some((start, record)) = record::find(bytes, offset + 1, plausible) {
+            end = record.sequence.plus(1);
+            offset = start + record.length();
+            continue;
+        }
+
+        // A last record with the right length was written completely and damaged later, so it counts
+        // as one alert. Any other remainder is an incomplete write.
+        if record::claimed_length(&bytes[offset..]) == Some(remaining) {
+            return Scan {
+                end: end.plus(1),
+                length: bytes.len(),
+            };
+        }
+        return Scan {
+            end,
+            length: offset,
+        };
     }
 }
 

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use tiercel_proto::{Sequence, v1};
 
-/// Rules that are counted separately in a range. A rule set has about 100 rules, and few of them cause an alert storm.
+/// The limit for the rules that are counted separately in a range. A rule set has about 100 rules,
+/// and only a few of them cause an alert storm.
 const RULES_MAX: usize = 64;
 
 /// The name under which all other rules are counted.
@@ -49,18 +50,15 @@ pub(super) struct RuleCounts(BTreeMap<String, u64>);
 
 impl RuleCounts {
     pub(super) fn add(&mut self, rule: &str, count: u64) {
-        let known = self.0.contains_key(rule) || self.0.len() < RULES_MAX;
-        *self
-            .0
-            .entry(if known { rule } else { OTHER_RULES }.to_owned())
-            .or_default() += count;
+        let has_room = self.0.contains_key(rule) || self.0.len() < RULES_MAX;
+        let name = if has_room { rule } else { OTHER_RULES };
+        *self.0.entry(name.to_owned()).or_default() += count;
     }
 
     fn merge(&mut self, other: Self) {
-        other
-            .0
-            .into_iter()
-            .for_each(|(rule, count)| self.add(&rule, count));
+        for (rule, count) in other.0 {
+            self.add(&rule, count);
+        }
     }
 }
 
@@ -68,7 +66,7 @@ impl RuleCounts {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct SkippedRange {
     pub(super) first: Sequence,
-    /// At least 1.
+    /// The number of sequences in the range; at least 1.
     pub(super) count: u64,
     pub(super) reason: SkipReason,
     pub(super) rules: RuleCounts,
@@ -109,6 +107,7 @@ impl SkippedRanges {
     /// Adds a range and replaces those that it covers. Returns the number of sequences that were not skipped before.
     pub(super) fn insert(&mut self, mut range: SkippedRange) -> u64 {
         let before = self.total();
+
         // An earlier range that overlaps the start of this one keeps the common part.
         if let Some((_, earlier)) = self.0.range(..range.first).next_back()
             && earlier.end() > range.first
@@ -119,6 +118,8 @@ impl SkippedRanges {
             range.count = range.end().0 - earlier.end().0;
             range.first = earlier.end();
         }
+
+        // Ranges that start within this one are absorbed, and may extend it.
         let covered: Vec<_> = self
             .0
             .range(range.first..range.end())
@@ -131,10 +132,12 @@ impl SkippedRanges {
                 range.rules.merge(inner.rules);
             }
         }
+
         self.merge_adjacent(range);
         self.total() - before
     }
 
+    /// Inserts a range, and merges it with neighbours that have the same reason.
     fn merge_adjacent(&mut self, mut range: SkippedRange) {
         if let Some(mut after) = self
             .0
@@ -146,6 +149,7 @@ impl SkippedRanges {
             range.count += after.count;
             range.rules.merge(std::mem::take(&mut after.rules));
         }
+
         if let Some((_, before)) = self.0.range_mut(..range.first).next_back()
             && before.end() == range.first
             && before.reason == range.reason

@@ -8,7 +8,6 @@ use prost::Message;
 use tiercel_alert::Alert;
 use tiercel_proto::{AlertId, Envelope, Sequence, v1};
 
-use super::fallback_cursor::FallbackBatch;
 use super::reader::{Found, Reader};
 use super::record::{self, Parsed};
 use super::segment::{Segment, StreamId};
@@ -34,6 +33,15 @@ pub struct Batch {
     pub alerts: u64,
     /// The number of alerts that were sent before.
     pub retransmitted: u64,
+}
+
+/// Critical alerts for the fallback output.
+#[derive(Debug, Default)]
+pub struct FallbackBatch {
+    /// The alerts, oldest first.
+    pub alerts: Vec<Envelope>,
+    /// The number of alerts between them that are no longer in the spool.
+    pub missing: u64,
 }
 
 /// The size limit of a batch.
@@ -68,12 +76,14 @@ struct ReadRetry {
     next_at: Instant,
 }
 
+/// The alerts of one lane in one run of the agent.
 #[derive(Debug)]
 pub(super) struct Stream {
     pub(super) id: StreamId,
     pub(super) segments: VecDeque<Segment>,
     /// All earlier sequences are acked.
     pub(super) unacked: Sequence,
+    /// The sequence that the next alert gets.
     pub(super) next: Sequence,
     pub(super) skipped: SkippedRanges,
     /// The next sequence to send, never before `unacked`.
@@ -140,6 +150,7 @@ impl Stream {
         let mut bytes = 0;
         let mut damaged = 0;
         let mut reader = std::mem::take(&mut self.reader);
+
         while batch.items.len() < limits.items_max && bytes < limits.bytes_max && self.has_unsent()
         {
             if let Some(range) = self.skipped.at(self.unsent) {
@@ -149,6 +160,7 @@ impl Stream {
                 self.unsent = range.end();
                 continue;
             }
+
             let found = match self.read_at(self.unsent, &mut reader) {
                 Err(Unreadable { error, .. }) if self.schedule_read_retry(&error, now) => break,
                 found => self.or_gap(self.unsent, found),
@@ -168,17 +180,20 @@ impl Stream {
                     self.unsent = self.unsent.plus(1);
                 }
                 Found::GapUntil(until) => {
+                    // The next round adds the gap to the batch, as a skipped range.
                     damaged += self.skip(self.unsent, until, SkipReason::Damaged)
                 }
             }
         }
+
         self.reader = reader;
         self.sent = self.sent.max(self.unsent);
         batch.end = self.unsent;
         (batch, damaged)
     }
 
-    /// Adds the next alerts before `end` to the batch, until it contains `alerts_max`.
+    /// Adds the next alerts before `end` to the batch for the fallback output, until the batch has
+    /// `alerts_max` alerts. Alerts that are no longer in the spool are counted as missing.
     pub(super) fn read_for_fallback(
         &mut self,
         end: Sequence,
@@ -194,20 +209,11 @@ impl Stream {
                 self.fallback_next = range.end();
                 continue;
             }
+
             let found = self.read_at(self.fallback_next, &mut reader);
             match self.or_gap(self.fallback_next, found) {
                 Found::Alert { alert, .. } => {
-                    let StreamId {
-                        spool,
-                        generation,
-                        lane,
-                    } = self.id;
-                    let id = AlertId {
-                        spool,
-                        generation,
-                        lane,
-                        sequence: self.fallback_next,
-                    };
+                    let id = self.alert_id(self.fallback_next);
                     match Alert::try_from(alert) {
                         Ok(alert) => batch.alerts.push(Envelope { id, alert }),
                         Err(_) => batch.missing += 1,
@@ -221,6 +227,15 @@ impl Stream {
             }
         }
         self.fallback_reader = reader;
+    }
+
+    fn alert_id(&self, sequence: Sequence) -> AlertId {
+        AlertId {
+            spool: self.id.spool,
+            generation: self.id.generation,
+            lane: self.id.lane,
+            sequence,
+        }
     }
 
     /// Reads the alert with this sequence, which must be before `next` and not skipped.
@@ -277,7 +292,8 @@ impl Stream {
         true
     }
 
-    /// Marks the alerts before `end` as dropped. Returns the number of those that were not dropped before.
+    /// Marks the alerts from `first` to before `end` as dropped. Returns how many of them were not
+    /// dropped before.
     pub(super) fn skip(&mut self, first: Sequence, end: Sequence, reason: SkipReason) -> u64 {
         let count = end.0.saturating_sub(first.0);
         if count == 0 {
@@ -305,16 +321,19 @@ impl Stream {
         result
     }
 
-    /// Marks all sequences before `before` as acked.
+    /// Marks all sequences before `before` as acked. `is_current` says whether this stream belongs to
+    /// the current run.
     pub(super) fn ack(&mut self, before: Sequence, is_current: bool) -> AckResult {
         let before = before.min(self.next);
         if before <= self.unacked {
             return AckResult::default();
         }
+
         let skipped = self.skipped.remove_before(before);
         let alerts = before.0 - self.unacked.0 - skipped;
         self.unacked = before;
         self.unsent = self.unsent.max(before);
+
         let mut segments = Vec::new();
         // The newest segment of the current run is still appended to.
         while self.segments.len() > usize::from(is_current)
@@ -385,6 +404,7 @@ struct RuleOfAlert {
     rule: String,
 }
 
+/// Counts the alerts of a segment by rule, from the sequence `from` on.
 fn rules_in(segment: &Segment, from: Sequence) -> RuleCounts {
     let mut rules = RuleCounts::default();
     let Ok(bytes) = segment.read_rest(0) else {

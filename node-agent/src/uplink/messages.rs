@@ -1,0 +1,65 @@
+//! The messages that the worker and the connection exchange, and those that the handle sends to
+//! the worker.
+
+use std::time::Instant;
+
+use tiercel_alert::Alert;
+use tiercel_proto::v1;
+use tokio::sync::oneshot;
+
+use super::metrics::NodeReport;
+
+/// A message to the worker, from the handle or from the connection.
+#[derive(Debug)]
+pub(super) enum WorkerCommand {
+    /// Append critical alerts to the spool and send them.
+    AppendCritical(Vec<Alert>),
+    /// Set the content of the next heartbeats.
+    Report(NodeReport),
+    Connection {
+        attempt: Attempt,
+        event: ConnectionEvent,
+    },
+    /// Write all alerts to disk. Answer with the number of pending alerts when there are none, or at the deadline.
+    Flush {
+        deadline: Instant,
+        done: oneshot::Sender<u64>,
+    },
+    /// Announce a clean shutdown to the cluster and do not connect again.
+    Goodbye(oneshot::Sender<()>),
+}
+
+/// A message from the worker to the connection.
+#[derive(Debug)]
+pub(super) enum ConnectionCommand {
+    /// Connect and send the greeting.
+    Connect {
+        attempt: Attempt,
+        address: String,
+        hello: v1::Hello,
+    },
+    /// Send a request.
+    Request {
+        attempt: Attempt,
+        request: Box<v1::ForwardRequest>,
+    },
+    /// Close the connection.
+    Disconnect { attempt: Attempt },
+    /// Announce a clean shutdown, close the connection and confirm it.
+    Goodbye {
+        attempt: Attempt,
+        done: oneshot::Sender<()>,
+    },
+}
+
+/// The number of a connection. Commands for and events of earlier connections are ignored.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Attempt(pub(super) u64);
+
+/// What the connection reports to the worker.
+#[derive(Debug)]
+pub(super) enum ConnectionEvent {
+    Connected,
+    Response(v1::ForwardResponse),
+    Disconnected { reason: String },
+}
