@@ -5,27 +5,25 @@ use std::io::Write as _;
 use tiercel_agent::config::{CaptureSource, Config, Scope};
 use tiercel_tls::{Credentials, Role, check_validity, https_config};
 
-use super::{ConfigArguments, load_rules, stdout};
+use super::shared::{ConfigArguments, load_rules, stdout};
 
-/// Prints a summary. Returns false if a rule is invalid, and an error if a certificate is.
+/// Prints a summary of the configuration. Returns false if a rule is invalid, and an error if a
+/// certificate is invalid.
 pub(super) fn check(arguments: &ConfigArguments) -> anyhow::Result<bool> {
     let out = &mut stdout();
     let config = arguments.load()?;
     check_certificates(&config)?;
     let (loaded, pulled) = load_rules(&config)?;
     pulled?;
-    if loaded
-        .report
-        .errors()
-        .chain(loaded.report.warnings())
-        .next()
-        .is_some()
-    {
+
+    let mut diagnostics = loaded.report.errors().chain(loaded.report.warnings());
+    if diagnostics.next().is_some() {
         writeln!(out, "{}", loaded.report)?;
     }
-    loaded
-        .warnings()
-        .try_for_each(|warning| writeln!(out, "warning: {warning}"))?;
+    for warning in loaded.warnings() {
+        writeln!(out, "warning: {warning}")?;
+    }
+
     let aggregators = config
         .uplink
         .as_ref()
@@ -48,18 +46,14 @@ pub(super) fn check(arguments: &ConfigArguments) -> anyhow::Result<bool> {
 }
 
 fn check_certificates(config: &Config) -> anyhow::Result<()> {
-    if let Some(uplink) = config
-        .uplink
-        .as_ref()
-        .filter(|uplink| uplink.join.is_none())
+    // An agent that joins by itself need not have a certificate yet.
+    if let Some(uplink) = &config.uplink
+        && uplink.join.is_none()
     {
         Credentials::load(uplink.tls.clone(), Role::Agent)?.verify(None)?;
     }
-    if let Some(tls) = config
-        .kubernetes_audit
-        .webhook
-        .as_ref()
-        .and_then(|webhook| webhook.tls.as_ref())
+    if let Some(webhook) = &config.kubernetes_audit.webhook
+        && let Some(tls) = &webhook.tls
     {
         https_config(&tls.certificate, &tls.key, tls.client_ca.as_deref())?;
         check_validity(&tls.certificate, &tls.key)?;

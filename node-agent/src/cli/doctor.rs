@@ -8,7 +8,7 @@ use tiercel_agent::capture::{HookState, KernelOptions, KernelSource, RequiredSys
 use tiercel_agent::containers::{ContainerOptions, Runtime, Socket, runtimes};
 use tiercel_detection::LoadReport;
 
-use super::{ConfigArguments, stdout};
+use super::shared::{ConfigArguments, load_rules, stdout};
 
 /// A row of the table.
 struct Check {
@@ -29,11 +29,13 @@ enum Status {
 /// The smallest ring buffer is enough to check whether the programs can be loaded.
 const RING_BYTES: u32 = 128 << 10;
 
-/// Prints a table with the hooks that the configured rules need. Returns false if the agent cannot capture events.
+/// Prints a table of checks, including one for each hook that the configured rules need. Returns
+/// false if the agent cannot capture events.
 pub(super) fn doctor(arguments: &ConfigArguments) -> anyhow::Result<bool> {
     let config = arguments.load()?;
-    let (loaded, pulled) = super::load_rules(&config)?;
+    let (loaded, pulled) = load_rules(&config)?;
     let calls = RequiredSyscalls::for_kinds(&loaded.rules.required_kinds());
+
     let mut checks = vec![
         kernel(),
         btf(),
@@ -42,18 +44,19 @@ pub(super) fn doctor(arguments: &ConfigArguments) -> anyhow::Result<bool> {
         processes(),
         rules(&loaded.report),
     ];
-    checks.extend(
-        loaded
-            .warnings()
-            .map(|warning| check("rules", Status::Limited, warning)),
-    );
-    checks.extend(
-        pulled
-            .err()
-            .map(|error| check("rule artifacts", Status::Limited, format!("{error:#}"))),
-    );
+    for warning in loaded.warnings() {
+        checks.push(check("rules", Status::Limited, warning));
+    }
+    if let Err(error) = pulled {
+        checks.push(check(
+            "rule artifacts",
+            Status::Limited,
+            format!("{error:#}"),
+        ));
+    }
     checks.extend(container_runtimes(&config.containers));
     checks.extend(programs(calls));
+
     let out = &mut stdout();
     for Check {
         subject,
@@ -68,6 +71,7 @@ pub(super) fn doctor(arguments: &ConfigArguments) -> anyhow::Result<bool> {
         };
         writeln!(out, "{status:<8} {subject:<24} {detail}")?;
     }
+
     let can_capture = checks.iter().all(|check| check.status != Status::Missing);
     let summary = if can_capture { "can" } else { "cannot" };
     writeln!(out, "\nthe agent {summary} capture events on this machine")?;
@@ -170,19 +174,24 @@ fn container_runtimes(options: &ContainerOptions) -> Vec<Check> {
         let detail = "no socket found: alerts contain the container ID, but no name, image or pod";
         return vec![check("container runtimes", Status::Ok, detail)];
     }
-    let row = |(socket, runtime): (Socket, anyhow::Result<Runtime>)| {
-        let subject = format!("container runtime {}", socket.engine.name());
-        let path = socket.path.display();
-        match runtime {
-            Ok(Runtime { name, version }) => {
-                check(&subject, Status::Ok, format!("{name} {version} at {path}"))
-            }
-            Err(error) => check(&subject, Status::Limited, format!("{path}: {error:#}")),
-        }
-    };
-    found.into_iter().map(row).collect()
+    found
+        .into_iter()
+        .map(|(socket, runtime)| container_runtime(&socket, runtime))
+        .collect()
 }
 
+fn container_runtime(socket: &Socket, runtime: anyhow::Result<Runtime>) -> Check {
+    let subject = format!("container runtime {}", socket.engine.name());
+    let path = socket.path.display();
+    match runtime {
+        Ok(Runtime { name, version }) => {
+            check(&subject, Status::Ok, format!("{name} {version} at {path}"))
+        }
+        Err(error) => check(&subject, Status::Limited, format!("{path}: {error:#}")),
+    }
+}
+
+/// Loads the BPF programs, and returns a check for each hook.
 fn programs(calls: RequiredSyscalls) -> Vec<Check> {
     let options = KernelOptions {
         ring_buffer_size: RING_BYTES,
@@ -199,32 +208,23 @@ fn programs(calls: RequiredSyscalls) -> Vec<Check> {
             )];
         }
     };
+
     let capabilities = source.capabilities();
-    let hooks = capabilities.hooks.iter().map(|hook| match &hook.state {
-        HookState::Attached(back_end) => check(
-            hook.name,
-            Status::Ok,
-            format!(
-                "{} ({}), for {}",
-                hook.purpose,
-                back_end.name(),
-                hook.needed_for
+    let mut checks = Vec::new();
+    for hook in &capabilities.hooks {
+        let purpose = hook.purpose;
+        let (status, detail) = match &hook.state {
+            HookState::Attached(back_end) => (
+                Status::Ok,
+                format!("{purpose} ({}), for {}", back_end.name(), hook.needed_for),
             ),
-        ),
-        HookState::NotNeeded => check(
-            hook.name,
-            Status::Ok,
-            format!("{}: not needed by any rule", hook.purpose),
-        ),
-        HookState::Failed(reason) => check(
-            hook.name,
-            Status::Limited,
-            format!("{}: {reason}", hook.purpose),
-        ),
-    });
-    let notes = capabilities
-        .notes
-        .iter()
-        .map(|note| check("note", Status::Limited, note.as_str()));
-    hooks.chain(notes).collect()
+            HookState::NotNeeded => (Status::Ok, format!("{purpose}: not needed by any rule")),
+            HookState::Failed(reason) => (Status::Limited, format!("{purpose}: {reason}")),
+        };
+        checks.push(check(hook.name, status, detail));
+    }
+    for note in &capabilities.notes {
+        checks.push(check("note", Status::Limited, note.as_str()));
+    }
+    checks
 }

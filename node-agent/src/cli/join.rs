@@ -9,21 +9,25 @@ use std::process::Command;
 
 use anyhow::{Context as _, bail, ensure};
 use clap::Args;
-use tiercel_agent::config::{DEFAULT_PATH, TlsFiles};
+use tiercel_agent::config::{DEFAULT_PATH, TlsFiles, UplinkConfig};
 use tiercel_agent::uplink::{self, has_certificate, is_revoked};
 use tiercel_certs::split_token;
 use tiercel_http_client::{RequestError, StatusCode, read_secret};
 
-use super::{ConfigArguments, stdout};
+use super::shared::{ConfigArguments, stdout};
 
-/// Certificates of a new configuration. The agent renews its own one, and `/etc` is read-only for the service.
+/// The directory for the certificates of a new configuration. It is not in `/etc`, which is
+/// read-only for the service, because the agent renews its own certificate.
 const CERTIFICATES: &str = "/var/lib/tiercel/certs";
 
 /// The default port of aggregators for agents. An agent learns the other addresses from the first one that answers.
 const INGEST_PORT: u16 = 5050;
 
-/// Exists if the machine was started by systemd (`sd_booted(3)`).
+/// This directory exists if the machine was started by systemd (`sd_booted(3)`).
 const SYSTEMD: &str = "/run/systemd/system";
+
+const CONFIG_MODE: u32 = 0o644;
+const TOKEN_MODE: u32 = 0o600;
 
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
@@ -40,8 +44,10 @@ pub(super) struct Arguments {
     config: ConfigArguments,
 }
 
-/// Does nothing if this machine has a valid certificate, so that it can be repeated. If no aggregator can answer now, the service
-/// starts all the same, and joins later.
+/// Gets a certificate, writes the configuration if there is none, and starts the service.
+///
+/// A valid certificate is kept, so that the command can be repeated. If no aggregator can answer
+/// now, the service starts all the same, and joins later.
 #[tokio::main(flavor = "current_thread")]
 pub(super) async fn join(arguments: &Arguments) -> anyhow::Result<bool> {
     let config = arguments.config.load()?;
@@ -57,73 +63,120 @@ pub(super) async fn join(arguments: &Arguments) -> anyhow::Result<bool> {
         file.display()
     );
     let tls = uplink.map_or_else(new_files, |uplink| uplink.tls.clone());
-    let (server, name) = (&arguments.server, &config.node_name);
-    // The file of an attempt that is still waiting is replaced, because its address may be wrong.
-    let waiting =
-        uplink.and_then(|uplink| Some(waiting_config(&uplink.join.as_ref()?.server, &tls)));
-    let is_waiting = waiting.is_some()
-        && waiting == fs::read_to_string(file).ok()
-        && !has_certificate(&tls, name);
+    let name = &config.node_name;
+
+    // A configuration from an earlier attempt that is still waiting is replaced, because its address
+    // may be wrong.
+    let is_waiting = uplink.is_some_and(|uplink| is_waiting_to_join(uplink, file, name));
     let uplink = uplink.filter(|_| !is_waiting);
-    let mut message = format!("joined as {name}");
-    let is_revoked = match uplink.filter(|_| has_certificate(&tls, name)) {
-        Some(uplink) => is_revoked(uplink).await,
-        None => Some(true),
+
+    // `None` means that there is a certificate, but no aggregator has said whether it is revoked.
+    let needs_certificate = match uplink {
+        Some(uplink) if has_certificate(&tls, name) => is_revoked(uplink).await,
+        Some(_) | None => Some(true),
     };
-    if is_revoked == Some(true) {
-        let token = arguments.token()?;
-        match (uplink::join(server, &token, name, &tls).await, uplink) {
-            (Ok(aggregators), None) => write(file, &new_config(&aggregators, server, &tls), 0o644)?,
-            (Ok(_), Some(_)) => {}
-            (Err(error), _)
-                if is_temporary(&error) && uplink.is_none_or(|uplink| uplink.join.is_some()) =>
-            {
-                let configured =
-                    uplink.and_then(|uplink| Some(uplink.join.as_ref()?.token_file.clone()));
-                write(&configured.unwrap_or_else(new_token_file), &token, 0o600)?;
-                if uplink.is_none() {
-                    write(file, &waiting_config(server, &tls), 0o644)?;
-                }
-                message = format!(
-                    "not joined yet: {error:#}\nThe agent keeps its alerts, and joins as soon as it can."
-                );
-            }
-            (Err(error), _) => return Err(error),
-        }
+    let message = if needs_certificate == Some(true) {
+        request_certificate(arguments, name, &tls, uplink, file).await?
     } else {
-        let (file, own) = (
-            tls.certificate.display(),
-            fs::read_to_string(&tls.ca).unwrap_or_default(),
-        );
-        let of_token = arguments
-            .token()
-            .ok()
-            .and_then(|token| split_token(&token).1);
-        ensure!(
-            of_token.is_none_or(|ca| shares_a_ca(&own, &ca)),
-            "this host belongs to another cluster; remove {file} and move agent.yaml away first"
-        );
-        message = match is_revoked {
-            Some(_) => format!("{file} is still valid for {name}, so the token was not used"),
-            None => format!(
-                "{file} has not expired, so the token was not used. No aggregator has said whether it is revoked; if it \
-                 is, remove the file and run this command again"
-            ),
-        };
-    }
+        keep_certificate(arguments, name, &tls, needs_certificate.is_some())?
+    };
     writeln!(stdout(), "{message}")?;
+
     if Path::new(SYSTEMD).exists() {
-        for command in ["enable", if is_waiting { "restart" } else { "start" }] {
-            let status = Command::new("systemctl")
-                .args([command, "tiercel-agent"])
-                .status();
-            ensure!(
-                status.context("failed to run systemctl")?.success(),
-                "failed to {command} the service tiercel-agent"
-            );
-        }
+        systemctl("enable")?;
+        systemctl(if is_waiting { "restart" } else { "start" })?;
     }
     Ok(true)
+}
+
+/// Returns whether `file` is the unchanged [`waiting_config`] of an earlier attempt, and the agent
+/// has not joined since.
+fn is_waiting_to_join(uplink: &UplinkConfig, file: &Path, name: &str) -> bool {
+    let Some(join) = &uplink.join else {
+        return false;
+    };
+    let waiting = waiting_config(&join.server, &uplink.tls);
+    fs::read_to_string(file).is_ok_and(|text| text == waiting)
+        && !has_certificate(&uplink.tls, name)
+}
+
+/// Joins the cluster, and returns the message for the user. Without a configured `uplink`, also
+/// writes the configuration to `file`.
+async fn request_certificate(
+    arguments: &Arguments,
+    name: &str,
+    tls: &TlsFiles,
+    uplink: Option<&UplinkConfig>,
+    file: &Path,
+) -> anyhow::Result<String> {
+    let server = &arguments.server;
+    let token = arguments.token()?;
+    let error = match uplink::join(server, &token, name, tls).await {
+        Ok(aggregators) => {
+            if uplink.is_none() {
+                write(file, &new_config(&aggregators, server, tls), CONFIG_MODE)?;
+            }
+            return Ok(format!("joined as {name}"));
+        }
+        Err(error) if is_temporary(&error) => error,
+        Err(error) => return Err(error),
+    };
+
+    // The cluster cannot answer now. The token is saved so that the agent can join by itself,
+    // unless its configuration has no `uplink.join`.
+    if let Some(uplink) = uplink {
+        let Some(join) = &uplink.join else {
+            return Err(error);
+        };
+        write(&join.token_file, &token, TOKEN_MODE)?;
+    } else {
+        write(&new_token_file(), &token, TOKEN_MODE)?;
+        write(file, &waiting_config(server, tls), CONFIG_MODE)?;
+    }
+    Ok(format!(
+        "not joined yet: {error:#}\nThe agent keeps its alerts, and joins as soon as it can."
+    ))
+}
+
+/// Checks that the token is for the cluster of the existing certificate, and returns the message
+/// for the user. `is_confirmed` says whether an aggregator has accepted the certificate.
+fn keep_certificate(
+    arguments: &Arguments,
+    name: &str,
+    tls: &TlsFiles,
+    is_confirmed: bool,
+) -> anyhow::Result<String> {
+    let file = tls.certificate.display();
+    let own_ca = fs::read_to_string(&tls.ca).unwrap_or_default();
+    let token_ca = arguments
+        .token()
+        .ok()
+        .and_then(|token| split_token(&token).1);
+    ensure!(
+        token_ca.is_none_or(|ca| shares_a_ca(&own_ca, &ca)),
+        "this host belongs to another cluster; remove {file} and move agent.yaml away first"
+    );
+
+    Ok(if is_confirmed {
+        format!("{file} is still valid for {name}, so the token was not used")
+    } else {
+        format!(
+            "{file} has not expired, so the token was not used. No aggregator has said whether it is revoked; if it \
+             is, remove the file and run this command again"
+        )
+    })
+}
+
+/// Runs a command of systemctl for the service of the agent.
+fn systemctl(command: &str) -> anyhow::Result<()> {
+    let status = Command::new("systemctl")
+        .args([command, "tiercel-agent"])
+        .status();
+    ensure!(
+        status.context("failed to run systemctl")?.success(),
+        "failed to {command} the service tiercel-agent"
+    );
+    Ok(())
 }
 
 fn new_files() -> TlsFiles {
@@ -135,7 +188,7 @@ fn new_files() -> TlsFiles {
     }
 }
 
-/// Compares two lists of certificates in PEM.
+/// Returns whether two PEM lists of certificates have a certificate in common.
 fn shares_a_ca(first: &str, second: &str) -> bool {
     let bare = |text: &str| text.split_whitespace().collect::<String>();
     bare(second)
@@ -157,33 +210,34 @@ impl Arguments {
     }
 }
 
-/// A conflict means that the aggregators have not noticed yet that the previous agent of this name is gone.
+/// Returns whether a later attempt to join may succeed. A conflict is temporary: the aggregators
+/// have not noticed yet that the previous agent of this name is gone.
 fn is_temporary(error: &anyhow::Error) -> bool {
-    let failed = error
-        .downcast_ref::<RequestError>()
-        .filter(|error| !error.is_tls_error);
-    failed.is_some_and(|error| {
-        error
-            .status
-            .is_none_or(|it| it.is_server_error() || it == StatusCode::CONFLICT)
-    })
-}
-
-fn write(path: &Path, text: &str, mode: u32) -> anyhow::Result<()> {
-    let open = |()| {
-        OpenOptions::new()
-            .write(true)
-            .create(true)
-            .truncate(true)
-            .mode(mode)
-            .open(path)
+    let Some(error) = error.downcast_ref::<RequestError>() else {
+        return false;
     };
-    let file = fs::create_dir_all(path.parent().unwrap_or(Path::new(""))).and_then(open);
-    let written = file.and_then(|mut file| file.write_all(text.as_bytes()));
-    written.with_context(|| format!("failed to write {}", path.display()))
+    !error.is_tls_error
+        && error
+            .status
+            .is_none_or(|status| status.is_server_error() || status == StatusCode::CONFLICT)
 }
 
-/// A single aggregator may only know that it listens on all interfaces.
+/// Writes a file, and creates its directory if necessary.
+fn write(path: &Path, text: &str, mode: u32) -> anyhow::Result<()> {
+    let failed = || format!("failed to write {}", path.display());
+    fs::create_dir_all(path.parent().unwrap_or(Path::new(""))).with_context(failed)?;
+    let mut file = OpenOptions::new()
+        .write(true)
+        .create(true)
+        .truncate(true)
+        .mode(mode)
+        .open(path)
+        .with_context(failed)?;
+    file.write_all(text.as_bytes()).with_context(failed)
+}
+
+/// Returns an address at which the agent can reach an aggregator. A single aggregator may report an
+/// address such as `0.0.0.0:5050`; the host of the API `server` then replaces the IP address.
 fn reachable(address: &str, server: &str) -> String {
     match (address.parse::<SocketAddr>(), server.rsplit_once(':')) {
         (Ok(listen), Some((host, _))) if listen.ip().is_unspecified() => {
@@ -202,15 +256,8 @@ fn waiting_config(server: &str, tls: &TlsFiles) -> String {
     )
 }
 
-fn new_config(
-    aggregators: &[String],
-    server: &str,
-    TlsFiles {
-        ca,
-        certificate,
-        key,
-    }: &TlsFiles,
-) -> String {
+/// Returns the text of `agent.yaml` for an agent of this cluster.
+fn new_config(aggregators: &[String], server: &str, tls: &TlsFiles) -> String {
     let aggregators: Vec<_> = aggregators
         .iter()
         .map(|address| reachable(address, server))
@@ -221,8 +268,8 @@ uplink:
   aggregators: {aggregators:?}
   tls: {{ca_file: {}, cert_file: {}, key_file: {}}}
 ",
-        ca.display(),
-        certificate.display(),
-        key.display()
+        tls.ca.display(),
+        tls.certificate.display(),
+        tls.key.display()
     )
 }

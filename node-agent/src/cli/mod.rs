@@ -9,22 +9,25 @@ mod record;
 mod replay;
 mod rules;
 mod run;
+mod shared;
 
 use std::ffi::OsString;
-use std::io::{self, Write};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::ExitCode;
 
-use clap::{Args, CommandFactory as _, Parser, Subcommand, ValueEnum};
-use tiercel_agent::config::{Config, Format};
-use tiercel_agent::rules::{Artifacts, LoadedRules, Pulled, load_for, recorded_by};
+use clap::{CommandFactory as _, Parser, Subcommand};
 use tiercel_agent::{enrich, helper};
 use tiercel_cli::Generate;
 use tiercel_cli::logging::{self, LogFormat};
 use tiercel_proto::error::Chain;
 
+use self::shared::{ConfigArguments, is_broken_pipe};
+
 /// Exit code of a command that failed, or that found errors in its input.
 const FAILED: u8 = 1;
+
+/// Exit code for invalid flags, the same as clap's.
+const INVALID_USAGE: u8 = 2;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -76,50 +79,6 @@ enum Command {
     Generate(Generate),
 }
 
-#[derive(Debug, Args)]
-struct ConfigArguments {
-    /// Configuration file [default: /etc/tiercel/agent.yaml if it exists]
-    #[arg(long, short, value_name = "FILE")]
-    config: Option<PathBuf>,
-}
-
-impl ConfigArguments {
-    fn load(&self) -> anyhow::Result<Config> {
-        Config::load(self.config.as_deref())
-    }
-}
-
-/// Loads the rules that the agent would use. Artifacts of which the node has no copy are pulled, which can fail by itself.
-fn load_rules(config: &Config) -> anyhow::Result<(LoadedRules, anyhow::Result<()>)> {
-    let pulled = config
-        .rules
-        .pull
-        .clone()
-        .map(|pull| Artifacts::open(pull, config.state_directory()).get());
-    let (pulled, result) = pulled.unwrap_or((Pulled::Unused, Ok(())));
-    Ok((
-        load_for(&config.rules, &pulled, recorded_by(&config.capture.source))?,
-        result,
-    ))
-}
-
-#[derive(Debug, Clone, Copy, ValueEnum)]
-enum OutputFormat {
-    /// Text as in Falco
-    Text,
-    /// JSON as in Falco
-    Json,
-}
-
-impl From<OutputFormat> for Format {
-    fn from(format: OutputFormat) -> Self {
-        match format {
-            OutputFormat::Text => Self::Text,
-            OutputFormat::Json => Self::Json,
-        }
-    }
-}
-
 /// Parses the arguments and runs the command.
 pub(crate) fn main() -> ExitCode {
     let arguments = arguments();
@@ -134,15 +93,18 @@ pub(crate) fn main() -> ExitCode {
         }
         Err(error) => error.exit(),
     };
+
     let has_own_log = matches!(cli.command, Command::Falco(_));
     if !has_own_log && let Err(error) = logging::start(cli.log_format, &cli.log_level) {
         eprintln!("error: {error:#}");
-        return ExitCode::from(2);
+        return ExitCode::from(INVALID_USAGE);
     }
+
     // Several commands read TLS keys: no core dump, and no access to the memory without CAP_SYS_PTRACE.
     if let Err(error) = nix::sys::prctl::set_dumpable(false) {
         eprintln!("warning: failed to disable core dumps: {error}");
     }
+
     let result = match cli.command {
         Command::Run(arguments) => run::run(&arguments),
         Command::Check(arguments) => check::check(&arguments),
@@ -158,6 +120,7 @@ pub(crate) fn main() -> ExitCode {
             .map(|()| true)
             .map_err(Into::into),
     };
+
     match result {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::from(FAILED),
@@ -170,7 +133,8 @@ pub(crate) fn main() -> ExitCode {
     }
 }
 
-/// Returns the arguments. If the program was started as `falco`, adds the command of that name.
+/// Returns the command-line arguments. If the program was started through a link named `falco`,
+/// inserts the subcommand `falco`.
 fn arguments() -> Vec<OsString> {
     let mut arguments: Vec<_> = std::env::args_os().collect();
     let name = arguments
@@ -180,15 +144,4 @@ fn arguments() -> Vec<OsString> {
         arguments.insert(1, "falco".into());
     }
     arguments
-}
-
-/// Returns stdout as a writer. Unlike `println!`, it does not panic if the reader has exited.
-fn stdout() -> impl Write {
-    io::stdout().lock()
-}
-
-fn is_broken_pipe(error: &anyhow::Error) -> bool {
-    error
-        .downcast_ref::<io::Error>()
-        .is_some_and(|error| error.kind() == io::ErrorKind::BrokenPipe)
 }

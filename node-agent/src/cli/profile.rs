@@ -11,7 +11,7 @@ use tiercel_agent::input::Input;
 use tiercel_agent::{rules, scap};
 use tiercel_detection::{Engine, Event, LoadOptions, OutputContext, Rule, RuleSet};
 
-use super::stdout;
+use super::shared::stdout;
 
 /// Events per measurement: enough to make the cost of reading the clock negligible.
 const CHUNK_EVENTS: usize = 4096;
@@ -66,18 +66,19 @@ pub(super) fn profile(arguments: &Arguments) -> anyhow::Result<bool> {
     if !report.is_ok() {
         eprintln!("{report}");
     }
+
     let mut profiler = Profiler::new(set);
     if scap::is_scap(path)? {
-        capture(path, &mut profiler)?;
+        read_scap(path, &mut profiler)?;
     } else {
-        recording(path, &mut profiler)?;
+        read_tcap(path, &mut profiler)?;
     }
     profiler.measure();
     profiler.print(&mut stdout())?;
     Ok(report.is_ok())
 }
 
-fn recording(path: &Path, profiler: &mut Profiler) -> anyhow::Result<()> {
+fn read_tcap(path: &Path, profiler: &mut Profiler) -> anyhow::Result<()> {
     let Input {
         mut source,
         mut enricher,
@@ -85,6 +86,7 @@ fn recording(path: &Path, profiler: &mut Profiler) -> anyhow::Result<()> {
     } = Input::recording(path)?;
     enricher.set_event_kinds(profiler.engine.rules().required_kinds());
     enricher.set_paths(profiler.engine.rules().literal_paths());
+
     let mut batch = Vec::new();
     loop {
         let drained = source.next_batch(&mut batch)?;
@@ -99,7 +101,7 @@ fn recording(path: &Path, profiler: &mut Profiler) -> anyhow::Result<()> {
     }
 }
 
-fn capture(path: &Path, profiler: &mut Profiler) -> anyhow::Result<()> {
+fn read_scap(path: &Path, profiler: &mut Profiler) -> anyhow::Result<()> {
     let (_, records) = scap::read(path, profiler.engine.rules())?;
     for record in records {
         if let (_, Some(event)) = record? {
@@ -141,12 +143,14 @@ impl Profiler {
     fn measure(&mut self) {
         let mut alerts = Vec::new();
         let started = Instant::now();
-        self.chunk
-            .iter()
-            .for_each(|event| self.engine.evaluate(event, &mut alerts));
+        for event in &self.chunk {
+            self.engine.evaluate(event, &mut alerts);
+        }
         self.all_rules.time += started.elapsed();
         self.all_rules.events += self.chunk.len() as u64;
         self.all_rules.matches += alerts.len() as u64;
+
+        // Each rule is measured only with the events of the kinds that it can match.
         for (rule, cost) in self.costs.iter_mut().enumerate() {
             let kinds = self.engine.rules().rules()[rule].kinds;
             let events: Vec<&Event> = self
@@ -168,23 +172,13 @@ impl Profiler {
 
     fn print(&self, out: &mut impl Write) -> std::io::Result<()> {
         let rules = self.engine.rules().rules();
-        let name = |rule: &Rule| {
-            format!(
-                "{}{}",
-                rule.name,
-                if rule.correlation.is_some() {
-                    " (any step)"
-                } else {
-                    ""
-                }
-            )
-        };
         let mut rows: Vec<_> = rules
             .iter()
-            .map(name)
+            .map(label)
             .zip(self.costs.iter().copied())
             .collect();
         rows.sort_by_key(|(_, cost)| std::cmp::Reverse(cost.time));
+
         writeln!(
             out,
             "{:>10} {:>9} {:>9} {:>9}  rule (evaluated separately)",
@@ -199,6 +193,16 @@ impl Profiler {
             self.all_rules,
         )
     }
+}
+
+/// Returns the name of a rule in the table.
+fn label(rule: &Rule) -> String {
+    let suffix = if rule.correlation.is_some() {
+        " (any step)"
+    } else {
+        ""
+    };
+    format!("{}{suffix}", rule.name)
 }
 
 fn row(out: &mut impl Write, name: &str, cost: Cost) -> std::io::Result<()> {

@@ -14,7 +14,7 @@ use tiercel_agent::rules;
 use tiercel_config::ByteSize;
 use tiercel_detection::RuleSet;
 
-use super::stdout;
+use super::shared::{load_rules, stdout};
 
 /// The arguments of `record`.
 #[derive(Debug, Args)]
@@ -70,6 +70,7 @@ pub(super) fn record(arguments: &Arguments) -> anyhow::Result<bool> {
         paths: rules.iter().flat_map(RuleSet::literal_paths).collect(),
         bytes_max: arguments.max_size.0,
     };
+
     let is_signalled = stop_on_signal()?;
     let until = arguments
         .seconds
@@ -82,6 +83,7 @@ pub(super) fn record(arguments: &Arguments) -> anyhow::Result<bool> {
         }
         is_signalled.load(Ordering::Acquire) || until.is_some_and(|until| Instant::now() >= until)
     })?;
+
     let Summary {
         events,
         bytes,
@@ -105,12 +107,13 @@ fn parse_size(text: &str) -> Result<ByteSize, String> {
     text.to_owned().try_into()
 }
 
-/// Returns the default and the configured rules, with which the file may be replayed. The paths in them are looked up while
-/// recording, because a replay cannot do that.
+/// Returns the default rules and the configured rules, with either of which the file may be
+/// replayed. The paths that these rules name are looked up while recording, because a replay
+/// cannot look them up.
 fn rule_sets(config: &Config) -> anyhow::Result<[RuleSet; 2]> {
     let mut default = config.rules.clone();
     default.files.clear();
-    let (configured, pulled) = super::load_rules(config)?;
+    let (configured, pulled) = load_rules(config)?;
     if let Err(error) = pulled {
         tracing::warn!("a replay with the pulled rules may lack paths: {error:#}");
     }
@@ -124,13 +127,11 @@ fn stop_on_signal() -> anyhow::Result<Arc<AtomicBool>> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
-    let (mut interrupt, mut terminate) = {
-        let _entered = runtime.enter();
-        (
-            signal(SignalKind::interrupt())?,
-            signal(SignalKind::terminate())?,
-        )
-    };
+    let entered = runtime.enter();
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let mut terminate = signal(SignalKind::terminate())?;
+    drop(entered);
+
     let flag = Arc::clone(&ended);
     let body = move || {
         runtime.block_on(async {

@@ -14,7 +14,7 @@ use tiercel_agent::outputs::line;
 use tiercel_agent::rules::{self, builtin};
 use tiercel_detection::{Engine, LoadOptions, OutputContext, RuleSet};
 
-use super::{OutputFormat, stdout};
+use super::shared::{OutputFormat, stdout};
 
 /// The arguments of `replay`.
 #[derive(Debug, Args)]

@@ -16,7 +16,8 @@ use tiercel_detection::{
     Engine, FieldMap, LoadOptions, Matching, OutputContext, RuleFile, RuleSet,
 };
 
-use super::{profile, stdout};
+use super::profile;
+use super::shared::stdout;
 
 /// The commands of `rules`.
 #[derive(Debug, Subcommand)]
@@ -107,6 +108,7 @@ fn check(files: &[PathBuf], json: bool) -> anyhow::Result<bool> {
         ..LoadOptions::default()
     };
     let (report, lints) = RuleSet::check(&files, &options);
+
     if json {
         let mut result = report.to_json();
         result["lints"] = lints.iter().map(Diagnostic::to_json).collect();
@@ -114,20 +116,23 @@ fn check(files: &[PathBuf], json: bool) -> anyhow::Result<bool> {
         writeln!(out, "{result}")?;
         return Ok(report.is_ok());
     }
+
     writeln!(out, "{report}")?;
     if !lints.is_empty() {
         writeln!(out, "lints: {}", lints.len())?;
         lints.iter().try_for_each(|lint| writeln!(out, "{lint}"))?;
     }
+
     let errors = report.errors().count();
     let warnings = report.warnings().count();
-    match report.is_ok() {
-        true => writeln!(out, "ok, {} rules", report.rules_loaded)?,
-        false => writeln!(
+    if report.is_ok() {
+        writeln!(out, "ok, {} rules", report.rules_loaded)?;
+    } else {
+        writeln!(
             out,
             "{errors} errors, {warnings} warnings, {} valid rules",
             report.rules_loaded
-        )?,
+        )?;
     }
     Ok(report.is_ok())
 }
@@ -135,6 +140,7 @@ fn check(files: &[PathBuf], json: bool) -> anyhow::Result<bool> {
 fn list_rules(files: &[PathBuf]) -> anyhow::Result<bool> {
     let out = &mut stdout();
     let (set, report) = RuleSet::load(&files_or_builtin(files)?, &LoadOptions::default());
+
     for rule in set.rules() {
         let state = if rule.enabled { "" } else { " (disabled)" };
         let kind = if rule.correlation.is_some() {
@@ -156,6 +162,7 @@ fn list_rules(files: &[PathBuf]) -> anyhow::Result<bool> {
         writeln!(out, "{:<13} {description}", "")?;
         writeln!(out, "{:<13} tags: {}\n", "", rule.tags.join(", "))?;
     }
+
     writeln!(
         out,
         "{} rules, {} enabled",
@@ -177,7 +184,7 @@ fn list_fields(out: &mut impl Write) -> io::Result<()> {
     Ok(())
 }
 
-/// Describes fields whose values are not part of the event.
+/// Returns the note for a field whose value is not part of the event, or an empty text.
 fn state(field: &Field) -> &'static str {
     let states = [
         (FieldFlags::LATE, " [read on demand]"),
@@ -203,29 +210,32 @@ fn list_events(out: &mut impl Write) -> io::Result<()> {
     Ok(())
 }
 
+/// Runs the examples of all rules. Returns false if a rule is invalid or an example fails.
 fn test(files: &[PathBuf]) -> anyhow::Result<bool> {
     let out = &mut stdout();
-    // Disabled rules too, because each example runs for its own rule only.
+    // Disabled rules are tested too. They cannot interfere, because each example runs only against
+    // its own rule.
     let switches = vec![Switch {
         selector: Selector::Name("*".to_owned()),
         enabled: true,
     }];
-    let (set, report) = RuleSet::load(
-        &files_or_builtin(files)?,
-        &LoadOptions {
-            switches,
-            ..LoadOptions::default()
-        },
-    );
-    // A misspelt key of an example is only a warning.
+    let options = LoadOptions {
+        switches,
+        ..LoadOptions::default()
+    };
+    let (set, report) = RuleSet::load(&files_or_builtin(files)?, &options);
+
+    // Warnings are printed too, because a misspelt key of an example is only a warning.
     if !report.is_ok() || report.warnings().next().is_some() {
         writeln!(out, "{report}")?;
     }
+
     let mut engine = Engine::new(set, output_context());
     let (run, failures) = engine.check_examples();
     for failure in &failures {
         writeln!(out, "{failure}")?;
     }
+
     let tested = engine.rules().rules();
     let untested = tested
         .iter()
@@ -241,19 +251,19 @@ fn test(files: &[PathBuf]) -> anyhow::Result<bool> {
     Ok(report.is_ok() && failures.is_empty())
 }
 
+/// Prints the alerts for the events in a file. Returns false if a rule or an event is invalid.
 fn eval(files: &[PathBuf], events: &Path, all: bool) -> anyhow::Result<bool> {
     let out = &mut stdout();
     let matching = if all { Matching::All } else { Matching::First };
-    let (set, report) = RuleSet::load(
-        &rules::read_with_sigma(files)?,
-        &LoadOptions {
-            matching,
-            ..LoadOptions::default()
-        },
-    );
+    let options = LoadOptions {
+        matching,
+        ..LoadOptions::default()
+    };
+    let (set, report) = RuleSet::load(&rules::read_with_sigma(files)?, &options);
     if !report.is_ok() {
         eprintln!("{report}");
     }
+
     let mut engine = Engine::new(set, output_context());
     let mut ok = report.is_ok();
     for (index, line) in open(events)?.lines().enumerate() {
@@ -269,6 +279,7 @@ fn eval(files: &[PathBuf], events: &Path, all: bool) -> anyhow::Result<bool> {
                 continue;
             }
         };
+
         let mut alerts = Vec::new();
         engine.evaluate_fields(&event, &mut alerts);
         for alert in &alerts {

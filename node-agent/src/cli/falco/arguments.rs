@@ -107,7 +107,7 @@ pub(super) enum ListFormat {
 }
 
 impl Arguments {
-    /// Returns the format of lists: the requested one, or that of the alerts.
+    /// Returns the format of lists: the requested format or, by default, the format of the alerts.
     pub(super) fn list_format(&self, json_output: bool) -> ListFormat {
         match self.format {
             Some(format) => format,

@@ -41,6 +41,7 @@ fn parse_file(path: &Path) -> anyhow::Result<Value> {
             path.display()
         );
     }
+
     let text = fs::read_to_string(path).with_context(failed)?;
     let mut tree = parse(&text).with_context(|| format!("failed to parse {}", path.display()))?;
     expand_variables(&mut tree, &|name| std::env::var(name).ok());
@@ -59,7 +60,8 @@ fn parse(text: &str) -> anyhow::Result<Value> {
     Ok(tree.unwrap_or(Value::Null))
 }
 
-/// Replaces each `init_config` of a plugin that is a mapping in a text.
+/// Parses the `init_config` of each plugin that has it as a text with a YAML or JSON mapping, and
+/// replaces the text with that mapping.
 pub(super) fn parse_init_configs(tree: &mut Value) {
     let plugins = tree
         .get_mut("plugins")
@@ -67,38 +69,39 @@ pub(super) fn parse_init_configs(tree: &mut Value) {
         .into_iter()
         .flatten();
     for config in plugins.filter_map(|plugin| plugin.get_mut("init_config")) {
-        if let Some(parsed) = config
-            .as_str()
-            .and_then(|text| parse(text).ok())
-            .filter(Value::is_object)
+        if let Some(text) = config.as_str()
+            && let Ok(parsed) = parse(text)
+            && parsed.is_object()
         {
             *config = parsed;
         }
     }
 }
 
+/// Returns the entries of `config_files`.
 fn additional_files(tree: &Value) -> anyhow::Result<Vec<(PathBuf, Strategy)>> {
-    let entries = tree
-        .get("config_files")
-        .and_then(Value::as_array)
-        .map_or(&[][..], Vec::as_slice);
-    entries
-        .iter()
-        .map(|entry| {
-            let path = entry.as_str().or_else(|| entry.get("path")?.as_str());
-            let path = path.ok_or_else(|| anyhow!("config_files: expected a path or {{path, strategy}}"))?;
-            let strategy = match entry.get("strategy").and_then(Value::as_str) {
-                None | Some("append") => Strategy::Append,
-                Some("override") => Strategy::Override,
-                Some("add-only") => Strategy::AddOnly,
-                Some(other) => bail!("config_files: unknown strategy `{other}`: expected append, override or add-only"),
-            };
-            Ok((PathBuf::from(path), strategy))
-        })
-        .collect()
+    let entries = tree.get("config_files").and_then(Value::as_array);
+    entries.into_iter().flatten().map(additional_file).collect()
 }
 
-/// Returns the files of a directory in alphabetical order, or none if it does not exist.
+/// Reads an entry of `config_files`: a path, or a mapping with `path` and `strategy`.
+fn additional_file(entry: &Value) -> anyhow::Result<(PathBuf, Strategy)> {
+    let path = entry.as_str().or_else(|| entry.get("path")?.as_str());
+    let path =
+        path.ok_or_else(|| anyhow!("config_files: expected a path or {{path, strategy}}"))?;
+    let strategy = match entry.get("strategy").and_then(Value::as_str) {
+        None | Some("append") => Strategy::Append,
+        Some("override") => Strategy::Override,
+        Some("add-only") => Strategy::AddOnly,
+        Some(other) => {
+            bail!("config_files: unknown strategy `{other}`: expected append, override or add-only")
+        }
+    };
+    Ok((PathBuf::from(path), strategy))
+}
+
+/// Returns the YAML files of a directory in alphabetical order, the path itself if it is a file, or
+/// nothing if it does not exist.
 fn expand(path: &Path) -> anyhow::Result<Vec<PathBuf>> {
     if !path.is_dir() {
         return Ok(if path.exists() {
@@ -107,15 +110,15 @@ fn expand(path: &Path) -> anyhow::Result<Vec<PathBuf>> {
             Vec::new()
         });
     }
+
     let failed = || format!("failed to read {}", path.display());
     let mut files = Vec::new();
     for entry in fs::read_dir(path).with_context(failed)? {
         let path = entry.with_context(failed)?.path();
-        if path.is_file()
-            && path
-                .extension()
-                .is_some_and(|extension| extension == "yaml" || extension == "yml")
-        {
+        let is_yaml = path
+            .extension()
+            .is_some_and(|extension| extension == "yaml" || extension == "yml");
+        if path.is_file() && is_yaml {
             files.push(path);
         }
     }
@@ -165,6 +168,7 @@ fn expanded(text: &str, variable: &impl Fn(&str) -> Option<String>) -> String {
         };
         let token = &rest[start..=start + length];
         match rest[..start].strip_suffix('$') {
+            // `$${NAME}` is an escape for the text `${NAME}`.
             Some(before) => result.extend([before, token]),
             None => {
                 result.push_str(&rest[..start]);
@@ -194,6 +198,7 @@ pub(super) fn assign(tree: &mut Value, option: &str) -> anyhow::Result<()> {
     };
     let (path, text) = option.split_once('=').with_context(wrong)?;
     let steps = steps(path).with_context(wrong)?;
+
     let value = if text.starts_with(['{', '[']) {
         parse(text).with_context(|| format!("failed to parse the value of {path}"))?
     } else {
@@ -203,21 +208,19 @@ pub(super) fn assign(tree: &mut Value, option: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Splits a key such as `a.b[0].c` into its steps. A backslash escapes the next character. Returns
+/// `None` if the key is malformed.
 fn steps(path: &str) -> Option<Vec<Step>> {
     let mut steps = Vec::new();
     let mut key = String::new();
     let mut characters = path.chars();
-    let finish = |key: &mut String, steps: &mut Vec<Step>| {
-        if !key.is_empty() {
-            steps.push(Step::Key(std::mem::take(key)));
-        }
-    };
+
     while let Some(character) = characters.next() {
         match character {
             '\\' => key.push(characters.next()?),
-            '.' => finish(&mut key, &mut steps),
+            '.' => finish_key(&mut key, &mut steps),
             '[' => {
-                finish(&mut key, &mut steps);
+                finish_key(&mut key, &mut steps);
                 let index: String = characters
                     .by_ref()
                     .take_while(|character| *character != ']')
@@ -231,26 +234,33 @@ fn steps(path: &str) -> Option<Vec<Step>> {
             other => key.push(other),
         }
     }
-    finish(&mut key, &mut steps);
+
+    finish_key(&mut key, &mut steps);
     matches!(steps.first(), Some(Step::Key(_))).then_some(steps)
 }
 
+fn finish_key(key: &mut String, steps: &mut Vec<Step>) {
+    if !key.is_empty() {
+        steps.push(Step::Key(std::mem::take(key)));
+    }
+}
+
+/// Sets the value at the end of the steps. Creates the mappings and lists on the way, in place of
+/// any other value that is there.
 fn set(target: &mut Value, steps: &[Step], value: Value) {
     let Some((step, rest)) = steps.split_first() else {
         *target = value;
         return;
     };
+
     match step {
         Step::Key(key) => {
             if !target.is_object() {
                 *target = Value::Object(Map::new());
             }
             let entries = target.as_object_mut().expect("the value was just created");
-            set(
-                entries.entry(key.clone()).or_insert(Value::Null),
-                rest,
-                value,
-            );
+            let entry = entries.entry(key.clone()).or_insert(Value::Null);
+            set(entry, rest, value);
         }
         Step::Index(_) | Step::Next => {
             if !target.is_array() {
@@ -258,15 +268,13 @@ fn set(target: &mut Value, steps: &[Step], value: Value) {
             }
             let items = target.as_array_mut().expect("the value was just created");
             match step {
-                // An index after the end appends one item, so that a large one does not create a huge list.
                 Step::Index(index) if *index < items.len() => set(&mut items[*index], rest, value),
+                // An index after the end appends one item, so that a large index does not create a huge
+                // list.
                 Step::Index(_) | Step::Next | Step::Key(_) => {
                     items.push(Value::Null);
-                    set(
-                        items.last_mut().expect("an item was just added"),
-                        rest,
-                        value,
-                    );
+                    let item = items.last_mut().expect("an item was just added");
+                    set(item, rest, value);
                 }
             }
         }

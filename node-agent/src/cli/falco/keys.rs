@@ -1,4 +1,5 @@
-//! Reads values of `falco.yaml`, and remembers which: all others have no effect, and are reported.
+//! Reads values of `falco.yaml`, and records which values were read. All other values have no
+//! effect, and get a warning.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -6,8 +7,9 @@ use std::collections::BTreeSet;
 use anyhow::{anyhow, bail};
 use serde_json::Value;
 
-/// The keys that are not always read, with the values that Falco's own file has. These need no warning: nobody has chosen
-/// them. A key without a value is empty there.
+/// The defaults in Falco's own file for the keys that the agent does not always read, as
+/// `key=value`; `key=` is an empty value. An unread key with its default gets no warning, because
+/// nobody has chosen that value.
 pub(super) const DEFAULTS: &str = "base_syscalls.all=false base_syscalls.custom_set= base_syscalls.repair=false \
     buffer_format_base64=false buffered_outputs=false capture.default_duration=5000 capture.enabled=false capture.mode=rules \
     capture.path_prefix=/tmp/falco engine.ebpf.buf_size_preset=4 engine.ebpf.drop_failed_exit=false engine.gvisor.config= \
@@ -35,7 +37,7 @@ pub(super) const DEFAULTS: &str = "base_syscalls.all=false base_syscalls.custom_
     webserver.listen_port=8765 webserver.prometheus_metrics_enabled=false webserver.ssl_certificate=/etc/falco/falco.pem \
     webserver.ssl_enabled=false webserver.threadiness=0";
 
-/// The values that were read, by their addresses, and further warnings.
+/// Records which values of the tree were read, by their addresses in memory, and collects warnings.
 #[derive(Default)]
 pub(super) struct Usage {
     read: RefCell<BTreeSet<usize>>,
@@ -43,21 +45,23 @@ pub(super) struct Usage {
 }
 
 impl Usage {
-    /// Returns all warnings. They contain no values, which can be secrets.
+    /// Returns all warnings, including one for each value that was not read. The warnings contain no
+    /// values, because these can be secrets.
     pub(super) fn finish(self, tree: &Value) -> Vec<String> {
         self.check("", tree);
         self.warnings.into_inner()
     }
 
+    /// Adds a warning for each unread scalar in `value`, which is at `path` in the tree.
     fn check(&self, path: &str, value: &Value) {
         match value {
             _ if self.read.borrow().contains(&address(value)) => {}
             Value::Null => {}
             Value::Array(items) => items.iter().for_each(|item| self.check(path, item)),
             Value::Object(entries) => {
-                entries.iter().for_each(|(key, entry)| {
-                    self.check(format!("{path}.{key}").trim_start_matches('.'), entry)
-                });
+                for (key, entry) in entries {
+                    self.check(format!("{path}.{key}").trim_start_matches('.'), entry);
+                }
             }
             Value::Bool(_) | Value::Number(_) | Value::String(_) => {
                 self.warnings
@@ -68,6 +72,7 @@ impl Usage {
     }
 }
 
+/// Returns the warning for an unread key, or `None` if the key has Falco's default value.
 fn warning(path: &str, value: &str) -> Option<String> {
     let mut defaults = DEFAULTS
         .split(' ')
@@ -78,6 +83,8 @@ fn warning(path: &str, value: &str) -> Option<String> {
             "{path} has no effect: the key is unknown, misspelt or of the wrong type"
         ));
     }
+
+    // The default of `program_output.program` is a long example command, which `jq*` stands for.
     let is_example = |default: &str| default == "jq*" && value.ends_with("/services/XXX");
     let is_default = defaults.any(|default| default == value || is_example(default));
     (!is_default).then(|| {
@@ -89,7 +96,8 @@ fn address(value: &Value) -> usize {
     std::ptr::from_ref(value).addr()
 }
 
-/// A tree whose scalars are typed, as in a file, or texts, as from `-o`.
+/// A part of the configuration tree that records what is read from it. Its scalars may be typed, as
+/// in a file, or texts, as from `-o`.
 #[derive(Clone, Copy)]
 pub(super) struct Keys<'a> {
     pub(super) tree: &'a Value,
@@ -97,6 +105,7 @@ pub(super) struct Keys<'a> {
 }
 
 impl<'a> Keys<'a> {
+    /// Returns the subtree at a dotted path, unless it is missing or null.
     pub(super) fn get(self, path: &str) -> Option<Self> {
         let found = path
             .split('.')
@@ -116,6 +125,7 @@ impl<'a> Keys<'a> {
         self.usage.warnings.borrow_mut().push(warning);
     }
 
+    /// Returns this value as a text and marks it as read, if it is a scalar.
     pub(super) fn scalar(self) -> Option<String> {
         scalar(self.tree).and_then(|_| scalar(self.take()))
     }
@@ -161,7 +171,7 @@ impl<'a> Keys<'a> {
             .collect()
     }
 
-    /// Returns the keys of this mapping whose values are scalars.
+    /// Returns the entries of this mapping whose values are scalars.
     pub(super) fn entries(self) -> impl Iterator<Item = (&'a str, String)> {
         let entries = self.tree.as_object().into_iter().flatten();
         entries.filter_map(move |(key, tree)| Some((key.as_str(), Self { tree, ..self }.scalar()?)))

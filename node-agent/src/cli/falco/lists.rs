@@ -1,5 +1,6 @@
 //! Lists of fields, event types and rules: `--list`, `--list-events`, `-i`, `-L`, `-l`.
 
+use std::collections::BTreeMap;
 use std::io::{self, Write};
 
 use anyhow::bail;
@@ -23,76 +24,79 @@ pub(super) fn fields(
         (_, Some(source)) => Some(source),
         (other, None) => bail!("Value for --list must be a valid source type, found '{other}'"),
     };
-    let listed = |field: &&Field| {
-        !(field.flags.has(FieldFlags::HIDDEN) || field.flags.has(FieldFlags::DEPRECATED))
+
+    let is_listed = |field: &&Field| {
+        !field.flags.has(FieldFlags::HIDDEN) && !field.flags.has(FieldFlags::DEPRECATED)
     };
     let of_source = FieldId::all().filter(|id| source.is_none_or(|source| id.is_of(source)));
-    let fields: Vec<&Field> = of_source.map(FieldId::field).filter(listed).collect();
+    let fields: Vec<&Field> = of_source.map(FieldId::field).filter(is_listed).collect();
     if names_only {
-        fields
-            .iter()
-            .try_for_each(|field| writeln!(out, "{}", field.name))?;
+        for field in fields {
+            writeln!(out, "{}", field.name)?;
+        }
         return Ok(());
     }
-    let mut classes: Vec<Class> = fields.iter().map(|field| field.class).collect();
-    classes.sort_unstable();
-    classes.dedup();
-    let classes = classes.into_iter().map(|class| {
-        (
-            class,
-            fields
-                .iter()
-                .copied()
-                .filter(|field| field.class == class)
-                .collect::<Vec<_>>(),
-        )
-    });
+
+    let mut classes: BTreeMap<Class, Vec<&Field>> = BTreeMap::new();
+    for field in fields {
+        classes.entry(field.class).or_default().push(field);
+    }
+
     match format {
         ListFormat::Json => {
             let classes: Vec<_> = classes
-                .map(|(class, fields)| class_json(class, &fields))
+                .iter()
+                .map(|(class, fields)| class_json(*class, fields))
                 .collect();
             writeln!(out, "{}", json!({"fieldclasses": classes}))?;
         }
         ListFormat::Text => {
             for (class, fields) in classes {
-                writeln!(
-                    out,
-                    "-------------------------------\nField Class:  {} ({})\n",
-                    prefix(&fields),
-                    class.title()
-                )?;
-                for field in fields {
-                    writeln!(
-                        out,
-                        "{:<30}  ({}) {}",
-                        field.name, field.type_name, field.description
-                    )?;
-                }
-                writeln!(out)?;
+                print_class_text(out, class, &fields)?;
             }
         }
         ListFormat::Markdown => {
             for (class, fields) in classes {
-                writeln!(
-                    out,
-                    "## Field Class: {} ({})\n",
-                    prefix(&fields),
-                    class.title()
-                )?;
-                writeln!(out, "Name | Type | Description\n:----|:-----|:-----------")?;
-                for field in fields {
-                    writeln!(
-                        out,
-                        "`{}` | {} | {}",
-                        field.name, field.type_name, field.description
-                    )?;
-                }
-                writeln!(out)?;
+                print_class_markdown(out, class, &fields)?;
             }
         }
     }
     Ok(())
+}
+
+fn print_class_text(out: &mut impl Write, class: Class, fields: &[&Field]) -> io::Result<()> {
+    writeln!(
+        out,
+        "-------------------------------\nField Class:  {} ({})\n",
+        prefix(fields),
+        class.title()
+    )?;
+    for field in fields {
+        writeln!(
+            out,
+            "{:<30}  ({}) {}",
+            field.name, field.type_name, field.description
+        )?;
+    }
+    writeln!(out)
+}
+
+fn print_class_markdown(out: &mut impl Write, class: Class, fields: &[&Field]) -> io::Result<()> {
+    writeln!(
+        out,
+        "## Field Class: {} ({})\n",
+        prefix(fields),
+        class.title()
+    )?;
+    writeln!(out, "Name | Type | Description\n:----|:-----|:-----------")?;
+    for field in fields {
+        writeln!(
+            out,
+            "`{}` | {} | {}",
+            field.name, field.type_name, field.description
+        )?;
+    }
+    writeln!(out)
 }
 
 /// Returns the common prefix of the field names.

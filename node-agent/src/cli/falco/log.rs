@@ -20,7 +20,8 @@ pub(super) fn start(settings: &Settings, verbose: bool) {
         "debug" => "debug",
         _ => "info",
     };
-    // Falco's log does not contain messages of libraries at these levels.
+
+    // Libraries log only warnings and errors, because Falco's log has none of their other messages.
     let others = if level == "off" { "off" } else { "warn" };
     let filter = EnvFilter::new(format!("{others},tiercel_agent={level}"));
     let builder = tracing_subscriber::fmt()

@@ -14,6 +14,7 @@ mod versions;
 
 use std::fs;
 use std::io::{self, Write};
+use std::path::PathBuf;
 
 use anyhow::{Context as _, bail};
 use tiercel_agent::config::Config;
@@ -26,7 +27,7 @@ pub(super) use arguments::Arguments;
 
 use self::settings::{EngineKind, Settings};
 use self::translation::FalcoConfig;
-use super::is_broken_pipe;
+use super::shared::is_broken_pipe;
 
 /// Runs the command. Returns false for exit code 1.
 pub(super) fn run(arguments: &Arguments) -> anyhow::Result<bool> {
@@ -39,6 +40,7 @@ pub(super) fn run(arguments: &Arguments) -> anyhow::Result<bool> {
     }
 }
 
+/// Does what the flags ask for: prints information, validates or describes rules, or detects.
 fn execute(arguments: &Arguments) -> anyhow::Result<bool> {
     // Not locked, because the output thread writes to stdout as well.
     let out = &mut io::stdout();
@@ -53,20 +55,12 @@ fn execute(arguments: &Arguments) -> anyhow::Result<bool> {
     if let Some(result) = print_information(out, arguments, settings) {
         return result;
     }
-    info!(
-        "Falco version: {} (tiercel-agent {})",
-        versions::FALCO_VERSION,
-        env!("CARGO_PKG_VERSION")
-    );
-    info!("Falco initialized with configuration files:");
-    files.iter().for_each(|file| info!("   {}", file.display()));
-    settings
-        .warnings
-        .iter()
-        .for_each(|warning| warn!("{warning}"));
+
+    log_configuration(files, settings);
     if !arguments.validate.is_empty() {
         return validate(out, &rules::read(&arguments.validate)?, settings);
     }
+
     let selected = falco.rules()?;
     let texts = rules::read(&selected.files)?;
     if arguments.support {
@@ -77,26 +71,47 @@ fn execute(arguments: &Arguments) -> anyhow::Result<bool> {
         writeln!(out, "{}", versions::support(tree, &texts))?;
         return Ok(true);
     }
+
     let rules = load(&texts, settings)?;
     if arguments.describe_rules || arguments.describe_rule.is_some() {
         return describe(out, arguments, &rules, settings.json_output);
     }
+
     let config = falco.translate(selected)?;
     if arguments.dry_run {
         info!("Dry run: configuration and rules are valid");
         return Ok(true);
     }
+
     if let Some(path) = &arguments.pidfile {
         fs::write(path, format!("{}\n", std::process::id()))
             .with_context(|| format!("failed to write the process ID to {}", path.display()))?;
     }
+
+    // The texts of the rules would otherwise stay in memory for as long as the agent runs.
     drop(texts);
     let (statistics, is_complete) = detect(falco, &config, rules)?;
     statistics.print(out)?;
     Ok(is_complete)
 }
 
-/// Executes the flags that need no rules.
+fn log_configuration(files: &[PathBuf], settings: &Settings) {
+    info!(
+        "Falco version: {} (tiercel-agent {})",
+        versions::FALCO_VERSION,
+        env!("CARGO_PKG_VERSION")
+    );
+    info!("Falco initialized with configuration files:");
+    for file in files {
+        info!("   {}", file.display());
+    }
+    for warning in &settings.warnings {
+        warn!("{warning}");
+    }
+}
+
+/// Executes a flag that only prints information and needs no rules. Returns `None` if no such flag
+/// is given.
 fn print_information(
     out: &mut impl Write,
     arguments: &Arguments,
@@ -134,9 +149,10 @@ fn validate(out: &mut impl Write, files: &[RuleFile], settings: &Settings) -> an
     files.iter().for_each(|file| info!("   {}", file.name));
     let (_, mut report) = RuleSet::load(files, &settings.load);
     messages::adapt(&mut report);
-    match settings.json_output {
-        true => writeln!(out, "{}", report.to_json())?,
-        false => writeln!(out, "{report}")?,
+    if settings.json_output {
+        writeln!(out, "{}", report.to_json())?;
+    } else {
+        writeln!(out, "{report}")?;
     }
     Ok(report.is_ok())
 }
@@ -165,6 +181,7 @@ fn log_warnings(report: &LoadReport) {
     }
 }
 
+/// Prints the rule that `-l` names, or all rules for `-L`.
 fn describe(
     out: &mut impl Write,
     arguments: &Arguments,
@@ -172,20 +189,21 @@ fn describe(
     as_json: bool,
 ) -> anyhow::Result<bool> {
     let name = arguments.describe_rule.as_deref();
-    let selected = || {
-        rules
-            .rules()
-            .iter()
-            .filter(|rule| name.is_none_or(|name| *rule.name == *name))
-    };
+    let mut selected = rules
+        .rules()
+        .iter()
+        .filter(|rule| name.is_none_or(|name| *rule.name == *name))
+        .peekable();
     if let Some(name) = name
-        && selected().next().is_none()
+        && selected.peek().is_none()
     {
         bail!("No rule found with name: {name}");
     }
-    match as_json {
-        true => writeln!(out, "{}", rules.describe(name))?,
-        false => lists::rules(out, selected())?,
+
+    if as_json {
+        writeln!(out, "{}", rules.describe(name))?;
+    } else {
+        lists::rules(out, selected)?;
     }
     Ok(true)
 }
@@ -209,6 +227,7 @@ fn detect(
         }
         _ => {}
     }
+
     // The agent loads the rules itself, because it also reloads them.
     drop(rules);
     Ok((app::run(config, Box::new(falco))?, true))

@@ -28,9 +28,9 @@ pub(super) struct Plugins {
     /// The source of Kubernetes audit events, if it is enabled.
     pub(super) audit: Option<AuditInput>,
     pub(super) label_max_len: Option<usize>,
-    /// They replace the default sockets of their protocol.
+    /// The configured sockets, which replace the default sockets of their protocol.
     pub(super) sockets: Vec<(Engine, Vec<PathBuf>)>,
-    /// If `k8smeta` is loaded: the name of this node, or empty for the host name.
+    /// Set if `k8smeta` is loaded: the name of this node, or an empty text for the host name.
     pub(super) kubernetes_node: Option<String>,
     pub(super) has_unsupported: bool,
 }
@@ -54,6 +54,7 @@ pub(super) enum AuditInput {
 }
 
 impl Plugins {
+    /// Reads the entries of `plugins` that `load_plugins` selects, and warns about the others.
     pub(super) fn read(keys: Keys<'_>) -> anyhow::Result<Self> {
         let entries = keys.list("plugins").into_iter();
         let mut entries: Vec<_> = entries
@@ -67,33 +68,34 @@ impl Plugins {
                 other.tree
             ),
         };
+
         let mut plugins = Self::default();
-        // The fields of containers are always there.
+        // The container plugin counts even if it is not loaded, because its fields are built in.
         for (_, entry) in entries.extract_if(.., |(name, _)| name == "container") {
             plugins.read_container(entry)?;
         }
+
         for name in &loaded {
-            match (
-                name.as_str(),
-                entries.iter().find(|(known, _)| known == name),
-            ) {
+            let entry = entries.iter().find(|(known, _)| known == name);
+            match (name.as_str(), entry.map(|(_, entry)| *entry)) {
                 // Built-in plugins need no entry with the path of their library.
                 ("container" | "json", _) => {}
                 (_, None) => {
                     bail!("Cannot load plugin '{name}': plugin config not found for given name")
                 }
-                (AUDIT, Some((_, entry))) => plugins.audit = Some(parse_entry(*entry)?),
-                ("k8smeta", Some((_, entry))) => {
+                (AUDIT, Some(entry)) => plugins.audit = Some(audit_input(entry)?),
+                ("k8smeta", Some(entry)) => {
                     plugins.kubernetes_node =
                         Some(entry.text("init_config.nodeName").unwrap_or_default());
                 }
-                (_, Some((_, entry))) => {
+                (_, Some(entry)) => {
                     entry.take();
                     keys.warn(format!("plugin {name} is not supported: its rules are omitted, all others are loaded"));
                     plugins.has_unsupported = true;
                 }
             }
         }
+
         for (name, entry) in entries.iter().filter(|(name, _)| !loaded.contains(name)) {
             entry.take();
             keys.warn(format!(
@@ -109,6 +111,7 @@ impl Plugins {
             .get(LIMIT)
             .map(|_| entry.number(LIMIT, 0))
             .transpose()?;
+
         for (name, engine) in ENGINES {
             let Some(keys) = entry.get(&format!("init_config.engines.{name}")) else {
                 continue;
@@ -119,8 +122,10 @@ impl Plugins {
             } else {
                 Vec::new()
             };
-            // The sockets of containerd are among those of CRI, which stay if only that engine is disabled.
-            if !sockets.is_empty() || !is_enabled && name != "containerd" {
+
+            // A disabled engine gets an empty list. The exception is containerd: its sockets are among
+            // those of CRI, which must stay.
+            if !sockets.is_empty() || (!is_enabled && name != "containerd") {
                 self.sockets
                     .push((engine, sockets.into_iter().map(PathBuf::from).collect()));
             }
@@ -129,20 +134,19 @@ impl Plugins {
     }
 }
 
-fn parse_entry(entry: Keys<'_>) -> anyhow::Result<AuditInput> {
+/// Reads the entry of the plugin `k8saudit`.
+fn audit_input(entry: Keys<'_>) -> anyhow::Result<AuditInput> {
     let parameters = entry.text("open_params").unwrap_or_default();
     let parameters = parameters.trim();
-    let certificate = || {
-        Some(
-            entry
-                .text("init_config.sslCertificate")
-                .unwrap_or_else(|| CERTIFICATE.to_owned())
-                .into(),
-        )
-    };
     match parameters.split_once("://") {
         Some(("http", rest)) => webhook(rest, None),
-        Some(("https", rest)) => webhook(rest, certificate()),
+        Some(("https", rest)) => {
+            let certificate = entry.text("init_config.sslCertificate");
+            webhook(
+                rest,
+                Some(certificate.as_deref().unwrap_or(CERTIFICATE).into()),
+            )
+        }
         Some(("tail", path)) => Ok(AuditInput::Tail(path.into())),
         Some((scheme, _)) => bail!("plugin {AUDIT}: scheme \"{scheme}\" is not supported"),
         None if parameters.is_empty() => {
@@ -155,7 +159,7 @@ fn parse_entry(entry: Keys<'_>) -> anyhow::Result<AuditInput> {
 fn webhook(address: &str, certificate: Option<PathBuf>) -> anyhow::Result<AuditInput> {
     let (host, path) = address.split_once('/').unwrap_or((address, ""));
     let listen = match host.strip_prefix(':') {
-        // As in Go: all addresses of this machine.
+        // As in Go, a port without a host means all addresses of this machine.
         Some(port) => port
             .parse()
             .map(|port| SocketAddr::new(Ipv6Addr::UNSPECIFIED.into(), port))

@@ -1,4 +1,5 @@
-//! Evaluates a capture file or an audit log once. Unlike the agent, it waits for the outputs and ends with its input.
+//! Evaluates a capture file or an audit log once. Unlike the daemon, a replay waits for slow
+//! outputs, and ends at the end of its input.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -34,6 +35,7 @@ pub(super) fn run(
         warn!("the webhook of k8saudit has no effect with a capture file");
     }
     privileges::restrict(config)?;
+
     let hostname = config.node_name.as_str().into();
     let context = OutputContext {
         time_format: config.time_format,
@@ -49,14 +51,9 @@ pub(super) fn run(
         must_exit: false,
     };
     seccomp::restrict(config.starts_programs());
-    let result = capture_file.map_or(Ok(()), |path| replay.capture_file(path));
-    let result = result.and_then(|()| {
-        config
-            .kubernetes_audit
-            .file
-            .as_ref()
-            .map_or(Ok(()), |path| replay.audit_log(path))
-    });
+
+    let result = replay.evaluate(capture_file, config.kubernetes_audit.file.as_deref());
+
     if !replay.outputs.finish(Instant::now() + FINISH_TIMEOUT) {
         error!("outputs did not write all alerts in time");
     }
@@ -78,6 +75,20 @@ struct Replay {
 }
 
 impl Replay {
+    fn evaluate(
+        &mut self,
+        capture_file: Option<&Path>,
+        audit_log: Option<&Path>,
+    ) -> anyhow::Result<()> {
+        if let Some(path) = capture_file {
+            self.capture_file(path)?;
+        }
+        if let Some(path) = audit_log {
+            self.audit_log(path)?;
+        }
+        Ok(())
+    }
+
     fn capture_file(&mut self, path: &Path) -> anyhow::Result<()> {
         info!("Replaying capture file: {}", path.display());
         let (_, mut records) = scap::read(path, self.engine.rules())
@@ -86,16 +97,13 @@ impl Replay {
             && let Some((time, event)) = records.next().transpose()?
         {
             let mut alerts = Vec::new();
-            event
-                .iter()
-                .for_each(|event| self.engine.evaluate(event, &mut alerts));
+            if let Some(event) = &event {
+                self.engine.evaluate(event, &mut alerts);
+            }
             self.send(alerts);
-            for action in self
-                .drops
-                .as_mut()
-                .map(|drops| drops.due_actions(time))
-                .unwrap_or_default()
-            {
+
+            let actions = self.drops.as_mut().map(|drops| drops.due_actions(time));
+            for action in actions.unwrap_or_default() {
                 self.take_action(action, time);
             }
         }
@@ -173,8 +181,11 @@ impl SimulatedDrops {
         }
     }
 
+    /// Simulates a drop if a second has passed since the last one. Returns the actions to take,
+    /// unless they are rate-limited.
     fn due_actions(&mut self, time: Timestamp) -> Vec<DropAction> {
-        if time.0.saturating_sub(*self.last_ns.get_or_insert(time.0)) <= DROP_INTERVAL_NS {
+        let last_ns = *self.last_ns.get_or_insert(time.0);
+        if time.0.saturating_sub(last_ns) <= DROP_INTERVAL_NS {
             return Vec::new();
         }
         self.last_ns = Some(time.0);

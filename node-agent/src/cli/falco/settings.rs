@@ -1,7 +1,7 @@
 //! The validated settings of `falco.yaml` that this program supports.
 
 use std::net::{IpAddr, SocketAddr};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail};
@@ -25,10 +25,10 @@ const SYSLOG_SOCKET: &str = "/dev/log";
 /// How long an output program may take for one alert.
 const OUTPUT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// As in Falco.
+/// The shortest interval of metrics snapshots, as in Falco.
 const SNAPSHOT_INTERVAL_MIN: Duration = Duration::from_millis(100);
 
-/// The keys that select values of metrics snapshots, with the beginnings of their names.
+/// The switches for groups of values in metrics snapshots, each with the prefixes of its values.
 const SNAPSHOT_GROUPS: [(&str, &[&str]); 4] = [
     ("metrics.kernel_event_counters_enabled", &["scap."]),
     (
@@ -92,8 +92,9 @@ impl Settings {
     }
 
     fn read(keys: Keys<'_>) -> anyhow::Result<Self> {
-        // They are part of the tree by now.
+        // `config_files` counts as read: these files are merged into the tree by now.
         keys.get("config_files").map(Keys::take);
+
         let json_output = keys.boolean("json_output", false)?;
         let plugins = Plugins::read(keys)?;
         let web_listen = web_listen(keys)?;
@@ -178,6 +179,7 @@ fn load_options(keys: Keys<'_>, plugins: &Plugins) -> anyhow::Result<LoadOptions
             format!("Unknown priority \"{name}\"--must be one of emergency, alert, critical, error, warning, notice, informational, debug")
         })?,
     };
+
     let (suggested, mut additions) = additions(keys)?;
     let static_fields = keys
         .get("static_fields")
@@ -187,16 +189,12 @@ fn load_options(keys: Keys<'_>, plugins: &Plugins) -> anyhow::Result<LoadOptions
         .map(|(name, value)| (name.into(), value.into()))
         .collect();
     if suggested {
-        let printed =
-            |(name, _): &(Text, Text)| format!("static_{}=%static.{name}", name.replace('.', "_"));
-        additions.splice(
-            ..0,
-            static_fields.iter().map(|field| Addition {
-                text: printed(field),
-                ..Addition::default()
-            }),
-        );
+        let printed = static_fields
+            .iter()
+            .map(|(name, _)| print_static_field(name));
+        additions.splice(..0, printed);
     }
+
     let switches = keys
         .list("rules")
         .into_iter()
@@ -221,6 +219,15 @@ fn load_options(keys: Keys<'_>, plugins: &Plugins) -> anyhow::Result<LoadOptions
     })
 }
 
+/// Returns the addition that appends a static field to every output.
+fn print_static_field(name: &str) -> Addition {
+    Addition {
+        text: format!("static_{}=%static.{name}", name.replace('.', "_")),
+        ..Addition::default()
+    }
+}
+
+/// Reads an entry of `rules`.
 fn switch(entry: Keys<'_>) -> anyhow::Result<Switch> {
     let (enabled, what) = match (entry.get("enable"), entry.get("disable")) {
         (Some(what), None) => (true, what),
@@ -280,58 +287,49 @@ fn outputs(keys: Keys<'_>, json_output: bool) -> anyhow::Result<OutputsConfig> {
     } else {
         Format::Text
     };
-    let enabled = |name: &str| keys.boolean(&format!("{name}.enabled"), false);
-    let needed = |path: &str| {
-        keys.text(path)
-            .filter(|text| !text.is_empty())
-            .with_context(|| {
-                format!("Error reading config file: {path} is required when the output is enabled")
-            })
-    };
-    let stdout = enabled("stdout_output")?.then_some(format);
-    let file = match enabled("file_output")? {
-        true => Some(FileOutput {
-            path: needed("file_output.filename")?.into(),
-            format,
-        }),
-        false => None,
-    };
-    let syslog = enabled("syslog_output")?.then(|| SyslogOutput {
-        socket: SYSLOG_SOCKET.into(),
-        format,
-    });
-    let program = match enabled("program_output")? {
-        true => Some(ProgramOutput {
-            command: needed("program_output.program")?,
+    let is_enabled = |name: &str| keys.boolean(&format!("{name}.enabled"), false);
+
+    let mut outputs = OutputsConfig::default();
+    if is_enabled("stdout_output")? {
+        outputs.stdout = Some(format);
+    }
+    if is_enabled("file_output")? {
+        let path = required(keys, "file_output.filename")?.into();
+        outputs.file = Some(FileOutput { path, format });
+    }
+    if is_enabled("syslog_output")? {
+        let socket = SYSLOG_SOCKET.into();
+        outputs.syslog = Some(SyslogOutput { socket, format });
+    }
+    if is_enabled("program_output")? {
+        outputs.program = Some(ProgramOutput {
+            command: required(keys, "program_output.program")?,
             keep_alive: keys.boolean("program_output.keep_alive", false)?,
             timeout: OUTPUT_TIMEOUT,
             format,
-        }),
-        false => None,
-    };
-    let http = match enabled("http_output")? {
-        true => Some(http(keys, needed("http_output.url")?, format)?),
-        false => None,
-    };
-    let (has_server, has_output) = (enabled("grpc")?, enabled("grpc_output")?);
-    if has_server != has_output {
-        keys.warn(
-            "grpc.enabled and grpc_output.enabled have no effect without each other".to_owned(),
-        );
+        });
     }
-    let grpc = if has_server && has_output {
-        vec![grpc(keys)?]
-    } else {
-        Vec::new()
-    };
-    Ok(OutputsConfig {
-        stdout,
-        file,
-        syslog,
-        program,
-        http,
-        grpc,
-        json_keys: json_keys(keys)?,
+    if is_enabled("http_output")? {
+        outputs.http = Some(http(keys, required(keys, "http_output.url")?, format)?);
+    }
+
+    match (is_enabled("grpc")?, is_enabled("grpc_output")?) {
+        (true, true) => outputs.grpc.push(grpc(keys)?),
+        (false, false) => {}
+        (true, false) | (false, true) => keys.warn(
+            "grpc.enabled and grpc_output.enabled have no effect without each other".to_owned(),
+        ),
+    }
+
+    outputs.json_keys = json_keys(keys)?;
+    Ok(outputs)
+}
+
+/// Reads a text that an enabled output needs.
+fn required(keys: Keys<'_>, path: &str) -> anyhow::Result<String> {
+    let text = keys.text(path).filter(|text| !text.is_empty());
+    text.with_context(|| {
+        format!("Error reading config file: {path} is required when the output is enabled")
     })
 }
 
@@ -342,11 +340,11 @@ fn grpc(keys: Keys<'_>) -> anyhow::Result<GrpcOutput> {
     if let Some(path) = address.strip_prefix("unix://") {
         return Ok(GrpcOutput::Unix(path.into()));
     }
-    let file = |key: &str, name: &str| {
-        keys.text(key).map_or_else(
-            || PathBuf::from("/etc/falco/certs").join(name),
-            PathBuf::from,
-        )
+
+    let directory = Path::new("/etc/falco/certs");
+    let file = |key, default| {
+        keys.text(key)
+            .map_or(directory.join(default), PathBuf::from)
     };
     let tls = TlsFiles {
         ca: file("grpc.root_certs", "ca.crt"),
@@ -365,26 +363,27 @@ fn http(keys: Keys<'_>, url: String, format: Format) -> anyhow::Result<HttpOutpu
             "http_output.insecure: not supported; add the certificate of the server to http_output.ca_cert"
         );
     }
-    let file = |key: &str| {
-        keys.text(key)
-            .filter(|path| !path.is_empty())
-            .map(PathBuf::from)
-    };
+
     let sends_certificate = keys.boolean("http_output.mtls", false)?;
-    let options = HttpOptions {
+    let mut options = HttpOptions {
         url: Some(url),
-        ca_file: file("http_output.ca_cert"),
-        cert_file: sends_certificate
-            .then(|| file("http_output.client_cert"))
-            .flatten(),
-        key_file: sends_certificate
-            .then(|| file("http_output.client_key"))
-            .flatten(),
+        ca_file: optional_path(keys, "http_output.ca_cert"),
         ..HttpOptions::default()
     };
+    if sends_certificate {
+        options.cert_file = optional_path(keys, "http_output.client_cert");
+        options.key_file = optional_path(keys, "http_output.client_key");
+    }
+
     let output = HttpOutput { options, format };
     output.client().context("invalid http_output")?;
     Ok(output)
+}
+
+/// Reads a path. An empty text counts as no path.
+fn optional_path(keys: Keys<'_>, key: &str) -> Option<PathBuf> {
+    let path = keys.text(key).filter(|path| !path.is_empty());
+    path.map(PathBuf::from)
 }
 
 fn json_keys(keys: Keys<'_>) -> anyhow::Result<JsonKeys> {
@@ -447,29 +446,27 @@ fn snapshots(keys: Keys<'_>) -> anyhow::Result<SnapshotConfig> {
     let text = keys
         .text("metrics.interval")
         .unwrap_or_else(|| "5s".to_owned());
+    // A number without a unit is in milliseconds.
     let interval = text
         .parse()
         .map(Duration::from_millis)
         .ok()
         .or_else(|| humantime::parse_duration(&text).ok());
     let interval = interval.filter(|interval| *interval >= SNAPSHOT_INTERVAL_MIN);
+
     let mut omitted = Vec::new();
     for (group, prefixes) in SNAPSHOT_GROUPS {
-        omitted.extend(if keys.boolean(group, true)? {
-            &[]
-        } else {
-            prefixes
-        });
+        if !keys.boolean(group, true)? {
+            omitted.extend(prefixes);
+        }
     }
+
     Ok(SnapshotConfig {
         interval: interval.with_context(|| {
             format!("metrics.interval: expected at least 100ms, such as 1h, found `{text}`")
         })?,
         as_alert: keys.boolean("metrics.output_rule", false)?,
-        file: keys
-            .text("metrics.output_file")
-            .filter(|file| !file.is_empty())
-            .map(PathBuf::from),
+        file: optional_path(keys, "metrics.output_file"),
         omitted,
         with_zeros: keys.boolean("metrics.include_empty_values", false)?,
         in_megabytes: keys.boolean("metrics.convert_memory_to_mb", true)?,
@@ -499,6 +496,7 @@ fn drop_actions(names: &[String]) -> anyhow::Result<Vec<DropAction>> {
         };
         actions.push(action);
     }
+
     if let Some(other) = names.iter().find(|name| *name != "ignore")
         && actions.contains(&DropAction::Ignore)
     {

@@ -38,7 +38,8 @@ const RULE_KEYS: [&str; 9] = [
     "watch_config_files",
 ];
 
-/// The variables `TIERCEL_AGENT__...` that apply, because `falco.yaml` has no keys for them.
+/// The environment variables `TIERCEL_AGENT__...` that also apply to this command, because
+/// `falco.yaml` has no keys for their settings.
 const OWN_VARIABLES: [&str; 4] = [
     "CAPTURE__RING_BUFFER_SIZE",
     "CAPTURE__SCOPE__",
@@ -50,7 +51,7 @@ const OWN_VARIABLES: [&str; 4] = [
 #[derive(Debug)]
 pub(super) struct FalcoConfig {
     arguments: Arguments,
-    /// With the `-o` options.
+    /// The merged configuration files, with the `-o` options applied.
     pub(super) tree: Value,
     pub(super) files: Vec<PathBuf>,
     pub(super) settings: Settings,
@@ -69,23 +70,21 @@ impl FalcoConfig {
 
     /// Selects the rules. As in Falco, files in the configuration may be missing, but not those of `-r`.
     pub(super) fn rules(&self) -> anyhow::Result<RulesConfig> {
-        let (files, missing): (Vec<_>, Vec<_>) = match self.arguments.rules.as_slice() {
-            [] => self
-                .settings
-                .rules_files
-                .iter()
-                .cloned()
-                .partition(|path| path.exists()),
-            given => (given.to_vec(), Vec::new()),
+        let (files, missing): (Vec<_>, Vec<_>) = if self.arguments.rules.is_empty() {
+            let configured = self.settings.rules_files.iter().cloned();
+            configured.partition(|path| path.exists())
+        } else {
+            (self.arguments.rules.clone(), Vec::new())
         };
-        missing
-            .iter()
-            .for_each(|path| warn!("Skipping rules that do not exist: {}", path.display()));
+        for path in &missing {
+            warn!("Skipping rules that do not exist: {}", path.display());
+        }
         if files.is_empty() {
             bail!(
                 "You must specify at least one rules file/directory via -r or a rules_file entry in falco.yaml"
             );
         }
+
         Ok(RulesConfig {
             sigma_files: Vec::new(),
             files,
@@ -94,11 +93,13 @@ impl FalcoConfig {
             pull: None,
             options: self.settings.load.clone(),
             watch: self.settings.watch_files,
+            // Missing rule files are watched too, so that they are loaded when they appear.
             settings_files: [&self.files[..], &missing].concat(),
             with_audit: self.settings.plugins.audit.is_some(),
         })
     }
 
+    /// Returns the configuration of the agent.
     pub(super) fn translate(&self, rules: RulesConfig) -> anyhow::Result<Config> {
         let settings = &self.settings;
         let mut config = Config {
@@ -117,17 +118,16 @@ impl FalcoConfig {
             time_limit: self.arguments.seconds.map(Duration::from_secs),
             ..defaults(settings.plugins.kubernetes_node.as_deref())?
         };
+
         configure_containers(&mut config.containers, &settings.plugins);
         config.capture.event_drops = settings.drops.clone();
         if !settings.syscalls || settings.engine != EngineKind::Live {
             config.capture.source = CaptureSource::Nothing;
         }
+
         // As in Falco, a missing system log is not an error.
-        if let Some(syslog) = config
-            .outputs
-            .syslog
-            .take_if(|syslog| !syslog.socket.exists())
-        {
+        let syslog = &mut config.outputs.syslog;
+        if let Some(syslog) = syslog.take_if(|syslog| !syslog.socket.exists()) {
             warn!(
                 "syslog_output is disabled: {} does not exist",
                 syslog.socket.display()
@@ -142,15 +142,16 @@ impl ConfigSource for FalcoConfig {
         self.files.clone()
     }
 
-    /// Falco restarts itself, which a process that has dropped its privileges cannot do.
+    /// Reloads only the rules and their settings. Falco restarts itself instead, which a process
+    /// that has dropped its privileges cannot do.
     fn reload(&self) -> anyhow::Result<Option<RulesConfig>> {
         let new = Self::read(&self.arguments)?;
-        // Scripts search for the first part.
+        // Scripts search for the words "SIGHUP received, restarting", which are Falco's.
         info!("SIGHUP received, restarting... only the rules, with their settings");
-        new.settings
-            .warnings
-            .iter()
-            .for_each(|warning| warn!("{warning}"));
+        for warning in &new.settings.warnings {
+            warn!("{warning}");
+        }
+
         let keys = [&self.tree, &new.tree]
             .into_iter()
             .filter_map(Value::as_object)
@@ -190,10 +191,8 @@ fn default_configuration() -> Value {
 
 fn settings(arguments: &Arguments, tree: &Value) -> anyhow::Result<Settings> {
     let mut settings = Settings::parse(tree)?;
-    if let Some(text) = arguments
-        .print
-        .as_ref()
-        .filter(|text| !PRINT_PRESETS.contains(&text.as_str()))
+    if let Some(text) = &arguments.print
+        && !PRINT_PRESETS.contains(&text.as_str())
     {
         settings.load.additions.push(Addition {
             text: text.clone(),
@@ -219,24 +218,28 @@ fn select_sources(arguments: &Arguments, settings: &mut Settings) -> anyhow::Res
     if let Some(unknown) = named.find(|source| !known.contains(&source.as_str())) {
         bail!("Attempted to enable or disable unknown event source: {unknown}");
     }
-    let is_on = |source: EventSource| {
-        let is_named = |names: &[String]| names.iter().any(|name| name == source.name());
-        !is_named(&arguments.disable_source)
-            && (arguments.enable_source.is_empty() || is_named(&arguments.enable_source))
-    };
-    settings.syscalls = is_on(EventSource::Syscall);
-    settings
-        .plugins
-        .audit
-        .take_if(|_| !is_on(EventSource::KubernetesAudit));
+
+    settings.syscalls = is_enabled(EventSource::Syscall, arguments);
+    if !is_enabled(EventSource::KubernetesAudit, arguments) {
+        settings.plugins.audit = None;
+    }
     if !settings.syscalls && settings.plugins.audit.is_none() {
         bail!("All event sources are disabled");
     }
     Ok(())
 }
 
+/// Returns whether `--enable-source` and `--disable-source` leave a source enabled.
+fn is_enabled(source: EventSource, arguments: &Arguments) -> bool {
+    let is_named = |names: &[String]| names.iter().any(|name| name == source.name());
+    !is_named(&arguments.disable_source)
+        && (arguments.enable_source.is_empty() || is_named(&arguments.enable_source))
+}
+
+/// Applies the settings of Falco's container plugin.
 fn configure_containers(options: &mut ContainerOptions, plugins: &Plugins) {
     options.label_max_len = plugins.label_max_len.unwrap_or(options.label_max_len);
+
     let RuntimeSockets {
         docker,
         podman,
@@ -251,39 +254,39 @@ fn configure_containers(options: &mut ContainerOptions, plugins: &Plugins) {
         let configured: Vec<_> = plugins
             .sockets
             .iter()
-            .filter(|(of, _)| *of == engine)
-            .map(|(_, it)| &it[..])
+            .filter(|(protocol, _)| *protocol == engine)
+            .map(|(_, paths)| &paths[..])
             .collect();
         if !configured.is_empty() {
             *sockets = configured.concat();
-            *podman_rootless &= engine != Engine::Podman || !sockets.is_empty();
+            // Disabling Podman also disables the sockets of rootless Podman.
+            if engine == Engine::Podman && sockets.is_empty() {
+                *podman_rootless = false;
+            }
         }
     }
 }
 
-/// Returns the configuration of an agent without `agent.yaml`. With the name of its node, it uses the API server instead of the
-/// collector of `k8smeta`.
+/// Returns the configuration of an agent without `agent.yaml`, from defaults and the environment.
+///
+/// `kubernetes_node` is set if the plugin `k8smeta` is loaded. The agent then gets the metadata of
+/// pods from the API server, instead of from the collector of that plugin.
 fn defaults(kubernetes_node: Option<&str>) -> anyhow::Result<Config> {
     let mut variables = Vec::new();
-    let api = |key: &str, value: &str| {
-        (
-            format!("TIERCEL_AGENT__CONTAINERS__KUBERNETES_API__{key}"),
-            value.to_owned(),
-        )
-    };
     match kubernetes_node {
         Some(node) if std::env::var_os("KUBERNETES_SERVICE_HOST").is_some() => {
-            variables.extend(
-                [api("ENABLED", "true")]
-                    .into_iter()
-                    .chain((!node.is_empty()).then(|| api("NODE", node))),
-            );
+            let prefix = "TIERCEL_AGENT__CONTAINERS__KUBERNETES_API__";
+            variables.push((format!("{prefix}ENABLED"), "true".to_owned()));
+            if !node.is_empty() {
+                variables.push((format!("{prefix}NODE"), node.to_owned()));
+            }
         }
         Some(_) => warn!(
             "plugin k8smeta: outside of a pod, the owners of pods are missing unless containers.kubernetes_api is set"
         ),
         None => {}
     }
+
     for (name, value) in tiercel_config::environment() {
         match name.strip_prefix("TIERCEL_AGENT__") {
             Some(key) if OWN_VARIABLES.iter().any(|own| key.starts_with(own)) => {
@@ -293,6 +296,7 @@ fn defaults(kubernetes_node: Option<&str>) -> anyhow::Result<Config> {
             None => {}
         }
     }
+
     let node_name = std::env::var("FALCO_HOSTNAME")
         .ok()
         .filter(|name| !name.is_empty())

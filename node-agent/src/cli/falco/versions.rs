@@ -10,10 +10,11 @@ use tiercel_detection::rule::ENGINE_VERSION;
 /// The Falco release with which this program is compatible.
 pub(super) const FALCO_VERSION: &str = "0.44.1";
 
-/// The version of its libraries.
+/// The version of the libraries of that Falco release.
 const LIBS_VERSION: &str = "0.25.4";
 
-/// The versions of its plugin and driver interfaces. This program has neither, but tools expect these values.
+/// The versions of Falco's plugin and driver interfaces. This program has neither, but tools expect
+/// these values.
 const PLUGIN_API_VERSION: &str = "3.12.0";
 const DRIVER_API_VERSION: &str = "8.0.0";
 const DRIVER_SCHEMA_VERSION: &str = "4.5.1";
@@ -103,6 +104,7 @@ pub(super) fn support(config: &Value, rules: &[(PathBuf, String)]) -> Value {
             .map(|names| get(names).to_string_lossy().into_owned())
             .unwrap_or_default()
     };
+
     let rules: Vec<_> = rules
         .iter()
         .map(|(name, text)| json!({"name": name, "variants": [{"content": text}]}))

@@ -1,0 +1,60 @@
+//! Arguments and helpers that several commands share.
+
+use std::io::{self, Write};
+use std::path::PathBuf;
+
+use clap::{Args, ValueEnum};
+use tiercel_agent::config::{Config, Format};
+use tiercel_agent::rules::{Artifacts, LoadedRules, Pulled, load_for, recorded_by};
+
+#[derive(Debug, Args)]
+pub(super) struct ConfigArguments {
+    /// Configuration file [default: /etc/tiercel/agent.yaml if it exists]
+    #[arg(long, short, value_name = "FILE")]
+    pub(super) config: Option<PathBuf>,
+}
+
+impl ConfigArguments {
+    pub(super) fn load(&self) -> anyhow::Result<Config> {
+        Config::load(self.config.as_deref())
+    }
+}
+
+/// Loads the rules that the agent would use, and pulls the artifacts of which the node has no copy.
+/// The second value is the result of that pull; the rules are loaded even if it has failed.
+pub(super) fn load_rules(config: &Config) -> anyhow::Result<(LoadedRules, anyhow::Result<()>)> {
+    let (pulled, pull_result) = match config.rules.pull.clone() {
+        Some(pull) => Artifacts::open(pull, config.state_directory()).get(),
+        None => (Pulled::Unused, Ok(())),
+    };
+    let loaded = load_for(&config.rules, &pulled, recorded_by(&config.capture.source))?;
+    Ok((loaded, pull_result))
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+pub(super) enum OutputFormat {
+    /// Text as in Falco
+    Text,
+    /// JSON as in Falco
+    Json,
+}
+
+impl From<OutputFormat> for Format {
+    fn from(format: OutputFormat) -> Self {
+        match format {
+            OutputFormat::Text => Self::Text,
+            OutputFormat::Json => Self::Json,
+        }
+    }
+}
+
+/// Returns stdout as a writer. Unlike `println!`, it does not panic if the reader has exited.
+pub(super) fn stdout() -> impl Write {
+    io::stdout().lock()
+}
+
+pub(super) fn is_broken_pipe(error: &anyhow::Error) -> bool {
+    error
+        .downcast_ref::<io::Error>()
+        .is_some_and(|error| error.kind() == io::ErrorKind::BrokenPipe)
+}
