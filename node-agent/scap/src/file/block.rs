@@ -9,7 +9,8 @@ use tiercel_read_buffer::{self, ReadBuffer, word};
 
 use super::ScapError;
 
-/// Type, length at the start and length at the end.
+/// The size of the frame around the content of a block: the type, and the length both before and
+/// after the content.
 const FRAME_BYTES: u32 = 12;
 
 /// Maximum length of a block. Writers keep blocks below 64 KiB; process lists and plugin payloads may have a few
@@ -18,7 +19,7 @@ const BLOCK_BYTES_MAX: u32 = 1 << 28;
 
 const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
 
-/// Type of the first block, with which an uncompressed file starts.
+/// The type of the first block, with which an uncompressed file starts.
 const SECTION: [u8; 4] = 0x0a0d_0d0a_u32.to_le_bytes();
 
 /// Returns whether a file starts like a `.scap` file, compressed or not.
@@ -36,9 +37,10 @@ pub(super) fn is_capture(path: &Path) -> Result<bool, ScapError> {
     Ok(start.starts_with(&GZIP_MAGIC) || start == SECTION)
 }
 
+/// A block, the unit of which a file consists.
 #[derive(Debug, Clone)]
 pub(super) struct Block<'a> {
-    /// Type.
+    /// The number of the block type.
     pub(super) kind: u32,
     /// Content without the frame.
     pub(super) body: &'a [u8],
@@ -66,9 +68,8 @@ impl Blocks {
             .fill_buf()
             .map_err(|source| ScapError::Read { offset: 0, source })?;
         if start.starts_with(&GZIP_MAGIC) {
-            return Ok(Self(ReadBuffer::new(BufReader::new(MultiGzDecoder::new(
-                input,
-            )))));
+            let uncompressed = BufReader::new(MultiGzDecoder::new(input));
+            return Ok(Self(ReadBuffer::new(uncompressed)));
         }
         Ok(Self(ReadBuffer::new(input)))
     }
@@ -76,12 +77,11 @@ impl Blocks {
     /// Returns the type of the next block without advancing; `None` if the file ends before.
     pub(super) fn next_kind(&mut self) -> Result<Option<u32>, ScapError> {
         let offset = self.0.offset();
-        Ok(word(
-            self.0
-                .peek(4)
-                .map_err(|source| ScapError::Read { offset, source })?,
-            0,
-        ))
+        let head = self
+            .0
+            .peek(4)
+            .map_err(|source| ScapError::Read { offset, source })?;
+        Ok(word(head, 0))
     }
 
     /// Returns the next block; `None` at the end of the file.
@@ -90,6 +90,7 @@ impl Blocks {
         let offset = self.0.offset();
         let unreadable = |source| ScapError::Read { offset, source };
         let malformed = |what| ScapError::Malformed { offset, what };
+
         let head = self.0.peek(8).map_err(unreadable)?;
         if head.is_empty() {
             return Ok(None);
@@ -100,6 +101,7 @@ impl Blocks {
         if length < FRAME_BYTES || length % 4 != 0 || length > BLOCK_BYTES_MAX {
             return Err(malformed("invalid block length"));
         }
+
         let block = self.0.take(length as usize).map_err(unreadable)?;
         let end = length as usize - 4;
         match word(block, end) {

@@ -1,20 +1,21 @@
 //! Rules that convert older forms of an event to the current one.
 
+/// What to do with an event of an older form.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ConversionRule {
-    /// An enter event: keep its parameters until the exit event.
+    /// Keep the parameters of this enter event for its exit event, and do not return the event.
     Store,
-    /// No change.
+    /// Return the event unchanged.
     Pass,
-    /// Keep the parameters, and return the event as well.
+    /// Keep the parameters of this enter event for its exit event, and return the event as well.
     StoreAndPass,
-    /// Append parameters.
+    /// Append the parameters that the steps describe.
     Extend,
-    /// Replace by another event type.
+    /// Replace the event by one with this code, whose parameters the steps describe.
     Become(u16),
 }
 
-/// Source of one parameter.
+/// Where one parameter of the converted event comes from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Step {
     /// Parameter of the event itself.
@@ -24,7 +25,7 @@ pub(super) enum Step {
     /// Parameter of the enter event, or empty if there is none.
     EntryOrEmpty(u8),
     Empty,
-    /// Zero.
+    /// The value zero.
     Default,
     /// JSON description of a container, built from the parameters of the older event.
     ContainerJson,

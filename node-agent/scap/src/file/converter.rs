@@ -8,13 +8,13 @@ use super::conversion::{ConversionRule, Step};
 use super::tables::{self, EventRow};
 use super::{CapturedEvent, Values};
 
-/// Limit of enter events without an exit event; there is at most one for each thread.
+/// The limit for stored enter events that wait for their exit event. Each thread has at most one.
 const ENTRIES_MAX: usize = 65_536;
 
 /// Limit of conversions of one event; the longest chain in the table has three.
 const CONVERSIONS_MAX: usize = 16;
 
-/// Default of numeric parameters.
+/// The bytes of the value zero, which is the default of numeric parameters.
 static ZEROS: [u8; 16] = [0; 16];
 
 /// Keeps enter events until their exit events.
@@ -39,18 +39,22 @@ impl Converter {
             let Some(row) = tables::event(event.code).filter(|row| !row.is_unused()) else {
                 return false;
             };
-            let entry = event.code.is_multiple_of(2);
+            let is_enter = event.code.is_multiple_of(2);
             if !row.is_managed() {
-                return !(entry && row.is_old());
+                return !(is_enter && row.is_old());
             }
+
             let count = event.values.len();
-            if !entry && !row.is_old() && count >= row.parameters.len() {
+            let is_current = !is_enter && !row.is_old() && count >= row.parameters.len();
+            if is_current {
                 return true;
             }
             let Some(conversion) = tables::conversion(event.code, count) else {
-                // An enter event with an unknown form is useless; an exit event may still have useful parameters.
-                return !entry;
+                // An enter event with an unknown form is useless; an exit event may still have useful
+                // parameters.
+                return !is_enter;
             };
+
             match conversion.rule {
                 ConversionRule::Store => {
                     let values =
@@ -81,18 +85,17 @@ impl Converter {
         if self.entries.len() >= ENTRIES_MAX && !self.entries.contains_key(&event.tid) {
             self.entries.clear();
         }
-        if let Some(replaced) = self.entries.insert(
-            event.tid,
-            Entry {
-                exit_code: event.code + 1,
-                values,
-            },
-        ) {
+        let entry = Entry {
+            exit_code: event.code + 1,
+            values,
+        };
+        if let Some(replaced) = self.entries.insert(event.tid, entry) {
             self.spare = replaced.values;
         }
     }
 
-    /// Appends the parameters given by `steps`; the first one is number `first` of `row`.
+    /// Appends one parameter for each step. `first` is the position in `row` of the first parameter
+    /// that is appended.
     fn append(&mut self, event: &mut CapturedEvent, row: &EventRow, first: usize, steps: &[Step]) {
         let uses_entry = steps
             .iter()
@@ -104,15 +107,11 @@ impl Converter {
         };
         let entry_value =
             |index: u8| entry.map(|entry| entry.get(index.into()).unwrap_or_default());
+
         let values = &mut event.values;
         let own = values.len();
         for (number, step) in (first..).zip(steps) {
-            let zero = || {
-                &ZEROS[..row
-                    .parameters
-                    .get(number)
-                    .map_or(0, |parameter| parameter.kind.width())]
-            };
+            let zero = || zero_value(row, number);
             match *step {
                 Step::Own(index) if usize::from(index) < own => values.repeat(index.into()),
                 Step::Own(_) | Step::Empty => values.push(&[]),
@@ -134,7 +133,14 @@ impl Converter {
     }
 }
 
-/// Older files describe a container by ID, type, name and image.
+/// Returns the value zero in the size of the parameter at this position.
+fn zero_value(row: &EventRow, position: usize) -> &'static [u8] {
+    let parameter = row.parameters.get(position);
+    &ZEROS[..parameter.map_or(0, |parameter| parameter.kind.width())]
+}
+
+/// Builds the JSON description of a container from an older event, whose parameters are the ID, the
+/// type, the name and the image.
 fn container_json(values: &Values) -> Vec<u8> {
     let text = |index: usize| {
         let bytes = values
@@ -147,6 +153,7 @@ fn container_json(values: &Values) -> Vec<u8> {
         .get(1)
         .and_then(|bytes| bytes.first_chunk())
         .map_or(0, |bytes| u32::from_le_bytes(*bytes));
+
     let document =
         json!({"container": {"id": text(0), "type": kind, "name": text(2), "image": text(3)}});
     let mut bytes = document.to_string().into_bytes();

@@ -65,13 +65,14 @@ pub struct DescriptorEntry {
     pub fd: i64,
     /// Inode number.
     pub inode: u64,
-    /// Type number.
+    /// Falco's number for the type of the file descriptor.
     pub kind: u8,
     /// The object that it refers to.
     pub target: DescriptorTarget,
 }
 
-/// Reads a file descriptor list: the ID of the thread and its file descriptors.
+/// Reads a file descriptor list: the ID of the thread and its file descriptors. `sized` says
+/// whether each entry starts with its length, as in newer files.
 pub(super) fn descriptors(
     mut cursor: Cursor<'_>,
     sized: bool,
@@ -93,6 +94,8 @@ fn descriptor(entry: &mut Cursor<'_>, sized: bool) -> Result<DescriptorEntry, Sc
     let fd = entry.i64()?;
     let inode = entry.u64()?;
     let kind = entry.u8()?;
+
+    // The numbers are those of `scap_fd_type` in Falco's libraries.
     let target = match kind {
         3 => connection(entry, Cursor::ipv4)?,
         4 => connection(entry, Cursor::ipv6)?,

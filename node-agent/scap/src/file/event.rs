@@ -6,7 +6,8 @@ use super::block::Block;
 use super::cursor::Cursor;
 use super::{Metadata, ScapError, Values, tables};
 
-/// Events whose length is stored too large by [`EXCESS`], due to a bug of the programs that wrote them.
+/// The codes of the events whose stored length is too large by [`EXCESS`] bytes, due to a bug of the
+/// programs that wrote them.
 const MISCOUNTED: [u16; 3] = [280, 284, 286];
 const EXCESS: usize = 3;
 
@@ -55,6 +56,7 @@ pub(super) fn read(
     let mut cursor = Cursor::new(block.body, block.offset);
     event.cpu = cursor.u16()?;
     event.state_only = layout.flagged && cursor.u32()? & STATE_ONLY != 0;
+
     let available = cursor.left();
     event.time_ns = cursor.u64()?;
     event.tid = cursor.i64()?;
@@ -66,6 +68,7 @@ pub(super) fn read(
     } else {
         length
     };
+
     let counted = if layout.counted {
         Some(cursor.u32()? as usize)
     } else {
@@ -75,6 +78,7 @@ pub(super) fn read(
     if length < header || length > available {
         return Err(cursor.malformed("invalid event length"));
     }
+
     let Some(row) = tables::event(event.code) else {
         return Ok(false);
     };
@@ -83,20 +87,17 @@ pub(super) fn read(
     } else {
         2
     };
+
+    // The content has the length of each parameter, followed by the values of all parameters.
     let rest = &block.body[block.body.len() - cursor.left()..];
     let content = &rest[..length - header];
     let mismatch = || cursor.malformed("the parameter lengths do not match the event length");
     let lengths = match counted {
         Some(count) => Lengths::new(content, count, width)
             .ok_or_else(|| cursor.malformed("an event has too many parameters"))?,
-        // The first format does not contain the number of parameters: use the largest number that fits.
-        None => (0..=row.parameters.len())
-            .rev()
-            .find_map(|count| {
-                Lengths::new(content, count, width).filter(|it| it.end() == content.len())
-            })
-            .ok_or_else(mismatch)?,
+        None => Lengths::guess(content, row.parameters.len(), width).ok_or_else(mismatch)?,
     };
+
     let end = lengths.end();
     if end != content.len() && !is_miscounted {
         return Err(mismatch());
@@ -124,7 +125,17 @@ impl<'a> Lengths<'a> {
         })
     }
 
+    /// Finds the lengths in the first format, which does not contain the number of parameters. Uses
+    /// the largest number for which the lengths add up to the size of the content.
+    fn guess(content: &'a [u8], count_max: usize, width: usize) -> Option<Self> {
+        (0..=count_max)
+            .rev()
+            .filter_map(|count| Self::new(content, count, width))
+            .find(|lengths| lengths.end() == content.len())
+    }
+
     fn iter(self) -> impl Iterator<Item = usize> {
+        // One of the two slices is empty. Chaining them gives one iterator type for both widths.
         let (short, long) = if self.width == 2 {
             (self.bytes, &[][..])
         } else {

@@ -8,7 +8,7 @@ use super::cursor::Cursor;
 /// Size of the host name field.
 const HOST_NAME_BYTES: usize = 128;
 
-/// Shorter entries are padding.
+/// The size of the smallest entry of a list. Fewer bytes at the end of a list are padding.
 pub(super) const ENTRY_BYTES_MIN: usize = 4;
 
 /// The host.
@@ -54,6 +54,7 @@ pub struct Interface {
 pub(super) fn machine(mut cursor: Cursor<'_>) -> Result<MachineEntry, ScapError> {
     let processors = cursor.u32()?;
     let memory_bytes = cursor.u64()?;
+    // The highest process ID is not needed.
     cursor.u64()?;
     let name = cursor.take(HOST_NAME_BYTES)?;
     let end = name
@@ -71,7 +72,8 @@ pub(super) fn machine(mut cursor: Cursor<'_>) -> Result<MachineEntry, ScapError>
     })
 }
 
-/// Reads a user list block.
+/// Reads a block of users and groups. `sized` says whether each entry starts with its length, as in
+/// newer files.
 pub(super) fn accounts(
     mut cursor: Cursor<'_>,
     sized: bool,
@@ -98,6 +100,7 @@ pub(super) fn accounts(
             }),
             _ => return Err(entry.malformed("invalid type of a user or group")),
         }
+        // An entry without a length ends where its fields end.
         if !sized {
             cursor = entry;
         }
@@ -135,23 +138,26 @@ pub(super) fn interfaces(mut cursor: Cursor<'_>, sized: bool) -> Result<Vec<Inte
 fn interface(entry: &mut Cursor<'_>) -> Result<Interface, ScapError> {
     let kind = entry.u16()?;
     let name_length = entry.u16()?;
+
+    // The types 1 and 2 are IPv4 and IPv6 with a link speed; 3 and 4 are the same without it.
     let (address, netmask) = match kind {
         1 | 3 => {
             let address = entry.ipv4()?;
             let mask = entry.u32()?.to_le_bytes();
-            // Broadcast address.
+            // Skips the broadcast address.
             entry.take(4)?;
             (address, Ipv4Addr::from(mask))
         }
         2 | 4 => {
             let address = entry.ipv6()?;
-            // Netmask, which is always empty, and broadcast address.
+            // Skips the netmask, which is always empty, and the broadcast address.
             entry.take(32)?;
             (address, Ipv4Addr::UNSPECIFIED)
         }
         _ => return Err(entry.malformed("invalid type of a network interface")),
     };
-    // Link speed.
+
+    // Skips the link speed.
     if kind < 3 {
         entry.take(8)?;
     }

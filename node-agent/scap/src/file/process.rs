@@ -90,37 +90,46 @@ pub(super) fn processes(
     Ok(found)
 }
 
+/// Reads the fields that all format versions up to 8 have introduced, in their order in the file.
 fn process(entry: &mut Cursor<'_>, version: u8) -> Result<ProcessEntry, ScapError> {
     let bytes = |entry: &mut Cursor<'_>| entry.counted().map(<[u8]>::to_vec);
     let since = |first: u8| version >= first;
+
     let tid = entry.i64()?;
     let pid = entry.i64()?;
     let ptid = entry.i64()?;
     let sid = if since(6) { entry.i64()? } else { -1 };
     let vpgid = if since(8) { entry.i64()? } else { -1 };
+
     let comm = bytes(entry)?;
     let exe = bytes(entry)?;
     let exe_path = if since(7) { bytes(entry)? } else { Vec::new() };
     let arguments = bytes(entry)?;
     let cwd = bytes(entry)?;
+
     let fd_limit = entry.i64()?;
     let flags = entry.u32()?;
     let uid = entry.u32()?;
     let gid = entry.u32()?;
+
     let mut memory_kib = [0; 3];
     let mut page_faults = [0; 2];
     if since(2) {
         memory_kib = [entry.u32()?, entry.u32()?, entry.u32()?];
         page_faults = [entry.u64()?, entry.u64()?];
     }
+
     let environment = if since(3) { bytes(entry)? } else { Vec::new() };
     let mut vtid = -1;
     let mut vpid = -1;
     let mut cgroups = Vec::new();
     if since(4) {
-        (vtid, vpid, cgroups) = (entry.i64()?, entry.i64()?, bytes(entry)?);
+        vtid = entry.i64()?;
+        vpid = entry.i64()?;
+        cgroups = bytes(entry)?;
     }
     let root = if since(5) { bytes(entry)? } else { Vec::new() };
+
     Ok(ProcessEntry {
         tid,
         pid,
@@ -158,7 +167,8 @@ fn process(entry: &mut Cursor<'_>, version: u8) -> Result<ProcessEntry, ScapErro
 
 /// Reads the fields that were added later, as far as the entry contains them.
 fn tail(entry: &mut Cursor<'_>, process: &mut ProcessEntry) -> Result<(), ScapError> {
-    // These two were inserted before the others, so the length tells whether they are present.
+    // The start time of the PID namespace and the terminal were inserted before the other fields,
+    // so only the length of the entry tells whether they are present.
     if entry.left() > OLD_TAIL_BYTES {
         process.pid_namespace_started_ns = entry.u64()?;
         process.tty = entry.u32()?;
@@ -166,6 +176,7 @@ fn tail(entry: &mut Cursor<'_>, process: &mut ProcessEntry) -> Result<(), ScapEr
     if entry.left() >= 4 {
         process.login_uid = entry.u32()?;
     }
+
     let flag = |entry: &mut Cursor<'_>| Ok(entry.left() >= 1 && entry.u8()? != 0);
     let number = |entry: &mut Cursor<'_>| {
         if entry.left() >= 8 {
@@ -174,6 +185,7 @@ fn tail(entry: &mut Cursor<'_>, process: &mut ProcessEntry) -> Result<(), ScapEr
             Ok(0)
         }
     };
+
     process.exe_writable = flag(entry)?;
     process.capabilities = [number(entry)?, number(entry)?, number(entry)?];
     process.exe_upper_layer = flag(entry)?;

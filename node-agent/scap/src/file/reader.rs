@@ -37,14 +37,21 @@ pub struct Metadata {
     pub interfaces: Vec<Interface>,
 }
 
-/// Content of a block.
+/// What a block contains. `sized` says whether each entry of a list starts with its length.
 enum Content {
     Section,
     Machine,
+    /// A process list, with the version of its format.
     Processes(u8),
-    Descriptors { sized: bool },
-    Interfaces { sized: bool },
-    Accounts { sized: bool },
+    Descriptors {
+        sized: bool,
+    },
+    Interfaces {
+        sized: bool,
+    },
+    Accounts {
+        sized: bool,
+    },
     Events(Layout),
     Unknown,
 }
@@ -81,14 +88,12 @@ impl Reader {
         })?;
         section(&first)?;
         let metadata = metadata(&mut blocks)?;
-        Ok((
-            Self {
-                blocks,
-                converter: Converter::default(),
-                new_capture: None,
-            },
-            metadata,
-        ))
+        let reader = Self {
+            blocks,
+            converter: Converter::default(),
+            new_capture: None,
+        };
+        Ok((reader, metadata))
     }
 
     /// Starts another capture in the same file, which replaces all previous state.
@@ -128,6 +133,7 @@ impl Reader {
                     });
                 }
             };
+
             if event::read(&block, layout, event)? && self.converter.convert(event) {
                 event.new_capture = self.new_capture.take();
                 return Ok(true);
@@ -167,6 +173,7 @@ impl Metadata {
     }
 }
 
+/// Checks the section block, with which each capture starts.
 fn section(block: &Block<'_>) -> Result<(), ScapError> {
     let mut cursor = Cursor::new(block.body, block.offset);
     let malformed = |what| {

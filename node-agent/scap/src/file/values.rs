@@ -2,7 +2,8 @@
 
 use std::ops::Range;
 
-/// Limit of the capacity that is kept for the next event, which may be stored for long. Only few events are larger.
+/// The largest capacity that is kept for reuse, because the next event may be stored for a long
+/// time. Only a few events are larger.
 const CAPACITY_MAX: usize = 4096;
 
 /// The encoded values of the parameters of an event, in memory that can be reused for another event.
@@ -29,7 +30,8 @@ impl Values {
         self.ranges.len()
     }
 
-    /// Replaces all values by consecutive parts of `bytes`. The lengths must add up to that of `bytes`.
+    /// Replaces all values by consecutive parts of `bytes`. The lengths must add up to the length of
+    /// `bytes`.
     pub(super) fn replace(&mut self, bytes: &[u8], lengths: impl Iterator<Item = usize>) {
         if self.bytes.capacity().max(self.ranges.capacity()) > CAPACITY_MAX {
             *self = Self::default();

@@ -81,39 +81,27 @@ impl Accounts {
 
     /// Returns the user with this ID; root is always known.
     pub(super) fn user(&self, container: &str, id: u32) -> Arc<User> {
-        self.users
-            .get(&(container.into(), id))
-            .cloned()
-            .unwrap_or_else(|| {
-                Arc::new(match id {
-                    0 => User {
-                        id,
-                        name: "root".into(),
-                        home: "/root".into(),
-                        shell: UNKNOWN.into(),
-                    },
-                    _ => User {
-                        id,
-                        name: UNKNOWN.into(),
-                        home: UNKNOWN.into(),
-                        shell: UNKNOWN.into(),
-                    },
-                })
-            })
+        if let Some(user) = self.users.get(&(container.into(), id)) {
+            return Arc::clone(user);
+        }
+        Arc::new(User {
+            id,
+            name: if id == 0 { "root" } else { UNKNOWN }.into(),
+            home: if id == 0 { "/root" } else { UNKNOWN }.into(),
+            shell: UNKNOWN.into(),
+        })
     }
 
     /// Returns the group with this ID; root is always known.
     pub(super) fn group(&self, container: &str, id: u32) -> Arc<User> {
-        self.groups
-            .get(&(container.into(), id))
-            .cloned()
-            .unwrap_or_else(|| {
-                let name = if id == 0 { "root" } else { UNKNOWN };
-                Arc::new(User {
-                    id,
-                    name: name.into(),
-                    ..User::default()
-                })
-            })
+        if let Some(group) = self.groups.get(&(container.into(), id)) {
+            return Arc::clone(group);
+        }
+        let name = if id == 0 { "root" } else { UNKNOWN };
+        Arc::new(User {
+            id,
+            name: name.into(),
+            ..User::default()
+        })
     }
 }

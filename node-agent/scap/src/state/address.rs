@@ -56,21 +56,6 @@ type ReadEnd = fn(&[u8]) -> Option<(Endpoint, &[u8])>;
 /// Decodes a tuple parameter.
 pub(super) fn tuple(bytes: &[u8]) -> Option<Tuple> {
     let (family, rest) = bytes.split_first()?;
-    let ends = |read: ReadEnd, v6| {
-        let (source, rest) = read(rest)?;
-        let (destination, _) = read(rest)?;
-        // As in Falco, a connection counts as IPv4 only if both addresses are IPv4-mapped.
-        let mapped = [source, destination]
-            .iter()
-            .all(|end| end.address.to_canonical().is_ipv4());
-        let [source, destination] =
-            [source, destination].map(|end| if mapped { unmapped(end) } else { end });
-        Some(Tuple::Ip {
-            source,
-            destination,
-            v6: v6 && !mapped,
-        })
-    };
     match *family {
         FAMILY_UNIX => {
             let (source, rest) = rest.split_first_chunk()?;
@@ -81,10 +66,32 @@ pub(super) fn tuple(bytes: &[u8]) -> Option<Tuple> {
                 path: text(path),
             })
         }
-        FAMILY_IPV4 => ends(endpoint4, false),
-        FAMILY_IPV6 => ends(endpoint6, true),
+        FAMILY_IPV4 => ip_tuple(rest, endpoint4, false),
+        FAMILY_IPV6 => ip_tuple(rest, endpoint6, true),
         _ => None,
     }
+}
+
+/// Decodes the two endpoints of an IP connection.
+fn ip_tuple(bytes: &[u8], read: ReadEnd, v6: bool) -> Option<Tuple> {
+    let (source, rest) = read(bytes)?;
+    let (destination, _) = read(rest)?;
+
+    // As in Falco, an IPv6 connection counts as IPv4 only if both addresses are IPv4-mapped.
+    let is_ipv4 = |end: Endpoint| end.address.to_canonical().is_ipv4();
+    Some(if is_ipv4(source) && is_ipv4(destination) {
+        Tuple::Ip {
+            source: unmapped(source),
+            destination: unmapped(destination),
+            v6: false,
+        }
+    } else {
+        Tuple::Ip {
+            source,
+            destination,
+            v6,
+        }
+    })
 }
 
 fn endpoint4(bytes: &[u8]) -> Option<(Endpoint, &[u8])> {

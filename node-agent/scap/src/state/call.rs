@@ -65,6 +65,11 @@ impl<'a> Call<'a> {
         self.bytes(name).map(text)
     }
 
+    /// Returns whether the event has a return value, and that value is not an error.
+    pub(super) fn has_succeeded(self) -> bool {
+        self.result().is_some_and(|result| result >= 0)
+    }
+
     /// Returns the return value of the system call.
     pub(super) fn result(self) -> Option<i64> {
         if self.event_type.has_result {
@@ -94,7 +99,7 @@ pub(super) fn split_zero_terminated(bytes: &[u8]) -> Vec<Cow<'_, str>> {
 
 /// Replaces invalid UTF-8 and control characters by U+FFFD.
 fn replace_invalid(bytes: &[u8]) -> Cow<'_, str> {
-    // Without an early exit, the compiler tests many bytes at once.
+    // `fold` has no early exit, unlike `all`, so the compiler can test many bytes at once.
     let is_printable = bytes
         .iter()
         .fold(true, |all, byte| all & matches!(byte, b' '..=b'~'));

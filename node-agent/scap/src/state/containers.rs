@@ -16,28 +16,18 @@ const PARSED_MAX: usize = 1024;
 /// The cgroups of a thread.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Cgroups {
-    /// All of them as `subsystem=path`, separated by spaces.
+    /// All cgroups as `subsystem=path`, separated by spaces.
     pub(super) text: Text,
-    /// The container that they belong to, without metadata.
+    /// The container that the cgroups belong to, without its metadata.
     container: Option<Arc<Container>>,
 }
 
 impl Cgroups {
     /// Parses zero-terminated texts of the form `subsystem=path`, and converts old names of subsystems.
     fn parse(bytes: &[u8]) -> Self {
-        let renamed = |line: &str| match line.split_once('=') {
-            None => line.to_owned(),
-            Some((subsystem, path)) => match subsystem.strip_suffix("_cgroup").unwrap_or(subsystem)
-            {
-                "perf" => format!("perf_event={path}"),
-                "mem" => format!("memory={path}"),
-                "io" => format!("blkio={path}"),
-                name => format!("{name}={path}"),
-            },
-        };
         let lines: Vec<String> = split_zero_terminated(bytes)
             .iter()
-            .map(|line| renamed(line))
+            .map(|line| with_current_subsystem(line))
             .collect();
         let container = lines
             .iter()
@@ -49,10 +39,26 @@ impl Cgroups {
     }
 }
 
-/// Containers by short ID.
+/// Replaces an old name of the subsystem in `subsystem=path` with its current name.
+fn with_current_subsystem(line: &str) -> String {
+    let Some((subsystem, path)) = line.split_once('=') else {
+        return line.to_owned();
+    };
+    let subsystem = match subsystem.strip_suffix("_cgroup").unwrap_or(subsystem) {
+        "perf" => "perf_event",
+        "mem" => "memory",
+        "io" => "blkio",
+        name => name,
+    };
+    format!("{subsystem}={path}")
+}
+
+/// The containers of the captured host.
 #[derive(Debug, Default)]
 pub(super) struct Containers {
+    /// The containers that an event has described, by short ID.
     described: FxHashMap<Text, Arc<Container>>,
+    /// A cache of parsed cgroups, by their bytes in the file.
     parsed: FxHashMap<Box<[u8]>, Cgroups>,
 }
 
@@ -103,18 +109,16 @@ fn trimmed(document: &[u8]) -> &[u8] {
     document.strip_suffix(b"\0").unwrap_or(document)
 }
 
+/// Returns the container that a cgroup belongs to. Only its ID is known until an event describes it.
 fn by_cgroup(path: &str) -> Option<Arc<Container>> {
-    // Only the ID is known until an event describes the container.
-    let with_id = |id: Text| {
-        Some(Arc::new(Container {
-            id,
-            ..Container::default()
-        }))
+    let id = match membership(path) {
+        Membership::Container { id, .. } => short_id(&id).into(),
+        Membership::Host | Membership::Candidate(_) => name_in_path(path)?,
     };
-    match membership(path) {
-        Membership::Container { id, .. } => with_id(short_id(&id).into()),
-        Membership::Host | Membership::Candidate(_) => with_id(name_in_path(path)?),
-    }
+    Some(Arc::new(Container {
+        id,
+        ..Container::default()
+    }))
 }
 
 /// Returns the short ID of a containerd container as determined by Falco: the text after the first directory whose name
@@ -127,6 +131,7 @@ fn name_in_path(path: &str) -> Option<Text> {
     {
         return None;
     }
+
     let mut rest = path
         .strip_prefix('/')
         .or_else(|| path.split_once('/').map(|(_, rest)| rest))?;
@@ -149,67 +154,41 @@ fn is_namespace(text: &str) -> bool {
 
 /// Parses the description of a container. Missing fields are empty, not unknown, because Falco has queried the runtime.
 fn parse(value: &Value) -> Option<Container> {
-    let text = |key: &str| {
-        value
-            .get(key)
-            .and_then(Value::as_str)
-            .map(Text::from)
-            .unwrap_or_else(|| "".into())
-    };
-    let id = Some(text("id")).filter(|id| !id.is_empty())?;
-    let labels = value
-        .get("labels")
-        .and_then(Value::as_object)
-        .into_iter()
-        .flatten();
-    let label = |(key, value): (&String, &Value)| {
+    let text = |key: &str| Text::from(value[key].as_str().unwrap_or_default());
+    let id = text("id");
+    if id.is_empty() {
+        return None;
+    }
+
+    let labels = value["labels"].as_object().into_iter().flatten();
+    let labels = labels.map(|(key, value)| {
         (
             Text::from(key.as_str()),
             value.as_str().unwrap_or_default().into(),
         )
-    };
-    let mounts = value
-        .get("Mounts")
-        .and_then(Value::as_array)
-        .into_iter()
-        .flatten();
+    });
+    let mounts = value["Mounts"].as_array().into_iter().flatten();
+
     Some(Container {
         id,
         full_id: text("full_id"),
-        engine: engine(
-            value
-                .get("type")
-                .and_then(Value::as_u64)
-                .unwrap_or(u64::MAX),
-        )
-        .into(),
+        engine: engine(value["type"].as_u64().unwrap_or(u64::MAX)).into(),
         name: Some(text("name")),
         image: Some(text("image")),
         image_id: Some(text("imageid")),
         image_repository: Some(text("imagerepo")),
         image_tag: Some(text("imagetag")),
         image_digest: Some(text("imagedigest")),
-        privileged: Some(
-            value
-                .get("privileged")
-                .and_then(Value::as_bool)
-                .unwrap_or_default(),
-        ),
+        privileged: Some(value["privileged"].as_bool().unwrap_or_default()),
         mounts: Some(mounts.map(mount).collect()),
-        labels: Some(labels.map(label).collect()),
+        labels: Some(labels.collect()),
         ip: Some(text("ip")),
         ..Container::default()
     })
 }
 
 fn mount(value: &Value) -> Mount {
-    let text = |key: &str| {
-        value
-            .get(key)
-            .and_then(Value::as_str)
-            .unwrap_or_default()
-            .into()
-    };
+    let text = |key: &str| value[key].as_str().unwrap_or_default().into();
     Mount {
         source: text("Source"),
         destination: text("Destination"),

@@ -11,13 +11,15 @@ use tiercel_detection::event::{
 
 use super::CaptureState;
 use super::call::Call;
-use super::descriptor::{Descriptor, Ends};
+use super::descriptor::{Descriptor, Ends, LOWER_LAYER, UPPER_LAYER};
 use super::family::Family;
 use super::parameters::{self, polled_descriptors};
 use super::state_update::absolute_name;
 
-/// Builds an event from the state after it. `old_name` is the name of its file descriptor before it, and `previous_ns` the
-/// time of the previous event.
+/// Builds the event for the rules. The state must already be updated with the event.
+///
+/// `old_name` is the name that the file descriptor of the event had before the update, and
+/// `previous_ns` is the time of the previous event.
 pub(super) fn build(
     state: &mut CaptureState,
     call: Call<'_>,
@@ -38,6 +40,7 @@ pub(super) fn build(
     if let Some(container) = event_container(state, call) {
         Arc::make_mut(&mut process).container = Some(container);
     }
+
     Event {
         number: state.number,
         time: Timestamp(call.event.time_ns),
@@ -70,6 +73,7 @@ fn event_container(state: &CaptureState, call: Call<'_>) -> Option<Arc<Container
     }
 }
 
+/// Returns the fields that only events from capture files have.
 fn details(
     state: &CaptureState,
     call: Call<'_>,
@@ -80,7 +84,8 @@ fn details(
     let table = thread
         .filter(|thread| thread.pid != -1)
         .and_then(|thread| state.threads.descriptors(thread.tid));
-    // As in Falco, an unset time is the largest possible value.
+
+    // As in Falco, an unset time is the largest possible value, so the differences can wrap around.
     Box::new(CaptureDetails {
         without_process: thread.is_none(),
         generic: call.row.name == "syscall",
@@ -112,6 +117,7 @@ fn add_resources(state: &CaptureState, tid: i64, details: &mut CaptureDetails) {
     details.fd_limit = main.activity.fd_limit;
     details.memory_kib = main.activity.memory_kib;
     details.page_faults = thread.activity.page_faults;
+
     let Some(table) = state.threads.descriptors(tid) else {
         return;
     };
@@ -127,12 +133,13 @@ fn add_resources(state: &CaptureState, tid: i64, details: &mut CaptureDetails) {
     }
 }
 
+/// Returns the file descriptors that the event polls.
 fn polled(state: &CaptureState, call: Call<'_>) -> Vec<Polled> {
-    let describe = |(number, _)| {
-        let known = state
-            .threads
-            .descriptors(call.event.tid)
-            .and_then(|table| table.get(number));
+    let table = state.threads.descriptors(call.event.tid);
+
+    let mut polled = Vec::new();
+    for (number, _) in polled_descriptors(call) {
+        let known = table.and_then(|table| table.get(number));
         let ends = known.and_then(|descriptor| match descriptor.ends {
             Ends::Pair(client, server) => Some((client, server)),
             Ends::None | Ends::Bound(_) => None,
@@ -140,11 +147,12 @@ fn polled(state: &CaptureState, call: Call<'_>) -> Vec<Polled> {
         let name = known
             .map(|descriptor| descriptor.name.clone())
             .filter(|name| !name.is_empty());
-        Polled { number, name, ends }
-    };
-    polled_descriptors(call).into_iter().map(describe).collect()
+        polled.push(Polled { number, name, ends });
+    }
+    polled
 }
 
+/// Returns the file descriptor of the event.
 fn descriptor(
     state: &CaptureState,
     call: Call<'_>,
@@ -160,6 +168,7 @@ fn descriptor(
         .threads
         .descriptors(tid)
         .and_then(|table| table.get(number));
+
     match found {
         Some(found) => FileDescriptor {
             number,
@@ -169,8 +178,8 @@ fn descriptor(
             device: found.device,
             inode: found.inode,
             generation: 0,
-            upper_layer: found.open_flags & 0x8000 != 0,
-            lower_layer: found.open_flags & 0x1_0000 != 0,
+            upper_layer: found.open_flags & UPPER_LAYER != 0,
+            lower_layer: found.open_flags & LOWER_LAYER != 0,
             name_changed: *found.name != *old_name,
             socket: socket(state, tid, found),
             aliases: SmallVec::new(),
@@ -198,12 +207,15 @@ fn requested(state: &CaptureState, call: Call<'_>, kind: EventKind, number: i64)
     FileDescriptor::named(number, name, raw_name)
 }
 
-/// Falco determines the local endpoint by the addresses of the host: it is that of the client if its address is one of
-/// them, otherwise that of the server.
+/// Describes a file descriptor that is a socket.
+///
+/// As in Falco, the client is the local endpoint if its address belongs to the host; otherwise the
+/// server is.
 fn socket(state: &CaptureState, tid: i64, descriptor: &Descriptor) -> Option<Socket> {
     if !descriptor.is_ip() && descriptor.kind != FdKind::Unix {
         return None;
     }
+
     let mut socket = Socket {
         protocol: descriptor.reported_l4(),
         role: descriptor.role,
@@ -211,6 +223,7 @@ fn socket(state: &CaptureState, tid: i64, descriptor: &Descriptor) -> Option<Soc
         server_is_local: Some(false),
         ..Socket::default()
     };
+
     match descriptor.ends {
         // Without an address, an IPv6 socket counts as local, an IPv4 socket does not.
         Ends::None => socket.server_is_local = Some(descriptor.kind == FdKind::Ipv6),

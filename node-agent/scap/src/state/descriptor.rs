@@ -14,6 +14,10 @@ use crate::file::{DescriptorEntry, DescriptorTarget, L4};
 /// Limit of file descriptors per process; the same as in Falco.
 const DESCRIPTORS_MAX: usize = 4096;
 
+/// Open flags in Falco's encoding: the file is in the upper or in a lower layer of an overlay.
+pub(super) const UPPER_LAYER: u32 = 0x8000;
+pub(super) const LOWER_LAYER: u32 = 0x1_0000;
+
 /// Endpoints of an IP socket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Ends {
@@ -92,6 +96,7 @@ impl Descriptor {
         if self.kind != FdKind::Ipv4 {
             return;
         }
+
         let is_server = listening.contains(&source.port);
         self.role = if is_server {
             Role::Server
@@ -108,26 +113,19 @@ impl Descriptor {
     pub(super) fn captured(entry: &DescriptorEntry, interfaces: &Interfaces) -> Self {
         let mut found = Self::of(kind_of(entry.kind));
         found.inode = entry.inode;
+
         match &entry.target {
             DescriptorTarget::Connection {
                 source,
                 destination,
                 l4,
             } => {
-                let ends = [endpoint(*source), endpoint(*destination)];
-                let mapped = ends.iter().all(|end| end.address.to_canonical().is_ipv4());
-                let [source, destination] =
-                    ends.map(|end| if mapped { unmapped(end) } else { end });
-                found.kind = if mapped { FdKind::Ipv4 } else { FdKind::Ipv6 };
-                let [source, destination] = if mapped {
-                    interfaces.complete(source, destination).into()
-                } else {
-                    [source, destination]
-                };
-                found.l4 = protocol(*l4);
-                found.ends = Ends::Pair(source, destination);
-                found.connected = found.l4 == L4Protocol::Tcp;
-                found.name = ends_text(source, destination).into();
+                found.set_connection(
+                    endpoint(*source),
+                    endpoint(*destination),
+                    protocol(*l4),
+                    interfaces,
+                );
             }
             DescriptorTarget::Server { address, l4 } => {
                 found.l4 = protocol(*l4);
@@ -160,6 +158,28 @@ impl Descriptor {
             DescriptorTarget::Named { name } => found.name = text(name).into(),
         }
         found
+    }
+
+    /// Sets the endpoints of a socket that was connected before the capture.
+    fn set_connection(
+        &mut self,
+        mut source: Endpoint,
+        mut destination: Endpoint,
+        l4: L4Protocol,
+        interfaces: &Interfaces,
+    ) {
+        let is_ipv4 = |end: Endpoint| end.address.to_canonical().is_ipv4();
+        if is_ipv4(source) && is_ipv4(destination) {
+            self.kind = FdKind::Ipv4;
+            (source, destination) = interfaces.complete(unmapped(source), unmapped(destination));
+        } else {
+            self.kind = FdKind::Ipv6;
+        }
+
+        self.l4 = l4;
+        self.ends = Ends::Pair(source, destination);
+        self.connected = l4 == L4Protocol::Tcp;
+        self.name = ends_text(source, destination).into();
     }
 }
 

@@ -11,7 +11,8 @@ use crate::file::tables::{self, EventRow, ParameterKind};
 pub(super) struct EventType {
     /// The kind with the same name.
     pub(super) kind: Option<EventKind>,
-    /// The event describes a container, user or group. Those at the start of a capture only provide state.
+    /// The event describes a container, user or group. At the start of a capture, such events only
+    /// provide state.
     pub(super) is_inventory: bool,
     /// The event is about the capture or the host instead of a process.
     pub(super) is_meta_event: bool,
@@ -44,6 +45,7 @@ impl EventType {
         // A new thread is added by its own event. For a context switch, the thread is not needed.
         let adds_itself = matches!(name, "clone" | "clone3" | "fork" | "vfork" | "switch");
         let fd_names = ["fd", "out_fd", "fd_in", "fdout", "fd1"];
+
         Self {
             kind: EventKind::from_name(name),
             is_inventory,
@@ -61,7 +63,8 @@ impl EventType {
     }
 }
 
-/// A return value has one of the usual names. System calls that cannot fail may only return an ID.
+/// Returns whether the first parameter of an event type is the return value. That parameter has one
+/// of the usual names, or is the only one and an ID, as for `getuid`.
 fn has_result(row: &EventRow) -> bool {
     match row.parameters {
         [only] if matches!(only.kind, ParameterKind::Uid | ParameterKind::Gid) => true,

@@ -17,7 +17,8 @@ pub(super) struct Family {
     pub(super) leaders: [Option<Arc<Process>>; 3],
 }
 
-/// What was built for a thread, with the versions of the state at that time.
+/// The process and the family that were last built for a thread, each with the versions of the state
+/// that it was built from.
 #[derive(Debug, Default)]
 pub(super) struct Cache {
     process: Option<([Option<u64>; 3], Arc<Process>)>,
@@ -28,14 +29,13 @@ impl CaptureState {
     /// Returns the processes for an event of the thread.
     pub(super) fn family(&mut self, tid: i64) -> Family {
         let versions = [self.threads.version(), self.inventory_version];
-        if let Some((cached, family)) = self
-            .threads
-            .get(tid)
-            .and_then(|thread| thread.activity.cache.family.as_ref())
+        if let Some(thread) = self.threads.get(tid)
+            && let Some((cached, family)) = &thread.activity.cache.family
             && *cached == versions
         {
             return family.clone();
         }
+
         let family = self.build_family(tid);
         if let Some(activity) = self.threads.activity_mut(tid) {
             activity.cache.family = Some((versions, family.clone()));
@@ -46,9 +46,9 @@ impl CaptureState {
     fn build_family(&mut self, tid: i64) -> Family {
         let ancestors = self.threads.ancestors(tid);
         let leaders = [
-            self.leader(tid, &ancestors, |it| it.session_id, false),
-            self.leader(tid, &ancestors, |it| it.virtual_group_id, false),
-            self.leader(tid, &ancestors, |it| it.group_id, true),
+            self.leader(tid, &ancestors, |process| process.session_id, false),
+            self.leader(tid, &ancestors, |process| process.virtual_group_id, false),
+            self.leader(tid, &ancestors, |process| process.group_id, true),
         ];
         let ancestors: Vec<i64> = ancestors.into_iter().map(|thread| thread.tid).collect();
         Family {
@@ -58,9 +58,11 @@ impl CaptureState {
         }
     }
 
-    /// Returns the leader of a session or process group. On the host, this is the process with that ID. In a PID namespace,
-    /// or if that process has exited, it is the oldest in an unbroken sequence of ancestors with the same ID, without the
-    /// process itself.
+    /// Returns the thread ID of the leader of a session or process group. `id` reads the ID of the
+    /// session or group, and `on_host` says whether that ID is always one of the host.
+    ///
+    /// On the host, the leader is the process with that ID. In a PID namespace, or if that process
+    /// has exited, the leader is the oldest in an unbroken line of ancestors with the same ID.
     fn leader(
         &self,
         tid: i64,
@@ -74,19 +76,15 @@ impl CaptureState {
         if wanted == -1 {
             return None;
         }
-        let direct = || self.threads.get(wanted).map(|leader| leader.tid);
-        let oldest = || {
-            ancestors
-                .iter()
-                .take_while(|it| id(&it.process) == wanted)
-                .last()
-                .map(|it| it.tid)
-        };
-        if on_host || main.process.virtual_pid == main.pid {
-            direct().or_else(oldest)
-        } else {
-            oldest()
+
+        let is_host_id = on_host || main.process.virtual_pid == main.pid;
+        if is_host_id && let Some(leader) = self.threads.get(wanted) {
+            return Some(leader.tid);
         }
+        let members = ancestors
+            .iter()
+            .take_while(|ancestor| id(&ancestor.process) == wanted);
+        members.last().map(|oldest| oldest.tid)
     }
 
     fn process(&mut self, tid: i64) -> Arc<Process> {
@@ -104,6 +102,7 @@ impl CaptureState {
         {
             return process.clone();
         }
+
         let process = Arc::new(self.build_process(thread, main.unwrap_or(thread)));
         if let Some(activity) = self.threads.activity_mut(tid) {
             activity.cache.process = Some((versions, process.clone()));

@@ -19,7 +19,7 @@ impl Interfaces {
         let captured = metadata
             .interfaces
             .iter()
-            .map(|it| (it.address, it.netmask));
+            .map(|interface| (interface.address, interface.netmask));
         let loopback = [
             IpAddr::from(Ipv4Addr::LOCALHOST),
             Ipv6Addr::LOCALHOST.into(),
@@ -39,8 +39,8 @@ impl Interfaces {
             .any(|(own, _)| same_network(*own, address, exact))
     }
 
-    /// Completes a connection in which one endpoint has no address: with the address of the other endpoint if it
-    /// belongs to the host, else with one in the same network, else with the first one that is not a loopback address.
+    /// Completes a connection in which one endpoint has no address, with the address of the host
+    /// that is nearest to the other endpoint.
     pub(super) fn complete(&self, source: Endpoint, destination: Endpoint) -> (Endpoint, Endpoint) {
         let (incomplete, other) = match (
             source.address.is_unspecified(),
@@ -50,10 +50,13 @@ impl Interfaces {
             (false, true) => (destination, source),
             (false, false) => return (source, destination),
         };
+
+        // A socket cannot be connected to itself.
         let address = self.nearest(other.address);
         if address == other.address && source.port == destination.port {
             return (source, destination);
         }
+
         let completed = Endpoint {
             address,
             ..incomplete
@@ -65,6 +68,8 @@ impl Interfaces {
         }
     }
 
+    /// Returns the address of the host that is nearest to `other`: the same address, or else one in
+    /// the same network, or else the first one that is not a loopback address.
     fn nearest(&self, other: IpAddr) -> IpAddr {
         let family = || {
             self.0
@@ -74,6 +79,7 @@ impl Interfaces {
         let same = family().find(|(own, _)| *own == other);
         let near = same.or_else(|| family().find(|(own, mask)| same_network(*own, other, *mask)));
         let found = near.or_else(|| family().find(|(own, _)| !own.is_loopback()));
+
         let none = if other.is_ipv4() {
             Ipv4Addr::UNSPECIFIED.into()
         } else {

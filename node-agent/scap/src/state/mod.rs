@@ -114,24 +114,29 @@ impl CaptureState {
             self.needed = previous.needed;
             self.number = previous.number;
         }
+
         self.number += 1;
         let call = Call::new(event)?;
         if !call.event_type.is_meta_event && !matches!(event.time_ns, 0 | TIME_UNSET) {
             self.first_ns.get_or_insert(event.time_ns);
         }
+
         // Enter events only update state; the exit events contain the same data.
         if call.row.syscall && event.code.is_multiple_of(2) {
             self.store_entry(call);
             return None;
         }
+
         self.has_started |= !call.event_type.is_inventory;
         self.inventory_version += u64::from(call.event_type.is_inventory);
         let kind = kind(call).filter(|kind| {
             self.has_started && !event.state_only && self.needed.events.contains(*kind)
         });
+
         let entry = self.prepare(call);
         let old_name = kind.and_then(|_| self.descriptor_name(call));
         state_update::update(self, call, entry.as_ref());
+
         let previous_ns = self.previous_ns;
         if self.has_started && event.time_ns != TIME_UNSET {
             self.previous_ns = event.time_ns;
@@ -159,13 +164,15 @@ impl CaptureState {
             self.threads.insert(Thread::unknown(tid));
         }
         if let Some(activity) = self.threads.activity_mut(tid) {
-            let has_data = call.row.name == "execveat"
-                || call.event.values.get(0).is_some_and(|it| !it.is_empty());
+            let first_value = call.event.values.get(0);
+            let has_data =
+                call.row.name == "execveat" || first_value.is_some_and(|value| !value.is_empty());
             activity.entry = has_data.then(|| call.event.clone());
         }
     }
 
-    /// Finds the thread and the file descriptor of the event, and returns its enter event.
+    /// Adds the thread of the event if it is unknown, and records the file descriptor of the event.
+    /// Returns the stored enter event that belongs to the event.
     fn prepare(&mut self, call: Call<'_>) -> Option<CapturedEvent> {
         let tid = call.event.tid;
         if call.event_type.needs_thread && tid >= 0 && self.threads.get(tid).is_none() {
@@ -175,7 +182,9 @@ impl CaptureState {
         if call.row.has_fd() {
             activity.last_fd = used_fd(call);
         }
-        // Meta events in between also have even codes.
+
+        // Only an exit event, which has an odd code, ends the system call. Meta events in between
+        // have even codes.
         let entry = activity
             .entry
             .take_if(|_| !call.event.code.is_multiple_of(2))?;
@@ -191,13 +200,8 @@ impl CaptureState {
             return None;
         }
         let fd = call.number("oldfd").unwrap_or_else(|| used_fd(call));
-        Some(
-            self.threads
-                .descriptors(call.event.tid)?
-                .get(fd)?
-                .name
-                .clone(),
-        )
+        let table = self.threads.descriptors(call.event.tid)?;
+        Some(table.get(fd)?.name.clone())
     }
 
     fn remove_pending(&mut self) {

@@ -27,6 +27,7 @@ pub(super) fn parameters(state: &CaptureState, call: Call<'_>) -> Parameters {
         .collect()
 }
 
+/// Decodes one parameter. IDs and file descriptors are resolved to their names with the state.
 fn value(state: &CaptureState, call: Call<'_>, row: &ParameterRow, bytes: &[u8]) -> ParameterValue {
     use ParameterKind::*;
     let number = call::unsigned(bytes);
@@ -228,21 +229,23 @@ pub(super) fn polled_descriptors(call: Call<'_>) -> Vec<(i64, u16)> {
     bytes.map(pairs).unwrap_or_default()
 }
 
+/// Decodes a list of file descriptors with flags: a 16-bit count, and then the entries.
 fn pairs(bytes: &[u8]) -> Vec<(i64, u16)> {
     let Some((count, rest)) = bytes.split_first_chunk() else {
         return Vec::new();
     };
-    let pair = |chunk: &[u8]| {
-        let (fd, flags) = chunk.split_first_chunk()?;
-        Some((
-            i64::from_le_bytes(*fd),
-            u16::from_le_bytes(*flags.first_chunk()?),
-        ))
-    };
-    rest.chunks_exact(10)
+    rest.chunks_exact(size_of::<i64>() + size_of::<u16>())
         .take(usize::from(u16::from_le_bytes(*count)))
         .filter_map(pair)
         .collect()
+}
+
+fn pair(entry: &[u8]) -> Option<(i64, u16)> {
+    let (fd, flags) = entry.split_first_chunk()?;
+    Some((
+        i64::from_le_bytes(*fd),
+        u16::from_le_bytes(*flags.first_chunk()?),
+    ))
 }
 
 /// Formats a list as `number:type flags`, separated by spaces.

@@ -25,6 +25,7 @@ pub(super) mod clone {
     pub(in super::super) const CHILD_IN_PIDNS: u32 = 1 << 29;
 }
 
+/// A thread with everything that is known about it. An unknown ID is -1.
 #[derive(Debug)]
 pub(super) struct Thread {
     pub(super) tid: i64,
@@ -43,7 +44,7 @@ pub(super) struct Thread {
     pub(super) descriptors: DescriptorTable,
     /// The thread has exited. It is removed before the next event, or, if it is a main thread, after its last thread.
     pub(super) has_exited: bool,
-    /// New parent of its children, if the exit event contains it.
+    /// The new parent of the thread's children, if its exit event names one.
     pub(super) reaper: Option<i64>,
     /// The value of [`super::threads::Threads::version`] after the latest change of this thread.
     pub(super) version: u64,
@@ -98,14 +99,19 @@ impl Thread {
     /// Converts a thread in the list at the start of a capture.
     pub(super) fn captured(entry: &ProcessEntry, containers: &mut Containers) -> Self {
         let mut thread = Self::unknown(entry.tid);
-        (thread.pid, thread.ptid, thread.vtid, thread.flags) =
-            (entry.pid, entry.ptid, entry.vtid, entry.flags);
-        (thread.uid, thread.gid, thread.login_uid) = (entry.uid, entry.gid, entry.login_uid);
+        thread.pid = entry.pid;
+        thread.ptid = entry.ptid;
+        thread.vtid = entry.vtid;
+        thread.flags = entry.flags;
+        thread.uid = entry.uid;
+        thread.gid = entry.gid;
+        thread.login_uid = entry.login_uid;
         thread.activity.fd_limit = entry.fd_limit;
         thread.activity.memory_kib = entry.memory_kib.map(u64::from);
         thread.activity.page_faults = entry.page_faults;
         thread.set_cwd(&text(&entry.cwd));
         thread.cgroups = containers.cgroups(&entry.cgroups);
+
         let process = &mut thread.process;
         process.virtual_pid = entry.vpid;
         process.session_id = entry.sid;
@@ -121,6 +127,7 @@ impl Thread {
             effective,
             inheritable,
         };
+
         let [inode, changed, modified] = entry.exe_inode;
         process.exe_inode = inode;
         process.exe_changed_at = Timestamp(changed);
@@ -130,22 +137,23 @@ impl Thread {
         process.exe_lower_layer = entry.exe_lower_layer;
         process.exe_from_memfd = entry.exe_from_memfd;
         process.pid_namespace_started_at = Timestamp(entry.pid_namespace_started_ns);
+
         thread.set_exe_path(&text(&entry.exe_path));
         thread.set_arguments(&entry.arguments);
         thread
     }
 
-    /// Returns whether its process or parent is unknown.
+    /// Returns whether the process or the parent of the thread is unknown.
     pub(super) fn is_unplaced(&self) -> bool {
         self.tid < 0 || self.pid < 0 || self.ptid < 0
     }
 
-    /// Returns whether it has another ID in its PID namespace.
+    /// Returns whether the thread is in another PID namespace than the host.
     pub(super) fn is_in_pid_namespace(&self) -> bool {
         self.flags & clone::CHILD_IN_PIDNS != 0 || (self.tid != self.vtid && self.vtid >= 0)
     }
 
-    /// Returns whether it is the main thread of its process.
+    /// Returns whether the thread is the main thread of its process.
     pub(super) fn is_main(&self) -> bool {
         self.tid == self.pid
     }

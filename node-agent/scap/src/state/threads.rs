@@ -47,13 +47,16 @@ impl Threads {
                 }
             }
         }
+
         let ids: Vec<i64> = known.keys().copied().collect();
         let mut threads = Self {
             threads: known,
             ..Self::default()
         };
         threads.assign_roles();
-        ids.into_iter().for_each(|tid| threads.link(tid));
+        for tid in ids {
+            threads.link(tid);
+        }
         threads
     }
 
@@ -64,11 +67,14 @@ impl Threads {
         };
         let pid = thread.pid;
         let ptid = thread.ptid;
-        let first = thread.pid == 1 || thread.process.virtual_pid == 1;
-        if first && !self.processes.contains_key(&pid) {
+
+        // The first process of a PID namespace adopts its orphans.
+        let is_init = thread.pid == 1 || thread.process.virtual_pid == 1;
+        if is_init && !self.processes.contains_key(&pid) {
             self.reapers.insert(pid);
         }
         self.processes.entry(pid).or_default().insert(tid);
+
         if pid == 1 {
             return;
         }
@@ -145,7 +151,7 @@ impl Threads {
         self.threads.get(&tid).map(Box::as_ref)
     }
 
-    /// Returns a thread to change it. What was built from it becomes outdated.
+    /// Returns a thread to change it. The cached processes that were built from it become outdated.
     pub(super) fn get_mut(&mut self, tid: i64) -> Option<&mut Thread> {
         let thread = self.threads.get_mut(&tid)?;
         self.version += 1;
@@ -187,12 +193,14 @@ impl Threads {
             self.threads.remove(&tid);
             return;
         }
+
         thread.has_exited = true;
         let pid = thread.pid;
         let main = thread.is_main();
         if let Some(children) = self.children.remove(&tid) {
             self.reparent(tid, children);
         }
+
         let is_last = self.running(pid) == 0;
         if is_last {
             self.unlink(pid);
@@ -209,14 +217,19 @@ impl Threads {
     /// select.
     fn reparent(&mut self, tid: i64, children: BTreeSet<i64>) {
         let reported = self.get(tid).and_then(|thread| thread.reaper);
-        let reported =
-            reported.filter(|reaper| self.get(*reaper).is_some_and(|it| !it.is_unplaced()));
+        let reported = reported.filter(|reaper| {
+            self.get(*reaper)
+                .is_some_and(|thread| !thread.is_unplaced())
+        });
         let reaper = reported.or_else(|| self.new_reaper(tid)).unwrap_or(0);
-        let other = self
-            .get(reaper)
-            .map(|it| it.pid)
-            .filter(|pid| self.get(tid).is_none_or(|it| it.pid != *pid));
-        self.reapers.extend(other);
+
+        // Another process that adopts the children has turned out to be a reaper.
+        if let Some(reaper_pid) = self.get(reaper).map(|thread| thread.pid)
+            && self.get(tid).is_none_or(|exited| exited.pid != reaper_pid)
+        {
+            self.reapers.insert(reaper_pid);
+        }
+
         for child in children {
             self.set_parent(child, reaper);
             if reaper != 0 {
@@ -229,26 +242,30 @@ impl Threads {
     /// namespace.
     fn new_reaper(&self, tid: i64) -> Option<i64> {
         let thread = self.get(tid)?;
-        let running = |pid: i64| {
-            self.of_process(pid)
-                .find(|it| !it.has_exited)
-                .map(|it| it.tid)
-        };
-        if let Some(sibling) = running(thread.pid) {
+        if let Some(sibling) = self.running_thread(thread.pid) {
             return Some(sibling);
         }
+
         let mut next = self.get(thread.ptid);
         for _ in 0..DEPTH_MAX {
-            let ancestor =
-                next.filter(|it| it.is_in_pid_namespace() == thread.is_in_pid_namespace())?;
-            if let Some(reaper) =
-                running(ancestor.pid).filter(|_| self.reapers.contains(&ancestor.pid))
+            let ancestor = next?;
+            if ancestor.is_in_pid_namespace() != thread.is_in_pid_namespace() {
+                return None;
+            }
+            if self.reapers.contains(&ancestor.pid)
+                && let Some(reaper) = self.running_thread(ancestor.pid)
             {
                 return Some(reaper);
             }
             next = self.get(ancestor.ptid);
         }
         None
+    }
+
+    /// Returns the ID of a thread of the process that has not exited.
+    fn running_thread(&self, pid: i64) -> Option<i64> {
+        let running = self.of_process(pid).find(|thread| !thread.has_exited)?;
+        Some(running.tid)
     }
 
     /// Returns the main thread of the thread's process.
@@ -280,7 +297,7 @@ impl Threads {
             .map(|thread| &mut thread.descriptors)
     }
 
-    /// Returns the thread whose current directory a thread uses: that of its process.
+    /// Returns the thread whose current directory a thread uses, which is its main thread.
     pub(super) fn directory_owner(&self, tid: i64) -> Option<i64> {
         self.main_of(self.get(tid)?).map(|main| main.tid)
     }

@@ -97,6 +97,16 @@ pub struct ParameterRow {
     pub base: Option<usize>,
 }
 
+// The flags of an event type, with the values of `ppm_event_flags` in Falco's libraries.
+const CREATES_FD: u16 = 0x1;
+const DESTROYS_FD: u16 = 0x2;
+const USES_FD: u16 = 0x4;
+const UNUSED: u16 = 0x40;
+const STATELESS: u16 = 0x100;
+const OLD_VERSION: u16 = 0x200;
+const LARGE_PAYLOAD: u16 = 0x800;
+const CONVERTER_MANAGED: u16 = 0x1000;
+
 /// An event type.
 #[derive(Debug)]
 pub struct EventRow {
@@ -111,33 +121,35 @@ pub struct EventRow {
 impl EventRow {
     /// Returns whether the event creates a file descriptor.
     pub fn creates_fd(&self) -> bool {
-        self.flags & 1 != 0
+        self.flags & CREATES_FD != 0
     }
 
     /// Returns whether the event creates, uses or closes a file descriptor.
     pub fn has_fd(&self) -> bool {
-        self.flags & 7 != 0
+        self.flags & (CREATES_FD | DESTROYS_FD | USES_FD) != 0
     }
 
     /// Returns whether the event is about the capture instead of a thread.
     pub fn is_stateless(&self) -> bool {
-        self.flags & 0x100 != 0
+        self.flags & STATELESS != 0
     }
 
     pub(super) fn is_unused(&self) -> bool {
-        self.flags & 0x40 != 0
+        self.flags & UNUSED != 0
     }
 
+    /// Returns whether current programs no longer write events of this type.
     pub(super) fn is_old(&self) -> bool {
-        self.flags & 0x200 != 0
+        self.flags & OLD_VERSION != 0
     }
 
+    /// Returns whether events of this type may need a conversion to their current form.
     pub(super) fn is_managed(&self) -> bool {
-        self.flags & 0x1000 != 0
+        self.flags & CONVERTER_MANAGED != 0
     }
 
     pub(super) fn has_large_payload(&self) -> bool {
-        self.flags & 0x800 != 0
+        self.flags & LARGE_PAYLOAD != 0
     }
 
     /// Returns the index of a parameter.

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use tiercel_detection::event::FdKind;
 
 use super::super::call::Call;
-use super::super::descriptor::Descriptor;
+use super::super::descriptor::{Descriptor, LOWER_LAYER, UPPER_LAYER};
 use super::super::path::join;
 use super::add;
 use crate::file::CapturedEvent;
@@ -25,15 +25,15 @@ const DUPLICATE_CLOSE_ON_EXEC: u32 = 26;
 const NO_PATH: &str = "<NA>";
 /// Falco's name for the directory of an unknown file descriptor.
 pub(super) const UNKNOWN_DIRECTORY: &str = "<UNKNOWN>";
-/// Mask of flags that the kernel adds at the end; they are not arguments of the call.
+/// The mask of the open flags that are added when the call returns, such as the layer of an overlay.
+/// They are not arguments of the call, so the enter event lacks them.
 const ADDED_FLAGS: u32 = !(0x4000 - 1);
-const UPPER_LAYER: u32 = 0x8000;
-const LOWER_LAYER: u32 = 0x1_0000;
 
-pub(super) fn opened(state: &mut CaptureState, call: Call<'_>, entry: Option<&CapturedEvent>) {
+pub(super) fn handle_open(state: &mut CaptureState, call: Call<'_>, entry: Option<&CapturedEvent>) {
     let Some(fd) = call.result().filter(|fd| *fd >= 0) else {
         return;
     };
+
     let request = OpenRequest::new(call, entry);
     let kind = if request.flags & OPEN_DIRECTORY != 0 {
         FdKind::Directory
@@ -41,6 +41,7 @@ pub(super) fn opened(state: &mut CaptureState, call: Call<'_>, entry: Option<&Ca
         FdKind::File
     };
     let path = joined(directory_of(state, call, &request), &request.name);
+
     let mut descriptor = Descriptor::named(kind, path.into());
     let raw_name = tiercel_detection::event::path::without_repeated_slashes(&request.name);
     descriptor.raw_name = if *raw_name == *descriptor.name {
@@ -54,8 +55,8 @@ pub(super) fn opened(state: &mut CaptureState, call: Call<'_>, entry: Option<&Ca
     add(state, call, fd, descriptor);
 }
 
-/// Arguments of an open. Those in the enter event take precedence over the exit event, because another thread may have
-/// changed the path after the kernel has read it.
+/// The arguments of an open. The arguments in the enter event take precedence over those in the exit
+/// event, because another thread may have changed the path after the kernel has read it.
 struct OpenRequest<'a> {
     name: Cow<'a, str>,
     flags: u32,
@@ -77,6 +78,7 @@ impl<'a> OpenRequest<'a> {
             flags,
             dirfd: call.number("dirfd"),
         };
+
         let entry = entry.and_then(Call::new);
         let Some(entry) = entry.filter(|entry| entry.bytes("name").is_some()) else {
             return given;
@@ -92,7 +94,7 @@ impl<'a> OpenRequest<'a> {
     }
 }
 
-/// Converts the flags of creat for the layer of an overlay.
+/// Converts the flags of `creat` that name the layer of an overlay to open flags.
 fn layers(creat_flags: u32) -> u32 {
     const CREAT_UPPER_LAYER: u32 = 1;
     const CREAT_LOWER_LAYER: u32 = 2;
@@ -155,7 +157,7 @@ fn joined<'a>(directory: &str, path: &'a str) -> Cow<'a, str> {
     }
 }
 
-pub(super) fn directory_changed(state: &mut CaptureState, call: Call<'_>) {
+pub(super) fn handle_chdir(state: &mut CaptureState, call: Call<'_>) {
     if let Some(path) = call.text("path")
         && call.result() == Some(0)
     {
@@ -163,7 +165,7 @@ pub(super) fn directory_changed(state: &mut CaptureState, call: Call<'_>) {
     }
 }
 
-pub(super) fn directory_changed_by_descriptor(state: &mut CaptureState, call: Call<'_>) {
+pub(super) fn handle_fchdir(state: &mut CaptureState, call: Call<'_>) {
     let Some(fd) = call.number("fd").filter(|_| call.result() == Some(0)) else {
         return;
     };
@@ -171,15 +173,15 @@ pub(super) fn directory_changed_by_descriptor(state: &mut CaptureState, call: Ca
         .threads
         .descriptors(call.event.tid)
         .and_then(|table| table.get(fd))
-        .map(|it| it.name.clone());
+        .map(|directory| directory.name.clone());
     if let Some(name) = name {
         change_directory(state, call, &name);
     }
 }
 
-pub(super) fn directory_reported(state: &mut CaptureState, call: Call<'_>) {
+pub(super) fn handle_getcwd(state: &mut CaptureState, call: Call<'_>) {
     if let Some(path) = call.text("path").filter(|path| path.starts_with('/'))
-        && call.result().is_some_and(|result| result >= 0)
+        && call.has_succeeded()
     {
         change_directory(state, call, &path);
     }
@@ -192,22 +194,21 @@ fn change_directory(state: &mut CaptureState, call: Call<'_>, directory: &str) {
     }
 }
 
-/// The file descriptor is removed before the next event.
-pub(super) fn closed(state: &mut CaptureState, call: Call<'_>) {
-    if let Some(fd) = call
-        .number("fd")
-        .filter(|_| call.result().is_some_and(|result| result >= 0))
+/// Marks the file descriptor for removal before the next event, because rules need it for this one.
+pub(super) fn handle_close(state: &mut CaptureState, call: Call<'_>) {
+    if let Some(fd) = call.number("fd")
+        && call.has_succeeded()
     {
         state.pending_removal.descriptor = Some((call.event.tid, fd));
     }
 }
 
-pub(super) fn duplicated(state: &mut CaptureState, call: Call<'_>) {
+pub(super) fn handle_dup(state: &mut CaptureState, call: Call<'_>) {
     let flags = call.word("flags").unwrap_or(0);
     duplicate(state, call, call.number("oldfd"), flags & CLOSE_ON_EXEC);
 }
 
-pub(super) fn controlled(state: &mut CaptureState, call: Call<'_>) {
+pub(super) fn handle_fcntl(state: &mut CaptureState, call: Call<'_>) {
     match call.word("cmd") {
         Some(DUPLICATE) => duplicate(state, call, call.number("fd"), 0),
         Some(DUPLICATE_CLOSE_ON_EXEC) => duplicate(state, call, call.number("fd"), CLOSE_ON_EXEC),
@@ -231,7 +232,7 @@ fn duplicate(state: &mut CaptureState, call: Call<'_>, old: Option<i64>, close_o
 }
 
 /// Adds a pidfd, through which file descriptors of that process can be duplicated.
-pub(super) fn process_opened(state: &mut CaptureState, call: Call<'_>) {
+pub(super) fn handle_pidfd_open(state: &mut CaptureState, call: Call<'_>) {
     let (Some(fd), Some(pid)) = (call.result(), call.number("pid")) else {
         return;
     };
@@ -241,10 +242,11 @@ pub(super) fn process_opened(state: &mut CaptureState, call: Call<'_>) {
 }
 
 /// Adds a duplicate of a file descriptor of another process.
-pub(super) fn copied_from_process(state: &mut CaptureState, call: Call<'_>) {
+pub(super) fn handle_pidfd_getfd(state: &mut CaptureState, call: Call<'_>) {
     let known = |tid: i64, fd: Option<i64>| state.threads.descriptors(tid)?.get(fd?);
-    let owner = known(call.event.tid, call.number("pid_fd")).filter(|it| it.kind == FdKind::Pidfd);
-    let owner = owner.and_then(|it| it.name.strip_prefix(PIDFD_PREFIX)?.parse().ok());
+    let pidfd = known(call.event.tid, call.number("pid_fd"))
+        .filter(|descriptor| descriptor.kind == FdKind::Pidfd);
+    let owner = pidfd.and_then(|pidfd| pidfd.name.strip_prefix(PIDFD_PREFIX)?.parse().ok());
     let source = owner
         .and_then(|owner| known(owner, call.number("target_fd")))
         .cloned();
@@ -253,8 +255,8 @@ pub(super) fn copied_from_process(state: &mut CaptureState, call: Call<'_>) {
     }
 }
 
-pub(super) fn piped(state: &mut CaptureState, call: Call<'_>) {
-    if call.result().is_none_or(|result| result < 0) {
+pub(super) fn handle_pipe(state: &mut CaptureState, call: Call<'_>) {
+    if !call.has_succeeded() {
         return;
     }
     for end in ["fd1", "fd2"] {

@@ -21,52 +21,56 @@ pub(super) fn update(state: &mut CaptureState, call: Call<'_>, entry: Option<&Ca
         return;
     };
     match kind {
-        kinds::CLONE | kinds::CLONE3 | kinds::FORK | kinds::VFORK => process::created(state, call),
-        kinds::EXECVE | kinds::EXECVEAT => process::executed(state, call, entry),
-        kinds::PROCEXIT => process::exited(state, call),
-        kinds::SETUID | kinds::SETRESUID | kinds::SETREUID => process::user_changed(state, call),
-        kinds::SETGID | kinds::SETRESGID | kinds::SETREGID => process::group_changed(state, call),
-        kinds::SETSID => process::session_made(state, call),
-        kinds::CAPSET => process::capabilities_changed(state, call),
-        kinds::UNSHARE | kinds::SETNS => process::namespace_changed(state, call),
-        kinds::SWITCH => process::switched(state, call),
+        kinds::CLONE | kinds::CLONE3 | kinds::FORK | kinds::VFORK => {
+            process::handle_clone(state, call)
+        }
+        kinds::EXECVE | kinds::EXECVEAT => process::handle_exec(state, call, entry),
+        kinds::PROCEXIT => process::handle_exit(state, call),
+        kinds::SETUID | kinds::SETRESUID | kinds::SETREUID => process::handle_setuid(state, call),
+        kinds::SETGID | kinds::SETRESGID | kinds::SETREGID => process::handle_setgid(state, call),
+        kinds::SETSID => process::handle_setsid(state, call),
+        kinds::CAPSET => process::handle_capset(state, call),
+        kinds::UNSHARE | kinds::SETNS => process::handle_namespace_change(state, call),
+        kinds::SWITCH => process::handle_switch(state, call),
         kinds::BRK | kinds::MMAP | kinds::MMAP2 | kinds::MUNMAP => {
-            process::memory_changed(state, call)
+            process::handle_memory_change(state, call)
         }
-        kinds::SETRLIMIT | kinds::GETRLIMIT | kinds::PRLIMIT => {
-            process::limit_reported(state, call)
-        }
+        kinds::SETRLIMIT | kinds::GETRLIMIT | kinds::PRLIMIT => process::handle_rlimit(state, call),
+        kinds::PRCTL => process::handle_prctl(state, call),
+
         kinds::CONTAINER => add_container(state, call),
         kinds::USERADDED | kinds::USERDELETED | kinds::GROUPADDED | kinds::GROUPDELETED => {
-            process::account_changed(state, call)
+            process::handle_account_change(state, call)
         }
+
         kinds::OPEN | kinds::OPENAT | kinds::OPENAT2 | kinds::CREAT | kinds::OPEN_BY_HANDLE_AT => {
-            files::opened(state, call, entry)
+            files::handle_open(state, call, entry)
         }
-        kinds::CHDIR => files::directory_changed(state, call),
-        kinds::FCHDIR => files::directory_changed_by_descriptor(state, call),
-        kinds::GETCWD => files::directory_reported(state, call),
-        kinds::CLOSE => files::closed(state, call),
-        kinds::DUP | kinds::DUP2 | kinds::DUP3 => files::duplicated(state, call),
-        kinds::FCNTL => files::controlled(state, call),
-        kinds::PIPE | kinds::PIPE2 => files::piped(state, call),
-        kinds::EVENTFD | kinds::EVENTFD2 => created(state, call, FdKind::Event),
-        kinds::SIGNALFD | kinds::SIGNALFD4 => created(state, call, FdKind::Signal),
-        kinds::TIMERFD_CREATE => created(state, call, FdKind::Timer),
-        kinds::INOTIFY_INIT | kinds::INOTIFY_INIT1 => created(state, call, FdKind::Inotify),
-        kinds::EPOLL_CREATE | kinds::EPOLL_CREATE1 => created(state, call, FdKind::EventPoll),
-        kinds::USERFAULTFD => created(state, call, FdKind::Userfaultfd),
-        kinds::IO_URING_SETUP => created(state, call, FdKind::IoUring),
-        kinds::PIDFD_OPEN => files::process_opened(state, call),
-        kinds::PIDFD_GETFD => files::copied_from_process(state, call),
-        kinds::PRCTL => process::controlled(state, call),
-        kinds::BPF => created(state, call, FdKind::Bpf),
-        kinds::MEMFD_CREATE => created(state, call, FdKind::Memfd),
-        kinds::SOCKET => network::created(state, call),
-        kinds::SOCKETPAIR => network::paired(state, call),
-        kinds::BIND => network::bound(state, call),
-        kinds::CONNECT => network::connected(state, call, entry),
-        kinds::ACCEPT | kinds::ACCEPT4 => network::accepted(state, call),
+        kinds::CHDIR => files::handle_chdir(state, call),
+        kinds::FCHDIR => files::handle_fchdir(state, call),
+        kinds::GETCWD => files::handle_getcwd(state, call),
+        kinds::CLOSE => files::handle_close(state, call),
+        kinds::DUP | kinds::DUP2 | kinds::DUP3 => files::handle_dup(state, call),
+        kinds::FCNTL => files::handle_fcntl(state, call),
+        kinds::PIPE | kinds::PIPE2 => files::handle_pipe(state, call),
+        kinds::PIDFD_OPEN => files::handle_pidfd_open(state, call),
+        kinds::PIDFD_GETFD => files::handle_pidfd_getfd(state, call),
+
+        kinds::EVENTFD | kinds::EVENTFD2 => add_created(state, call, FdKind::Event),
+        kinds::SIGNALFD | kinds::SIGNALFD4 => add_created(state, call, FdKind::Signal),
+        kinds::TIMERFD_CREATE => add_created(state, call, FdKind::Timer),
+        kinds::INOTIFY_INIT | kinds::INOTIFY_INIT1 => add_created(state, call, FdKind::Inotify),
+        kinds::EPOLL_CREATE | kinds::EPOLL_CREATE1 => add_created(state, call, FdKind::EventPoll),
+        kinds::USERFAULTFD => add_created(state, call, FdKind::Userfaultfd),
+        kinds::IO_URING_SETUP => add_created(state, call, FdKind::IoUring),
+        kinds::BPF => add_created(state, call, FdKind::Bpf),
+        kinds::MEMFD_CREATE => add_created(state, call, FdKind::Memfd),
+
+        kinds::SOCKET => network::handle_socket(state, call),
+        kinds::SOCKETPAIR => network::handle_socketpair(state, call),
+        kinds::BIND => network::handle_bind(state, call),
+        kinds::CONNECT => network::handle_connect(state, call, entry),
+        kinds::ACCEPT | kinds::ACCEPT4 => network::handle_accept(state, call),
         kinds::READ
         | kinds::READV
         | kinds::PREAD
@@ -75,7 +79,7 @@ pub(super) fn update(state: &mut CaptureState, call: Call<'_>, entry: Option<&Ca
         | kinds::RECVFROM
         | kinds::RECVMSG
         | kinds::RECVMMSG => {
-            network::transferred(state, call, Direction::In);
+            network::handle_transfer(state, call, Direction::In);
         }
         kinds::WRITE
         | kinds::WRITEV
@@ -85,7 +89,7 @@ pub(super) fn update(state: &mut CaptureState, call: Call<'_>, entry: Option<&Ca
         | kinds::SENDTO
         | kinds::SENDMSG
         | kinds::SENDMMSG => {
-            network::transferred(state, call, Direction::Out);
+            network::handle_transfer(state, call, Direction::Out);
         }
         _ => {}
     }
@@ -98,14 +102,14 @@ fn add_container(state: &mut CaptureState, call: Call<'_>) {
 }
 
 /// Adds a new file descriptor of which only the type and possibly a name are known.
-fn created(state: &mut CaptureState, call: Call<'_>, kind: FdKind) {
+fn add_created(state: &mut CaptureState, call: Call<'_>, kind: FdKind) {
     let name = call.text("name").unwrap_or_default();
     if let Some(fd) = call.result() {
         add(state, call, fd, Descriptor::named(kind, name.into()));
     }
 }
 
-/// Adds a file descriptor to the thread, which then is the one that the event refers to.
+/// Adds a file descriptor to the thread of the event, and makes it the file descriptor of the event.
 fn add(state: &mut CaptureState, call: Call<'_>, fd: i64, descriptor: Descriptor) {
     if fd < 0 {
         return;

@@ -11,7 +11,7 @@ use super::add;
 use crate::file::CapturedEvent;
 use crate::state::CaptureState;
 
-/// `connect` continues in the background.
+/// The result of a `connect` that continues in the background.
 const EINPROGRESS: i64 = -115;
 
 /// Mask of the socket type without flags.
@@ -20,17 +20,29 @@ const TYPE_STREAM: i64 = 1;
 const TYPE_DATAGRAM: i64 = 2;
 const TYPE_RAW: i64 = 3;
 
-pub(super) fn created(state: &mut CaptureState, call: Call<'_>) {
+const DOMAIN_UNIX: i64 = 1;
+const DOMAIN_IPV4: i64 = 2;
+const DOMAIN_IPV6: i64 = 10;
+const DOMAIN_NETLINK: i64 = 16;
+
+const PROTOCOL_DEFAULT: i64 = 0;
+const PROTOCOL_ICMP: i64 = 1;
+const PROTOCOL_TCP: i64 = 6;
+const PROTOCOL_UDP: i64 = 17;
+const PROTOCOL_RAW: i64 = 255;
+
+pub(super) fn handle_socket(state: &mut CaptureState, call: Call<'_>) {
     let Some(fd) = call.result().filter(|fd| *fd >= 0) else {
         return;
     };
     let kind = match call.number("domain") {
-        Some(1) => FdKind::Unix,
-        Some(2) => FdKind::Ipv4,
-        Some(10) => FdKind::Ipv6,
-        Some(16) => FdKind::Netlink,
+        Some(DOMAIN_UNIX) => FdKind::Unix,
+        Some(DOMAIN_IPV4) => FdKind::Ipv4,
+        Some(DOMAIN_IPV6) => FdKind::Ipv6,
+        Some(DOMAIN_NETLINK) => FdKind::Netlink,
         _ => FdKind::Unknown,
     };
+
     let mut socket = Descriptor::of(kind);
     if socket.is_ip() {
         socket.l4 = protocol(
@@ -41,22 +53,25 @@ pub(super) fn created(state: &mut CaptureState, call: Call<'_>) {
     add(state, call, fd, socket);
 }
 
-/// As in Falco, flags in the type are ignored only if the protocol is 0.
+/// Returns the transport protocol for the type and the protocol in a call of `socket`. As in Falco,
+/// flags in the type are ignored only with the default protocol.
 fn protocol(kind: i64, protocol: i64) -> L4Protocol {
     match (protocol, kind) {
-        (6 | 17 | 1, TYPE_RAW) | (255, _) => L4Protocol::Raw,
-        (6, _) => L4Protocol::Tcp,
-        (17, _) => L4Protocol::Udp,
-        (1, _) => L4Protocol::Icmp,
-        (0, kind) if kind & TYPE_MASK == TYPE_STREAM => L4Protocol::Tcp,
-        (0, kind) if kind & TYPE_MASK == TYPE_DATAGRAM => L4Protocol::Udp,
+        (PROTOCOL_TCP | PROTOCOL_UDP | PROTOCOL_ICMP, TYPE_RAW) | (PROTOCOL_RAW, _) => {
+            L4Protocol::Raw
+        }
+        (PROTOCOL_TCP, _) => L4Protocol::Tcp,
+        (PROTOCOL_UDP, _) => L4Protocol::Udp,
+        (PROTOCOL_ICMP, _) => L4Protocol::Icmp,
+        (PROTOCOL_DEFAULT, kind) if kind & TYPE_MASK == TYPE_STREAM => L4Protocol::Tcp,
+        (PROTOCOL_DEFAULT, kind) if kind & TYPE_MASK == TYPE_DATAGRAM => L4Protocol::Udp,
         _ => L4Protocol::Unknown,
     }
 }
 
-pub(super) fn paired(state: &mut CaptureState, call: Call<'_>) {
+pub(super) fn handle_socketpair(state: &mut CaptureState, call: Call<'_>) {
     // Equal numbers mean that the pair was not recorded.
-    if call.result().is_none_or(|result| result < 0) || call.number("fd1") == call.number("fd2") {
+    if !call.has_succeeded() || call.number("fd1") == call.number("fd2") {
         return;
     }
     for end in ["fd1", "fd2"] {
@@ -74,8 +89,8 @@ fn socket<'a>(state: &'a mut CaptureState, call: Call<'_>) -> Option<&'a mut Des
     state.threads.descriptors_mut(call.event.tid)?.get_mut(fd)
 }
 
-pub(super) fn bound(state: &mut CaptureState, call: Call<'_>) {
-    if call.result().is_none_or(|result| result < 0) {
+pub(super) fn handle_bind(state: &mut CaptureState, call: Call<'_>) {
+    if !call.has_succeeded() {
         return;
     }
     let Some(address) = call.bytes("addr").and_then(address::address) else {
@@ -84,6 +99,7 @@ pub(super) fn bound(state: &mut CaptureState, call: Call<'_>) {
     let Some(socket) = socket(state, call) else {
         return;
     };
+
     socket.name = address.to_string().into();
     if let Address::Ip(end) = address
         && end.port > 0
@@ -102,7 +118,11 @@ fn family(end: Endpoint) -> FdKind {
     }
 }
 
-pub(super) fn connected(state: &mut CaptureState, call: Call<'_>, entry: Option<&CapturedEvent>) {
+pub(super) fn handle_connect(
+    state: &mut CaptureState,
+    call: Call<'_>,
+    entry: Option<&CapturedEvent>,
+) {
     let result = call.result().unwrap_or(-1);
     if result < 0 && result != EINPROGRESS {
         return;
@@ -110,6 +130,7 @@ pub(super) fn connected(state: &mut CaptureState, call: Call<'_>, entry: Option<
     let Some(socket) = socket(state, call) else {
         return;
     };
+
     socket.connected = true;
     match call.bytes("tuple").and_then(address::tuple) {
         Some(Tuple::Ip {
@@ -119,11 +140,16 @@ pub(super) fn connected(state: &mut CaptureState, call: Call<'_>, entry: Option<
         }) => {
             let changed = !has_ends(socket, v6, source, destination);
             set_family(socket, v6);
-            socket.ends = match (socket.role, socket.reported_l4()) {
-                (Role::Server, L4Protocol::Udp) if changed => Ends::Pair(destination, source),
-                _ if changed => Ends::Pair(source, destination),
-                _ => socket.ends,
-            };
+            if changed {
+                // The client comes first in a pair, and the peer of a UDP server is the client.
+                let is_udp_server =
+                    socket.role == Role::Server && socket.reported_l4() == L4Protocol::Udp;
+                socket.ends = if is_udp_server {
+                    Ends::Pair(destination, source)
+                } else {
+                    Ends::Pair(source, destination)
+                };
+            }
             update_name(socket);
         }
         Some(unix @ Tuple::Unix { .. }) if socket.kind == FdKind::Unix => {
@@ -132,12 +158,14 @@ pub(super) fn connected(state: &mut CaptureState, call: Call<'_>, entry: Option<
         Some(Tuple::Unix { .. }) => return,
         None => return set_requested_peer(socket, entry),
     }
+
     if socket.role == Role::Unknown {
         socket.role = Role::Client;
     }
 }
 
-/// The connection was not recorded, but the enter event contains the requested address.
+/// Sets the peer of a socket to the address that the enter event of `connect` has requested. This is
+/// for exit events in which the connection was not recorded.
 fn set_requested_peer(socket: &mut Descriptor, entry: Option<&CapturedEvent>) {
     let address = entry.and_then(|entry| address::address(entry.values.get(1)?));
     if let Some(Address::Ip(destination)) = address {
@@ -179,13 +207,14 @@ fn update_name(socket: &mut Descriptor) {
     }
 }
 
-pub(super) fn accepted(state: &mut CaptureState, call: Call<'_>) {
+pub(super) fn handle_accept(state: &mut CaptureState, call: Call<'_>) {
     let Some(fd) = call.result().filter(|fd| *fd >= 0) else {
         return;
     };
     let Some(tuple) = call.bytes("tuple").and_then(address::tuple) else {
         return;
     };
+
     let mut socket = Descriptor::named(FdKind::Unix, tuple.to_string().into());
     socket.role = Role::Server;
     socket.connected = true;
@@ -210,20 +239,23 @@ pub(super) enum Direction {
 }
 
 /// Updates a socket after a data transfer. If it is not connected, the transfer may have changed its peer.
-pub(super) fn transferred(state: &mut CaptureState, call: Call<'_>, direction: Direction) {
-    if call.result().is_none_or(|result| result < 0) {
+pub(super) fn handle_transfer(state: &mut CaptureState, call: Call<'_>, direction: Direction) {
+    if !call.has_succeeded() {
         return;
     }
     let tuple = call.bytes("tuple").and_then(address::tuple);
     if socket(state, call).is_none() {
         infer_socket(state, call, direction, tuple.as_ref());
     }
+
     let Some(socket) = socket(state, call) else {
         return;
     };
     if socket.is_ip() && !matches!(socket.ends, Ends::Bound(_)) {
         socket.connected = true;
     }
+
+    // The peer of a TCP socket does not change.
     if !socket.name.is_empty() && socket.reported_l4() == L4Protocol::Tcp {
         return;
     }
@@ -234,9 +266,10 @@ pub(super) fn transferred(state: &mut CaptureState, call: Call<'_>, direction: D
             v6,
         }) if socket.is_ip() => {
             let mut updated = socket.clone();
-            match set_ends(&mut updated, source, destination, v6) {
-                true => set_peer(state, call, direction, updated),
-                false => *socket = updated,
+            if set_ends(&mut updated, source, destination, v6) {
+                set_peer(state, call, direction, updated);
+            } else {
+                *socket = updated;
             }
         }
         Some(unix @ Tuple::Unix { .. }) => {
@@ -247,7 +280,8 @@ pub(super) fn transferred(state: &mut CaptureState, call: Call<'_>, direction: D
     }
 }
 
-/// A socket from before the capture is assumed to use UDP if it sends to an address.
+/// Adds a socket that was created before the capture, if the event sends to an IP address. Such a
+/// socket is assumed to use UDP.
 fn infer_socket(
     state: &mut CaptureState,
     call: Call<'_>,
@@ -269,7 +303,8 @@ fn set_ends(socket: &mut Descriptor, source: Endpoint, destination: Endpoint, v6
         return false;
     }
     if let (Ends::Bound(_), IpAddr::V6(peer)) = (socket.ends, destination.address) {
-        // Falco stores the port of a bound socket at the same position as the peer address of other sockets.
+        // This imitates Falco, which stores the port of a bound socket at the same position in memory
+        // as the peer address of other sockets. So the start of the address overwrites the port.
         let [low, high, ..] = peer.octets();
         socket.ends = Ends::Bound(Endpoint {
             port: u16::from_le_bytes([low, high]),
@@ -298,10 +333,11 @@ fn set_peer(
         return;
     };
     let (source, destination) = state.interfaces.complete(source, destination);
+
     if updated.role == Role::Unknown {
         updated.role = infer_role(state, call.event.tid, source, direction);
     }
-    // The source of a message to a client, and the destination of a message from a server, is the other side.
+    // A pair has the client first. The source is the server if a client receives or a server sends.
     updated.ends = match (direction, updated.role) {
         (Direction::In, Role::Client) | (Direction::Out, Role::Server) => {
             Ends::Pair(destination, source)
@@ -314,8 +350,11 @@ fn set_peer(
     }
 }
 
-/// The side that receives first is a server, the side that sends first a client. For IPv6, Falco compares parts of the
-/// address with the ports of IPv4 sockets.
+/// Guesses the role of a socket from its first message: a server receives first, a client sends
+/// first.
+///
+/// For IPv6 this imitates Falco, which reads the bytes 8 to 11 of the source address as two ports,
+/// and compares them with the ports of the thread's IPv4 sockets.
 fn infer_role(state: &CaptureState, tid: i64, source: Endpoint, direction: Direction) -> Role {
     let by_direction = if direction == Direction::In {
         Role::Server
@@ -325,22 +364,24 @@ fn infer_role(state: &CaptureState, tid: i64, source: Endpoint, direction: Direc
     let IpAddr::V6(address) = source.address else {
         return by_direction;
     };
+
     let octets = address.octets();
     let [first, second] = [8, 10].map(|at| u16::from_le_bytes([octets[at], octets[at + 1]]));
+
+    let mut is_server = false;
+    let mut is_client = false;
     let table = state.threads.descriptors(tid);
-    let sockets = || {
-        table
-            .iter()
-            .flat_map(|table| table.iter())
-            .filter(|it| it.kind == FdKind::Ipv4)
-    };
-    let ports = |it: &Descriptor| match it.ends {
-        Ends::None => (Some(0), 0),
-        Ends::Bound(own) => (None, own.port),
-        Ends::Pair(source, destination) => (Some(source.port), destination.port),
-    };
-    let is_server = sockets().any(|it| ports(it).1 == second);
-    let is_client = sockets().any(|it| ports(it).0 == Some(first));
+    let descriptors = table.iter().flat_map(|table| table.iter());
+    for socket in descriptors.filter(|descriptor| descriptor.kind == FdKind::Ipv4) {
+        let (client_port, server_port) = match socket.ends {
+            Ends::None => (Some(0), 0),
+            Ends::Bound(own) => (None, own.port),
+            Ends::Pair(source, destination) => (Some(source.port), destination.port),
+        };
+        is_server |= server_port == second;
+        is_client |= client_port == Some(first);
+    }
+
     match (is_server, is_client) {
         (true, true) => by_direction,
         (true, false) => Role::Server,

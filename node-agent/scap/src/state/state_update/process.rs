@@ -13,22 +13,24 @@ use super::files::{UNKNOWN_DIRECTORY, closes_on_exec, directory};
 use crate::file::CapturedEvent;
 use crate::state::CaptureState;
 
-/// A thread with the same ID that was added longer ago than this has exited without an event.
+/// When a clone returns in the child, a known thread with the same ID is stale if it was added
+/// longer ago than this: it has exited without an event.
 const STALE_AFTER_NS: u64 = 2_000_000_000;
 
 /// All capabilities, as granted in a new user namespace.
 const CAPABILITIES_ALL: u64 = 0x1ff_ffff_ffff;
 
-pub(super) fn created(state: &mut CaptureState, call: Call<'_>) {
+pub(super) fn handle_clone(state: &mut CaptureState, call: Call<'_>) {
     match call.result() {
-        Some(0) => child_returned(state, call),
-        Some(child) if child > 0 => parent_returned(state, call, child),
+        Some(0) => handle_clone_in_child(state, call),
+        Some(child) if child > 0 => handle_clone_in_parent(state, call, child),
         _ => {}
     }
 }
 
-/// Handles the return of clone in the parent. It adds the child, unless only the child's own event contains its ID.
-fn parent_returned(state: &mut CaptureState, call: Call<'_>, child: i64) {
+/// Handles the return of clone in the parent: adds the child, unless that is left to the child's own
+/// event.
+fn handle_clone_in_parent(state: &mut CaptureState, call: Call<'_>, child: i64) {
     let tid = call.event.tid;
     let flags = call.word("flags").unwrap_or(0);
     let known = track(state, tid);
@@ -38,6 +40,7 @@ fn parent_returned(state: &mut CaptureState, call: Call<'_>, child: i64) {
     let Some(caller) = state.threads.get(tid) else {
         return;
     };
+
     // In a PID namespace, the return value is not the ID on the host.
     let namespaced =
         flags & (clone::CHILD_IN_PIDNS | clone::NEWPID | clone::PARENT) != 0 || tid != caller.vtid;
@@ -45,28 +48,32 @@ fn parent_returned(state: &mut CaptureState, call: Call<'_>, child: i64) {
     if namespaced || flags & clone::VFORK != 0 || call.row.name == "vfork" {
         return;
     }
+    // The child's own event may have come first, and has then added it.
     if state
         .threads
         .get(child)
-        .is_some_and(|it| it.flags & clone::INVERTED != 0)
+        .is_some_and(|thread| thread.flags & clone::INVERTED != 0)
     {
         return;
     }
+
     state.threads.remove(child);
     let Some(caller) = state.threads.get(tid) else {
         return;
     };
-    let thread = flags & clone::THREAD != 0;
     let mut new = inherit(caller, known, child);
     new.flags = flags;
-    (new.pid, new.ptid) = if thread {
-        (caller.pid, caller.ptid)
+    if flags & clone::THREAD != 0 {
+        new.pid = caller.pid;
+        new.ptid = caller.ptid;
     } else {
-        (child, caller.tid)
-    };
+        new.pid = child;
+        new.ptid = caller.tid;
+    }
     new.vtid = child;
     new.process.virtual_pid = new.pid;
     add_thread(state, call, new, known);
+
     if !known && let Some(caller) = state.threads.get_mut(tid) {
         set_names(caller, call);
     }
@@ -101,8 +108,9 @@ fn link_caller(state: &mut CaptureState, call: Call<'_>) {
     );
 }
 
-/// Handles the return of clone in the child.
-fn child_returned(state: &mut CaptureState, call: Call<'_>) {
+/// Handles the return of clone in the child: adds the child, unless the event of its parent has just
+/// done so.
+fn handle_clone_in_child(state: &mut CaptureState, call: Call<'_>) {
     let tid = call.event.tid;
     if let Some(known) = state.threads.get(tid)
         && known.process.started_at.0 != 0
@@ -112,8 +120,9 @@ fn child_returned(state: &mut CaptureState, call: Call<'_>) {
         }
         state.threads.remove(tid);
     }
+
     let flags = call.word("flags").unwrap_or(0);
-    let thread = flags & clone::THREAD != 0;
+    let is_thread = flags & clone::THREAD != 0;
     let pid = call.number("pid").unwrap_or(0);
     let ptid = call.number("ptid").unwrap_or(0);
     let virtual_pid = call.number("vpid");
@@ -121,35 +130,35 @@ fn child_returned(state: &mut CaptureState, call: Call<'_>) {
         .number("vtid")
         .filter(|_| virtual_pid.is_some())
         .unwrap_or(tid);
-    let source = if thread { pid } else { ptid };
+
+    // A thread inherits from its main thread, a process from its parent.
+    let source = if is_thread { pid } else { ptid };
+
     let known = track(state, source);
-    if !known && thread {
-        link_main(state, call, source, [pid, ptid, virtual_pid.unwrap_or(-1)]);
+    if !known && is_thread {
+        link_main(state, call, pid, ptid, virtual_pid.unwrap_or(-1));
     }
     let Some(parent) = state.threads.get(source) else {
         return;
     };
+
     let mut new = inherit(parent, known, tid);
     new.flags = flags | clone::INVERTED;
-    (new.pid, new.ptid) = (pid, ptid);
+    new.pid = pid;
+    new.ptid = ptid;
     new.vtid = vtid;
     new.process.virtual_pid = virtual_pid.unwrap_or(-1);
     add_thread(state, call, new, known);
 }
 
-/// Sets the process and the parent of a main thread that was unknown.
-fn link_main(
-    state: &mut CaptureState,
-    call: Call<'_>,
-    tid: i64,
-    [pid, ptid, virtual_pid]: [i64; 3],
-) {
-    if let Some(main) = state.threads.get_mut(tid) {
+/// Sets the parent and the names of the main thread of the process `pid`, which was unknown.
+fn link_main(state: &mut CaptureState, call: Call<'_>, pid: i64, ptid: i64, virtual_pid: i64) {
+    if let Some(main) = state.threads.get_mut(pid) {
         main.vtid = virtual_pid;
         main.process.virtual_pid = virtual_pid;
         set_names(main, call);
     }
-    state.threads.move_to(tid, pid, ptid);
+    state.threads.move_to(pid, pid, ptid);
 }
 
 /// Returns a thread with the inherited attributes of its parent, if that is known.
@@ -168,6 +177,7 @@ fn inherit(parent: &Thread, known: bool, tid: i64) -> Thread {
 fn add_thread(state: &mut CaptureState, call: Call<'_>, mut new: Thread, known: bool) {
     set_program(&mut new, call, &mut state.containers);
     new.process.started_at = Timestamp(call.event.time_ns);
+
     let reported = call.unsigned("pidns_init_start_ts");
     let inside = new.flags & clone::NEWPID != 0 || new.is_in_pid_namespace();
     let started = if inside {
@@ -176,6 +186,7 @@ fn add_thread(state: &mut CaptureState, call: Call<'_>, mut new: Thread, known: 
         state.booted_at_ns
     };
     new.process.pid_namespace_started_at = Timestamp(started);
+
     if new.flags & clone::THREAD != 0 {
         new.flags |= clone::FILES;
     } else if known {
@@ -189,7 +200,7 @@ fn add_thread(state: &mut CaptureState, call: Call<'_>, mut new: Thread, known: 
     state.threads.insert(new);
 }
 
-/// Sets the program names in the event of a clone or exec.
+/// Sets the executable, the name and the arguments of a thread from the event of a clone or exec.
 fn set_names(thread: &mut Thread, call: Call<'_>) {
     if let Some(exe) = call.text("exe") {
         thread.process.exe = exe.into();
@@ -200,7 +211,8 @@ fn set_names(thread: &mut Thread, call: Call<'_>) {
     thread.set_arguments(call.bytes("args").unwrap_or_default());
 }
 
-/// Sets the program and the resources in the event of a clone or exec.
+/// Sets the program, the cgroups, the resources and the IDs of user and group from the event of a
+/// clone or exec.
 fn set_program(thread: &mut Thread, call: Call<'_>, containers: &mut Containers) {
     set_names(thread, call);
     if let Some(cgroups) = call.bytes("cgroups") {
@@ -214,7 +226,7 @@ fn set_program(thread: &mut Thread, call: Call<'_>, containers: &mut Containers)
     thread.gid = call.word("gid").unwrap_or(thread.gid);
 }
 
-/// Memory and page faults are either all present or all missing.
+/// Sets the memory and the page faults of a thread. An event has either all of these values or none.
 fn set_resources(activity: &mut Activity, call: Call<'_>) {
     if call.bytes("vm_swap").is_some() {
         activity.memory_kib =
@@ -224,15 +236,16 @@ fn set_resources(activity: &mut Activity, call: Call<'_>) {
     }
 }
 
-pub(super) fn executed(state: &mut CaptureState, call: Call<'_>, entry: Option<&CapturedEvent>) {
+pub(super) fn handle_exec(state: &mut CaptureState, call: Call<'_>, entry: Option<&CapturedEvent>) {
     let tid = call.event.tid;
-    if call.result().is_none_or(|result| result < 0) || state.threads.get(tid).is_none() {
+    if !call.has_succeeded() || state.threads.get(tid).is_none() {
         return;
     }
     link_executed(state, call);
     let exe_path = call
         .text("trusted_exepath")
         .or_else(|| given_path(state, call, entry?).map(Cow::from));
+
     let Some(thread) = state.threads.get_mut(tid) else {
         return;
     };
@@ -243,6 +256,7 @@ pub(super) fn executed(state: &mut CaptureState, call: Call<'_>, entry: Option<&
     }
     thread.login_uid = call.word("loginuid").unwrap_or(thread.login_uid);
     thread.flags &= clone::INVERTED;
+
     let process = &mut thread.process;
     if let Some(environment) = call.bytes("env") {
         process.environment = texts(environment);
@@ -255,19 +269,17 @@ pub(super) fn executed(state: &mut CaptureState, call: Call<'_>, entry: Option<&
     thread
         .descriptors
         .retain(|descriptor| !closes_on_exec(descriptor));
-    let others = state
-        .threads
-        .get(tid)
-        .map(|thread| thread.pid)
-        .into_iter()
-        .flat_map(|pid| state.threads.of_process(pid));
+
+    // An exec ends all other threads of the process.
+    let pid = thread.pid;
+    let others = state.threads.of_process(pid);
     let others: Vec<i64> = others
-        .filter(|it| !it.is_main() && it.tid != tid)
-        .map(|it| it.tid)
+        .filter(|other| !other.is_main() && other.tid != tid)
+        .map(|other| other.tid)
         .collect();
-    others
-        .into_iter()
-        .for_each(|other| state.threads.remove(other));
+    for other in others {
+        state.threads.remove(other);
+    }
 }
 
 /// Sets the process and the parent of a thread if they were unknown.
@@ -284,6 +296,7 @@ fn link_executed(state: &mut CaptureState, call: Call<'_>) {
         }
         return;
     }
+
     if thread.flags & clone::CHILD_IN_PIDNS == 0 {
         thread.vtid = tid;
         thread.process.virtual_pid = pid;
@@ -307,26 +320,35 @@ fn given_path(state: &CaptureState, call: Call<'_>, entry: &CapturedEvent) -> Op
             join(state.threads.cwd(call.event.tid), &name).into()
         });
     }
+
+    // The call is execveat. With `AT_EMPTY_PATH`, its file descriptor is the executable itself.
     let name = name("pathname");
     let dirfd = entry.number("dirfd").unwrap_or(0);
     let directory = directory(state, call, &name, Some(dirfd));
-    Some(
-        match entry.word("flags").unwrap_or(0) & AT_EMPTY_PATH != 0 {
-            _ if directory == UNKNOWN_DIRECTORY => NONE.to_owned(),
-            true => join("", directory).into(),
-            false if name == NONE => name.into(),
-            false => join(directory, &name).into(),
-        },
-    )
+    let path = if directory == UNKNOWN_DIRECTORY {
+        NONE.to_owned()
+    } else if entry.word("flags").unwrap_or(0) & AT_EMPTY_PATH != 0 {
+        join("", directory).into()
+    } else if name == NONE {
+        name.into()
+    } else {
+        join(directory, &name).into()
+    };
+    Some(path)
 }
 
 /// Sets the attributes of the executable, which are missing in older files.
 fn set_executable(call: Call<'_>, process: &mut Process) {
+    const WRITABLE: u32 = 1;
+    const UPPER_LAYER: u32 = 2;
+    const FROM_MEMFD: u32 = 4;
+    const LOWER_LAYER: u32 = 8;
+
     if let Some(flags) = call.word("flags") {
-        process.exe_writable = flags & 1 != 0;
-        process.exe_upper_layer = flags & 2 != 0;
-        process.exe_from_memfd = flags & 4 != 0;
-        process.exe_lower_layer = flags & 8 != 0;
+        process.exe_writable = flags & WRITABLE != 0;
+        process.exe_upper_layer = flags & UPPER_LAYER != 0;
+        process.exe_from_memfd = flags & FROM_MEMFD != 0;
+        process.exe_lower_layer = flags & LOWER_LAYER != 0;
     }
     if let Some(modified) = call.unsigned("exe_ino_mtime") {
         process.exe_inode = call.unsigned("exe_ino").unwrap_or(0);
@@ -343,8 +365,8 @@ fn set_capabilities(call: Call<'_>, known: &mut Capabilities) {
     known.effective = call.unsigned("cap_effective").unwrap_or(known.effective);
 }
 
-/// The thread is removed before the next event, because rules need it for its exit event.
-pub(super) fn exited(state: &mut CaptureState, call: Call<'_>) {
+/// Marks the thread for removal before the next event, because rules need it for its exit event.
+pub(super) fn handle_exit(state: &mut CaptureState, call: Call<'_>) {
     let tid = call.event.tid;
     if let Some(thread) = state.threads.get_mut(tid) {
         thread.has_exited = true;
@@ -354,14 +376,13 @@ pub(super) fn exited(state: &mut CaptureState, call: Call<'_>) {
 }
 
 fn thread_on_success<'a>(state: &'a mut CaptureState, call: Call<'_>) -> Option<&'a mut Thread> {
-    let has_succeeded = call.result().is_some_and(|result| result >= 0);
     state
         .threads
         .get_mut(call.event.tid)
-        .filter(|_| has_succeeded)
+        .filter(|_| call.has_succeeded())
 }
 
-pub(super) fn user_changed(state: &mut CaptureState, call: Call<'_>) {
+pub(super) fn handle_setuid(state: &mut CaptureState, call: Call<'_>) {
     // As in Falco, an ID of -1 results in an unknown user, although the system call leaves it unchanged.
     let id = call.word("euid").or_else(|| call.word("uid"));
     if let (Some(thread), Some(id)) = (thread_on_success(state, call), id) {
@@ -369,26 +390,27 @@ pub(super) fn user_changed(state: &mut CaptureState, call: Call<'_>) {
     }
 }
 
-pub(super) fn group_changed(state: &mut CaptureState, call: Call<'_>) {
+pub(super) fn handle_setgid(state: &mut CaptureState, call: Call<'_>) {
     let id = call.word("egid").or_else(|| call.word("gid"));
     if let (Some(thread), Some(id)) = (thread_on_success(state, call), id) {
         thread.gid = id;
     }
 }
 
-pub(super) fn session_made(state: &mut CaptureState, call: Call<'_>) {
+pub(super) fn handle_setsid(state: &mut CaptureState, call: Call<'_>) {
     if let (Some(id), Some(thread)) = (call.result(), thread_on_success(state, call)) {
         thread.process.session_id = id;
     }
 }
 
-pub(super) fn capabilities_changed(state: &mut CaptureState, call: Call<'_>) {
+pub(super) fn handle_capset(state: &mut CaptureState, call: Call<'_>) {
     if let Some(thread) = thread_on_success(state, call) {
         set_capabilities(call, &mut thread.process.capabilities);
     }
 }
 
-pub(super) fn namespace_changed(state: &mut CaptureState, call: Call<'_>) {
+/// Grants all capabilities to a thread that enters a user namespace.
+pub(super) fn handle_namespace_change(state: &mut CaptureState, call: Call<'_>) {
     let flags = call
         .word("flags")
         .or_else(|| call.word("nstype"))
@@ -403,14 +425,15 @@ pub(super) fn namespace_changed(state: &mut CaptureState, call: Call<'_>) {
     }
 }
 
-pub(super) fn switched(state: &mut CaptureState, call: Call<'_>) {
+pub(super) fn handle_switch(state: &mut CaptureState, call: Call<'_>) {
     if let Some(activity) = state.threads.activity_mut(call.event.tid) {
         set_resources(activity, call);
     }
 }
 
-/// The memory belongs to the process, whichever thread has allocated it.
-pub(super) fn memory_changed(state: &mut CaptureState, call: Call<'_>) {
+/// Updates the memory of the process. It is stored in the main thread, whichever thread has allocated
+/// it.
+pub(super) fn handle_memory_change(state: &mut CaptureState, call: Call<'_>) {
     let thread = state.threads.get(call.event.tid);
     let main = thread
         .and_then(|thread| state.threads.main_of(thread))
@@ -428,53 +451,48 @@ pub(super) fn memory_changed(state: &mut CaptureState, call: Call<'_>) {
 /// Falco's number of the limit of open files.
 const RLIMIT_NOFILE: i64 = 7;
 
-/// The limit applies to the process; prlimit may refer to another one.
-pub(super) fn limit_reported(state: &mut CaptureState, call: Call<'_>) {
-    let limit = call
-        .number("newcur")
-        .or_else(|| call.number("cur"))
-        .filter(|limit| *limit != -1);
-    let about = call
-        .number("pid")
-        .filter(|pid| *pid != 0)
-        .unwrap_or(call.event.tid);
-    let is_open_files =
-        call.number("resource") == Some(RLIMIT_NOFILE) && call.result().is_some_and(|it| it >= 0);
-    let main = state
-        .threads
-        .get(about)
-        .filter(|_| is_open_files)
-        .and_then(|thread| state.threads.main_of(thread));
-    let main = main.map(|main| main.tid);
-    if let (Some(main), Some(limit)) = (
-        main.and_then(|main| state.threads.activity_mut(main)),
-        limit,
-    ) {
-        main.fd_limit = limit;
+/// Updates the limit of open files of a process. With `prlimit`, that may be another process than
+/// the caller.
+pub(super) fn handle_rlimit(state: &mut CaptureState, call: Call<'_>) {
+    if call.number("resource") != Some(RLIMIT_NOFILE) || !call.has_succeeded() {
+        return;
+    }
+    let limit = call.number("newcur").or_else(|| call.number("cur"));
+    let Some(limit) = limit.filter(|limit| *limit != -1) else {
+        return;
+    };
+
+    let target = call.number("pid").filter(|pid| *pid != 0);
+    let thread = state.threads.get(target.unwrap_or(call.event.tid));
+    let Some(main) = thread.and_then(|thread| state.threads.main_of(thread)) else {
+        return;
+    };
+    if let Some(activity) = state.threads.activity_mut(main.tid) {
+        activity.fd_limit = limit;
     }
 }
 
 /// Updates whether the process is the parent of orphaned descendants, which prctl sets or returns.
-pub(super) fn controlled(state: &mut CaptureState, call: Call<'_>) {
+pub(super) fn handle_prctl(state: &mut CaptureState, call: Call<'_>) {
     const SET_CHILD_SUBREAPER: u32 = 36;
     const GET_CHILD_SUBREAPER: u32 = 37;
     let is_subreaper = matches!(
         call.word("option"),
         Some(SET_CHILD_SUBREAPER | GET_CHILD_SUBREAPER)
     );
-    let has_succeeded = call.result().is_some_and(|result| result >= 0);
-    let thread = state
-        .threads
-        .get(call.event.tid)
-        .filter(|it| is_subreaper && has_succeeded && !it.is_unplaced());
-    if let Some(pid) = thread.map(|it| it.pid) {
-        state
-            .threads
-            .set_reaper(pid, call.number("arg2_int").unwrap_or(0) != 0);
+    if !is_subreaper || !call.has_succeeded() {
+        return;
+    }
+
+    if let Some(thread) = state.threads.get(call.event.tid)
+        && !thread.is_unplaced()
+    {
+        let is_reaper = call.number("arg2_int").unwrap_or(0) != 0;
+        state.threads.set_reaper(thread.pid, is_reaper);
     }
 }
 
-pub(super) fn account_changed(state: &mut CaptureState, call: Call<'_>) {
+pub(super) fn handle_account_change(state: &mut CaptureState, call: Call<'_>) {
     let text = |name: &str| call.text(name).unwrap_or_default();
     let container = text("container_id");
     let user = call.word("uid").unwrap_or(u32::MAX);
