@@ -13,10 +13,11 @@ use procfs::{Current as _, Meminfo};
 /// limits to this size.
 const RECORD_BYTES_MAX: usize = 32 * 1024;
 
-/// Makes the peak of the memory independent of the layout of the heap.
+/// Sets fixed thresholds for the allocator, to lower the peak of the memory during the start.
 ///
-/// By default, glibc serves large blocks from the heap once one has been freed. aya parses the BTF of the kernel twice, and the
-/// second time each growth of its vectors would then leave a hole: 5 to 12 MB in all.
+/// By default, glibc serves large blocks from the heap as soon as one large block has been freed.
+/// aya parses the BTF of the kernel twice. The second time, each growth of its vectors would then
+/// leave a hole in the heap, 5 to 12 MB in all.
 pub(crate) fn configure_allocator() {
     #[cfg(target_env = "gnu")]
     // SAFETY: the calls only set thresholds. Setting either one ends their automatic adjustment.

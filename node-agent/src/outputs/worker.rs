@@ -162,8 +162,8 @@ impl Drop for Worker {
 
 impl Shared {
     fn count_dropped(&self, alert: &Alert, reason: &'static str) {
-        // A dropped report is not reported again. Otherwise an output that rejects everything would
-        // cause reports forever.
+        // A dropped alert about dropped alerts is not reported again. Otherwise an output that
+        // rejects everything would cause such alerts forever.
         self.dropped
             .fetch_add(u64::from(*alert.rule != *DROPPED), Ordering::Relaxed);
         self.stats.count_failed(reason);

@@ -120,7 +120,8 @@ pub(super) struct RuleChanges {
 }
 
 impl RuleChanges {
-    /// Returns the priority of the alert. It is at least a warning: even a new rule can hide the following ones.
+    /// Returns the priority of the alert about these changes. Even added rules are a warning, because
+    /// a new rule can match first and so hide the rules after it.
     pub(super) fn priority(&self) -> Priority {
         if self.removed.is_empty() {
             Priority::Warning

@@ -20,8 +20,8 @@ use super::state_machine::{Command, Input, Jitter, StateMachine};
 /// detection waits.
 pub(super) const COMMANDS_MAX: usize = 256;
 
-/// After appending this many non-critical alerts, the worker handles commands again. They are the
-/// work of a few milliseconds.
+/// After appending this many non-critical alerts, which takes a few milliseconds, the worker
+/// handles commands again.
 const TURN_ALERTS_MAX: usize = 1_024;
 
 /// Size of a batch: large enough that one fsync of the cluster stores many alerts, far below the limit of a gRPC message.

@@ -65,7 +65,7 @@ impl Descriptor {
         }
     }
 
-    /// Returns whether it is an IP socket.
+    /// Returns whether the file descriptor is an IP socket.
     pub(super) fn is_ip(&self) -> bool {
         matches!(self.kind, FdKind::Ipv4 | FdKind::Ipv6)
     }

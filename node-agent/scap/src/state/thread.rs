@@ -17,7 +17,8 @@ pub(super) mod clone {
     pub(in super::super) const NEWPID: u32 = 1 << 6;
     pub(in super::super) const PARENT: u32 = 1 << 8;
     pub(in super::super) const THREAD: u32 = 1 << 13;
-    /// The event of the child came before that of its parent; not a flag of the system call.
+    /// Marks a thread that was added by its own clone event, before the event of its parent. This is
+    /// not a flag of the system call.
     pub(in super::super) const INVERTED: u32 = 1 << 16;
     pub(in super::super) const NEWUSER: u32 = 1 << 20;
     pub(in super::super) const VFORK: u32 = 1 << 27;

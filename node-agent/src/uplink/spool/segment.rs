@@ -314,8 +314,9 @@ fn scan(bytes: &[u8], first: Sequence) -> Scan {
     }
 }
 
-/// Returns a sequence that this number of bytes cannot reach. It prevents the search in damaged bytes from accepting a
-/// sequence that would cause a huge gap.
+/// Returns the first sequence that records starting at `from` cannot reach within this number of
+/// bytes. The limit keeps the search in damaged bytes from accepting a sequence that would cause a
+/// huge gap.
 pub(super) fn sequence_limit(from: Sequence, bytes: usize) -> Sequence {
     from.plus((bytes / (record::HEADER_BYTES + 1)) as u64 + 1)
 }
