@@ -47,7 +47,7 @@ fn hint(error: &FieldError) -> String {
         .unwrap_or_default()
 }
 
-/// The events of one example, in their order. That of a rule has one.
+/// The events of one example, in their order. An example of a plain rule has exactly one event.
 #[derive(Debug, Clone)]
 pub struct Example(pub(crate) Vec<RepeatedEvent>);
 
@@ -55,7 +55,7 @@ pub struct Example(pub(crate) Vec<RepeatedEvent>);
 pub(crate) struct RepeatedEvent {
     /// A JSON object of fields.
     pub(crate) json: String,
-    /// How often it happens, with `$n` replaced by 1, 2, ...
+    /// How often the event happens. In each repetition, `$n` is replaced by 1, 2, ...
     pub(crate) repeat: Option<u64>,
     /// The time since the previous event.
     pub(crate) after: Duration,
@@ -71,12 +71,12 @@ impl RepeatedEvent {
 }
 
 impl Example {
-    /// Returns the events with their times. The loader has reported invalid ones.
+    /// Returns the events with their times. Invalid events are skipped: the loader reports them.
     pub(crate) fn events(&self) -> impl Iterator<Item = FieldMap> {
-        let events = self
-            .0
-            .iter()
-            .flat_map(|it| it.events().flatten().map(|event| (it.after, event)));
+        let events = self.0.iter().flat_map(|repeated| {
+            let valid = repeated.events().flatten();
+            valid.map(|event| (repeated.after, event))
+        });
         events.scan(Duration::ZERO, |time, (after, event)| {
             *time = time.saturating_add(after);
             Some(FieldMap {
@@ -87,6 +87,7 @@ impl Example {
     }
 }
 
+/// An event that consists only of the given fields and their values.
 #[derive(Debug, Clone, Default)]
 pub struct FieldMap {
     values: HashMap<FieldRef, Vec<Value<'static>>, FxBuildHasher>,
@@ -133,16 +134,19 @@ impl FieldMap {
         if matches!(field.id, FieldId::EvtTime | FieldId::EvtRawtime) {
             self.time = Timestamp(value.as_u64().unwrap_or_default());
         }
-        let items = value.as_array().map(Vec::as_slice);
-        let list = |items: &[Json]| {
-            items
-                .iter()
-                .map(|item| typed(&field, item))
-                .collect::<Result<Vec<_>, _>>()
-        };
-        let values = match items {
-            Some(items) if field.is_list() => vec![Value::List(list(items)?)],
-            Some(items) => list(items)?,
+
+        let values = match value.as_array() {
+            Some(items) => {
+                let items = items
+                    .iter()
+                    .map(|item| typed(&field, item))
+                    .collect::<Result<Vec<_>, _>>()?;
+                if field.is_list() {
+                    vec![Value::List(items)]
+                } else {
+                    items
+                }
+            }
             None => vec![typed(&field, value)?],
         };
         self.values.insert(field, values);
@@ -170,6 +174,7 @@ impl Fields for FieldMap {
     }
 }
 
+/// Converts a JSON value to the type of a field.
 fn typed(field: &FieldRef, value: &Json) -> Result<Value<'static>, ExampleError> {
     let kind = field.value_type().unwrap_or(FieldType::Text);
     let expected = match kind {
@@ -182,6 +187,7 @@ fn typed(field: &FieldRef, value: &Json) -> Result<Value<'static>, ExampleError>
         FieldType::Bool => "true or false",
         FieldType::Address | FieldType::Network => "an IP address",
     };
+
     let value_of_text = text(value).and_then(|text| Value::owned(text).convert(kind));
     let typed = value_of_text.or_else(|| bytes(value).filter(|_| expected == "text"));
     typed.ok_or_else(|| ExampleError::Value {
@@ -198,6 +204,7 @@ fn bytes(value: &Json) -> Option<Value<'static>> {
         .filter(|object| object.len() == 1)?
         .get("hex")?
         .as_str()?;
+
     let pairs = digits.as_bytes().chunks(2).map(|pair| {
         let pair = std::str::from_utf8(pair)
             .ok()

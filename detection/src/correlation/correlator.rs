@@ -1,7 +1,6 @@
 //! Turns the hits of steps into matches.
 
 use std::collections::VecDeque;
-use std::fmt::Write as _;
 use std::sync::Arc;
 
 use smallvec::SmallVec;
@@ -22,7 +21,7 @@ const EVICTION_REPORT_NS: u64 = 60_000_000_000;
 /// Shortest time between two searches for expired entries.
 const EXPIRY_NS_MIN: u64 = 1_000_000_000;
 
-/// What has happened to a correlation.
+/// The statistics of one correlation.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct CorrelationCounters {
     /// Events that have matched a step, once for each step.
@@ -30,71 +29,70 @@ pub struct CorrelationCounters {
     pub alerts: u64,
     /// Entries that were older than `within`.
     pub expired: u64,
-    /// Entries that were removed earlier, because the memory was full.
+    /// Entries that were removed before they expired, because the memory was full.
     pub evicted: u64,
     /// Hits that were ignored, because the event lacks a field of `by` or `distinct`.
     pub missing_key: u64,
-    /// The size of its entries now.
+    /// The current size of the correlation's entries.
     pub bytes: usize,
 }
 
 /// All steps of a correlation have happened.
 #[derive(Debug)]
 pub(crate) struct Match {
-    /// The hit that has completed it.
+    /// The hit that has completed the match.
     pub(crate) hit: Hit,
-    /// In the order of the definition. A step with `count` has its latest event.
+    /// The event of each step, in the order of the definition. For a step with `count`, this is
+    /// its latest event.
     pub(crate) steps: Vec<StepEvent>,
-    /// The events or values that the steps have needed.
+    /// The number of events, or of distinct values, that all steps together have needed.
     pub(crate) count: usize,
     pub(crate) duration_ns: u64,
 }
 
-/// Entries of a correlation were removed before their time.
+/// Entries of a correlation were removed before they expired, because the memory was full.
 #[derive(Debug)]
 pub(crate) struct Eviction {
     pub(crate) correlation: Text,
     pub(crate) owner: Box<str>,
 }
 
-/// The partial matches of all correlations. Its only clock is the time of events.
+/// Keeps the partial matches of all correlations. The correlator reads no clock: time advances
+/// only with the times of events.
 #[derive(Debug)]
 pub(crate) struct Correlator {
-    /// Sorted by rule.
+    /// The state of each correlation, sorted by its index in the rule set.
     states: Vec<State>,
     bytes_max: usize,
     /// The latest time of each source, in nanoseconds.
     clocks: [u64; EventSource::ALL.len()],
 }
 
+/// The partial matches and counters of one correlation.
 #[derive(Debug)]
 struct State {
+    /// The index of the correlation in the rule set.
     rule: usize,
     correlation: Arc<Correlation>,
     within_ns: u64,
     memory: Memory,
     counters: CorrelationCounters,
+    /// The time of the next search for expired entries.
     expire_at: u64,
     eviction_reported_at: Option<u64>,
 }
 
 impl Correlator {
-    /// Takes the correlations with their indexes in the rule set, in ascending order.
+    /// Creates a correlator without partial matches. Each correlation comes with its index in the
+    /// rule set, and the indexes must ascend.
     pub(crate) fn new(
         correlations: impl Iterator<Item = (usize, Arc<Correlation>)>,
         bytes_max: usize,
     ) -> Self {
-        let state = |(rule, correlation): (_, Arc<Correlation>)| State {
-            rule,
-            within_ns: u64::try_from(correlation.within.as_nanos()).unwrap_or(u64::MAX),
-            correlation,
-            memory: Memory::default(),
-            counters: CorrelationCounters::default(),
-            expire_at: 0,
-            eviction_reported_at: None,
-        };
         Self {
-            states: correlations.map(state).collect(),
+            states: correlations
+                .map(|(rule, correlation)| State::new(rule, correlation))
+                .collect(),
             bytes_max,
             clocks: Default::default(),
         }
@@ -107,7 +105,7 @@ impl Correlator {
             if let Some(same) = previous
                 .states
                 .iter_mut()
-                .find(|it| it.correlation == state.correlation)
+                .find(|old| old.correlation == state.correlation)
             {
                 state.memory = std::mem::take(&mut same.memory);
                 state.eviction_reported_at = same.eviction_reported_at;
@@ -119,24 +117,20 @@ impl Correlator {
     pub(crate) fn take_counters(&mut self) -> impl Iterator<Item = (&Text, CorrelationCounters)> {
         self.states.iter_mut().map(|state| {
             state.expire_if_due(self.clocks[state.correlation.source as usize]);
-            let counters = std::mem::take(&mut state.counters);
-            (
-                &state.correlation.name,
-                CorrelationCounters {
-                    bytes: state.memory.bytes(),
-                    ..counters
-                },
-            )
+            let mut counters = std::mem::take(&mut state.counters);
+            counters.bytes = state.memory.bytes();
+            (&state.correlation.name, counters)
         })
     }
 
-    /// Advances the clock of a source. An earlier time counts as the latest one.
+    /// Advances the clock of a source. The clock never goes back: an earlier time is ignored.
     pub(crate) fn advance(&mut self, source: EventSource, time_ns: u64) {
         let clock = &mut self.clocks[source as usize];
         *clock = time_ns.max(*clock);
     }
 
-    /// Processes the hits of one event, which are sorted by rule and step. `names` is the event with each name of its file.
+    /// Processes the hits of one event, which must be sorted by rule and step. `names` has one view
+    /// of the event for each name of its file, and [`Hit::name`] is an index into it.
     pub(crate) fn correlate<F: Fields>(
         &mut self,
         hits: &[Hit],
@@ -150,21 +144,24 @@ impl Correlator {
             else {
                 continue;
             };
+
             let state = &mut self.states[index];
             let now = self.clocks[state.correlation.source as usize];
             state.expire_if_due(now);
             state.counters.hits += hits.len() as u64;
+
             if state.correlation.is_ordered {
                 // From the last step to the first, so that an event never counts twice in one match.
                 matches.extend(
                     hits.iter()
                         .rev()
-                        .filter_map(|hit| state.advance(*hit, &names[hit.name], now)),
+                        .filter_map(|hit| state.add_ordered_hit(*hit, &names[hit.name], now)),
                 );
             } else {
-                matches.extend(state.fill(hits, names, now));
+                matches.extend(state.add_unordered_hits(hits, names, now));
             }
         }
+
         let evictions = if self.bytes() > self.bytes_max {
             self.make_room()
         } else {
@@ -177,21 +174,25 @@ impl Correlator {
         self.states.iter().map(|state| state.memory.bytes()).sum()
     }
 
-    /// Frees an eighth of the memory at once, because it has to look at all entries.
+    /// Evicts entries until an eighth of the memory is free, and returns the evictions to report.
+    /// Choosing the victims reads all entries, which would be too slow to do for each event.
     fn make_room(&mut self) -> Vec<Eviction> {
-        self.states
-            .iter_mut()
-            .for_each(|state| state.expire(self.clocks[state.correlation.source as usize]));
+        for state in &mut self.states {
+            state.expire(self.clocks[state.correlation.source as usize]);
+        }
         let excess = self.bytes().saturating_sub(self.bytes_max / 8 * 7);
+
         let mut evictions = Vec::new();
         for (index, slot) in victims(self.states.iter().map(|state| &state.memory), excess) {
             let state = &mut self.states[index];
             let now = self.clocks[state.correlation.source as usize];
             state.counters.evicted += 1;
+
+            let is_report_due = state
+                .eviction_reported_at
+                .is_none_or(|at| now - at >= EVICTION_REPORT_NS);
             if let Some(Entry { owner, .. }) = state.memory.take(slot)
-                && state
-                    .eviction_reported_at
-                    .is_none_or(|at| now - at >= EVICTION_REPORT_NS)
+                && is_report_due
             {
                 state.eviction_reported_at = Some(now);
                 evictions.push(Eviction {
@@ -205,30 +206,42 @@ impl Correlator {
 }
 
 impl State {
-    /// Processes a hit of an ordered correlation. The slot of a step has the partial match that waits for it.
-    fn advance<F: Fields>(&mut self, hit: Hit, fields: &F, now: u64) -> Option<Match> {
-        let (key, started_at, mut steps) = if hit.step == 0 {
-            let key = self.key(hit.step, fields, |_, _| true)?;
-            (key, self.count(key, fields, now)?, Vec::new())
+    fn new(rule: usize, correlation: Arc<Correlation>) -> Self {
+        Self {
+            rule,
+            within_ns: u64::try_from(correlation.within.as_nanos()).unwrap_or(u64::MAX),
+            correlation,
+            memory: Memory::default(),
+            counters: CorrelationCounters::default(),
+            expire_at: 0,
+            eviction_reported_at: None,
+        }
+    }
+
+    /// Processes a hit of an ordered correlation, and returns the match if the hit completes one.
+    /// A partial match is stored in the slot of the step that it waits for.
+    fn add_ordered_hit<F: Fields>(&mut self, hit: Hit, fields: &F, now: u64) -> Option<Match> {
+        // The first step starts a partial match. A later step continues the one that waits for it.
+        let is_first = hit.step == 0;
+        let key = self.key(hit.step, fields, |state, key| {
+            is_first || state.time_of(slot(key, hit.step), now).is_some()
+        })?;
+        let (started_at, mut steps) = if is_first {
+            (self.count_first_step(key, fields, now)?, Vec::new())
         } else {
-            let key = self.key(hit.step, fields, |state, key| {
-                state.time_of(slot(key, hit.step), now).is_some()
-            })?;
-            let Entry {
-                at,
-                content: Content::Steps(steps),
-                ..
-            } = self.take(slot(key, hit.step), now)?
-            else {
+            let waiting = self.take(slot(key, hit.step), now)?;
+            let Content::Steps(steps) = waiting.content else {
                 return None;
             };
-            (key, at, steps)
+            (waiting.at, steps)
         };
+
         steps.reserve_exact(1);
         steps.push(step_event(&self.correlation, hit.step, fields));
         if steps.len() == self.correlation.steps.len() {
             return Some(self.complete(hit, steps, now - started_at));
         }
+
         let entry = Entry {
             at: started_at,
             owner: owner(fields),
@@ -238,28 +251,31 @@ impl State {
         None
     }
 
-    /// Counts an event of the first step. Returns the time of the oldest one if there are enough.
-    fn count<F: Fields>(&mut self, key: u128, fields: &F, now: u64) -> Option<u64> {
+    /// Counts an event of the first step. If the step now has enough events, returns the time of
+    /// the oldest of them. A step without `count` needs only this event.
+    fn count_first_step<F: Fields>(&mut self, key: u128, fields: &F, now: u64) -> Option<u64> {
         let Step {
             count, distinct, ..
         } = &self.correlation.steps[0];
-        let (Some(count), is_distinct) = (*count, !distinct.is_empty()) else {
+        let Some(count) = *count else {
             return Some(now);
         };
+        let is_distinct = !distinct.is_empty();
         let Some(value) = hash(distinct, fields, None) else {
             self.counters.missing_key += 1;
             return None;
         };
-        let empty = || Entry {
+
+        let mut entry = self.take(slot(key, 0), now).unwrap_or_else(|| Entry {
             at: now,
             owner: owner(fields),
             content: Content::Window(VecDeque::new()),
-        };
-        let mut entry = self.take(slot(key, 0), now).unwrap_or_else(empty);
+        });
         let mut started_at = None;
         if let Content::Window(events) = &mut entry.content {
-            events.retain(|(at, earlier)| {
-                now - at <= self.within_ns && !(is_distinct && *earlier == value)
+            events.retain(|(at, earlier_value)| {
+                let is_repeated = is_distinct && *earlier_value == value;
+                now - at <= self.within_ns && !is_repeated
             });
             events.push_back((now, value));
             entry.at = now;
@@ -267,6 +283,8 @@ impl State {
                 started_at = events.pop_front().map(|(at, _)| at);
             }
         }
+
+        // A threshold raises one alert, not another one for each further event.
         if started_at.is_some() && self.correlation.steps.len() == 1 {
             entry.content = Content::Quiet;
         }
@@ -274,33 +292,46 @@ impl State {
         started_at
     }
 
-    /// Processes the hits of a correlation without an order. The slot of a step has its latest event.
-    fn fill<F: Fields>(&mut self, hits: &[Hit], names: &[F], now: u64) -> Option<Match> {
-        let with_key = |hit: &Hit| Some((*hit, self.key(hit.step, &names[hit.name], |_, _| true)?));
-        let keyed: SmallVec<[_; 2]> = hits.iter().filter_map(with_key).collect();
-        // An empty step comes before the oldest one.
-        let (hit, key) = keyed
+    /// Processes the hits of one event for a correlation without an order, and returns the match
+    /// if all steps now have an event. The slot of each step keeps the latest event of that step.
+    fn add_unordered_hits<F: Fields>(
+        &mut self,
+        hits: &[Hit],
+        names: &[F],
+        now: u64,
+    ) -> Option<Match> {
+        let mut keyed_hits: SmallVec<[_; 2]> = SmallVec::new();
+        for hit in hits {
+            if let Some(key) = self.key(hit.step, &names[hit.name], |_, _| true) {
+                keyed_hits.push((*hit, key));
+            }
+        }
+
+        // An event that matches several steps counts for only one: a step that has no event yet,
+        // or else the step with the oldest event.
+        let (hit, key) = keyed_hits
             .into_iter()
             .min_by_key(|(hit, key)| self.time_of(slot(*key, hit.step), now))?;
         let fields = &names[hit.name];
         let content = Content::Steps(vec![step_event(&self.correlation, hit.step, fields)]);
-        self.memory.put(
-            slot(key, hit.step),
-            Entry {
-                at: now,
-                owner: owner(fields),
-                content,
-            },
-        );
+        let entry = Entry {
+            at: now,
+            owner: owner(fields),
+            content,
+        };
+        self.memory.put(slot(key, hit.step), entry);
+
+        // `None` sorts first, so this returns early while any step has no event.
         let slots = (0..self.correlation.steps.len()).map(|step| slot(key, step));
         let started_at = slots.clone().map(|slot| self.time_of(slot, now)).min()??;
+
         let steps = slots
             .filter_map(|slot| self.memory.take(slot))
             .flat_map(|entry| match entry.content {
                 Content::Steps(steps) => steps,
                 Content::Window(_) | Content::Quiet => Vec::new(),
-            });
-        let steps = steps.collect();
+            })
+            .collect();
         Some(self.complete(hit, steps, now - started_at))
     }
 
@@ -320,7 +351,10 @@ impl State {
         }
     }
 
-    /// Returns the key of an event for a step. With `proc.akey` it has several, of which the nearest usable one is returned.
+    /// Returns the key of an event for a step: the hash of the values of the step's `by` fields.
+    ///
+    /// With `proc.akey`, the event has one key for each ancestor. The result is then the key of the
+    /// nearest ancestor that `is_usable` accepts, or the last key that was tried.
     fn key<F: Fields>(
         &mut self,
         step: usize,
@@ -331,12 +365,19 @@ impl State {
         let mut key = None;
         match by.iter().find(|field| field.id == FieldId::ProcAkey) {
             None => key = hash(by, fields, None),
-            Some(ancestors) => drop(fields.any_value(ancestors, |ancestor| {
-                key = hash(by, fields, Some(ancestor));
-                key.is_none_or(|key| self.memory.bytes() == 0 || is_usable(self, key))
-            })),
+            Some(ancestors) => {
+                // The search stops as soon as the closure returns true. If nothing is stored, no
+                // ancestor can be usable.
+                fields.any_value(ancestors, |ancestor| {
+                    key = hash(by, fields, Some(ancestor));
+                    key.is_none_or(|key| self.memory.bytes() == 0 || is_usable(self, key))
+                });
+            }
         }
-        self.counters.missing_key += u64::from(key.is_none());
+
+        if key.is_none() {
+            self.counters.missing_key += 1;
+        }
         key
     }
 
@@ -350,9 +391,12 @@ impl State {
 
     /// Removes an entry, and returns it if it has not expired.
     fn take(&mut self, slot: Slot, now: u64) -> Option<Entry> {
-        let entry = Some(self.memory.take(slot)?).filter(|entry| now - entry.at <= self.within_ns);
-        self.counters.expired += u64::from(entry.is_none());
-        entry
+        let entry = self.memory.take(slot)?;
+        if now - entry.at > self.within_ns {
+            self.counters.expired += 1;
+            return None;
+        }
+        Some(entry)
     }
 
     fn expire_if_due(&mut self, now: u64) {
@@ -371,22 +415,28 @@ fn slot(key: u128, step: usize) -> Slot {
     key.wrapping_add(step as u128)
 }
 
-/// Hashes the texts of the values, with `ancestor` for `proc.akey`. Returns `None` if one is absent.
-fn hash<F: Fields>(of: &[FieldRef], fields: &F, ancestor: Option<&Value<'_>>) -> Option<u128> {
-    of.iter()
-        .zip(0..)
-        .try_fold(0_u128, |sum, (field, position)| {
-            let value = if field.id == FieldId::ProcAkey {
-                ancestor.cloned()
-            } else {
-                fields.value(field)
-            }?;
-            let of_value = match value.as_bytes() {
-                Some(bytes) => xxh3_128_with_seed(bytes, position),
-                None => xxh3_128_with_seed(text(&value).as_bytes(), position),
-            };
-            Some(sum.wrapping_add(of_value))
-        })
+/// Hashes the values that an event has for `key_fields`, with `ancestor` as the value of
+/// `proc.akey`. Values are hashed as text, so that fields of different types can be equal. Returns
+/// `None` if the event lacks a value.
+fn hash<F: Fields>(
+    key_fields: &[FieldRef],
+    fields: &F,
+    ancestor: Option<&Value<'_>>,
+) -> Option<u128> {
+    let mut sum = 0_u128;
+    for (field, position) in key_fields.iter().zip(0..) {
+        let value = if field.id == FieldId::ProcAkey {
+            ancestor.cloned()?
+        } else {
+            fields.value(field)?
+        };
+        let value_hash = match value.as_bytes() {
+            Some(bytes) => xxh3_128_with_seed(bytes, position),
+            None => xxh3_128_with_seed(text(&value).as_bytes(), position),
+        };
+        sum = sum.wrapping_add(value_hash);
+    }
+    Some(sum)
 }
 
 fn text(value: &Value<'_>) -> String {
@@ -397,35 +447,29 @@ fn text(value: &Value<'_>) -> String {
     }
 }
 
-/// Returns who shares the memory of an entry: a container, or else a user.
+/// Returns the owner to which the memory of an event's entry is charged: the event's container,
+/// or else its user.
 fn owner<F: Fields>(fields: &F) -> Box<str> {
     let value = |id| fields.value(&FieldRef::plain(id));
-    let user = || value(FieldId::UserUid).or_else(|| value(FieldId::KaUserName));
-    match value(FieldId::ContainerId).filter(|id| id.as_bytes() != Some(b"host")) {
-        Some(container) => format!("container {}", text(&container)).into(),
-        None => user().map_or("the node".into(), |user| {
-            format!("user {}", cut(&text(&user))).into()
-        }),
+
+    let container = value(FieldId::ContainerId).filter(|id| id.as_bytes() != Some(b"host"));
+    if let Some(container) = container {
+        return format!("container {}", text(&container)).into();
+    }
+
+    match value(FieldId::UserUid).or_else(|| value(FieldId::KaUserName)) {
+        Some(user) => format!("user {}", cut(&text(&user))).into(),
+        None => "the node".into(),
     }
 }
 
+/// Copies the data that the alert of the correlation needs from the event of a step.
 fn step_event<F: Fields>(correlation: &Correlation, step: usize, fields: &F) -> StepEvent {
-    let stored = |(name, field): &(Text, FieldRef)| {
-        let value = fields
-            .value(field)
-            .map_or(FieldValue::Missing, |value| value.to_field_value());
-        let is_long = matches!(&value, FieldValue::Text(text) if text.len() > STORED_BYTES_MAX);
-        let must_be_cut = is_long || matches!(value, FieldValue::List(_));
-        (
-            name.clone(),
-            if must_be_cut {
-                FieldValue::Text(cut(&value.to_string()).into())
-            } else {
-                value
-            },
-        )
-    };
-    let values = correlation.steps[step].stored.iter().map(stored).collect();
+    let values = correlation.steps[step]
+        .stored
+        .iter()
+        .map(|(name, field)| (name.clone(), stored_value(fields, field)))
+        .collect();
     StepEvent {
         time: fields.time(),
         summary: summary(correlation.source, fields),
@@ -433,12 +477,28 @@ fn step_event<F: Fields>(correlation: &Correlation, step: usize, fields: &F) -> 
     }
 }
 
-/// Returns `openat /tmp/x by curl -o /tmp/x https://example.com`, or `get secrets db by ann`.
+/// Returns the value of a field with a limited size: a list or a long text becomes a cut text.
+fn stored_value<F: Fields>(fields: &F, field: &FieldRef) -> FieldValue {
+    let value = fields
+        .value(field)
+        .map_or(FieldValue::Missing, |value| value.to_field_value());
+
+    let is_long = matches!(&value, FieldValue::Text(text) if text.len() > STORED_BYTES_MAX);
+    if is_long || matches!(value, FieldValue::List(_)) {
+        FieldValue::Text(cut(&value.to_string()).into())
+    } else {
+        value
+    }
+}
+
+/// Describes an event in one line, such as `openat /tmp/x by curl -o /tmp/x https://example.com`
+/// or `get secrets db by ann`.
 fn summary<F: Fields>(source: EventSource, fields: &F) -> Box<str> {
     use FieldId::{
         EvtType, FdName, FsPathRemoved, FsPathWritten, KaTargetName, KaTargetResource, KaUserName,
         KaVerb,
     };
+
     let value = |id| fields.value(&FieldRef::plain(id));
     let parts = match source {
         EventSource::Syscall => {
@@ -451,15 +511,12 @@ fn summary<F: Fields>(source: EventSource, fields: &F) -> Box<str> {
             [KaVerb, KaTargetResource, KaTargetName, KaUserName].map(value)
         }
     };
+
     let mut summary = String::with_capacity(STORED_BYTES_MAX);
-    for (part, before) in parts.iter().zip(["", " ", " ", " by "]) {
+    for (part, separator) in parts.iter().zip(["", " ", " ", " by "]) {
         if let Some(Value::Text(text)) = part {
-            write!(
-                summary,
-                "{before}{}",
-                &text[..text.floor_char_boundary(STORED_BYTES_MAX / 2)]
-            )
-            .expect("writing to a string does not fail");
+            summary.push_str(separator);
+            summary.push_str(&text[..text.floor_char_boundary(STORED_BYTES_MAX / 2)]);
         }
     }
     summary.trim_start().into()

@@ -1,51 +1,54 @@
-//! What correlations remember about earlier events, and what they forget if that is too much.
+//! Stores what correlations need of earlier events, and chooses what to evict if memory is full.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap, VecDeque};
 
 use tiercel_alert::{FieldValue, Text, Timestamp};
 
-/// What an allocator adds to a block.
+/// The estimated overhead of the allocator for each allocated block.
 const ALLOCATION_BYTES: usize = 16;
 
-/// The nodes of a B-tree can be more than half empty.
+/// The estimated size of an entry in the B-tree, whose nodes can be more than half empty.
 const ENTRY_BYTES: usize = size_of::<(Slot, Entry)>() * 5 / 2;
 
-/// A hash of the values of a key and of what is stored under it. Attackers choose keys, so no hash table is used.
+/// The address of an entry: the hash of an event's key plus the index of a step. Attackers choose
+/// the keys, so entries are kept in a B-tree and not in a hash table.
 pub(super) type Slot = u128;
 
 #[derive(Debug)]
 pub(super) struct Entry {
-    /// It expires `within` after this time, in nanoseconds of the source's clock.
+    /// The entry expires `within` after this time, which is in nanoseconds of the source's clock.
     pub(super) at: u64,
-    /// Who has caused it: `container 1a2b3c4d5e6f` or `user 1000`.
+    /// The container or user that caused the entry: `container 1a2b3c4d5e6f` or `user 1000`.
     pub(super) owner: Box<str>,
     pub(super) content: Content,
 }
 
 #[derive(Debug)]
 pub(super) enum Content {
-    /// The steps that a partial match has passed. Without an order, each step is an entry of its own.
+    /// The events of the steps that a partial match has passed. In a correlation without an order,
+    /// each step has an entry of its own with one event.
     Steps(Vec<StepEvent>),
     /// The latest events of a step with `count`, oldest first: the time, and a hash of the `distinct` values.
     Window(VecDeque<(u64, u128)>),
-    /// A threshold has raised its alert.
+    /// A threshold has raised its alert, and raises no other for this key until the entry expires.
     Quiet,
 }
 
-/// What the alert needs of the event of a step.
+/// The data that is kept of the event of a step, for the alert of the correlation.
 #[derive(Debug)]
 pub(crate) struct StepEvent {
     pub(crate) time: Timestamp,
-    /// What happened, for people.
+    /// A short description of the event for people: `openat /tmp/x by cat /tmp/x`.
     pub(crate) summary: Box<str>,
     /// The values of [`Step::stored`](super::Step::stored).
     pub(crate) values: Box<[(Text, FieldValue)]>,
 }
 
-impl Entry {
-    fn bytes(&self) -> usize {
-        let value = |(_, value): &(Text, FieldValue)| match value {
+impl StepEvent {
+    /// Estimates the memory that the event has allocated.
+    fn heap_bytes(&self) -> usize {
+        let text_bytes = self.values.iter().map(|(_, value)| match value {
             FieldValue::Text(text) => text.len() + 2 * ALLOCATION_BYTES,
             FieldValue::Missing
             | FieldValue::Bool(_)
@@ -53,16 +56,21 @@ impl Entry {
             | FieldValue::Unsigned(_)
             | FieldValue::Float(_)
             | FieldValue::List(_) => 0,
-        };
-        let step = |it: &StepEvent| {
-            it.summary.len()
-                + size_of_val(&*it.values)
-                + it.values.iter().map(value).sum::<usize>()
-                + 2 * ALLOCATION_BYTES
-        };
+        });
+        self.summary.len()
+            + size_of_val(&*self.values)
+            + text_bytes.sum::<usize>()
+            + 2 * ALLOCATION_BYTES
+    }
+}
+
+impl Entry {
+    /// Estimates the memory that the entry uses, including its share of the B-tree.
+    fn bytes(&self) -> usize {
         let content = match &self.content {
             Content::Steps(steps) => {
-                steps.capacity() * size_of::<StepEvent>() + steps.iter().map(step).sum::<usize>()
+                steps.capacity() * size_of::<StepEvent>()
+                    + steps.iter().map(StepEvent::heap_bytes).sum::<usize>()
             }
             Content::Window(events) => events.capacity() * size_of::<(u64, u128)>(),
             Content::Quiet => 0,
@@ -93,51 +101,77 @@ impl Memory {
             .inspect(|entry| self.bytes -= entry.bytes())
     }
 
-    /// Replaces what the slot has.
+    /// Stores an entry. An earlier entry in the same slot is replaced.
     pub(super) fn put(&mut self, slot: Slot, entry: Entry) {
         self.bytes += entry.bytes();
-        self.bytes -= self
-            .entries
-            .insert(slot, entry)
-            .map_or(0, |replaced| replaced.bytes());
+        if let Some(replaced) = self.entries.insert(slot, entry) {
+            self.bytes -= replaced.bytes();
+        }
     }
 
     /// Removes the entries from before this time, and returns their number.
     pub(super) fn expire(&mut self, before: u64) -> u64 {
-        let expired = self.entries.extract_if(.., |_, entry| entry.at < before);
+        let mut expired = 0;
+        for (_, entry) in self.entries.extract_if(.., |_, entry| entry.at < before) {
+            self.bytes -= entry.bytes();
+            expired += 1;
+        }
         expired
-            .map(|(_, entry)| self.bytes -= entry.bytes())
-            .count() as u64
     }
 }
 
-/// Chooses entries of at least this size together, each the oldest one of the pair of memory and owner that uses most.
-/// Returns them in that order, with the index of their memory.
+/// The entries that one owner has caused in one memory.
+#[derive(Default)]
+struct Share<'a> {
+    bytes: usize,
+    oldest_first: BinaryHeap<Reverse<Candidate<'a>>>,
+}
+
+/// An entry that can be evicted. Candidates are ordered by their time.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Candidate<'a> {
+    at: u64,
+    slot: &'a Slot,
+    bytes: usize,
+}
+
+/// Chooses entries to evict that free at least `excess` bytes. Returns their slots in the order of
+/// eviction, each with the index of its memory.
+///
+/// The next victim is always the oldest entry of the owner that uses most of one memory. A flood
+/// from one container therefore evicts that container's own entries first.
 pub(super) fn victims<'a>(
     memories: impl Iterator<Item = &'a Memory>,
     mut excess: usize,
 ) -> Vec<(usize, Slot)> {
-    let mut shares: BTreeMap<(usize, &str), (usize, BinaryHeap<_>)> = BTreeMap::new();
+    // The key of a share is the index of the memory and the owner.
+    let mut shares: BTreeMap<(usize, &str), Share<'_>> = BTreeMap::new();
     for (index, memory) in memories.enumerate() {
         for (slot, entry) in &memory.entries {
-            let (bytes, entries) = shares.entry((index, &entry.owner)).or_default();
-            *bytes += entry.bytes();
-            entries.push(Reverse((entry.at, slot, entry.bytes())));
+            let bytes = entry.bytes();
+            let share = shares.entry((index, &entry.owner)).or_default();
+            share.bytes += bytes;
+            share.oldest_first.push(Reverse(Candidate {
+                at: entry.at,
+                slot,
+                bytes,
+            }));
         }
     }
-    let mut largest: BinaryHeap<_> = shares
+    let mut largest_first: BinaryHeap<_> = shares
         .iter()
-        .map(|(pair, (bytes, _))| (*bytes, *pair))
+        .map(|(key, share)| (share.bytes, *key))
         .collect();
+
     let mut victims = Vec::new();
     while excess > 0
-        && let Some((share, pair)) = largest.pop()
-        && let Some(Reverse((_, slot, bytes))) =
-            shares.get_mut(&pair).and_then(|(_, entries)| entries.pop())
+        && let Some((share_bytes, (index, owner))) = largest_first.pop()
+        && let Some(share) = shares.get_mut(&(index, owner))
+        && let Some(Reverse(oldest)) = share.oldest_first.pop()
     {
-        victims.push((pair.0, *slot));
-        excess = excess.saturating_sub(bytes);
-        largest.push((share - bytes, pair));
+        victims.push((index, *oldest.slot));
+        excess = excess.saturating_sub(oldest.bytes);
+        largest_first.push((share_bytes - oldest.bytes, (index, owner)));
     }
     victims
 }

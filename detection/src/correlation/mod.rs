@@ -19,12 +19,13 @@ use crate::field::FieldRef;
 /// Default limit for the state of all correlations: about 20,000 partial matches.
 pub const MEMORY_BYTES: usize = 8 << 20;
 
-/// The fields that every alert of a correlation has.
+/// The names of the fields that every alert of a correlation has.
 pub(crate) const COUNT: &str = "correlation.count";
 pub(crate) const DURATION: &str = "correlation.duration";
 pub(crate) const STEPS: &str = "correlation.steps";
 
-/// How the events of a correlation belong together. State is kept across a reload if this stays equal.
+/// The definition of a correlation: its steps, and how their events belong together. The partial
+/// matches of a correlation survive a reload of the rules if this definition stays equal.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Correlation {
     pub(crate) name: Text,
@@ -35,31 +36,34 @@ pub struct Correlation {
     pub(crate) steps: Vec<Step>,
 }
 
+/// One step of a correlation: the events that it matches, and what is kept of them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Step {
-    /// In canonical form, including exceptions, lists and macros.
+    /// The condition in canonical form, including exceptions, lists and macros.
     pub(crate) condition: String,
-    /// The fields of its key.
+    /// The fields whose values are the key of an event. Events with equal keys belong together.
     pub(crate) by: Vec<FieldRef>,
-    /// How many events it needs, or how many values of `distinct`.
+    /// How many events the step needs. With `distinct`, how many different values it needs.
     pub(crate) count: Option<usize>,
     pub(crate) distinct: Vec<FieldRef>,
-    /// The fields that the output takes from its event, with their names there (`step1.fd.name`).
+    /// The fields that the alert takes from the event of this step, each with its name in the
+    /// output (`step1.fd.name`).
     pub(crate) stored: Vec<(Text, FieldRef)>,
 }
 
 /// An event has matched the condition of a step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Hit {
-    /// Index in the rule set.
+    /// The index of the correlation in the rule set.
     pub(crate) rule: usize,
     pub(crate) step: usize,
-    /// The name of the file that matched: 0 for the path that the program passed, then its aliases.
+    /// Which name of the event's file matched: 0 is the path that the program passed, and 1 and
+    /// above are the aliases of that path.
     pub(crate) name: usize,
 }
 
 impl Correlation {
-    /// Describes the steps for people, with these texts as their conditions.
+    /// Describes the steps for people. `conditions` has the text to show for each step.
     pub(crate) fn describe<'a>(&self, conditions: impl Iterator<Item = &'a str>) -> String {
         let order = if self.is_ordered {
             ""
@@ -68,28 +72,27 @@ impl Correlation {
         };
         let within = jiff::SignedDuration::try_from(self.within).unwrap_or_default();
         let mut text = format!("within {within:#}{order}");
-        let list = |fields: &[FieldRef]| {
-            fields
-                .iter()
-                .map(ToString::to_string)
-                .collect::<Vec<_>>()
-                .join(", ")
-        };
+
         for ((number, step), condition) in (1..).zip(&self.steps).zip(conditions) {
             let count = match step.count {
                 Some(count) if step.distinct.is_empty() => format!(", {count} events"),
-                Some(count) => format!(", {count} distinct [{}]", list(&step.distinct)),
+                Some(count) => format!(", {count} distinct [{}]", join_fields(&step.distinct)),
                 None => String::new(),
             };
             write!(
                 text,
                 "\nstep {number} by [{}]{count}:\n  {condition}",
-                list(&step.by)
+                join_fields(&step.by)
             )
             .expect("writing to a string does not fail");
         }
         text
     }
+}
+
+fn join_fields(fields: &[FieldRef]) -> String {
+    let names: Vec<_> = fields.iter().map(ToString::to_string).collect();
+    names.join(", ")
 }
 
 #[cfg(test)]

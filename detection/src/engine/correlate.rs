@@ -1,57 +1,16 @@
-//! The part of the engine that has state: hits in, alerts of correlations out.
+//! Creates the correlator of an engine, and turns its matches and evictions into alerts.
 
-use smallvec::SmallVec;
 use tiercel_alert::{Alert, FieldValue, Priority, Text, Timestamp};
 
-use super::{Engine, RuleCounter, add_context, alert};
-use crate::correlation::{
-    COUNT, CorrelationCounters, Correlator, DURATION, Eviction, Hit, Match, STEPS,
-};
-use crate::event::{Event, EventSource};
-use crate::field::{EventView, Fields};
+use super::alert::{RuleCounter, alert};
+use crate::correlation::{COUNT, Correlator, DURATION, Eviction, Hit, Match, STEPS};
+use crate::field::Fields;
 use crate::output_context::OutputContext;
 use crate::rule::RuleSet;
 
 const STATE_FULL: &str = "Correlation state full";
 
-impl Engine {
-    /// Advances the correlations, and appends their alerts. One engine must get the hits of all events, in their order.
-    pub fn correlate(&mut self, event: &Event, hits: &[Hit], alerts: &mut Vec<Alert>) {
-        let Self {
-            rules,
-            context,
-            counters,
-            correlator,
-            ..
-        } = self;
-        let view = EventView::new(event, context);
-        let names: SmallVec<[_; 4]> = std::iter::once(view).chain(view.aliases()).collect();
-        correlator.advance(
-            EventSource::Syscall,
-            event.time.0.saturating_sub(event.context.boot_offset_ns),
-        );
-        let found = correlator.correlate(hits, &names);
-        let (earlier, matches) = (alerts.len(), found.0.len());
-        alerts.extend(self::alerts(found, &names, rules, context, counters));
-        alerts[earlier..][..matches]
-            .iter_mut()
-            .for_each(|alert| add_context(alert, event));
-    }
-
-    /// Takes over the partial matches of the correlations whose time, order, steps and stored fields have not changed.
-    pub fn continue_from(&mut self, previous: &mut Self) {
-        self.correlator.continue_from(&mut previous.correlator);
-    }
-
-    /// Returns what has happened to each enabled correlation since the last call.
-    pub fn take_correlation_counters(
-        &mut self,
-    ) -> impl Iterator<Item = (&Text, CorrelationCounters)> {
-        self.correlator.take_counters()
-    }
-}
-
-/// Creates an empty state for the enabled correlations with these indexes.
+/// Creates a correlator for the enabled correlations whose index in the rule set `is_wanted`.
 pub(super) fn correlator(rules: &RuleSet, is_wanted: impl Fn(usize) -> bool) -> Correlator {
     let wanted = rules
         .rules()
@@ -66,7 +25,8 @@ pub(super) fn correlator(rules: &RuleSet, is_wanted: impl Fn(usize) -> bool) -> 
 
 /// Returns the alerts for the matches, and then those for the evictions.
 pub(super) fn alerts<F: Fields>(
-    (matches, evictions): (Vec<Match>, Vec<Eviction>),
+    matches: Vec<Match>,
+    evictions: Vec<Eviction>,
     names: &[F],
     rules: &RuleSet,
     context: &OutputContext,
@@ -77,26 +37,26 @@ pub(super) fn alerts<F: Fields>(
         counters[rule].matches += 1;
         alert(&rules.rules()[rule], &names[name], values(found), context)
     });
-    matches.chain(
-        evictions
-            .into_iter()
-            .map(|eviction| state_full(eviction, names[0].time(), context)),
-    )
+    let evictions = evictions
+        .into_iter()
+        .map(|eviction| state_full(eviction, names[0].time(), context));
+    matches.chain(evictions)
 }
 
-fn values(
-    Match {
+/// Returns the fields that a match adds to its alert: `correlation.*` and the stored fields of
+/// the steps.
+fn values(found: Match) -> Vec<(Text, FieldValue)> {
+    let Match {
         steps,
         count,
         duration_ns,
         ..
-    }: Match,
-) -> Vec<(Text, FieldValue)> {
-    let time =
-        |time: Timestamp| jiff::Timestamp::from_nanosecond(time.0.into()).unwrap_or_default();
-    let summaries = steps
-        .iter()
-        .map(|step| FieldValue::Text(format!("{:.3} {}", time(step.time), step.summary).into()));
+    } = found;
+    let summaries = steps.iter().map(|step| {
+        let time = jiff::Timestamp::from_nanosecond(step.time.0.into()).unwrap_or_default();
+        FieldValue::Text(format!("{time:.3} {}", step.summary).into())
+    });
+
     let mut values = vec![
         (COUNT.into(), FieldValue::Unsigned(count as u64)),
         (DURATION.into(), FieldValue::Unsigned(duration_ns)),
@@ -106,6 +66,7 @@ fn values(
     values
 }
 
+/// Returns the alert that reports an eviction from the memory of a correlation.
 fn state_full(
     Eviction { correlation, owner }: Eviction,
     time: Timestamp,

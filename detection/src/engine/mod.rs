@@ -1,20 +1,24 @@
 //! The engine: events in, alerts out.
 
+mod alert;
 mod correlate;
 
 use std::sync::Arc;
 
-use tiercel_alert::{Alert, FieldValue, Text, Timestamp};
+use smallvec::SmallVec;
+use tiercel_alert::{Alert, Text, Timestamp};
 
+pub use self::alert::RuleCounter;
+use self::alert::{add_context, alert};
 use crate::condition::{Memo, Program, with_deep_stack};
-use crate::correlation::{Correlator, Hit};
+use crate::correlation::{CorrelationCounters, Correlator, Hit};
 use crate::event::{AuditEvent, Event, EventSource};
 use crate::example::{Example, FieldMap};
-use crate::field::{AuditEventView, EventView, FieldId, Fields};
+use crate::field::{AuditEventView, EventView, Fields};
 use crate::output_context::OutputContext;
 use crate::rule::index::Place;
-use crate::rule::rules_by_event::{Entry, Group, RulesByEvent};
-use crate::rule::{ExampleFailure, Matching, Rule, RuleSet};
+use crate::rule::rules_by_event::{Group, RulesByEvent};
+use crate::rule::{ExampleFailure, Matching, RuleSet};
 
 /// Number of events after which tests are reordered for the first time. The limit then doubles up to
 /// REORDER_EVENTS_MAX.
@@ -22,13 +26,6 @@ const REORDER_EVENTS_MIN: u64 = 8_192;
 
 /// Maximum number of events between two reorderings.
 const REORDER_EVENTS_MAX: u64 = 1 << 20;
-
-/// Statistics of a rule.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct RuleCounter {
-    /// Number of alerts.
-    pub matches: u64,
-}
 
 /// Evaluates events against rules.
 #[derive(Debug)]
@@ -66,9 +63,10 @@ impl Engine {
             static_fields: rules.static_fields(),
             ..context
         });
-        let (correlator, rules) = (correlate::correlator(&rules, |_| true), Arc::new(rules));
+        let correlator = correlate::correlator(&rules, |_| true);
+
         Self {
-            rules,
+            rules: Arc::new(rules),
             context,
             rules_by_event,
             counters,
@@ -79,8 +77,9 @@ impl Engine {
         }
     }
 
-    /// Creates an engine with the same rules and new counters, for another thread. Unchangeable data is shared. No
-    /// event influences the result of [`Self::evaluate_rules`] for another, so every engine returns the same.
+    /// Creates an engine with the same rules and new counters, for another thread. The engines
+    /// share the rules. [`Self::evaluate_rules`] does not depend on earlier events, so it returns
+    /// the same result on every engine.
     #[must_use]
     pub fn fork(&self) -> Self {
         Self {
@@ -114,6 +113,7 @@ impl Engine {
         if self.evaluated >= self.reorder_at {
             self.reorder();
         }
+
         let Self {
             rules,
             context,
@@ -127,22 +127,64 @@ impl Engine {
         if round.group.entries.is_empty() {
             return &[];
         }
+
         let earlier = alerts.len();
         round.evaluate(&view, 0, alerts);
         for (name, alias) in (1..).zip(view.aliases()) {
             round.evaluate(&alias, name, alerts);
         }
-        alerts[earlier..]
-            .iter_mut()
-            .for_each(|alert| add_context(alert, event));
+        for alert in &mut alerts[earlier..] {
+            add_context(alert, event);
+        }
+
         scratch
             .hits
             .sort_unstable_by_key(|hit| (hit.rule, hit.step));
         &scratch.hits
     }
 
-    /// Evaluates the next Kubernetes audit event and appends the alerts. For correlations, its time is at most `now`: one
-    /// event from the future would stop their clock.
+    /// Advances the correlations with the hits of an event, and appends their alerts. One engine
+    /// must get the hits of all events, in the order of the events.
+    pub fn correlate(&mut self, event: &Event, hits: &[Hit], alerts: &mut Vec<Alert>) {
+        let Self {
+            rules,
+            context,
+            counters,
+            correlator,
+            ..
+        } = self;
+        let view = EventView::new(event, context);
+        let names: SmallVec<[_; 4]> = std::iter::once(view).chain(view.aliases()).collect();
+
+        let since_boot_ns = event.time.0.saturating_sub(event.context.boot_offset_ns);
+        correlator.advance(EventSource::Syscall, since_boot_ns);
+        let (matches, evictions) = correlator.correlate(hits, &names);
+
+        // The alerts of the matches come first, and only they are about the event's process.
+        let about_event = alerts.len()..alerts.len() + matches.len();
+        alerts.extend(correlate::alerts(
+            matches, evictions, &names, rules, context, counters,
+        ));
+        for alert in &mut alerts[about_event] {
+            add_context(alert, event);
+        }
+    }
+
+    /// Takes over the partial matches of the previous engine, for the correlations whose time,
+    /// order, steps and stored fields have not changed.
+    pub fn continue_from(&mut self, previous: &mut Self) {
+        self.correlator.continue_from(&mut previous.correlator);
+    }
+
+    /// Returns the counters of each enabled correlation since the last call.
+    pub fn take_correlation_counters(
+        &mut self,
+    ) -> impl Iterator<Item = (&Text, CorrelationCounters)> {
+        self.correlator.take_counters()
+    }
+
+    /// Evaluates the next Kubernetes audit event and appends the alerts. Correlations count a time
+    /// after `now` as `now`, because one event from the future would stop their clock.
     pub fn evaluate_audit_event(
         &mut self,
         event: &AuditEvent,
@@ -167,6 +209,7 @@ impl Engine {
         self.evaluate_in_order(fields, alerts);
     }
 
+    /// Evaluates the rules and then the correlations for an event that has no aliases.
     fn evaluate_in_order<F: Fields>(&mut self, fields: &F, alerts: &mut Vec<Alert>) {
         let Self {
             rules,
@@ -179,9 +222,12 @@ impl Engine {
         } = self;
         Round::new(rules, context, rules_by_event, counters, scratch, fields)
             .evaluate(fields, 0, alerts);
+
         let names = std::slice::from_ref(fields);
-        let found = correlator.correlate(&scratch.hits, names);
-        alerts.extend(correlate::alerts(found, names, rules, context, counters));
+        let (matches, evictions) = correlator.correlate(&scratch.hits, names);
+        alerts.extend(correlate::alerts(
+            matches, evictions, names, rules, context, counters,
+        ));
     }
 
     /// Reorders tests by cost and selectivity, measured with the events so far.
@@ -195,25 +241,21 @@ impl Engine {
     /// counters; used to measure the cost of single rules.
     pub fn would_fire(&mut self, rule: usize, event: &Event) -> bool {
         let entries = &self.rules_by_event.group(Some(event.kind)).entries;
-        let mut entries = entries[entries.partition_point(|it| it.rule < rule)..]
+        let first = entries.partition_point(|entry| entry.rule < rule);
+        let mut entries = entries[first..]
             .iter()
-            .take_while(|it| it.rule == rule);
+            .take_while(|entry| entry.rule == rule);
+
         let program = &self.rules_by_event.program;
         let memo = &mut self.scratch.memo;
         let view = EventView::new(event, &self.context);
-        entries.any(
-            |Entry {
-                 condition,
-                 reads_name,
-                 ..
-             }| {
-                let mut holds = |view: EventView<'_>| {
-                    memo.begin(program);
-                    program.holds(*condition, &view, memo)
-                };
-                holds(view) || *reads_name && view.aliases().any(holds)
-            },
-        )
+        entries.any(|entry| {
+            let mut holds = |view: EventView<'_>| {
+                memo.begin(program);
+                program.holds(entry.condition, &view, memo)
+            };
+            holds(view) || (entry.reads_name && view.aliases().any(holds))
+        })
     }
 
     /// Runs the examples of all enabled rules, each for its own rule only. Returns the number of examples and the
@@ -221,66 +263,68 @@ impl Engine {
     pub fn check_examples(&mut self) -> (usize, Vec<ExampleFailure>) {
         let mut run = 0;
         let mut failures = Vec::new();
-        let Self {
-            rules,
-            rules_by_event,
-            scratch: Scratch {
-                memo, candidates, ..
-            },
-            ..
-        } = self;
-        let mut fires = |rule: usize, example: &Example| {
-            let mut correlator = correlate::correlator(rules, |index| index == rule);
-            example.events().any(|event| {
-                memo.begin(&rules_by_event.program);
-                let found = rules_by_event
-                    .group(event.kind())
-                    .candidates(&event, candidates);
-                let found = found.filter(|it| {
-                    it.rule == rule && rules_by_event.program.holds(it.condition, &event, memo)
-                });
-                let hits: Option<Vec<_>> = found
-                    .map(|entry| {
-                        Some(Hit {
-                            rule,
-                            step: entry.step?,
-                            name: 0,
-                        })
-                    })
-                    .collect();
-                EventSource::ALL
-                    .into_iter()
-                    .for_each(|source| correlator.advance(source, event.time().0));
-                // An entry without a step is the condition of a rule.
-                hits.is_none_or(|hits| !correlator.correlate(&hits, &[event]).0.is_empty())
-            })
-        };
-        for (place, rule) in rules
-            .rules()
-            .iter()
-            .enumerate()
-            .filter(|(_, rule)| rule.enabled)
-        {
+
+        let rules = Arc::clone(&self.rules);
+        for (place, rule) in rules.rules().iter().enumerate() {
+            if !rule.enabled {
+                continue;
+            }
             for (list, examples, expected) in [
                 ("fires", &rule.examples.fires, true),
                 ("quiet", &rule.examples.quiet, false),
             ] {
                 for (index, example) in examples.iter().enumerate() {
                     run += 1;
-                    if fires(place, example) != expected {
-                        let position = rule.position.clone();
-                        let rule = rule.name.clone();
+                    if self.example_fires(place, example) != expected {
                         failures.push(ExampleFailure {
-                            rule,
+                            rule: rule.name.clone(),
                             list,
                             number: index + 1,
-                            position,
+                            position: rule.position.clone(),
                         });
                     }
                 }
             }
         }
         (run, failures)
+    }
+
+    /// Returns whether the events of an example raise an alert of the rule with this index.
+    fn example_fires(&mut self, rule: usize, example: &Example) -> bool {
+        let program = &self.rules_by_event.program;
+        let Scratch {
+            memo, candidates, ..
+        } = &mut self.scratch;
+        let mut correlator = correlate::correlator(&self.rules, |index| index == rule);
+
+        for event in example.events() {
+            memo.begin(program);
+            let mut hits = Vec::new();
+            let group = self.rules_by_event.group(event.kind());
+            for entry in group.candidates(&event, candidates) {
+                if entry.rule != rule || !program.holds(entry.condition, &event, memo) {
+                    continue;
+                }
+                // An entry without a step is the condition of a plain rule, which fires at once.
+                let Some(step) = entry.step else {
+                    return true;
+                };
+                hits.push(Hit {
+                    rule,
+                    step,
+                    name: 0,
+                });
+            }
+
+            for source in EventSource::ALL {
+                correlator.advance(source, event.time().0);
+            }
+            let (matches, _) = correlator.correlate(&hits, &[event]);
+            if !matches.is_empty() {
+                return true;
+            }
+        }
+        false
     }
 
     pub fn rules(&self) -> &RuleSet {
@@ -324,8 +368,8 @@ impl<'a> Round<'a> {
         }
     }
 
-    /// Evaluates the event with one name of its file. With other names, only rules that use names can have a different
-    /// result.
+    /// Evaluates the event with one name of its file. `name` is 0 for the path that the program
+    /// passed. For an alias, only the conditions that read the name are tested again.
     fn evaluate<F: Fields>(&mut self, fields: &F, name: usize, alerts: &mut Vec<Alert>) {
         let Scratch {
             memo,
@@ -334,116 +378,35 @@ impl<'a> Round<'a> {
             hits,
         } = &mut *self.scratch;
         memo.begin(self.program);
+
+        // With `Matching::First`, the first match decides: only independent entries follow it.
         let mut is_decided = false;
         for entry in self.group.candidates(fields, candidates) {
-            let is_skipped = name > 0 && !entry.reads_name || is_decided && !entry.is_independent;
+            let is_skipped =
+                (name > 0 && !entry.reads_name) || (is_decided && !entry.is_independent);
             if is_skipped || !self.program.holds(entry.condition, fields, memo) {
                 continue;
             }
-            match entry.step {
-                Some(step)
-                    if hits
-                        .iter()
-                        .any(|hit| (hit.rule, hit.step) == (entry.rule, step)) => {}
-                Some(step) => hits.push(Hit {
-                    rule: entry.rule,
-                    step,
-                    name,
-                }),
-                None if fired.contains(&entry.rule) => {}
-                None => {
-                    fired.push(entry.rule);
-                    self.counters[entry.rule].matches += 1;
-                    alerts.push(alert(
-                        &self.rules.rules()[entry.rule],
-                        fields,
-                        Vec::new(),
-                        self.context,
-                    ));
+
+            // A step or a rule counts once, even if it matches with several names of the file.
+            let rule = entry.rule;
+            if let Some(step) = entry.step {
+                if !hits.iter().any(|hit| hit.rule == rule && hit.step == step) {
+                    hits.push(Hit { rule, step, name });
                 }
+            } else if !fired.contains(&rule) {
+                fired.push(rule);
+                self.counters[rule].matches += 1;
+                alerts.push(alert(
+                    &self.rules.rules()[rule],
+                    fields,
+                    Vec::new(),
+                    self.context,
+                ));
             }
+
             is_decided |= !entry.is_independent && self.rules.matching() == Matching::First;
         }
-    }
-}
-
-/// Adds the processes and the fields that an alert has whatever the output of its rule is.
-fn add_context(alert: &mut Alert, event: &Event) {
-    alert.processes = event.process.summarise(&event.lineage);
-    alert.processes[0].tree = Some(event.tree().to_string().into());
-    alert.processes[0].origin = Some(event.origin().into());
-    let mut add = |id: FieldId, value| {
-        let name = id.field().name;
-        if let Err(place) = alert
-            .fields
-            .binary_search_by(|(known, _)| (**known).cmp(name))
-        {
-            alert.fields.insert(place, (name.into(), value));
-        }
-    };
-    if event.context.is_incomplete
-        || event
-            .context
-            .host
-            .as_ref()
-            .is_some_and(|host| host.has_timed_out(event))
-    {
-        add(FieldId::EvtIsIncomplete, FieldValue::Bool(true));
-    }
-    let mut objects = event
-        .process
-        .container
-        .iter()
-        .flat_map(|container| &*container.pod_objects);
-    if let Some(workload) = objects.find(|object| object.is_workload) {
-        add(
-            FieldId::K8smetaWorkloadKind,
-            FieldValue::Text(workload.kind.clone()),
-        );
-        add(
-            FieldId::K8smetaWorkloadName,
-            FieldValue::Text(workload.name.clone()),
-        );
-    }
-}
-
-/// `values` are those that the event does not have.
-fn alert<F: Fields>(
-    rule: &Rule,
-    fields: &F,
-    mut values: Vec<(Text, FieldValue)>,
-    context: &OutputContext,
-) -> Alert {
-    let time = fields.time();
-    values.extend_from_slice(&rule.constants);
-    let rendered = rule
-        .format()
-        .render_with(fields, &values)
-        .expect("formats of rules accept missing fields");
-    values.extend(rendered.fields);
-    values.extend(rule.added_values(fields));
-    values.push((
-        Text::from(context.time_format.field()),
-        FieldValue::Unsigned(time.0),
-    ));
-    values.sort_by(|left, right| left.0.cmp(&right.0));
-    values.dedup_by(|later, earlier| later.0 == earlier.0);
-    Alert {
-        time,
-        rule: rule.name.clone(),
-        priority: rule.priority,
-        source: rule.source.clone(),
-        hostname: context.hostname.clone(),
-        output: format!(
-            "{}: {} {}",
-            context.stamp(time),
-            rule.priority.name(),
-            rendered.text
-        )
-        .into(),
-        fields: values,
-        tags: rule.tags.clone(),
-        processes: Vec::new(),
     }
 }
 

@@ -1,0 +1,91 @@
+//! Builds the alert for an event that has matched a rule.
+
+use tiercel_alert::{Alert, FieldValue, Text};
+
+use crate::event::Event;
+use crate::field::{FieldId, Fields};
+use crate::output_context::OutputContext;
+use crate::rule::Rule;
+
+/// Statistics of a rule.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct RuleCounter {
+    /// Number of alerts.
+    pub matches: u64,
+}
+
+/// Returns the alert of a rule for an event. `values` are additional fields that do not come from
+/// the event, such as those of a correlation.
+pub(super) fn alert<F: Fields>(
+    rule: &Rule,
+    fields: &F,
+    mut values: Vec<(Text, FieldValue)>,
+    context: &OutputContext,
+) -> Alert {
+    let time = fields.time();
+    values.extend_from_slice(&rule.constants);
+    let rendered = rule
+        .format()
+        .render_with(fields, &values)
+        .expect("formats of rules accept missing fields");
+
+    // If a field is added twice, the first value wins.
+    values.extend(rendered.fields);
+    values.extend(rule.added_values(fields));
+    values.push((
+        Text::from(context.time_format.field()),
+        FieldValue::Unsigned(time.0),
+    ));
+    values.sort_by(|left, right| left.0.cmp(&right.0));
+    values.dedup_by(|later, earlier| later.0 == earlier.0);
+
+    Alert {
+        time,
+        rule: rule.name.clone(),
+        priority: rule.priority,
+        source: rule.source.clone(),
+        hostname: context.hostname.clone(),
+        output: format!(
+            "{}: {} {}",
+            context.stamp(time),
+            rule.priority.name(),
+            rendered.text
+        )
+        .into(),
+        fields: values,
+        tags: rule.tags.clone(),
+        processes: Vec::new(),
+    }
+}
+
+/// Adds the processes and the fields that an alert has even if its rule's output omits them.
+pub(super) fn add_context(alert: &mut Alert, event: &Event) {
+    alert.processes = event.process.summarise(&event.lineage);
+    alert.processes[0].tree = Some(event.tree().to_string().into());
+    alert.processes[0].origin = Some(event.origin().into());
+
+    let host = event.context.host.as_ref();
+    if event.context.is_incomplete || host.is_some_and(|host| host.has_timed_out(event)) {
+        add_field(alert, FieldId::EvtIsIncomplete, FieldValue::Bool(true));
+    }
+
+    let container = event.process.container.iter();
+    let mut pod_objects = container.flat_map(|container| &*container.pod_objects);
+    if let Some(workload) = pod_objects.find(|object| object.is_workload) {
+        let kind = FieldValue::Text(workload.kind.clone());
+        let name = FieldValue::Text(workload.name.clone());
+        add_field(alert, FieldId::K8smetaWorkloadKind, kind);
+        add_field(alert, FieldId::K8smetaWorkloadName, name);
+    }
+}
+
+/// Inserts a field into the sorted fields of an alert, unless the alert already has that field.
+fn add_field(alert: &mut Alert, id: FieldId, value: FieldValue) {
+    let name = id.field().name;
+    let found = alert
+        .fields
+        .binary_search_by(|(known, _)| (**known).cmp(name));
+    if let Err(place) = found {
+        alert.fields.insert(place, (name.into(), value));
+    }
+}
