@@ -18,57 +18,72 @@ pub(crate) fn translate(
     category: Category,
     text: &str,
 ) -> Result<String, SigmaError> {
-    let missing = || {
-        SigmaError::invalid(
-            detection,
-            "'detection' has no 'condition'",
-            "write 'condition: selection'",
-        )
-    };
-    let conditions = detection.get("condition").ok_or_else(missing)?;
-    let alternatives = value::items(conditions)?.iter().map(|condition| {
-        let rest = condition.scalar().ok_or_else(missing)?;
-        let mut parser = Parser {
+    let conditions = detection
+        .get("condition")
+        .ok_or_else(|| missing_condition(detection))?;
+
+    // A list of conditions matches if any of them does.
+    let mut alternatives = Vec::new();
+    for condition in value::items(conditions)? {
+        let parser = Parser {
             detection,
             category,
             condition,
             text,
-            rest,
+            rest: condition
+                .scalar()
+                .ok_or_else(|| missing_condition(detection))?,
             bytes: 0,
         };
-        let translated = parser.any(false, 0)?;
-        match parser.peek() {
-            "" => Ok(translated),
-            "|" => Err(parser.error(
-                "aggregations in conditions are obsolete",
-                "write a correlation rule",
-            )),
-            word => Err(parser.error(
-                format!("expected 'and' or 'or', found '{word}'"),
-                "keywords are in lower case",
-            )),
-        }
-    });
+        alternatives.push(parser.whole_condition()?);
+    }
+
     Ok(format!(
         "{} and {}",
         category.condition(),
-        join(alternatives.collect::<Result<_, _>>()?, "or")
+        join(alternatives, "or")
     ))
 }
 
+fn missing_condition(detection: &Node) -> SigmaError {
+    SigmaError::invalid(
+        detection,
+        "'detection' has no 'condition'",
+        "write 'condition: selection'",
+    )
+}
+
+/// Reads one Sigma condition by recursive descent. Each method returns the translation of the part
+/// that it has read. `is_negated` says whether that part is below an odd number of `not`.
 struct Parser<'a> {
     detection: &'a Node,
     category: Category,
     condition: &'a Node,
+    /// The whole file, for the positions of errors.
     text: &'a str,
     /// The part of the condition that has not been read.
     rest: &'a str,
-    /// The size of the selections so far.
+    /// The total size of the selections that have been translated so far.
     bytes: usize,
 }
 
 impl<'a> Parser<'a> {
-    fn any(&mut self, is_negated: bool, depth: usize) -> Result<String, SigmaError> {
+    fn whole_condition(mut self) -> Result<String, SigmaError> {
+        let translated = self.disjunction(false, 0)?;
+        match self.peek() {
+            "" => Ok(translated),
+            "|" => Err(self.error(
+                "aggregations in conditions are obsolete",
+                "write a correlation rule",
+            )),
+            word => Err(self.error(
+                format!("expected 'and' or 'or', found '{word}'"),
+                "keywords are in lower case",
+            )),
+        }
+    }
+
+    fn disjunction(&mut self, is_negated: bool, depth: usize) -> Result<String, SigmaError> {
         self.separated("or", |parser| {
             parser.separated("and", |parser| parser.operand(is_negated, depth))
         })
@@ -86,37 +101,43 @@ impl<'a> Parser<'a> {
         Ok(join(parts, keyword))
     }
 
+    /// Reads a negation, a condition in parentheses, or a reference to selections.
     fn operand(&mut self, is_negated: bool, depth: usize) -> Result<String, SigmaError> {
         if depth > DEPTH_MAX || self.bytes > BYTES_MAX {
             return Err(self.error("the condition is too large", "split the rule"));
         }
+
         if self.take("not") {
             return Ok(format!("not ({})", self.operand(!is_negated, depth + 1)?));
         }
         if self.take("(") {
-            let inner = self.any(is_negated, depth + 1)?;
+            let inner = self.disjunction(is_negated, depth + 1)?;
             return if self.take(")") {
                 Ok(inner)
             } else {
                 Err(self.error("expected ')'", "a parenthesis is not closed"))
             };
         }
-        let start = self.rest;
-        let quantifier = [("1", "or"), ("any", "or"), ("all", "and")]
-            .into_iter()
-            .find(|(word, _)| {
-                self.rest = start;
-                self.take(word) && self.take("of")
-            });
-        self.rest = if quantifier.is_some() {
-            self.rest
-        } else {
-            start
-        };
-        self.selections(quantifier.map(|(_, keyword)| keyword), is_negated)
+
+        let keyword = self.take_quantifier();
+        self.selections(keyword, is_negated)
     }
 
-    /// Translates the selection with the next name, or with a quantifier all that match the next pattern.
+    /// Reads `1 of`, `any of` or `all of` if it is next, and returns the keyword that joins the
+    /// selections.
+    fn take_quantifier(&mut self) -> Option<&'static str> {
+        let start = self.rest;
+        for (quantifier, keyword) in [("1", "or"), ("any", "or"), ("all", "and")] {
+            if self.take(quantifier) && self.take("of") {
+                return Some(keyword);
+            }
+            self.rest = start;
+        }
+        None
+    }
+
+    /// Reads the name of a selection and translates that selection. After a quantifier, the name
+    /// is a pattern, and all selections that match it are joined with `keyword`.
     fn selections(
         &mut self,
         keyword: Option<&str>,
@@ -134,6 +155,7 @@ impl<'a> Parser<'a> {
             (Some(_), "them") => !name.starts_with('_'),
             (Some(_), _) => matches_wildcard(pattern, name),
         });
+
         let parts = selected
             .map(|(_, selection)| self.selection(selection, is_negated))
             .collect::<Result<Vec<_>, _>>()?;
@@ -144,14 +166,17 @@ impl<'a> Parser<'a> {
                 format!("the rule has {names}"),
             ));
         }
+
         self.take(pattern);
         self.bytes += parts.iter().map(String::len).sum::<usize>();
         Ok(join(parts, keyword.unwrap_or("and")))
     }
 
-    /// All fields of a map must match, and one map of a list.
+    /// Translates a selection. A map matches if all its fields match, and a list of maps matches
+    /// if any map does.
     fn selection(&self, selection: &Node, is_negated: bool) -> Result<String, SigmaError> {
-        let maps = value::items(selection)?.iter().map(|map| {
+        let mut alternatives = Vec::new();
+        for map in value::items(selection)? {
             if map.entries().is_empty() {
                 let error = SigmaError::invalid(
                     map,
@@ -163,13 +188,15 @@ impl<'a> Parser<'a> {
                     ..error
                 });
             }
+
             let tests = map
                 .entries()
                 .iter()
-                .map(|(key, values)| value::test(self.category, key, values, is_negated));
-            Ok(join(tests.collect::<Result<_, _>>()?, "and"))
-        });
-        Ok(join(maps.collect::<Result<_, _>>()?, "or"))
+                .map(|(key, values)| value::test(self.category, key, values, is_negated))
+                .collect::<Result<_, _>>()?;
+            alternatives.push(join(tests, "and"));
+        }
+        Ok(join(alternatives, "or"))
     }
 
     /// Returns the next word or punctuation mark; empty at the end.
@@ -177,30 +204,28 @@ impl<'a> Parser<'a> {
         self.rest = self.rest.trim_start();
         let end = self
             .rest
-            .find(|it: char| it.is_whitespace() || "()|".contains(it));
+            .find(|character: char| character.is_whitespace() || "()|".contains(character));
         &self.rest[..end.map_or(self.rest.len(), |end| end.max(1))]
     }
 
+    /// Reads `word` if it is next, and returns whether it was.
     fn take(&mut self, word: &str) -> bool {
         let is_next = self.peek() == word;
-        self.rest = &self.rest[if is_next { word.len() } else { 0 }..];
+        if is_next {
+            self.rest = &self.rest[word.len()..];
+        }
         is_next
     }
 
+    /// Returns an error at the position in the file where the parser has stopped.
     fn error(&self, message: impl Into<String>, hint: impl Into<String>) -> SigmaError {
         let Node { offset, length, .. } = *self.condition;
-        let (written, value) = (
-            self.text.get(offset..offset + length),
-            self.condition.scalar().unwrap_or_default(),
-        );
-        let offset = offset
-            + offset_in(
-                written.unwrap_or_default(),
-                value,
-                value.len() - self.rest.len(),
-            );
+        let written = self.text.get(offset..offset + length).unwrap_or_default();
+        let value = self.condition.scalar().unwrap_or_default();
+        let bytes_read = value.len() - self.rest.len();
+
         SigmaError {
-            offset,
+            offset: offset + offset_in(written, value, bytes_read),
             ..SigmaError::invalid(self.condition, message, hint)
         }
     }

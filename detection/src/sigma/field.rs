@@ -12,17 +12,19 @@ pub(crate) enum Category {
     NetworkConnection,
 }
 
+/// The type of a Sigma field, which decides how its values are compared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Type {
     Text,
-    /// The path of an executable, with the field that has the name by which it was started.
+    /// The path of an executable. The variant names the field with the name of the process.
     Image(&'static str),
     Number,
     Address,
-    /// `Initiated`: all connections are outgoing ones.
+    /// The type of `Initiated`, which is always true because all connections are outgoing ones.
     True,
 }
 
+/// The fields that all categories have: Sigma's name, our name and the type.
 const PROCESS: [(&str, &str, Type); 11] = [
     ("Image", "proc.exepath", Type::Image("proc.name")),
     ("ParentImage", "proc.pexepath", Type::Image("proc.pname")),
@@ -49,7 +51,8 @@ const UNSUPPORTED: &str = "Company Computer CreationUtcTime Description Destinat
     SourceHostname SourceIp SourceIsIpv6 SourcePort SourcePortName TerminalSessionId UtcTime";
 
 impl Category {
-    /// Returns the category of a `logsource`, or else a name for it.
+    /// Returns the category of a `logsource`. For an unsupported source, the error is the name
+    /// under which the load report counts the skipped rule.
     pub(crate) fn of(logsource: &Node) -> Result<Self, String> {
         match ["product", "category", "service"]
             .map(|key| logsource.get(key).and_then(Node::scalar))
@@ -64,7 +67,9 @@ impl Category {
         }
     }
 
-    /// Returns the condition for its events. The kernel can test the negations, and examples need not set their fields.
+    /// Returns the condition that selects the events of the category. It uses negations such as
+    /// `not evt.failed = true` so that examples need not set these fields. The kernel filter can
+    /// test these negations too.
     pub(super) fn condition(self) -> &'static str {
         match self {
             Self::ProcessCreation => "evt.type in (execve, execveat) and not evt.failed = true",
@@ -79,7 +84,7 @@ impl Category {
         }
     }
 
-    /// Returns the output of its rules, after the title.
+    /// Returns the output format for the rules of the category. It follows the title of the rule.
     pub(crate) fn output(self) -> String {
         let object = match self {
             Self::ProcessCreation => "",
@@ -99,21 +104,20 @@ impl Category {
             Self::FileEvent => &FILE,
             Self::NetworkConnection => &NETWORK,
         };
-        let found = PROCESS
-            .iter()
-            .chain(own)
-            .find(|row| row.0 == name)
-            .map(|(_, field, kind)| (*field, *kind));
-        found.ok_or_else(|| {
-            let supported: Vec<_> = PROCESS.iter().chain(own).map(|row| row.0).collect();
-            SigmaError::unknown(
-                node,
-                "field",
-                name,
-                &supported,
-                &Vec::from_iter(UNSUPPORTED.split(' ')),
-            )
-        })
+        let rows = PROCESS.iter().chain(own);
+        if let Some((_, field, kind)) = rows.clone().find(|(sigma_name, ..)| *sigma_name == name) {
+            return Ok((*field, *kind));
+        }
+
+        let supported: Vec<_> = rows.map(|(sigma_name, ..)| *sigma_name).collect();
+        let unsupported: Vec<_> = UNSUPPORTED.split(' ').collect();
+        Err(SigmaError::unknown(
+            node,
+            "field",
+            name,
+            &supported,
+            &unsupported,
+        ))
     }
 }
 

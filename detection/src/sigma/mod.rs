@@ -18,7 +18,8 @@ pub const LEVELS: [(&str, Priority); 5] = [
     ("critical", Priority::Critical),
 ];
 
-/// The lowest level that an agent loads by default: medium. Lower ones describe ordinary administration.
+/// The lowest level that an agent loads by default: medium. Rules with a lower level describe
+/// ordinary administration.
 pub const DEFAULT_LEVEL: Priority = Priority::Warning;
 
 /// The fields that every alert of a Sigma rule has. The licence of SigmaHQ's rules requires the author.
@@ -46,24 +47,23 @@ impl SigmaError {
         }
     }
 
-    /// For a name that is not among the `supported` ones. `others` are valid in Sigma.
+    /// Returns the error for a field or modifier (`what`) whose name is not among the `supported`
+    /// ones. `others` are the names that are valid in Sigma but not supported here.
     fn unknown(node: &Node, what: &str, name: &str, supported: &[&str], others: &[&str]) -> Self {
         let is_unsupported = others.contains(&name);
         let hint = match tiercel_config::closest(name, supported).filter(|_| !is_unsupported) {
             Some(name) => format!("did you mean '{name}'?"),
             None => format!("supported: {}", supported.join(", ")),
         };
-        let message = format!(
-            "{} {what} '{name}'",
-            if is_unsupported {
-                "unsupported"
-            } else {
-                "unknown"
-            }
-        );
+        let adjective = if is_unsupported {
+            "unsupported"
+        } else {
+            "unknown"
+        };
+
         Self {
             is_unsupported,
-            ..Self::invalid(node, message, hint)
+            ..Self::invalid(node, format!("{adjective} {what} '{name}'"), hint)
         }
     }
 }

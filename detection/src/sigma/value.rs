@@ -9,7 +9,7 @@ use super::field::Type;
 use super::{Category, SigmaError};
 use crate::condition::{DEPTH_MAX, Plan, compile, parse};
 
-/// Modifiers of which a field can have one.
+/// The modifiers that choose the comparison. A field can have at most one of them.
 const COMPARISONS: [&str; 10] = [
     "contains",
     "startswith",
@@ -22,11 +22,13 @@ const COMPARISONS: [&str; 10] = [
     "gt",
     "gte",
 ];
+/// The modifiers that can accompany a comparison.
 const OPTIONS: [&str; 7] = ["all", "cased", "neq", "fieldref", "i", "m", "s"];
+/// The other modifiers of Sigma's specification.
 const UNSUPPORTED: &str =
     "base64 base64offset day expand hour minute month utf16 utf16be utf16le week wide windash year";
 
-/// The kernel cuts the name of a process.
+/// The kernel cuts the name of a process to this length.
 const NAME_BYTES_MAX: usize = 15;
 
 /// A field with its modifiers.
@@ -37,6 +39,7 @@ struct Field<'a> {
     /// One of [`COMPARISONS`]; empty for equality.
     comparison: &'a str,
     modifiers: Vec<&'a str>,
+    /// Whether a match of the values counts against the rule, because of `not` or `neq`.
     is_negated: bool,
 }
 
@@ -44,14 +47,32 @@ struct Field<'a> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Glob {
     Character(char),
+    /// `?`, any one character.
     One,
+    /// `*`, any number of characters.
     Any,
 }
 
-/// A comparison with a constant: the left side, the operator and the right side.
-type Comparison = (String, &'static str, String);
+/// One comparison in our language of conditions, as text.
+#[derive(Clone)]
+struct Comparison {
+    left: String,
+    operator: &'static str,
+    right: String,
+}
 
-/// Returns the condition for one entry of a selection. `is_negated` is whether that is below `not`.
+impl Comparison {
+    fn new(left: impl Into<String>, operator: &'static str, right: String) -> Self {
+        Self {
+            left: left.into(),
+            operator,
+            right,
+        }
+    }
+}
+
+/// Returns the condition for one entry of a selection, such as `Image|endswith: [/sh, /bash]`.
+/// `is_negated` says whether the selection is below `not`.
 pub(super) fn test(
     category: Category,
     key: &Node,
@@ -59,34 +80,18 @@ pub(super) fn test(
     is_negated: bool,
 ) -> Result<String, SigmaError> {
     let field = Field::parse(category, key, is_negated)?;
-    let mut each = Vec::new();
+
+    let mut per_value = Vec::new();
     for value in items(values)? {
         let alternatives = field.alternatives(value)?;
-        // Here the error has the position of the value.
-        let parsed = parse(&any_of(alternatives.clone()), DEPTH_MAX).map_err(Into::into);
-        if let Err(error) = parsed.and_then(|parsed| compile(&parsed, &mut Plan::default())) {
-            let hint = format!(
-                "{} is {} here",
-                key.scalar().unwrap_or_default(),
-                field.name
-            );
-            let invalid = SigmaError::invalid(
-                value,
-                error.message.trim_start_matches("filter error: "),
-                hint,
-            );
-            // The regex crate says so for look-around and backreferences.
-            return Err(SigmaError {
-                is_unsupported: error.message.ends_with("not supported"),
-                ..invalid
-            });
-        }
-        each.push(alternatives);
+        field.check_compiles(&alternatives, key, value)?;
+        per_value.push(alternatives);
     }
+
     let test = if field.has("all") {
-        join(each.into_iter().map(any_of).collect(), "and")
+        join(per_value.into_iter().map(any_of).collect(), "and")
     } else {
-        any_of(each.concat())
+        any_of(per_value.concat())
     };
     Ok(if field.has("neq") {
         format!("({} exists and not ({test}))", field.name)
@@ -97,11 +102,18 @@ pub(super) fn test(
 
 /// Returns the items of a list, or else the node itself.
 pub(super) fn items(node: &Node) -> Result<&[Node], SigmaError> {
-    let items = Some(node.sequence().unwrap_or(std::slice::from_ref(node)))
-        .filter(|items| !items.is_empty());
-    items.ok_or_else(|| SigmaError::invalid(node, "the list is empty", "remove it, or add a value"))
+    let items = node.sequence().unwrap_or(std::slice::from_ref(node));
+    if items.is_empty() {
+        return Err(SigmaError::invalid(
+            node,
+            "the list is empty",
+            "remove it, or add a value",
+        ));
+    }
+    Ok(items)
 }
 
+/// Joins conditions with `and` or `or`, in parentheses if there are several.
 pub(super) fn join(mut parts: Vec<String>, keyword: &str) -> String {
     if parts.len() == 1 {
         parts.remove(0)
@@ -110,35 +122,48 @@ pub(super) fn join(mut parts: Vec<String>, keyword: &str) -> String {
     }
 }
 
-/// Joins alternatives, those with the same operand and operator in one test.
+/// Joins comparisons with `or`. Comparisons with the same left side and operator become one test
+/// with a list, where the operator allows that.
 fn any_of(comparisons: Vec<Comparison>) -> String {
     let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
-    comparisons.into_iter().for_each(|(left, operator, right)| {
-        groups.entry((left, operator)).or_default().push(right)
-    });
-    let tests = groups.into_iter().flat_map(|((left, operator), rights)| {
-        let are_constants = rights.iter().all(|right| right.starts_with('"'));
+    for Comparison {
+        left,
+        operator,
+        right,
+    } in comparisons
+    {
+        groups.entry((left, operator)).or_default().push(right);
+    }
+
+    let mut tests = Vec::new();
+    for ((left, operator), rights) in groups {
+        let are_several_constants =
+            rights.len() > 1 && rights.iter().all(|right| right.starts_with('"'));
         match operator {
-            "=" if rights.len() > 1 && are_constants => {
-                vec![format!("{left} in ({})", rights.join(", "))]
+            "=" if are_several_constants => {
+                tests.push(format!("{left} in ({})", rights.join(", ")))
             }
-            "contains" | "startswith" | "endswith" if rights.len() > 1 && are_constants => {
-                vec![format!("{left} {operator} anyof ({})", rights.join(", "))]
+            "contains" | "startswith" | "endswith" if are_several_constants => {
+                tests.push(format!("{left} {operator} anyof ({})", rights.join(", ")));
             }
-            _ => rights
-                .iter()
-                .map(|right| format!("{left} {operator} {right}").trim_end().to_owned())
-                .collect(),
+            _ => {
+                for right in rights {
+                    // The right side of `exists` is empty.
+                    tests.push(format!("{left} {operator} {right}").trim_end().to_owned());
+                }
+            }
         }
-    });
-    join(tests.collect(), "or")
+    }
+    join(tests, "or")
 }
 
 impl<'a> Field<'a> {
+    /// Parses `Name|modifier|modifier`, and checks that the modifiers fit together.
     fn parse(category: Category, key: &'a Node, is_negated: bool) -> Result<Self, SigmaError> {
         let mut words = key.scalar().unwrap_or_default().split('|');
         let (name, kind) = category.field(words.next().unwrap_or_default(), key)?;
         let modifiers: Vec<_> = words.collect();
+
         let supported = [&COMPARISONS[..], &OPTIONS].concat();
         if let Some(word) = modifiers.iter().find(|word| !supported.contains(word)) {
             return Err(SigmaError::unknown(
@@ -149,6 +174,7 @@ impl<'a> Field<'a> {
                 &Vec::from_iter(UNSUPPORTED.split(' ')),
             ));
         }
+
         let mut comparisons = modifiers
             .iter()
             .copied()
@@ -159,11 +185,12 @@ impl<'a> Field<'a> {
             "cidr" | "exists" => &["fieldref", "i", "m", "s"],
             _ => &["i", "m", "s"],
         };
-        if let Some(word) = comparisons.next().or(modifiers
+        let second_comparison = comparisons.next();
+        let misfit = modifiers
             .iter()
             .copied()
-            .find(|word| misfits.contains(word)))
-        {
+            .find(|word| misfits.contains(word));
+        if let Some(word) = second_comparison.or(misfit) {
             let hint = "a field has one comparison, and i, m and s belong to re";
             return Err(SigmaError::invalid(
                 key,
@@ -171,6 +198,7 @@ impl<'a> Field<'a> {
                 hint,
             ));
         }
+
         let is_negated = is_negated != modifiers.contains(&"neq");
         Ok(Self {
             category,
@@ -186,161 +214,188 @@ impl<'a> Field<'a> {
         self.modifiers.contains(&modifier)
     }
 
-    /// Returns the comparisons of which one must be true for a value.
+    /// Compiles the comparisons of one value on trial, so that an error gets the position of that
+    /// value. An error in the condition of the whole rule would only point at the title.
+    fn check_compiles(
+        &self,
+        alternatives: &[Comparison],
+        key: &Node,
+        value: &Node,
+    ) -> Result<(), SigmaError> {
+        let parsed = parse(&any_of(alternatives.to_vec()), DEPTH_MAX).map_err(Into::into);
+        let Err(error) = parsed.and_then(|parsed| compile(&parsed, &mut Plan::default())) else {
+            return Ok(());
+        };
+
+        let message = error.message.trim_start_matches("filter error: ");
+        let hint = format!("{} is {} here", key.scalar().unwrap_or_default(), self.name);
+        Err(SigmaError {
+            // The regex crate ends its errors about look-around and backreferences like this.
+            is_unsupported: error.message.ends_with("not supported"),
+            ..SigmaError::invalid(value, message, hint)
+        })
+    }
+
+    /// Translates one value. The value matches if any of the returned comparisons is true.
     fn alternatives(&self, node: &Node) -> Result<Vec<Comparison>, SigmaError> {
-        let wrong = |expected: &str| {
-            SigmaError::invalid(
-                node,
-                format!("expected {expected}"),
-                "check the modifiers and the type of the field",
-            )
-        };
-        let exists = |wanted| {
-            (
-                format!("{}{}", if wanted { "" } else { "not " }, self.name),
-                "exists",
-                String::new(),
-            )
-        };
         let value = match &node.value {
             NodeValue::Scalar(value) => value,
             NodeValue::Null if self.comparison.is_empty() && !self.has("fieldref") => {
-                return Ok(vec![exists(false)]);
+                return Ok(vec![self.exists(false)]);
             }
             NodeValue::Null | NodeValue::Sequence(_) | NodeValue::Mapping(_) => {
-                return Err(wrong("a text or a number"));
+                return Err(wrong_value(node, "a text or a number"));
             }
-        };
-        let truth = || {
-            value
-                .to_ascii_lowercase()
-                .parse::<bool>()
-                .map_err(|_| wrong("true or false"))
         };
         let is_plain = !value.contains(['*', '?']) && !self.has("fieldref");
-        let order = [("lt", "<"), ("lte", "<="), ("gt", ">"), ("gte", ">=")]
-            .into_iter()
-            .find(|it| it.0 == self.comparison);
-        let other = || self.category.field(value, node);
-        Ok(vec![match (self.comparison, self.kind, order) {
-            ("exists", ..) => exists(truth()?),
-            (_, Type::True, _) => exists(truth()?),
-            ("cidr", Type::Address, _) => ("fd.snet".to_owned(), "=", quote(value)),
-            ("cidr", ..) => return Err(wrong("a field with an address for cidr")),
-            (_, Type::Number, Some((_, operator))) if self.has("fieldref") => (
-                self.name.to_owned(),
-                operator,
-                format!("val({})", other()?.0),
-            ),
-            (_, Type::Number, Some((_, operator))) => (
-                self.name.to_owned(),
-                operator,
-                value
-                    .parse::<i64>()
-                    .map_err(|_| wrong("a whole number"))?
-                    .to_string(),
-            ),
-            (.., Some(_)) => return Err(wrong("a field with a number for this comparison")),
-            ("", Type::Number | Type::Address, _) if is_plain => {
-                (self.name.to_owned(), "=", quote(value))
+
+        let comparison = match (self.comparison, self.kind) {
+            ("exists", _) | (_, Type::True) => {
+                let wanted = value.to_ascii_lowercase().parse();
+                self.exists(wanted.map_err(|_| wrong_value(node, "true or false"))?)
             }
-            ("re", ..) => {
-                let flags: String = ["i", "m", "s"]
-                    .into_iter()
-                    .filter(|flag| self.has(flag))
-                    .collect();
-                let flags = if flags.is_empty() {
-                    flags
-                } else {
-                    format!("(?{flags})")
-                };
-                (
-                    as_text(self.name, self.kind),
-                    "rcontains",
-                    quote(&format!("{flags}{value}")),
-                )
+            ("cidr", Type::Address) => Comparison::new("fd.snet", "=", quote(value)),
+            ("cidr", _) => return Err(wrong_value(node, "a field with an address for cidr")),
+            ("lt", _) => self.number_comparison("<", value, node)?,
+            ("lte", _) => self.number_comparison("<=", value, node)?,
+            ("gt", _) => self.number_comparison(">", value, node)?,
+            ("gte", _) => self.number_comparison(">=", value, node)?,
+            ("", Type::Number | Type::Address) if is_plain => {
+                Comparison::new(self.name, "=", quote(value))
             }
-            _ if self.has("fieldref") => {
-                let operator = COMPARISONS
-                    .into_iter()
-                    .find(|it| *it == self.comparison)
-                    .unwrap_or("=");
-                let other = other().map(|(name, kind)| self.folded(as_text(name, kind)))?;
-                let other = if other.ends_with(')') {
-                    other
-                } else {
-                    format!("val({other})")
-                };
-                (self.folded(as_text(self.name, self.kind)), operator, other)
-            }
+            ("re", _) => self.regex_comparison(value),
+            _ if self.has("fieldref") => self.field_comparison(value, node)?,
             _ => return Ok(self.text_alternatives(value)),
-        }])
+        };
+        Ok(vec![comparison])
     }
 
-    fn text_alternatives(&self, value: &str) -> Vec<Comparison> {
-        let mut glob = wildcards(&if self.has("cased") {
-            value.to_owned()
+    /// Returns the test that the field exists or, if not `wanted`, that it is missing.
+    fn exists(&self, wanted: bool) -> Comparison {
+        let negation = if wanted { "" } else { "not " };
+        Comparison::new(format!("{negation}{}", self.name), "exists", String::new())
+    }
+
+    /// Translates `lt`, `lte`, `gt` and `gte`.
+    fn number_comparison(
+        &self,
+        operator: &'static str,
+        value: &str,
+        node: &Node,
+    ) -> Result<Comparison, SigmaError> {
+        if self.kind != Type::Number {
+            return Err(wrong_value(
+                node,
+                "a field with a number for this comparison",
+            ));
+        }
+
+        let right = if self.has("fieldref") {
+            let (other, _) = self.category.field(value, node)?;
+            format!("val({other})")
         } else {
-            value.to_ascii_lowercase()
-        });
+            let number: i64 = value
+                .parse()
+                .map_err(|_| wrong_value(node, "a whole number"))?;
+            number.to_string()
+        };
+        Ok(Comparison::new(self.name, operator, right))
+    }
+
+    /// Translates `re`, with the modifiers `i`, `m` and `s` as flags of the regular expression.
+    fn regex_comparison(&self, pattern: &str) -> Comparison {
+        let flags: String = ["i", "m", "s"]
+            .into_iter()
+            .filter(|flag| self.has(flag))
+            .collect();
+        let regex = if flags.is_empty() {
+            pattern.to_owned()
+        } else {
+            format!("(?{flags}){pattern}")
+        };
+        Comparison::new(as_text(self.name, self.kind), "rcontains", quote(&regex))
+    }
+
+    /// Translates `fieldref`, which compares the text of this field with the text of another one.
+    fn field_comparison(&self, other: &str, node: &Node) -> Result<Comparison, SigmaError> {
+        let operator = COMPARISONS
+            .into_iter()
+            .find(|modifier| *modifier == self.comparison)
+            .unwrap_or("=");
+
+        // On the right side, a field needs `val()` unless it is inside a transformer.
+        let (other, other_kind) = self.category.field(other, node)?;
+        let mut right = self.folded(as_text(other, other_kind));
+        if !right.ends_with(')') {
+            right = format!("val({right})");
+        }
+
+        Ok(Comparison::new(
+            self.folded(as_text(self.name, self.kind)),
+            operator,
+            right,
+        ))
+    }
+
+    /// Translates a text that may contain wildcards.
+    fn text_alternatives(&self, value: &str) -> Vec<Comparison> {
+        let left = self.folded(as_text(self.name, self.kind));
+        let glob = if self.has("cased") {
+            wildcards(value)
+        } else {
+            wildcards(&value.to_ascii_lowercase())
+        };
+
+        // A `*` at the start or the end means the same as `endswith`, `startswith` or `contains`.
         let is_open_start =
             ["contains", "endswith"].contains(&self.comparison) || glob.first() == Some(&Glob::Any);
         let is_open_end = ["contains", "startswith"].contains(&self.comparison)
             || glob.last() == Some(&Glob::Any);
-        glob.drain(..glob.iter().take_while(|part| **part == Glob::Any).count());
-        glob.truncate(
-            glob.len()
-                - glob
-                    .iter()
-                    .rev()
-                    .take_while(|part| **part == Glob::Any)
-                    .count(),
-        );
-        let left = self.folded(as_text(self.name, self.kind));
-        let plain = glob.iter().map(|part| {
-            if let Glob::Character(it) = part {
-                Some(*it)
-            } else {
-                None
-            }
-        });
-        let Some(text) = plain.collect::<Option<String>>() else {
-            let parts = glob.iter().map(|part| match part {
-                Glob::Character(character) => regex::escape(character.encode_utf8(&mut [0; 4])),
-                Glob::One => ".".to_owned(),
-                Glob::Any => ".*".to_owned(),
-            });
-            let (start, end) = (
-                if is_open_start { "" } else { "^" },
-                if is_open_end { "" } else { "$" },
-            );
-            return vec![(
-                left,
-                "rcontains",
-                quote(&format!("(?s){start}{}{end}", parts.collect::<String>())),
-            )];
+        let glob = without_outer_stars(&glob);
+
+        let Some(text) = plain_text(glob) else {
+            let start = if is_open_start { "" } else { "^" };
+            let end = if is_open_end { "" } else { "$" };
+            let regex = format!("(?s){start}{}{end}", to_regex(glob));
+            return vec![Comparison::new(left, "rcontains", quote(&regex))];
         };
+
         let operator = match (is_open_start, is_open_end) {
             (true, true) => "contains",
             (true, false) => "endswith",
             (false, true) => "startswith",
             (false, false) => "=",
         };
-        let mut alternatives = vec![(left, operator, quote(&text))];
-        // The path is resolved: `/sh` is `/usr/bin/dash`. But a process chooses its name, so that exempts it from nothing.
-        if let Type::Image(name_field) = self.kind
-            && let Some(name) = text
-                .strip_prefix('/')
-                .filter(|name| !name.contains('/') && !name.is_empty())
-            && operator == "endswith"
-            && !self.is_negated
-        {
-            let name = &name[..name.floor_char_boundary(NAME_BYTES_MAX)];
-            alternatives.push((self.folded(name_field.to_owned()), "=", quote(name)));
+        let mut alternatives = vec![Comparison::new(left, operator, quote(&text))];
+        if operator == "endswith" {
+            alternatives.extend(self.process_name_comparison(&text));
         }
         alternatives
     }
 
+    /// Returns the comparison of the process name that accompanies `Image|endswith: /name`.
+    ///
+    /// Our path of the executable is resolved, so a rule for `/sh` would miss `/usr/bin/dash`. A
+    /// process can choose its name, so the name is not compared where a match would exempt the
+    /// process from the rule.
+    fn process_name_comparison(&self, suffix: &str) -> Option<Comparison> {
+        let Type::Image(name_field) = self.kind else {
+            return None;
+        };
+        let name = suffix.strip_prefix('/')?;
+        if self.is_negated || name.is_empty() || name.contains('/') {
+            return None;
+        }
+
+        let name = &name[..name.floor_char_boundary(NAME_BYTES_MAX)];
+        Some(Comparison::new(
+            self.folded(name_field.to_owned()),
+            "=",
+            quote(name),
+        ))
+    }
+
+    /// Wraps an operand in `tolower()`, unless the field has the modifier `cased`.
     fn folded(&self, operand: String) -> String {
         if self.has("cased") {
             operand
@@ -350,6 +405,15 @@ impl<'a> Field<'a> {
     }
 }
 
+fn wrong_value(node: &Node, expected: &str) -> SigmaError {
+    SigmaError::invalid(
+        node,
+        format!("expected {expected}"),
+        "check the modifiers and the type of the field",
+    )
+}
+
+/// Returns an operand with the text of a field. `join` converts a number or an address to text.
 fn as_text(field: &str, kind: Type) -> String {
     if matches!(kind, Type::Number | Type::Address) {
         format!("join(\"\", ({field}))")
@@ -358,25 +422,55 @@ fn as_text(field: &str, kind: Type) -> String {
     }
 }
 
-/// A backslash escapes `*`, `?` and itself, and is an ordinary character otherwise.
+/// Splits a value into characters and wildcards. A backslash escapes `*`, `?` and itself, and is
+/// an ordinary character otherwise.
 fn wildcards(value: &str) -> Vec<Glob> {
+    let mut glob = Vec::new();
     let mut characters = value.chars().peekable();
-    let next = || {
-        Some(match characters.next()? {
+    while let Some(character) = characters.next() {
+        glob.push(match character {
             '*' => Glob::Any,
             '?' => Glob::One,
-            '\\' => Glob::Character(
-                characters
-                    .next_if(|next| "*?\\".contains(*next))
-                    .unwrap_or('\\'),
-            ),
+            '\\' => {
+                let escaped = characters.next_if(|next| "*?\\".contains(*next));
+                Glob::Character(escaped.unwrap_or('\\'))
+            }
             other => Glob::Character(other),
-        })
-    };
-    std::iter::from_fn(next).collect()
+        });
+    }
+    glob
 }
 
-/// Writes a constant. As in Falco, a quote after a backslash never ends it, so neither is escaped by a backslash alone.
+fn without_outer_stars(mut glob: &[Glob]) -> &[Glob] {
+    while let [Glob::Any, rest @ ..] | [rest @ .., Glob::Any] = glob {
+        glob = rest;
+    }
+    glob
+}
+
+/// Returns the characters of a value, or `None` if it contains a wildcard.
+fn plain_text(glob: &[Glob]) -> Option<String> {
+    glob.iter()
+        .map(|part| match part {
+            Glob::Character(character) => Some(*character),
+            Glob::One | Glob::Any => None,
+        })
+        .collect()
+}
+
+fn to_regex(glob: &[Glob]) -> String {
+    glob.iter()
+        .map(|part| match part {
+            Glob::Character(character) => regex::escape(character.encode_utf8(&mut [0; 4])),
+            Glob::One => ".".to_owned(),
+            Glob::Any => ".*".to_owned(),
+        })
+        .collect()
+}
+
+/// Quotes a text as a constant of a condition. As in Falco, a quote after a backslash never ends a
+/// constant, so a final backslash is written as `\x5c`. Quotes and control characters are written
+/// in hexadecimal too.
 fn quote(text: &str) -> String {
     let mut quoted = String::from('"');
     for (at, character) in text.char_indices() {

@@ -6,8 +6,7 @@ use std::time::Duration;
 use super::decode::{
     ItemError, duration_of, optional, required, sequence_of, text_of, truth_of, unknown_keys,
 };
-use super::merge::Subject;
-use super::source::{Scalar, SourceText};
+use super::source::{Scalar, SourceText, Subject};
 use crate::correlation::Step;
 use crate::event::EventSource;
 use crate::field::{FieldId, FieldRef, closest};
@@ -27,7 +26,7 @@ const WITHIN: RangeInclusive<Duration> = Duration::from_millis(10)..=Duration::f
 pub(crate) struct CorrelationItem {
     pub(crate) within: Duration,
     pub(crate) is_ordered: bool,
-    /// The key of the steps that have none of their own.
+    /// The `by` of the steps that have no `by` of their own.
     pub(super) by: Option<Vec<FieldRef>>,
     pub(crate) steps: Vec<StepItem>,
 }
@@ -38,6 +37,14 @@ pub(crate) struct StepItem {
     pub(super) by: Option<Vec<FieldRef>>,
     pub(super) count: Option<usize>,
     pub(super) distinct: Vec<FieldRef>,
+}
+
+/// The reason why the steps of a correlation are invalid.
+struct Objection {
+    /// The index of the invalid step; `None` if the number of steps is wrong.
+    step: Option<usize>,
+    message: String,
+    hint: &'static str,
 }
 
 impl CorrelationItem {
@@ -52,58 +59,72 @@ impl CorrelationItem {
         Ok(correlation)
     }
 
-    /// Replaces the keys that the item has, and checks that all fit together.
+    /// Replaces the keys that the item has, and checks that the result is a valid correlation.
     pub(super) fn replace(&mut self, subject: &Subject<'_>, source: &str) -> Result<(), ItemError> {
-        let (item, source) = (subject.node, EventSource::from_name(source));
-        self.within = optional(item, "within").map_or(Ok(self.within), within)?;
-        // The time fits any steps, and a Sigma correlation gets its own only later.
-        if KEYS
+        let item = subject.node;
+        let source = EventSource::from_name(source);
+        if let Some(node) = optional(item, "within") {
+            self.within = within(node)?;
+        }
+
+        // A new `within` cannot make the steps invalid. They must not be checked then, because a
+        // Sigma correlation gets its steps only after all files have been read.
+        let changes_only_within = KEYS
             .iter()
-            .all(|key| *key == "within" || item.get(key).is_none())
-        {
+            .all(|key| *key == "within" || item.get(key).is_none());
+        if changes_only_within {
             return Ok(());
         }
-        self.is_ordered = optional(item, "ordered").map_or(Ok(self.is_ordered), truth_of)?;
-        self.by = optional(item, "by")
-            .map(|by| fields(by, source))
-            .transpose()?
-            .or(self.by.take());
-        let nodes = optional(item, "steps").map(sequence_of).transpose()?;
-        if let Some(nodes) = nodes {
+
+        if let Some(node) = optional(item, "ordered") {
+            self.is_ordered = truth_of(node)?;
+        }
+        if let Some(node) = optional(item, "by") {
+            self.by = Some(fields(node, source)?);
+        }
+        let step_nodes = optional(item, "steps").map(sequence_of).transpose()?;
+        if let Some(nodes) = step_nodes {
             self.steps = nodes
                 .iter()
                 .map(|node| step(subject, node, source))
                 .collect::<Result<_, _>>()?;
         }
-        let Some((step, message, hint)) = self.objection() else {
-            return Ok(());
-        };
-        Err(ItemError::invalid(
-            nodes.and_then(|nodes| nodes.get(step)).unwrap_or(item),
+
+        let Some(Objection {
+            step,
             message,
             hint,
-        ))
+        }) = self.objection()
+        else {
+            return Ok(());
+        };
+        // Without a step to blame, the error points at the first surplus step, or at the item.
+        let node = step_nodes.and_then(|nodes| nodes.get(step.unwrap_or(STEPS_MAX)));
+        Err(ItemError::invalid(node.unwrap_or(item), message, hint))
     }
 
-    /// Returns the index of a step that does not fit, a message and a hint.
-    fn objection(&self) -> Option<(usize, String, &'static str)> {
-        if !(1..=STEPS_MAX).contains(&self.steps.len()) {
-            let message = format!(
-                "a correlation has 1 to {STEPS_MAX} steps, not {}",
-                self.steps.len()
-            );
-            return Some((
-                STEPS_MAX,
-                message,
-                "each step is an item with a 'condition'",
-            ));
+    /// Returns the first reason why the steps are invalid, if there is one.
+    fn objection(&self) -> Option<Objection> {
+        let count = self.steps.len();
+        if !(1..=STEPS_MAX).contains(&count) {
+            return Some(Objection {
+                step: None,
+                message: format!("a correlation has 1 to {STEPS_MAX} steps, not {count}"),
+                hint: "each step is an item with a 'condition'",
+            });
         }
+
         self.steps.iter().enumerate().find_map(|(index, step)| {
             let (message, hint) = self.objection_to(step, index == 0)?;
-            Some((index, format!("step {} {message}", index + 1), hint))
+            Some(Objection {
+                step: Some(index),
+                message: format!("step {} {message}", index + 1),
+                hint,
+            })
         })
     }
 
+    /// Returns a message and a hint if one step is invalid.
     fn objection_to(
         &self,
         step: &StepItem,
@@ -115,44 +136,46 @@ impl CorrelationItem {
                 "name the fields that related events share, such as [proc.tree]; [] is the whole node",
             ));
         };
-        let ancestors = by
+        let first_by = self.key_of(&self.steps[0]);
+        if first_by.is_some_and(|first_by| first_by.len() != by.len()) {
+            return Some((
+                "has another number of fields in 'by' than step 1",
+                "keys are compared field by field",
+            ));
+        }
+
+        if step.count.is_some() && !(is_first && self.is_ordered) {
+            return Some((
+                "cannot have 'count'",
+                "only the first step of an ordered correlation counts events",
+            ));
+        }
+        if step.count.is_none() && !step.distinct.is_empty() {
+            return Some((
+                "has 'distinct' without 'count'",
+                "'count' is the number of different values",
+            ));
+        }
+        if step.count.is_none() && self.steps.len() == 1 {
+            return Some((
+                "needs 'count', because it is the only one",
+                "for a single event, write a rule",
+            ));
+        }
+
+        let ancestor_fields = by
             .iter()
             .chain(&step.distinct)
             .filter(|field| field.id == FieldId::ProcAkey)
             .count();
-        Some(
-            if self
-                .key_of(&self.steps[0])
-                .is_some_and(|first| first.len() != by.len())
-            {
-                (
-                    "has another number of fields in 'by' than step 1",
-                    "keys are compared field by field",
-                )
-            } else if step.count.is_some() && !(is_first && self.is_ordered) {
-                (
-                    "cannot have 'count'",
-                    "only the first step of an ordered correlation counts events",
-                )
-            } else if step.count.is_none() && !step.distinct.is_empty() {
-                (
-                    "has 'distinct' without 'count'",
-                    "'count' is the number of different values",
-                )
-            } else if step.count.is_none() && self.steps.len() == 1 {
-                (
-                    "needs 'count', because it is the only one",
-                    "for a single event, write a rule",
-                )
-            } else if ancestors > usize::from(!is_first && self.is_ordered) {
-                (
-                    "cannot use proc.akey here",
-                    "it is allowed once in 'by', after the first step of an ordered correlation",
-                )
-            } else {
-                return None;
-            },
-        )
+        let ancestor_fields_max = usize::from(!is_first && self.is_ordered);
+        if ancestor_fields > ancestor_fields_max {
+            return Some((
+                "cannot use proc.akey here",
+                "it is allowed once in 'by', after the first step of an ordered correlation",
+            ));
+        }
+        None
     }
 
     fn key_of<'a>(&'a self, step: &'a StepItem) -> Option<&'a Vec<FieldRef>> {
@@ -170,20 +193,21 @@ impl CorrelationItem {
     }
 }
 
+/// Decodes the longest time from the first event of a correlation to the last one.
 pub(super) fn within(node: &Node) -> Result<Duration, ItemError> {
-    let error = || {
-        ItemError::invalid(
+    let within = duration_of(node)?;
+    if !WITHIN.contains(&within) {
+        return Err(ItemError::invalid(
             node,
             "the time must be 10ms to 24h",
             "it is the time from the first event to the last",
-        )
-    };
-    Some(duration_of(node)?)
-        .filter(|within| WITHIN.contains(within))
-        .ok_or_else(error)
+        ));
+    }
+    Ok(within)
 }
 
-/// Fails for an unknown key. Rules only have a warning for it, because Falco accepts them.
+/// Fails if a correlation has an unknown key. For a plain rule an unknown key is only a warning,
+/// because Falco accepts such rules.
 pub(super) fn reject_unknown_keys(node: &Node, known: &[&str]) -> Result<(), ItemError> {
     let Some(warning) = unknown_keys(node, known).into_iter().next() else {
         return Ok(());
@@ -208,19 +232,7 @@ fn step(
     reject_unknown_keys(node, &STEP_KEYS)?;
     let condition = required(node, "condition")?;
     text_of(condition)?;
-    let count = |node| {
-        let count = text_of(node)?
-            .parse()
-            .ok()
-            .filter(|count| (2..=COUNT_MAX).contains(count));
-        count.ok_or_else(|| {
-            ItemError::invalid(
-                node,
-                format!("'count' must be 2 to {COUNT_MAX}"),
-                "leave it out for one event",
-            )
-        })
-    };
+
     Ok(StepItem {
         condition: SourceText::new(Scalar::new(subject.file, condition)),
         by: optional(node, "by")
@@ -228,13 +240,25 @@ fn step(
             .transpose()?,
         count: optional(node, "count").map(count).transpose()?,
         distinct: optional(node, "distinct")
-            .map(|it| fields(it, source))
+            .map(|distinct| fields(distinct, source))
             .transpose()?
             .unwrap_or_default(),
     })
 }
 
-/// Decodes `by` or `distinct`. A correlation of an unknown source is skipped later.
+fn count(node: &Node) -> Result<usize, ItemError> {
+    match text_of(node)?.parse() {
+        Ok(count @ 2..=COUNT_MAX) => Ok(count),
+        _ => Err(ItemError::invalid(
+            node,
+            format!("'count' must be 2 to {COUNT_MAX}"),
+            "leave it out for one event",
+        )),
+    }
+}
+
+/// Decodes the fields of `by` or `distinct`. Returns no fields if the source is unknown, because
+/// such a correlation is skipped later.
 fn fields(node: &Node, source: Option<EventSource>) -> Result<Vec<FieldRef>, ItemError> {
     let nodes = node
         .sequence()
@@ -249,27 +273,35 @@ fn fields(node: &Node, source: Option<EventSource>) -> Result<Vec<FieldRef>, Ite
     let Some(source) = source else {
         return Ok(Vec::new());
     };
-    let field = |node| {
-        let name = text_of(node)?;
-        let (message, hint) = match FieldRef::parse(name) {
-            Err(error) => match closest(name) {
-                Some(name) => (error.to_string(), format!("did you mean '{name}'?")),
-                None => (
-                    error.to_string(),
-                    "'rules list --fields' shows the fields".to_owned(),
-                ),
-            },
-            Ok(field) if !field.id.is_of(source) => (
-                format!("events of {} have no field {name}", source.name()),
-                "all steps have one source".to_owned(),
-            ),
-            Ok(field) if !field.has_one_value() && field.id != FieldId::ProcAkey => (
-                format!("{name} does not have exactly one value"),
-                "use a field like fd.sip or proc.aname[2]".to_owned(),
-            ),
-            Ok(field) => return Ok(field),
+    nodes.iter().map(|node| key_field(node, source)).collect()
+}
+
+/// Decodes one field of `by` or `distinct`.
+fn key_field(node: &Node, source: EventSource) -> Result<FieldRef, ItemError> {
+    let name = text_of(node)?;
+    let field = FieldRef::parse(name).map_err(|error| {
+        let hint = match closest(name) {
+            Some(name) => format!("did you mean '{name}'?"),
+            None => "'rules list --fields' shows the fields".to_owned(),
         };
-        Err(ItemError::invalid(node, message, &hint))
-    };
-    nodes.iter().map(field).collect()
+        ItemError::invalid(node, error.to_string(), &hint)
+    })?;
+
+    if !field.id.is_of(source) {
+        let message = format!("events of {} have no field {name}", source.name());
+        return Err(ItemError::invalid(
+            node,
+            message,
+            "all steps have one source",
+        ));
+    }
+    if !field.has_one_value() && field.id != FieldId::ProcAkey {
+        let message = format!("{name} does not have exactly one value");
+        return Err(ItemError::invalid(
+            node,
+            message,
+            "use a field like fd.sip or proc.aname[2]",
+        ));
+    }
+    Ok(field)
 }

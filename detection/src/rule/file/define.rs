@@ -11,8 +11,8 @@ use super::decode::{
 };
 use super::exception::{self, Exception};
 use super::item::{Operation, Order, Overrides, RuleItem, SYSCALL};
-use super::merge::{MergedItems, Subject, nothing_to_append_to};
-use super::source::{Scalar, SourceText};
+use super::merge::{MergedItems, nothing_to_append_to};
+use super::source::{Scalar, SourceText, Subject};
 use crate::event::EventSource;
 use crate::example::{Example, RepeatedEvent};
 use crate::rule::Examples;
@@ -62,65 +62,42 @@ const REPEAT_MAX: u64 = 10_000;
 const AFTER: Duration = Duration::from_millis(1);
 
 impl MergedItems {
-    /// Adds a rule or a correlation, whichever `key` says, or changes an existing one.
+    /// Adds a rule or a correlation, or changes an existing one. `key` is `rule` or `correlation`.
     pub(crate) fn add_rule(
         &mut self,
         subject: &Subject<'_>,
         key: &'static str,
     ) -> Result<(), ItemError> {
         let item = subject.node;
-        let order = self.order();
-        let (mut keys, mut replaceable) = (RULE_KEYS.to_vec(), RULE_REPLACEABLE.to_vec());
+        let order = self.next_order();
+
+        let mut keys = RULE_KEYS.to_vec();
+        let mut replaceable = RULE_REPLACEABLE.to_vec();
         if key == "correlation" {
             keys.retain(|key| !ONLY_OF_RULES.contains(key));
             keys.extend([key].into_iter().chain(correlation::KEYS));
             replaceable.extend(correlation::KEYS);
             reject_unknown_keys(item, &keys)?;
         }
-        let append = self.mode(subject, &keys)?;
+        let append = self.check_keys_and_append(subject, &keys)?;
         let name = text_of(required(item, key)?)?.to_owned();
         let known = self.names.rules.get(&name).copied();
-        if let Some(index) = known.filter(|_| append || item.get("override").is_some()) {
-            let (misfits, hint) = match self.rules[index].correlation {
-                Some(_) => (
-                    &["condition"][..],
-                    "it is a correlation: add 'exceptions', or replace its 'steps'",
-                ),
-                None if key == "correlation" => (&correlation::KEYS[..], "it is a rule"),
-                None => (&[][..], ""),
-            };
-            if let Some((key, node)) = misfits.iter().find_map(|key| Some((key, item.get(key)?))) {
-                return Err(ItemError::invalid(
-                    node,
-                    format!("'{name}' has no '{key}'"),
-                    hint,
-                ));
-            }
+
+        // The item can change an existing rule in three ways: `override`, `append` or `enabled`.
+        if let Some(index) = known
+            && (append || item.get("override").is_some())
+        {
+            reject_keys_of_other_kind(&self.rules[index], item, key, &name)?;
         }
         if let Some(overrides) = optional(item, "override") {
             let overrides =
                 Overrides::decode(overrides, item, key, &RULE_APPENDABLE, &replaceable)?;
-            let Some(index) = known else {
-                let message = match overrides.appends() {
-                    true => nothing_to_append_to("Rule", "<key>", "rule"),
-                    false => {
-                        "An 'override.<key>: replace' to a rule was requested but no rule by that name already exists"
-                            .to_owned()
-                    }
-                };
-                return Err(ItemError::new(Code::Validate, item, message));
-            };
+            let index = known.ok_or_else(|| no_rule_to_change(item, overrides.appends()))?;
             return self.override_rule(subject, index, order, &overrides);
         }
         if append {
-            let missing = || {
-                ItemError::new(
-                    Code::Validate,
-                    item,
-                    nothing_to_append_to("Rule", "<key>", "rule"),
-                )
-            };
-            return self.append_rule(subject, known.ok_or_else(missing)?, order);
+            let index = known.ok_or_else(|| no_rule_to_change(item, true))?;
+            return self.append_rule(subject, index, order);
         }
         let defines = ["condition", "output", "desc", "priority"]
             .iter()
@@ -128,6 +105,8 @@ impl MergedItems {
         if !defines && let Some(enabled) = optional(item, "enabled") {
             return self.toggle_rule(subject, known, truth_of(enabled)?);
         }
+
+        // Otherwise the item is a whole definition. A redefinition keeps the place of the old one.
         let rule = self
             .define_rule(subject, key, order)
             .map_err(|error| with_override_hint(error, item, known.is_some()))?;
@@ -137,7 +116,7 @@ impl MergedItems {
                 self.rules.push(rule);
             }
             Some(index) => {
-                self.same_source(subject, index)?;
+                self.check_same_source(subject, index)?;
                 let order = Order {
                     index: self.rules[index].order.index,
                     visibility: order.visibility,
@@ -148,6 +127,7 @@ impl MergedItems {
         Ok(())
     }
 
+    /// Handles an item that only has `enabled`, the deprecated way to enable or disable a rule.
     fn toggle_rule(
         &mut self,
         subject: &Subject<'_>,
@@ -175,21 +155,18 @@ impl MergedItems {
     ) -> Result<RuleItem, ItemError> {
         let item = subject.node;
         let source = source(item)?.unwrap_or(SYSCALL).to_owned();
+
         // The fields of exceptions depend on the source, so they cannot be checked if it is unknown.
         let exceptions = if is_known_source(&source) {
             self.exceptions(subject)?
         } else {
             Vec::new()
         };
-        let truth = |key, default| {
-            optional(item, key)
-                .map(truth_of)
-                .transpose()
-                .map(|it| it.unwrap_or(default))
-        };
+        let truth = |key, default| optional(item, key).map_or(Ok(default), truth_of);
         let correlation = (key == "correlation")
             .then(|| CorrelationItem::define(subject, &source))
             .transpose()?;
+
         Ok(RuleItem {
             name: Scalar::new(subject.file, item.get(key).unwrap_or(item)),
             order,
@@ -222,7 +199,7 @@ impl MergedItems {
         })
     }
 
-    fn same_source(&self, subject: &Subject<'_>, index: usize) -> Result<(), ItemError> {
+    fn check_same_source(&self, subject: &Subject<'_>, index: usize) -> Result<(), ItemError> {
         match source(subject.node)? {
             Some(source) if source != self.rules[index].source => Err(ItemError::new(
                 Code::Validate,
@@ -240,7 +217,7 @@ impl MergedItems {
         index: usize,
         order: Order,
     ) -> Result<(), ItemError> {
-        self.same_source(subject, index)?;
+        self.check_same_source(subject, index)?;
         let adds = ["condition", "exceptions"]
             .iter()
             .any(|key| optional(subject.node, key).is_some());
@@ -248,6 +225,7 @@ impl MergedItems {
             let message = "Appended rule must have exceptions or condition property";
             return Err(ItemError::new(Code::Validate, subject.node, message));
         }
+
         let mut rule = self.rules[index].clone();
         if optional(subject.node, "condition").is_some() {
             let appended = self.text(subject, "condition")?;
@@ -255,6 +233,7 @@ impl MergedItems {
             rule.condition.append(&appended);
         }
         self.append_exceptions(subject, &mut rule)?;
+
         rule.order.visibility = order.visibility;
         self.rules[index] = rule;
         Ok(())
@@ -262,27 +241,22 @@ impl MergedItems {
 
     /// Warns about an appended `or`: it is an alternative to the whole original condition, including its event types.
     fn lint_appended(&mut self, subject: &Subject<'_>, appended: &SourceText) {
-        if appended
-            .text()
-            .split_whitespace()
-            .next()
-            .is_some_and(|word| word.eq_ignore_ascii_case("or"))
-        {
-            let node = subject.node.get("condition").unwrap_or(subject.node);
-            let message = "the appended condition begins with 'or': the rule matches even if the original condition does not";
-            let hint =
-                "replace the condition, or append 'and' with the alternatives in parentheses"
-                    .to_owned();
-            self.report_error(
-                subject,
-                ItemError {
-                    hint: Some(hint),
-                    ..ItemError::new(Code::LintAppendOr, node, message)
-                },
-            );
+        let first_word = appended.text().split_whitespace().next();
+        if !first_word.is_some_and(|word| word.eq_ignore_ascii_case("or")) {
+            return;
         }
+
+        let node = subject.node.get("condition").unwrap_or(subject.node);
+        let message = "the appended condition begins with 'or': the rule matches even if the original condition does not";
+        let hint = "replace the condition, or append 'and' with the alternatives in parentheses";
+        let lint = ItemError {
+            hint: Some(hint.to_owned()),
+            ..ItemError::new(Code::LintAppendOr, node, message)
+        };
+        self.report_error(subject, lint);
     }
 
+    /// Applies `override` to the rule with this index. The rule stays unchanged after an error.
     fn override_rule(
         &mut self,
         subject: &Subject<'_>,
@@ -290,9 +264,10 @@ impl MergedItems {
         order: Order,
         overrides: &Overrides,
     ) -> Result<(), ItemError> {
-        self.same_source(subject, index)?;
+        self.check_same_source(subject, index)?;
         let item = subject.node;
         let mut rule = self.rules[index].clone();
+
         for (key, text) in [
             ("condition", &mut rule.condition),
             ("output", &mut rule.output),
@@ -309,6 +284,7 @@ impl MergedItems {
                 None => {}
             }
         }
+
         match overrides.of("desc") {
             Some(Operation::Append) => {
                 rule.description =
@@ -329,14 +305,14 @@ impl MergedItems {
             Some(Operation::Replace) => rule.exceptions = self.exceptions(subject)?,
             None => {}
         }
+
         replace_plain_keys(&mut rule, item, overrides)?;
-        if let Some(correlation) = rule
-            .correlation
-            .as_mut()
-            .filter(|_| item.get("correlation").is_some())
+        if let Some(correlation) = &mut rule.correlation
+            && item.get("correlation").is_some()
         {
             correlation.replace(subject, &rule.source)?;
         }
+
         rule.order.visibility = order.visibility;
         self.rules[index] = rule;
         Ok(())
@@ -348,6 +324,7 @@ impl MergedItems {
             self.warn_exception_keys(subject, node);
             let exception =
                 exception::decode(subject.file, node).map_err(|error| within(error, node))?;
+
             if exceptions.iter().any(|known| known.name == exception.name) {
                 let message = format!(
                     "Multiple definitions of exception '{}' in the same rule",
@@ -363,6 +340,8 @@ impl MergedItems {
         Ok(exceptions)
     }
 
+    /// Adds the exceptions of the item to a rule. If the rule already has an exception with the
+    /// same name, that exception gets the values.
     fn append_exceptions(
         &mut self,
         subject: &Subject<'_>,
@@ -377,6 +356,7 @@ impl MergedItems {
             let name = required(node, "name")
                 .and_then(text_of)
                 .map_err(in_exception)?;
+
             match rule
                 .exceptions
                 .iter_mut()
@@ -417,6 +397,7 @@ impl MergedItems {
         for warning in unknown_keys(node, &["fires", "quiet"]) {
             self.report_error(subject, warning);
         }
+
         for (key, list) in [
             ("fires", &mut examples.fires),
             ("quiet", &mut examples.quiet),
@@ -424,57 +405,83 @@ impl MergedItems {
             let Some(items) = optional(node, key) else {
                 continue;
             };
-            match items.sequence().map(|items| {
-                items
-                    .iter()
-                    .map(|item| example(item, is_correlation))
-                    .collect::<Result<Vec<_>, _>>()
-            }) {
-                Some(Ok(maps)) => *list = maps,
-                Some(Err(error)) => self.report_error(subject, error),
-                None => self.report_error(
-                    subject,
-                    ItemError::new(Code::YamlValidate, items, "Value is not a sequence"),
-                ),
+            match example_list(items, is_correlation) {
+                Ok(decoded) => *list = decoded,
+                Err(error) => self.report_error(subject, error),
             }
         }
         examples
     }
 }
 
+/// Fails if an item changes a rule with the keys of a correlation, or a correlation with the
+/// `condition` of a rule. `key` is the key under which the item has its name.
+fn reject_keys_of_other_kind(
+    existing: &RuleItem,
+    item: &Node,
+    key: &str,
+    name: &str,
+) -> Result<(), ItemError> {
+    let (misfits, hint) = match existing.correlation {
+        Some(_) => (
+            &["condition"][..],
+            "it is a correlation: add 'exceptions', or replace its 'steps'",
+        ),
+        None if key == "correlation" => (&correlation::KEYS[..], "it is a rule"),
+        None => return Ok(()),
+    };
+
+    for misfit in misfits {
+        if let Some(node) = item.get(misfit) {
+            return Err(ItemError::invalid(
+                node,
+                format!("'{name}' has no '{misfit}'"),
+                hint,
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Returns Falco's error for an item that appends to, or replaces keys of, an unknown rule.
+fn no_rule_to_change(item: &Node, appends: bool) -> ItemError {
+    let message = if appends {
+        nothing_to_append_to("Rule", "<key>", "rule")
+    } else {
+        "An 'override.<key>: replace' to a rule was requested but no rule by that name already exists".to_owned()
+    };
+    ItemError::new(Code::Validate, item, message)
+}
+
 /// Adds a hint if an incomplete rule is probably meant to change an existing one.
 fn with_override_hint(error: ItemError, item: &Node, is_known: bool) -> ItemError {
     let has = |key: &&str| item.get(key).is_some();
-    let required = [
-        "desc",
-        if has(&"correlation") {
-            "steps"
-        } else {
-            "condition"
-        },
-        "output",
-        "priority",
-    ];
-    if required.iter().all(has) || !is_known && required.iter().any(has) {
+    let main_key = if has(&"correlation") {
+        "steps"
+    } else {
+        "condition"
+    };
+    let required = ["desc", main_key, "output", "priority"];
+    let is_complete = required.iter().all(has);
+    let looks_like_new_rule = !is_known && required.iter().any(has);
+    if is_complete || looks_like_new_rule {
         return error;
     }
-    let entry = |key| {
-        format!(
-            "{key}: {}",
-            if RULE_APPENDABLE.contains(&key) {
-                "append"
-            } else {
-                "replace"
-            }
-        )
-    };
+
     let entries = RULE_REPLACEABLE
         .into_iter()
         .chain(correlation::KEYS)
         .filter(has)
-        .map(entry)
+        .map(|key| {
+            if RULE_APPENDABLE.contains(&key) {
+                format!("{key}: append")
+            } else {
+                format!("{key}: replace")
+            }
+        })
         .collect::<Vec<_>>()
         .join(", ");
+
     let order = if is_known {
         ""
     } else {
@@ -535,17 +542,24 @@ fn exception_nodes(item: &Node) -> Result<&[Node], ItemError> {
         .map(Option::unwrap_or_default)
 }
 
+fn example_list(node: &Node, is_correlation: bool) -> Result<Vec<Example>, ItemError> {
+    sequence_of(node)?
+        .iter()
+        .map(|item| example(item, is_correlation))
+        .collect()
+}
+
+/// Decodes an example: one event for a rule, or a list of events for a correlation.
 fn example(node: &Node, is_correlation: bool) -> Result<Example, ItemError> {
-    let hint = "write [{evt.type: openat, ...}, {after: 2s, evt.type: execve, ...}]";
-    let not_a_list = || {
-        ItemError::invalid(
-            node,
-            "an example of a correlation must be a list of events",
-            hint,
-        )
-    };
     let events = if is_correlation {
-        node.sequence().ok_or_else(not_a_list)?
+        node.sequence().ok_or_else(|| {
+            let hint = "write [{evt.type: openat, ...}, {after: 2s, evt.type: execve, ...}]";
+            ItemError::invalid(
+                node,
+                "an example of a correlation must be a list of events",
+                hint,
+            )
+        })?
     } else {
         std::slice::from_ref(node)
     };
@@ -563,12 +577,12 @@ fn example_event(node: &Node, is_correlation: bool) -> Result<RepeatedEvent, Ite
             "an example must be a map of fields and values".to_owned(),
         ));
     };
+
+    // In an example of a correlation, `repeat` and `after` are not fields of the event.
     let mut take =
         |key| optional(node, key).filter(|_| is_correlation && fields.remove(key).is_some());
-    let (repeat, after) = (
-        take("repeat").map(number_of).transpose()?,
-        take("after").map_or(Ok(AFTER), duration_of)?,
-    );
+    let repeat = take("repeat").map(number_of).transpose()?;
+    let after = take("after").map_or(Ok(AFTER), duration_of)?;
     if repeat.is_some_and(|repeat| !(1..=REPEAT_MAX).contains(&repeat)) {
         return Err(error(format!("'repeat' must be 1 to {REPEAT_MAX}")));
     }
@@ -577,11 +591,16 @@ fn example_event(node: &Node, is_correlation: bool) -> Result<RepeatedEvent, Ite
         repeat,
         after,
     };
+
+    // Repetitions differ only in `$n`, so only the first and the last one are checked.
     let invalid = [event.events().next(), event.events().next_back()]
         .into_iter()
         .flatten()
         .find_map(Result::err);
-    invalid.map_or(Ok(event), |cause| Err(error(cause.to_string())))
+    match invalid {
+        Some(cause) => Err(error(cause.to_string())),
+        None => Ok(event),
+    }
 }
 
 fn source(item: &Node) -> Result<Option<&str>, ItemError> {

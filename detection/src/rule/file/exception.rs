@@ -25,9 +25,9 @@ pub(crate) struct Exception {
 /// The fields of an exception.
 #[derive(Debug, Clone)]
 enum Shape {
-    /// Each value is a tuple with one member per field.
+    /// Several fields, each with its operator. Each value is a tuple with one member per field.
     Tuple(Vec<(String, String)>),
-    /// All values are one list for a single field.
+    /// One field and its operator. All values together are one list for that field.
     Single(String, String),
 }
 
@@ -130,12 +130,13 @@ impl Exception {
             }
             Shape::Tuple(fields) => tuple_text(fields, members),
         });
-        let source = |text: String| {
-            let mut source = SourceText::default();
-            source.push(&text, &self.scalar);
-            source
-        };
-        texts.map(source).collect()
+        texts
+            .map(|text| {
+                let mut source = SourceText::default();
+                source.push(&text, &self.scalar);
+                source
+            })
+            .collect()
     }
 
     /// Appends ` and not (...)` to the condition of the rule.
@@ -163,19 +164,28 @@ impl Exception {
     }
 }
 
+/// Returns whether the right side of an operator is a list, as with `in` or `startswith anyof`.
+fn takes_list(comparison: &str) -> bool {
+    parse_operator(comparison)
+        .is_some_and(|(operator, modifier)| operator.takes_list() || modifier.is_some())
+}
+
+/// Returns the condition for one value of an exception with several fields.
 fn tuple_text(fields: &[(String, String)], members: &[Member]) -> String {
     let tests = fields
         .iter()
         .zip(members)
         .map(|((field, comparison), member)| {
-            let wants_list = parse_operator(comparison)
-                .is_some_and(|(operator, modifier)| operator.takes_list() || modifier.is_some());
-            format!("{field} {comparison} {}", member.text(wants_list))
+            format!(
+                "{field} {comparison} {}",
+                member.text(takes_list(comparison))
+            )
         });
     format!("({})", tests.collect::<Vec<_>>().join(" and "))
 }
 
 impl Member {
+    /// Writes the member as the right side of a comparison.
     fn text(&self, wants_list: bool) -> String {
         match self {
             Self::List(items) => format!(
@@ -200,6 +210,7 @@ fn member(node: &Node) -> Result<Member, ItemError> {
     }
 }
 
+/// Decodes `fields` and `comps` of an exception with a list of fields. `comps` defaults to `=`.
 fn tuple(fields: &Node, comparisons: Option<&Node>) -> Result<Shape, ItemError> {
     let names = texts_of(fields)?;
     let comparisons_texts = match comparisons {
@@ -214,6 +225,7 @@ fn tuple(fields: &Node, comparisons: Option<&Node>) -> Result<Shape, ItemError> 
             message,
         ));
     }
+
     let mut pairs = Vec::new();
     for (name, comparison) in names.iter().zip(&comparisons_texts) {
         let name = field_name(fields, name)?;
@@ -231,21 +243,19 @@ fn tuple(fields: &Node, comparisons: Option<&Node>) -> Result<Shape, ItemError> 
     Ok(Shape::Tuple(pairs))
 }
 
+/// Decodes `fields` and `comps` of an exception with a single field. `comps` defaults to `in`.
 fn single(field: &Node, comparison: Option<&Node>) -> Result<Shape, ItemError> {
     let name = field_name(field, text_of(field)?)?;
     let Some(node) = comparison else {
         return Ok(Shape::Single(name, "in".to_owned()));
     };
+
     let text = text_of(node)?;
-    let lists = parse_operator(text)
-        .is_some_and(|(operator, modifier)| operator.takes_list() || modifier.is_some());
-    match lists {
-        true => Ok(Shape::Single(name, text.to_owned())),
-        false => {
-            let message = "When fields is a single value, comps must be one of (in, pmatch, intersects), or a string operator with a modifier";
-            Err(ItemError::new(Code::Validate, node, message))
-        }
+    if !takes_list(text) {
+        let message = "When fields is a single value, comps must be one of (in, pmatch, intersects), or a string operator with a modifier";
+        return Err(ItemError::new(Code::Validate, node, message));
     }
+    Ok(Shape::Single(name, text.to_owned()))
 }
 
 /// Checks a field name or transformer.
@@ -261,15 +271,13 @@ fn field_name(node: &Node, text: &str) -> Result<String, ItemError> {
         }
         None => false,
     };
-    match known {
-        true => Ok(text.to_owned()),
-        false => Err(ItemError {
+
+    if !known {
+        let message = format!("'{text}' is not a supported filter field");
+        return Err(ItemError {
             hint: crate::field::closest(text).map(|name| format!("did you mean '{name}'?")),
-            ..ItemError::new(
-                Code::Validate,
-                node,
-                format!("'{text}' is not a supported filter field"),
-            )
-        }),
+            ..ItemError::new(Code::Validate, node, message)
+        });
     }
+    Ok(text.to_owned())
 }

@@ -1,5 +1,6 @@
 //! Lists, macros and rules as defined in the files, after all redefinitions.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use tiercel_alert::Priority;
@@ -8,7 +9,6 @@ use super::correlation::CorrelationItem;
 use super::decode::{ItemError, scalar_of};
 use super::exception::Exception;
 use super::list::Items;
-use super::sigma::SigmaItem;
 use super::source::{Scalar, SourceText};
 use crate::rule::Examples;
 use crate::rule::report::Code;
@@ -22,7 +22,7 @@ pub(crate) const SYSCALL: &str = "syscall";
 pub(crate) struct Order {
     /// Position of the first definition, which determines the order.
     pub(crate) index: usize,
-    /// Position of the last definition. Only items that were defined before it are visible.
+    /// Position of the last definition. The item can refer only to items defined before that.
     pub(crate) visibility: usize,
 }
 
@@ -63,8 +63,30 @@ pub(crate) struct RuleItem {
     pub(crate) sigma: Option<SigmaItem>,
 }
 
+/// The data that only a rule from a Sigma file has.
+#[derive(Debug, Clone)]
+pub(crate) struct SigmaItem {
+    pub(crate) id: String,
+    /// The authors of the document. A correlation also has the authors of its rules.
+    pub(crate) authors: BTreeSet<String>,
+    /// The level in the Sigma file. An override of the priority does not change it.
+    pub(crate) level: Priority,
+    /// Whether an override has enabled or disabled the rule.
+    pub(super) is_switched: bool,
+}
+
 impl RuleItem {
-    /// Returns its condition or those of its steps, each with whether the exceptions apply to it.
+    /// Enables or disables the rule for an override. The override wins over a Sigma correlation,
+    /// which otherwise disables the rules that it refers to.
+    pub(super) fn set_enabled(&mut self, enabled: bool) {
+        self.enabled = enabled;
+        if let Some(sigma) = &mut self.sigma {
+            sigma.is_switched = true;
+        }
+    }
+
+    /// Returns the condition of a rule, or the conditions of a correlation's steps. The flag says
+    /// whether the exceptions apply: they do for each condition that can complete a match.
     pub(crate) fn conditions(&self) -> Vec<(&SourceText, bool)> {
         let Some(CorrelationItem {
             steps, is_ordered, ..
@@ -78,6 +100,7 @@ impl RuleItem {
             .collect()
     }
 
+    /// Returns `condition` with `and not (...)` for each exception of the rule.
     pub(crate) fn with_exceptions(&self, condition: &SourceText) -> SourceText {
         let mut condition = condition.clone();
         let exceptions: Vec<_> = self
@@ -87,9 +110,9 @@ impl RuleItem {
             .collect();
         if !exceptions.is_empty() {
             condition.parenthesise();
-            exceptions
-                .iter()
-                .for_each(|exception| exception.fold_into(&mut condition));
+            for exception in exceptions {
+                exception.fold_into(&mut condition);
+            }
         }
         condition
     }
@@ -117,6 +140,7 @@ impl Overrides {
     ) -> Result<Self, ItemError> {
         let wrong =
             |node: &Node, message: String| Err(ItemError::new(Code::Validate, node, message));
+
         let mut overrides = Vec::new();
         for (key, value) in node.entries() {
             let name = scalar_of(key)?;
@@ -130,6 +154,7 @@ impl Overrides {
                     return wrong(value, message);
                 }
             };
+
             if operation == Operation::Append && !appendable.contains(&name) {
                 return wrong(
                     value,
@@ -152,9 +177,12 @@ impl Overrides {
                     ),
                 );
             }
+
             overrides.push((name.to_owned(), operation));
         }
         let overrides = Self(overrides);
+
+        // Each key of the item that can be overridden needs an entry in `override`.
         for (key, _) in item.entries() {
             let name = scalar_of(key)?;
             let known = appendable.contains(&name) || replaceable.contains(&name);

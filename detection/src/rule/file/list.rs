@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use super::source::SourceText;
 
-/// The items of a list in one buffer. A threat feed has a million of them.
+/// The items of a list in one buffer, because a threat feed can have a million items.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Items {
     text: String,
@@ -36,11 +36,13 @@ pub(crate) fn substitute(text: &SourceText, name: &str, items: &Items) -> Option
     if ranges.is_empty() {
         return None;
     }
+
     if items.ends.is_empty() {
-        ranges
-            .iter_mut()
-            .for_each(|range| *range = with_comma(text.text(), range.clone()));
+        for range in &mut ranges {
+            *range = with_comma(text.text(), range.clone());
+        }
     }
+
     let mut joined = String::with_capacity(items.text.len() + 2 * items.ends.len());
     for (index, item) in items.iter().enumerate() {
         joined.push_str(if index == 0 { "" } else { ", " });
@@ -51,30 +53,30 @@ pub(crate) fn substitute(text: &SourceText, name: &str, items: &Items) -> Option
 
 /// Quotes an item that contains a space, unless it is already quoted.
 pub(crate) fn quote(item: &str) -> String {
-    match item.contains(' ') && !item.starts_with(['"', '\'']) {
-        true => format!("\"{item}\""),
-        false => item.to_owned(),
+    if item.contains(' ') && !item.starts_with(['"', '\'']) {
+        format!("\"{item}\"")
+    } else {
+        item.to_owned()
     }
 }
 
+/// Returns the ranges where `name` occurs as a whole word.
 fn occurrences(text: &str, name: &str) -> Vec<Range<usize>> {
-    let alone = |start: usize| {
-        let before = text[..start].chars().next_back().is_none_or(is_delimiter);
-        before
-            && text[start + name.len()..]
-                .chars()
-                .next()
-                .is_none_or(is_delimiter)
-    };
-    let starts =
-        memchr::memmem::find_iter(text.as_bytes(), name.as_bytes()).filter(|start| alone(*start));
-    starts.map(|start| start..start + name.len()).collect()
+    memchr::memmem::find_iter(text.as_bytes(), name.as_bytes())
+        .map(|start| start..start + name.len())
+        .filter(|range| {
+            let before = text[..range.start].chars().next_back();
+            let after = text[range.end..].chars().next();
+            before.is_none_or(is_delimiter) && after.is_none_or(is_delimiter)
+        })
+        .collect()
 }
 
 fn is_delimiter(c: char) -> bool {
     matches!(c, ' ' | '\t' | '\n' | '\r' | '(' | ')' | ',' | '=')
 }
 
+/// Extends a range over the comma before it, or else over the comma after it.
 fn with_comma(text: &str, range: Range<usize>) -> Range<usize> {
     let before = text[..range.start].trim_end();
     let after = &text[range.end..];

@@ -7,8 +7,8 @@ use rustc_hash::FxHashMap;
 use super::decode::{ItemError, items_of, optional, required, text_of, truth_of, unknown_keys};
 use super::item::{ListItem, MacroItem, Order, Overrides, RuleItem};
 use super::requirement;
-use super::sigma::SigmaItems;
-use super::source::{File, Scalar, SourceText};
+use super::sigma_documents::SigmaItems;
+use super::source::{File, Scalar, SourceText, Subject};
 use crate::condition::is_identifier;
 use crate::rule::report::{Code, Diagnostic, FileReport, Location};
 use crate::rule::yaml::{self, Node, NodeValue};
@@ -40,8 +40,9 @@ pub(crate) struct MergedItems {
     pub(crate) plugin_versions: Vec<serde_json::Value>,
     /// See [`LoadOptions::lacks_plugins`](crate::LoadOptions::lacks_plugins).
     lacks_plugins: bool,
-    /// Whether that is so, or the current file requires a plugin that is not built in.
+    /// Whether `lacks_plugins` is set, or the current file requires a plugin that is not built in.
     pub(crate) file_lacks_plugins: bool,
+    /// The number of definitions so far, from which each item gets its [`Order`].
     next: usize,
 }
 
@@ -51,29 +52,6 @@ pub(crate) struct Names {
     lists: FxHashMap<String, usize>,
     macros: FxHashMap<String, usize>,
     pub(crate) rules: FxHashMap<String, usize>,
-}
-
-/// The current item, for error messages.
-pub(crate) struct Subject<'a> {
-    pub(crate) file: &'a Arc<File>,
-    pub(crate) node: &'a Node,
-    kind: &'static str,
-    name: String,
-}
-
-impl<'a> Subject<'a> {
-    pub(super) fn sigma(file: &'a Arc<File>, node: &'a Node) -> Self {
-        Self {
-            file,
-            node,
-            kind: "rule",
-            name: node
-                .get("title")
-                .and_then(Node::scalar)
-                .unwrap_or_default()
-                .to_owned(),
-        }
-    }
 }
 
 impl MergedItems {
@@ -91,6 +69,7 @@ impl MergedItems {
             name: name.to_owned(),
             ..FileReport::default()
         });
+
         let documents = match yaml::parse(text) {
             Ok(documents) => documents,
             Err(error) => {
@@ -105,6 +84,7 @@ impl MergedItems {
                 return;
             }
         };
+
         for document in &documents {
             match document.sequence() {
                 Some(items) => items.iter().for_each(|item| self.add_item(&file, item)),
@@ -126,7 +106,8 @@ impl MergedItems {
         }
     }
 
-    /// Adds a diagnostic to the report of its file.
+    /// Adds a diagnostic to the report of its file. `inner` are the items that contain the problem,
+    /// from the outermost to the innermost.
     pub(crate) fn report(
         &mut self,
         file: &File,
@@ -143,6 +124,7 @@ impl MergedItems {
         };
         let locations = std::iter::once(whole).chain(inner).collect();
         let snippet = file.snippet(offset);
+
         self.push(
             file.number,
             Diagnostic {
@@ -171,15 +153,14 @@ impl MergedItems {
         list.push(diagnostic);
     }
 
+    /// Reports an error or a warning about an item.
     pub(crate) fn report_error(&mut self, subject: &Subject<'_>, error: ItemError) {
-        let location = |item_type, item_name, offset| {
-            let position = subject.file.position(offset);
-            Location {
-                item_type,
-                item_name,
-                position,
-            }
+        let location = |item_type, item_name, offset| Location {
+            item_type,
+            item_name,
+            position: subject.file.position(offset),
         };
+
         let mut locations = vec![location(subject.kind, subject.name.clone(), error.offset)];
         if let Some(exception) = error.exception {
             locations.push(location("exception", exception, error.offset));
@@ -194,6 +175,7 @@ impl MergedItems {
         );
     }
 
+    /// Adds one item of a file, whose kind is recognised by its keys, and reports its errors.
     fn add_item(&mut self, file: &Arc<File>, item: &Node) {
         match &item.value {
             NodeValue::Null => return,
@@ -218,63 +200,46 @@ impl MergedItems {
                 return;
             }
         }
-        let name = |key: &str| {
-            item.get(key)
-                .and_then(Node::scalar)
-                .unwrap_or_default()
-                .to_owned()
-        };
-        let subject = |kind, name| Subject {
-            file,
-            node: item,
-            kind,
-            name,
-        };
+
+        let subject = |kind, name_key| Subject::new(file, item, kind, name_key);
+        let rule_key = ["rule", "correlation"]
+            .into_iter()
+            .find(|key| item.get(key).is_some());
         let (subject, result) = if let Some(version) = item.get("required_engine_version") {
             self.engine_version = version.scalar().map(str::to_owned);
-            (
-                subject("required_engine_version", String::new()),
-                requirement::check_engine(version),
-            )
+            let result = requirement::check_engine(version);
+            (subject("required_engine_version", None), result)
         } else if let Some(versions) = item.get("required_plugin_versions") {
-            self.plugin_versions.extend(
-                versions
-                    .sequence()
-                    .unwrap_or_default()
-                    .iter()
-                    .map(Node::to_json),
-            );
-            (
-                subject("required_plugin_versions", String::new()),
-                requirement::check_plugins(versions),
-            )
+            let entries = versions.sequence().unwrap_or_default();
+            self.plugin_versions
+                .extend(entries.iter().map(Node::to_json));
+            let result = requirement::check_plugins(versions);
+            (subject("required_plugin_versions", None), result)
         } else if item.get("list").is_some() {
-            let subject = subject("list", name("list"));
+            let subject = subject("list", Some("list"));
             let result = self.add_list(&subject);
             (subject, result)
         } else if item.get("macro").is_some() {
-            let subject = subject("macro", name("macro"));
+            let subject = subject("macro", Some("macro"));
             let result = self.add_macro(&subject);
             (subject, result)
-        } else if let Some(key) = ["rule", "correlation"]
-            .into_iter()
-            .find(|key| item.get(key).is_some())
-        {
-            let subject = subject("rule", name(key));
+        } else if let Some(key) = rule_key {
+            let subject = subject("rule", Some(key));
             let result = self.add_rule(&subject, key);
             (subject, result)
         } else {
             let error = ItemError::new(Code::UnknownItem, item, "Unknown top level item");
-            (subject("item", String::new()), Err(error))
+            (subject("item", None), Err(error))
         };
+
         if let Err(error) = result {
             self.file_lacks_plugins |= error.code == Code::UnknownPlugin;
             self.report_error(&subject, error);
         }
     }
 
-    /// Warns about unknown keys, and returns whether the item uses `append`.
-    pub(crate) fn mode(
+    /// Warns about keys that are not `known`, and returns whether the item has `append: true`.
+    pub(crate) fn check_keys_and_append(
         &mut self,
         subject: &Subject<'_>,
         known: &[&str],
@@ -282,6 +247,7 @@ impl MergedItems {
         for warning in unknown_keys(subject.node, known) {
             self.report_error(subject, warning);
         }
+
         let append = optional(subject.node, "append")
             .map(truth_of)
             .transpose()?
@@ -298,7 +264,7 @@ impl MergedItems {
         Ok(append)
     }
 
-    pub(crate) fn order(&mut self) -> Order {
+    pub(crate) fn next_order(&mut self) -> Order {
         self.next += 1;
         Order {
             index: self.next,
@@ -308,9 +274,10 @@ impl MergedItems {
 
     fn add_list(&mut self, subject: &Subject<'_>) -> Result<(), ItemError> {
         let item = subject.node;
-        let order = self.order();
-        let append = self.mode(subject, &LIST_KEYS)?;
+        let order = self.next_order();
+        let append = self.check_keys_and_append(subject, &LIST_KEYS)?;
         let name = text_of(required(item, "list")?)?.to_owned();
+
         if name.contains(['(', ')', '"', '\'', '=', ',']) || name.contains(char::is_whitespace) {
             let message = "List has an invalid name. List names should not contain blanks, quotes, parentheses, '=' or ','";
             self.report_error(
@@ -318,14 +285,11 @@ impl MergedItems {
                 ItemError::new(Code::InvalidListName, item, message),
             );
         }
-        let overrides = optional(item, "override")
-            .map(|it| Overrides::decode(it, item, "list", &["items"], &["items"]));
-        let append = append
-            || overrides
-                .transpose()?
-                .is_some_and(|overrides| overrides.appends());
+
+        let append = override_appends(item, "list", "items")? || append;
         let items = Arc::new(items_of(required(item, "items")?)?);
         let scalar = Scalar::new(subject.file, item.get("list").unwrap_or(item));
+
         match (self.names.lists.get(&name), append) {
             (Some(index), true) => {
                 let list = &mut self.lists[*index];
@@ -367,9 +331,10 @@ impl MergedItems {
 
     fn add_macro(&mut self, subject: &Subject<'_>) -> Result<(), ItemError> {
         let item = subject.node;
-        let order = self.order();
-        let append = self.mode(subject, &MACRO_KEYS)?;
+        let order = self.next_order();
+        let append = self.check_keys_and_append(subject, &MACRO_KEYS)?;
         let name = text_of(required(item, "macro")?)?.to_owned();
+
         if !is_identifier(&name) {
             let message = "Macro has an invalid name. Macro names should match the pattern '[a-zA-Z]+[a-zA-Z0-9_]*'";
             self.report_error(
@@ -377,14 +342,11 @@ impl MergedItems {
                 ItemError::new(Code::InvalidMacroName, item, message),
             );
         }
-        let overrides = optional(item, "override")
-            .map(|it| Overrides::decode(it, item, "macro", &["condition"], &["condition"]));
-        let append = append
-            || overrides
-                .transpose()?
-                .is_some_and(|overrides| overrides.appends());
+
+        let append = override_appends(item, "macro", "condition")? || append;
         let condition = self.text(subject, "condition")?;
         let scalar = Scalar::new(subject.file, item.get("macro").unwrap_or(item));
+
         match (self.names.macros.get(&name), append) {
             (Some(index), true) => {
                 let known = &mut self.macros[*index];
@@ -422,6 +384,7 @@ impl MergedItems {
         Ok(())
     }
 
+    /// Returns the text of a required key, with its position in the file.
     pub(crate) fn text(&self, subject: &Subject<'_>, key: &str) -> Result<SourceText, ItemError> {
         let node = required(subject.node, key)?;
         text_of(node)?;
@@ -429,7 +392,17 @@ impl MergedItems {
     }
 }
 
-/// Recognises other documents that contain or name rules, and are taken for a rule file.
+/// Checks the `override` of a list or macro, and returns whether it appends to `value_key`.
+fn override_appends(item: &Node, name_key: &str, value_key: &str) -> Result<bool, ItemError> {
+    let Some(node) = optional(item, "override") else {
+        return Ok(false);
+    };
+    let overrides = Overrides::decode(node, item, name_key, &[value_key], &[value_key])?;
+    Ok(overrides.appends())
+}
+
+/// Returns a hint if a document is of a kind that people mistake for a rule file, such as the
+/// values of a Helm chart.
 fn wrapper_hint(document: &Node) -> Option<String> {
     let hint = document.entries().iter().find_map(|(key, _)| match key.scalar()? {
         "customRules" => {

@@ -9,4 +9,5 @@ pub(super) mod list;
 pub(super) mod merge;
 pub(super) mod requirement;
 pub(super) mod sigma;
+pub(super) mod sigma_documents;
 pub(super) mod source;

@@ -46,66 +46,72 @@ pub(crate) fn check_engine(node: &Node) -> Result<(), ItemError> {
             ),
         ));
     };
+
     let ours = Version::parse(ENGINE_VERSION).expect("ENGINE_VERSION is valid");
-    match ours.satisfies(required) {
-        true => Ok(()),
-        false => Err(ItemError::new(
-            Code::Validate,
-            node,
-            format!("Rules require engine version {text}, but engine version is {ENGINE_VERSION}"),
-        )),
+    if !ours.satisfies(required) {
+        let message =
+            format!("Rules require engine version {text}, but engine version is {ENGINE_VERSION}");
+        return Err(ItemError::new(Code::Validate, node, message));
     }
+    Ok(())
 }
 
 /// Checks `required_plugin_versions`. For each entry, the plugin or one of its alternatives must be supported.
-/// It is only a warning if none of them is built in.
+/// If an entry names only plugins that are not built in, the returned problem is only a warning.
 pub(crate) fn check_plugins(node: &Node) -> Result<(), ItemError> {
     for entry in sequence_of(node)? {
-        let mut wanted = vec![plugin(entry)?];
-        for alternative in entry
-            .get("alternatives")
-            .map(sequence_of)
-            .transpose()?
-            .unwrap_or_default()
-        {
-            let (name, version) = plugin(alternative)?;
-            if wanted.iter().any(|(known, _)| *known == name) {
-                let message = format!("Plugin '{name}' occurs twice in one requirement");
-                return Err(ItemError::new(Code::Validate, alternative, message));
-            }
-            wanted.push((name, version));
-        }
+        let wanted = plugin_and_alternatives(entry)?;
         if !wanted
             .iter()
             .any(|(name, version)| is_present(name, version))
         {
-            let list: Vec<String> = wanted
-                .iter()
-                .map(|(name, version)| format!("{name} (>= {version})"))
-                .collect();
-            let message = format!(
-                "Plugin requirement not satisfied, must load one of: {}",
-                list.join(", ")
-            );
-            if wanted
-                .iter()
-                .any(|(name, _)| PLUGINS.iter().any(|(known, _)| known == name))
-            {
-                return Err(ItemError::new(Code::Validate, entry, message));
-            }
-            let hint = Some(
-                "this plugin is not supported: its rules are omitted, all others are loaded"
-                    .to_owned(),
-            );
-            return Err(ItemError {
-                hint,
-                ..ItemError::new(Code::UnknownPlugin, entry, message)
-            });
+            return Err(unsatisfied(entry, &wanted));
         }
     }
     Ok(())
 }
 
+/// Returns the names and versions of the plugins that would satisfy one entry.
+fn plugin_and_alternatives(entry: &Node) -> Result<Vec<(&str, &str)>, ItemError> {
+    let mut wanted = vec![plugin(entry)?];
+    let alternatives = entry.get("alternatives").map(sequence_of).transpose()?;
+    for alternative in alternatives.unwrap_or_default() {
+        let (name, version) = plugin(alternative)?;
+        if wanted.iter().any(|(known, _)| *known == name) {
+            let message = format!("Plugin '{name}' occurs twice in one requirement");
+            return Err(ItemError::new(Code::Validate, alternative, message));
+        }
+        wanted.push((name, version));
+    }
+    Ok(wanted)
+}
+
+/// Returns the error or warning for an entry for which none of the `wanted` plugins is present.
+fn unsatisfied(entry: &Node, wanted: &[(&str, &str)]) -> ItemError {
+    let list: Vec<String> = wanted
+        .iter()
+        .map(|(name, version)| format!("{name} (>= {version})"))
+        .collect();
+    let message = format!(
+        "Plugin requirement not satisfied, must load one of: {}",
+        list.join(", ")
+    );
+
+    let is_built_in = wanted
+        .iter()
+        .any(|(name, _)| PLUGINS.iter().any(|(known, _)| known == name));
+    if is_built_in {
+        return ItemError::new(Code::Validate, entry, message);
+    }
+
+    let hint = "this plugin is not supported: its rules are omitted, all others are loaded";
+    ItemError {
+        hint: Some(hint.to_owned()),
+        ..ItemError::new(Code::UnknownPlugin, entry, message)
+    }
+}
+
+/// Returns the name and the version of a required plugin.
 fn plugin(node: &Node) -> Result<(&str, &str), ItemError> {
     let text = |key| match node.get(key) {
         Some(value) => scalar_of(value),

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use rustc_hash::FxHashMap;
 use tiercel_alert::Priority;
 
 use super::correlation::{
@@ -12,12 +11,13 @@ use super::correlation::{
 use super::decode::{
     ItemError, optional, required, scalar_of, sequence_of, text_of, texts_of, truth_of,
 };
-use super::item::{RuleItem, SYSCALL};
-use super::merge::{MergedItems, Subject};
-use super::source::{File, Scalar, SourceText};
+use super::item::{RuleItem, SYSCALL, SigmaItem};
+use super::merge::MergedItems;
+use super::sigma_documents::{PendingCorrelation, Referred};
+use super::source::{File, Scalar, SourceText, Subject};
 use crate::field::FieldRef;
 use crate::rule::Examples;
-use crate::rule::report::{Code, SigmaReport};
+use crate::rule::report::Code;
 use crate::rule::yaml::Node;
 use crate::sigma::{self, Category, LEVELS, SigmaError};
 
@@ -32,76 +32,36 @@ const CORRELATION_KEYS: [&str; 7] = [
     "generate",
 ];
 
-/// What a rule from a Sigma file has in addition to others.
-#[derive(Debug, Clone)]
-pub(crate) struct SigmaItem {
-    pub(crate) id: String,
-    /// For a correlation, including those of its rules.
-    pub(crate) authors: BTreeSet<String>,
-    /// As written, whatever overrides say.
-    pub(crate) level: Priority,
-    /// Whether an override has enabled or disabled it.
-    is_switched: bool,
-}
-
-impl RuleItem {
-    /// Enables or disables the rule for an override, which then also applies to a rule of a Sigma correlation.
-    pub(super) fn set_enabled(&mut self, enabled: bool) {
-        self.enabled = enabled;
-        self.sigma
-            .iter_mut()
-            .for_each(|sigma| sigma.is_switched = true);
-    }
-}
-
-/// The documents of all Sigma files so far.
-#[derive(Debug, Default)]
-pub(crate) struct SigmaItems {
-    pub(crate) report: SigmaReport,
-    /// By `id` and by `name`.
-    documents: FxHashMap<String, Referred>,
-    /// Their rules can be in later files. The index is that of their item.
-    correlations: Vec<(usize, Arc<File>, Node)>,
-}
-
-/// What a correlation finds under a name.
-#[derive(Debug, Clone)]
-enum Referred {
-    Rule(usize, Category),
-    /// A rule for this other log source.
-    Skipped(String),
-    Rejected,
-    /// Several documents.
-    Ambiguous,
-    Correlation,
+/// A rule that a Sigma correlation refers to.
+struct ReferredRule<'a> {
+    /// The name or ID of the rule, as written in the correlation's `rules`.
+    name: &'a Node,
+    /// The index in [`MergedItems::rules`].
+    index: usize,
+    category: Category,
 }
 
 impl From<SigmaError> for ItemError {
-    /// Collections of rules have some that need what the agent lacks. That must not prevent a reload of the others.
-    fn from(
-        SigmaError {
-            offset,
-            message,
-            hint,
-            is_unsupported,
-        }: SigmaError,
-    ) -> Self {
-        let code = if is_unsupported {
+    /// An unsupported rule becomes a warning, not an error. Public collections contain rules that
+    /// need what the agent lacks, and these must not prevent a reload of the other rules.
+    fn from(error: SigmaError) -> Self {
+        let code = if error.is_unsupported {
             Code::UnknownFilter
         } else {
             Code::Validate
         };
         Self {
             code,
-            offset,
-            message,
-            hint: Some(hint),
+            offset: error.offset,
+            message: error.message,
+            hint: Some(error.hint),
             exception: None,
         }
     }
 }
 
 impl MergedItems {
+    /// Adds one document of a Sigma file, and registers it under its `id` and its `name`.
     pub(super) fn add_sigma(&mut self, file: &Arc<File>, document: &Node) {
         self.reports[file.number].is_sigma = true;
         let subject = Subject::sigma(file, document);
@@ -109,11 +69,12 @@ impl MergedItems {
             self.reject_sigma(&subject, error);
             Referred::Rejected
         });
-        for name in BTreeSet::from_iter(
-            ["id", "name"]
-                .iter()
-                .filter_map(|key| document.get(key)?.scalar()),
-        ) {
+
+        let names: BTreeSet<_> = ["id", "name"]
+            .iter()
+            .filter_map(|key| document.get(key)?.scalar())
+            .collect();
+        for name in names {
             let entry = self.sigma.documents.entry(name.to_owned());
             entry
                 .and_modify(|known| *known = Referred::Ambiguous)
@@ -126,15 +87,13 @@ impl MergedItems {
         self.report_error(subject, error);
     }
 
+    /// Counts a document that is skipped because its log source is not supported.
     fn skip_sigma(&mut self, source: &str) {
-        *self
-            .sigma
-            .report
-            .other_sources
-            .entry(source.to_owned())
-            .or_default() += 1;
+        let skipped = &mut self.sigma.report.other_sources;
+        *skipped.entry(source.to_owned()).or_default() += 1;
     }
 
+    /// Adds the item for a Sigma rule or correlation, and returns what the document has become.
     fn define_sigma(&mut self, subject: &Subject<'_>) -> Result<Referred, ItemError> {
         let document = subject.node;
         if let Some(filter) = document.get("filter") {
@@ -144,15 +103,20 @@ impl MergedItems {
                 "add 'exceptions' with an override",
             ));
         }
+
+        // A correlation gets its steps later, because its rules can be in later files.
         if document.get("correlation").is_some() {
             let mut item = self.sigma_item(subject, String::new(), "")?;
             item.correlation = Some(CorrelationItem::default());
             let index = self.insert_sigma(item);
-            self.sigma
-                .correlations
-                .push((index, subject.file.clone(), document.clone()));
+            self.sigma.correlations.push(PendingCorrelation {
+                index,
+                file: subject.file.clone(),
+                document: document.clone(),
+            });
             return Ok(Referred::Correlation);
         }
+
         let category = match Category::of(required(document, "logsource")?) {
             Ok(category) => category,
             Err(source) => {
@@ -169,6 +133,7 @@ impl MergedItems {
         Ok(Referred::Rule(self.insert_sigma(item), category))
     }
 
+    /// Creates a rule item from the metadata of a Sigma document and its translated condition.
     fn sigma_item(
         &mut self,
         subject: &Subject<'_>,
@@ -176,43 +141,32 @@ impl MergedItems {
         output: &str,
     ) -> Result<RuleItem, ItemError> {
         let document = subject.node;
-        let text =
-            |key| optional(document, key).map_or(Ok(""), |node| scalar_of(node).map(str::trim));
         let title = text_of(required(document, "title")?)?;
-        let id = text("id")?.to_owned();
-        let numbered = (2_u32..).map(|number| format!("{title} ({number})"));
-        let mut names = [title.to_owned()]
-            .into_iter()
-            .chain((!id.is_empty()).then(|| format!("{title} ({id})")))
-            .chain(numbered);
-        let name = names
-            .find(|name| !self.names.rules.contains_key(name))
-            .unwrap_or_default();
+        let id = optional_text(document, "id")?.to_owned();
+        let name = self.unused_name(title, &id);
         let name = Scalar::new(subject.file, required(document, "title")?).with_value(&name);
         let level = optional(document, "level").map_or(Ok(Priority::Warning), level)?;
-        let list = |key| optional(document, key).map_or(Ok(Vec::new()), texts_of);
-        let false_positives = list("falsepositives")
-            .or_else(|_| text("falsepositives").map(|it| vec![it.to_owned()]))?;
-        let false_positives = (!false_positives.is_empty())
-            .then(|| format!(" False positives: {}", false_positives.join("; ")));
-        let authors = list("author").or_else(|_| text("author").map(|it| vec![it.to_owned()]))?;
+        let false_positives = list_or_text(document, "falsepositives")?;
+        let authors = list_or_text(document, "author")?;
+        let order = self.next_order();
+
+        let mut description = optional_text(document, "description")?.to_owned();
+        if !false_positives.is_empty() {
+            description.push_str(" False positives: ");
+            description.push_str(&false_positives.join("; "));
+        }
+        // An output format cannot contain a literal percent sign, so a wide one replaces it.
+        let output = format!("{} | {output}", title.replace('%', "％"));
+
         Ok(RuleItem {
-            order: self.order(),
-            description: format!(
-                "{}{}",
-                text("description")?,
-                false_positives.unwrap_or_default()
-            ),
+            order,
+            description,
             condition: SourceText::generated(&condition, &name),
-            // Formats cannot contain a percent sign.
-            output: SourceText::generated(
-                &format!("{} | {output}", title.replace('%', "％")),
-                &name,
-            ),
+            output: SourceText::generated(&output, &name),
             name,
             priority: level,
             source: SYSCALL.to_owned(),
-            tags: list("tags")?
+            tags: optional_list(document, "tags")?
                 .iter()
                 .map(|tag| sigma::tag(tag))
                 .chain(["sigma".to_owned()])
@@ -234,6 +188,17 @@ impl MergedItems {
         })
     }
 
+    /// Returns a name that no rule has yet: the title, or else the title with the ID or a number.
+    fn unused_name(&self, title: &str, id: &str) -> String {
+        let with_id = (!id.is_empty()).then(|| format!("{title} ({id})"));
+        let numbered = (2_u32..).map(|number| format!("{title} ({number})"));
+        std::iter::once(title.to_owned())
+            .chain(with_id)
+            .chain(numbered)
+            .find(|name| !self.names.rules.contains_key(name))
+            .unwrap_or_default()
+    }
+
     fn insert_sigma(&mut self, item: RuleItem) -> usize {
         self.names
             .rules
@@ -242,21 +207,27 @@ impl MergedItems {
         self.rules.len() - 1
     }
 
-    /// Gives the correlations their steps, after all files have been added. Those that get none are removed.
+    /// Gives the Sigma correlations their steps, after all files have been added. A correlation
+    /// that gets no steps is removed.
     pub(crate) fn resolve_sigma_correlations(&mut self) {
-        let (mut silent, mut generated) = (BTreeSet::new(), BTreeSet::new());
-        for (index, file, document) in std::mem::take(&mut self.sigma.correlations) {
-            let subject = Subject::sigma(&file, &document);
-            match self.resolve_sigma(index, &subject) {
+        let mut silent = BTreeSet::new();
+        let mut generated = BTreeSet::new();
+        for pending in std::mem::take(&mut self.sigma.correlations) {
+            let subject = Subject::sigma(&pending.file, &pending.document);
+            match self.resolve_sigma(pending.index, &subject) {
                 Ok((rules, true)) => generated.extend(rules),
                 Ok((rules, false)) => silent.extend(rules),
                 Err(error) => self.reject_sigma(&subject, error),
             }
         }
+
+        // In Sigma, the rules of a correlation raise no alerts of their own, unless a correlation
+        // has `generate: true`. An override that enables such a rule wins.
         for index in silent.difference(&generated) {
             let rule = &mut self.rules[*index];
             rule.enabled &= rule.sigma.as_ref().is_none_or(|sigma| sigma.is_switched);
         }
+
         self.rules.retain(|item| {
             item.correlation
                 .as_ref()
@@ -264,7 +235,8 @@ impl MergedItems {
         });
     }
 
-    /// Returns the indexes of the rules of a correlation, and whether they raise alerts of their own.
+    /// Gives the correlation with this index its steps. Returns the indexes of the rules that it
+    /// refers to, and whether these rules also raise alerts of their own (`generate`).
     fn resolve_sigma(
         &mut self,
         index: usize,
@@ -275,20 +247,39 @@ impl MergedItems {
         let generate = optional(node, "generate")
             .or(optional(subject.node, "generate"))
             .map_or(Ok(false), truth_of)?;
-        let names = required(node, "rules")?;
+
+        let Some(rules) = self.resolve_references(required(node, "rules")?)? else {
+            return Ok((Vec::new(), generate));
+        };
+        let correlation = self.sigma_correlation(node, &rules)?;
+        self.complete_correlation(index, correlation, &rules);
+
+        Ok((rules.iter().map(|rule| rule.index).collect(), generate))
+    }
+
+    /// Finds the rules that a correlation names. If one of them has an unsupported log source,
+    /// counts the correlation as skipped and returns `None`.
+    fn resolve_references<'a>(
+        &mut self,
+        names: &'a Node,
+    ) -> Result<Option<Vec<ReferredRule<'a>>>, ItemError> {
         let mut rules = Vec::new();
         for name in names.sequence().unwrap_or(std::slice::from_ref(names)) {
             let wrong = |message, hint| ItemError::invalid(name, message, hint);
             match self.sigma.documents.get(text_of(name)?).cloned() {
-                // A later file may have replaced the rule.
+                // A later file may have replaced the rule with a correlation.
                 Some(Referred::Rule(index, category))
                     if self.rules[index].correlation.is_none() =>
                 {
-                    rules.push((name, index, category));
+                    rules.push(ReferredRule {
+                        name,
+                        index,
+                        category,
+                    });
                 }
                 Some(Referred::Skipped(source)) => {
                     self.skip_sigma(&source);
-                    return Ok((Vec::new(), generate));
+                    return Ok(None);
                 }
                 Some(Referred::Rejected) => {
                     let error = wrong("this rule is not loaded", "its own message says why");
@@ -314,44 +305,51 @@ impl MergedItems {
                 }
             }
         }
-        let correlation = self.sigma_correlation(node, &rules)?;
-        let authors = rules
-            .iter()
-            .flat_map(|(_, index, _)| self.rules[*index].sigma.iter().flat_map(|it| &it.authors));
-        let authors: Vec<_> = authors.cloned().collect();
-        let item = &mut self.rules[index];
-        // A later file may have replaced it, or its steps.
-        if let (Some(sigma), Some(empty), Some((.., last))) =
-            (&mut item.sigma, &mut item.correlation, rules.last())
-            && empty.steps.is_empty()
-        {
-            sigma.authors.extend(authors);
-            if item.output.text().ends_with("| ") {
-                item.output.push(
-                    &format!("count=%correlation.count {}", last.output()),
-                    &item.name,
-                );
-            }
-            let within = if empty.within.is_zero() {
-                correlation.within
-            } else {
-                empty.within
-            };
-            *empty = CorrelationItem {
-                within,
-                ..correlation
-            };
-        }
-        Ok((
-            rules.into_iter().map(|(_, index, _)| index).collect(),
-            generate,
-        ))
+        Ok(Some(rules))
     }
 
+    /// Stores a decoded correlation in the item that was reserved for it, and adds the authors and
+    /// the output of its rules. Whatever a later file has overridden is kept.
+    fn complete_correlation(
+        &mut self,
+        index: usize,
+        mut correlation: CorrelationItem,
+        rules: &[ReferredRule<'_>],
+    ) {
+        let authors: Vec<_> = rules
+            .iter()
+            .filter_map(|rule| self.rules[rule.index].sigma.as_ref())
+            .flat_map(|sigma| sigma.authors.iter().cloned())
+            .collect();
+
+        // A later file may have replaced the whole item, or its steps.
+        let item = &mut self.rules[index];
+        if let Some(sigma) = &mut item.sigma
+            && let Some(placeholder) = &mut item.correlation
+            && placeholder.steps.is_empty()
+            && let Some(last) = rules.last()
+        {
+            sigma.authors.extend(authors);
+
+            // Unless it was overridden, the output so far is only `<title> | `.
+            if item.output.text().ends_with("| ") {
+                let output = format!("count=%correlation.count {}", last.category.output());
+                item.output.push(&output, &item.name);
+            }
+
+            let is_within_overridden = !placeholder.within.is_zero();
+            if is_within_overridden {
+                correlation.within = placeholder.within;
+            }
+            *placeholder = correlation;
+        }
+    }
+
+    /// Decodes the `correlation` of a Sigma document, whose rules have already been found.
     fn sigma_correlation(
         &self,
         node: &Node,
-        rules: &[(&Node, usize, Category)],
+        rules: &[ReferredRule<'_>],
     ) -> Result<CorrelationItem, ItemError> {
         let type_node = required(node, "type")?;
         let kind = text_of(type_node)?;
@@ -363,14 +361,14 @@ impl MergedItems {
                 &hint,
             ));
         }
+
         let is_count = kind.ends_with("count");
-        if !(if is_count {
+        let allowed_rules = if is_count {
             1..=usize::MAX
         } else {
             2..=STEPS_MAX
-        })
-        .contains(&rules.len())
-        {
+        };
+        if !allowed_rules.contains(&rules.len()) {
             let hint = format!(
                 "a temporal correlation has 2 to {STEPS_MAX} rules, and the others at least one"
             );
@@ -380,26 +378,11 @@ impl MergedItems {
                 &hint,
             ));
         }
-        let step = |(name, index, category): &(&Node, usize, Category)| {
-            let distinct = (kind == "value_count")
-                .then(|| required(required(node, "condition")?, "field"))
-                .transpose()?;
-            Ok(StepItem {
-                condition: self.rules[*index].with_exceptions(&self.rules[*index].condition),
-                by: Some(key_fields(
-                    node,
-                    optional(node, "group-by"),
-                    name,
-                    *category,
-                )?),
-                count: None,
-                distinct: key_fields(node, distinct, name, *category)?,
-            })
-        };
+
         let mut steps = rules
             .iter()
-            .map(step)
-            .collect::<Result<Vec<_>, ItemError>>()?;
+            .map(|rule| self.sigma_step(node, kind, rule))
+            .collect::<Result<Vec<_>, _>>()?;
         if is_count {
             steps = vec![counting_step(node, steps)?];
         } else if let Some(condition) = optional(node, "condition") {
@@ -409,6 +392,7 @@ impl MergedItems {
                 "remove 'condition'",
             ));
         }
+
         Ok(CorrelationItem {
             within: within(required(node, "timespan")?)?,
             is_ordered: kind != "temporal",
@@ -416,29 +400,35 @@ impl MergedItems {
             steps,
         })
     }
+
+    /// Returns the step for one rule of a Sigma correlation of the type `kind`.
+    fn sigma_step(
+        &self,
+        correlation: &Node,
+        kind: &str,
+        rule: &ReferredRule<'_>,
+    ) -> Result<StepItem, ItemError> {
+        let distinct = if kind == "value_count" {
+            Some(required(required(correlation, "condition")?, "field")?)
+        } else {
+            None
+        };
+        let group_by = optional(correlation, "group-by");
+
+        let item = &self.rules[rule.index];
+        Ok(StepItem {
+            condition: item.with_exceptions(&item.condition),
+            by: Some(key_fields(correlation, group_by, rule)?),
+            count: None,
+            distinct: key_fields(correlation, distinct, rule)?,
+        })
+    }
 }
 
-/// Joins the steps of the rules to one that counts all their events.
+/// Joins the steps of all rules of a correlation into one step, which counts the events of any.
 fn counting_step(correlation: &Node, mut steps: Vec<StepItem>) -> Result<StepItem, ItemError> {
-    let condition = required(correlation, "condition")?;
-    let comparisons: Vec<_> = condition
-        .entries()
-        .iter()
-        .filter(|(key, _)| key.scalar() != Some("field"))
-        .collect();
-    let count = match comparisons[..] {
-        [(key, number)] if key.scalar() == Some("gte") => text_of(number)?.parse::<usize>().ok(),
-        [(key, number)] if key.scalar() == Some("gt") => text_of(number)?
-            .parse()
-            .ok()
-            .map(|it: usize| it.saturating_add(1)),
-        _ => None,
-    };
-    let message = format!("expected 'gt' or 'gte' with a number, for 1 to {COUNT_MAX} events");
-    let wrong = || ItemError::invalid(condition, message, "too few events are never detected");
-    let count = count
-        .filter(|count| (1..=COUNT_MAX).contains(count))
-        .ok_or_else(wrong)?;
+    let count = threshold(required(correlation, "condition")?)?;
+
     let mut joined = steps.remove(0);
     joined.condition.parenthesise();
     for mut step in steps {
@@ -458,12 +448,38 @@ fn counting_step(correlation: &Node, mut steps: Vec<StepItem>) -> Result<StepIte
     })
 }
 
+/// Returns the number of events that `condition: {gte: 5}` or `condition: {gt: 4}` asks for.
+fn threshold(condition: &Node) -> Result<usize, ItemError> {
+    let comparisons: Vec<_> = condition
+        .entries()
+        .iter()
+        .filter(|(key, _)| key.scalar() != Some("field"))
+        .collect();
+    let count = match comparisons[..] {
+        [(key, number)] if key.scalar() == Some("gte") => text_of(number)?.parse::<usize>().ok(),
+        [(key, number)] if key.scalar() == Some("gt") => {
+            let bound = text_of(number)?.parse::<usize>().ok();
+            bound.map(|bound| bound.saturating_add(1))
+        }
+        _ => None,
+    };
+
+    if let Some(count @ 1..=COUNT_MAX) = count {
+        return Ok(count);
+    }
+    let message = format!("expected 'gt' or 'gte' with a number, for 1 to {COUNT_MAX} events");
+    Err(ItemError::invalid(
+        condition,
+        message,
+        "too few events are never detected",
+    ))
+}
+
 /// Decodes `group-by` or `field` for one rule of a correlation.
 fn key_fields(
     correlation: &Node,
     names: Option<&Node>,
-    rule: &Node,
-    category: Category,
+    rule: &ReferredRule<'_>,
 ) -> Result<Vec<FieldRef>, ItemError> {
     let names = names.map_or(&[][..], |names| {
         sequence_of(names).unwrap_or(std::slice::from_ref(names))
@@ -475,26 +491,45 @@ fn key_fields(
             &format!("the limit is {KEY_FIELDS_MAX}"),
         ));
     }
-    let field = |name| {
+
+    let mut fields = Vec::new();
+    for name in names {
+        // An alias names a different field for each rule.
         let alias =
-            optional(correlation, "aliases").and_then(|aliases| aliases.get(Node::scalar(name)?));
-        let name = alias.map_or(Ok(name), |alias| required(alias, text_of(rule)?))?;
-        Ok(FieldRef::parse(sigma::key_field(category, name)?)
-            .expect("Sigma's fields are mapped to existing ones"))
-    };
-    names.iter().map(field).collect()
+            optional(correlation, "aliases").and_then(|aliases| aliases.get(name.scalar()?));
+        let name = match alias {
+            Some(alias) => required(alias, text_of(rule.name)?)?,
+            None => name,
+        };
+        let field = sigma::key_field(rule.category, name)?;
+        fields.push(FieldRef::parse(field).expect("Sigma's fields are mapped to existing ones"));
+    }
+    Ok(fields)
+}
+
+/// Returns the trimmed text of a key, which is empty if the key is missing.
+fn optional_text<'a>(document: &'a Node, key: &str) -> Result<&'a str, ItemError> {
+    optional(document, key).map_or(Ok(""), |node| scalar_of(node).map(str::trim))
+}
+
+fn optional_list(document: &Node, key: &str) -> Result<Vec<String>, ItemError> {
+    optional(document, key).map_or(Ok(Vec::new()), texts_of)
+}
+
+/// Returns the texts of a key that can be written as a list or as a single text.
+fn list_or_text(document: &Node, key: &str) -> Result<Vec<String>, ItemError> {
+    optional_list(document, key).or_else(|_| Ok(vec![optional_text(document, key)?.to_owned()]))
 }
 
 fn level(node: &Node) -> Result<Priority, ItemError> {
-    let found = LEVELS
-        .into_iter()
-        .find(|(name, _)| node.scalar() == Some(name))
-        .map(|(_, priority)| priority);
-    found.ok_or_else(|| {
-        ItemError::invalid(
-            node,
-            "unknown level",
-            &format!("expected one of {}", LEVELS.map(|it| it.0).join(", ")),
-        )
-    })
+    for (name, priority) in LEVELS {
+        if node.scalar() == Some(name) {
+            return Ok(priority);
+        }
+    }
+    let hint = format!(
+        "expected one of {}",
+        LEVELS.map(|(name, _)| name).join(", ")
+    );
+    Err(ItemError::invalid(node, "unknown level", &hint))
 }

@@ -12,7 +12,7 @@ use crate::rule::yaml::Node;
 pub(crate) struct File {
     pub(crate) name: String,
     pub(crate) text: String,
-    /// Index of the file.
+    /// The index of the file among all loaded files.
     pub(crate) number: usize,
     /// Start of each line. Counting lines for each of thousands of rules would take most of the loading time.
     lines: Vec<usize>,
@@ -46,6 +46,36 @@ impl File {
     /// Returns the line at an offset with a caret below it.
     pub(crate) fn snippet(&self, offset: usize) -> String {
         snippet(&self.text, offset)
+    }
+}
+
+/// The item of a file that is being decoded, with its kind and name for error messages.
+pub(crate) struct Subject<'a> {
+    pub(crate) file: &'a Arc<File>,
+    pub(crate) node: &'a Node,
+    pub(super) kind: &'static str,
+    pub(super) name: String,
+}
+
+impl<'a> Subject<'a> {
+    /// Creates a subject whose name is the value of `name_key`, or empty without that key.
+    pub(super) fn new(
+        file: &'a Arc<File>,
+        node: &'a Node,
+        kind: &'static str,
+        name_key: Option<&str>,
+    ) -> Self {
+        let name = name_key.and_then(|key| node.get(key)?.scalar());
+        Self {
+            file,
+            node,
+            kind,
+            name: name.unwrap_or_default().to_owned(),
+        }
+    }
+
+    pub(super) fn sigma(file: &'a Arc<File>, node: &'a Node) -> Self {
+        Self::new(file, node, "rule", Some("title"))
     }
 }
 
@@ -104,15 +134,17 @@ pub(crate) struct SourceText {
     pieces: Vec<Piece>,
 }
 
-/// The origin of the text that starts at `start`.
+/// The origin of the part of a [`SourceText`] that starts at `start` and ends at the next piece.
 #[derive(Debug, Clone)]
 struct Piece {
     start: usize,
     scalar: Scalar,
+    /// The offset in the scalar's value that corresponds to `start`.
     value_offset: usize,
-    /// The text replaces the original (items of a list), so all of it has the same position.
+    /// Whether all of the piece has the same position, because it is not written in the file. An
+    /// example is the items that replace the name of a list.
     fixed: bool,
-    /// The text is translated from another language, so its words are not names of lists.
+    /// Whether the piece is translated from Sigma. Its words are then never names of lists.
     is_generated: bool,
 }
 
@@ -221,10 +253,12 @@ impl SourceText {
         )
     }
 
+    /// Appends a range of another text, together with the origins of that range.
     fn copy(&mut self, other: &Self, range: std::ops::Range<usize>) {
         if range.is_empty() {
             return;
         }
+
         let shift = |start: usize| self.text.len() + start.max(range.start) - range.start;
         let first = other
             .pieces
@@ -242,10 +276,12 @@ impl SourceText {
                 }
             })
             .collect();
+
         self.pieces.extend(copied);
         self.text.push_str(&other.text[range]);
     }
 
+    /// Returns the piece that contains an offset of the text.
     fn piece(&self, offset: usize) -> &Piece {
         let index = self
             .pieces
