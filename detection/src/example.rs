@@ -47,6 +47,15 @@ fn hint(error: &FieldError) -> String {
         .unwrap_or_default()
 }
 
+/// The examples in the definition of a rule.
+#[derive(Debug, Clone, Default)]
+pub struct Examples {
+    /// Each of these examples must cause an alert.
+    pub fires: Vec<Example>,
+    /// None of these examples may cause an alert.
+    pub quiet: Vec<Example>,
+}
+
 /// The events of one example, in their order. An example of a plain rule has exactly one event.
 #[derive(Debug, Clone)]
 pub struct Example(pub(crate) Vec<RepeatedEvent>);

@@ -1,23 +1,18 @@
 //! Warnings about fields and event types that are never available.
 
-use std::sync::Arc;
-
-use super::LoadOptions;
-use super::build::Builder;
+use super::builder::{Builder, Problem};
 use super::file::item::RuleItem;
 use super::file::source::SourceText;
+use super::options::LoadOptions;
 use super::report::Code;
 use crate::condition::ast::Expression;
-use crate::condition::dependencies;
-use crate::condition::{Dependency, DependencyTarget};
+use crate::condition::{DependencyTarget, dependencies};
 use crate::event::EventKind;
 use crate::field::{FieldFlags, FieldId, FieldRef};
 
-/// A position in a macro with a warning. It is reported once and not for every rule that uses the macro.
-pub(crate) type MacroPosition = (Arc<str>, usize);
-
 impl Builder {
-    /// Warns about unavailable fields and about event types that are not recorded. Capture files may contain anything.
+    /// Warns about fields in a condition that live events never have, and about event types that
+    /// are not captured. There are no such warnings for capture files, which may contain anything.
     pub(crate) fn warn_unavailable(
         &mut self,
         item: &RuleItem,
@@ -28,6 +23,7 @@ impl Builder {
         let Some(recorded) = &options.recorded else {
             return;
         };
+
         for dependency in dependencies(expression) {
             let found = match dependency.target {
                 DependencyTarget::Field(id) => {
@@ -36,13 +32,16 @@ impl Builder {
                 DependencyTarget::EventKind(kind) if recorded.contains(kind) => None,
                 DependencyTarget::EventKind(kind) => Some(not_captured(kind)),
             };
-            if let Some((code, message, hint)) = found {
-                self.warn_at(item, condition, dependency, code, message, hint);
+            if let Some(mut warning) = found {
+                warning.offset = dependency.offset;
+                warning.macro_name = dependency.macro_name;
+                self.warn_in_rule_or_macro(item, condition, warning);
             }
         }
     }
 
-    /// The same for fields outside of conditions.
+    /// Warns about fields of an output or of a key that live events never have. `consequence` ends
+    /// the message.
     pub(crate) fn warn_unavailable_fields(
         &mut self,
         item: &RuleItem,
@@ -50,103 +49,68 @@ impl Builder {
         consequence: &str,
         options: &LoadOptions,
     ) {
-        for field in fields.iter().filter(|_| options.recorded.is_some()) {
-            if let Some((code, message, hint)) = unavailable(field.id, options, consequence) {
-                self.report_output(item, code, message, Some(hint), None);
+        if options.recorded.is_none() {
+            return;
+        }
+        for field in fields {
+            if let Some(warning) = unavailable(field.id, options, consequence) {
+                self.report_output(item, warning, None);
             }
         }
     }
 
-    fn warn_at(
-        &mut self,
-        item: &RuleItem,
-        condition: &SourceText,
-        dependency: Dependency,
-        code: Code,
-        message: String,
-        hint: String,
-    ) {
-        let Some(name) = dependency.macro_name else {
-            self.report(
-                "rule",
-                &item.name,
-                condition,
-                code,
-                dependency.offset,
-                message,
-                Some(hint),
-            );
+    /// Reports a warning where its cause is written: in the rule's condition, or once in a macro.
+    fn warn_in_rule_or_macro(&mut self, item: &RuleItem, condition: &SourceText, warning: Problem) {
+        let Some(name) = warning.macro_name.clone() else {
+            self.report_rule(item, condition, warning);
             return;
         };
-        let Some(body) = self
-            .merged
-            .macros
-            .iter()
-            .find(|item| item.name.value() == &*name)
-        else {
+        let Some(body) = self.find_macro(&name).cloned() else {
             return;
         };
-        let title = body.name.clone();
-        let text = body.condition.clone();
-        if self.warned_places.insert((name, dependency.offset)) {
-            let text = self.substitute_lists(text);
-            self.report(
-                "macro",
-                &title,
-                &text,
-                code,
-                dependency.offset,
-                message,
-                Some(hint),
-            );
+
+        if self.warned_places.insert((name, warning.offset)) {
+            let text = self.substitute_lists(body.condition);
+            self.report("macro", &body.name, &text, warning);
         }
     }
 }
 
 /// Returns a warning if live events never have the field.
-fn unavailable(
-    id: FieldId,
-    options: &LoadOptions,
-    consequence: &str,
-) -> Option<(Code, String, String)> {
+fn unavailable(id: FieldId, options: &LoadOptions, consequence: &str) -> Option<Problem> {
     let field = id.field();
     let name = field.name;
+
     if field.flags.has(FieldFlags::NEVER) {
         let message = format!("field '{name}' is never set: {consequence}");
         let hint = format!(
             "Falco does not set it either ({}); remove it",
             field.description
         );
-        return Some((Code::UnfilledField, message, hint));
+        return Some(Problem::new(Code::UnfilledField, 0, message).with_hint(hint));
     }
+
     if field.flags.has(FieldFlags::API) && options.lacks_kubernetes_api {
         let message = format!(
             "field '{name}' needs the Kubernetes API, which this agent does not use: {consequence}"
         );
-        return Some((
-            Code::NoKubernetesApi,
-            message,
-            "set containers.kubernetes_api.enabled".to_owned(),
-        ));
+        let hint = "set containers.kubernetes_api.enabled";
+        return Some(Problem::new(Code::NoKubernetesApi, 0, message).with_hint(hint));
     }
-    field.flags.has(FieldFlags::UNSET).then(|| {
+
+    if field.flags.has(FieldFlags::UNSET) {
         let message = format!("field '{name}' is not available in live events: {consequence}");
-        (
-            Code::UnfilledField,
-            message,
-            "'rules list --fields' shows the available fields".to_owned(),
-        )
-    })
+        let hint = "'rules list --fields' shows the available fields";
+        return Some(Problem::new(Code::UnfilledField, 0, message).with_hint(hint));
+    }
+    None
 }
 
-fn not_captured(kind: EventKind) -> (Code, String, String) {
+fn not_captured(kind: EventKind) -> Problem {
     let message = format!(
         "event type '{}' is not captured: this part of the condition never matches",
         kind.name()
     );
-    (
-        Code::UnrecordedEvent,
-        message,
-        "'rules list --events' shows the captured event types".to_owned(),
-    )
+    let hint = "'rules list --events' shows the captured event types";
+    Problem::new(Code::UnrecordedEvent, 0, message).with_hint(hint)
 }

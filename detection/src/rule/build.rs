@@ -6,19 +6,17 @@ use std::sync::Arc;
 use rustc_hash::{FxHashMap, FxHashSet};
 use tiercel_alert::{FieldValue, Text};
 
-use super::availability::MacroPosition;
-use super::describe::{Definitions, WrittenException, WrittenList, WrittenMacro, WrittenRule};
+use super::builder::{Builder, MacroState, Problem};
 use super::file::item::RuleItem;
-use super::file::list::Items;
 use super::file::merge::MergedItems;
-use super::file::source::{File, Scalar, SourceText};
-use super::options::{AddedField, Addition, is_enabled};
-use super::report::{Code, Diagnostic, Location};
-use super::resolve::MacroState;
-use super::{CompiledCondition, LoadOptions, Rule};
+use super::file::source::{Scalar, SourceText};
+use super::options::{AddedField, Addition, LoadOptions, is_enabled};
+use super::report::{Code, Location};
+use super::set::{CompiledCondition, Rule};
+use super::written::{Definitions, WrittenException, WrittenList, WrittenMacro, WrittenRule};
 use crate::condition::ast::{Expression, Literal, Right, Test};
 use crate::condition::{
-    COPIED_ITEMS_MAX, CompileError, DEPTH_MAX, Plan, compile, host_names, lint_warnings, parse,
+    COPIED_ITEMS_MAX, DEPTH_MAX, Plan, compile, host_names, lint_warnings, parse,
     reject_unavailable_fields, required_kinds, unavailable_field_hint,
 };
 use crate::correlation::{self, Correlation, Step};
@@ -31,7 +29,7 @@ use crate::sigma;
 /// Number of event types above which a condition is expensive. Same limit as in Falco.
 const EVENT_KINDS_MAX: usize = 100;
 
-/// Longer conditions contain a threat feed, and are not parsed again for the lints.
+/// A condition that is longer than this contains a threat feed, and is not parsed again for lints.
 const LINTED_BYTES_MAX: usize = 1 << 20;
 
 /// Added to the output of every rule, so that an alert always identifies its container and pod.
@@ -47,37 +45,11 @@ const UNKNOWN_MARKS: [&str; 4] = [
     "unknown filter:",
 ];
 
-/// Builds rules, and holds the lists and macros that they refer to.
-pub(crate) struct Builder {
-    pub(crate) merged: MergedItems,
-    pub(crate) lists: Vec<(String, Arc<Items>)>,
-    pub(crate) macros: FxHashMap<Arc<str>, MacroState>,
-    pub(crate) used_macros: FxHashSet<Arc<str>>,
-    /// The conditions of the macros as written, before lists are substituted.
-    pub(crate) written_macros: Vec<String>,
-    plan: Plan,
-    literal_paths: BTreeSet<Text>,
-    host_names: BTreeSet<Text>,
-    /// Positions in macros that already have a warning.
-    pub(crate) warned_places: FxHashSet<MacroPosition>,
-    /// Whether to run the lints.
-    lints: bool,
-}
-
 /// A valid condition of a rule.
 struct Resolved {
     expression: Expression,
     compiled: CompiledCondition,
     fields: Vec<FieldRef>,
-}
-
-/// An error in a rule, with its position in the text of the rule or of a macro.
-struct RuleError {
-    code: Code,
-    offset: usize,
-    macro_name: Option<Arc<str>>,
-    message: String,
-    hint: Option<String>,
 }
 
 impl Builder {
@@ -100,7 +72,7 @@ impl Builder {
     }
 
     /// Returns the valid rules in order of definition.
-    pub(crate) fn rules(&mut self, options: &LoadOptions) -> Vec<Rule> {
+    pub(crate) fn build_rules(&mut self, options: &LoadOptions) -> Vec<Rule> {
         let mut items = std::mem::take(&mut self.merged.rules);
         for item in &mut items {
             item.enabled = is_enabled(
@@ -110,28 +82,33 @@ impl Builder {
                 item.enabled,
             );
         }
+
         let mut rules = Vec::new();
         for item in &items {
-            let level = item
+            // A lower value is more severe, so an override can raise a Sigma rule's level.
+            let sigma_level = item
                 .sigma
                 .as_ref()
                 .map(|sigma| sigma.level.min(item.priority));
             let is_wanted = item.priority <= options.minimum_priority
-                && level.is_none_or(|level| level <= options.minimum_sigma_level);
+                && sigma_level.is_none_or(|level| level <= options.minimum_sigma_level);
             let rule = if is_wanted {
-                self.rule(item, options)
+                self.build_rule(item, options)
             } else {
                 None
             };
-            let report = &mut self.merged.sigma.report;
-            let counter = match &rule {
-                Some(_) => &mut report.loaded,
-                None if is_wanted => &mut report.rejected,
-                None => &mut report.below_level,
-            };
-            *counter += usize::from(level.is_some());
+
+            if item.sigma.is_some() {
+                let report = &mut self.merged.sigma.report;
+                match &rule {
+                    Some(_) => report.loaded += 1,
+                    None if is_wanted => report.rejected += 1,
+                    None => report.below_level += 1,
+                }
+            }
             rules.extend(rule);
         }
+
         self.resolve_rest();
         self.warn_unused();
         rules
@@ -139,126 +116,77 @@ impl Builder {
 
     /// Returns the macros and lists, for `describe`.
     pub(crate) fn definitions(&self) -> Definitions {
-        let macros =
-            self.merged
-                .macros
-                .iter()
-                .zip(&self.written_macros)
-                .map(|(item, condition)| {
-                    let resolved = match self.macros.get(item.name.value()) {
-                        Some(MacroState::Resolved(body, _)) => Some(body.clone()),
-                        Some(
-                            MacroState::Parsed(_) | MacroState::Resolving | MacroState::Broken,
-                        )
-                        | None => None,
-                    };
-                    WrittenMacro {
-                        name: item.name.value().to_owned(),
-                        condition: condition.clone(),
-                        resolved,
-                    }
-                });
-        let lists = self
-            .merged
-            .lists
-            .iter()
-            .zip(&self.lists)
-            .map(|(item, (name, resolved))| WrittenList {
-                name: name.clone(),
-                items: item.items.clone(),
-                resolved: resolved.clone(),
+        let mut macros = Vec::new();
+        for (item, condition) in self.merged.macros.iter().zip(&self.written_macros) {
+            let resolved = match self.macros.get(item.name.value()) {
+                Some(MacroState::Resolved(body, _)) => Some(body.clone()),
+                Some(MacroState::Parsed(_) | MacroState::Resolving | MacroState::Broken) | None => {
+                    None
+                }
+            };
+            macros.push(WrittenMacro {
+                name: item.name.value().to_owned(),
+                condition: condition.clone(),
+                resolved,
             });
+        }
+
+        let lists = self.merged.lists.iter().zip(&self.lists);
+        let lists = lists.map(|(item, (name, resolved))| WrittenList {
+            name: name.clone(),
+            items: item.items.clone(),
+            resolved: resolved.clone(),
+        });
+
         Definitions {
-            macros: macros.collect(),
+            macros,
             lists: lists.collect(),
             engine_version: self.merged.engine_version.clone(),
             plugin_versions: self.merged.plugin_versions.clone(),
         }
     }
 
-    pub(crate) fn finish(self) -> (MergedItems, Plan, BTreeSet<Text>, BTreeSet<Text>) {
-        (self.merged, self.plan, self.literal_paths, self.host_names)
-    }
-
-    pub(crate) fn report_macro(
-        &mut self,
-        index: usize,
-        text: &SourceText,
-        code: Code,
-        offset: usize,
-        message: String,
-    ) {
-        let name = self.merged.macros[index].name.clone();
-        self.report("macro", &name, text, code, offset, message, None);
-    }
-
-    #[expect(
-        clippy::too_many_arguments,
-        reason = "each is a part of one diagnostic"
-    )]
-    pub(crate) fn report(
-        &mut self,
-        kind: &'static str,
-        name: &Scalar,
-        text: &SourceText,
-        code: Code,
-        offset: usize,
-        message: String,
-        hint: Option<String>,
-    ) {
-        let (file, place) = text.place(offset);
-        let locations = vec![
-            Location {
-                item_type: kind,
-                item_name: name.value().to_owned(),
-                position: name.position(),
-            },
-            Location {
-                item_type: "condition expression",
-                item_name: String::new(),
-                position: file.position(place),
-            },
-        ];
-        self.merged
-            .report(&file, place, code, message, hint, locations);
-    }
-
-    fn rule(&mut self, item: &RuleItem, options: &LoadOptions) -> Option<Rule> {
+    /// Builds one rule or correlation. If it is invalid, reports why and returns `None`.
+    fn build_rule(&mut self, item: &RuleItem, options: &LoadOptions) -> Option<Rule> {
         let written = item.conditions();
         let known =
             EventSource::from_name(&item.source).filter(|source| options.sources.contains(source));
         let Some(source) = known else {
             let message = format!("Unknown source {}, skipping", item.source);
-            self.report(
-                "rule",
-                &item.name,
+            self.report_rule(
+                item,
                 written[0].0,
-                Code::UnknownSource,
-                0,
-                message,
-                None,
+                Problem::new(Code::UnknownSource, 0, message),
             );
             return None;
         };
+
         let mut conditions = Vec::new();
         for &(text, has_exceptions) in &written {
-            let text = self.substitute_lists(if has_exceptions {
+            let text = if has_exceptions {
                 item.with_exceptions(text)
             } else {
                 text.clone()
-            });
-            let condition = self.compile_condition(item, source, &text);
-            conditions.push((
-                condition
-                    .map_err(|error| self.report_rule_error(item, &text, error))
-                    .ok()?,
-                text,
-            ));
+            };
+            let text = self.substitute_lists(text);
+            match self.compile_condition(item, source, &text) {
+                Ok(condition) => conditions.push((condition, text)),
+                Err(error) => {
+                    self.report_rule_error(item, &text, error);
+                    return None;
+                }
+            }
         }
-        let rule = self.compile_rule(item, source, &conditions, options);
-        let rule = rule
-            .map_err(|error| self.report_rule_error(item, &conditions[0].1, error))
-            .ok()?;
+
+        let rule = match self.compile_rule(item, source, &conditions, options) {
+            Ok(rule) => rule,
+            Err(error) => {
+                let (_, first_text) = &conditions[0];
+                self.report_rule_error(item, first_text, error);
+                return None;
+            }
+        };
+
         for ((_, text), (written, has_exceptions)) in conditions.iter().zip(written) {
             if self.lints && rule.enabled && text.text().len() <= LINTED_BYTES_MAX {
                 self.lint(item, written, has_exceptions);
@@ -267,49 +195,31 @@ impl Builder {
         Some(rule)
     }
 
+    /// Parses a condition, expands its macros, and adds it to the plan.
     fn compile_condition(
         &mut self,
         item: &RuleItem,
         source: EventSource,
         condition: &SourceText,
-    ) -> Result<Resolved, RuleError> {
-        let expression = parse(condition.text(), DEPTH_MAX).map_err(|error| RuleError {
-            code: Code::CompileCondition,
-            offset: error.offset,
-            macro_name: None,
-            message: error.message,
-            hint: None,
-        })?;
-        for warning in lint_warnings(&expression)
-            .into_iter()
-            .filter(|it| !condition.is_generated_at(it.offset))
-        {
-            let code = Code::of(warning.kind);
-            self.report(
-                "rule",
-                &item.name,
-                condition,
-                code,
-                warning.offset,
-                warning.message,
-                None,
-            );
-        }
-        let expression = self.resolve(expression, usize::MAX).map_err(|error| {
-            let (code, offset, message, hint) = self.explain(&error);
-            RuleError {
-                code,
-                offset,
-                macro_name: None,
-                message,
-                hint,
+    ) -> Result<Resolved, Problem> {
+        let expression = parse(condition.text(), DEPTH_MAX)
+            .map_err(|error| Problem::new(Code::CompileCondition, error.offset, error.message))?;
+
+        // The author of a Sigma rule could not act on a warning about the translated text.
+        for warning in lint_warnings(&expression) {
+            if !condition.is_generated_at(warning.offset) {
+                let warning = Problem::new(Code::of(warning.kind), warning.offset, warning.message);
+                self.report_rule(item, condition, warning);
             }
-        })?;
-        reject_unavailable_fields(&expression, source).map_err(condition_error)?;
-        let kinds = required_kinds(&expression)
-            .map_err(condition_error)?
-            .intersection(source.kinds());
-        let root = compile(&expression, &mut self.plan).map_err(condition_error)?;
+        }
+
+        let expression = self
+            .resolve(expression, usize::MAX)
+            .map_err(|error| self.explain(&error))?;
+        reject_unavailable_fields(&expression, source)?;
+        let kinds = required_kinds(&expression)?.intersection(source.kinds());
+        let root = compile(&expression, &mut self.plan)?;
+
         let mut fields = Vec::new();
         self.plan
             .visit_fields(root, &mut |field| fields.push(field.clone()));
@@ -325,42 +235,41 @@ impl Builder {
         })
     }
 
+    /// Compiles the output of a rule whose conditions are valid, and assembles the rule.
     fn compile_rule(
         &mut self,
         item: &RuleItem,
         source: EventSource,
         conditions: &[(Resolved, SourceText)],
         options: &LoadOptions,
-    ) -> Result<Rule, RuleError> {
+    ) -> Result<Rule, Problem> {
         let (output, format) = self.output(item, source, options)?;
         let added = added_fields(item, source, options)?;
-        conditions.iter().for_each(|(condition, text)| {
-            self.use_condition(item, source, condition, text, options)
-        });
+        for (condition, text) in conditions {
+            self.use_condition(item, source, condition, text, options);
+        }
+
         let canonical: Vec<_> = conditions
             .iter()
             .map(|(condition, _)| condition.expression.to_string())
             .collect();
         let correlation = correlation(item, source, &canonical, &format);
-        let steps = || {
-            correlation
-                .iter()
-                .flat_map(|correlation| &correlation.steps)
-        };
-        let keys: Vec<_> = steps()
-            .flat_map(|step| step.by.iter().chain(&step.distinct))
-            .cloned()
-            .collect();
+
+        // Collect the fields that alerts print, and the fields that relate a correlation's events.
         let mut used = format.fields();
-        used.extend(
-            steps()
-                .flat_map(|step| &step.stored)
-                .map(|(_, field)| field.clone()),
-        );
+        let mut keys = Vec::new();
+        for step in correlation
+            .iter()
+            .flat_map(|correlation| &correlation.steps)
+        {
+            used.extend(step.stored.iter().map(|(_, field)| field.clone()));
+            keys.extend(step.by.iter().chain(&step.distinct).cloned());
+        }
         if item.enabled {
             self.warn_unavailable_fields(item, &used, "the output contains <NA>", options);
             self.warn_unavailable_fields(item, &keys, "the correlation never matches", options);
         }
+
         used.extend(
             conditions
                 .iter()
@@ -368,16 +277,15 @@ impl Builder {
                 .cloned(),
         );
         used.extend(added.iter().flat_map(|(_, format)| format.fields()));
-        used.iter()
-            .try_for_each(|field| check_usable(field, options))?;
+        for field in &used {
+            check_usable(field, options)?;
+        }
         let fields = used.iter().chain(&keys).map(|field| field.id).collect();
+
         let conditions: Vec<_> = conditions
             .iter()
             .map(|(condition, _)| condition.compiled)
             .collect();
-        let mut tags: Vec<Text> = item.tags.iter().map(|tag| tag.as_str().into()).collect();
-        tags.sort();
-        tags.dedup();
         Ok(Rule {
             name: item.name.value().into(),
             description: item.description.clone(),
@@ -388,7 +296,7 @@ impl Builder {
             output,
             priority: item.priority,
             source: item.source.as_str().into(),
-            tags: tags.into(),
+            tags: sorted_tags(item),
             enabled: item.enabled,
             kinds: conditions.iter().fold(KindSet::EMPTY, |kinds, condition| {
                 kinds.union(condition.kinds)
@@ -406,7 +314,8 @@ impl Builder {
         })
     }
 
-    /// Warns about a condition of a valid rule, and collects what it needs from the host.
+    /// Reports the warnings about a valid condition, and collects the paths and host names in it,
+    /// which the agent has to resolve.
     fn use_condition(
         &mut self,
         item: &RuleItem,
@@ -421,23 +330,16 @@ impl Builder {
             ..
         } = condition;
         if compiled.kinds.len() > EVENT_KINDS_MAX && item.warn_event_types {
-            let message =
-                "Rule matches too many evt.type values. This has a significant performance penalty.".to_owned();
-            self.report(
-                "rule",
-                &item.name,
-                text,
-                Code::NoEventType,
-                0,
-                message,
-                None,
-            );
+            let message = "Rule matches too many evt.type values. This has a significant performance penalty.";
+            self.report_rule(item, text, Problem::new(Code::NoEventType, 0, message));
         }
         if item.enabled {
             self.warn_unavailable(item, text, expression, options);
         }
+
         if item.enabled && source == EventSource::Syscall {
-            // The paths of Sigma rules are mostly parts of command lines, and in lower case.
+            // The paths in Sigma rules are not collected: most of them are parts of command lines,
+            // and the translation has converted them to lower case.
             if item.sigma.is_none() {
                 collect_paths(expression, &mut self.literal_paths);
             }
@@ -446,19 +348,20 @@ impl Builder {
         }
     }
 
+    /// Returns the output of a rule with everything that is appended to it, as text and parsed.
     fn output(
         &mut self,
         item: &RuleItem,
         source: EventSource,
         options: &LoadOptions,
-    ) -> Result<(String, Format), RuleError> {
+    ) -> Result<(String, Format), Problem> {
         let mut text = item.output.text().to_owned();
         if text.contains("%container.info") {
             text = text.replace("%container.info", "").trim().to_owned();
-            let message = "%container.info is deprecated and no longer useful, and will be dropped"
-                .to_owned();
-            self.report_output(item, Code::DeprecatedItem, message, None, None);
+            let message = "%container.info is deprecated and no longer useful, and will be dropped";
+            self.report_output(item, Problem::new(Code::DeprecatedItem, 0, message), None);
         }
+
         if options.append_output && source == EventSource::Syscall {
             text.push_str(SUGGESTED_OUTPUT);
         }
@@ -469,6 +372,7 @@ impl Builder {
         if item.sigma.is_some() {
             text.push_str(&format!(" author=%{}", sigma::AUTHOR));
         }
+
         let format = parse_format(&text, source, |rest| given_name(item, source, rest))?;
         for field in format
             .fields()
@@ -478,124 +382,80 @@ impl Builder {
             let name = field.field().name;
             let message =
                 format!("usage of deprecated field '{name}' has been detected in the rule output");
-            self.report_output(item, Code::DeprecatedItem, message, None, Some(name));
+            self.report_output(
+                item,
+                Problem::new(Code::DeprecatedItem, 0, message),
+                Some(name),
+            );
         }
         Ok((text, format))
     }
 
-    pub(crate) fn report_output(
-        &mut self,
-        item: &RuleItem,
-        code: Code,
-        message: String,
-        hint: Option<String>,
-        deprecated_field: Option<&'static str>,
-    ) {
-        let (file, place) = item.output.place(0);
-        self.push_output(item, &file, place, code, message, hint, deprecated_field);
-    }
-
-    #[expect(
-        clippy::too_many_arguments,
-        reason = "each is a part of one diagnostic"
-    )]
-    fn push_output(
-        &mut self,
-        item: &RuleItem,
-        file: &File,
-        place: usize,
-        code: Code,
-        message: String,
-        hint: Option<String>,
-        deprecated_field: Option<&'static str>,
-    ) {
-        let location = |item_type, item_name, position| Location {
-            item_type,
-            item_name,
-            position,
-        };
-        let locations = vec![
-            location("rules content", String::new(), file.position(0)),
-            location("rule", item.name.value().to_owned(), item.name.position()),
-            location("output", String::new(), file.position(place)),
-        ];
-        let snippet = file.snippet(place);
-        self.merged.push(
-            file.number,
-            Diagnostic {
-                code,
-                message,
-                locations,
-                snippet,
-                hint,
-                deprecated_field,
-            },
-        );
-    }
-
-    fn report_rule_error(&mut self, item: &RuleItem, condition: &SourceText, error: RuleError) {
-        let unknown = UNKNOWN_MARKS
+    /// Reports the error that makes a rule invalid, at its position in the output, in `condition`
+    /// or in a macro. With `skip-if-unknown-filter`, an unknown name is only a warning.
+    fn report_rule_error(&mut self, item: &RuleItem, condition: &SourceText, mut error: Problem) {
+        let is_in_output = error.code == Code::CompileOutput;
+        let is_unknown_name = UNKNOWN_MARKS
             .iter()
             .any(|mark| error.message.contains(mark));
-        let code = if unknown && item.skip_if_unknown_filter {
-            Code::UnknownFilter
-        } else {
-            error.code
-        };
-        if error.code == Code::CompileOutput {
-            let (file, place) = item.output.place(error.offset);
-            self.push_output(item, &file, place, code, error.message, error.hint, None);
+        if is_unknown_name && item.skip_if_unknown_filter {
+            error.code = Code::UnknownFilter;
+        }
+
+        if is_in_output {
+            self.report_output(item, error, None);
             return;
         }
-        let body = error.macro_name.as_ref().and_then(|name| {
-            self.merged
-                .macros
-                .iter()
-                .find(|item| item.name.value() == &**name)
-                .map(|item| item.condition.clone())
-        });
-        let text = body.as_ref().unwrap_or(condition);
-        self.report(
-            "rule",
-            &item.name,
-            text,
-            code,
-            error.offset,
-            error.message,
-            error.hint,
-        );
+        let in_macro = error
+            .macro_name
+            .as_ref()
+            .and_then(|name| self.find_macro(name));
+        let macro_text = in_macro.map(|item| item.condition.clone());
+        self.report_rule(item, macro_text.as_ref().unwrap_or(condition), error);
     }
 
+    /// Warns about the macros and lists that nothing refers to.
     fn warn_unused(&mut self) {
-        let macros = self
-            .merged
-            .macros
-            .iter()
-            .filter(|item| !self.used_macros.contains(item.name.value()));
-        let macros = macros.map(|item| (Code::UnusedMacro, "macro", item.name.clone()));
-        let lists = self.merged.lists.iter().filter(|list| !list.used);
-        let lists = lists.map(|list| (Code::UnusedList, "list", list.name.clone()));
-        for (code, kind, name) in macros.chain(lists).collect::<Vec<_>>() {
-            let title = if kind == "macro" { "Macro" } else { "List" };
-            let message = format!("{title} not referred to by any other rule/macro/list");
-            let position = name.position();
-            let location = Location {
-                item_type: kind,
-                item_name: name.value().to_owned(),
-                position: position.clone(),
-            };
-            self.merged.report(
-                &name.file,
-                position.offset,
-                code,
-                message,
-                None,
-                vec![location],
-            );
+        let macros = self.merged.macros.iter().map(|item| &item.name);
+        let macros: Vec<_> = macros
+            .filter(|name| !self.used_macros.contains(name.value()))
+            .cloned()
+            .collect();
+        for name in macros {
+            self.report_unused(Code::UnusedMacro, "macro", &name);
         }
+
+        let lists = self.merged.lists.iter().filter(|list| !list.used);
+        let lists: Vec<_> = lists.map(|list| list.name.clone()).collect();
+        for name in lists {
+            self.report_unused(Code::UnusedList, "list", &name);
+        }
+    }
+
+    fn report_unused(&mut self, code: Code, kind: &'static str, name: &Scalar) {
+        let title = if kind == "macro" { "Macro" } else { "List" };
+        let message = format!("{title} not referred to by any other rule/macro/list");
+        let position = name.position();
+        let offset = position.offset;
+        let location = Location {
+            item_type: kind,
+            item_name: name.value().to_owned(),
+            position,
+        };
+        self.merged
+            .report(&name.file, offset, code, message, None, vec![location]);
     }
 }
 
+fn sorted_tags(item: &RuleItem) -> Arc<[Text]> {
+    let mut tags: Vec<Text> = item.tags.iter().map(|tag| tag.as_str().into()).collect();
+    tags.sort();
+    tags.dedup();
+    tags.into()
+}
+
+/// Returns the definition of the correlation, if the item is one. `conditions` are the canonical
+/// texts of its steps.
 fn correlation(
     item: &RuleItem,
     source: EventSource,
@@ -603,14 +463,16 @@ fn correlation(
     format: &Format,
 ) -> Option<Correlation> {
     let written = item.correlation.as_ref()?;
-    let steps = written
+    let mut steps: Vec<_> = written
         .keyed_steps()
         .zip(conditions)
-        .map(|(step, it)| Step {
-            condition: it.clone(),
+        .map(|(step, condition)| Step {
+            condition: condition.clone(),
             ..step
-        });
-    let mut steps: Vec<_> = steps.collect();
+        })
+        .collect();
+
+    // Each step stores the fields that the output names as `%stepN.field`.
     for name in format.given_names().collect::<BTreeSet<_>>() {
         if let Some((step, field)) = split_step(name) {
             steps[step]
@@ -618,9 +480,9 @@ fn correlation(
                 .extend(FieldRef::parse(field).map(|field| (name.clone(), field)));
         }
     }
-    let name = item.name.value().into();
+
     Some(Correlation {
-        name,
+        name: item.name.value().into(),
         source,
         within: written.within,
         is_ordered: written.is_ordered,
@@ -628,6 +490,7 @@ fn correlation(
     })
 }
 
+/// Returns the fields that all alerts of a Sigma rule have: its authors and its ID.
 fn constants(item: &RuleItem) -> Vec<(Text, FieldValue)> {
     let Some(sigma) = &item.sigma else {
         return Vec::new();
@@ -638,38 +501,40 @@ fn constants(item: &RuleItem) -> Vec<(Text, FieldValue)> {
         .map(String::as_str)
         .filter(|author| !author.is_empty())
         .collect();
-    let value = |text: &str| {
-        if text.is_empty() {
-            FieldValue::Missing
-        } else {
-            FieldValue::Text(text.into())
-        }
-    };
     vec![
-        (sigma::AUTHOR.into(), value(&authors.join(", "))),
-        (sigma::ID.into(), value(&sigma.id)),
+        (sigma::AUTHOR.into(), text_or_missing(&authors.join(", "))),
+        (sigma::ID.into(), text_or_missing(&sigma.id)),
     ]
 }
 
-/// Returns the length of a name at the start of the text that is not a field of events, if the output may use it.
+fn text_or_missing(text: &str) -> FieldValue {
+    if text.is_empty() {
+        FieldValue::Missing
+    } else {
+        FieldValue::Text(text.into())
+    }
+}
+
+/// Recognises the names that the output of a correlation or Sigma rule can use besides the fields
+/// of events, such as `sigma.id` or `step1.fd.name`. Returns the length of such a name at the start
+/// of `text`.
 fn given_name(item: &RuleItem, source: EventSource, text: &str) -> Option<usize> {
-    let of_correlation = item
-        .correlation
-        .iter()
-        .flat_map(|_| [correlation::COUNT, correlation::DURATION]);
-    let mut names =
-        of_correlation.chain(item.sigma.iter().flat_map(|_| [sigma::AUTHOR, sigma::ID]));
-    names
-        .find(|name| text.starts_with(name))
-        .map(str::len)
-        .or_else(|| {
-            let steps = item.correlation.as_ref()?.steps.len();
-            let (_, rest) = split_step(text).filter(|(step, _)| *step < steps)?;
-            let (field, length) = longest_prefix(rest)?;
-            let is_printable =
-                field.id.is_of(source) && !field.field().flags.has(FieldFlags::FILTER_ONLY);
-            is_printable.then_some(text.len() - rest.len() + length)
-        })
+    let mut names = Vec::new();
+    if item.correlation.is_some() {
+        names.extend([correlation::COUNT, correlation::DURATION]);
+    }
+    if item.sigma.is_some() {
+        names.extend([sigma::AUTHOR, sigma::ID]);
+    }
+    if let Some(name) = names.into_iter().find(|name| text.starts_with(name)) {
+        return Some(name.len());
+    }
+
+    let steps = item.correlation.as_ref()?.steps.len();
+    let (_, rest) = split_step(text).filter(|(step, _)| *step < steps)?;
+    let (field, length) = longest_prefix(rest)?;
+    let is_printable = field.id.is_of(source) && !field.field().flags.has(FieldFlags::FILTER_ONLY);
+    is_printable.then_some(text.len() - rest.len() + length)
 }
 
 fn written(item: &RuleItem) -> WrittenRule {
@@ -684,9 +549,9 @@ fn written(item: &RuleItem) -> WrittenRule {
         capture: item.capture,
         capture_duration_ms: item.capture_duration_ms,
         exceptions: exceptions
-            .map(|it| WrittenException {
-                name: it.name.clone(),
-                tests: it.tests(),
+            .map(|exception| WrittenException {
+                name: exception.name.clone(),
+                tests: exception.tests(),
             })
             .collect(),
     }
@@ -702,11 +567,12 @@ fn additions<'a>(
         .filter(|addition| addition.applies_to(item.name.value(), &item.source, &item.tags))
 }
 
+/// Parses the fields that `append_output` adds to a rule. A formatted field comes with its key.
 fn added_fields(
     item: &RuleItem,
     source: EventSource,
     options: &LoadOptions,
-) -> Result<Vec<(Option<Text>, Format)>, RuleError> {
+) -> Result<Vec<(Option<Text>, Format)>, Problem> {
     let fields = additions(item, options).flat_map(|addition| &addition.fields);
     let parsed = fields.map(|field| match field {
         AddedField::Field(name) => Ok((None, parse_format(&format!("%{name}"), source, |_| None)?)),
@@ -722,74 +588,44 @@ fn parse_format(
     text: &str,
     source: EventSource,
     given: impl Fn(&str) -> Option<usize>,
-) -> Result<Format, RuleError> {
-    let output_error = |offset, message, hint| RuleError {
-        code: Code::CompileOutput,
-        offset,
-        macro_name: None,
-        message,
-        hint,
-    };
-    let format = Format::parse_with(&format!("*{text}"), given)
-        .map_err(|error| output_error(error.offset.saturating_sub(1), error.message, error.hint))?;
-    match format.fields().iter().find(|field| !field.id.is_of(source)) {
-        None => Ok(format),
-        Some(unavailable) => {
-            let token = format!("%{unavailable}");
-            let message = format!("invalid formatting token {unavailable}");
-            Err(output_error(
-                text.find(&token).unwrap_or(0),
-                message,
-                Some(unavailable_field_hint(source)),
-            ))
-        }
+) -> Result<Format, Problem> {
+    // The leading `*` makes the format accept missing fields. It shifts the offsets by one.
+    let format = Format::parse_with(&format!("*{text}"), given).map_err(|error| Problem {
+        hint: error.hint,
+        ..Problem::new(
+            Code::CompileOutput,
+            error.offset.saturating_sub(1),
+            error.message,
+        )
+    })?;
+
+    if let Some(unavailable) = format.fields().iter().find(|field| !field.id.is_of(source)) {
+        let offset = text.find(&format!("%{unavailable}")).unwrap_or(0);
+        let message = format!("invalid formatting token {unavailable}");
+        let hint = unavailable_field_hint(source);
+        return Err(Problem::new(Code::CompileOutput, offset, message).with_hint(hint));
     }
+    Ok(format)
 }
 
 /// Fails for a `static.*` field that is not configured, and for `proc.akey`.
-fn check_usable(field: &FieldRef, options: &LoadOptions) -> Result<(), RuleError> {
+fn check_usable(field: &FieldRef, options: &LoadOptions) -> Result<(), Problem> {
     if field.id == FieldId::ProcAkey {
-        let (message, hint) = (
-            "proc.akey is only usable in 'by'".to_owned(),
-            Some("use proc.key or proc.pkey".to_owned()),
+        let error = Problem::new(
+            Code::CompileCondition,
+            0,
+            "proc.akey is only usable in 'by'",
         );
-        return Err(RuleError {
-            code: Code::CompileCondition,
-            offset: 0,
-            macro_name: None,
-            message,
-            hint,
-        });
+        return Err(error.with_hint("use proc.key or proc.pkey"));
     }
-    let is_named = |(name, _): &(Text, Text)| field.argument == Argument::Key(name.clone());
-    if field.id != FieldId::Static || options.static_fields.iter().any(is_named) {
-        return Ok(());
-    }
-    let message = FieldError::Unknown(field.to_string()).to_string();
-    let hint = Some("add it to static_fields in falco.yaml".to_owned());
-    Err(RuleError {
-        code: Code::CompileCondition,
-        offset: 0,
-        macro_name: None,
-        message,
-        hint,
-    })
-}
 
-fn condition_error(error: CompileError) -> RuleError {
-    let CompileError {
-        offset,
-        macro_name,
-        message,
-        hint,
-    } = error;
-    RuleError {
-        code: Code::CompileCondition,
-        offset,
-        macro_name,
-        message,
-        hint,
+    let is_named = |(name, _): &(Text, Text)| field.argument == Argument::Key(name.clone());
+    if field.id == FieldId::Static && !options.static_fields.iter().any(is_named) {
+        let message = FieldError::Unknown(field.to_string()).to_string();
+        let error = Problem::new(Code::CompileCondition, 0, message);
+        return Err(error.with_hint("add it to static_fields in falco.yaml"));
     }
+    Ok(())
 }
 
 /// Returns whether the value of a field can differ between the names of a file.
@@ -815,24 +651,15 @@ fn collect_paths(expression: &Expression, paths: &mut BTreeSet<Text>) {
         Expression::Expanded(_, body) => collect_paths(body, paths),
         Expression::Macro(..) => {}
         Expression::Check(check) => {
-            let literals: &[Literal] = match &check.test {
-                Test::Compare {
-                    right: Right::Literal(literal),
-                    ..
-                } => std::slice::from_ref(literal),
-                Test::Compare {
-                    right: Right::List(items),
-                    ..
-                } if items.len() > COPIED_ITEMS_MAX => &[],
-                Test::Compare {
-                    right: Right::List(items),
-                    ..
-                } => items,
-                Test::Compare {
-                    right: Right::Field(_) | Right::Transformer(_),
-                    ..
-                }
-                | Test::Exists => &[],
+            let Test::Compare { right, .. } = &check.test else {
+                return;
+            };
+            let literals: &[Literal] = match right {
+                Right::Literal(literal) => std::slice::from_ref(literal),
+                // A list of this size is a threat feed, with too many paths to collect.
+                Right::List(items) if items.len() > COPIED_ITEMS_MAX => &[],
+                Right::List(items) => items,
+                Right::Field(_) | Right::Transformer(_) => &[],
             };
             paths.extend(
                 literals

@@ -1,64 +1,17 @@
 //! Describes the loaded rules, macros and lists in the JSON format of Falco's `-L` with `json_output`.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use serde_json::{Value, json};
 
-use super::file::list::Items;
-use super::{Rule, RuleSet};
+use super::set::{Rule, RuleSet};
+use super::written::{WrittenException, WrittenList, WrittenMacro};
 use crate::condition::ast::{
     Argument, Check, Expression, FieldName, Operand, Right, Test, Transformer,
 };
 use crate::condition::{DEPTH_MAX, parse, required_kinds, with_deep_stack};
 use crate::event::EventKind;
 use crate::field::{Class, FieldRef};
-
-/// A rule as written, after all overrides.
-#[derive(Debug, Clone)]
-pub(crate) struct WrittenRule {
-    /// Its condition, or that of each step.
-    pub(crate) conditions: Vec<String>,
-    pub(crate) output: String,
-    pub(crate) capture: bool,
-    pub(crate) capture_duration_ms: u64,
-    pub(crate) exceptions: Vec<WrittenException>,
-}
-
-/// An exception with its fields and operators.
-#[derive(Debug, Clone)]
-pub(crate) struct WrittenException {
-    pub(crate) name: String,
-    pub(crate) tests: Vec<(String, String)>,
-}
-
-/// A macro as written and after expansion.
-#[derive(Debug, Clone)]
-pub(crate) struct WrittenMacro {
-    pub(crate) name: String,
-    pub(crate) condition: String,
-    /// `None` if the macro is invalid.
-    pub(crate) resolved: Option<Arc<Expression>>,
-}
-
-/// A list as written, and with the items of the lists in it.
-#[derive(Debug, Clone)]
-pub(crate) struct WrittenList {
-    pub(crate) name: String,
-    pub(crate) items: Arc<Items>,
-    pub(crate) resolved: Arc<Items>,
-}
-
-/// The macros, lists and requirements in the rule files.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct Definitions {
-    pub(crate) macros: Vec<WrittenMacro>,
-    pub(crate) lists: Vec<WrittenList>,
-    /// The last `required_engine_version`.
-    pub(crate) engine_version: Option<String>,
-    /// The entries of every `required_plugin_versions`.
-    pub(crate) plugin_versions: Vec<Value>,
-}
 
 /// The names in a condition as written.
 #[derive(Debug, Default)]
@@ -82,13 +35,14 @@ impl RuleSet {
             if name.is_some() {
                 return json!({"rules": rules});
             }
+
             let definitions = &self.definitions;
             json!({
                 "required_engine_version": definitions.engine_version.as_deref().unwrap_or("0"),
                 "required_plugin_versions": definitions.plugin_versions,
                 "rules": rules,
-                "macros": definitions.macros.iter().map(|it| self.macro_json(it)).collect::<Vec<_>>(),
-                "lists": definitions.lists.iter().map(|it| self.list_json(it)).collect::<Vec<_>>(),
+                "macros": definitions.macros.iter().map(|item| self.macro_json(item)).collect::<Vec<_>>(),
+                "lists": definitions.lists.iter().map(|item| self.list_json(item)).collect::<Vec<_>>(),
             })
         })
     }
@@ -97,7 +51,11 @@ impl RuleSet {
     pub fn describe_conditions(&self) -> Value {
         with_deep_stack(|| {
             let rules = self.rules.iter().map(|rule| self.rule_json(rule));
-            let macros = self.definitions.macros.iter().map(|it| self.macro_json(it));
+            let macros = self
+                .definitions
+                .macros
+                .iter()
+                .map(|item| self.macro_json(item));
             Value::from_iter([
                 ("rules", Value::from_iter(rules)),
                 ("macros", Value::from_iter(macros)),
@@ -122,6 +80,7 @@ impl RuleSet {
         let exceptions = &written.exceptions;
         let tests = || exceptions.iter().flat_map(|exception| &exception.tests);
         let fields = parts.fields.iter().chain(&output_fields);
+
         json!({
             "info": {
                 "name": &*rule.name,
@@ -164,6 +123,7 @@ impl RuleSet {
             .flat_map(|kinds| kinds.iter())
             .map(EventKind::name)
             .collect();
+
         json!({
             "info": {"name": written.name, "condition": written.condition},
             "details": {
@@ -190,6 +150,7 @@ impl RuleSet {
         })
     }
 
+    /// Returns the `names` that are names of lists, in order of definition.
     fn lists_among<'a>(&'a self, names: &BTreeSet<String>) -> Vec<&'a str> {
         let lists = self.definitions.lists.iter().map(|list| list.name.as_str());
         lists.filter(|list| names.contains(*list)).collect()
@@ -232,10 +193,11 @@ fn plugins<'a>(fields: impl Iterator<Item = &'a String>) -> BTreeSet<&'static st
 impl Parts {
     fn of<'a>(conditions: impl IntoIterator<Item = &'a str>) -> Self {
         let mut parts = Self::default();
-        conditions
-            .into_iter()
-            .flat_map(|condition| parse(condition, DEPTH_MAX))
-            .for_each(|it| parts.add(&it));
+        for condition in conditions {
+            if let Ok(expression) = parse(condition, DEPTH_MAX) {
+                parts.add(&expression);
+            }
+        }
         parts
     }
 
@@ -260,6 +222,7 @@ impl Parts {
             Operand::Field(field) => self.add_field(field),
             Operand::Transformer(transformer) => self.add_transformer(transformer),
         }
+
         match &check.test {
             Test::Exists => {
                 self.operators.insert("exists".to_owned());
@@ -278,12 +241,11 @@ impl Parts {
                     Right::Field(field) => self.add_field(field),
                     Right::Transformer(transformer) => self.add_transformer(transformer),
                     Right::Literal(_) | Right::List(_) => {
-                        self.constants.extend(
-                            right
-                                .literals()
-                                .iter()
-                                .map(|literal| literal.text().into_owned()),
-                        );
+                        let texts = right
+                            .literals()
+                            .iter()
+                            .map(|literal| literal.text().into_owned());
+                        self.constants.extend(texts);
                     }
                 }
             }

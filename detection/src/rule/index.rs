@@ -40,6 +40,7 @@ struct Lookup {
 struct Search {
     automaton: AhoCorasick,
     anchored: Anchored,
+    /// The rules for each pattern of the automaton, by the ID of the pattern.
     places: Vec<Vec<Place>>,
 }
 
@@ -73,16 +74,19 @@ impl Mode {
 type Postings<'a> = FxHashMap<&'a [u8], Vec<Place>>;
 
 impl Index {
-    /// Builds the index for rules with their necessary tests, in order of definition.
+    /// Builds the index. `necessary` has an item for each rule, in order of definition: the tests
+    /// of which one must be true for the rule to match, or `None` if there are no such tests.
     pub(crate) fn new(program: &Program, necessary: Vec<Option<Rc<NecessaryTests>>>) -> Self {
         let indexed = worthwhile(program, necessary);
         let mut always = Vec::new();
         let mut builders: Vec<LookupBuilder<'_>> = Vec::new();
+
         for (place, necessary) in (0..).zip(&indexed) {
             let Some(necessary) = necessary else {
                 always.push(place);
                 continue;
             };
+
             for (field, mode, text) in patterns(program, necessary) {
                 let builder = match builders.iter().position(|builder| builder.field == field) {
                     Some(known) => known,
@@ -97,6 +101,7 @@ impl Index {
                 }
             }
         }
+
         Self {
             always,
             lookups: builders.into_iter().map(Lookup::new).collect(),
@@ -107,9 +112,10 @@ impl Index {
     pub(crate) fn candidates<F: Fields>(&self, fields: &F, found: &mut Vec<Place>) {
         found.clear();
         found.extend_from_slice(&self.always);
-        self.lookups
-            .iter()
-            .for_each(|lookup| lookup.find(fields, found));
+        for lookup in &self.lookups {
+            lookup.find(fields, found);
+        }
+
         if found.len() > self.always.len() {
             found.sort_unstable();
             found.dedup();
@@ -146,31 +152,33 @@ impl<'a> LookupBuilder<'a> {
 
 impl Lookup {
     fn new(builder: LookupBuilder<'_>) -> Self {
-        let search = |postings: Postings<'_>, anchored| {
-            if postings.is_empty() {
-                None
-            } else {
-                Some(Search::new(postings, anchored))
-            }
-        };
+        let lengths = builder
+            .exact
+            .keys()
+            .fold(0, |bits, text| bits | length_bit(text.len()));
+        let exact = builder
+            .exact
+            .into_iter()
+            .map(|(text, places)| (text.into(), places))
+            .collect();
+
+        let mut searches = Vec::new();
+        if !builder.prefix.is_empty() {
+            searches.push(Search::new(builder.prefix, Anchored::Yes));
+        }
+        if !builder.within.is_empty() {
+            searches.push(Search::new(builder.within, Anchored::No));
+        }
+
         Self {
             field: builder.field.clone(),
-            lengths: builder
-                .exact
-                .keys()
-                .fold(0, |bits, text| bits | length_bit(text.len())),
-            exact: builder
-                .exact
-                .into_iter()
-                .map(|(text, places)| (text.into(), places))
-                .collect(),
-            searches: search(builder.prefix, Anchored::Yes)
-                .into_iter()
-                .chain(search(builder.within, Anchored::No))
-                .collect(),
+            exact,
+            lengths,
+            searches,
         }
     }
 
+    /// Appends the rules whose patterns match any value that the event has for this field.
     fn find<F: Fields>(&self, fields: &F, found: &mut Vec<Place>) {
         self.field.any_value(fields, |value| {
             if let Some(text) = value.as_bytes() {
@@ -179,10 +187,11 @@ impl Lookup {
                 {
                     found.extend_from_slice(places);
                 }
-                self.searches
-                    .iter()
-                    .for_each(|search| search.find(text, found));
+                for search in &self.searches {
+                    search.find(text, found);
+                }
             }
+            // Continue with the next value of the field.
             false
         });
     }
@@ -196,7 +205,7 @@ impl Search {
         } else {
             StartKind::Unanchored
         };
-        // Field values are too short for a prefilter to pay.
+        // Field values are so short that a prefilter costs more than it saves.
         let automaton = AhoCorasick::builder()
             .start_kind(start)
             .prefilter(false)
@@ -220,6 +229,7 @@ impl Search {
     }
 }
 
+/// Returns each pattern of the tests, with the field that it is compared with and how.
 fn patterns<'a>(
     program: &'a Program,
     necessary: &'a NecessaryTests,
@@ -237,7 +247,8 @@ fn patterns<'a>(
         .flatten()
 }
 
-/// Removes tests whose lookup would be used by too few rules.
+/// Takes rules out of the index (`None`) if they need a lookup that too few rules would use. That
+/// can leave too few rules for another lookup, so it is repeated until nothing changes.
 fn worthwhile(
     program: &Program,
     mut necessary: Vec<Option<Rc<NecessaryTests>>>,
@@ -247,20 +258,20 @@ fn worthwhile(
             .iter()
             .map(|necessary| lookups_of(program, necessary.as_deref()))
             .collect();
-        let mut served: Vec<((&Source, Mode), usize)> = Vec::new();
+
+        // Count the rules of each lookup, and keep the lookups that have too few.
+        let mut underused: Vec<((&Source, Mode), usize)> = Vec::new();
         for key in keys.iter().flatten() {
-            match served.iter_mut().find(|(known, _)| known == key) {
+            match underused.iter_mut().find(|(known, _)| known == key) {
                 Some((_, rules)) => *rules += 1,
-                None => served.push((*key, 1)),
+                None => underused.push((*key, 1)),
             }
         }
-        served.retain(|((_, mode), rules)| *rules < mode.rules_min());
+        underused.retain(|((_, mode), rules)| *rules < mode.rules_min());
+
         let mut dropped = false;
         for (necessary, keys) in necessary.iter_mut().zip(&keys) {
-            if keys
-                .iter()
-                .any(|key| served.iter().any(|(unused, _)| unused == key))
-            {
+            if underused.iter().any(|(key, _)| keys.contains(key)) {
                 *necessary = None;
                 dropped = true;
             }

@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
-use super::build::Builder;
+use super::builder::{Builder, Problem};
 use super::file::item::RuleItem;
 use super::file::source::SourceText;
+use super::options::Matching;
 use super::report::{Code, Diagnostic, Location, snippet};
+use super::set::{Rule, RuleFile, RuleSet};
 use super::unreachable_rules::{Reachability, unreachable_rules};
-use super::{Matching, RuleFile, RuleSet};
 use crate::condition::ast::Expression;
 use crate::condition::contradiction;
 use crate::condition::{Compiler, DEPTH_MAX, impossible_event_types, parse, requirements};
@@ -21,62 +22,49 @@ impl Builder {
             return;
         };
         for check in impossible_event_types(&written) {
-            let hint = Some("'rules list --events' shows the event types".to_owned());
             let message = format!("no event type matches '{check}'");
-            self.report(
-                "rule",
-                &item.name,
-                &condition,
-                Code::LintEventType,
-                check.offset,
-                message,
-                hint,
-            );
+            let lint = Problem::new(Code::LintEventType, check.offset, message)
+                .with_hint("'rules list --events' shows the event types");
+            self.report_rule(item, &condition, lint);
         }
+
         let Some(expression) = self.resolved(written) else {
             return;
         };
-        let required = requirements(&expression);
-        if let Some(found) = contradiction(&[], &required) {
+        if let Some(found) = contradiction(&[], &requirements(&expression)) {
             let offset = found.offset.unwrap_or(0);
             let message = format!("the rule never matches: {}", found.message);
-            self.report(
-                "rule",
-                &item.name,
+            self.report_rule(
+                item,
                 &condition,
-                Code::LintNeverTrue,
-                offset,
-                message,
-                None,
+                Problem::new(Code::LintNeverTrue, offset, message),
             );
-            return;
+        } else if has_exceptions {
+            self.lint_exceptions(item, &expression);
         }
-        for exception in item.exceptions.iter().filter(|_| has_exceptions) {
+    }
+
+    /// Reports the values of exceptions that contradict the condition, and so never apply.
+    fn lint_exceptions(&mut self, item: &RuleItem, condition: &Expression) {
+        let required = requirements(condition);
+        for exception in &item.exceptions {
             for alternative in exception.alternatives() {
                 let text = self.substitute_lists(alternative);
                 let Some(excepted) = self.parsed(&text) else {
                     continue;
                 };
-                if let Some(found) = contradiction(&required, &requirements(&excepted)) {
-                    let name = &exception.name;
-                    let message = format!(
-                        "a value of exception '{name}' never matches: {}",
-                        found.message
-                    );
-                    let hint = Some(
-                        "the condition already excludes these events, or the value is wrong"
-                            .to_owned(),
-                    );
-                    self.report(
-                        "rule",
-                        &item.name,
-                        &text,
-                        Code::LintDeadException,
-                        0,
-                        message,
-                        hint,
-                    );
-                }
+                let Some(found) = contradiction(&required, &requirements(&excepted)) else {
+                    continue;
+                };
+
+                let name = &exception.name;
+                let message = format!(
+                    "a value of exception '{name}' never matches: {}",
+                    found.message
+                );
+                let hint = "the condition already excludes these events, or the value is wrong";
+                let lint = Problem::new(Code::LintDeadException, 0, message).with_hint(hint);
+                self.report_rule(item, &text, lint);
             }
         }
     }
@@ -94,83 +82,76 @@ impl Builder {
 
 /// Finds rules that always or never match, and rules that are shadowed by an earlier one.
 pub(crate) fn of_all(rules: &RuleSet, files: &[RuleFile]) -> Vec<Diagnostic> {
-    let name = |rule: usize| &rules.rules()[rule].name;
-    let lints = unreachable_rules(rules).into_iter().filter_map(|(rule, finding)| {
-        let (code, message, hint) = match finding {
+    let mut lints = Vec::new();
+    for (index, reachability) in unreachable_rules(rules) {
+        let rule = &rules.rules()[index];
+        let lint = match reachability {
             // `evt.num = 0` is the usual way to write a condition that never matches.
-            Reachability::Never if rules.rules()[rule].condition.contains("evt.num") => return None,
-            Reachability::Never => (Code::LintNeverTrue, "the rule never matches".to_owned(), None),
-            Reachability::Always => (Code::LintAlwaysTrue, "the rule matches every event".to_owned(), None),
-            Reachability::ShadowedBy(_) if rules.matching() == Matching::All => return None,
-            Reachability::ShadowedBy(by) => (
-                Code::LintShadowed,
-                format!("the rule never causes an alert: all its events also match the earlier rule '{}'", name(by)),
-                Some("define the more specific rule first, or set 'rule_matching: all'".to_owned()),
-            ),
+            Reachability::Never if rule.condition.contains("evt.num") => continue,
+            Reachability::Never => Problem::new(Code::LintNeverTrue, 0, "the rule never matches"),
+            Reachability::Always => {
+                Problem::new(Code::LintAlwaysTrue, 0, "the rule matches every event")
+            }
+            Reachability::ShadowedBy(_) if rules.matching() == Matching::All => continue,
+            Reachability::ShadowedBy(by) => {
+                let earlier = &rules.rules()[by].name;
+                let message = format!(
+                    "the rule never causes an alert: all its events also match the earlier rule '{earlier}'"
+                );
+                Problem::new(Code::LintShadowed, 0, message)
+                    .with_hint("define the more specific rule first, or set 'rule_matching: all'")
+            }
         };
-        Some(about_rule(rules, files, rule, code, message, hint))
-    });
-    lints.chain(unfiltered(rules, files)).collect()
+        lints.push(about_rule(rule, files, lint));
+    }
+
+    lints.extend(unfiltered(rules, files));
+    lints
 }
 
-/// Finds the rules that make the kernel report the most frequent event of a host.
-fn unfiltered(rules: &RuleSet, files: &[RuleFile]) -> impl Iterator<Item = Diagnostic> {
+/// Finds the rules for which the kernel must report every open for reading, which is the most
+/// frequent event of a host.
+fn unfiltered(rules: &RuleSet, files: &[RuleFile]) -> Vec<Diagnostic> {
     let mut compiler = Compiler::new(Arc::clone(rules.plan()), false);
     compiler.begin(Some(kinds::OPENAT));
-    let enabled = rules
-        .rules()
-        .iter()
-        .enumerate()
-        .filter(|(_, rule)| rule.enabled);
-    enabled
-        .filter(move |(_, rule)| {
-            rule.prefilter(kinds::OPENAT, &mut compiler)
-                .pass_every_read()
-        })
-        .map(|(rule, _)| {
+
+    let mut lints = Vec::new();
+    for rule in rules.rules().iter().filter(|rule| rule.enabled) {
+        if rule
+            .prefilter(kinds::OPENAT, &mut compiler)
+            .pass_every_read()
+        {
             let message =
-                "every open for reading is passed to the agent, which slows down all programs"
-                    .to_owned();
+                "every open for reading is passed to the agent, which slows down all programs";
             let hint =
-                "the kernel cannot test names of processes; add a test of fd.name or fd.directory"
-                    .to_owned();
-            about_rule(
-                rules,
-                files,
-                rule,
-                Code::LintUnfiltered,
-                message,
-                Some(hint),
-            )
-        })
+                "the kernel cannot test names of processes; add a test of fd.name or fd.directory";
+            let lint = Problem::new(Code::LintUnfiltered, 0, message).with_hint(hint);
+            lints.push(about_rule(rule, files, lint));
+        }
+    }
+    lints
 }
 
-fn about_rule(
-    rules: &RuleSet,
-    files: &[RuleFile],
-    rule: usize,
-    code: Code,
-    message: String,
-    hint: Option<String>,
-) -> Diagnostic {
-    let rule = &rules.rules()[rule];
+/// Returns the diagnostic for a lint about a whole rule, at the position of the rule's name.
+fn about_rule(rule: &Rule, files: &[RuleFile], lint: Problem) -> Diagnostic {
     let position = rule.position.clone();
     let text = files
         .iter()
         .find(|file| file.name == position.file)
         .map(|file| file.text.as_str());
     let snippet = snippet(text.unwrap_or_default(), position.offset);
+
     let locations = vec![Location {
         item_type: "rule",
         item_name: rule.name.to_string(),
         position,
     }];
     Diagnostic {
-        code,
-        message,
+        code: lint.code,
+        message: lint.message,
         locations,
         snippet,
-        hint,
+        hint: lint.hint,
         deprecated_field: None,
     }
 }

@@ -9,7 +9,7 @@ use crate::wildcard::matches_wildcard;
 /// How many rules can match an event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Matching {
-    /// The first one in order of definition.
+    /// Only the first matching rule, in order of definition, raises an alert.
     #[default]
     First,
     All,
@@ -41,7 +41,8 @@ pub struct LoadOptions {
     pub static_fields: Vec<(Text, Text)>,
     /// Whether plugins are configured that are not built in. Rules with unknown fields are then omitted with a warning.
     pub lacks_plugins: bool,
-    /// Whether live events lack what only the Kubernetes API server knows. Rules that use it then cause a warning.
+    /// Whether the agent does not use the Kubernetes API. Rules with fields that need the API then
+    /// cause a warning.
     pub lacks_kubernetes_api: bool,
 }
 
@@ -68,7 +69,7 @@ impl Default for LoadOptions {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Switch {
     pub selector: Selector,
-    /// Whether they are enabled.
+    /// Whether the selected rules are enabled or disabled.
     pub enabled: bool,
 }
 
@@ -82,7 +83,7 @@ pub enum Selector {
 }
 
 impl Selector {
-    /// Returns whether it selects a rule with this name and these tags.
+    /// Returns whether the selector selects a rule with this name and these tags.
     pub fn selects(&self, name: &str, tags: &[impl AsRef<str>]) -> bool {
         match self {
             Self::Name(pattern) => matches_wildcard(pattern, name),

@@ -10,6 +10,9 @@ use crate::condition::LintWarningKind;
 const SNIPPET_CHARACTERS_MAX: usize = 160;
 
 /// Codes of errors and warnings. All except the lints are Falco's.
+///
+/// The order matters: errors come first and lints last, see [`Self::is_error`] and
+/// [`Self::is_lint`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Code {
     YamlParse,
@@ -73,6 +76,7 @@ impl Code {
         self >= Self::LintAppendOr
     }
 
+    /// Returns the name and the description of the code.
     fn row(self) -> (&'static str, &'static str) {
         match self {
             Self::YamlParse => ("LOAD_ERR_YAML_PARSE", "YAML parse error"),
@@ -172,8 +176,8 @@ impl Diagnostic {
     pub(crate) fn rule(&self) -> Option<&str> {
         self.locations
             .iter()
-            .find(|it| it.item_type == "rule")
-            .map(|it| it.item_name.as_str())
+            .find(|location| location.item_type == "rule")
+            .map(|location| location.item_name.as_str())
     }
 
     /// Returns the diagnostic in Falco's JSON format. `hint` is an extension.
@@ -195,6 +199,7 @@ impl Diagnostic {
                 })
             })
             .collect();
+
         let mut value = json!({
             "context": {"locations": locations, "snippet": self.snippet},
             "code": self.code.name(),
@@ -229,6 +234,7 @@ impl std::fmt::Display for Diagnostic {
                 location.item_type
             )?;
         }
+
         writeln!(f, "------\n{}\n------", self.snippet)?;
         write!(
             f,
@@ -248,7 +254,8 @@ impl std::fmt::Display for Diagnostic {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct FileReport {
     pub name: String,
-    /// Such files have one rule each, so only those with problems are printed.
+    /// Whether this is a Sigma file. There is usually one for each rule, so the report prints only
+    /// the Sigma files with problems.
     pub is_sigma: bool,
     /// Errors. The affected items are not loaded.
     pub errors: Vec<Diagnostic>,
@@ -266,8 +273,22 @@ impl FileReport {
             Code::UnknownKey,
         ];
         let all = self.errors.iter().chain(&self.warnings);
-        all.filter(move |it| shape.contains(&it.code))
-            .map(|it| it.message.as_str())
+        all.filter(move |diagnostic| shape.contains(&diagnostic.code))
+            .map(|diagnostic| diagnostic.message.as_str())
+    }
+
+    fn to_json(&self) -> Value {
+        let errors: Vec<_> = self.errors.iter().map(Diagnostic::to_json).collect();
+        let warnings: Vec<_> = self.warnings.iter().map(Diagnostic::to_json).collect();
+        let schema: Vec<&str> = self.schema_violations().collect();
+        json!({
+            "name": self.name,
+            "successful": self.errors.is_empty(),
+            "schema_valid": schema.is_empty(),
+            "schema_warnings": schema,
+            "errors": errors,
+            "warnings": warnings,
+        })
     }
 
     fn status(&self) -> &'static str {
@@ -295,11 +316,11 @@ pub struct LoadReport {
 #[derive(Debug, Clone, PartialEq, Eq, Default, serde::Serialize)]
 pub struct SigmaReport {
     pub loaded: usize,
-    /// Those below the minimum level or priority.
+    /// The number of rules that are not loaded because they are below the minimum level or priority.
     pub below_level: usize,
-    /// Those for other log sources, by the name of the source.
+    /// The number of rules that are skipped because of their log source, by the name of the source.
     pub other_sources: BTreeMap<String, usize>,
-    /// Those with an error or a warning that says why.
+    /// The number of rules that are not loaded because of an error or a warning.
     pub rejected: usize,
 }
 
@@ -316,6 +337,7 @@ impl std::fmt::Display for SigmaReport {
         if self.other_sources.is_empty() {
             return Ok(());
         }
+
         let sources: Vec<_> = self
             .other_sources
             .iter()
@@ -348,35 +370,17 @@ impl LoadReport {
 
     /// Returns the result in Falco's JSON format. `hint` is an extension.
     pub fn to_json(&self) -> Value {
-        let results: Vec<Value> = self
-            .files
-            .iter()
-            .map(|file| {
-                let list = |items: &[Diagnostic]| {
-                    items.iter().map(Diagnostic::to_json).collect::<Vec<_>>()
-                };
-                let schema: Vec<&str> = file.schema_violations().collect();
-                json!({
-                    "name": file.name,
-                    "successful": file.errors.is_empty(),
-                    "schema_valid": schema.is_empty(),
-                    "schema_warnings": schema,
-                    "errors": list(&file.errors),
-                    "warnings": list(&file.warnings),
-                })
-            })
-            .collect();
+        let results: Vec<Value> = self.files.iter().map(FileReport::to_json).collect();
         json!({"falco_load_results": results})
     }
 }
 
 impl std::fmt::Display for LoadReport {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        for file in self
-            .files
-            .iter()
-            .filter(|file| !(file.is_sigma && file.status() == "Ok"))
-        {
+        for file in &self.files {
+            if file.is_sigma && file.status() == "Ok" {
+                continue;
+            }
             writeln!(f, "{}: {}", file.name, file.status())?;
             for (title, items) in [("Errors", &file.errors), ("Warnings", &file.warnings)] {
                 if !items.is_empty() {
@@ -387,6 +391,7 @@ impl std::fmt::Display for LoadReport {
                 }
             }
         }
+
         if self.sigma != SigmaReport::default() {
             writeln!(f, "{}", self.sigma)?;
         }

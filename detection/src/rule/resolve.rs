@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use rustc_hash::FxHashMap;
 
-use super::build::Builder;
+use super::builder::{Builder, ExpandedSize, MacroState, Problem};
 use super::file::list;
 use super::file::source::SourceText;
 use super::report::Code;
@@ -16,25 +16,7 @@ use crate::condition::{DEPTH_MAX, lint_warnings, parse};
 /// hundred.
 const COMPARISONS_MAX: usize = 100_000;
 
-/// The size of an expression after macros have been expanded.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct ExpandedSize {
-    /// Nesting depth.
-    depth: usize,
-    /// Number of comparisons.
-    comparisons: usize,
-}
-
-/// The state of a macro during resolution.
-#[derive(Debug, Clone)]
-pub(crate) enum MacroState {
-    Parsed(Expression),
-    Resolving,
-    Resolved(Arc<Expression>, ExpandedSize),
-    Broken,
-}
-
-/// A macro cannot be used.
+/// The reason why a macro cannot be used. The number is the offset in the condition that uses it.
 pub(crate) enum MacroError {
     Undefined(String, usize),
     Broken(String, usize),
@@ -53,36 +35,40 @@ impl Builder {
             .enumerate()
             .map(|(at, list)| (list.name.value(), at))
             .collect();
+
         let mut used = Vec::new();
-        self.lists = lists
-            .iter()
-            .map(|list| {
-                let name = list.name.value().to_owned();
-                let inner = |item| {
-                    place
-                        .get(item)
-                        .filter(|at| lists[**at].order.index < list.order.visibility)
-                };
-                if list.items.iter().all(|item| inner(item).is_none()) {
-                    return (name, Arc::clone(&list.items));
-                }
-                let mut items = list::Items::default();
-                for item in list.items.iter() {
-                    match inner(item) {
-                        Some(at) => {
-                            used.push(*at);
-                            items.append(&lists[*at].items);
-                        }
-                        None => items.push(item),
+        for list in lists {
+            let name = list.name.value().to_owned();
+            let visible_list = |item| {
+                let at = *place.get(item)?;
+                (lists[at].order.index < list.order.visibility).then_some(at)
+            };
+
+            // A list that names no other list is shared, not copied.
+            if list.items.iter().all(|item| visible_list(item).is_none()) {
+                self.lists.push((name, Arc::clone(&list.items)));
+                continue;
+            }
+
+            let mut items = list::Items::default();
+            for item in list.items.iter() {
+                match visible_list(item) {
+                    Some(at) => {
+                        used.push(at);
+                        items.append(&lists[at].items);
                     }
+                    None => items.push(item),
                 }
-                (name, Arc::new(items))
-            })
-            .collect();
-        used.into_iter()
-            .for_each(|at| self.merged.lists[at].used = true);
+            }
+            self.lists.push((name, Arc::new(items)));
+        }
+
+        for at in used {
+            self.merged.lists[at].used = true;
+        }
     }
 
+    /// Replaces the names of lists in a condition with their items, and marks these lists as used.
     pub(crate) fn substitute_lists(&mut self, mut text: SourceText) -> SourceText {
         for (index, (name, items)) in self.lists.iter().enumerate() {
             if let Some(substituted) = list::substitute(&text, name, items) {
@@ -93,31 +79,31 @@ impl Builder {
         text
     }
 
+    /// Substitutes the lists in all macros and parses them. References to other macros are
+    /// resolved later, when a macro is first used.
     pub(crate) fn parse_macros(&mut self) {
         for index in 0..self.merged.macros.len() {
-            self.written_macros
-                .push(self.merged.macros[index].condition.text().to_owned());
-            let text = self.substitute_lists(self.merged.macros[index].condition.clone());
-            let name: Arc<str> = self.merged.macros[index].name.value().into();
+            let item = &self.merged.macros[index];
+            let name: Arc<str> = item.name.value().into();
+            self.written_macros.push(item.condition.text().to_owned());
+            let text = self.substitute_lists(item.condition.clone());
+
             let state = match parse(text.text(), DEPTH_MAX) {
-                Ok(expression) => MacroState::Parsed(expression),
+                Ok(expression) => {
+                    for warning in lint_warnings(&expression) {
+                        let warning =
+                            Problem::new(Code::of(warning.kind), warning.offset, warning.message);
+                        self.report_macro(index, &text, warning);
+                    }
+                    MacroState::Parsed(expression)
+                }
                 Err(error) => {
-                    self.report_macro(
-                        index,
-                        &text,
-                        Code::CompileCondition,
-                        error.offset,
-                        error.message,
-                    );
+                    let error = Problem::new(Code::CompileCondition, error.offset, error.message);
+                    self.report_macro(index, &text, error);
                     MacroState::Broken
                 }
             };
-            if let MacroState::Parsed(expression) = &state {
-                for warning in lint_warnings(expression) {
-                    let code = Code::of(warning.kind);
-                    self.report_macro(index, &text, code, warning.offset, warning.message);
-                }
-            }
+
             self.merged.macros[index].condition = text;
             self.macros.insert(name, state);
         }
@@ -133,7 +119,8 @@ impl Builder {
             .map(|(expression, _)| expression)
     }
 
-    /// Limits depth and size, because nested macros could grow without limit and conditions are compiled recursively.
+    /// Expands the macros of an expression, and fails if the result is too deep or too large. Nested
+    /// macros could grow without limit, and conditions are compiled recursively.
     fn resolve_within_limit(
         &mut self,
         expression: Expression,
@@ -195,6 +182,8 @@ impl Builder {
             if !matches!(self.macros.get(&name), Some(MacroState::Parsed(_))) {
                 continue;
             }
+
+            // Resolving marks the macro as used, which would hide the warning that it is unused.
             let is_used = self.used_macros.contains(&name);
             // Errors have already been reported.
             drop(self.resolve_macro(&name, 0, usize::MAX));
@@ -224,6 +213,8 @@ impl Builder {
         Ok((resolved, group))
     }
 
+    /// Returns the expanded condition of a macro that is named at `offset`. Each macro is expanded
+    /// only once, and an error in it is reported only once.
     fn resolve_macro(
         &mut self,
         name: &Arc<str>,
@@ -231,13 +222,9 @@ impl Builder {
         visibility: usize,
     ) -> Result<(Arc<Expression>, ExpandedSize), MacroError> {
         self.used_macros.insert(name.clone());
-        let item = self
-            .merged
-            .macros
-            .iter()
-            .find(|item| item.name.value() == &**name);
-        let order = item.map(|item| item.order);
+        let order = self.find_macro(name).map(|item| item.order);
         let state = self.macros.get(name).cloned();
+
         match (state, order) {
             (Some(MacroState::Resolved(body, size)), Some(order)) if order.index < visibility => {
                 Ok((body, size))
@@ -274,60 +261,47 @@ impl Builder {
             return;
         };
         let text = self.merged.macros[index].condition.clone();
-        let (code, offset, message, _) = self.explain(error);
-        self.report_macro(index, &text, code, offset, message);
+        let problem = Problem {
+            hint: None,
+            ..self.explain(error)
+        };
+        self.report_macro(index, &text, problem);
     }
 
-    pub(crate) fn explain(&self, error: &MacroError) -> (Code, usize, String, Option<String>) {
+    /// Returns the message and the hint for an error in the use of a macro.
+    pub(super) fn explain(&self, error: &MacroError) -> Problem {
         match error {
             MacroError::Undefined(name, offset) => {
-                let names: Vec<&str> = self
-                    .merged
-                    .macros
-                    .iter()
-                    .map(|item| item.name.value())
-                    .collect();
+                let macros = self.merged.macros.iter();
+                let names: Vec<&str> = macros.map(|item| item.name.value()).collect();
                 let hint = tiercel_config::closest(name, &names)
                     .map(|name| format!("did you mean '{name}'?"));
-                (
-                    Code::Validate,
-                    *offset,
-                    format!("Undefined macro '{name}' used in filter."),
+                let message = format!("Undefined macro '{name}' used in filter.");
+                Problem {
                     hint,
-                )
+                    ..Problem::new(Code::Validate, *offset, message)
+                }
             }
             MacroError::Broken(name, offset) => {
-                let hint = Some("the error in the macro is reported above".to_owned());
-                (
-                    Code::CompileCondition,
-                    *offset,
-                    format!("macro '{name}' is invalid"),
-                    hint,
-                )
+                let message = format!("macro '{name}' is invalid");
+                Problem::new(Code::CompileCondition, *offset, message)
+                    .with_hint("the error in the macro is reported above")
             }
-            MacroError::Loop(name, offset) => (
-                Code::Validate,
-                *offset,
-                format!("reference loop in macro '{name}'"),
-                None,
-            ),
+            MacroError::Loop(name, offset) => {
+                let message = format!("reference loop in macro '{name}'");
+                Problem::new(Code::Validate, *offset, message)
+            }
             MacroError::TooDeep(offset) => {
-                let hint = Some("the limit includes the groups in macros".to_owned());
-                (
-                    Code::CompileCondition,
-                    *offset,
-                    format!("exceeded max depth limit of {DEPTH_MAX}"),
-                    hint,
-                )
+                let message = format!("exceeded max depth limit of {DEPTH_MAX}");
+                Problem::new(Code::CompileCondition, *offset, message)
+                    .with_hint("the limit includes the groups in macros")
             }
             MacroError::TooLarge(offset) => {
-                let hint = Some(
-                    "use lists instead of many comparisons; a macro counts each time it is used"
-                        .to_owned(),
-                );
                 let message =
                     format!("more than {COMPARISONS_MAX} comparisons after expanding macros");
-                (Code::CompileCondition, *offset, message, hint)
+                let hint =
+                    "use lists instead of many comparisons; a macro counts each time it is used";
+                Problem::new(Code::CompileCondition, *offset, message).with_hint(hint)
             }
         }
     }

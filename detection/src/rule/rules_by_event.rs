@@ -5,12 +5,14 @@ use std::sync::Arc;
 use rustc_hash::FxHashMap;
 
 use super::index::{Index, Place};
+use super::set::{Rule, RuleSet};
 use crate::condition::{Case, Compiler, Link, NecessaryTestsCache, Program};
 use crate::event::{EventKind, KindSet, kinds};
 use crate::field::{FieldId, Fields, Value};
-use crate::rule::{Rule, RuleSet};
 
-/// Most events are opens that only read or fail, and most rules about opens cannot match them. The first case that applies is used.
+/// The frequent cases of opens, each with a smaller group of rules. Most events are opens that only
+/// read or that fail, and most rules about opens cannot match these. The first case that applies
+/// to an event is used.
 static OPEN_CASES: [Case; 3] = [
     Case(&[NO_DESCRIPTOR, NO_WRITE, FAILED]),
     Case(&[NO_WRITE]),
@@ -30,20 +32,20 @@ pub(crate) struct RulesByEvent {
 /// The rules by kind of event. Reordering the tests of the program does not change them.
 #[derive(Debug)]
 struct Groups {
-    /// The group of each kind.
+    /// For each kind of event, the index of its group in `all`.
     group_of: Vec<usize>,
     all: Vec<Group>,
-    /// For events of an unknown kind.
+    /// The group for events of an unknown kind.
     any: Group,
 }
 
-/// The rules for event kinds that no rule distinguishes.
+/// The rules for a set of event kinds that all rules treat alike.
 #[derive(Debug, Default)]
 pub(crate) struct Group {
     /// In order of definition.
     pub(crate) entries: Vec<Entry>,
     index: Index,
-    /// The rules that remain for frequent cases of these events.
+    /// Smaller groups for frequent cases of these events, without the rules that cannot match them.
     cases: Vec<(&'static Case, Group)>,
 }
 
@@ -60,36 +62,41 @@ pub(crate) struct Entry {
 }
 
 impl RulesByEvent {
-    /// Prepares the rules for evaluation (`batches`) or for the comparison of their conditions.
+    /// Prepares the rules. `batches` is true for evaluation, and false for the lints, which compare
+    /// the conditions and need each test on its own.
     pub(crate) fn new(rules: &RuleSet, batches: bool) -> Self {
         let mut compiler = Compiler::new(Arc::clone(rules.plan()), batches);
         let mut cache = NecessaryTestsCache::default();
         let rules = rules.rules();
         let any = Group::new(rules, None, None, &mut compiler, &mut cache);
+
+        // Kinds with the same signature give all rules the same conditions, and share a group.
         let kind_sets = distinct_kind_sets(rules);
         let mut known: FxHashMap<Vec<bool>, usize> = FxHashMap::default();
         let mut groups = Vec::new();
-        let group_of = EventKind::all().map(|kind| {
+        let mut group_of = Vec::new();
+        for kind in EventKind::all() {
             let mut signature = compiler.signature(kind);
             signature.extend(kind_sets.iter().map(|set| set.contains(kind)));
-            *known.entry(signature).or_insert_with(|| {
-                let mut group =
-                    |case| Group::new(rules, Some(kind), case, &mut compiler, &mut cache);
-                let has_cases =
-                    batches && matches!(kind, kinds::OPEN | kinds::OPENAT | kinds::OPENAT2);
-                let cases = OPEN_CASES
-                    .iter()
-                    .filter(|_| has_cases)
-                    .map(|case| (case, group(Some(case))))
-                    .collect();
-                groups.push(Group {
+            let index = known.entry(signature).or_insert_with(|| {
+                let is_open = matches!(kind, kinds::OPEN | kinds::OPENAT | kinds::OPENAT2);
+                let cases = if batches && is_open {
+                    &OPEN_CASES[..]
+                } else {
+                    &[]
+                };
+                groups.push(Group::with_cases(
+                    rules,
+                    kind,
                     cases,
-                    ..group(None)
-                });
+                    &mut compiler,
+                    &mut cache,
+                ));
                 groups.len() - 1
-            })
-        });
-        let group_of = group_of.collect();
+            });
+            group_of.push(*index);
+        }
+
         Self {
             program: compiler.finish(),
             groups: Arc::new(Groups {
@@ -107,6 +114,7 @@ impl RulesByEvent {
         })
     }
 
+    /// Returns the group for an event: the group of its case if one applies, or else of its kind.
     pub(crate) fn group_for<F: Fields>(&self, fields: &F) -> &Group {
         let group = self.group(fields.kind());
         group
@@ -122,6 +130,24 @@ impl RulesByEvent {
 }
 
 impl Group {
+    /// Builds the group for a kind of event, with a smaller group for each of the `cases`.
+    fn with_cases(
+        rules: &[Rule],
+        kind: EventKind,
+        cases: &'static [Case],
+        compiler: &mut Compiler,
+        cache: &mut NecessaryTestsCache,
+    ) -> Self {
+        let mut group = |case| Self::new(rules, Some(kind), case, compiler, cache);
+        let cases = cases.iter().map(|case| (case, group(Some(case)))).collect();
+        Self {
+            cases,
+            ..group(None)
+        }
+    }
+
+    /// Compiles the enabled rules for a kind and a case of events, and indexes the rules that can
+    /// still match.
     fn new(
         rules: &[Rule],
         kind: Option<EventKind>,
@@ -132,26 +158,23 @@ impl Group {
         compiler.begin_case(kind, case);
         let mut entries = Vec::new();
         for (index, rule) in rules.iter().enumerate().filter(|(_, rule)| rule.enabled) {
-            let conditions = rule.conditions.iter().enumerate();
-            for (step, it) in
-                conditions.filter(|(_, it)| kind.is_none_or(|kind| it.kinds.contains(kind)))
-            {
-                let (step, condition) = (
-                    rule.correlation.as_ref().map(|_| step),
-                    compiler.add(it.root),
-                );
+            for (step, written) in rule.conditions.iter().enumerate() {
+                if kind.is_some_and(|kind| !written.kinds.contains(kind)) {
+                    continue;
+                }
+                let condition = compiler.add(written.root);
                 if condition != Link::NEVER {
-                    let (reads_name, is_independent) = (it.reads_name, rule.is_independent);
                     entries.push(Entry {
                         rule: index,
-                        step,
+                        step: rule.correlation.is_some().then_some(step),
                         condition,
-                        reads_name,
-                        is_independent,
+                        reads_name: written.reads_name,
+                        is_independent: rule.is_independent,
                     });
                 }
             }
         }
+
         let necessary = entries
             .iter()
             .map(|entry| cache.get(compiler, entry.condition))

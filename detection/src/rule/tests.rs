@@ -1,5 +1,7 @@
 //! Tests of rule files: YAML in, report out.
 
+use tiercel_alert::Priority;
+
 use super::*;
 use crate::Engine;
 use crate::engine::tests::context;

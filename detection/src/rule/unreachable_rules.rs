@@ -3,8 +3,8 @@
 use rustc_hash::FxHashMap;
 
 use super::rules_by_event::{Entry, Group, RulesByEvent};
+use super::set::RuleSet;
 use crate::condition::{Link, Program};
-use crate::rule::RuleSet;
 
 /// For which events a rule can cause alerts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -20,6 +20,8 @@ pub(crate) enum Reachability {
 /// Returns what can be proved about the enabled rules, by their index.
 pub(crate) fn unreachable_rules(rules: &RuleSet) -> Vec<(usize, Reachability)> {
     let rules_by_event = RulesByEvent::new(rules, false);
+
+    // Each rule that can match some kind of event gets an entry, with the rule that shadows it.
     let mut shadows: FxHashMap<usize, Option<usize>> = FxHashMap::default();
     for group in rules_by_event.groups() {
         for (rule, by) in shadows_in(&rules_by_event.program, group) {
@@ -30,40 +32,34 @@ pub(crate) fn unreachable_rules(rules: &RuleSet) -> Vec<(usize, Reachability)> {
                 .or_insert(by);
         }
     }
-    let enabled = rules
-        .rules()
-        .iter()
-        .enumerate()
-        .filter(|(_, rule)| rule.enabled);
-    let always = |rule| {
-        let entry = rules_by_event
-            .group(None)
-            .entries
-            .iter()
-            .find(|entry| entry.rule == rule);
-        entry.is_some_and(|entry| entry.condition == Link::ALWAYS)
-    };
-    let found = enabled.filter_map(|(rule, _)| match shadows.get(&rule) {
-        None => Some((rule, Reachability::Never)),
-        Some(_) if always(rule) => Some((rule, Reachability::Always)),
-        Some(Some(by)) => Some((rule, Reachability::ShadowedBy(*by))),
-        Some(None) => None,
-    });
-    found.collect()
+
+    let for_any_event = &rules_by_event.group(None).entries;
+    let mut found = Vec::new();
+    for (index, rule) in rules.rules().iter().enumerate() {
+        if !rule.enabled {
+            continue;
+        }
+        let entry = for_any_event.iter().find(|entry| entry.rule == index);
+        let is_always = entry.is_some_and(|entry| entry.condition == Link::ALWAYS);
+        match shadows.get(&index) {
+            None => found.push((index, Reachability::Never)),
+            Some(_) if is_always => found.push((index, Reachability::Always)),
+            Some(Some(by)) => found.push((index, Reachability::ShadowedBy(*by))),
+            Some(None) => {}
+        }
+    }
+    found
 }
 
-/// Returns the rules of a group, each with an earlier rule that shadows it.
+/// Returns the rules of a group, each with an earlier rule that shadows it, if there is one.
 fn shadows_in(program: &Program, group: &Group) -> Vec<(usize, Option<usize>)> {
     let mut earlier = Earlier::default();
     let mut found = Vec::new();
     for entry in &group.entries {
-        found.push((
-            entry.rule,
-            earlier
-                .covering(program, entry)
-                .filter(|_| !entry.is_independent),
-        ));
-        if !entry.is_independent {
+        if entry.is_independent {
+            found.push((entry.rule, None));
+        } else {
+            found.push((entry.rule, earlier.covering(program, entry)));
             earlier.add(program, *entry);
         }
     }
@@ -93,25 +89,23 @@ impl Earlier {
         }
     }
 
+    /// Returns the first earlier rule that matches every event that `entry` matches.
     fn covering(&self, program: &Program, entry: &Entry) -> Option<usize> {
         let given = program.conjuncts(&entry.condition);
         let similar = given
             .iter()
             .filter_map(|part| self.by_part.get(part))
             .flatten();
-        let covers = |other: &&Entry| {
-            // With other names of the file, only rules that use names are evaluated.
-            let same_names = other.reads_name || !entry.reads_name;
-            same_names
-                && program
-                    .conjuncts(&other.condition)
-                    .iter()
-                    .all(|part| program.follows(*part, given))
-        };
+
         self.always
             .iter()
             .chain(similar)
-            .filter(covers)
+            // For the aliases of a file, only the rules that read its name are evaluated.
+            .filter(|other| other.reads_name || !entry.reads_name)
+            .filter(|other| {
+                let parts = program.conjuncts(&other.condition);
+                parts.iter().all(|part| program.follows(*part, given))
+            })
             .map(|other| other.rule)
             .min()
     }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{Rule, RuleSet};
+use super::set::{Rule, RuleSet};
 use crate::condition::Compiler;
 use crate::condition::kernel_prefilter;
 use crate::event::EventKind;
@@ -12,26 +12,30 @@ impl RuleSet {
     /// Returns filters that reject only events that no enabled rule can match with any name of the file.
     pub fn value_filters(&self) -> ValueFilters {
         let mut compiler = Compiler::new(Arc::clone(self.plan()), false);
-        let of_kind = |kind| {
+        let mut filters = Vec::new();
+        for kind in EventKind::all() {
             compiler.begin(Some(kind));
-            let rules = self.rules().iter().filter(|rule| rule.enabled);
-            KindFilter::new(rules.fold(Terms::none(), |terms, rule| {
-                terms.or(rule.prefilter(kind, &mut compiler))
-            }))
-        };
-        ValueFilters(EventKind::all().map(of_kind).collect())
+            let mut terms = Terms::none();
+            for rule in self.rules().iter().filter(|rule| rule.enabled) {
+                terms = terms.or(rule.prefilter(kind, &mut compiler));
+            }
+            filters.push(KindFilter::new(terms));
+        }
+        ValueFilters(filters)
     }
 }
 
 impl Rule {
-    /// Returns the kernel tests for all its conditions. The compiler must have begun this kind of event.
+    /// Returns the kernel tests for all conditions of the rule. [`Compiler::begin`] must have been
+    /// called for the same kind of event.
     pub(super) fn prefilter(&self, kind: EventKind, compiler: &mut Compiler) -> Terms {
-        self.conditions
-            .iter()
-            .filter(|it| it.kinds.contains(kind))
-            .fold(Terms::none(), |terms, it| {
-                let condition = compiler.add(it.root);
-                terms.or(kernel_prefilter(compiler.program(), kind, condition))
-            })
+        let mut terms = Terms::none();
+        for condition in &self.conditions {
+            if condition.kinds.contains(kind) {
+                let link = compiler.add(condition.root);
+                terms = terms.or(kernel_prefilter(compiler.program(), kind, link));
+            }
+        }
+        terms
     }
 }

@@ -11,7 +11,7 @@ use crate::correlation::Step;
 use crate::event::EventSource;
 use crate::field::{FieldId, FieldRef, closest};
 use crate::rule::report::Code;
-use crate::rule::yaml::Node;
+use tiercel_config::yaml::Node;
 
 /// The keys that a correlation has instead of `condition`. An override can only replace them.
 pub(super) const KEYS: [&str; 4] = ["within", "steps", "by", "ordered"];

@@ -6,7 +6,7 @@ use tiercel_config::{TimeSpan, closest};
 
 use super::list::Items;
 use crate::rule::report::Code;
-use crate::rule::yaml::{Node, NodeValue};
+use tiercel_config::yaml::{Node, NodeValue};
 
 /// An error in an item, with its position.
 #[derive(Debug, Clone)]

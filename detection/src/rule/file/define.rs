@@ -14,10 +14,9 @@ use super::item::{Operation, Order, Overrides, RuleItem, SYSCALL};
 use super::merge::{MergedItems, nothing_to_append_to};
 use super::source::{Scalar, SourceText, Subject};
 use crate::event::EventSource;
-use crate::example::{Example, RepeatedEvent};
-use crate::rule::Examples;
+use crate::example::{Example, Examples, RepeatedEvent};
 use crate::rule::report::Code;
-use crate::rule::yaml::Node;
+use tiercel_config::yaml::Node;
 
 const RULE_KEYS: [&str; 16] = [
     "rule",

@@ -9,7 +9,7 @@ use crate::condition::ast::Operand;
 use crate::condition::{parse_operand, parse_operator};
 use crate::field::FieldRef;
 use crate::rule::report::Code;
-use crate::rule::yaml::{Node, NodeValue};
+use tiercel_config::yaml::{Node, NodeValue};
 
 /// Valid keys of an exception.
 const KEYS: [&str; 4] = ["name", "fields", "comps", "values"];

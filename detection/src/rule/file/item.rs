@@ -10,9 +10,9 @@ use super::decode::{ItemError, scalar_of};
 use super::exception::Exception;
 use super::list::Items;
 use super::source::{Scalar, SourceText};
-use crate::rule::Examples;
+use crate::example::Examples;
 use crate::rule::report::Code;
-use crate::rule::yaml::Node;
+use tiercel_config::yaml::Node;
 
 /// The default event source of a rule.
 pub(crate) const SYSCALL: &str = "syscall";

@@ -11,7 +11,7 @@ use super::sigma_documents::SigmaItems;
 use super::source::{File, Scalar, SourceText, Subject};
 use crate::condition::is_identifier;
 use crate::rule::report::{Code, Diagnostic, FileReport, Location};
-use crate::rule::yaml::{self, Node, NodeValue};
+use tiercel_config::yaml::{self, Node, NodeValue};
 
 const LIST_KEYS: [&str; 4] = ["list", "items", "append", "override"];
 const MACRO_KEYS: [&str; 4] = ["macro", "condition", "append", "override"];

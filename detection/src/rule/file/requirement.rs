@@ -1,9 +1,11 @@
 //! Checks `required_engine_version` and `required_plugin_versions`.
 
 use super::decode::{ItemError, scalar_of, sequence_of};
-use crate::rule::ENGINE_VERSION;
 use crate::rule::report::Code;
-use crate::rule::yaml::Node;
+use tiercel_config::yaml::Node;
+
+/// The version that `required_engine_version` is compared with. Falco 0.44 has the same one.
+pub const ENGINE_VERSION: &str = "0.62.0";
 
 /// Falco plugins whose functions are built in, with the versions whose fields are supported.
 const PLUGINS: [(&str, &str); 4] = [

@@ -15,11 +15,11 @@ use super::item::{RuleItem, SYSCALL, SigmaItem};
 use super::merge::MergedItems;
 use super::sigma_documents::{PendingCorrelation, Referred};
 use super::source::{File, Scalar, SourceText, Subject};
+use crate::example::Examples;
 use crate::field::FieldRef;
-use crate::rule::Examples;
 use crate::rule::report::Code;
-use crate::rule::yaml::Node;
 use crate::sigma::{self, Category, LEVELS, SigmaError};
+use tiercel_config::yaml::Node;
 
 const TYPES: [&str; 4] = ["event_count", "value_count", "temporal", "temporal_ordered"];
 const CORRELATION_KEYS: [&str; 7] = [

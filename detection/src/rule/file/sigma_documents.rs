@@ -6,8 +6,8 @@ use rustc_hash::FxHashMap;
 
 use super::source::File;
 use crate::rule::report::SigmaReport;
-use crate::rule::yaml::Node;
 use crate::sigma::Category;
+use tiercel_config::yaml::Node;
 
 /// The documents of all Sigma files so far.
 #[derive(Debug, Default)]

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use tiercel_config::yaml::offset_in;
 
 use crate::rule::report::{Position, floor_boundary, snippet};
-use crate::rule::yaml::Node;
+use tiercel_config::yaml::Node;
 
 /// A loaded file.
 #[derive(Debug)]

@@ -1,0 +1,54 @@
+//! Rules, macros and lists as they are written in the files, kept for [`super::RuleSet::describe`].
+
+use std::sync::Arc;
+
+use serde_json::Value;
+
+use super::file::list::Items;
+use crate::condition::ast::Expression;
+
+/// A rule as written, after all overrides.
+#[derive(Debug, Clone)]
+pub(crate) struct WrittenRule {
+    /// The one condition of a plain rule, or the condition of each step of a correlation.
+    pub(crate) conditions: Vec<String>,
+    pub(crate) output: String,
+    pub(crate) capture: bool,
+    pub(crate) capture_duration_ms: u64,
+    pub(crate) exceptions: Vec<WrittenException>,
+}
+
+/// An exception with its fields and operators.
+#[derive(Debug, Clone)]
+pub(crate) struct WrittenException {
+    pub(crate) name: String,
+    pub(crate) tests: Vec<(String, String)>,
+}
+
+/// A macro as written and after expansion.
+#[derive(Debug, Clone)]
+pub(crate) struct WrittenMacro {
+    pub(crate) name: String,
+    pub(crate) condition: String,
+    /// `None` if the macro is invalid.
+    pub(crate) resolved: Option<Arc<Expression>>,
+}
+
+/// A list as written, and with the items of the lists in it.
+#[derive(Debug, Clone)]
+pub(crate) struct WrittenList {
+    pub(crate) name: String,
+    pub(crate) items: Arc<Items>,
+    pub(crate) resolved: Arc<Items>,
+}
+
+/// The macros, lists and requirements in the rule files.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Definitions {
+    pub(crate) macros: Vec<WrittenMacro>,
+    pub(crate) lists: Vec<WrittenList>,
+    /// The last `required_engine_version`.
+    pub(crate) engine_version: Option<String>,
+    /// The entries of every `required_plugin_versions`.
+    pub(crate) plugin_versions: Vec<Value>,
+}
