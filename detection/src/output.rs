@@ -24,7 +24,7 @@ pub struct FormatError {
 #[derive(Debug, Clone)]
 pub struct Format {
     tokens: Vec<Token>,
-    /// Missing fields are printed as `<NA>`; otherwise no text is produced.
+    /// Whether a missing field is printed as `<NA>`. If not, a missing field suppresses all text.
     tolerant: bool,
 }
 
@@ -39,7 +39,7 @@ enum Token {
         /// The fields in a transformer, which are also included in `output_fields`.
         fields: Vec<(Text, FieldRef)>,
     },
-    /// A value that is not one of the event, such as `step1.fd.name`.
+    /// A value that the caller provides because the event does not have it, such as `step1.fd.name`.
     Given(Text),
 }
 
@@ -47,7 +47,7 @@ enum Token {
 #[derive(Debug, Clone, PartialEq)]
 pub struct RenderedOutput {
     pub text: String,
-    /// The values.
+    /// The key and the value of each field, for `output_fields`.
     pub fields: Vec<(Text, FieldValue)>,
 }
 
@@ -58,38 +58,35 @@ impl Format {
         Self::parse_with(text, |_| None)
     }
 
-    /// The same with further names, whose values are given to [`Self::render_with`]. `given` returns the length of such a
-    /// name at the start of a text.
+    /// Parses a format string that may also use names that are not fields, whose values are given
+    /// to [`Self::render_with`]. `given` returns the length of such a name at the start of a text.
     pub(crate) fn parse_with(
         text: &str,
         given: impl Fn(&str) -> Option<usize>,
     ) -> Result<Self, FormatError> {
         let body = text.strip_prefix('*').unwrap_or(text);
         let start = text.len() - body.len();
+
         let mut tokens = Vec::new();
         let mut at = 0;
-        while at < body.len() {
-            match body[at..].find('%') {
-                None => {
-                    tokens.push(Token::Text(body[at..].to_owned()));
-                    break;
-                }
-                Some(length) => {
-                    if length > 0 {
-                        tokens.push(Token::Text(body[at..at + length].to_owned()));
-                    }
-                    at += length;
-                    let rest = &body[at + 1..];
-                    let (token, length) = match given(rest) {
-                        Some(length) => (Token::Given(rest[..length].into()), length),
-                        None => value(rest)
-                            .map_err(|message| format_error(start + at, rest, message))?,
-                    };
-                    tokens.push(token);
-                    at += 1 + length;
-                }
+        while let Some(text_length) = body[at..].find('%') {
+            if text_length > 0 {
+                tokens.push(Token::Text(body[at..at + text_length].to_owned()));
             }
+            at += text_length;
+
+            let rest = &body[at + 1..];
+            let (token, length) = match given(rest) {
+                Some(length) => (Token::Given(rest[..length].into()), length),
+                None => value(rest).map_err(|message| format_error(start + at, rest, message))?,
+            };
+            tokens.push(token);
+            at += 1 + length;
         }
+        if at < body.len() {
+            tokens.push(Token::Text(body[at..].to_owned()));
+        }
+
         Ok(Self {
             tokens,
             tolerant: start > 0,
@@ -101,6 +98,7 @@ impl Format {
         self.render_with(fields, &[])
     }
 
+    /// Renders like [`Self::render`]. `given` has the values for the names that are not fields.
     pub(crate) fn render_with<F: Fields>(
         &self,
         fields: &F,
@@ -110,6 +108,7 @@ impl Format {
             text: String::new(),
             fields: Vec::new(),
         };
+
         for token in &self.tokens {
             match token {
                 Token::Text(text) => rendered.text.push_str(text),
@@ -117,7 +116,7 @@ impl Format {
                     let value = given
                         .iter()
                         .find(|(known, _)| known == name)
-                        .map_or(&FieldValue::Missing, |(_, it)| it);
+                        .map_or(&FieldValue::Missing, |(_, value)| value);
                     rendered.text.push_str(&value.to_string());
                 }
                 Token::Value {
@@ -132,6 +131,7 @@ impl Format {
                     }
                     let value = value.map_or(FieldValue::Missing, |value| value.to_field_value());
                     push_padded(&mut rendered.text, &value.to_string(), *width);
+
                     rendered
                         .fields
                         .push((key.clone(), output_value(source, value, fields)));
@@ -147,7 +147,7 @@ impl Format {
         Some(rendered)
     }
 
-    /// Returns the names that [`Self::parse_with`] has accepted.
+    /// Returns the names in the format that are not fields; see [`Self::parse_with`].
     pub(crate) fn given_names(&self) -> impl Iterator<Item = &Text> {
         self.tokens.iter().filter_map(|token| {
             if let Token::Given(name) = token {
@@ -177,16 +177,19 @@ fn format_error(offset: usize, rest: &str, message: Option<String>) -> FormatErr
         .split(|c: char| !(c.is_ascii_alphanumeric() || c == '.' || c == '_'))
         .next()
         .unwrap_or_default();
+
+    let is_of_correlation = name.starts_with("step") || name.starts_with("correlation.");
+    let hint = if is_of_correlation {
+        let hint = "only correlations have %correlation.count, %correlation.duration, and %stepN.FIELD for each step";
+        Some(hint.to_owned())
+    } else {
+        closest(name).map(|name| format!("did you mean '%{name}'?"))
+    };
+
     FormatError {
         offset,
         message: message.unwrap_or_else(|| format!("invalid formatting token {token}")),
-        hint: match ["step", "correlation."].iter().any(|start| name.starts_with(start)) {
-            true => Some(
-                "only correlations have %correlation.count, %correlation.duration, and %stepN.FIELD for each step"
-                    .to_owned(),
-            ),
-            false => closest(name).map(|name| format!("did you mean '%{name}'?")),
-        },
+        hint,
     }
 }
 
@@ -209,8 +212,9 @@ fn is_event_time(id: FieldId) -> bool {
     )
 }
 
+/// Appends a text, which is cut or padded with spaces to `width` bytes.
 fn push_padded(line: &mut String, text: &str, width: Option<usize>) {
-    // As in Falco, 0 is no width.
+    // As in Falco, a width of 0 means that the text is neither cut nor padded.
     let Some(width) = width.filter(|width| *width > 0) else {
         return line.push_str(text);
     };
@@ -222,19 +226,18 @@ fn push_padded(line: &mut String, text: &str, width: Option<usize>) {
     line.extend(std::iter::repeat_n(' ', width - length));
 }
 
-/// Parses a token after its percent sign. An error without a text means that the syntax is invalid.
+/// Parses the text after a percent sign: an optional width, and a field or a transformer. Returns
+/// the token and its length. An error without a message means that the syntax is invalid.
 fn value(text: &str) -> Result<(Token, usize), Option<String>> {
     let digits = text.bytes().take_while(u8::is_ascii_digit).count();
     let width = match &text[..digits] {
         "" => None,
-        number => Some(
-            number
-                .parse()
-                .ok()
-                .filter(|width| *width <= WIDTH_MAX)
-                .ok_or(None)?,
-        ),
+        number => match number.parse() {
+            Ok(width @ 0..=WIDTH_MAX) => Some(width),
+            _ => return Err(None),
+        },
     };
+
     let rest = &text[digits..];
     let (operand, length) = match parse_operand(rest) {
         Some((Operand::Transformer(transformer), length)) => {
@@ -244,6 +247,7 @@ fn value(text: &str) -> Result<(Token, usize), Option<String>> {
             return plain(rest, width).map(|(token, length)| (token, digits + length));
         }
     };
+
     let source = source_of(&operand).map_err(|error| Some(error.message))?;
     let mut fields = Vec::new();
     source.visit_fields(&mut |field| fields.push((Text::from(field.to_string()), field.clone())));
@@ -256,6 +260,7 @@ fn value(text: &str) -> Result<(Token, usize), Option<String>> {
     Ok((token, digits + length))
 }
 
+/// Parses the longest name of a field at the start of the text.
 fn plain(text: &str, width: Option<usize>) -> Result<(Token, usize), Option<String>> {
     let (field, length) = longest_prefix(text).ok_or(None)?;
     if field.field().flags.has(FieldFlags::FILTER_ONLY) {

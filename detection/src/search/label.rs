@@ -5,7 +5,8 @@ use crate::field::{FieldFlags, FieldId, FieldRef};
 /// The labels of every alert. All others are output fields.
 pub const COMMON: [&str; 5] = ["rule", "priority", "source", "hostname", "tags"];
 
-/// Names in Prometheus, Kubernetes and other programs, without punctuation.
+/// The names that Prometheus, Kubernetes and other programs use, without punctuation, each with
+/// our label of the same meaning.
 const OTHER_NAMES: [(&str, &str); 20] = [
     ("alertname", "rule"),
     ("rulename", "rule"),
@@ -56,21 +57,22 @@ pub fn similar(name: &str) -> Option<&'static str> {
         .map(FieldId::field)
         .filter(|field| !field.flags.has(FieldFlags::HIDDEN));
     let fields = fields.map(|field| (field.name, field.name));
-    let known = common.chain(OTHER_NAMES).chain(fields);
-    let compared = known.map(|(known, label)| {
-        (
-            strsim::osa_distance(&written, &simplify(known)),
-            known,
-            label,
-        )
-    });
-    let compared = compared
-        .filter(|(differences, known, _)| *differences == 0 || may_be_misspelt(name, known));
-    let (differences, _, label) = compared.min_by_key(|(differences, ..)| *differences)?;
+    let candidates = common.chain(OTHER_NAMES).chain(fields);
+
+    let (differences, label) = candidates
+        .filter_map(|(known, label)| {
+            let differences = strsim::osa_distance(&written, &simplify(known));
+            (differences == 0 || may_be_misspelt(name, known)).then_some((differences, label))
+        })
+        .min_by_key(|(differences, _)| *differences)?;
+
+    // In a short name, few differences already make another word.
     (differences <= DIFFERENCES_MAX.min(written.len() / 4)).then_some(label)
 }
 
-/// Fields of other programs are often similar: `cgroup.id` is not a misspelt `group.gid`. A typing error leaves one part intact.
+/// Returns whether `name` can be a typing error for `known`, which requires that the part before
+/// or after the first dot is equal. Fields of other programs often only look similar: `cgroup.id`
+/// is not a misspelt `group.gid`.
 fn may_be_misspelt(name: &str, known: &str) -> bool {
     let Some((class, rest)) = name.split_once('.') else {
         return true;
@@ -80,7 +82,8 @@ fn may_be_misspelt(name: &str, known: &str) -> bool {
         .is_some_and(|known| known.0 == class || known.1 == rest)
 }
 
-/// Alertmanager does not allow dots, so `k8s.ns.name` is often written `k8s_ns_name`.
+/// Removes punctuation and case. Alertmanager does not allow dots, so `k8s.ns.name` is often
+/// written `k8s_ns_name`.
 fn simplify(name: &str) -> String {
     name.chars()
         .filter(char::is_ascii_alphanumeric)

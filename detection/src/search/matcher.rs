@@ -51,7 +51,8 @@ pub struct Matcher {
     operator: &'static str,
     value: String,
     test: LabelTest,
-    /// The result for each priority by its number: routes test the priority of every alert.
+    /// The result for each priority, by its number. It is computed in advance because routes test
+    /// the priority of every alert.
     priorities: [bool; Priority::ALL.len()],
 }
 
@@ -73,10 +74,11 @@ impl Matcher {
         } else {
             LabelTest::new(&key, compared, &value)?
         };
-        let accepts = |number| {
-            test.holds_for(Some(Value::Unsigned(number as u64))) != operator.starts_with('!')
-        };
-        let priorities = std::array::from_fn(accepts);
+
+        let is_negated = operator.starts_with('!');
+        let priorities = std::array::from_fn(|number| {
+            test.holds_for(Some(Value::Unsigned(number as u64))) != is_negated
+        });
         Ok(Self {
             text: text.trim().to_owned(),
             key,
@@ -112,8 +114,9 @@ impl Matcher {
         Some(found)
     }
 
-    /// Returns whether the matcher selects some alerts. Negations, sources, and matchers that accept every value or every
-    /// severe priority match almost every alert that matters and are not selective.
+    /// Returns whether the matcher selects only a part of the alerts. A matcher is not selective if
+    /// it matches almost every alert that matters: a negation, a test of the source, or a matcher
+    /// that accepts every value or every severe priority.
     pub fn is_selective(&self) -> bool {
         if self.key == "source" {
             return false;
@@ -129,13 +132,12 @@ impl Matcher {
 
     /// Returns whether an alert matches whose property has this value.
     pub fn accepts(&self, text: &str) -> bool {
-        let priority = (self.key == "priority")
-            .then(|| Priority::from_name(text))
-            .flatten();
-        priority.map_or_else(
-            || self.holds_for(Some(Value::text(text))),
-            |priority| self.accepts_priority(priority),
-        )
+        if self.key == "priority"
+            && let Some(priority) = Priority::from_name(text)
+        {
+            return self.accepts_priority(priority);
+        }
+        self.holds_for(Some(Value::text(text)))
     }
 
     /// Returns whether the labels of a node match. A missing label is empty.
@@ -144,15 +146,15 @@ impl Matcher {
     }
 
     pub fn matches(&self, alert: &Alert) -> bool {
-        // The first two need no list or text for each alert.
+        // Priority and tags have their own arms so that no text or list is built for each alert.
         match self.key.as_str() {
             "priority" => self.accepts_priority(alert.priority),
             "tags" if !alert.tags.is_empty() => {
-                alert
+                let any_tag_holds = alert
                     .tags
                     .iter()
-                    .any(|tag| self.test.holds_for(Some(Value::text(tag))))
-                    != self.is_negated()
+                    .any(|tag| self.test.holds_for(Some(Value::text(tag))));
+                any_tag_holds != self.is_negated()
             }
             key => self.holds_for(label_of(alert, key)),
         }
@@ -160,15 +162,11 @@ impl Matcher {
 
     /// Returns the same test for searches.
     pub fn condition(&self) -> Result<SearchCondition, SearchError> {
-        let test = self.test.expression();
-        SearchCondition::of(
-            &self.text,
-            if self.is_negated() {
-                Expression::Not(Box::new(test))
-            } else {
-                test
-            },
-        )
+        let mut test = self.test.expression();
+        if self.is_negated() {
+            test = Expression::Not(Box::new(test));
+        }
+        SearchCondition::of(&self.text, test)
     }
 
     fn accepts_priority(&self, priority: Priority) -> bool {
@@ -204,6 +202,7 @@ impl std::str::FromStr for Matcher {
     }
 }
 
+/// Splits a matcher into its key, its operator and its unquoted value.
 fn split(text: &str) -> Option<(String, &'static str, String)> {
     const OPERATORS: [&str; 8] = ["!=", "!~", "=~", "<=", ">=", "=", "<", ">"];
     let at = text.find(['=', '!', '<', '>'])?;
@@ -216,6 +215,7 @@ fn split(text: &str) -> Option<(String, &'static str, String)> {
         .then(|| (key.to_owned(), operator, value))
 }
 
+/// Removes the quotes and escapes of a quoted value. Returns `None` if the quote is not closed.
 fn unquote(value: &str) -> Option<String> {
     let Some(quote) = value
         .chars()
@@ -225,6 +225,7 @@ fn unquote(value: &str) -> Option<String> {
         return Some(value.to_owned());
     };
     let mut rest = value[1..].strip_suffix(quote)?;
+
     let mut text = String::new();
     while let Some((before, after)) = rest.split_once('\\') {
         text.push_str(before);
@@ -244,13 +245,14 @@ fn unquote(value: &str) -> Option<String> {
     Some(text + rest)
 }
 
-/// Alerts have the number of their priority, matchers its name in any case.
+/// Returns the test for a matcher of `priority`. The matcher has a name, or a pattern for names, in
+/// any case. The test compares numbers, because alerts have their priority as a number.
 fn priority_test(operator: Operator, value: &str) -> Result<LabelTest, MatcherError> {
     let numbers = if operator == Operator::Regex {
         let names = LabelTest::new("priority", operator, &format!("(?i){value}"))?;
         let matching = Priority::ALL
             .into_iter()
-            .filter(|it| names.holds_for(Some(Value::text(it.name()))));
+            .filter(|priority| names.holds_for(Some(Value::text(priority.name()))));
         matching
             .map(|priority| priority.number().to_string())
             .collect::<Vec<_>>()

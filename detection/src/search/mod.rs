@@ -1,7 +1,8 @@
 //! Conditions over alerts, for searches and routes.
 //!
-//! They have the operators of rules. In addition to the fields of events they know the properties of alerts and the fields
-//! of other programs. A word or a quoted string without a field is text that the alert must contain.
+//! These conditions have the operators of rules. In addition to the fields of events, they can use
+//! the properties of alerts and the fields of other programs. A word or a quoted string without a
+//! field is text that the alert must contain.
 
 pub mod label;
 pub mod matcher;
@@ -32,6 +33,9 @@ const DEPTH_MAX: usize = 100;
 
 /// Limit for the length of a condition in bytes, so that a client cannot exhaust memory.
 const LENGTH_MAX: usize = 8 << 10;
+
+/// How many words of a searched text get a pattern of their own; see [`SearchField::words`].
+const WORDS_MAX: usize = 3;
 
 /// The field that stands for the names of all ancestors, as in rules.
 pub const ANCESTORS: &str = "proc.aname";
@@ -83,20 +87,17 @@ impl From<ParseError> for SearchError {
 
 impl From<CompileError> for SearchError {
     fn from(error: CompileError) -> Self {
-        // The prefix is for the log of Falco.
+        // The compiler adds this prefix to match Falco's log. It means nothing in a search.
         let message = error
             .message
             .strip_prefix("filter error: ")
             .unwrap_or(&error.message)
             .to_owned();
-        let kind = SearchErrorKind::InvalidValue;
-        let offset = error.offset;
-        let hint = error.hint;
         Self {
-            kind,
-            offset,
+            kind: SearchErrorKind::InvalidValue,
+            offset: error.offset,
             message,
-            hint,
+            hint: error.hint,
             suggestion: None,
         }
     }
@@ -110,20 +111,21 @@ pub struct SearchCondition {
     expression: Expression,
     condition: Condition,
     fields: Vec<SearchField>,
-    /// Compiled once, because a search tests them in each block of alerts.
+    /// The cached result of [`Self::independent_parts`], which a search needs for each block of
+    /// alerts.
     parts: OnceLock<Option<Parts>>,
 }
 
 /// The parts of a condition.
 #[derive(Debug, Clone)]
 pub enum Parts {
-    /// All must match.
+    /// All parts must match.
     All(Vec<SearchCondition>),
-    /// One of them must match.
+    /// At least one part must match.
     Any(Vec<SearchCondition>),
 }
 
-/// What surrounds the values of fields in the message of an alert.
+/// The characters that surround the values of fields in the message of an alert.
 pub const WORD_SEPARATORS: [char; 4] = [' ', '=', ',', ')'];
 
 /// A value that a condition tests.
@@ -141,33 +143,36 @@ impl SearchField {
         &self.name
     }
 
-    /// Type of the value, or of its items.
+    /// The type of the field's value or, for a list, of its items.
     pub fn value_type(&self) -> FieldType {
         self.reference.value_type().unwrap_or(FieldType::Text)
     }
 
-    /// Whether conditions compare its value as a list, and not each item.
+    /// Whether conditions compare the field's value as a whole list, and not item by item.
     pub fn is_list(&self) -> bool {
         self.reference.is_list()
     }
 
-    /// Whether `!=` must be true for each of its values.
+    /// Whether the field has several values, so that `!=` must be true for each of them.
     pub fn has_several_values(&self) -> bool {
         has_several_values(&self.reference)
     }
 
-    /// If this is not a field, but text that the alert must contain: a pattern for the text. The value is then any value
-    /// if the alert contains the text.
+    /// Returns the pattern for a searched text, if this stands for text that the alert must contain
+    /// and not for a real field. The caller then provides any value if the alert contains the text,
+    /// and no value otherwise.
     pub fn text(&self) -> Option<&Regex> {
         self.text.as_ref()
     }
 
-    /// If that text has one of [`WORD_SEPARATORS`]: patterns for its longest parts without any.
+    /// Returns patterns for the longest words of the searched [`Self::text`]. The result is empty
+    /// unless that text contains one of [`WORD_SEPARATORS`].
     pub fn words(&self) -> &[Regex] {
         &self.words
     }
 
-    /// Whether a matcher tests it. Labels are only those of [`label::COMMON`] and output fields, and can match if missing.
+    /// Whether the field is the label of a matcher. A label is one of [`label::COMMON`] or an output
+    /// field. Unlike other fields, a missing label can match.
     pub fn is_label(&self) -> bool {
         matches!(
             self.reference.id,
@@ -180,8 +185,9 @@ impl SearchField {
         if self.is_label() {
             return label_value(value, self.value_type() == FieldType::Double);
         }
+
         let value = value?;
-        // Some versions of Falco write this for a missing value.
+        // Some versions of Falco write `<NA>` for a missing value.
         let is_missing = |value: &Value<'_>| matches!(value, Value::Text(text) if text == "<NA>");
         if is_missing(&value) {
             return None;
@@ -196,6 +202,7 @@ impl SearchField {
             .filter(|value| *value != Value::List(Vec::new()))
     }
 
+    /// Returns the value that an alert has for this field, before [`Self::convert`].
     fn value_of<'a>(&self, alert: &'a Alert) -> Option<Value<'a>> {
         if let Some(text) = &self.text {
             let properties = [alert.message(), &alert.rule, &alert.hostname];
@@ -203,10 +210,11 @@ impl SearchField {
                 .into_iter()
                 .chain(alert.tags.iter().map(|tag| &**tag));
             let mut values = alert.fields.iter().flat_map(|(_, value)| value.texts());
-            let is_found = texts.any(|it| text.is_match(it.as_bytes()))
-                || values.any(|it| text.is_match(it.as_bytes()));
+            let is_found = texts.any(|property| text.is_match(property.as_bytes()))
+                || values.any(|value| text.is_match(value.as_bytes()));
             return is_found.then_some(Value::Bool(true));
         }
+
         match self.name() {
             name if self.is_label() || label::COMMON.contains(&name) => label_of(alert, name),
             "output" => Some(Value::text(alert.message())),
@@ -252,18 +260,11 @@ impl SearchCondition {
     /// Compiles what a person has typed. Words that do not look like a condition are texts that an alert must contain.
     pub fn parse_or_words(text: &str) -> Result<Self, SearchError> {
         Self::parse(text).or_else(|error| {
-            let words = || text.split_whitespace();
-            let is_syntax = |word: &str| {
-                word.contains(['=', '<', '>', '"', '(']) || ["and", "or", "not"].contains(&word)
-            };
-            let is_field = |word: &str| is_known(word.split('[').next().unwrap_or(word));
-            if words().any(is_syntax)
-                || words().next().is_none_or(is_field)
-                || error.kind == SearchErrorKind::UnknownField
-            {
+            if error.kind == SearchErrorKind::UnknownField || !is_plain_words(text) {
                 return Err(error);
             }
-            Self::parse(&words().map(quote).collect::<Vec<_>>().join(" and "))
+            let quoted: Vec<_> = text.split_whitespace().map(quote).collect();
+            Self::parse(&quoted.join(" and "))
         })
     }
 
@@ -360,7 +361,8 @@ impl SearchCondition {
         &self.fields
     }
 
-    /// Returns whether an alert matches that has no outcome yet.
+    /// Returns whether an alert matches. The properties that an alert gets only later, such as its
+    /// outcome, count as missing.
     pub fn holds(&self, alert: &Alert) -> bool {
         let values: Vec<_> = self
             .fields
@@ -370,8 +372,9 @@ impl SearchCondition {
         self.matches(1, |_, field| values[field].as_ref()) == [true]
     }
 
-    /// Returns for each of several alerts whether it matches. `value` returns the converted value that an alert has for one
-    /// of [`Self::fields`], both by index. As in rules, every comparison with a missing value is false.
+    /// Tests a number of alerts, and returns for each whether it matches. `value(alert, field)`
+    /// returns the converted value that an alert has for one of [`Self::fields`]; both arguments
+    /// are indexes. As in rules, every comparison with a missing value is false.
     pub fn matches<'v>(
         &self,
         alerts: usize,
@@ -379,18 +382,33 @@ impl SearchCondition {
     ) -> Vec<bool> {
         let mut memo = Memo::default();
         let Condition { program, root, .. } = &self.condition;
-        let holds = |alert| {
-            memo.begin(program);
-            let values = Values {
-                fields: &self.fields,
-                value: &|field| value(alert, field),
-            };
-            program.holds(*root, &values, &mut memo)
-        };
-        (0..alerts).map(holds).collect()
+        (0..alerts)
+            .map(|alert| {
+                memo.begin(program);
+                let values = Values {
+                    fields: &self.fields,
+                    value: &|field| value(alert, field),
+                };
+                program.holds(*root, &values, &mut memo)
+            })
+            .collect()
     }
 }
 
+/// Returns whether a text consists of words that do not look like an attempt at a condition: it
+/// has no operators or keywords, and does not begin with a field.
+fn is_plain_words(text: &str) -> bool {
+    let Some(first) = text.split_whitespace().next() else {
+        return false;
+    };
+    let begins_with_field = is_known(first.split('[').next().unwrap_or(first));
+    let has_syntax = text.split_whitespace().any(|word| {
+        word.contains(['=', '<', '>', '"', '(']) || ["and", "or", "not"].contains(&word)
+    });
+    !begins_with_field && !has_syntax
+}
+
+/// Describes a field of a compiled condition for the caller, who has to provide its values.
 fn search_field(reference: FieldRef) -> Result<SearchField, SearchError> {
     let name = match (&reference.id, &reference.argument) {
         (
@@ -403,13 +421,8 @@ fn search_field(reference: FieldRef) -> Result<SearchField, SearchError> {
         ) => name.to_string(),
         _ => reference.to_string(),
     };
-    let pattern = |text: &str| {
-        let pattern = Regex::new(&format!("(?i){}", regex::escape(text)));
-        pattern.map_err(|error| ParseError {
-            offset: 0,
-            message: error.to_string(),
-        })
-    };
+
+    // For a searched text, the name is that text.
     let text = Some(&*name).filter(|_| reference.id == FieldId::AlertContains);
     let mut words: Vec<_> = text
         .iter()
@@ -419,17 +432,27 @@ fn search_field(reference: FieldRef) -> Result<SearchField, SearchError> {
     words.sort_by_key(|word| std::cmp::Reverse(word.len()));
     let words = words
         .into_iter()
-        .take(3)
-        .map(pattern)
+        .take(WORDS_MAX)
+        .map(text_pattern)
         .collect::<Result<_, _>>()?;
+
     Ok(SearchField {
-        text: text.map(pattern).transpose()?,
+        text: text.map(text_pattern).transpose()?,
         words,
         reference,
         name,
     })
 }
 
+/// Returns a pattern that finds a literal text in any case.
+fn text_pattern(text: &str) -> Result<Regex, ParseError> {
+    Regex::new(&format!("(?i){}", regex::escape(text))).map_err(|error| ParseError {
+        offset: 0,
+        message: error.to_string(),
+    })
+}
+
+/// The values of one alert, in the form in which a compiled condition reads an event.
 struct Values<'f, 'v> {
     fields: &'f [SearchField],
     value: &'f dyn Fn(usize) -> Option<&'v Value<'v>>,
@@ -437,11 +460,11 @@ struct Values<'f, 'v> {
 
 impl<'v> Values<'_, 'v> {
     fn get(&self, field: &FieldRef) -> Option<&'v Value<'v>> {
-        (self.value)(
-            self.fields
-                .iter()
-                .position(|known| known.reference == *field)?,
-        )
+        let index = self
+            .fields
+            .iter()
+            .position(|known| known.reference == *field)?;
+        (self.value)(index)
     }
 }
 
@@ -511,17 +534,15 @@ fn insert_lists(expression: &mut Expression, lists: &Lists) {
                 ..
             } = &mut check.test
             {
-                let insert = |item: Literal| match lists.get(&*item.text()) {
-                    Some(list) => list
-                        .iter()
-                        .map(|text| Literal {
+                for item in std::mem::take(items) {
+                    match lists.get(&*item.text()) {
+                        Some(list) => items.extend(list.iter().map(|text| Literal {
                             bytes: text.as_bytes().into(),
                             ..item
-                        })
-                        .collect(),
-                    None => vec![item],
-                };
-                *items = std::mem::take(items).into_iter().flat_map(insert).collect();
+                        })),
+                        None => items.push(item),
+                    }
+                }
             }
         }
     }
@@ -546,6 +567,7 @@ fn resolve_check(check: &mut Check) -> Result<(), SearchError> {
         Operand::Field(name) => resolve_field(name, as_number)?,
         Operand::Transformer(transformer) => resolve_arguments(transformer)?,
     }
+
     let Test::Compare {
         operator, right, ..
     } = &mut check.test
@@ -581,7 +603,9 @@ fn resolve_arguments(transformer: &mut Transformer) -> Result<(), SearchError> {
         .try_for_each(resolve_argument)
 }
 
-/// Fields of other programs have no type: order operators compare numbers, all others text.
+/// Replaces a property of alerts, or a field of another program, by an internal field that has the
+/// name as its argument. Such a field has no type of its own: it is compared as a number if
+/// `as_number` is set, as for `<` and `>`, and as text otherwise.
 fn resolve_field(field: &mut FieldName, as_number: bool) -> Result<(), SearchError> {
     let error = match FieldRef::find(&field.name, field.argument.as_deref()) {
         Ok(_) => return Ok(()),
@@ -591,6 +615,7 @@ fn resolve_field(field: &mut FieldName, as_number: bool) -> Result<(), SearchErr
         Some(argument) => format!("{}[{argument}]", field.name),
         None => field.name.clone(),
     };
+
     if !is_property(&name) {
         let FieldError::Unknown(_) = error else {
             return Err(CompileError::new(field.offset, error.to_string()).into());
@@ -599,6 +624,7 @@ fn resolve_field(field: &mut FieldName, as_number: bool) -> Result<(), SearchErr
             return Err(unknown_field(field.offset, &name));
         }
     }
+
     let internal = if as_number || name == "priority" {
         FieldId::AlertNumber
     } else {
@@ -623,6 +649,7 @@ fn unknown_field(offset: usize, name: &str) -> SearchError {
         Some(name) => format!("did you mean {name}?"),
         None => format!("to search for the text, write {}", quote(name)),
     };
+
     let kind = SearchErrorKind::UnknownField;
     let message = format!("unknown field {name}");
     SearchError {
@@ -634,6 +661,7 @@ fn unknown_field(offset: usize, name: &str) -> SearchError {
     }
 }
 
+/// Replaces the name of a priority by its number.
 fn resolve_priority(literal: &mut Literal) -> Result<(), SearchError> {
     let name: Cow<'_, str> = literal.text();
     let Some(priority) = Priority::from_name(&name) else {
