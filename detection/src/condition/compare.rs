@@ -13,7 +13,8 @@ use super::patterns::path_prefix::PrefixSet;
 use super::syntax::ast::Operator;
 use crate::field::Value;
 
-/// The items of a longer list are not copied to indexes and kernel filters: that would multiply its memory.
+/// The items of a list that is longer than this are not copied to indexes and kernel filters,
+/// because the copies would multiply the memory that the list needs.
 pub(crate) const COPIED_ITEMS_MAX: usize = 10_000;
 
 /// An order relation.
@@ -148,7 +149,8 @@ impl FromIterator<Box<[u8]>> for TextSet {
 }
 
 impl Comparison {
-    /// Adds patterns of which every matching value has at least one; returns `None` if there are none.
+    /// Adds patterns of which every matching value has at least one. Returns `None` if the
+    /// comparison has no such patterns.
     pub(crate) fn patterns<'a>(&'a self, patterns: &mut Vec<Pattern<'a>>) -> Option<()> {
         let Self::Text(test) = self else { return None };
         #[expect(
@@ -166,18 +168,19 @@ impl Comparison {
                 patterns.push(Pattern::Within(finder.needle()))
             }
             TextTest::Glob(glob) => patterns.push(glob.pattern()?),
-            TextTest::PathMatch(paths) => patterns.extend(
-                paths
-                    .last_components()
-                    .filter(|it| it.len() <= COPIED_ITEMS_MAX)?
-                    .into_iter()
-                    .map(Pattern::Within),
-            ),
+            TextTest::PathMatch(paths) => {
+                let components = paths.last_components()?;
+                if components.len() > COPIED_ITEMS_MAX {
+                    return None;
+                }
+                patterns.extend(components.into_iter().map(Pattern::Within));
+            }
             _ => return None,
         }
         Some(())
     }
 
+    /// Returns whether a value passes the comparison. A value of another type never passes.
     #[inline]
     pub(crate) fn holds(&self, value: &Value<'_>) -> bool {
         match (self, value) {
@@ -200,12 +203,10 @@ impl Comparison {
                 list.binary_search(address).is_ok() == *wanted
             }
             (Self::Network(networks, wanted), Value::Address(address)) => {
-                let before =
-                    &networks[..networks.partition_point(|network| network.addr() <= *address)];
-                before
-                    .last()
-                    .is_some_and(|network| network.contains(address))
-                    == *wanted
+                // Only the last network that begins at or before the address can contain it.
+                let end = networks.partition_point(|network| network.addr() <= *address);
+                let nearest = networks[..end].last();
+                nearest.is_some_and(|network| network.contains(address)) == *wanted
             }
             _ => false,
         }
@@ -230,7 +231,8 @@ impl TextTest {
     }
 }
 
-/// As in Falco, patterns are applied to text in which invalid UTF-8 is replaced by U+FFFD.
+/// Matches a text with invalid UTF-8 again, after the invalid bytes were replaced by U+FFFD, as
+/// Falco does. Returns false for valid UTF-8, which the caller has already tried.
 fn matches_replaced(regex: &regex::bytes::Regex, bytes: &[u8]) -> bool {
     match String::from_utf8_lossy(bytes) {
         Cow::Borrowed(_) => false,
@@ -243,16 +245,17 @@ pub(crate) fn compare_values(operator: Operator, left: &Value<'_>, right: &Value
     if let (Some(left), Some(right)) = (left.as_bytes(), right.as_bytes()) {
         return compare_bytes(operator, left, right);
     }
+
     if matches!((left, right), (Value::List(_), _) | (_, Value::List(_))) {
         let left = items(left);
         let right = items(right);
-        let mut found = left.iter().map(|item| right.contains(item));
         return if operator == Operator::In {
-            found.all(|it| it)
+            left.iter().all(|item| right.contains(item))
         } else {
-            found.any(|it| it)
+            left.iter().any(|item| right.contains(item))
         };
     }
+
     let ordering = match (left, right) {
         (Value::Signed(left), Value::Signed(right)) => Some(left.cmp(right)),
         (Value::Unsigned(left), Value::Unsigned(right)) => Some(left.cmp(right)),
@@ -261,6 +264,7 @@ pub(crate) fn compare_values(operator: Operator, left: &Value<'_>, right: &Value
         (Value::Address(left), Value::Address(right)) => Some(left.cmp(right)),
         _ => None,
     };
+    // Between two single values, `in` and `intersects` mean equality.
     let relation = Relation::of(operator).or(operator.takes_list().then_some(Relation::Equal));
     relation
         .zip(ordering)

@@ -18,21 +18,26 @@ struct Type {
     list: bool,
 }
 
+impl Type {
+    const TEXT: Self = Self {
+        kind: FieldType::Text,
+        list: false,
+    };
+    const TEXT_LIST: Self = Self {
+        kind: FieldType::Text,
+        list: true,
+    };
+}
+
 /// Adds a condition to the plan.
 pub(crate) fn compile(expression: &Expression, plan: &mut Plan) -> Result<NodeId, CompileError> {
     Ok(match expression {
         Expression::And(parts) => {
-            let parts = parts
-                .iter()
-                .map(|part| compile(part, plan))
-                .collect::<Result<_, _>>()?;
+            let parts = compile_each(parts, plan)?;
             plan.all(parts)
         }
         Expression::Or(parts) => {
-            let parts = parts
-                .iter()
-                .map(|part| compile(part, plan))
-                .collect::<Result<_, _>>()?;
+            let parts = compile_each(parts, plan)?;
             plan.any(parts)
         }
         Expression::Not(part) => {
@@ -53,6 +58,10 @@ pub(crate) fn compile(expression: &Expression, plan: &mut Plan) -> Result<NodeId
             plan.add_test(identity(check), predicate)
         }
     })
+}
+
+fn compile_each(parts: &[Expression], plan: &mut Plan) -> Result<Vec<NodeId>, CompileError> {
+    parts.iter().map(|part| compile(part, plan)).collect()
 }
 
 /// Returns a text that identifies the test, so that equal tests are evaluated once. Tests with invalid UTF-8 have no
@@ -114,14 +123,14 @@ fn source(operand: &Operand) -> Result<(Source, Type), CompileError> {
     }
 }
 
+/// Compiles a call of a transformer, and returns it with the type of its result.
 fn transform(transformer: &ast::Transformer) -> Result<(Source, Type), CompileError> {
     let function = transformer.function;
     let wrong = |what: &str| {
-        CompileError::new(
-            transformer.offset,
-            format!("filter error: transformer '{}' {what}", function.name()),
-        )
+        let message = format!("filter error: transformer '{}' {what}", function.name());
+        CompileError::new(transformer.offset, message)
     };
+
     let mut arguments = Vec::new();
     let mut types = Vec::new();
     for item in &transformer.arguments {
@@ -129,36 +138,31 @@ fn transform(transformer: &ast::Transformer) -> Result<(Source, Type), CompileEr
         arguments.push(source);
         types.push(kind);
     }
-    let result =
+    let mut result =
         result_type(function, &types).ok_or_else(|| wrong("does not support these arguments"))?;
-    let selector = match &transformer.selector {
-        None => None,
-        Some(text) => match (text.chars().next(), text.chars().count()) {
-            (Some(letter), 1) => Some(letter),
-            _ => return Err(wrong("needs one option letter in brackets")),
-        },
-    };
-    let list = result.list && selector.is_none();
+
+    // A selector, as in `getopt(...)[c]`, picks one item from the resulting list.
+    let mut selector = None;
+    if let Some(text) = &transformer.selector {
+        let letter = text.parse::<char>();
+        selector = Some(letter.map_err(|_| wrong("needs one option letter in brackets"))?);
+        result.list = false;
+    }
+
     let source = Source::Apply(Box::new(Transform {
         function,
         arguments,
         selector,
     }));
-    Ok((
-        source,
-        Type {
-            kind: result.kind,
-            list,
-        },
-    ))
+    Ok((source, result))
 }
 
+/// Compiles one argument of a call of `function`, and returns it with its type.
 fn argument(item: &ast::Argument, function: Function) -> Result<(Source, Type), CompileError> {
     match item {
         ast::Argument::Field(name) => {
             let (source, kind) = source(&Operand::Field(name.clone()))?;
-            let forbidden = matches!(&source, Source::Field(field) if field.field().flags.has(FieldFlags::NO_TRANSFORM));
-            if forbidden {
+            if has_flag(&source, FieldFlags::NO_TRANSFORM) {
                 let text = format!(
                     "filter error: field '{name}' does not support transformer '{}'",
                     function.name()
@@ -170,40 +174,35 @@ fn argument(item: &ast::Argument, function: Function) -> Result<(Source, Type), 
         ast::Argument::Transformer(inner) => transform(inner),
         ast::Argument::Literal(literal) => {
             let value = Value::owned(literal.text().into_owned());
-            Ok((
-                Source::Constant(value),
-                Type {
-                    kind: FieldType::Text,
-                    list: false,
-                },
-            ))
+            Ok((Source::Constant(value), Type::TEXT))
         }
         ast::Argument::List(items) => {
             let sources = items
                 .iter()
-                .map(|item| argument(item, function).map(|(source, _)| source));
-            Ok((
-                Source::List(sources.collect::<Result<_, _>>()?),
-                Type {
-                    kind: FieldType::Text,
-                    list: true,
-                },
-            ))
+                .map(|item| argument(item, function).map(|(source, _)| source))
+                .collect::<Result<_, _>>()?;
+            Ok((Source::List(sources), Type::TEXT_LIST))
         }
     }
 }
 
+/// Returns whether the source is a plain field that has this flag.
+fn has_flag(source: &Source, flag: FieldFlags) -> bool {
+    matches!(source, Source::Field(field) if field.field().flags.has(flag))
+}
+
+/// Returns whether the source is the plain field with this ID.
+fn is_field(source: &Source, id: FieldId) -> bool {
+    matches!(source, Source::Field(field) if field.id == id)
+}
+
+/// Returns the type of a function's result, or `None` if the function rejects these arguments.
 fn result_type(function: Function, arguments: &[Type]) -> Option<Type> {
-    let text = |list| {
-        Some(Type {
-            kind: FieldType::Text,
-            list,
-        })
-    };
-    let is_text = |it: &Type| it.kind == FieldType::Text;
-    let is_bytes = |it: &Type| matches!(it.kind, FieldType::Text | FieldType::Bytes);
+    let is_bytes = |argument: &Type| matches!(argument.kind, FieldType::Text | FieldType::Bytes);
     match (function, arguments) {
-        (Function::ToLower | Function::ToUpper | Function::BaseName, [only]) if is_text(only) => {
+        (Function::ToLower | Function::ToUpper | Function::BaseName, [only])
+            if only.kind == FieldType::Text =>
+        {
             Some(*only)
         }
         (Function::Base64, [only]) if is_bytes(only) => Some(*only),
@@ -211,23 +210,18 @@ fn result_type(function: Function, arguments: &[Type]) -> Option<Type> {
             kind: FieldType::Unsigned,
             list: false,
         }),
-        (Function::Join, [separator, items])
-            if is_text(separator) && !separator.list && items.list =>
-        {
-            text(false)
-        }
+        (Function::Join, [Type::TEXT, items]) if items.list => Some(Type::TEXT),
         (Function::Concatenate, [_, _, ..])
-            if arguments.iter().all(|it| is_text(it) && !it.list) =>
+            if arguments.iter().all(|argument| *argument == Type::TEXT) =>
         {
-            text(false)
+            Some(Type::TEXT)
         }
-        (Function::GetOption, [words, known]) if words.list && is_text(known) && !known.list => {
-            text(true)
-        }
+        (Function::GetOption, [words, Type::TEXT]) if words.list => Some(Type::TEXT_LIST),
         _ => None,
     }
 }
 
+/// Compiles one test, such as `proc.name in (sh, bash)`.
 pub(crate) fn predicate(check: &ast::Check) -> Result<Predicate, CompileError> {
     let (source, kind) = source(&check.left)?;
     if let Source::Field(field) = &source
@@ -238,6 +232,7 @@ pub(crate) fn predicate(check: &ast::Check) -> Result<Predicate, CompileError> {
             format!("filter error: field '{field}' is only usable in outputs"),
         ));
     }
+
     let check = match &check.test {
         Test::Exists => Check::Exists,
         Test::Compare {
@@ -245,14 +240,7 @@ pub(crate) fn predicate(check: &ast::Check) -> Result<Predicate, CompileError> {
             modifier,
             right,
         } => {
-            if matches!(
-                source,
-                Source::Field(FieldRef {
-                    id: FieldId::EvtAround,
-                    ..
-                })
-            ) && *operator != Operator::Equal
-            {
+            if is_field(&source, FieldId::EvtAround) && *operator != Operator::Equal {
                 return Err(CompileError::new(
                     check.offset,
                     "filter error: evt.around supports only '='",
@@ -266,6 +254,7 @@ pub(crate) fn predicate(check: &ast::Check) -> Result<Predicate, CompileError> {
     Ok(Predicate { source, check })
 }
 
+/// Compiles the operator and the right side of a test whose left side is `source`.
 fn comparison(
     source: &Source,
     kind: Type,
@@ -275,48 +264,32 @@ fn comparison(
 ) -> Result<Check, CompileError> {
     let literals = match right {
         Right::Field(name) => {
-            return values(
-                source,
-                kind,
-                operator,
-                &Operand::Field(name.clone()),
-                name.offset,
-            );
+            let right = Operand::Field(name.clone());
+            return values(source, kind, operator, &right, name.offset);
         }
-        Right::Transformer(it) => {
-            return values(
-                source,
-                kind,
-                operator,
-                &Operand::Transformer(it.clone()),
-                it.offset,
-            );
+        Right::Transformer(transformer) => {
+            let right = Operand::Transformer(transformer.clone());
+            return values(source, kind, operator, &right, transformer.offset);
         }
         Right::Literal(literal) => std::slice::from_ref(literal),
         Right::List(items) => items.as_slice(),
     };
-    if let Source::Field(FieldRef {
-        id: FieldId::EvtType | FieldId::SyscallType,
-        ..
-    }) = source
-    {
-        known_events(operator, literals)?;
+
+    if is_field(source, FieldId::EvtType) || is_field(source, FieldId::SyscallType) {
+        check_event_names(operator, literals)?;
     }
-    let operator = match source {
-        // The compared value is the distance in time.
-        Source::Field(FieldRef {
-            id: FieldId::EvtAround,
-            ..
-        }) => Operator::LessEqual,
-        Source::Field(_) | Source::Apply(_) | Source::Constant(_) | Source::List(_) => operator,
+    // The value of `evt.around` is a distance in time, and `=` means "at most this far".
+    let operator = if is_field(source, FieldId::EvtAround) {
+        Operator::LessEqual
+    } else {
+        operator
     };
-    let quantified = |literals: &[Literal]| -> Result<Quantified, CompileError> {
-        let comparison = constants(source, kind.kind, operator, literals)?;
-        let every = matches!(source, Source::Field(field) if has_several_values(field));
-        Ok(Quantified {
-            every: operator == Operator::NotEqual && every,
-            comparison,
-        })
+
+    let every = operator == Operator::NotEqual
+        && matches!(source, Source::Field(field) if has_several_values(field));
+    let quantified = |literals: &[Literal]| {
+        constants(source, kind.kind, operator, literals)
+            .map(|comparison| Quantified { every, comparison })
     };
     match modifier {
         Some(modifier) => {
@@ -349,8 +322,8 @@ fn values(
 ) -> Result<Check, CompileError> {
     let reject = |message: String| Err(CompileError::new(offset, message));
     let (right, right_kind) = self::source(right)?;
-    let cannot_compare = |source: &Source| matches!(source, Source::Field(field) if field.field().flags.has(FieldFlags::NO_RIGHT));
-    if cannot_compare(source) || cannot_compare(&right) {
+
+    if has_flag(source, FieldFlags::NO_RIGHT) || has_flag(&right, FieldFlags::NO_RIGHT) {
         return reject("filter error: this field cannot be compared with another field".to_owned());
     }
     if matches!(
@@ -368,11 +341,12 @@ fn values(
     if kind != right_kind {
         return reject("filter error: fields of different types cannot be compared".to_owned());
     }
+
     Ok(Check::Values(operator, right))
 }
 
-/// Returns whether the field has several values, for which `!=` must be true each: both ends of a connection, all
-/// names of an address, or in searches the tags of an alert.
+/// Returns whether the field has several values and `!=` must be true for each of them. Such values
+/// are both ends of a connection, all names of an address or, in searches, the tags of an alert.
 pub(crate) fn has_several_values(field: &FieldRef) -> bool {
     let ends = matches!(
         field.id,
@@ -381,30 +355,27 @@ pub(crate) fn has_several_values(field: &FieldRef) -> bool {
     ends || field.id.is_host_name() || field.id == FieldId::AlertText
 }
 
-fn known_events(operator: Operator, literals: &[Literal]) -> Result<(), CompileError> {
+/// Fails if the event type is compared for equality with a name that is not an event type.
+fn check_event_names(operator: Operator, literals: &[Literal]) -> Result<(), CompileError> {
     if !matches!(
         operator,
         Operator::Equal | Operator::NotEqual | Operator::In | Operator::Intersects
     ) {
         return Ok(());
     }
-    match literals
+    let unknown = literals
         .iter()
-        .find(|literal| EventKind::from_name(&literal.text()).is_none())
-    {
-        None => Ok(()),
-        Some(unknown) => {
-            let text = unknown.text();
-            let hint = nearest_event(&text).map(|name| format!("did you mean '{name}'?"));
-            Err(CompileError {
-                hint,
-                ..CompileError::new(
-                    unknown.offset,
-                    format!("filter error: unknown event type {text}"),
-                )
-            })
-        }
-    }
+        .find(|literal| EventKind::from_name(&literal.text()).is_none());
+    let Some(unknown) = unknown else {
+        return Ok(());
+    };
+
+    let text = unknown.text();
+    let message = format!("filter error: unknown event type {text}");
+    Err(CompileError {
+        hint: nearest_event(&text).map(|name| format!("did you mean '{name}'?")),
+        ..CompileError::new(unknown.offset, message)
+    })
 }
 
 fn nearest_event(text: &str) -> Option<&'static str> {
@@ -413,9 +384,9 @@ fn nearest_event(text: &str) -> Option<&'static str> {
     let similar =
         EventKind::all().map(|kind| (strsim::jaro_winkler(text, kind.name()), kind.name()));
     similar
-        .filter(|it| it.0 >= SIMILARITY_MIN)
-        .max_by(|left, right| left.0.total_cmp(&right.0))
-        .map(|it| it.1)
+        .filter(|(similarity, _)| *similarity >= SIMILARITY_MIN)
+        .max_by(|(left, _), (right, _)| left.total_cmp(right))
+        .map(|(_, name)| name)
 }
 
 /// Returns an error if the operator cannot be used for the type.
@@ -424,6 +395,7 @@ fn supported(operator: Operator, kind: Type) -> Result<(), String> {
         BytesContain, BytesStartWith, Contains, EndsWith, Equal, In, Intersects, NotEqual,
         StartsWith,
     };
+
     let equality = matches!(operator, Equal | NotEqual | In | Intersects);
     let (allowed, family) = match kind.kind {
         _ if kind.list => (matches!(operator, In | Intersects), "list"),
@@ -446,11 +418,12 @@ fn supported(operator: Operator, kind: Type) -> Result<(), String> {
         | FieldType::Double
         | FieldType::Port => (equality || operator.orders(), "numeric"),
     };
-    match allowed {
-        true => Ok(()),
-        false => Err(format!(
+
+    if !allowed {
+        return Err(format!(
             "filter error: '{}' operator not supported for {family} filters",
             operator.text()
-        )),
+        ));
     }
+    Ok(())
 }

@@ -12,7 +12,7 @@ use super::patterns::posix;
 use super::syntax::ast::{Literal, Operator};
 use super::transform::Source;
 use super::{CompileError, label};
-use crate::field::{FieldId, FieldRef, FieldType, port_names};
+use crate::field::{FieldId, FieldType, port_names};
 
 /// Limit for the compiled size of a regular expression, so that a rule file cannot exhaust memory.
 const REGEX_BYTES_MAX: usize = 1 << 20;
@@ -24,94 +24,79 @@ pub(crate) fn constants(
     operator: Operator,
     literals: &[Literal],
 ) -> Result<Comparison, CompileError> {
-    let list = operator.takes_list();
-    // The parser guarantees one constant for operators without a list.
-    let first = literals.first();
-    if let (
-        Source::Field(FieldRef {
-            id: FieldId::AlertLabel | FieldId::AlertLabelNumber,
-            ..
-        }),
-        Some(literal),
-    ) = (source, first)
+    if let Source::Field(field) = source
+        && matches!(field.id, FieldId::AlertLabel | FieldId::AlertLabelNumber)
+        && let Some(literal) = literals.first()
     {
         return label::comparison(operator, literal);
     }
-    match kind {
+
+    // The parser guarantees exactly one constant for an operator that takes no list.
+    let single = literals.first().filter(|_| !operator.takes_list());
+    let single_with_relation = single.zip(Relation::of(operator));
+    let is_wanted = operator != Operator::NotEqual;
+
+    Ok(match kind {
         FieldType::Text | FieldType::Dynamic => {
-            text_test(operator, literals, true).map(Comparison::Text)
+            Comparison::Text(text_test(operator, literals, true)?)
         }
-        FieldType::Bytes => text_test(operator, literals, false).map(Comparison::Text),
-        FieldType::Signed => Ok(match (list, first, Relation::of(operator)) {
-            (false, Some(literal), Some(relation)) => {
-                Comparison::Signed(relation, number(literal)?)
+        FieldType::Bytes => Comparison::Text(text_test(operator, literals, false)?),
+        FieldType::Signed => match single_with_relation {
+            Some((literal, relation)) => Comparison::Signed(relation, number(literal)?),
+            None => Comparison::SignedIn(parse_each(literals, number)?),
+        },
+        FieldType::Unsigned | FieldType::AbsoluteTime | FieldType::RelativeTime => {
+            let parse = |literal: &Literal| unsigned(literal, bits(source));
+            match single_with_relation {
+                Some((literal, relation)) => Comparison::Unsigned(relation, parse(literal)?),
+                None => Comparison::UnsignedIn(parse_each(literals, parse)?),
             }
-            _ => Comparison::SignedIn(literals.iter().map(number).collect::<Result<_, _>>()?),
-        }),
-        FieldType::Unsigned
-        | FieldType::AbsoluteTime
-        | FieldType::RelativeTime
-        | FieldType::Port => {
-            let bits = bits(source);
-            let parse = |literal: &Literal| {
-                if kind == FieldType::Port {
-                    port(literal)
-                } else {
-                    unsigned(literal, bits)
-                }
-            };
-            Ok(match (list, first, Relation::of(operator)) {
-                (false, Some(literal), Some(relation)) => {
-                    Comparison::Unsigned(relation, parse(literal)?)
-                }
-                _ => Comparison::UnsignedIn(literals.iter().map(parse).collect::<Result<_, _>>()?),
-            })
         }
-        FieldType::Double => Ok(match (list, first, Relation::of(operator)) {
-            (false, Some(literal), Some(relation)) => Comparison::Float(relation, float(literal)?),
-            _ => Comparison::FloatIn(literals.iter().map(float).collect::<Result<_, _>>()?),
-        }),
-        FieldType::Bool => Ok(match (list, first) {
-            (false, Some(literal)) => {
-                Comparison::Bool(truth(literal)? == (operator == Operator::Equal))
-            }
-            _ => Comparison::BoolIn(literals.iter().map(truth).collect::<Result<_, _>>()?),
-        }),
+        FieldType::Port => match single_with_relation {
+            Some((literal, relation)) => Comparison::Unsigned(relation, port(literal)?),
+            None => Comparison::UnsignedIn(parse_each(literals, port)?),
+        },
+        FieldType::Double => match single_with_relation {
+            Some((literal, relation)) => Comparison::Float(relation, float(literal)?),
+            None => Comparison::FloatIn(parse_each(literals, float)?),
+        },
+        FieldType::Bool => match single {
+            Some(literal) => Comparison::Bool(truth(literal)? == (operator == Operator::Equal)),
+            None => Comparison::BoolIn(parse_each(literals, truth)?),
+        },
         FieldType::Address => {
-            let mut addresses: Vec<IpAddr> =
-                literals.iter().map(address).collect::<Result<_, _>>()?;
+            let mut addresses: Vec<IpAddr> = parse_each(literals, address)?;
             addresses.sort_unstable();
-            Ok(Comparison::Address(
-                addresses,
-                operator != Operator::NotEqual,
-            ))
+            Comparison::Address(addresses, is_wanted)
         }
-        FieldType::Network => {
-            let mut networks: Vec<IpNet> =
-                literals.iter().map(network).collect::<Result<_, _>>()?;
-            // As in Falco, only the first network of a list is used for this field.
-            if matches!(
-                source,
-                Source::Field(FieldRef {
-                    id: FieldId::FdNet,
-                    ..
-                })
-            ) {
-                networks.truncate(1);
-            }
-            networks
-                .iter_mut()
-                .for_each(|network| *network = network.trunc());
-            networks.sort_unstable();
-            networks.dedup_by(|later, earlier| earlier.contains(&*later));
-            Ok(Comparison::Network(
-                networks,
-                operator != Operator::NotEqual,
-            ))
-        }
-    }
+        FieldType::Network => Comparison::Network(disjoint_networks(source, literals)?, is_wanted),
+    })
 }
 
+fn parse_each<T, C: FromIterator<T>>(
+    literals: &[Literal],
+    parse: impl Fn(&Literal) -> Result<T, CompileError>,
+) -> Result<C, CompileError> {
+    literals.iter().map(parse).collect()
+}
+
+/// Parses networks, sorts them, and removes each network that is part of another one.
+fn disjoint_networks(source: &Source, literals: &[Literal]) -> Result<Vec<IpNet>, CompileError> {
+    let mut networks: Vec<IpNet> = parse_each(literals, network)?;
+    // As in Falco, `fd.net` uses only the first network of a list.
+    if matches!(source, Source::Field(field) if field.id == FieldId::FdNet) {
+        networks.truncate(1);
+    }
+
+    for network in &mut networks {
+        *network = network.trunc();
+    }
+    networks.sort_unstable();
+    networks.dedup_by(|later, earlier| earlier.contains(&*later));
+    Ok(networks)
+}
+
+/// Returns the test of a text, or of bytes if `is_text` is false.
 fn text_test(
     operator: Operator,
     literals: &[Literal],
@@ -123,20 +108,16 @@ fn text_test(
             "filter error: a string value cannot contain a NUL byte",
         ));
     }
-    if operator.takes_list() {
-        let paths = || PrefixSet::new(literals.iter().map(Literal::text));
-        let set = || {
-            literals
-                .iter()
-                .map(|literal| literal.bytes[..].into())
-                .collect()
-        };
-        return Ok(if operator == Operator::PathMatch {
-            TextTest::PathMatch(paths())
-        } else {
-            TextTest::In(set())
-        });
+
+    if operator == Operator::PathMatch {
+        let paths = literals.iter().map(Literal::text);
+        return Ok(TextTest::PathMatch(PrefixSet::new(paths)));
     }
+    if operator.takes_list() {
+        let texts = literals.iter().map(|literal| literal.bytes[..].into());
+        return Ok(TextTest::In(texts.collect()));
+    }
+
     let Some(literal) = literals.first() else {
         return Err(CompileError::new(0, "filter error: a value is missing"));
     };
@@ -145,6 +126,7 @@ fn text_test(
     if let Some(relation) = Relation::of(operator) {
         return Ok(TextTest::Order(relation, bytes()));
     }
+
     #[expect(
         clippy::wildcard_enum_match_arm,
         reason = "the other operators are handled above"
@@ -160,21 +142,7 @@ fn text_test(
         Operator::EndsWith => TextTest::EndsWith(bytes()),
         Operator::Glob => TextTest::Glob(Glob::new(&literal.bytes, false)),
         Operator::IgnoreCaseGlob => TextTest::Glob(Glob::new(&literal.bytes, true)),
-        Operator::RegexContains => {
-            let mut builder = regex::bytes::RegexBuilder::new(&literal.text());
-            builder.size_limit(REGEX_BYTES_MAX);
-            // With all letters of Unicode, `\w{30}` is too large.
-            let built = builder
-                .build()
-                .or_else(|error| builder.unicode(false).build().map_err(|_| error));
-            let invalid = |error| {
-                CompileError::new(
-                    literal.offset,
-                    format!("filter error: invalid regex: {error}"),
-                )
-            };
-            TextTest::Regex(built.map_err(invalid)?)
-        }
+        Operator::RegexContains => TextTest::Regex(perl_regex(literal)?),
         _ => TextTest::Regex(regex(literal, operator == Operator::RegexAcrossLines)?),
     })
 }
@@ -186,7 +154,25 @@ fn ignoring_case(literal: &Literal) -> Result<AhoCorasick, CompileError> {
     built.map_err(|error| CompileError::new(literal.offset, format!("filter error: {error}")))
 }
 
-/// As in Falco, the whole text must match, and `^` and `$` also match at line breaks.
+/// Compiles the pattern of `rcontains`, which has the syntax of Perl and can match anywhere.
+fn perl_regex(literal: &Literal) -> Result<regex::bytes::Regex, CompileError> {
+    let mut builder = regex::bytes::RegexBuilder::new(&literal.text());
+    builder.size_limit(REGEX_BYTES_MAX);
+
+    // With all letters of Unicode, a pattern such as `\w{30}` is too large. Then ASCII is tried.
+    let built = builder
+        .build()
+        .or_else(|error| builder.unicode(false).build().map_err(|_| error));
+    built.map_err(|error| {
+        CompileError::new(
+            literal.offset,
+            format!("filter error: invalid regex: {error}"),
+        )
+    })
+}
+
+/// Compiles the pattern of `regex`, which has the syntax of POSIX. As in Falco, the whole text must
+/// match, and `^` and `$` also match at line breaks.
 fn regex(literal: &Literal, is_across_lines: bool) -> Result<regex::bytes::Regex, CompileError> {
     let invalid = |message: &str| {
         CompileError::new(
@@ -198,6 +184,7 @@ fn regex(literal: &Literal, is_across_lines: bool) -> Result<regex::bytes::Regex
         hint: error.hint.map(str::to_owned),
         ..invalid(&error.message)
     })?;
+
     let anchored = format!("\\A(?:{pattern})\\z");
     let mut builder = regex::bytes::RegexBuilder::new(&anchored);
     builder
@@ -240,7 +227,7 @@ fn number(literal: &Literal) -> Result<i64, CompileError> {
         .map_err(|_| invalid(literal, "a decimal number"))
 }
 
-/// Returns the size of an unsigned field in Falco.
+/// Returns the number of bits that an unsigned field has in Falco.
 fn bits(source: &Source) -> u32 {
     match source {
         Source::Field(field) if field.field().type_name == "UINT32" => u32::BITS,
@@ -248,7 +235,7 @@ fn bits(source: &Source) -> u32 {
     }
 }
 
-/// As with `scanf`, negative numbers wrap around.
+/// Parses an unsigned number of `bits` bits. As with `scanf`, a negative number wraps around.
 fn unsigned(literal: &Literal, bits: u32) -> Result<u64, CompileError> {
     let text = literal.text();
     let parsed = match text.strip_prefix('-') {

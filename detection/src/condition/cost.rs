@@ -7,10 +7,16 @@ use super::syntax::ast::Modifier;
 use super::transform::Source;
 use crate::field::{FieldId, FieldRef};
 
+/// How much less likely a test of a Sigma rule is to match than another test of the same form.
+/// Sigma rules list many alternatives, each of which is rare.
+const SIGMA_RARITY: f64 = 8.0;
+
 /// The estimated cost of a condition.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) struct Cost {
+    /// The time that one evaluation takes.
     pub(crate) nanoseconds: f64,
+    /// The probability that the condition matches.
     pub(crate) probability: f64,
 }
 
@@ -22,7 +28,8 @@ impl Cost {
             Source::Constant(_) => (1.0, true),
             Source::List(_) | Source::Apply(_) => (60.0, false),
         };
-        let (cost, probability) = match &predicate.check {
+
+        let (comparison_cost, mut probability) = match &predicate.check {
             Check::Exists => (0.0, 0.9),
             Check::Single(quantified) => comparison(&quantified.comparison, is_coarse),
             Check::Each(modifier, list) => {
@@ -34,22 +41,20 @@ impl Cost {
                     Modifier::AnyOf | Modifier::OneOf => probabilities.iter().sum::<f64>().min(0.9),
                     Modifier::AllOf => probabilities.iter().product(),
                 };
-                (
-                    costs.iter().sum::<f64>() + value_cost * list.len() as f64,
-                    probability,
-                )
+                let cost = costs.iter().sum::<f64>() + value_cost * list.len() as f64;
+                (cost, probability)
             }
             Check::Values(_, _) => (40.0, 0.1),
         };
-        // Sigma rules list many alternatives, each of which is rare.
-        let is_rare = predicate.source.is_lower_case() && predicate.patterns().is_some();
+
+        // A test of `tolower(...)` usually comes from a Sigma rule.
+        if predicate.source.is_lower_case() && predicate.patterns().is_some() {
+            probability /= SIGMA_RARITY;
+        }
+
         Self {
-            nanoseconds: value_cost + cost,
-            probability: if is_rare {
-                probability / 8.0
-            } else {
-                probability
-            },
+            nanoseconds: value_cost + comparison_cost,
+            probability,
         }
     }
 
@@ -73,38 +78,34 @@ impl Cost {
 
 /// Estimates a conjunction whose parts are evaluated in this order.
 pub(crate) fn conjunction(parts: impl Iterator<Item = Cost>) -> Cost {
-    parts.fold(
-        Cost {
-            nanoseconds: 1.0,
-            probability: 1.0,
-        },
-        |all, part| Cost {
-            nanoseconds: all.nanoseconds + all.probability * part.nanoseconds,
-            probability: all.probability * part.probability,
-        },
-    )
+    let mut all = Cost {
+        nanoseconds: 1.0,
+        probability: 1.0,
+    };
+    for part in parts {
+        // A part is evaluated only if all parts before it have matched.
+        all.nanoseconds += all.probability * part.nanoseconds;
+        all.probability *= part.probability;
+    }
+    all
 }
 
 /// Estimates a disjunction of tests of one field.
 pub(crate) fn alternatives(tests: impl Iterator<Item = Cost>) -> Cost {
-    let sum = tests.fold(
-        Cost {
-            nanoseconds: 1.0,
-            probability: 0.0,
-        },
-        |all, test| Cost {
-            // About half of the cost of a test is the extraction of the value.
-            nanoseconds: all.nanoseconds + test.nanoseconds / 2.0,
-            probability: all.probability + test.probability,
-        },
-    );
-    Cost {
-        probability: sum.probability.min(0.9),
-        ..sum
+    let mut any = Cost {
+        nanoseconds: 1.0,
+        probability: 0.0,
+    };
+    for test in tests {
+        // About half of the cost of a test is the extraction of the value, which happens once.
+        any.nanoseconds += test.nanoseconds / 2.0;
+        any.probability += test.probability;
     }
+    any.probability = any.probability.min(0.9);
+    any
 }
 
-/// Returns the cost of extracting the value.
+/// Estimates the nanoseconds that it takes to read the value of a field from an event.
 #[expect(
     clippy::wildcard_enum_match_arm,
     reason = "the values of the other fields are stored in the event"
@@ -151,6 +152,7 @@ fn is_coarse(field: &FieldRef) -> bool {
     )
 }
 
+/// Estimates the nanoseconds of a comparison and the probability that it holds.
 fn comparison(comparison: &Comparison, is_coarse: bool) -> (f64, f64) {
     match comparison {
         Comparison::Text(test) => text(test, is_coarse),
@@ -166,6 +168,7 @@ fn comparison(comparison: &Comparison, is_coarse: bool) -> (f64, f64) {
     }
 }
 
+/// Estimates the nanoseconds of a test of a text and the probability that it holds.
 fn text(test: &TextTest, is_coarse: bool) -> (f64, f64) {
     let one = if is_coarse { 0.4 } else { 0.01 };
     match test {

@@ -1,10 +1,11 @@
 //! Conditions on one label of an alert, to which matchers are compiled.
 //!
-//! Labels follow Alertmanager, not Falco: a missing one is the empty text, and regular expressions have the syntax of Perl.
+//! Labels follow Alertmanager, not Falco: a missing label is the empty text, and regular
+//! expressions have the syntax of Perl.
 
 use std::borrow::Cow;
 
-use regex::bytes::RegexBuilder;
+use regex::bytes::{Regex, RegexBuilder};
 
 use super::CompileError;
 use super::compare::{Comparison, Relation, TextTest};
@@ -22,13 +23,15 @@ pub(crate) struct LabelTest {
 }
 
 impl LabelTest {
-    /// `operator` is `=`, `regex` or an order. Orders compare numbers.
+    /// Compiles a test. `operator` is `=`, `regex`, or one of `<`, `<=`, `>` and `>=`, which compare
+    /// numbers.
     pub(crate) fn new(label: &str, operator: Operator, value: &str) -> Result<Self, CompileError> {
         let id = if operator.orders() {
             FieldId::AlertLabelNumber
         } else {
             FieldId::AlertLabel
         };
+
         let name = FieldName {
             offset: 0,
             name: id.field().name.to_owned(),
@@ -38,12 +41,14 @@ impl LabelTest {
             offset: 0,
             bytes: value.as_bytes().into(),
         };
+
         let comparison = comparison(operator, &literal)?;
         let test = Test::Compare {
             operator,
             modifier: None,
             right: Right::Literal(literal),
         };
+
         Ok(Self {
             check: ast::Check {
                 offset: 0,
@@ -67,37 +72,43 @@ impl LabelTest {
     }
 }
 
+/// Compiles the comparison of a label with a constant.
 pub(crate) fn comparison(
     operator: Operator,
     literal: &Literal,
 ) -> Result<Comparison, CompileError> {
     let text = literal.text();
     let invalid = |message: String| CompileError::new(literal.offset, message);
-    let regex = |pattern: &str| {
-        let built = RegexBuilder::new(pattern)
-            .dot_matches_new_line(true)
-            .size_limit(PATTERN_BYTES_MAX)
-            .build();
-        built.map_err(|error| invalid(format!("invalid regular expression: {error}")))
-    };
+
     Ok(match Relation::of(operator) {
         Some(Relation::Equal) => {
             Comparison::Text(TextTest::Order(Relation::Equal, text.as_bytes().into()))
         }
         Some(relation) => {
-            let not_a_number = |_| {
+            let number = text.parse().map_err(|_| {
                 invalid(format!(
                     "'{text}' is not a number, and {} compares numbers",
                     operator.text()
                 ))
-            };
-            Comparison::Float(relation, text.parse().map_err(not_a_number)?)
+            })?;
+            Comparison::Float(relation, number)
         }
-        // Alone first: the parentheses in `a)|(b` would exclude its parts from the anchors.
-        None => Comparison::Text(TextTest::Regex(
-            regex(&text).and_then(|_| regex(&format!("^(?:{text})$")))?,
-        )),
+        None => {
+            // The pattern must also be valid without the anchors. Otherwise a pattern such as
+            // `a)|(b` could close our group, and its parts would escape from the anchors.
+            regex(&text).map_err(invalid)?;
+            let anchored = regex(&format!("^(?:{text})$")).map_err(invalid)?;
+            Comparison::Text(TextTest::Regex(anchored))
+        }
     })
+}
+
+fn regex(pattern: &str) -> Result<Regex, String> {
+    RegexBuilder::new(pattern)
+        .dot_matches_new_line(true)
+        .size_limit(PATTERN_BYTES_MAX)
+        .build()
+        .map_err(|error| format!("invalid regular expression: {error}"))
 }
 
 /// Converts a value of an alert to text or a number, or to a flat list of them.
@@ -120,6 +131,7 @@ pub(crate) fn label_value(value: Option<Value<'_>>, is_number: bool) -> Option<V
         Some(Value::Text(text)) => text,
         Some(other) => other.to_field_value().to_string().into(),
     };
+
     if is_number {
         text.parse().ok().map(Value::Float)
     } else {

@@ -1,4 +1,12 @@
 //! Conditions: parser, syntax tree, type check, optimisation and evaluation.
+//!
+//! A condition passes through three forms:
+//!
+//! 1. `syntax` parses the text into a tree, [`ast::Expression`].
+//! 2. `compile` checks fields and types, and adds the tree to a `Plan`. The plan is a graph of the
+//!    conditions of all rules, in which equal parts are the same node.
+//! 3. `specialise` simplifies the plan for each kind of event and orders its tests by cost. The
+//!    result is a `Program`, which is what runs for each event.
 
 mod analysis;
 mod compare;
@@ -19,7 +27,7 @@ mod transform;
 use std::sync::Arc;
 
 pub(crate) use analysis::contradiction::{contradiction, requirements};
-pub(crate) use analysis::dependencies::{Dependency, DependencyTarget, dependencies, host_names};
+pub(crate) use analysis::dependencies::{DependencyTarget, dependencies, host_names};
 pub use analysis::event_kinds::required_kinds;
 pub(crate) use analysis::kernel_prefilter::kernel_prefilter;
 pub(crate) use analysis::lint::{LintWarningKind, impossible_event_types, lint_warnings};
@@ -78,7 +86,7 @@ impl CompileError {
         }
     }
 
-    /// Adds the name of the macro that contains the error. Outer macros are ignored.
+    /// Records the macro that contains the error, unless an inner macro is already recorded.
     fn inside(mut self, name: &Arc<str>) -> Self {
         self.macro_name.get_or_insert_with(|| name.clone());
         self

@@ -39,7 +39,7 @@ impl Predicate {
         match &self.check {
             Check::Exists => self.source.any_value(fields, |_| true),
             Check::Single(quantified) => self.satisfies(fields, quantified),
-            // A transformer is applied only once.
+            // This arm applies the transformer only once for all constants.
             Check::Each(Modifier::AnyOf, list) if matches!(self.source, Source::Apply(_)) => {
                 self.source.any_value(fields, |value| {
                     list.iter()
@@ -65,7 +65,8 @@ impl Predicate {
         }
     }
 
-    /// Returns the field if the test matches as soon as one of its values matches a comparison with constants.
+    /// Returns the field of a plain test, which compares a field with constants and matches as soon
+    /// as one value of the field does. Returns `None` for any other test.
     pub(crate) fn single_field(&self) -> Option<&FieldRef> {
         match (&self.source, &self.check) {
             (Source::Field(field), Check::Single(Quantified { every: false, .. })) => Some(field),
@@ -86,16 +87,19 @@ impl Predicate {
         }
     }
 
-    /// Returns a field, which may be in lower case, and patterns: the test can match only if a value of the field matches
-    /// one of the patterns.
+    /// Returns the tested field and patterns for the index of rules: the test can match only if a
+    /// value of the field matches one of the patterns. The field may be wrapped in `tolower()`.
     pub(crate) fn patterns(&self) -> Option<(&Source, Vec<Pattern<'_>>)> {
-        let field =
-            Some(&self.source).filter(|it| matches!(it, Source::Field(_)) || it.is_lower_case())?;
+        let field = &self.source;
+        if !matches!(field, Source::Field(_)) && !field.is_lower_case() {
+            return None;
+        }
         let list = match &self.check {
             Check::Single(quantified) => std::slice::from_ref(quantified),
             Check::Each(Modifier::AnyOf | Modifier::OneOf, list) => list,
             Check::Each(Modifier::AllOf, _) | Check::Exists | Check::Values(..) => return None,
         };
+
         let mut patterns = Vec::new();
         for quantified in list {
             if quantified.every {
@@ -114,6 +118,8 @@ impl Predicate {
                 .source
                 .any_value(fields, |value| comparison.holds(value));
         }
+
+        // All values must match, and there must be at least one.
         let mut found = false;
         let violated = self.source.any_value(fields, |value| {
             found = true;

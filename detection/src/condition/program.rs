@@ -9,7 +9,8 @@ use super::plan::{Plan, TestId};
 use super::transform::Source;
 use crate::field::Fields;
 
-/// A reference to a condition of a program, or to its negation.
+/// A reference to a condition of a program, or to its negation. The lowest bit is the negation, and
+/// the other bits are the index of a step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(crate) struct Link(u32);
 
@@ -46,10 +47,11 @@ impl Link {
 pub(crate) enum Operation {
     /// Always true; only the first operation of a program.
     Always,
-    /// A conjunction of a range of parts.
+    /// A conjunction of the conditions in this range of [`Program::parts`].
     All(u32, u32),
     Test(TestId),
-    /// A disjunction of a range of tests of one field, whose value is extracted only once.
+    /// A disjunction of the tests in this range of [`Program::alternatives`]. They all test one
+    /// field, whose value is extracted only once.
     Any(u32, u32),
 }
 
@@ -58,6 +60,7 @@ pub(crate) enum Operation {
 pub(crate) struct Program {
     pub(crate) plan: Arc<Plan>,
     pub(crate) steps: Vec<Operation>,
+    /// The parts of [`Operation::All`].
     pub(crate) parts: Vec<Link>,
     /// The tests of [`Operation::Any`].
     pub(crate) alternatives: Vec<TestId>,
@@ -65,8 +68,8 @@ pub(crate) struct Program {
     pub(crate) costs: Vec<Cost>,
 }
 
-/// Statistics are collected in one of this number of rounds: rarely enough to cost nothing. In unit tests they are
-/// collected in every round, so that few events change the order.
+/// Statistics are collected for one in this many events, which is rare enough to cost nothing. Unit
+/// tests collect them for every event, so that a few events change the order of tests.
 const SAMPLED_ROUNDS: u64 = if cfg!(test) { 1 } else { 64 };
 
 /// Number of samples at which the measured probability has the same weight as the estimate.
@@ -84,7 +87,9 @@ struct Counts {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Memo {
     round: u64,
+    /// For each step: the round of its last evaluation shifted left by one, and the result.
     results: Vec<u64>,
+    /// Whether statistics are collected in this round.
     is_counted: bool,
     counts: Vec<Counts>,
 }
@@ -121,9 +126,10 @@ impl Program {
     #[inline]
     pub(crate) fn holds<F: Fields>(&self, link: Link, fields: &F, memo: &mut Memo) -> bool {
         let index = link.index();
-        memo.get(index)
-            .unwrap_or_else(|| self.evaluate(index, fields, memo))
-            != link.is_negated()
+        let holds = memo
+            .get(index)
+            .unwrap_or_else(|| self.evaluate(index, fields, memo));
+        holds != link.is_negated()
     }
 
     fn evaluate<F: Fields>(&self, index: usize, fields: &F, memo: &mut Memo) -> bool {
@@ -137,6 +143,7 @@ impl Program {
                 self.any(&self.alternatives[first as usize..end as usize], fields)
             }
         };
+
         memo.set(index, holds);
         if memo.is_counted {
             memo.count(index, holds);
@@ -154,6 +161,7 @@ impl Program {
                 .get_mut(index)
                 .map(std::mem::take)
                 .unwrap_or_default();
+
             let mut cost = self.costs[index];
             if let Operation::All(first, end) = *step {
                 let costs = &self.costs;
@@ -162,6 +170,8 @@ impl Program {
                 parts.sort_unstable_by(|left, right| of(left).rank().total_cmp(&of(right).rank()));
                 cost.nanoseconds = conjunction(parts.iter().map(of)).nanoseconds;
             }
+
+            // Blend the measured probability with the estimate, which counts as a few samples.
             let held = f64::from(counts.held);
             let evaluated = f64::from(counts.evaluated);
             cost.probability =
@@ -170,6 +180,7 @@ impl Program {
         }
     }
 
+    /// Returns whether any of several tests of one field matches. The field is read only once.
     fn any<F: Fields>(&self, tests: &[TestId], fields: &F) -> bool {
         let field = tests
             .first()
@@ -209,17 +220,23 @@ impl Program {
 
     /// Returns whether the structure proves that the condition matches whenever all conditions in `given` match.
     pub(crate) fn follows(&self, link: Link, given: &[Link]) -> bool {
-        given.contains(&link)
-            || self
-                .opposites_of_alternatives(link)
-                .iter()
-                .any(|opposite| self.follows(opposite.not(), given))
-            || link != Link::ALWAYS
-                && self.conjuncts(&link) != [link]
-                && self
-                    .conjuncts(&link)
-                    .iter()
-                    .all(|part| self.follows(*part, given))
+        if given.contains(&link) {
+            return true;
+        }
+
+        // A disjunction follows if one of its alternatives does.
+        let opposites = self.opposites_of_alternatives(link);
+        if opposites
+            .iter()
+            .any(|opposite| self.follows(opposite.not(), given))
+        {
+            return true;
+        }
+
+        // A conjunction follows if all of its parts do.
+        let parts = self.conjuncts(&link);
+        let is_conjunction = link != Link::ALWAYS && parts != [link];
+        is_conjunction && parts.iter().all(|part| self.follows(*part, given))
     }
 
     /// Returns a field and patterns: the test can match only if a value of the field matches one of the patterns.
@@ -238,6 +255,6 @@ impl Program {
     }
 }
 
-/// A test of which at least one must match for the condition to match.
+/// One of a set of tests, of which at least one must match for a condition to match.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) struct NecessaryTest(pub(crate) TestId);

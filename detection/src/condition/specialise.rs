@@ -14,8 +14,9 @@ use super::transform::Source;
 use crate::event::EventKind;
 use crate::field::{Argument, FieldId, FieldRef, Fields, Value};
 
-/// The events in which some fields have certain values. Their tests become constants, like those of the event type. Each field
-/// must have at most one value, which is the same for all names of a file.
+/// A subset of events, in which some fields have known values. Tests of these fields become
+/// constants, like tests of the event type. Each field must have at most one value, which must be
+/// the same for all names of a file.
 #[derive(Debug)]
 pub(crate) struct Case(pub(crate) &'static [(FieldId, Value<'static>)]);
 
@@ -32,6 +33,7 @@ impl Case {
 #[derive(Debug)]
 pub(crate) struct Compiler {
     program: Program,
+    /// The steps that already exist, so that equal conjunctions, tests and batches are shared.
     known: FxHashMap<Box<[Link]>, Link>,
     known_tests: Vec<Option<Link>>,
     known_alternatives: FxHashMap<Box<[TestId]>, Link>,
@@ -91,7 +93,7 @@ impl Compiler {
         self.begin_case(kind, None);
     }
 
-    /// The same as [`Self::begin`], for the events of one case only.
+    /// Sets the kind of event for the following conditions, and restricts them to one case.
     pub(crate) fn begin_case(&mut self, kind: Option<EventKind>, case: Option<&'static Case>) {
         self.kind = kind;
         self.case = case;
@@ -116,6 +118,7 @@ impl Compiler {
         self.program
     }
 
+    /// Compiles a node of the plan for the current kind and case.
     fn link(&mut self, id: NodeId) -> Link {
         if let Some(link) = self.done[id.index()] {
             return link;
@@ -123,6 +126,7 @@ impl Compiler {
         let plan = self.program.plan.clone();
         let link = match plan.node(id) {
             Node::And(parts) => self.join(parts, false),
+            // `a or b` is compiled as `not (not a and not b)`.
             Node::Or(parts) => self.join(parts, true).not(),
             Node::Not(part) => self.link(*part).not(),
             Node::Test(test) => self.test(*test),
@@ -140,7 +144,8 @@ impl Compiler {
         self.all(links)
     }
 
-    /// Adds a part. If it is a group that is not shared, adds its parts instead.
+    /// Adds a part of a conjunction to `links`. If the part is itself a conjunction that no other
+    /// condition shares, adds its parts instead.
     fn collect(&mut self, id: NodeId, negated: bool, links: &mut Vec<Link>) {
         let plan = self.program.plan.clone();
         match plan.node(id) {
@@ -162,6 +167,8 @@ impl Compiler {
         }
     }
 
+    /// Returns the conjunction of the conditions: simplified, sorted by cost, and shared with an
+    /// equal conjunction if there is one.
     fn all(&mut self, mut links: Vec<Link>) -> Link {
         links.sort_unstable();
         links.dedup();
@@ -176,16 +183,19 @@ impl Compiler {
             [only] => return *only,
             [_, _, ..] => {}
         }
+
         if self.batches {
             self.batch(&mut links);
         }
         if let [only] = links.as_slice() {
             return *only;
         }
+
         links.sort_by(|left, right| self.cost(*left).rank().total_cmp(&self.cost(*right).rank()));
         if let Some(known) = self.known.get(links.as_slice()) {
             return *known;
         }
+
         let cost = conjunction(links.iter().map(|link| self.cost(*link)));
         let first = index(self.program.parts.len());
         self.program.parts.extend_from_slice(&links);
@@ -195,7 +205,8 @@ impl Compiler {
         link
     }
 
-    /// Combines the negated tests of each field into the negation of one disjunction.
+    /// Replaces the negated tests of each field in a conjunction by the negation of one disjunction:
+    /// `not a and not b` becomes `not (a or b)`, which reads the field only once.
     fn batch(&mut self, links: &mut Vec<Link>) {
         let plan = self.program.plan.clone();
         let mut fields: Vec<(&FieldRef, Vec<TestId>)> = Vec::new();
@@ -211,18 +222,19 @@ impl Compiler {
                 None => fields.push((field, vec![test])),
             }
         }
+
         for (_, mut tests) in fields.into_iter().filter(|(_, tests)| tests.len() > 1) {
             tests.sort_unstable();
-            let batched = |link: &Link| match self.program.operation(*link) {
-                Operation::Test(test) => link.is_negated() && tests.contains(&test),
-                Operation::Always | Operation::All(..) | Operation::Any(..) => false,
-            };
-            links.retain(|link| !batched(link));
+            links.retain(|link| match self.program.operation(*link) {
+                Operation::Test(test) => !(link.is_negated() && tests.contains(&test)),
+                Operation::Always | Operation::All(..) | Operation::Any(..) => true,
+            });
             let link = self.any(tests).not();
             links.push(link);
         }
     }
 
+    /// Returns the disjunction of several tests of one field.
     fn any(&mut self, tests: Vec<TestId>) -> Link {
         if let Some(known) = self.known_alternatives.get(tests.as_slice()) {
             return *known;
@@ -242,6 +254,7 @@ impl Compiler {
         link
     }
 
+    /// Compiles a test. It becomes a constant if the current kind or case decides its result.
     fn test(&mut self, id: TestId) -> Link {
         let plan = self.program.plan.clone();
         let predicate = plan.test(id);
@@ -254,6 +267,7 @@ impl Compiler {
                 Link::NEVER
             };
         }
+
         if let Some(Case(values)) = self.case
             && let Some((_, value)) = values
                 .iter()
@@ -265,6 +279,7 @@ impl Compiler {
                 Link::NEVER
             };
         }
+
         if let Some(link) = self.known_tests[id.index()] {
             return link;
         }

@@ -35,11 +35,13 @@ impl Condition {
             .map(|warning| warning.message)
             .collect();
         let kinds = required_kinds(expression)?;
+
         let mut plan = Plan::default();
         let root = compile(expression, &mut plan)?;
         let mut compiler = Compiler::new(Arc::new(plan), true);
         compiler.begin(None);
         let root = compiler.add(root);
+
         Ok(Self {
             program: compiler.finish(),
             root,

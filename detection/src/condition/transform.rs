@@ -15,6 +15,7 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
     GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent),
 );
 
+/// Where a compared or printed value comes from.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Source {
     Field(FieldRef),
@@ -62,7 +63,7 @@ impl Source {
         }
     }
 
-    /// Returns whether it is `tolower(...)`, as most tests of Sigma rules are.
+    /// Returns whether the source is `tolower(...)`, as in most tests of Sigma rules.
     pub(crate) fn is_lower_case(&self) -> bool {
         matches!(self, Self::Apply(transform) if transform.function == Function::ToLower)
     }
@@ -76,7 +77,7 @@ impl Source {
             Self::Apply(transform) => transform
                 .arguments
                 .iter()
-                .for_each(|it| it.visit_fields(visit)),
+                .for_each(|argument| argument.visit_fields(visit)),
         }
     }
 }
@@ -86,14 +87,7 @@ impl Transform {
         let argument = |index: usize| self.arguments.get(index)?.value(fields);
         match self.function {
             Function::ToLower => match argument(0)? {
-                // Unlike `any`, this loop is vectorized.
-                Value::Text(text)
-                    if !text
-                        .bytes()
-                        .fold(false, |any, byte| any | byte.is_ascii_uppercase()) =>
-                {
-                    Some(Value::Text(text))
-                }
+                Value::Text(text) if !has_upper_case(&text) => Some(Value::Text(text)),
                 value @ (Value::Text(_) | Value::Bytes(_) | Value::List(_)) => {
                     map(&value, <[u8]>::to_ascii_lowercase)
                 }
@@ -126,12 +120,15 @@ impl Transform {
             .map(|texts| of_bytes(texts.concat()))
     }
 
+    /// Evaluates `getopt(words, known)`. With a selector, the result is the value of the last option
+    /// with that letter. Without one, it is the list of all letters and values.
     fn options<'a>(&self, words: &Value<'a>, known: &Value<'a>) -> Option<Value<'a>> {
         let Value::List(words) = words else {
             return None;
         };
         let words: Vec<String> = words.iter().map(text_of).collect::<Option<_>>()?;
         let options = parse_options(&words, &text_of(known)?);
+
         match self.selector {
             None => Some(Value::List(
                 options
@@ -153,6 +150,13 @@ impl Transform {
     }
 }
 
+#[inline]
+fn has_upper_case(text: &str) -> bool {
+    // The compiler vectorises this loop, but not `any`, which stops early.
+    text.bytes()
+        .fold(false, |any, byte| any | byte.is_ascii_uppercase())
+}
+
 /// An option of a command line.
 struct Found {
     letter: char,
@@ -163,6 +167,14 @@ struct Found {
 }
 
 impl Found {
+    fn without_value(letter: char) -> Self {
+        Self {
+            letter,
+            value: None,
+            incomplete: false,
+        }
+    }
+
     /// Returns letter and value for the list of options. For an option with a missing value, returns only an empty
     /// text.
     fn into_values(self) -> impl Iterator<Item = String> {
@@ -185,19 +197,14 @@ fn parse_options(words: &[String], known: &str) -> Vec<Found> {
         if letters.starts_with('-') {
             continue;
         }
+
+        // One word can have several letters. The first one that takes a value gets the rest of the
+        // word, or else the next word.
         let mut rest = letters.chars();
         while let Some(letter) = rest.next() {
             match takes_value(letter, known) {
-                None => found.push(Found {
-                    letter: '?',
-                    value: None,
-                    incomplete: false,
-                }),
-                Some(false) => found.push(Found {
-                    letter,
-                    value: None,
-                    incomplete: false,
-                }),
+                None => found.push(Found::without_value('?')),
+                Some(false) => found.push(Found::without_value(letter)),
                 Some(true) => {
                     let attached = rest.as_str();
                     let value = if attached.is_empty() {

@@ -63,13 +63,16 @@ pub const PROTOCOLS: [L4Protocol; 5] = [
     L4Protocol::Unknown,
 ];
 
-/// The tested path.
+/// Which path of an event a test is about.
 ///
-/// An event may be filtered by path only if all names are known for which rules are evaluated. An opened file has
-/// three: the given path, the path from the kernel, and the canonical path of its device and inode. The following opens
-/// are therefore never filtered: cut paths, files whose device and inode are named by rules, and regular files with
-/// several links, whose names user space determines. Relative paths and paths that are not normalised may only be
-/// filtered by a test that does not depend on the order of their components.
+/// An event may be filtered by path only if the kernel knows all names for which rules are
+/// evaluated. An opened file has three names: the given path, the path from the kernel, and the
+/// canonical path of its device and inode.
+///
+/// The following opens are therefore never filtered: those with a cut path, those of files whose
+/// device and inode are named by rules, and those of regular files with several links, whose names
+/// user space determines. Relative paths and paths that are not normalised may only be filtered by
+/// a test that does not depend on the order of their components.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PathSubject {
     /// The path of the descriptor, with each of its names: given and made absolute, resolved by the kernel, and
@@ -80,7 +83,8 @@ pub enum PathSubject {
     Parameter(&'static str),
 }
 
-/// A test. It passes if the value is unknown, except for [`Quantity::Port`].
+/// A test that a BPF program can perform. An event passes the test if the tested value is unknown,
+/// except for [`Quantity::Port`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum KernelTest {
     /// The number must be in the set.
@@ -162,6 +166,7 @@ impl KernelTest {
         }
     }
 
+    /// Returns whether both tests examine the same value of an event.
     fn is_about_the_same_as(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Number(left, _), Self::Number(right, _)) => left == right,
@@ -183,9 +188,11 @@ impl KernelTest {
     }
 }
 
+/// Returns the value that a quantity has for an event; `None` if it is unknown.
 fn number(event: &Event, quantity: Quantity) -> Option<i64> {
     let kind = || event.fd.as_ref().and_then(|fd| fd.kind);
     let place = |at: Option<usize>| at.and_then(|at| i64::try_from(at).ok());
+
     match quantity {
         Quantity::Result => event.result,
         Quantity::Descriptor => event.fd.as_ref().map(|fd| fd.number.max(-1)),
@@ -200,15 +207,15 @@ fn number(event: &Event, quantity: Quantity) -> Option<i64> {
             let protocol = socket.map_or(L4Protocol::Unknown, |socket| socket.protocol);
             place(PROTOCOLS.iter().position(|known| *known == protocol))
         }
-        // Tested by the caller, because a socket has two.
+        // A socket has two ports, so `rejects_ports` tests them.
         Quantity::Port => None,
-        Quantity::Renamed => Some(
-            event
-                .fd
-                .as_ref()
-                .is_some_and(|fd| fd.kind.is_some() && fd.name_changed)
-                .into(),
-        ),
+        Quantity::Renamed => {
+            let fd = event.fd.as_ref();
+            Some(
+                fd.is_some_and(|fd| fd.kind.is_some() && fd.name_changed)
+                    .into(),
+            )
+        }
         // Without a process, comparisons of these fields are false.
         Quantity::User => has_process(event).then(|| event.process.user.id.into()),
         Quantity::Contained => has_process(event).then(|| event.process.container.is_some().into()),
@@ -292,15 +299,16 @@ fn names(event: &Event, subject: PathSubject) -> Option<(&Text, &[Text])> {
     match subject {
         PathSubject::Descriptor => {
             let fd = fd?;
-            let known = match event.kind {
+            let is_name_known = match event.kind {
                 kinds::OPEN | kinds::OPENAT | kinds::OPENAT2 | kinds::CREAT => {
                     is_clean(&fd.raw_name) && fd.raw_name == fd.name
                 }
                 // The name is the path from the kernel.
                 kinds::FCHMOD | kinds::FCHOWN | kinds::FCHDIR => is_clean(&fd.name),
                 _ => false,
-            } && aliases.iter().all(|alias| is_clean(alias));
-            known.then_some((&fd.name, aliases))
+            };
+            let are_all_known = is_name_known && aliases.iter().all(|alias| is_clean(alias));
+            are_all_known.then_some((&fd.name, aliases))
         }
         PathSubject::Given => fd.map(|fd| (&fd.raw_name, &[][..])),
         #[expect(

@@ -56,6 +56,7 @@ impl KindFilter {
     }
 }
 
+/// The filter for each kind of event.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ValueFilters(pub(crate) Vec<KindFilter>);
 

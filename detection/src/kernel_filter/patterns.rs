@@ -88,16 +88,17 @@ impl PathPatterns {
     }
 
     pub fn is_match(&self, path: &str) -> bool {
+        let is_top_level = || {
+            path.strip_prefix('/')
+                .is_some_and(|rest| !rest.contains('/'))
+        };
         self.exact
             .binary_search_by(|text| (**text).cmp(path))
             .is_ok()
             || self.begins(path)
-            || self.suffixes.iter().any(|text| path.ends_with(&**text))
+            || self.ends(path)
             || self.contains(path)
-            || self.top_level
-                && path
-                    .strip_prefix('/')
-                    .is_some_and(|rest| !rest.contains('/'))
+            || (self.top_level && is_top_level())
     }
 
     /// Returns patterns that match what either side matches; `None` if there are too many texts.
@@ -127,13 +128,10 @@ impl PathPatterns {
                 .prefixes
                 .iter()
                 .all(|text| other.begins(text) || other.contains(text))
-            && self.suffixes.iter().all(|text| {
-                other
-                    .suffixes
-                    .iter()
-                    .any(|ending| text.ends_with(&**ending))
-                    || other.contains(text)
-            })
+            && self
+                .suffixes
+                .iter()
+                .all(|text| other.ends(text) || other.contains(text))
             && self.parts.iter().all(|text| other.contains(text))
             && (!self.top_level || other.top_level)
     }
@@ -142,6 +140,10 @@ impl PathPatterns {
         // Only the last prefix that is not greater than the path can match, because none begins with another.
         let behind = self.prefixes.partition_point(|text| **text <= *path);
         behind > 0 && path.starts_with(&*self.prefixes[behind - 1])
+    }
+
+    fn ends(&self, path: &str) -> bool {
+        self.suffixes.iter().any(|text| path.ends_with(&**text))
     }
 
     fn contains(&self, path: &str) -> bool {
@@ -159,9 +161,11 @@ impl PathPatterns {
             list.sort_unstable();
             list.dedup();
         }
-        // Texts that begin with another text follow it in this order.
+        // After sorting, a prefix is directly followed by the longer prefixes that begin with it.
         self.prefixes
             .dedup_by(|later, earlier| later.starts_with(&**earlier));
+
+        // A whole path is redundant if one of the other patterns matches it.
         let exact = std::mem::take(&mut self.exact);
         self.exact = exact
             .into_iter()

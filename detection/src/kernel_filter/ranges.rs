@@ -16,6 +16,8 @@ impl Ranges {
             .filter(|(low, high)| low <= high)
             .collect();
         sorted.sort_unstable();
+
+        // Join the intervals that overlap or touch.
         let mut joined: Vec<(i64, i64)> = Vec::new();
         for (low, high) in sorted {
             match joined.last_mut() {
@@ -23,6 +25,8 @@ impl Ranges {
                 _ => joined.push((low, high)),
             }
         }
+
+        // Close the smallest gaps until few enough intervals remain.
         while joined.len() > INTERVALS_MAX {
             let gap = |at: &usize| i128::from(joined[at + 1].0) - i128::from(joined[*at].1);
             let nearest = (0..joined.len() - 1)
@@ -33,7 +37,7 @@ impl Ranges {
         Self(joined)
     }
 
-    /// Creates the set of all other numbers.
+    /// Creates the set of all numbers except these.
     pub(crate) fn all_but(numbers: impl IntoIterator<Item = i64>) -> Self {
         let mut sorted: Vec<i64> = numbers.into_iter().collect();
         sorted.sort_unstable();

@@ -1,5 +1,5 @@
-//! Disjunctions of conjunctions of kernel tests. If one becomes too large, it is replaced by a simpler one that accepts
-//! more events.
+//! Disjunctions of conjunctions of kernel tests. A disjunction that becomes too large is replaced by
+//! a simpler one that accepts more events.
 
 use super::kernel_test::{KernelTest, Quantity};
 use crate::field::access;
@@ -22,11 +22,14 @@ impl Term {
         &self.0
     }
 
+    /// Adds a test to the conjunction, unless the test is redundant or the term is full.
     fn add(&mut self, test: KernelTest) {
         if self.0.iter().any(|known| known.implies(&test)) {
             return;
         }
         self.0.retain(|known| !test.implies(known));
+
+        // Two tests of the same number become one. That is wrong for ports: a socket has two.
         for known in &mut self.0 {
             if let (KernelTest::Number(quantity, known), KernelTest::Number(other, ranges)) =
                 (known, &test)
@@ -38,13 +41,15 @@ impl Term {
                 return;
             }
         }
-        // A path rejects far more events than the test for success, which all but a few pass.
+
+        // In a full term, a test of a path replaces the test for success: nearly all events
+        // succeed, so the path rejects far more of them.
         if self.0.len() == TESTS_MAX
             && matches!(test, KernelTest::Path(..))
             && let Some(at) = self
                 .0
                 .iter()
-                .position(|it| matches!(it, KernelTest::Number(Quantity::Descriptor, _)))
+                .position(|known| matches!(known, KernelTest::Number(Quantity::Descriptor, _)))
         {
             self.0.remove(at);
         }
@@ -106,18 +111,12 @@ impl Terms {
 
     /// Returns whether a successful open for reading passes, whatever its path and its user are.
     pub(crate) fn pass_every_read(&self) -> bool {
-        let passes = |test: &KernelTest| match test {
-            KernelTest::Number(Quantity::Result | Quantity::Descriptor, ranges) => {
-                ranges.contains(3)
-            }
-            KernelTest::Number(Quantity::DescriptorKind, ranges) => ranges.contains(0),
-            KernelTest::Number(quantity, _) => *quantity == Quantity::Contained,
-            KernelTest::Bits { any, .. } => any & access::READ != 0,
-            KernelTest::Path(..) => false,
-        };
-        self.0.iter().any(|term| term.0.iter().all(passes))
+        self.0
+            .iter()
+            .any(|term| term.0.iter().all(passes_every_read))
     }
 
+    /// Returns terms that accept every event that both sides accept.
     pub(crate) fn and(self, other: &Self) -> Self {
         if other.is_all() {
             return self;
@@ -125,20 +124,19 @@ impl Terms {
         if self.is_all() {
             return other.clone();
         }
+
         let mut product = Self::none();
-        for (left, right) in self
-            .0
-            .iter()
-            .flat_map(|left| other.0.iter().map(move |right| (left, right)))
-        {
-            product.add(left.and(right));
-            if product.0.len() > DRAFT_TERMS_MAX {
-                // One side alone accepts more events.
-                return if self.0.len() <= other.0.len() {
-                    self
-                } else {
-                    other.clone()
-                };
+        for left in &self.0 {
+            for right in &other.0 {
+                product.add(left.and(right));
+                if product.0.len() > DRAFT_TERMS_MAX {
+                    // Use only the smaller side, which accepts more events than the product.
+                    return if self.0.len() <= other.0.len() {
+                        self
+                    } else {
+                        other.clone()
+                    };
+                }
             }
         }
         product
@@ -170,5 +168,24 @@ impl Terms {
             self.0.retain(|known| !known.implies(&term));
         }
         self.0.push(term);
+    }
+}
+
+/// Returns whether a successful open of a file for reading passes the test, whatever its path and
+/// its user are.
+fn passes_every_read(test: &KernelTest) -> bool {
+    /// A typical result of a successful open.
+    const DESCRIPTOR: i64 = 3;
+    /// The index of regular files in [`DESCRIPTOR_KINDS`](super::DESCRIPTOR_KINDS).
+    const FILE: i64 = 0;
+
+    match test {
+        KernelTest::Number(Quantity::Result | Quantity::Descriptor, ranges) => {
+            ranges.contains(DESCRIPTOR)
+        }
+        KernelTest::Number(Quantity::DescriptorKind, ranges) => ranges.contains(FILE),
+        KernelTest::Number(quantity, _) => *quantity == Quantity::Contained,
+        KernelTest::Bits { any, .. } => any & access::READ != 0,
+        KernelTest::Path(..) => false,
     }
 }

@@ -14,14 +14,14 @@ use crate::field::{Argument, FieldId, FieldRef, FieldType, Value};
 pub(crate) struct Requirement<'a> {
     check: &'a Check,
     negated: bool,
-    /// The offset refers to the text of a macro.
+    /// Whether the test is written in a macro, so that its offset refers to the macro's text.
     in_macro: bool,
 }
 
 /// Two requirements that exclude each other.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Contradiction {
-    /// Offset of one of them; `None` if both are in macros.
+    /// The offset of one of the two requirements; `None` if both are in macros.
     pub(crate) offset: Option<usize>,
     /// Both requirements as text.
     pub(crate) message: String,
@@ -63,27 +63,26 @@ pub(crate) fn contradiction(
     new: &[Requirement<'_>],
 ) -> Option<Contradiction> {
     let all: Vec<Prepared<'_>> = new.iter().chain(known).filter_map(Prepared::new).collect();
-    let is_new = |it: &Prepared<'_>| {
+    let is_new = |prepared: &Prepared<'_>| {
         new.iter()
-            .any(|new| std::ptr::eq(new.check, it.requirement.check))
+            .any(|new| std::ptr::eq(new.check, prepared.requirement.check))
     };
-    let excluding = all
-        .iter()
-        .filter(|one| !one.constants.is_empty())
-        .find_map(|one| {
-            let other = all
-                .iter()
-                .find(|other| (is_new(one) || is_new(other)) && one.excludes(other))?;
-            Some((one, other))
-        });
-    excluding.map(|(one, other)| {
-        let offset = [other, one]
-            .into_iter()
-            .find(|it| !it.requirement.in_macro)
-            .map(|it| it.requirement.check.offset);
-        let message = format!("'{one}' and '{other}' exclude each other");
-        Contradiction { offset, message }
-    })
+
+    // A contradiction can be proved only for a requirement that lists all its possible values.
+    let mut with_constants = all.iter().filter(|one| !one.constants.is_empty());
+    let (one, other) = with_constants.find_map(|one| {
+        let other = all
+            .iter()
+            .find(|other| (is_new(one) || is_new(other)) && one.excludes(other))?;
+        Some((one, other))
+    })?;
+
+    let offset = [other.requirement, one.requirement]
+        .into_iter()
+        .find(|requirement| !requirement.in_macro)
+        .map(|requirement| requirement.check.offset);
+    let message = format!("'{one}' and '{other}' exclude each other");
+    Some(Contradiction { offset, message })
 }
 
 /// A requirement for a text field.
@@ -96,23 +95,25 @@ struct Prepared<'a> {
 }
 
 impl<'a> Prepared<'a> {
+    /// Returns `None` unless the requirement compares one text field with constants.
     fn new(requirement: &Requirement<'a>) -> Option<Self> {
         let predicate = predicate(requirement.check).ok()?;
         let Source::Field(field) = &predicate.source else {
             return None;
         };
         let field = Some(field.clone()).filter(has_one_text)?;
-        let (
-            Test::Compare {
-                operator,
-                modifier: None,
-                right,
-            },
-            predicate::Check::Single(_),
-        ) = (&requirement.check.test, &predicate.check)
+        let Test::Compare {
+            operator,
+            modifier: None,
+            right,
+        } = &requirement.check.test
         else {
             return None;
         };
+        if !matches!(predicate.check, predicate::Check::Single(_)) {
+            return None;
+        }
+
         let lists_values =
             matches!(operator, Operator::Equal | Operator::In) && !requirement.negated;
         let literals = if lists_values { right.literals() } else { &[] };
@@ -120,6 +121,7 @@ impl<'a> Prepared<'a> {
             .iter()
             .map(|literal| literal.text().into())
             .collect();
+
         Some(Self {
             requirement: *requirement,
             field,

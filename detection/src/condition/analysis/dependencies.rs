@@ -102,8 +102,9 @@ impl Walk {
             Right::Transformer(transformer) => self.transformer(transformer),
             Right::Literal(_) | Right::List(_) => {}
         }
-        let types = matches!(&check.left, Operand::Field(it) if matches!(&*it.name, "evt.type" | "syscall.type"));
-        if types && matches!(operator, Operator::Equal | Operator::In) && !negated {
+
+        let is_event_type = matches!(&check.left, Operand::Field(field) if matches!(&*field.name, "evt.type" | "syscall.type"));
+        if is_event_type && matches!(operator, Operator::Equal | Operator::In) && !negated {
             for literal in right.literals() {
                 if let Some(kind) = EventKind::from_name(&literal.text()) {
                     self.add(literal.offset, DependencyTarget::EventKind(kind));

@@ -12,7 +12,8 @@ pub fn required_kinds(expression: &Expression) -> Result<KindSet, CompileError> 
     kinds(expression, false)
 }
 
-/// A negation inverts only tests of the event type.
+/// Returns the kinds that can match an expression, or its negation. The negation is passed down to
+/// the tests, because the complement of a set that is too large would be too small.
 fn kinds(expression: &Expression, negated: bool) -> Result<KindSet, CompileError> {
     match (expression, negated) {
         (Expression::And(parts), false) | (Expression::Or(parts), true) => {
@@ -34,6 +35,7 @@ fn kinds(expression: &Expression, negated: bool) -> Result<KindSet, CompileError
     }
 }
 
+/// Returns the kinds that can match one test, or its negation.
 fn leaf(check: &Check, negated: bool) -> Result<KindSet, CompileError> {
     let field = match &check.left {
         Operand::Transformer(transformer) if mentions_event_type(transformer) => {
@@ -49,6 +51,7 @@ fn leaf(check: &Check, negated: bool) -> Result<KindSet, CompileError> {
         } => (*operator, right),
         Test::Exists => return Ok(KindSet::all()),
     };
+
     let indexable = matches!(
         operator,
         Operator::Equal | Operator::NotEqual | Operator::In
@@ -82,20 +85,23 @@ fn mentions_event_type(transformer: &Transformer) -> bool {
     transformer.arguments.iter().any(mentions)
 }
 
+/// Returns the kinds that can match a comparison of the event type with names.
 fn event_types(check: &Check, operator: Operator, right: &Right, negated: bool) -> KindSet {
     let named: KindSet = right
         .literals()
         .iter()
         .filter_map(|name| EventKind::from_name(&name.text()))
         .collect();
-    let several = matches!(
+    let has_modifier = matches!(
         check.test,
         Test::Compare {
             modifier: Some(_),
             ..
         }
     );
-    match (several, (operator == Operator::NotEqual) != negated) {
+    let excludes_names = (operator == Operator::NotEqual) != negated;
+
+    match (has_modifier, excludes_names) {
         (false, false) => named,
         (false, true) => named.complement(),
         // With a modifier, the names limit the result only in tests for equality.
@@ -104,7 +110,8 @@ fn event_types(check: &Check, operator: Operator, right: &Right, negated: bool) 
     }
 }
 
-/// `evt.num` starts at 1, so some comparisons are true for no event or for all events.
+/// Returns the kinds that can match a comparison of `evt.num`. Event numbers start at 1, so a test
+/// such as `evt.num = 0` matches no kind.
 fn constant(operator: Operator, right: &Right, negated: bool) -> KindSet {
     let numbers: Option<Vec<u64>> = right
         .literals()
@@ -114,6 +121,7 @@ fn constant(operator: Operator, right: &Right, negated: bool) -> KindSet {
     let Some(numbers) = numbers else {
         return KindSet::all();
     };
+
     let always = match (operator, numbers.as_slice()) {
         (Operator::Equal | Operator::LessEqual, [0]) | (Operator::Less, [0 | 1]) => Some(false),
         (Operator::In, items) if items.iter().all(|number| *number == 0) => Some(false),
@@ -121,6 +129,7 @@ fn constant(operator: Operator, right: &Right, negated: bool) -> KindSet {
         | (Operator::GreaterEqual, [1]) => Some(true),
         _ => None,
     };
+
     match always {
         Some(holds) if holds == negated => KindSet::EMPTY,
         _ => KindSet::all(),

@@ -18,10 +18,10 @@ use crate::kernel_filter::{
     DESCRIPTOR_KINDS, KernelTest, PROTOCOLS, PathPatterns, PathSubject, Quantity, Ranges, Terms,
 };
 
-/// The result for the highest known error number.
+/// The result of a system call that fails with the highest error number of Linux, `EHWPOISON`.
 const ERRNO_MIN: i64 = -133;
 
-/// A constant of this length in a glob is selective enough.
+/// A constant part of a glob counts as selective enough from this length on.
 const LITERAL_BYTES_MIN: usize = 4;
 
 /// Parameters that contain a path.
@@ -53,14 +53,13 @@ pub(crate) fn kernel_prefilter(program: &Program, kind: EventKind, link: Link) -
     }
 }
 
+/// Returns the kernel tests for one test of a condition, or for its negation.
 fn of_predicate(kind: EventKind, predicate: &Predicate, negated: bool) -> Terms {
     let Source::Field(field) = &predicate.source else {
         return Terms::all();
     };
-    let of_one = |quantified: &Quantified| match quantified.every {
-        true => Terms::all(),
-        false => of_comparison(kind, field, &quantified.comparison, negated),
-    };
+    let of_one = |quantified: &Quantified| of_quantified(kind, field, quantified, negated);
+
     match &predicate.check {
         Check::Single(quantified) => of_one(quantified),
         Check::Each(modifier, list) => match (modifier, negated) {
@@ -82,6 +81,21 @@ fn of_predicate(kind: EventKind, predicate: &Predicate, negated: bool) -> Terms 
     }
 }
 
+fn of_quantified(
+    kind: EventKind,
+    field: &FieldRef,
+    quantified: &Quantified,
+    negated: bool,
+) -> Terms {
+    // The kernel cannot test that all values of a field match.
+    if quantified.every {
+        return Terms::all();
+    }
+    of_comparison(kind, field, &quantified.comparison, negated)
+}
+
+/// Returns the kernel tests for the comparison of a field with constants. For a field with few
+/// possible values, the comparison is tried with each of them.
 #[expect(
     clippy::wildcard_enum_match_arm,
     reason = "the BPF programs cannot test the other fields"
@@ -106,15 +120,15 @@ fn of_comparison(
         FieldId::FdNum => of_numbers(Quantity::Descriptor, comparison, negated),
         FieldId::FdType => number(
             Quantity::DescriptorKind,
-            places(&DESCRIPTOR_KINDS, |it| holds(&Value::text(it.name()))),
+            places(&DESCRIPTOR_KINDS, |fd| holds(&Value::text(fd.name()))),
         ),
         FieldId::FdTypechar => number(
             Quantity::DescriptorKind,
-            places(&DESCRIPTOR_KINDS, |it| holds(&Value::text(it.character()))),
+            places(&DESCRIPTOR_KINDS, |fd| holds(&Value::text(fd.character()))),
         ),
         FieldId::FdL4proto => number(
             Quantity::Protocol,
-            places(&PROTOCOLS, |it| holds(&Value::text(it.name()))),
+            places(&PROTOCOLS, |protocol| holds(&Value::text(protocol.name()))),
         ),
         FieldId::FdPort
         | FieldId::FdSport
@@ -157,6 +171,7 @@ fn of_comparison(
     }
 }
 
+/// Returns the test that a quantity is in the ranges, or no test if the ranges contain everything.
 fn number(quantity: Quantity, ranges: Ranges) -> Terms {
     if ranges == Ranges::all() {
         Terms::all()
@@ -181,34 +196,37 @@ fn places<T>(items: &[T], holds: impl Fn(&T) -> bool) -> Ranges {
     Ranges::new(found.map(|(place, _)| (place, place)))
 }
 
+/// Returns the kernel test for the comparison of a quantity with integers.
 fn of_numbers(quantity: Quantity, comparison: &Comparison, negated: bool) -> Terms {
     #[expect(
         clippy::wildcard_enum_match_arm,
         reason = "the other comparisons are not for integers"
     )]
-    let found = match comparison {
-        Comparison::Signed(relation, constant) => {
-            Some((related(*relation, *constant, negated), false))
-        }
-        Comparison::SignedIn(set) => Some((listed(set.iter().copied(), negated), false)),
+    let ranges = match comparison {
+        Comparison::Signed(relation, constant) => Some(related(*relation, *constant, negated)),
+        Comparison::SignedIn(set) => Some(listed(set.iter().copied(), negated)),
         Comparison::Unsigned(relation, constant) => i64::try_from(*constant)
             .ok()
-            .map(|constant| (related(*relation, constant, negated), true)),
+            .map(|constant| with_negatives(&related(*relation, constant, negated))),
         Comparison::UnsignedIn(set) => {
             let numbers: Result<Vec<i64>, _> =
                 set.iter().map(|number| i64::try_from(*number)).collect();
             numbers
                 .ok()
-                .map(|numbers| (listed(numbers.into_iter(), negated), true))
+                .map(|numbers| with_negatives(&listed(numbers.into_iter(), negated)))
         }
         _ => None,
     };
-    match found {
+
+    match ranges {
+        Some(ranges) => number(quantity, ranges),
         None => Terms::all(),
-        Some((ranges, false)) => number(quantity, ranges),
-        // Unsigned comparisons treat negative numbers as large ones.
-        Some((ranges, true)) => number(quantity, ranges.union(&Ranges::new([(i64::MIN, -1)]))),
     }
+}
+
+/// Adds all negative numbers, which an unsigned comparison treats as large numbers.
+fn with_negatives(ranges: &Ranges) -> Ranges {
+    ranges.union(&Ranges::new([(i64::MIN, -1)]))
 }
 
 fn listed(numbers: impl Iterator<Item = i64>, negated: bool) -> Ranges {
@@ -219,15 +237,18 @@ fn listed(numbers: impl Iterator<Item = i64>, negated: bool) -> Ranges {
     }
 }
 
+/// Returns the numbers that are in this relation to the constant, or all others if `negated`.
 fn related(relation: Relation, constant: i64, negated: bool) -> Ranges {
     let below = constant.checked_sub(1).map(|last| (i64::MIN, last));
     let above = constant.checked_add(1).map(|first| (first, i64::MAX));
     let equal = Some((constant, constant));
-    let parts = match if negated {
+
+    let relation = if negated {
         relation.opposite()
     } else {
         relation
-    } {
+    };
+    let parts = match relation {
         Relation::Equal => [equal, None],
         Relation::NotEqual => [below, above],
         Relation::Less => [below, None],
@@ -239,31 +260,21 @@ fn related(relation: Relation, constant: i64, negated: bool) -> Ranges {
 }
 
 /// Returns the terms for the `evt.is_open_*` fields, which are false for other kinds of events.
-fn of_access(kind: EventKind, id: FieldId, if_so: bool, if_not: bool) -> Terms {
-    if if_not {
+/// The two flags say whether the comparison holds if the field is true, and if it is false.
+fn of_access(kind: EventKind, id: FieldId, holds_if_true: bool, holds_if_false: bool) -> Terms {
+    if holds_if_false {
         return Terms::all();
     }
-    if !if_so {
+    if !holds_if_true {
         return Terms::none();
     }
+
     let is_open = matches!(
         kind,
         kinds::OPEN | kinds::OPENAT | kinds::OPENAT2 | kinds::OPEN_BY_HANDLE_AT
     );
-    let flags = |any| {
-        Terms::test(KernelTest::Bits {
-            parameter: "flags",
-            table: None,
-            any,
-        })
-    };
-    let mode = || {
-        Terms::test(KernelTest::Bits {
-            parameter: "mode",
-            table: None,
-            any: access::MODE_EXECUTE,
-        })
-    };
+    let flags = |any| any_bit("flags", any);
+    let mode = || any_bit("mode", access::MODE_EXECUTE);
     match (id, kind) {
         (FieldId::EvtIsOpenExec, kinds::CREAT) => mode(),
         (FieldId::EvtIsOpenExec, kinds::OPEN | kinds::OPENAT | kinds::OPENAT2) => {
@@ -276,6 +287,16 @@ fn of_access(kind: EventKind, id: FieldId, if_so: bool, if_not: bool) -> Terms {
     }
 }
 
+/// Returns the test that a numeric parameter has one of the bits.
+fn any_bit(parameter: &'static str, any: u64) -> Terms {
+    Terms::test(KernelTest::Bits {
+        parameter,
+        table: None,
+        any,
+    })
+}
+
+/// Returns the test that a path matches the patterns, or no test if there are none or too many.
 fn paths(subject: PathSubject, patterns: Option<PathPatterns>) -> Terms {
     let small = patterns.filter(PathPatterns::is_small);
     small.map_or_else(Terms::all, |patterns| {
@@ -287,42 +308,48 @@ fn text(bytes: &[u8]) -> Option<Text> {
     std::str::from_utf8(bytes).ok().map(Into::into)
 }
 
-/// Converts the texts; returns `None` if one is not UTF-8.
+/// Converts the texts. Returns `None` if one of them is not UTF-8, or if there are too many.
 fn texts<'a>(set: impl Iterator<Item = &'a [u8]>) -> Option<Vec<Text>> {
     set.enumerate()
         .map(|(index, item)| text(item).filter(|_| index < COPIED_ITEMS_MAX))
         .collect()
 }
 
+/// Returns the kernel test for the comparison of a path with constants.
 fn of_path(subject: PathSubject, comparison: &Comparison) -> Terms {
     let Comparison::Text(test) = comparison else {
         return Terms::all();
     };
+
     #[expect(
         clippy::wildcard_enum_match_arm,
         reason = "the other tests do not require a certain text"
     )]
     let patterns = match test {
-        TextTest::Order(Relation::Equal, path) => text(path).map(|it| PathPatterns::exact([it])),
+        TextTest::Order(Relation::Equal, path) => {
+            text(path).map(|path| PathPatterns::exact([path]))
+        }
         TextTest::In(set) => texts(set.iter()).map(PathPatterns::exact),
-        TextTest::StartsWith(start) => text(start).map(|it| PathPatterns::prefixes([it])),
-        TextTest::EndsWith(end) => text(end).map(|it| PathPatterns::suffixes([it])),
+        TextTest::StartsWith(start) => text(start).map(|start| PathPatterns::prefixes([start])),
+        TextTest::EndsWith(end) => text(end).map(|end| PathPatterns::suffixes([end])),
         TextTest::Contains(finder) => text(finder.needle()).map(PathPatterns::part),
         TextTest::Glob(glob) => {
-            // The end of a path says more than its start, unless it is very short.
+            // Choose the last constant that is long enough, because the end of a path is more
+            // selective than its start. `max_by_key` returns the last of equal items.
             let literal = glob
                 .literals()
                 .into_iter()
                 .max_by_key(|literal| literal.len().min(LITERAL_BYTES_MIN));
             literal
-                .and_then(|it| text(&it))
-                .filter(|it| it.len() > 1)
+                .and_then(|literal| text(&literal))
+                .filter(|literal| literal.len() > 1)
                 .map(PathPatterns::part)
         }
-        // This test ignores empty components, which given paths may contain.
+        // `pmatch` ignores empty components, which a path as the program passed it may contain.
         TextTest::PathMatch(set) if subject == PathSubject::Descriptor => beginnings(set),
         _ => None,
     };
+
     paths(subject, patterns)
 }
 
@@ -342,6 +369,7 @@ fn of_directory(comparison: &Comparison) -> Terms {
     let Comparison::Text(test) = comparison else {
         return Terms::all();
     };
+
     #[expect(
         clippy::wildcard_enum_match_arm,
         reason = "the other tests do not require a certain start"
@@ -352,18 +380,21 @@ fn of_directory(comparison: &Comparison) -> Terms {
         }
         TextTest::In(set) => texts(set.iter()).and_then(directories),
         TextTest::StartsWith(start) => text(start)
-            .filter(|it| it.len() > 1)
-            .map(|it| PathPatterns::prefixes([it])),
+            .filter(|start| start.len() > 1)
+            .map(|start| PathPatterns::prefixes([start])),
         TextTest::PathMatch(set) => beginnings(set),
         _ => None,
     };
+
     paths(PathSubject::Descriptor, patterns)
 }
 
+/// Returns patterns for the paths of the files in these directories.
 fn directories(directories: Vec<Text>) -> Option<PathPatterns> {
-    let (root, others): (Vec<Text>, Vec<Text>) =
-        directories.into_iter().partition(|it| &**it == "/");
-    if others.iter().any(|it| it.is_empty()) {
+    let (root, others): (Vec<Text>, Vec<Text>) = directories
+        .into_iter()
+        .partition(|directory| &**directory == "/");
+    if others.iter().any(|directory| directory.is_empty()) {
         return None;
     }
     let others = PathPatterns::prefixes(others);
@@ -379,6 +410,7 @@ fn of_file_name(comparison: &Comparison) -> Terms {
     let Comparison::Text(test) = comparison else {
         return Terms::all();
     };
+
     #[expect(
         clippy::wildcard_enum_match_arm,
         reason = "the other tests do not require a certain end"
@@ -389,6 +421,7 @@ fn of_file_name(comparison: &Comparison) -> Terms {
         TextTest::EndsWith(end) => texts([&**end].into_iter()),
         _ => None,
     };
+
     let plain = ends.filter(|ends| ends.iter().all(|end| !end.is_empty() && !end.contains('/')));
     paths(PathSubject::Descriptor, plain.map(PathPatterns::suffixes))
 }
@@ -397,6 +430,7 @@ fn of_file_name(comparison: &Comparison) -> Terms {
 enum Encoding {
     /// The names of the set bits.
     Bits(&'static FlagTable),
+    /// The name of the value.
     Choice(&'static FlagTable),
 }
 
@@ -417,6 +451,7 @@ fn encoding(kind: EventKind, parameter: &str) -> Option<Encoding> {
     })
 }
 
+/// Returns the kernel test for a comparison of `evt.arg`, the text of a parameter.
 fn of_argument(
     kind: EventKind,
     argument: &Argument,
@@ -429,6 +464,7 @@ fn of_argument(
     let Comparison::Text(test) = comparison else {
         return Terms::all();
     };
+
     match encoding(kind, name) {
         Some(Encoding::Bits(table)) if !negated => of_bits(name, table, test),
         Some(Encoding::Bits(_)) => Terms::all(),
@@ -457,15 +493,21 @@ fn choices(table: &FlagTable, comparison: &Comparison, negated: bool) -> Ranges 
         .rows
         .iter()
         .filter_map(|(value, _)| i64::try_from(*value).ok());
-    let text = |value: i64| {
-        let names = table
-            .rows
-            .iter()
-            .filter(|(row, _)| i64::try_from(*row) == Ok(value))
-            .map(|(_, name)| *name);
-        names.collect::<Vec<_>>().join("|")
-    };
-    Ranges::all_but(values.filter(|value| comparison.holds(&Value::owned(text(*value))) == negated))
+    let excluded = values.filter(|value| {
+        let text = Value::owned(names_of(table, *value));
+        comparison.holds(&text) == negated
+    });
+    Ranges::all_but(excluded)
+}
+
+/// Returns the names of a value in the table, joined with `|`.
+fn names_of(table: &FlagTable, value: i64) -> String {
+    let names = table
+        .rows
+        .iter()
+        .filter(|(row, _)| i64::try_from(*row) == Ok(value))
+        .map(|(_, name)| *name);
+    names.collect::<Vec<_>>().join("|")
 }
 
 /// Returns a term that requires one of the bits whose names can match.
@@ -481,6 +523,7 @@ fn of_bits(name: &'static str, table: &'static FlagTable, test: &TextTest) -> Te
         TextTest::StartsWith(names) | TextTest::EndsWith(names) => vec![names],
         _ => return Terms::all(),
     };
+
     let masks: Option<Vec<u64>> = needles
         .into_iter()
         .map(|needle| mask(table, needle))
@@ -488,6 +531,7 @@ fn of_bits(name: &'static str, table: &'static FlagTable, test: &TextTest) -> Te
     let Some(masks) = masks else {
         return Terms::all();
     };
+
     let any = masks.into_iter().fold(0, |all, mask| all | mask);
     Terms::test(KernelTest::Bits {
         parameter: name,
@@ -500,15 +544,15 @@ fn of_bits(name: &'static str, table: &'static FlagTable, test: &TextTest) -> Te
 /// a number, or in a name without bits.
 fn mask(table: &FlagTable, needle: &[u8]) -> Option<u64> {
     let needle = std::str::from_utf8(needle).ok()?;
-    let spans = needle.is_empty()
+    let can_match_without_name = needle.is_empty()
         || needle.contains('|')
         || needle.bytes().all(|byte| byte.is_ascii_digit());
-    let mut rows = table.rows.iter().filter(|(_, name)| name.contains(needle));
-    if spans {
-        None
-    } else {
-        rows.try_fold(0, |all, (bits, _)| (*bits != 0).then_some(all | bits))
+    if can_match_without_name {
+        return None;
     }
+
+    let mut rows = table.rows.iter().filter(|(_, name)| name.contains(needle));
+    rows.try_fold(0, |all, (bits, _)| (*bits != 0).then_some(all | bits))
 }
 
 fn of_raw_argument(

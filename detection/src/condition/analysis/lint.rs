@@ -48,6 +48,7 @@ fn check_warnings(check: &Check, found: &mut Vec<LintWarning>) {
         Operand::Field(field) => deprecated(&field.name, field.offset, found),
         Operand::Transformer(transformer) => deprecated_arguments(transformer, found),
     }
+
     let Test::Compare {
         operator, right, ..
     } = &check.test
@@ -63,6 +64,7 @@ fn check_warnings(check: &Check, found: &mut Vec<LintWarning>) {
             kind: LintWarningKind::UnsafeMissing,
         });
     }
+
     match right {
         Right::Literal(literal) => literal_warnings(*operator, literal, found),
         Right::List(items) => items
@@ -93,6 +95,7 @@ fn compares_with_missing<'a>(
         Right::List(items) => items.iter().any(is_missing),
         Right::Field(_) | Right::Transformer(_) => false,
     };
+
     let name = match left {
         Operand::Field(field) => Some(&*field.name).filter(|name| is_audit_field(name)),
         Operand::Transformer(transformer) => audit_field(&transformer.arguments),
@@ -121,10 +124,8 @@ pub(crate) fn impossible_event_types(expression: &Expression) -> Vec<&Check> {
         }
         Expression::Not(part) => impossible_event_types(part),
         Expression::Macro(..) | Expression::Expanded(..) => Vec::new(),
-        Expression::Check(check) => Some(&**check)
-            .filter(|check| matches_no_event_type(check))
-            .into_iter()
-            .collect(),
+        Expression::Check(check) if matches_no_event_type(check) => vec![check],
+        Expression::Check(_) => Vec::new(),
     }
 }
 
@@ -158,47 +159,49 @@ fn deprecated(name: &str, offset: usize, found: &mut Vec<LintWarning>) {
 
 fn literal_warnings(operator: Operator, literal: &Literal, found: &mut Vec<LintWarning>) {
     let text = literal.text();
-    let mut warn = |message| {
-        found.push(LintWarning {
-            offset: literal.offset,
-            message,
-            kind: LintWarningKind::Other,
-        })
-    };
+    let mut messages = Vec::new();
+
     if FieldRef::parse(text.trim()).is_ok() {
-        warn(format!(
+        messages.push(format!(
             "'{text}' may be a valid field misused as a const string value; a field on the right side is written val({})",
             text.trim()
         ));
     } else if is_transformed_field(&text) {
-        warn(format!(
+        messages.push(format!(
             "'{text}' may be a valid field transformer misused as a const string value"
         ));
     }
     if operator == Operator::Regex
         && let Some(better) = simpler_than_regex(&text)
     {
-        warn(format!(
+        messages.push(format!(
             "regex '{text}' can be replaced by the faster operator '{better}'"
         ));
     }
+
+    found.extend(messages.into_iter().map(|message| LintWarning {
+        offset: literal.offset,
+        message,
+        kind: LintWarningKind::Other,
+    }));
 }
 
 /// Returns whether the text is a transformer with a field as argument. Spaces are ignored.
 fn is_transformed_field(text: &str) -> bool {
     let compact: String = text.chars().filter(|c| !c.is_whitespace()).collect();
-    match crate::condition::parse_operand(&compact) {
-        Some((Operand::Transformer(transformer), length)) => {
-            length == compact.len()
-                && transformer.arguments.iter().any(|argument| match argument {
-                    Argument::Field(field) => {
-                        FieldRef::find(&field.name, field.argument.as_deref()).is_ok()
-                    }
-                    Argument::Transformer(_) | Argument::Literal(_) | Argument::List(_) => false,
-                })
-        }
-        Some((Operand::Field(_), _)) | None => false,
-    }
+    let Some((Operand::Transformer(transformer), length)) =
+        crate::condition::parse_operand(&compact)
+    else {
+        return false;
+    };
+
+    length == compact.len()
+        && transformer.arguments.iter().any(|argument| match argument {
+            Argument::Field(field) => {
+                FieldRef::find(&field.name, field.argument.as_deref()).is_ok()
+            }
+            Argument::Transformer(_) | Argument::Literal(_) | Argument::List(_) => false,
+        })
 }
 
 /// Returns the operator that is equivalent to a regular expression without inner patterns.
@@ -209,6 +212,7 @@ fn simpler_than_regex(pattern: &str) -> Option<&'static str> {
     let rest = start.unwrap_or(pattern);
     let end = TRAILING.iter().find_map(|close| rest.strip_suffix(close));
     let inner = end.unwrap_or(rest);
+
     let open_start = start.is_some() && !pattern.starts_with('^');
     let open_end = end.is_some() && !pattern.ends_with('$');
     let literal = !inner.contains([

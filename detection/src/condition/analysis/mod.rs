@@ -1,4 +1,5 @@
-//! What a condition says without an event: its event types, necessary tests, kernel filter and mistakes.
+//! Analyses a condition without an event: finds its event types, its necessary tests, its kernel
+//! filter and probable mistakes.
 
 pub(super) mod contradiction;
 pub(super) mod dependencies;

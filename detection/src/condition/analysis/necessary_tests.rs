@@ -4,10 +4,12 @@ use std::rc::Rc;
 
 use rustc_hash::FxHashMap;
 
+use crate::condition::plan::TestId;
 use crate::condition::program::{Link, NecessaryTest, Operation};
 use crate::condition::specialise::Compiler;
 
-/// Maximum probability of the tests. Above it, the lookup excludes too few events.
+/// Limit for the probability that one of the necessary tests matches. Above this limit, a lookup in
+/// the index would exclude too few events.
 const PROBABILITY_MAX: f64 = 0.3;
 /// Maximum number of tests. Conditions with more alternatives are always evaluated.
 const TESTS_MAX: usize = 64;
@@ -20,7 +22,7 @@ pub(crate) struct NecessaryTests {
     probability: f64,
 }
 
-/// Finds necessary tests and caches those of shared parts.
+/// Finds the necessary tests of conditions, and caches the results for the parts that they share.
 #[derive(Debug, Default)]
 pub(crate) struct NecessaryTestsCache(FxHashMap<Link, Option<Rc<NecessaryTests>>>);
 
@@ -35,18 +37,16 @@ impl NecessaryTestsCache {
         if let Some(known) = self.0.get(&link) {
             return known.clone();
         }
+
         let program = compiler.program();
         let found = match (program.operation(link), link.is_negated()) {
-            (Operation::Test(test), false) => {
-                let test = NecessaryTest(test);
-                let probability = compiler.cost(link).probability;
-                program.patterns(test).map(|_| {
-                    Rc::new(NecessaryTests {
-                        tests: vec![test],
-                        probability,
-                    })
-                })
-            }
+            (Operation::Test(test), false) => indexable(compiler, link, &[test]),
+            (Operation::Any(first, end), false) => indexable(
+                compiler,
+                link,
+                &program.alternatives[first as usize..end as usize],
+            ),
+            // Every part of a conjunction is necessary, so the most selective one is enough.
             (Operation::All(..), false) => {
                 let necessary = program
                     .conjuncts(&link)
@@ -54,30 +54,18 @@ impl NecessaryTestsCache {
                     .filter_map(|part| self.find(compiler, *part));
                 necessary.min_by(|left, right| left.probability.total_cmp(&right.probability))
             }
+            // A negated conjunction is a disjunction, which needs the tests of all alternatives.
             (Operation::All(..), true) => {
                 self.union(compiler, program.opposites_of_alternatives(link))
             }
-            (Operation::Any(first, end), false) => {
-                let tests = program.alternatives[first as usize..end as usize]
-                    .iter()
-                    .copied()
-                    .map(NecessaryTest);
-                let necessary = NecessaryTests {
-                    tests: tests.collect(),
-                    probability: compiler.cost(link).probability,
-                };
-                let usable = necessary
-                    .tests
-                    .iter()
-                    .all(|test| program.patterns(*test).is_some());
-                Some(Rc::new(necessary)).filter(|_| usable)
-            }
             (Operation::Test(_) | Operation::Any(..), true) | (Operation::Always, _) => None,
         };
+
         self.0.insert(link, found.clone());
         found
     }
 
+    /// Returns the necessary tests of a disjunction, given the negations of its alternatives.
     fn union(&mut self, compiler: &Compiler, opposites: &[Link]) -> Option<Rc<NecessaryTests>> {
         let mut all = NecessaryTests {
             tests: Vec::new(),
@@ -85,14 +73,12 @@ impl NecessaryTestsCache {
         };
         for opposite in opposites {
             let necessary = self.find(compiler, opposite.not())?;
-            all.tests.extend(
-                necessary
-                    .tests
-                    .iter()
-                    .filter(|test| !all.tests.contains(test))
-                    .copied()
-                    .collect::<Vec<_>>(),
-            );
+            let new_tests = necessary
+                .tests
+                .iter()
+                .filter(|test| !all.tests.contains(test));
+            let new_tests: Vec<_> = new_tests.copied().collect();
+            all.tests.extend(new_tests);
             all.probability += necessary.probability;
             if all.tests.len() > TESTS_MAX {
                 return None;
@@ -100,4 +86,14 @@ impl NecessaryTestsCache {
         }
         Some(Rc::new(all))
     }
+}
+
+/// Returns `tests` as the necessary tests of the condition `link`, if the index can look up each.
+fn indexable(compiler: &Compiler, link: Link, tests: &[TestId]) -> Option<Rc<NecessaryTests>> {
+    let tests: Vec<_> = tests.iter().copied().map(NecessaryTest).collect();
+    let have_patterns = tests
+        .iter()
+        .all(|test| compiler.program().patterns(*test).is_some());
+    let probability = compiler.cost(link).probability;
+    have_patterns.then(|| Rc::new(NecessaryTests { tests, probability }))
 }

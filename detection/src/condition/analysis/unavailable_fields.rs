@@ -1,9 +1,7 @@
 //! Rejects fields that the event source of a rule does not have.
 
 use crate::condition::CompileError;
-use crate::condition::ast::{
-    Argument, Check, Expression, FieldName, Operand, Right, Test, Transformer,
-};
+use crate::condition::ast::{Argument, Check, Expression, FieldName, Operand, Right, Test};
 use crate::event::EventSource;
 use crate::field::FieldRef;
 
@@ -30,20 +28,14 @@ fn of_check(check: &Check, source: EventSource) -> Result<(), CompileError> {
         Operand::Field(name) => of_field(name, source)?,
         Operand::Transformer(transformer) => of_arguments(&transformer.arguments, source)?,
     }
-    match &check.test {
-        Test::Exists
-        | Test::Compare {
-            right: Right::Literal(_) | Right::List(_),
-            ..
-        } => Ok(()),
-        Test::Compare {
-            right: Right::Field(name),
-            ..
-        } => of_field(name, source),
-        Test::Compare {
-            right: Right::Transformer(Transformer { arguments, .. }),
-            ..
-        } => of_arguments(arguments, source),
+
+    let Test::Compare { right, .. } = &check.test else {
+        return Ok(());
+    };
+    match right {
+        Right::Literal(_) | Right::List(_) => Ok(()),
+        Right::Field(name) => of_field(name, source),
+        Right::Transformer(transformer) => of_arguments(&transformer.arguments, source),
     }
 }
 
@@ -61,16 +53,15 @@ fn of_field(name: &FieldName, source: EventSource) -> Result<(), CompileError> {
     let Ok(field) = FieldRef::find(&name.name, name.argument.as_deref()) else {
         return Ok(());
     };
-    match field.id.is_of(source) {
-        true => Ok(()),
-        false => Err(CompileError {
-            hint: Some(unavailable_field_hint(source)),
-            ..CompileError::new(
-                name.offset,
-                format!("filter_check called with nonexistent field {}", name.name),
-            )
-        }),
+    if field.id.is_of(source) {
+        return Ok(());
     }
+
+    let message = format!("filter_check called with nonexistent field {}", name.name);
+    Err(CompileError {
+        hint: Some(unavailable_field_hint(source)),
+        ..CompileError::new(name.offset, message)
+    })
 }
 
 /// Returns the hint for fields of another source.

@@ -9,7 +9,8 @@ pub(crate) struct Glob {
     fold_case: bool,
 }
 
-/// Most patterns are constants with stars, which are faster than general patterns.
+/// The form of a pattern. Most patterns are constants with stars, which can be matched faster than
+/// general patterns.
 #[derive(Debug, Clone)]
 enum Shape {
     Exact(Vec<u8>),
@@ -22,18 +23,24 @@ enum Shape {
     General(Vec<Token>),
 }
 
-/// A character, or a byte that is not part of valid UTF-8; these have values above all characters.
+/// A character, or a byte that is not part of valid UTF-8. Such a byte has a value above all
+/// characters.
 type Unit = u32;
 
-/// The value of the first unit for a byte.
+/// The unit for an invalid byte is this value plus the byte.
 const BYTES: Unit = 0x11_0000;
 
 #[derive(Debug, Clone)]
 enum Token {
     Unit(Unit),
+    /// `?`
     One,
+    /// `*`
     Many,
-    Class { negated: bool, members: Vec<Member> },
+    Class {
+        negated: bool,
+        members: Vec<Member>,
+    },
 }
 
 /// An element of a bracket expression.
@@ -62,7 +69,8 @@ impl Glob {
         pattern.contains(['*', '?', '['])
     }
 
-    /// Returns the constants between the wildcards: every matching text contains them. None if case is ignored.
+    /// Returns the constants between the wildcards, all of which every matching text contains. The
+    /// result is empty if case is ignored.
     pub(crate) fn literals(&self) -> Vec<Vec<u8>> {
         match &self.shape {
             Shape::Exact(text) => vec![text.clone()],
@@ -79,7 +87,7 @@ impl Glob {
             }
             Shape::General(_) if self.fold_case => Vec::new(),
             Shape::General(tokens) => tokens
-                .split(|it| !matches!(it, Token::Unit(_)))
+                .split(|token| !matches!(token, Token::Unit(_)))
                 .filter_map(literal)
                 .collect(),
         }
@@ -110,7 +118,8 @@ impl Glob {
                 middle,
                 last,
             } => {
-                // With AVX-512, `memcmp` takes many times as long for the dangling pointer of an empty text.
+                // Empty constants are not compared: with AVX-512, `memcmp` is many times slower for
+                // the dangling pointer of an empty vector.
                 let rest = if first.is_empty() {
                     Some(text)
                 } else {
@@ -154,6 +163,7 @@ fn literal(tokens: &[Token]) -> Option<Vec<u8>> {
     Some(text)
 }
 
+/// Chooses the fastest form in which the tokens can be matched.
 fn shape(tokens: Vec<Token>, fold_case: bool) -> Shape {
     let pieces: Option<Vec<Vec<u8>>> = tokens
         .split(|token| matches!(token, Token::Many))
@@ -182,15 +192,15 @@ fn unit(text: &[u8]) -> Option<(Unit, usize)> {
         0xe0..0xf0 => 3,
         _ => 4,
     };
+
     let character = text
         .get(..length)
-        .and_then(|it| std::str::from_utf8(it).ok())
-        .and_then(|it| it.chars().next());
-    Some(
-        character.map_or((BYTES + Unit::from(first), 1), |character| {
-            (character.into(), length)
-        }),
-    )
+        .and_then(|bytes| std::str::from_utf8(bytes).ok())
+        .and_then(|valid| valid.chars().next());
+    Some(match character {
+        Some(character) => (character.into(), length),
+        None => (BYTES + Unit::from(first), 1),
+    })
 }
 
 fn units(mut text: &[u8]) -> Vec<Unit> {
@@ -202,6 +212,7 @@ fn units(mut text: &[u8]) -> Vec<Unit> {
     units
 }
 
+/// Splits a pattern into characters, wildcards and bracket expressions.
 fn tokens(pattern: &[u8]) -> Vec<Token> {
     let units = units(pattern);
     let mut tokens = Vec::new();
@@ -214,16 +225,17 @@ fn tokens(pattern: &[u8]) -> Vec<Token> {
             Some('\\') => match units.get(at + 1) {
                 Some(escaped) => (Token::Unit(*escaped), 2),
                 // A pattern with a trailing backslash matches nothing.
-                None => (
-                    Token::Class {
+                None => {
+                    let empty_class = Token::Class {
                         negated: false,
                         members: Vec::new(),
-                    },
-                    1,
-                ),
+                    };
+                    (empty_class, 1)
+                }
             },
             Some(_) | None => (Token::Unit(units[at]), 1),
         };
+
         // Consecutive stars are equivalent to one.
         if !matches!((&token, tokens.last()), (Token::Many, Some(Token::Many))) {
             tokens.push(token);
@@ -238,6 +250,7 @@ fn class(units: &[Unit]) -> Option<(Token, usize)> {
     let is = |at: usize, wanted: char| units.get(at) == Some(&Unit::from(wanted));
     let negated = is(1, '!') || is(1, '^');
     let first = 1 + usize::from(negated);
+
     let mut members = Vec::new();
     let mut at = first;
     // A closing bracket at the first position is a member.
@@ -247,26 +260,27 @@ fn class(units: &[Unit]) -> Option<(Token, usize)> {
             at += length;
             continue;
         }
-        let member = |at: usize| {
-            if is(at, '\\') {
-                (units.get(at + 1), at + 2)
-            } else {
-                (units.get(at), at + 1)
-            }
-        };
-        let (low, after_low) = member(at);
-        let low = *low?;
+
+        let (low, after_low) = unescaped(units, at)?;
         let is_range =
             is(after_low, '-') && units.get(after_low + 1).is_some() && !is(after_low + 1, ']');
         let (high, after) = if is_range {
-            member(after_low + 1)
+            unescaped(units, after_low + 1)?
         } else {
-            (Some(&low), after_low)
+            (low, after_low)
         };
-        members.push(Member::Range(low, *high?));
+        members.push(Member::Range(low, high));
         at = after;
     }
+
     Some((Token::Class { negated, members }, at + 1))
+}
+
+/// Returns the unit at `at`, or the one after it if that is a backslash, and the next position.
+fn unescaped(units: &[Unit], at: usize) -> Option<(Unit, usize)> {
+    let is_escape = units.get(at) == Some(&Unit::from('\\'));
+    let at = at + usize::from(is_escape);
+    Some((*units.get(at)?, at + 1))
 }
 
 /// Parses a class like `[:alpha:]` inside a bracket expression and returns its length.
@@ -279,6 +293,7 @@ fn named(units: &[Unit]) -> Option<(Member, usize)> {
         .map_while(|unit| char::from_u32(*unit))
         .collect();
     let name = text.strip_prefix("[:")?.split_once(":]")?.0;
+
     let test: fn(&char) -> bool = match name {
         "alpha" => char::is_ascii_alphabetic,
         "digit" => char::is_ascii_digit,
@@ -294,18 +309,21 @@ fn named(units: &[Unit]) -> Option<(Member, usize)> {
         "print" => |c| c.is_ascii_graphic() || *c == ' ',
         _ => return None,
     };
-    Some((Member::Named(test), name.len() + 4))
+    Some((Member::Named(test), name.len() + "[::]".len()))
 }
 
-/// Matches with backtracking to the last star only: earlier stars cannot match anything that this one does not.
+/// Returns whether the text matches any kind of pattern. After a mismatch, only the last star takes
+/// one more character: an earlier star cannot match anything that the last one cannot.
 fn general(tokens: &[Token], text: &[u8], fold_case: bool) -> bool {
     let next = |at: usize| unit(&text[at..]);
     let fold = |unit: Unit| match char::from_u32(unit) {
         Some(character) if fold_case => character.to_ascii_lowercase().into(),
         Some(_) | None => unit,
     };
+
     let mut token = 0;
     let mut at = 0;
+    // The index of the token after the last star, and the position in the text where it was tried.
     let mut retry = None;
     loop {
         match (tokens.get(token), next(at)) {
@@ -319,14 +337,15 @@ fn general(tokens: &[Token], text: &[u8], fold_case: bool) -> bool {
                 at += length;
             }
             _ => {
-                match retry.and_then(|(after_star, from)| Some((after_star, from + next(from)?.1)))
-                {
-                    Some(later) => {
-                        retry = Some(later);
-                        (token, at) = later;
-                    }
-                    None => return false,
-                }
+                let Some((after_star, tried_at)) = retry else {
+                    return false;
+                };
+                let Some((_, length)) = next(tried_at) else {
+                    return false;
+                };
+                token = after_star;
+                at = tried_at + length;
+                retry = Some((token, at));
             }
         }
     }
@@ -338,11 +357,11 @@ fn matches_one(token: &Token, unit: Unit) -> bool {
         Token::One => true,
         Token::Many => false,
         Token::Class { negated, members } => {
-            let is_member = |member: &Member| match member {
+            let is_member = members.iter().any(|member| match member {
                 Member::Range(low, high) => (*low..=*high).contains(&unit),
                 Member::Named(test) => char::from_u32(unit).as_ref().is_some_and(test),
-            };
-            members.iter().any(is_member) != *negated
+            });
+            is_member != *negated
         }
     }
 }

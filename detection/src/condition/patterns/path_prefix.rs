@@ -19,6 +19,7 @@ pub(crate) struct PrefixSet {
 struct Node {
     /// A listed path ends here, so all paths below it match.
     is_end: bool,
+    /// The index of the child for each component without wildcards.
     exact: FxHashMap<Box<[u8]>, usize>,
     /// Patterns with their text and the index of the child. Several patterns may match a component.
     patterns: Vec<(Box<str>, Glob, usize)>,
@@ -44,8 +45,8 @@ impl PrefixSet {
         found
     }
 
-    /// Returns texts of which a matching path contains one: the last component of each listed path. `None` if one of these is
-    /// a pattern, or the root.
+    /// Returns the last component of each listed path, so every matching path contains one of these
+    /// texts. Returns `None` if a listed path ends with a pattern, or is the root.
     pub(crate) fn last_components(&self) -> Option<Vec<&[u8]>> {
         let is_end = |child: &usize| self.nodes[*child].is_end;
         let ends_with_pattern = self
@@ -69,6 +70,7 @@ impl PrefixSet {
         self.nodes[at].is_end = true;
     }
 
+    /// Returns the index of the child of a node for a component, and adds the child if it is new.
     fn child(&mut self, parent: usize, component: &str) -> usize {
         let new = self.nodes.len();
         let node = &mut self.nodes[parent];
@@ -98,9 +100,9 @@ impl PrefixSet {
         let Some((component, rest)) = first_component(path) else {
             return false;
         };
-        node.exact
-            .get(component)
-            .is_some_and(|child| self.matches_below(*child, rest))
+
+        let exact_child = node.exact.get(component);
+        exact_child.is_some_and(|child| self.matches_below(*child, rest))
             || node.patterns.iter().any(|(_, glob, child)| {
                 glob.is_match(component) && self.matches_below(*child, rest)
             })

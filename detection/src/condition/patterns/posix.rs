@@ -14,7 +14,7 @@ const REPETITIONS_MAX: u32 = 1000;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct PatternError {
     pub(crate) message: String,
-    /// An alternative.
+    /// What to write instead.
     pub(crate) hint: Option<&'static str>,
 }
 
@@ -65,7 +65,7 @@ impl Translation<'_> {
                 let hint = "POSIX has only plain groups '(...)'; to ignore case, write '[aA]'";
                 return Err(PatternError::new("'(?' is not POSIX syntax").hint(hint));
             }
-            // After another repetition it means "optional", not "lazy".
+            // After another repetition, `?` means "optional" in POSIX, but "lazy" in the crate.
             '?' if after_repetition => {
                 self.written.push_str("{0,1}");
                 return Ok(true);
@@ -81,17 +81,16 @@ impl Translation<'_> {
     }
 
     fn literal(&mut self, character: char) {
-        match character.is_control() {
-            true => self
-                .written
-                .push_str(&format!("\\x{{{:x}}}", u32::from(character))),
-            false => self
-                .written
-                .push_str(&regex::escape(character.encode_utf8(&mut [0; 4]))),
-        }
+        let escaped = if character.is_control() {
+            format!("\\x{{{:x}}}", u32::from(character))
+        } else {
+            regex::escape(character.encode_utf8(&mut [0; 4]))
+        };
+        self.written.push_str(&escaped);
     }
 
-    /// Translates a repetition with numbers, or a literal brace.
+    /// Translates what follows an opening brace: a repetition with numbers, or else a literal brace.
+    /// Returns whether it was a repetition.
     fn braces(&mut self) -> Result<bool, PatternError> {
         let inner: String = self
             .rest
@@ -104,16 +103,14 @@ impl Translation<'_> {
             self.literal('{');
             return Ok(false);
         }
+
         for number in [low, high].into_iter().filter(|number| !number.is_empty()) {
-            if number
-                .parse::<u32>()
-                .ok()
-                .is_none_or(|number| number > REPETITIONS_MAX)
-            {
+            if !matches!(number.parse::<u32>(), Ok(0..=REPETITIONS_MAX)) {
                 let message = format!("more than {REPETITIONS_MAX} repetitions");
                 return Err(PatternError::new(message));
             }
         }
+
         self.written.push_str(&format!("{{{inner}}}"));
         self.rest.nth(inner.len());
         Ok(true)
@@ -144,11 +141,13 @@ impl Translation<'_> {
         })
     }
 
+    /// Parses what follows `\x`: two digits, or any number of digits in braces.
     fn hexadecimal(&mut self) -> Result<char, PatternError> {
         let (digits, enough): (String, usize) = match self.rest.next_if_eq(&'{') {
             Some(_) => (self.rest.by_ref().take_while(|c| *c != '}').collect(), 1),
             None => (self.rest.by_ref().take(2).collect(), 2),
         };
+
         let is_number =
             digits.len() >= enough && digits.bytes().all(|digit| digit.is_ascii_hexdigit());
         let number = u32::from_str_radix(&digits, 16).ok().filter(|_| is_number);
@@ -166,6 +165,7 @@ impl Translation<'_> {
                 "'\\{first}' is a backreference, which is not supported"
             )));
         }
+
         for _ in 0..2 {
             let Some(next) = self.rest.next_if(digit) else {
                 break;
@@ -182,6 +182,7 @@ impl Translation<'_> {
         if self.rest.next_if_eq(&'^').is_some() {
             self.written.push('^');
         }
+
         let mut is_first = true;
         loop {
             let next = self.rest.next().ok_or_else(open)?;
@@ -196,6 +197,7 @@ impl Translation<'_> {
             }
             is_first = false;
         }
+
         self.written.push(']');
         Ok(())
     }
@@ -217,10 +219,12 @@ impl Translation<'_> {
     fn member(&mut self, next: char) -> Result<(), PatternError> {
         let low = if next == '\\' { self.escape()? } else { next };
         self.literal(low);
+
         let mut ahead = self.rest.clone();
         if ahead.next() != Some('-') || ahead.next().is_none_or(|high| high == ']') {
             return Ok(());
         }
+
         self.rest.next();
         let high = self.rest.next().unwrap_or_default();
         let high = if high == '\\' { self.escape()? } else { high };

@@ -163,7 +163,8 @@ impl Right {
 pub struct Literal {
     /// Byte offset of the constant.
     pub offset: Offset,
-    /// The value without quotes and escapes. An IPv4 address needs no allocation.
+    /// The value without quotes and escapes. It is stored inline if it is as short as an IPv4
+    /// address, of which a threat feed has very many.
     pub bytes: SmallVec<[u8; 16]>,
 }
 
@@ -191,7 +192,8 @@ pub enum Operator {
     Glob,
     IgnoreCaseGlob,
     Regex,
-    /// `regex` in searches and routes, where `.` also matches a line break: attackers choose their command lines.
+    /// `regex` in searches and routes, where `.` also matches a line break. Otherwise an attacker
+    /// could escape from a pattern with a line break in a command line.
     RegexAcrossLines,
     /// `rcontains`: a part of the text matches a regular expression in the syntax of Perl. Falco does not have it.
     RegexContains,

@@ -41,8 +41,8 @@ const LIST_WORDS: [(&str, Operator); 3] = [
     ("pmatch", Operator::PathMatch),
 ];
 
-/// Maximum nesting depth of transformers, as in Falco. Unlike groups, they are parsed, compiled and evaluated
-/// recursively.
+/// Maximum nesting depth of transformers, as in Falco. The limit is low because transformers, unlike
+/// groups, are parsed, compiled and evaluated recursively.
 const TRANSFORMERS_MAX: usize = 100;
 
 /// Parses a condition. `depth_max` is the maximum nesting depth of groups.
@@ -63,13 +63,13 @@ pub(crate) fn parse_search(text: &str, depth_max: usize) -> Result<Expression, P
 
 fn parse_all(text: &str, mut parser: Parser<'_>) -> Result<Expression, ParseError> {
     let expression = parser.expression()?;
-    match parser.scanner.at_end() {
-        true => Ok(expression),
-        false => Err(parser.scanner.error(format!(
+    if !parser.scanner.at_end() {
+        return Err(parser.scanner.error(format!(
             "unexpected token after '{}', expecting 'or', 'and'",
             last_token(&text[..parser.scanner.offset()])
-        ))),
+        )));
     }
+    Ok(expression)
 }
 
 /// Returns the last word or symbol of a text.
@@ -94,7 +94,8 @@ struct Parser<'a> {
     groups_max: usize,
     /// Number of open transformers.
     transformers: usize,
-    /// Whether the condition may contain properties of alerts and text without a field, and no macros.
+    /// Whether this is a search, which may contain properties of alerts and text without a field,
+    /// but no macros.
     is_search: bool,
 }
 
@@ -113,7 +114,8 @@ struct Group {
     parts: Vec<Expression>,
     /// Whether the whole group is negated.
     negated: bool,
-    /// Whether the group directly follows `or`. In this case `and` is not allowed after it.
+    /// Whether the group follows `or` without a space, as in `or(...)`. `and` is then not allowed
+    /// after the group.
     is_alternative: bool,
 }
 
@@ -171,18 +173,24 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// Open groups are stored on the heap, so that the nesting depth is not limited by the stack of the thread.
+    /// Parses a whole condition. The groups around the current one are kept in a vector and not on
+    /// the call stack, so that the stack of the thread does not limit the nesting depth.
     fn expression(&mut self) -> Result<Expression, ParseError> {
         let mut outer: Vec<Group> = Vec::new();
         let mut group = Group::default();
         'part: loop {
+            // Read the next part. An opening parenthesis starts a new group instead.
             let mut part = match self.opening()? {
                 Opening::Part(part) => part,
                 Opening::Group { negated } => {
-                    outer.push(std::mem::replace(&mut group, self.open(negated, false)?));
+                    let inner = self.open(negated, false)?;
+                    outer.push(std::mem::replace(&mut group, inner));
                     continue;
                 }
             };
+
+            // Add the part to its group. If the group ends there, it is in turn added as a part to
+            // the group around it.
             let mut is_alternative = false;
             loop {
                 let and_may_follow = group.push(part, is_alternative);
@@ -191,12 +199,13 @@ impl<'a> Parser<'a> {
                     group.end_alternative();
                 }
                 if let Some(connective) = connective {
-                    if self.tail()? {
+                    if self.parenthesis_follows()? {
                         let inner = self.open(false, connective == Connective::Or)?;
                         outer.push(std::mem::replace(&mut group, inner));
                     }
                     continue 'part;
                 }
+
                 let Some(around) = outer.pop() else {
                     return Ok(group.close());
                 };
@@ -218,17 +227,18 @@ impl<'a> Parser<'a> {
         self.scanner.token("or").then_some(Connective::Or)
     }
 
-    /// Parses the text after `and` or `or`: returns false for a space and true for an opening parenthesis.
-    fn tail(&mut self) -> Result<bool, ParseError> {
+    /// Reads the space or the opening parenthesis that must follow `and` and `or`, and returns
+    /// whether it was a parenthesis.
+    fn parenthesis_follows(&mut self) -> Result<bool, ParseError> {
         if self.scanner.blank() {
             return Ok(false);
         }
-        match self.scanner.token("(") {
-            true => Ok(true),
-            false => Err(self
-                .scanner
-                .error("expected a blank or '(' after 'and', 'or'")),
+        if self.scanner.token("(") {
+            return Ok(true);
         }
+        Err(self
+            .scanner
+            .error("expected a blank or '(' after 'and', 'or'"))
     }
 
     /// Parses a part, or the opening parenthesis of a group, with preceding negations.
@@ -244,12 +254,13 @@ impl<'a> Parser<'a> {
                 return Ok(Opening::Group { negated: !negated });
             }
             if !self.scanner.blank() {
-                // A macro whose name begins with "not".
+                // This is not the keyword, but a name that begins with "not".
                 self.scanner.rewind(start);
                 break;
             }
             negated = !negated;
         }
+
         if self.scanner.token("(") {
             return Ok(Opening::Group { negated });
         }
@@ -264,18 +275,18 @@ impl<'a> Parser<'a> {
     /// Opens a group after its parenthesis.
     fn open(&mut self, negated: bool, is_alternative: bool) -> Result<Group, ParseError> {
         self.groups += 1;
-        match self.groups > self.groups_max {
-            true => Err(self
-                .scanner
-                .error(format!("exceeded max depth limit of {}", self.groups_max))),
-            false => Ok(Group {
-                negated,
-                is_alternative,
-                ..Group::default()
-            }),
+        if self.groups > self.groups_max {
+            let message = format!("exceeded max depth limit of {}", self.groups_max);
+            return Err(self.scanner.error(message));
         }
+        Ok(Group {
+            negated,
+            is_alternative,
+            ..Group::default()
+        })
     }
 
+    /// Parses a test, or the name of a macro.
     fn check(&mut self) -> Result<Expression, ParseError> {
         let offset = self.scanner.offset();
         let left = match self.field()? {
@@ -289,6 +300,7 @@ impl<'a> Parser<'a> {
                 test: self.condition()?,
             })));
         }
+
         match self.scanner.identifier() {
             Some(name) => Ok(Expression::Macro(name.to_owned(), offset)),
             None => Err(self
@@ -303,6 +315,7 @@ impl<'a> Parser<'a> {
         if let Some(text) = self.scanner.quoted()? {
             return Ok(contains(offset, &text));
         }
+
         let left = match self.transformer()? {
             Some(transformer) => Some(Operand::Transformer(transformer)),
             None => self
@@ -315,6 +328,7 @@ impl<'a> Parser<'a> {
             self.scanner.blank();
             let operator = self.scanner.offset();
             match self.condition() {
+                // No operator follows, so the word is read again below as text.
                 Err(error) if may_be_text && error.offset == operator => {
                     self.scanner.rewind(offset)
                 }
@@ -327,6 +341,7 @@ impl<'a> Parser<'a> {
                 }
             }
         }
+
         match self.scanner.bare() {
             Some(word) => Ok(contains(offset, word.as_bytes())),
             None => Err(self
@@ -344,6 +359,7 @@ impl<'a> Parser<'a> {
         })
     }
 
+    /// Parses what follows the left side of a test: `exists`, or an operator and its right side.
     fn condition(&mut self) -> Result<Test, ParseError> {
         self.scanner.blank();
         if self.scanner.token("exists") {
@@ -359,6 +375,7 @@ impl<'a> Parser<'a> {
                 };
             }
         }
+
         for (word, operator) in LIST_WORDS {
             if self.scanner.token(word) {
                 self.scanner.blank();
@@ -374,34 +391,37 @@ impl<'a> Parser<'a> {
                 self.scanner.rewind(start);
             }
         }
+
         Err(self.scanner.error(
             "expected an operator: = != < <= > >= contains startswith endswith glob in exists ...",
         ))
     }
 
+    /// Parses the right side of `<`, `<=`, `>` or `>=`.
     fn number_test(&mut self, operator: Operator) -> Result<Test, ParseError> {
-        let offset = self.scanner.offset();
         let right = match self.right_operand()? {
             Some(right) => right,
-            // In searches, priorities have an order.
-            None => match self.scanner.number().or_else(|| {
-                if self.is_search {
-                    self.scanner.bare()
-                } else {
-                    None
-                }
-            }) {
-                Some(number) => Right::Literal(Literal {
-                    offset,
-                    bytes: number.as_bytes().into(),
-                }),
-                None => return Err(self.scanner.error("expected a number")),
-            },
+            None => Right::Literal(self.number()?),
         };
         Ok(Test::Compare {
             operator,
             modifier: None,
             right,
+        })
+    }
+
+    fn number(&mut self) -> Result<Literal, ParseError> {
+        let offset = self.scanner.offset();
+        let mut number = self.scanner.number();
+        // A search can also order priorities by their names, as in `priority <= warning`.
+        if number.is_none() && self.is_search {
+            number = self.scanner.bare();
+        }
+
+        let number = number.ok_or_else(|| self.scanner.error("expected a number"))?;
+        Ok(Literal {
+            offset,
+            bytes: number.as_bytes().into(),
         })
     }
 
@@ -437,7 +457,7 @@ impl<'a> Parser<'a> {
         })
     }
 
-    /// Parses a modifier. If no list follows, the word is a value.
+    /// Parses a modifier such as `anyof`. If no list follows, the word is a value and is not read.
     fn modifier(&mut self) -> Option<Modifier> {
         let start = self.scanner.offset();
         for modifier in Modifier::ALL {
@@ -456,6 +476,7 @@ impl<'a> Parser<'a> {
         self.scanner.peek() == Some('(') || name.is_some_and(|name| !matches!(name, "and" | "or"))
     }
 
+    /// Parses values in parentheses. A single identifier without parentheses is a list of one value.
     fn list(&mut self) -> Result<Right, ParseError> {
         let offset = self.scanner.offset();
         if let Some(name) = self.scanner.identifier() {
@@ -467,11 +488,13 @@ impl<'a> Parser<'a> {
         if !self.scanner.token("(") {
             return Err(self.scanner.error("expected a list: '(' value, ... ')'"));
         }
+
         self.scanner.blank();
         let mut items = Vec::new();
         if self.scanner.token(")") {
             return Ok(Right::List(items));
         }
+
         loop {
             self.scanner.blank();
             items.push(self.literal()?);
@@ -509,6 +532,7 @@ impl<'a> Parser<'a> {
         if !self.scanner.token("val(") {
             return Ok(self.transformer()?.map(Right::Transformer));
         }
+
         self.scanner.blank();
         let Some(field) = self.field()? else {
             return Err(self.scanner.error("expected a field in 'val'"));
@@ -550,6 +574,7 @@ impl<'a> Parser<'a> {
         name
     }
 
+    /// Parses the argument in brackets, as in `proc.aname[2]`, if there is one.
     fn bracketed(&mut self) -> Result<Option<String>, ParseError> {
         if !self.scanner.token("[") {
             return Ok(None);
@@ -565,12 +590,14 @@ impl<'a> Parser<'a> {
                 }
             },
         };
-        match self.scanner.token("]") {
-            true => Ok(Some(argument)),
-            false => Err(self.scanner.error("expected a ']' token")),
+
+        if !self.scanner.token("]") {
+            return Err(self.scanner.error("expected a ']' token"));
         }
+        Ok(Some(argument))
     }
 
+    /// Parses a call such as `tolower(proc.name)`. Reads nothing if no such call is next.
     fn transformer(&mut self) -> Result<Option<Transformer>, ParseError> {
         let offset = self.scanner.offset();
         let name = self.scanner.identifier();
@@ -581,6 +608,7 @@ impl<'a> Parser<'a> {
             self.scanner.rewind(offset);
             return Ok(None);
         };
+
         self.transformers += 1;
         if self.transformers > TRANSFORMERS_MAX {
             return Err(self
@@ -590,6 +618,7 @@ impl<'a> Parser<'a> {
         let arguments = self.arguments()?;
         self.transformers -= 1;
         let selector = self.selector(function)?;
+
         Ok(Some(Transformer {
             offset,
             function,
@@ -613,9 +642,10 @@ impl<'a> Parser<'a> {
         let mut arguments = Vec::new();
         loop {
             self.scanner.blank();
-            let argument = match self.scanner.token("(") {
-                true => Argument::List(self.items()?),
-                false => self.item()?,
+            let argument = if self.scanner.token("(") {
+                Argument::List(self.items()?)
+            } else {
+                self.item()?
             };
             arguments.push(argument);
             self.scanner.blank();
@@ -706,6 +736,7 @@ pub fn parse_operator(text: &str) -> Option<(Operator, Option<Modifier>)> {
     let word = words.next()?;
     let all = SYMBOLS.iter().chain(&WORDS).chain(&LIST_WORDS);
     let operator = all.into_iter().find(|(symbol, _)| *symbol == word)?.1;
+
     let modifier = match words.next() {
         None => None,
         Some(name) => Some(
@@ -714,8 +745,12 @@ pub fn parse_operator(text: &str) -> Option<(Operator, Option<Modifier>)> {
                 .find(|modifier| modifier.name() == name)?,
         ),
     };
-    let plain = operator.takes_list() || operator.orders();
-    (words.next().is_none() && !(modifier.is_some() && plain)).then_some((operator, modifier))
+
+    let rejects_modifier = operator.takes_list() || operator.orders();
+    if words.next().is_some() || (modifier.is_some() && rejects_modifier) {
+        return None;
+    }
+    Some((operator, modifier))
 }
 
 /// Returns a test of whether the alert contains a text.

@@ -120,9 +120,10 @@ fn bracketed(f: &mut Formatter<'_>, argument: Option<&str>) -> Result {
         return Ok(());
     };
     f.write_str("[")?;
-    match argument.is_empty() {
-        true => f.write_str("\"\"")?,
-        false => quoted_if_needed(f, argument)?,
+    if argument.is_empty() {
+        f.write_str("\"\"")?;
+    } else {
+        quoted_if_needed(f, argument)?;
     }
     f.write_str("]")
 }
@@ -131,9 +132,10 @@ fn quoted_if_needed(f: &mut Formatter<'_>, text: &str) -> Result {
     const QUOTED: [char; 10] = [
         ' ', '=', '"', '\'', '\\', '\u{8}', '\u{c}', '\n', '\r', '\t',
     ];
-    match text.contains(QUOTED) || text.contains('\0') || text.is_empty() {
-        true => write!(f, "\"{}\"", escape(text)),
-        false => f.write_str(text),
+    if text.contains(QUOTED) || text.contains('\0') || text.is_empty() {
+        write!(f, "\"{}\"", escape(text))
+    } else {
+        f.write_str(text)
     }
 }
 

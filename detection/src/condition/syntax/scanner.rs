@@ -80,7 +80,7 @@ impl<'a> Scanner<'a> {
         (dots > 0).then(|| self.advance(length))
     }
 
-    /// Consumes a number before white space, a closing parenthesis or the end.
+    /// Consumes a number that is followed by white space, a closing parenthesis or the end.
     pub(crate) fn number(&mut self) -> Option<&'a str> {
         let length = number_length(self.rest())?;
         let next = self.rest()[length..].chars().next();
@@ -88,7 +88,7 @@ impl<'a> Scanner<'a> {
             .then(|| self.advance(length))
     }
 
-    /// Consumes a number before any character.
+    /// Consumes a number, whatever follows it.
     pub(crate) fn number_prefix(&mut self) -> Option<&'a str> {
         let length = number_length(self.rest())?;
         Some(self.advance(length))
@@ -99,6 +99,8 @@ impl<'a> Scanner<'a> {
         let Some(quote) = self.peek().filter(|quote| matches!(quote, '"' | '\'')) else {
             return Ok(None);
         };
+
+        // As in Falco, a quote after a backslash never ends the string, even after `\\`.
         let inner = &self.rest()[1..];
         let close = inner
             .char_indices()
@@ -106,6 +108,7 @@ impl<'a> Scanner<'a> {
         let Some((length, _)) = close else {
             return Err(self.error(format!("expected a closing {quote}")));
         };
+
         let bytes = unescape(&inner[..length], quote).map_err(|message| self.error(message))?;
         self.advance(length + 2);
         Ok(Some(bytes))
@@ -148,6 +151,8 @@ fn part_length(text: &str) -> usize {
         .unwrap_or(text.len())
 }
 
+/// Returns the length of the number at the start of a text: hexadecimal, or decimal with an optional
+/// sign, fraction and exponent.
 fn number_length(text: &str) -> Option<usize> {
     if let Some(digits) = text.strip_prefix("0x").or_else(|| text.strip_prefix("0X")) {
         let length = digits
@@ -155,17 +160,20 @@ fn number_length(text: &str) -> Option<usize> {
             .unwrap_or(digits.len());
         return (length > 0).then_some(length + 2);
     }
+
     let sign = usize::from(text.starts_with(['+', '-']));
     let digits = |from: usize| text[from..].bytes().take_while(u8::is_ascii_digit).count();
     let whole = digits(sign);
     if whole == 0 {
         return None;
     }
+
     let mut length = sign + whole;
     if text[length..].starts_with('.') {
         length += 1;
         length += digits(length);
     }
+
     let exponent =
         text[length..].starts_with(['e', 'E']) && text[length + 1..].starts_with(['+', '-']);
     if exponent && digits(length + 2) > 0 {
