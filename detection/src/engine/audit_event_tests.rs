@@ -1,7 +1,7 @@
 //! Tests of the engine with Kubernetes audit events.
 
 use serde_json::json;
-use tiercel_alert::Timestamp;
+use tiercel_alert::{FieldValue, Timestamp};
 
 use super::tests::context;
 use super::*;

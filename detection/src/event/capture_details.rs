@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use tiercel_alert::Text;
 
-use super::{Endpoint, FdKind, Process};
+use super::fd::{Endpoint, FdKind};
+use super::process::Process;
 
-/// Further data of an event from a Falco capture. Live events do not have it, because the agent keeps no descriptor
-/// table.
+/// Further data of an event from a Falco capture. Live events do not have this data, because the
+/// agent keeps no table of descriptors.
 #[derive(Debug, Clone, Default)]
 pub struct CaptureDetails {
     /// The thread of the event is unknown, so the process fields are missing.

@@ -23,7 +23,7 @@ pub enum Membership {
         /// Full ID.
         id: String,
     },
-    /// A container if a runtime confirms it.
+    /// The cgroup may be a container, which only a runtime can confirm.
     Candidate(ContainerCandidate),
 }
 
@@ -47,21 +47,20 @@ pub fn membership(cgroup: &str) -> Membership {
     if let Some((engine, id)) = by_id.or_else(|| by_name(&elements)) {
         return Membership::Container { engine, id };
     }
-    match elements.last().and_then(|element| candidate_name(element)) {
-        Some(name) => Membership::Candidate(ContainerCandidate {
-            cgroup: cgroup.into(),
-            name: name.into(),
-            namespace: elements
-                .iter()
-                .rev()
-                .nth(1)
-                .map(|namespace| (*namespace).into()),
-        }),
-        None => Membership::Host,
-    }
+
+    let Some(name) = elements.last().and_then(|element| candidate_name(element)) else {
+        return Membership::Host;
+    };
+    let parent = elements.iter().rev().nth(1);
+    Membership::Candidate(ContainerCandidate {
+        cgroup: cgroup.into(),
+        name: name.into(),
+        namespace: parent.map(|namespace| (*namespace).into()),
+    })
 }
 
-/// Returns the short ID of the container in a cgroup path; `None` if the path is not that of a container for certain.
+/// Returns the short ID of the container in a cgroup path. Returns `None` unless the path certainly
+/// belongs to a container.
 pub fn container_id_in_path(cgroup: &str) -> Option<String> {
     match membership(cgroup) {
         Membership::Container { id, .. } => Some(short_id(&id).to_owned()),
@@ -75,34 +74,38 @@ pub fn is_container_root(cgroup: &str, id: &str) -> bool {
     !matches!(membership(parent), Membership::Container { id: above, .. } if above == id)
 }
 
-/// Finds an ID of 64 hexadecimal digits. The innermost one applies, because containers can be nested.
+/// Finds an ID of 64 hexadecimal digits, and returns the engine with the ID. The innermost ID
+/// applies, because containers can be nested.
 fn by_id<'a>(elements: &[&'a str]) -> Option<(&'static str, &'a str)> {
-    elements
-        .iter()
-        .enumerate()
+    (0..elements.len())
         .rev()
-        .find_map(|(depth, element)| {
-            let parent = depth.checked_sub(1).map_or("", |above| elements[above]);
-            let bare = element.strip_suffix(".scope").unwrap_or(element);
-            let (prefix, id) = bare.rsplit_once(['-', ':']).unwrap_or(("", bare));
-            if !is_id(id) {
-                return None;
-            }
-            // Without systemd, a runtime uses systemd's notation `SLICE:PREFIX:ID` as the name of one directory.
-            let prefix = prefix.rsplit(':').next().unwrap_or(prefix);
-            match ID_PREFIXES.iter().find(|(known, _)| *known == prefix) {
-                Some((_, engine)) => Some((*engine, id)),
-                // podman uses directories of the same form for its pods.
-                None if !prefix.is_empty() || parent == "libpod_parent" => None,
-                None if elements[..depth]
-                    .iter()
-                    .any(|above| above.contains("kubepods")) =>
-                {
-                    Some(("containerd", id))
-                }
-                None => Some(("docker", id)),
-            }
-        })
+        .find_map(|depth| id_in(elements[depth], &elements[..depth]))
+}
+
+/// Returns the engine and the ID if one element of a path names a container. `above` are the
+/// elements before it.
+fn id_in<'a>(element: &'a str, above: &[&str]) -> Option<(&'static str, &'a str)> {
+    let bare = element.strip_suffix(".scope").unwrap_or(element);
+    let (prefix, id) = bare.rsplit_once(['-', ':']).unwrap_or(("", bare));
+    if !is_id(id) {
+        return None;
+    }
+
+    // Without systemd, a runtime uses systemd's notation `SLICE:PREFIX:ID` as the name of one directory.
+    let prefix = prefix.rsplit(':').next().unwrap_or(prefix);
+    if let Some((_, engine)) = ID_PREFIXES.iter().find(|(known, _)| *known == prefix) {
+        return Some((*engine, id));
+    }
+
+    // podman uses directories of the same form for its pods, which are not containers.
+    if !prefix.is_empty() || above.last() == Some(&"libpod_parent") {
+        return None;
+    }
+    if above.iter().any(|element| element.contains("kubepods")) {
+        Some(("containerd", id))
+    } else {
+        Some(("docker", id))
+    }
 }
 
 /// Prefixes of an ID, with the engine that uses them.
@@ -116,67 +119,65 @@ const ID_PREFIXES: [(&str, &str); 7] = [
     ("cri-dockerd", "docker"),
 ];
 
-/// Finds the name of a container for engines that do not use IDs.
+/// Finds the name of a container for engines that do not use IDs. Returns the engine and the name.
 fn by_name(elements: &[&str]) -> Option<(&'static str, String)> {
-    let lxc = elements.windows(2).find_map(|pair| match pair {
-        ["lxc" | "lxc.payload", name] => Some(("lxc", *name)),
+    let (engine, name) = if let [.., "libvirt", "lxc", name] = elements {
+        ("libvirt_lxc", (*name).to_owned())
+    } else if let Some(name) = lxc_name(elements) {
+        ("lxc", name.to_owned())
+    } else if let Some(name) = elements.iter().find_map(|element| libvirt_name(element)) {
+        ("libvirt_lxc", name.to_owned())
+    } else if let Some(name) = nspawn(elements) {
+        ("systemd-nspawn", name)
+    } else {
+        let name = elements.last()?.strip_prefix("bpm-")?;
+        (
+            "bpm",
+            name.strip_suffix(".scope").unwrap_or(name).to_owned(),
+        )
+    };
+    (!name.is_empty()).then_some((engine, name))
+}
+
+fn lxc_name<'a>(elements: &[&'a str]) -> Option<&'a str> {
+    let below_lxc = elements.windows(2).find_map(|pair| match pair {
+        ["lxc" | "lxc.payload", name] => Some(*name),
         _ => None,
     });
-    let payload = || {
+    below_lxc.or_else(|| {
         elements
             .iter()
-            .find_map(|element| Some(("lxc", element.strip_prefix("lxc.payload.")?)))
-    };
-    let libvirt = || {
-        elements
-            .iter()
-            .find_map(|element| Some(("libvirt_lxc", libvirt_name(element)?)))
-    };
-    let bpm = || {
-        let name = elements.last()?.strip_prefix("bpm-")?;
-        Some(("bpm", name.strip_suffix(".scope").unwrap_or(name)))
-    };
-    let owned = |(engine, name): (&'static str, &str)| (engine, name.to_owned());
-    let found = match elements {
-        [.., "libvirt", "lxc", name] => Some(("libvirt_lxc", (*name).to_owned())),
-        _ => lxc
-            .or_else(payload)
-            .or_else(libvirt)
-            .map(owned)
-            .or_else(|| nspawn(elements))
-            .or_else(|| bpm().map(owned)),
-    };
-    found.filter(|(_, name)| !name.is_empty())
+            .find_map(|element| element.strip_prefix("lxc.payload."))
+    })
 }
 
 fn libvirt_name(element: &str) -> Option<&str> {
-    let systemd = || {
+    element.strip_suffix(".libvirt-lxc").or_else(|| {
+        // This is the form with systemd.
         let (_, name) = element.strip_suffix(".scope")?.split_once("-lxc\\x2d")?;
         Some(name)
-    };
-    element.strip_suffix(".libvirt-lxc").or_else(systemd)
+    })
 }
 
-/// The `supervisor` cgroup contains systemd-nspawn itself, not the processes of the container.
-fn nspawn(elements: &[&str]) -> Option<(&'static str, String)> {
+/// Finds the name of a systemd-nspawn container. Its `supervisor` cgroup does not count, because
+/// that contains systemd-nspawn itself and not the processes of the container.
+fn nspawn(elements: &[&str]) -> Option<String> {
     let (depth, name) = elements
         .iter()
         .enumerate()
         .find_map(|(depth, unit)| Some((depth, nspawn_name(unit)?)))?;
     let is_payload = elements.get(depth + 1) != Some(&"supervisor");
-    is_payload.then(|| ("systemd-nspawn", unescape(name)))
+    is_payload.then(|| unescape(name))
 }
 
-/// systemd registers containers and virtual machines in the same way; names of the latter start with the hypervisor.
+/// Returns the name of the container in the name of a systemd unit. systemd registers virtual
+/// machines in the same way, but their names start with the hypervisor.
 fn nspawn_name(unit: &str) -> Option<&str> {
-    let service = || {
-        unit.strip_prefix("systemd-nspawn@")?
-            .strip_suffix(".service")
+    let name = match unit.strip_prefix("systemd-nspawn@") {
+        Some(rest) => rest.strip_suffix(".service")?,
+        None => unit.strip_prefix("machine-")?.strip_suffix(".scope")?,
     };
-    let scope = || unit.strip_prefix("machine-")?.strip_suffix(".scope");
-    service()
-        .or_else(scope)
-        .filter(|name| !name.starts_with("qemu\\x2d"))
+    (!name.starts_with("qemu\\x2d")).then_some(name)
 }
 
 /// Decodes the name of a systemd unit, in which `\xNN` represents a byte.

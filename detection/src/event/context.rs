@@ -16,9 +16,11 @@ pub struct EventContext {
     pub first: Timestamp,
     /// Time of the previous event (`evt.deltatime`); for the first event its own time.
     pub previous: Timestamp,
-    /// The time of the event minus this is its time since boot, which does not jump; 0 if that is unknown.
+    /// The difference between the time of the event and its time since boot; 0 if unknown. Unlike
+    /// the wall clock, the time since boot does not jump.
     pub boot_offset_ns: u64,
-    /// Reads data that the event does not contain. `None` if no rule needs it, or if the event was not captured live.
+    /// Reads data that the event does not contain. This is `None` if no rule needs such data, or if
+    /// the event was not captured live.
     pub host: Option<Arc<dyn HostState>>,
 }
 
@@ -55,6 +57,7 @@ pub trait HostState: std::fmt::Debug + Send + Sync {
     /// Returns the host names in rules that resolve to the address (`fd.sip.name`, ...). Never blocks.
     fn names_of(&self, address: IpAddr) -> Option<Arc<[Text]>>;
 
-    /// Returns whether one of these calls for the event, on this thread, got no answer in time.
+    /// Returns whether a call of another method of this trait has timed out for the event, on the
+    /// current thread.
     fn has_timed_out(&self, event: &Event) -> bool;
 }

@@ -123,9 +123,9 @@ impl L4Protocol {
 /// The end of a connection that the process has (`fd.is_server`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Role {
-    /// It connected.
+    /// The process has connected.
     Client,
-    /// It accepted the connection, or listens.
+    /// The process has accepted the connection, or listens.
     Server,
     #[default]
     Unknown,
@@ -158,8 +158,8 @@ pub struct Socket {
     pub local: Option<Endpoint>,
     /// The remote end, as the kernel has it; `None` for bound and listening sockets.
     pub remote: Option<Endpoint>,
-    /// Whether the server's address belongs to this host (`fd.is_server`); `None` if the addresses of the host are
-    /// unknown, then the role is used.
+    /// Whether the server's address belongs to this host (`fd.is_server`). This is `None` if the
+    /// addresses of the host are unknown, and the field is then derived from the role.
     pub server_is_local: Option<bool>,
     /// Whether connect returned 0 or EINPROGRESS, or the connection was accepted (`fd.connected`).
     pub connected: bool,
@@ -183,6 +183,12 @@ impl Socket {
             Role::Unknown => None,
         }
     }
+
+    /// Returns `end` if the fields for the local and the remote end (`fd.lip`, `fd.rip`, ...) exist,
+    /// which needs a peer and a known role.
+    pub(crate) fn if_ends_are_known(&self, end: Option<Endpoint>) -> Option<Endpoint> {
+        end.filter(|_| self.remote.is_some() && self.role != Role::Unknown)
+    }
 }
 
 #[derive(Debug, Clone, Default)]
@@ -202,7 +208,8 @@ pub struct FileDescriptor {
     pub device: u64,
     /// Inode number (`fd.ino`); 0 if unknown.
     pub inode: u64,
-    /// Tells an opened file from deleted ones with the same inode number (`fs.key`); 0 if unknown.
+    /// The generation of the inode, which distinguishes an opened file from deleted files with the
+    /// same inode number (`fs.key`); 0 if unknown.
     pub generation: u32,
     /// Whether the file is in the upper layer of an overlay (`fd.is_upper_layer`).
     pub upper_layer: bool,

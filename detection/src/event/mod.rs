@@ -107,14 +107,17 @@ pub struct Event {
 }
 
 impl Event {
-    /// Returns the first process of the tree. Falco's captures do not track it, so it is found among the current ancestors.
+    /// Returns the first process of the tree that the event's process belongs to. Falco's captures
+    /// do not record the tree, so for them it is derived from the current ancestors.
     pub fn tree(&self) -> ProcessKey {
         if self.details.is_none() {
             return self.process.tree();
         }
+
         let mut first = &self.process;
         for (index, parent) in self.lineage.iter().enumerate() {
-            if !first.continues_tree_of(parent, self.lineage.get(index + 1).map(|it| it.key)) {
+            let grandparent = self.lineage.get(index + 1).map(|process| process.key);
+            if !first.continues_tree_of(parent, grandparent) {
                 break;
             }
             first = parent;
@@ -128,33 +131,37 @@ impl Event {
         if login.id != u32::MAX {
             let address = self.process.ssh_client.clone().unwrap_or_default();
             let is_named = !matches!(&*login.name, "" | "<NA>");
-            return Origin::Login {
-                user: if is_named {
-                    login.name.clone()
-                } else {
-                    login.id.to_string().into()
-                },
-                address,
+            let user = if is_named {
+                login.name.clone()
+            } else {
+                login.id.to_string().into()
             };
+            return Origin::Login { user, address };
         }
-        // Capture files of Falco have no forebears, and a capture of one process tree does not reach up to init.
-        let (key, name) = self.process.own_service().unwrap_or_else(|| {
-            let ancestors = || {
-                self.lineage
-                    .iter()
-                    .filter(|it| it.key.pid != process::INIT_PID)
-            };
-            let named = ancestors()
-                .rfind(|it| &*it.name != "<NA>")
-                .unwrap_or(&self.process);
-            (
-                ancestors().next_back().unwrap_or(&self.process).key,
-                named.name.clone(),
-            )
-        });
+
+        let (key, name) = self
+            .process
+            .own_service()
+            .unwrap_or_else(|| self.service_from_lineage());
         Origin::Service {
             key: key.to_string().into(),
             name,
         }
+    }
+
+    /// Guesses the service of a process that has none recorded: the key of the oldest ancestor below
+    /// init, and the name of the oldest one whose name is known. This is needed for Falco's captures,
+    /// and for a capture of one process tree, which does not reach up to init.
+    fn service_from_lineage(&self) -> (ProcessKey, Text) {
+        let mut ancestors = self
+            .lineage
+            .iter()
+            .filter(|ancestor| ancestor.key.pid != process::INIT_PID);
+        let named = ancestors
+            .clone()
+            .rfind(|ancestor| &*ancestor.name != "<NA>")
+            .unwrap_or(&self.process);
+        let oldest = ancestors.next_back().unwrap_or(&self.process);
+        (oldest.key, named.name.clone())
     }
 }

@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use tiercel_alert::Text;
 
-use super::{FdKind, L4Protocol};
+use super::fd::{FdKind, L4Protocol};
 
 /// Names of flags or enumeration values, in the order in which Falco prints them.
 #[derive(Debug, PartialEq, Eq)]
 pub struct FlagTable {
     pub name: &'static str,
-    /// (value, name) in print order.
+    /// The values with their names, in the order of printing.
     pub rows: &'static [(u64, &'static str)],
 }
 
@@ -21,7 +21,8 @@ pub struct Parameter {
     pub value: ParameterValue,
 }
 
-/// The parameters of an event in Falco's order. One allocation costs less than moving them with the event.
+/// The parameters of an event in Falco's order. They are on the heap, because one allocation costs
+/// less than moving them around with the event.
 pub type Parameters = Vec<Parameter>;
 
 /// The value of a parameter, with the data for its raw and its resolved text.
@@ -76,12 +77,12 @@ pub enum ParameterValue {
     /// Permission bits, printed as octal digits and `S_I*` names.
     Mode(u32),
     Path {
-        /// As the program passed it.
+        /// The path as the program passed it.
         given: Text,
         /// Absolute and normalised; `None` if it equals `given`.
         resolved: Option<Text>,
     },
-    /// A value with texts from the source of the event.
+    /// A value whose raw and resolved texts were already rendered by the source of the event.
     Shown {
         raw: Text,
         resolved: Text,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use tiercel_alert::{ProcessSummary, Text, Timestamp};
 
-use super::FdKind;
+use super::fd::FdKind;
 
 /// Length of a clock tick in `/proc`.
 pub const NANOSECONDS_PER_TICK: u64 = 10_000_000;
@@ -24,7 +24,8 @@ pub struct ProcessKey {
     pub started_boot_ns: u64,
 }
 
-/// `4711:123456`. The start is in clock ticks, as in `/proc`, so a restart of the agent does not change it.
+/// Formats the key as `4711:123456`, the PID and the start time. The time is in clock ticks, as in
+/// `/proc`, so that a restart of the agent does not change the text.
 impl std::fmt::Display for ProcessKey {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(
@@ -99,13 +100,13 @@ pub struct Mount {
 /// A pod, its namespace, or one of its owners (`k8smeta.*`).
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct KubernetesObject {
-    /// As in the API, such as `ReplicaSet`.
+    /// The kind as in the Kubernetes API, such as `ReplicaSet`.
     pub kind: Text,
     pub name: Text,
     pub uid: Text,
-    /// Sorted by key; empty if only the reference to the object is known.
+    /// The labels, sorted by key; empty if only the reference to the object is known.
     pub labels: Vec<(Text, Text)>,
-    /// Whether it is the topmost owner, or a pod without one.
+    /// Whether the object is the topmost owner of the pod, or a pod without an owner.
     pub is_workload: bool,
 }
 
@@ -130,13 +131,13 @@ pub struct Container {
     pub image_tag: Option<Text>,
     /// Image digest (`container.image.digest`).
     pub image_digest: Option<Text>,
-    /// Whether it is privileged (`container.privileged`).
+    /// Whether the container is privileged (`container.privileged`).
     pub privileged: Option<bool>,
-    /// Whether it uses the network namespace of the host (`container.host_network`).
+    /// Whether the container uses the network namespace of the host (`container.host_network`).
     pub host_network: Option<bool>,
-    /// Whether it uses the PID namespace of the host (`container.host_pid`).
+    /// Whether the container uses the PID namespace of the host (`container.host_pid`).
     pub host_pid: Option<bool>,
-    /// Whether it uses the IPC namespace of the host (`container.host_ipc`).
+    /// Whether the container uses the IPC namespace of the host (`container.host_ipc`).
     pub host_ipc: Option<bool>,
     /// Mounts (`container.mounts`).
     pub mounts: Option<Arc<[Mount]>>,
@@ -209,9 +210,9 @@ pub struct Process {
     pub arguments_text: Text,
     /// Name and arguments (`proc.cmdline`).
     pub command_line: Text,
-    /// The script that it runs (`proc.script`).
+    /// The script that the process runs (`proc.script`).
     pub script: Option<Text>,
-    /// Captured execs since its fork (`proc.exec_count`).
+    /// The number of captured execs since the process was forked (`proc.exec_count`).
     pub exec_count: u32,
     /// Environment as `KEY=value` (`proc.env`), cut after 4096 bytes.
     pub environment: Arc<[Text]>,
@@ -227,7 +228,7 @@ pub struct Process {
     pub capabilities: Capabilities,
     /// Inode number of the executable (`proc.exe_ino`); 0 if unknown.
     pub exe_inode: u64,
-    /// Device and inode generation of the executable (`fs.key`); 0 unless its exec was captured.
+    /// Device and inode generation of the executable (`fs.key`); 0 unless the exec was captured.
     pub exe_device: u64,
     pub exe_generation: u32,
     /// Change time of the executable.
@@ -244,32 +245,34 @@ pub struct Process {
     pub exe_from_memfd: bool,
     /// Whether the executable had no name in a file system at execve.
     pub exe_deleted: bool,
-    /// Its descriptors after its last exec or duplication of a standard stream; `None` if neither was captured.
+    /// The descriptors after the last exec or duplication of a standard stream; `None` if neither
+    /// was captured.
     pub descriptors: Option<Arc<Descriptors>>,
-    /// Whether it has capabilities that no executable or system call can have granted.
+    /// Whether the process has capabilities that no executable or system call can have granted.
     pub unexplained_privileges: bool,
     /// Time of the clone (`proc.pid.ts`); zero if unknown.
     pub started_at: Timestamp,
-    /// Start time of the init of its PID namespace (`proc.pidns_init_start_ts`); zero if unknown.
+    /// Start time of the init of the process's PID namespace (`proc.pidns_init_start_ts`); zero if unknown.
     pub pid_namespace_started_at: Timestamp,
-    /// Inode number of its PID namespace.
+    /// Inode number of the PID namespace.
     pub pid_namespace: u32,
-    /// Inode number of its mount namespace.
+    /// Inode number of the mount namespace.
     pub mount_namespace: u32,
-    /// Path of its cgroup.
+    /// Path of the cgroup.
     pub cgroup: Text,
-    /// Its container; `None` for processes of the host.
+    /// The container of the process; `None` for processes of the host.
     pub container: Option<Arc<Container>>,
-    /// If the process that started it has exited: that process and its ancestors, parent first. The kernel makes another
-    /// process the parent of an orphan, so a daemon would otherwise hide who started it.
+    /// The original parent and its ancestors, parent first, if that parent has exited. The kernel
+    /// gives an orphan another parent, so a daemon would otherwise hide what started it.
     pub exited_ancestors: Arc<[ProcessSummary]>,
-    /// The process that has forked it, the one that has forked that, and so on, whether they still run or not.
+    /// The chain of processes that have forked this one, nearest first, whether they still run or not.
     pub forebears: Arc<[ProcessKey]>,
-    /// The first process of its tree; `None` if it is that itself.
+    /// The first process of the tree; `None` if this process is the first one itself.
     pub inherited_tree: Option<ProcessKey>,
-    /// Address of the client for which an SSH server has started it or an ancestor.
+    /// Address of the client for which an SSH server has started this process or an ancestor.
     pub ssh_client: Option<Text>,
-    /// Key and name of the ancestor that init has forked; `None` if it is that itself, or if it is unknown.
+    /// Key and name of the service, which is the ancestor that init has forked. This is `None` if
+    /// the process is the service itself, or if the service is unknown.
     pub service: Option<(ProcessKey, Text)>,
 }
 
@@ -295,12 +298,13 @@ impl Process {
         }
     }
 
-    /// Returns the first process of its tree (`proc.tree`).
+    /// Returns the first process of the tree that this process belongs to (`proc.tree`).
     pub fn tree(&self) -> ProcessKey {
         self.inherited_tree.unwrap_or(self.key)
     }
 
-    /// Sets the forebears, the tree and the service of a new process. Its container and login user must be set.
+    /// Sets the forebears, the tree and the service of a new process. The container and the login
+    /// user of the new process must already be set.
     pub fn descend_from(&mut self, creator: &Self) {
         self.forebears = std::iter::once(&creator.key)
             .chain(&*creator.forebears)
@@ -312,33 +316,27 @@ impl Process {
         self.service = creator.own_service();
     }
 
-    /// Keeps the client after an exec of OpenSSH, which executes itself for each connection with the socket as standard input,
-    /// and replaces that at once.
+    /// Records the address of the SSH client after an exec. OpenSSH executes itself for each
+    /// connection with the socket as standard input, and replaces that descriptor at once.
     pub fn note_ssh_client(&mut self) {
-        if !self.name.starts_with("sshd") {
+        // Within a login, anybody can name a program `sshd`, so the address is then never changed.
+        if !self.name.starts_with("sshd") || self.login_user.id != u32::MAX {
             return;
         }
-        let input = self
-            .descriptors
-            .as_ref()
-            .and_then(|descriptors| descriptors.standard[0].as_ref());
-        let client = input.and_then(|(_, name)| {
-            name.split_once("->")?
-                .0
-                .rsplit_once(':')?
-                .0
-                .parse::<IpAddr>()
-                .ok()
-        });
-        // The first one counts: within a login, anybody can give this name to a program.
-        if self.login_user.id == u32::MAX {
-            self.ssh_client = client
-                .map(|client| client.to_canonical().to_string().into())
-                .or(self.ssh_client.take());
+        if let Some(client) = self.client_of_standard_input() {
+            self.ssh_client = Some(client.to_canonical().to_string().into());
         }
     }
 
-    /// Returns its service, which can be the process itself.
+    /// Returns the client's address if standard input is a socket, named `ip:port->ip:port`.
+    fn client_of_standard_input(&self) -> Option<IpAddr> {
+        let (_, name) = self.descriptors.as_ref()?.standard[0].as_ref()?;
+        let (client, _) = name.split_once("->")?;
+        let (address, _) = client.rsplit_once(':')?;
+        address.parse().ok()
+    }
+
+    /// Returns the key and the name of the process's service, which can be the process itself.
     pub(super) fn own_service(&self) -> Option<(ProcessKey, Text)> {
         let is_service = self
             .forebears
@@ -351,18 +349,20 @@ impl Process {
         }
     }
 
-    /// A tree starts with init, with a service, with a child of a service, and in another container or login.
+    /// Returns whether this process belongs to the tree of its creator. A new tree starts with init,
+    /// with a service, with a child of a service, and when the container or the login user changes.
     pub(super) fn continues_tree_of(
         &self,
         creator: &Self,
         its_creator: Option<ProcessKey>,
     ) -> bool {
         creator.key.pid != INIT_PID
-            && its_creator.is_none_or(|it| it.pid != INIT_PID)
+            && its_creator.is_none_or(|key| key.pid != INIT_PID)
             && self.place() == creator.place()
     }
 
-    /// Returns the ID of its container and its login user. A process for which they change starts a tree.
+    /// Returns the ID of the container and the login user. A process starts a new tree if either
+    /// differs from that of its creator.
     pub fn place(&self) -> (Option<Text>, u32) {
         (
             self.container
@@ -372,12 +372,14 @@ impl Process {
         )
     }
 
-    /// Returns the process and the ones that started it, parent first. `lineage` are its current ancestors.
+    /// Returns summaries of the process and of the processes that started it, nearest first.
+    /// `lineage` are the current ancestors of the process.
     pub fn summarise(&self, lineage: &[Arc<Self>]) -> Vec<ProcessSummary> {
         let mut summaries = Vec::with_capacity(1 + SUMMARISED_ANCESTORS_MAX);
         for process in std::iter::once(self).chain(lineage.iter().map(AsRef::as_ref)) {
             summaries.push(process.into());
             summaries.extend_from_slice(&process.exited_ancestors);
+            // The current ancestors of an orphan did not start it.
             if !process.exited_ancestors.is_empty() || summaries.len() > SUMMARISED_ANCESTORS_MAX {
                 break;
             }

@@ -29,15 +29,15 @@ pub struct Schema {
     pub name: &'static str,
     /// `evt.category`.
     pub category: &'static str,
-    /// Whether it is a system call.
+    /// Whether the event is a system call.
     pub syscall: bool,
-    /// Whether it creates, uses or closes a descriptor: the `fd.*` fields exist.
+    /// Whether the event creates, uses or closes a descriptor, so that the `fd.*` fields exist.
     pub has_fd: bool,
-    /// Whether it reads from a descriptor (`evt.is_io_read`).
+    /// Whether the event reads from a descriptor (`evt.is_io_read`).
     pub reads: bool,
-    /// Whether it writes to a descriptor (`evt.is_io_write`).
+    /// Whether the event writes to a descriptor (`evt.is_io_write`).
     pub writes: bool,
-    /// Whether it waits (`evt.is_wait`).
+    /// Whether the call waits (`evt.is_wait`).
     pub waits: bool,
     /// Parameters in Falco's order.
     pub parameters: &'static [(&'static str, ParameterType)],

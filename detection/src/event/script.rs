@@ -6,7 +6,7 @@ use super::{FdKind, Process, path};
 
 /// The options of a family of interpreters that decide which argument is the script.
 struct Interpreter {
-    /// Without a version at the end.
+    /// The names of the programs, without a version at the end.
     names: &'static [&'static str],
     /// Letters of the options that are followed by the program itself, or by the name of a module.
     inline: &'static str,
@@ -71,6 +71,7 @@ const INTERPRETERS: [Interpreter; 8] = [
     },
 ];
 
+/// The long options with which an interpreter runs no script file.
 const LONG_INLINE: [&str; 6] = ["check", "command", "eval", "help", "print", "version"];
 const LONG_WITH_VALUE: [&str; 7] = [
     "check-hash-based-pycs",
@@ -87,7 +88,8 @@ impl Process {
     /// Returns the absolute path of the script, right after an exec. `executed` is the path that was passed to that call, or
     /// empty if it is unknown.
     pub fn find_script(&self, executed: &str) -> Option<Text> {
-        // For `#!`, the kernel puts the interpreter and at most one option before the path. `env` only starts the next one.
+        // For a script with `#!`, the kernel puts the interpreter and at most one option before the
+        // path. If the interpreter is `env`, the script is found at the next exec instead.
         let has_shebang = self
             .arguments
             .iter()
@@ -102,6 +104,8 @@ impl Process {
         if !STANDARD_INPUT.contains(&given) {
             return Some(path::absolute(&self.cwd, given).into());
         }
+
+        // A script on standard input has a path only if it is redirected from a file.
         let (kind, name) = self.descriptors.as_ref()?.standard[0].as_ref()?;
         let is_device = name.starts_with("/dev/")
             && !name.starts_with("/dev/shm/")
@@ -109,7 +113,7 @@ impl Process {
         (matches!(kind, FdKind::File | FdKind::Memfd) && !is_device).then(|| name.clone())
     }
 
-    /// Returns `-` for the standard input.
+    /// Returns the argument that names the script, or `-` if the script is on standard input.
     fn script_argument(&self) -> Option<&str> {
         let mut arguments = self.arguments.iter().map(|argument| &**argument);
         let name = match file_name(&self.exe) {
@@ -131,6 +135,8 @@ impl Interpreter {
             .find(|interpreter| interpreter.names.contains(&name))
     }
 
+    /// Skips the options and returns the argument that names the script, or `-` for standard input.
+    /// Returns `None` if the interpreter runs no script file, as with `sh -c`.
     fn script<'a>(&self, mut arguments: impl Iterator<Item = &'a str>) -> Option<&'a str> {
         let is_shell = self.names == SHELLS;
         while let Some(argument) = arguments.next() {
@@ -138,23 +144,21 @@ impl Interpreter {
                 .strip_prefix('-')
                 .or_else(|| argument.strip_prefix('+').filter(|_| is_shell));
             let takes_next = match (argument.strip_prefix("--"), letters) {
+                // `--` ends the options.
                 (Some(""), _) => return arguments.next().or(Some("-")),
+                // A shell skips a single `-` or `+`.
                 (_, Some("")) if is_shell => false,
                 (_, None | Some("")) => return Some(argument),
                 (Some(long), _) if LONG_INLINE.contains(&long.split('=').next()?) => return None,
                 (Some(long), _) => LONG_WITH_VALUE.contains(&long),
+                // With `-s`, a shell reads its script from standard input.
                 (None, Some(letters))
                     if is_shell && letters.contains('s') && !letters.contains('c') =>
                 {
                     break;
                 }
                 (None, Some(letters)) => {
-                    let is_special = |letter| {
-                        [self.inline, self.with_value, self.with_rest]
-                            .iter()
-                            .any(|it| it.contains(letter))
-                    };
-                    let rest = letters.trim_start_matches(|letter: char| !is_special(letter));
+                    let rest = letters.trim_start_matches(|letter| !self.takes_text(letter));
                     if rest.starts_with(|letter| self.inline.contains(letter)) {
                         return None;
                     }
@@ -166,6 +170,13 @@ impl Interpreter {
             }
         }
         Some("-")
+    }
+
+    /// Returns whether an option letter is followed by a program or a value, not by further letters.
+    fn takes_text(&self, letter: char) -> bool {
+        [self.inline, self.with_value, self.with_rest]
+            .iter()
+            .any(|letters| letters.contains(letter))
     }
 }
 

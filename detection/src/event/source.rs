@@ -26,8 +26,8 @@ impl EventSource {
         Self::ALL.into_iter().find(|source| source.name() == name)
     }
 
-    /// Returns the kinds of its events. The sources have no kind in common, so that a rule never receives events of
-    /// another source.
+    /// Returns the kinds of the source's events. The sources have no kind in common, so that a rule
+    /// never receives events of another source.
     pub fn kinds(self) -> KindSet {
         let audit: KindSet = [Self::audit_kind()].into_iter().collect();
         match self {

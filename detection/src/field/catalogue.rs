@@ -1,6 +1,6 @@
 //! All fields with type, argument, restrictions and description. Sorted by name.
 
-use super::{ArgumentRule, Class, FieldFlags, FieldType};
+use super::attributes::{ArgumentRule, Class, FieldFlags, FieldType};
 
 /// A row of the catalogue.
 #[derive(Debug)]
@@ -10,11 +10,45 @@ pub struct Field {
     pub kind: FieldType,
     /// Falco's name of the type.
     pub type_name: &'static str,
-    /// Whether it takes an argument.
+    /// Whether the field takes an argument.
     pub argument: ArgumentRule,
     /// Restrictions.
     pub flags: FieldFlags,
     pub description: &'static str,
+}
+
+impl FieldId {
+    /// Returns whether the field is the path that a call has written, removed or linked to.
+    pub fn is_changed_path(self) -> bool {
+        matches!(
+            self,
+            Self::FsPathWritten | Self::FsPathRemoved | Self::FsPathLinked
+        )
+    }
+
+    /// Returns whether the field describes the standard streams of the process.
+    pub fn is_about_streams(self) -> bool {
+        matches!(self, Self::FdTypes | Self::ProcScript)
+            || self.field().name.starts_with("proc.std")
+    }
+
+    /// Returns the row of the field in the catalogue.
+    pub fn field(self) -> &'static Field {
+        &ROWS[self as usize]
+    }
+
+    /// Returns whether the value is a host name. An address can have several.
+    pub fn is_host_name(self) -> bool {
+        matches!(
+            self,
+            Self::FdCipName | Self::FdSipName | Self::FdLipName | Self::FdRipName
+        )
+    }
+
+    /// Returns all fields, sorted by name.
+    pub fn all() -> impl Iterator<Item = Self> {
+        IDS.iter().copied()
+    }
 }
 
 /// Defines the IDs of the fields and their rows.

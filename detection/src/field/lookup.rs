@@ -125,14 +125,14 @@ impl FieldRef {
 
     /// Returns whether conditions and outputs see the same single value.
     pub(crate) fn has_one_value(&self) -> bool {
-        let is_of_ancestors = self.argument == Argument::None
-            && self.field().name.starts_with("proc.a")
+        let field = self.field();
+        let is_of_all_ancestors = self.argument == Argument::None
+            && field.name.starts_with("proc.a")
             && self.id != FieldId::ProcArgs;
-        !(self.is_list()
-            || is_of_ancestors
-            || self.id.is_host_name()
-            || self.field().flags.has(FieldFlags::FILTER_ONLY))
-            && self.field().kind != FieldType::Network
+        let has_several_values = self.is_list() || is_of_all_ancestors || self.id.is_host_name();
+        !has_several_values
+            && !field.flags.has(FieldFlags::FILTER_ONLY)
+            && field.kind != FieldType::Network
     }
 
     pub fn is_list(&self) -> bool {
@@ -172,18 +172,24 @@ pub fn longest_prefix(text: &str) -> Option<(FieldRef, usize)> {
     let end = text
         .find(|c: char| !(c.is_ascii_alphanumeric() || c == '.' || c == '_'))
         .unwrap_or(text.len());
-    let bracket = text[end..]
+
+    // A name with an argument in brackets must be complete.
+    let end_of_brackets = text[end..]
         .strip_prefix('[')
         .and_then(|rest| rest.find(']'))
-        .map(|close| end + close + 2);
-    if let Some(field) = bracket.and_then(|bracket| FieldRef::parse(&text[..bracket]).ok()) {
-        return Some((field, bracket.unwrap_or(end)));
+        .map(|close| end + close + "[]".len());
+    if let Some(length) = end_of_brackets
+        && let Ok(field) = FieldRef::parse(&text[..length])
+    {
+        return Some((field, length));
     }
+
     (1..=end)
         .rev()
         .find_map(|length| Some((FieldRef::find(&text[..length], None).ok()?, length)))
 }
 
+/// Returns the field with the argument that is written in brackets after it, if there is one.
 fn with_brackets(id: FieldId, argument: Option<&str>) -> Result<FieldRef, FieldError> {
     let row = id.field();
     match (row.argument, argument) {
@@ -213,7 +219,8 @@ fn with_brackets(id: FieldId, argument: Option<&str>) -> Result<FieldRef, FieldE
     }
 }
 
-/// In fields of Kubernetes audit events optional arguments are indexes and required ones are keys.
+/// Returns whether an audit field takes an index. For these fields, an optional argument is always
+/// an index, and a required argument is always a key.
 fn takes_audit_index(row: &Field) -> bool {
     row.class == Class::KubernetesAudit && row.argument == ArgumentRule::Optional
 }
@@ -263,7 +270,8 @@ fn with_key(id: FieldId, key: &str) -> Result<FieldRef, FieldError> {
     }
 }
 
-/// Parameters whose type depends on the event. Falco uses the first event in its table, which is sorted differently.
+/// The types of the parameters that have different types in different events. Falco uses the type
+/// in the first event of its table, which is sorted differently from ours.
 const AMBIGUOUS_TYPES: [(&str, ParameterType); 8] = [
     ("flags", ParameterType::Unsigned),
     ("gid", ParameterType::Account),

@@ -1,5 +1,11 @@
 //! The field catalogue, and access to the fields of events.
+//!
+//! The catalogue has a row ([`Field`]) and an ID ([`FieldId`]) for each field that rules can name.
+//! A [`FieldRef`] is such an ID with its argument, as in `proc.aname[2]`. The trait [`Fields`] reads
+//! the [`Value`] of a field: [`EventView`] implements it for system calls, and [`AuditEventView`]
+//! for Kubernetes audit events.
 
+mod attributes;
 mod audit_event;
 mod catalogue;
 mod lookup;
@@ -10,6 +16,7 @@ mod source;
 mod value;
 mod view;
 
+pub use attributes::{ArgumentRule, Class, FieldFlags, FieldType};
 pub use audit_event::AuditEventView;
 pub use catalogue::{Field, FieldId};
 pub use lookup::{FieldError, closest, longest_prefix};
@@ -26,129 +33,6 @@ pub(crate) mod access {
 use tiercel_alert::{Text, Timestamp};
 
 use crate::event::EventKind;
-
-/// The class of a field. `rules list --fields` is sorted in this order.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Class {
-    Event,
-    /// Processes and their ancestors.
-    Process,
-    /// Effective user and login user.
-    User,
-    /// Effective group.
-    Group,
-    /// File descriptors and sockets.
-    Descriptor,
-    /// Path arguments of system calls.
-    Path,
-    /// Descriptors in a `poll` call.
-    Poll,
-    /// Containers and pods.
-    Container,
-    /// Kubernetes objects.
-    Kubernetes,
-    KubernetesAudit,
-    /// Values of JSON events.
-    Json,
-    /// Internal fields of Falco.
-    Internal,
-}
-
-impl Class {
-    pub fn title(self) -> &'static str {
-        match self {
-            Self::Event => "events",
-            Self::Process => "processes and their ancestors",
-            Self::User => "users",
-            Self::Group => "groups",
-            Self::Descriptor => "file descriptors and sockets",
-            Self::Path => "paths of system calls",
-            Self::Poll => "descriptors in a poll call",
-            Self::Container => "containers and pods",
-            Self::Kubernetes => "Kubernetes objects",
-            Self::KubernetesAudit => "Kubernetes audit events",
-            Self::Json => "values of JSON events",
-            Self::Internal => "internal",
-        }
-    }
-}
-
-/// The type of a value, as far as comparisons distinguish types.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum FieldType {
-    /// Text or a path.
-    Text,
-    /// A signed number.
-    Signed,
-    /// An unsigned number.
-    Unsigned,
-    /// Nanoseconds since the epoch.
-    AbsoluteTime,
-    /// A duration in nanoseconds.
-    RelativeTime,
-    /// A floating-point number.
-    Double,
-    /// A boolean.
-    Bool,
-    /// A port number or service name.
-    Port,
-    /// An IP address.
-    Address,
-    /// An IP address that is compared with networks.
-    Network,
-    /// Raw bytes.
-    Bytes,
-    /// The type of the event parameter in the argument.
-    Dynamic,
-}
-
-/// Whether a field takes an argument in brackets.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ArgumentRule {
-    /// No argument.
-    None,
-    Optional,
-    Required,
-}
-
-/// Properties of a field.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct FieldFlags(u16);
-
-impl FieldFlags {
-    /// Only usable in conditions.
-    pub const FILTER_ONLY: Self = Self(1);
-    /// Only usable in outputs.
-    pub const PRINT_ONLY: Self = Self(1 << 1);
-    /// Not listed.
-    pub const HIDDEN: Self = Self(1 << 2);
-    pub const DEPRECATED: Self = Self(1 << 3);
-    /// Not usable on the right side of a comparison.
-    pub const NO_RIGHT: Self = Self(1 << 4);
-    /// Not usable in a transformer.
-    pub const NO_TRANSFORM: Self = Self(1 << 5);
-    /// Included in the output of every rule.
-    pub const SUGGESTED: Self = Self(1 << 6);
-    pub const LIST: Self = Self(1 << 7);
-    /// Accepted in rules, but not available in live events.
-    pub const UNSET: Self = Self(1 << 8);
-    /// Accepted in rules, but never set, neither by Falco nor by this agent.
-    pub const NEVER: Self = Self(1 << 9);
-    /// Read from the host when a rule or an output uses the field, which is after the event.
-    pub const LATE: Self = Self(1 << 10);
-    /// Known only to the Kubernetes API server.
-    pub const API: Self = Self(1 << 11);
-
-    /// Combines both sets of flags.
-    const fn with(self, other: Self) -> Self {
-        Self(self.0 | other.0)
-    }
-
-    /// Returns whether all flags of `other` are set.
-    pub fn has(self, other: Self) -> bool {
-        self.0 & other.0 == other.0
-    }
-}
 
 /// The argument of a field.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
@@ -238,40 +122,6 @@ impl FieldRef {
     }
 }
 
-impl FieldId {
-    /// Returns whether the field is the path that a call has written, removed or linked to.
-    pub fn is_changed_path(self) -> bool {
-        matches!(
-            self,
-            Self::FsPathWritten | Self::FsPathRemoved | Self::FsPathLinked
-        )
-    }
-
-    /// Returns whether the field describes the standard streams of the process.
-    pub fn is_about_streams(self) -> bool {
-        matches!(self, Self::FdTypes | Self::ProcScript)
-            || self.field().name.starts_with("proc.std")
-    }
-
-    /// Returns the row of the field in the catalogue.
-    pub fn field(self) -> &'static Field {
-        &catalogue::ROWS[self as usize]
-    }
-
-    /// Returns whether the value is a host name. An address can have several.
-    pub fn is_host_name(self) -> bool {
-        matches!(
-            self,
-            Self::FdCipName | Self::FdSipName | Self::FdLipName | Self::FdRipName
-        )
-    }
-
-    /// Returns all fields, sorted by name.
-    pub fn all() -> impl Iterator<Item = Self> {
-        catalogue::IDS.iter().copied()
-    }
-}
-
 /// Access to the fields of an event.
 pub trait Fields {
     /// Returns the value of a field, or `None` if the event does not have it. For fields with several values in
@@ -281,7 +131,7 @@ pub trait Fields {
     /// Calls `test` with each value that conditions compare, until it returns true. Returns whether it did.
     fn any_value(&self, field: &FieldRef, test: impl FnMut(&Value<'_>) -> bool) -> bool;
 
-    /// Returns the event type; `None` if unknown, then all rules are evaluated.
+    /// Returns the event type. If it is unknown (`None`), all rules are evaluated for the event.
     fn kind(&self) -> Option<EventKind>;
 
     /// Returns the time of the event.

@@ -5,7 +5,7 @@ use super::{FieldError, FieldRef};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Property {
     pub name: &'static str,
-    /// Whether it has several values.
+    /// Whether the property has several values.
     pub list: bool,
     pub description: &'static str,
 }

@@ -21,11 +21,12 @@ pub fn reference() -> String {
     let mut text = INTRODUCTION.to_owned();
     let listed: Vec<&Field> = FieldId::all()
         .map(FieldId::field)
-        .filter(|it| !it.flags.has(FieldFlags::HIDDEN))
+        .filter(|field| !field.flags.has(FieldFlags::HIDDEN))
         .collect();
     let mut classes: Vec<Class> = listed.iter().map(|field| field.class).collect();
     classes.sort();
     classes.dedup();
+
     for class in classes
         .into_iter()
         .filter(|class| *class != Class::Internal)

@@ -7,7 +7,7 @@ impl FieldId {
     /// Returns whether rules of this source may use the field.
     pub fn is_of(self, source: EventSource) -> bool {
         match (self.field().class, source) {
-            // Only searches use them, see `SearchCondition`.
+            // The internal `alert.*` fields exist only in searches; see `SearchCondition`.
             (Class::Internal, _) if self != Self::UtilCnt => false,
             (Class::KubernetesAudit | Class::Json, EventSource::KubernetesAudit) => true,
             (Class::KubernetesAudit | Class::Json, EventSource::Syscall) => false,

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use tiercel_alert::FieldValue;
 
-use super::FieldType;
+use super::attributes::FieldType;
 
 /// The value of a field, borrowed from the event if possible.
 #[derive(Debug, Clone, PartialEq)]
@@ -67,8 +67,9 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// Converts a value to the type of a field: in alerts, addresses are text, and `-1` and `1` have different types.
-    /// Returns `None` if the field cannot have this value.
+    /// Converts a value to the type of a field, by way of its text. Alerts need this: they store
+    /// addresses as text, and `-1` and `1` as different types. Returns `None` if the field cannot
+    /// have this value.
     pub fn convert(self, kind: FieldType) -> Option<Self> {
         let text = match self {
             Self::List(items) => {
@@ -89,6 +90,7 @@ impl<'a> Value<'a> {
             Self::Bool(value) => value.to_string().into(),
             Self::Address(value) => value.to_string().into(),
         };
+
         match kind {
             FieldType::Text | FieldType::Dynamic => Some(Self::Text(text)),
             FieldType::Bytes => Some(Self::Bytes(match text {

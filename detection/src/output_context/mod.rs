@@ -39,7 +39,7 @@ impl OutputContext {
     /// Returns the time as it is printed at the start of a line.
     pub fn stamp(&self, time: Timestamp) -> String {
         match self.time_format {
-            TimeFormat::TimeOfDay => time::of_day(time, self),
+            TimeFormat::TimeOfDay => time::of_day(time, &self.time_zone),
             TimeFormat::Iso8601 => time::iso8601(time),
         }
     }

@@ -3,29 +3,27 @@
 use jiff::tz::TimeZone;
 use tiercel_alert::Timestamp;
 
-use super::OutputContext;
-
 /// Nanoseconds in a second.
 pub(crate) const NANOSECONDS: u64 = 1_000_000_000;
 
 /// Formats the local time of day with nanoseconds.
-pub(crate) fn of_day(time: Timestamp, context: &OutputContext) -> String {
-    format(time, &context.time_zone, "%H:%M:%S.%9f")
+pub(crate) fn of_day(time: Timestamp, zone: &TimeZone) -> String {
+    format(time, zone, "%H:%M:%S.%9f")
 }
 
 /// Formats the local time of day.
-pub(crate) fn of_day_seconds(time: Timestamp, context: &OutputContext) -> String {
-    format(time, &context.time_zone, "%H:%M:%S")
+pub(crate) fn of_day_seconds(time: Timestamp, zone: &TimeZone) -> String {
+    format(time, zone, "%H:%M:%S")
 }
 
 /// Formats the local date and time with nanoseconds.
-pub(crate) fn date(time: Timestamp, context: &OutputContext) -> String {
-    format(time, &context.time_zone, "%Y-%m-%d %H:%M:%S.%9f")
+pub(crate) fn date(time: Timestamp, zone: &TimeZone) -> String {
+    format(time, zone, "%Y-%m-%d %H:%M:%S.%9f")
 }
 
 /// Formats the local date and time.
-pub(crate) fn date_seconds(time: Timestamp, context: &OutputContext) -> String {
-    format(time, &context.time_zone, "%Y-%m-%d %H:%M:%S")
+pub(crate) fn date_seconds(time: Timestamp, zone: &TimeZone) -> String {
+    format(time, zone, "%Y-%m-%d %H:%M:%S")
 }
 
 /// Formats ISO 8601 in UTC with nanoseconds and a numeric offset.

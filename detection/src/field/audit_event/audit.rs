@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use serde_json::Value as Json;
 
 use super::super::{Argument, FieldId, FieldRef, Value};
-use super::text;
+use super::json::text;
 
 /// Where the value of a field is found.
 enum FieldSource {
@@ -34,19 +34,16 @@ const RESPONSE_NAME: &[&str] = &["responseObject", "metadata", "name"];
 /// Returns the value of a field; `None` if the JSON object is not an audit event.
 pub(super) fn value<'a>(event: &'a Json, field: &FieldRef) -> Option<Value<'a>> {
     event.get("auditID")?;
-    if let Some((list, attribute)) = field
-        .field()
-        .name
-        .strip_prefix("ka.req.pod.")
-        .and_then(|it| it.split_once('.'))
+
+    // The fields `ka.req.pod.<list>.<attribute>` are alike for the three lists of containers.
+    let in_pod = field.field().name.strip_prefix("ka.req.pod.");
+    if let Some((list, attribute)) = in_pod.and_then(|rest| rest.split_once('.'))
         && list != "volumes"
     {
-        return of_containers(
-            event,
-            items(event, &["requestObject", "spec", list], &field.argument)?,
-            attribute,
-        );
+        let containers = items(event, &["requestObject", "spec", list], &field.argument)?;
+        return of_containers(event, containers, attribute);
     }
+
     match source_of(field.id) {
         One(path) => at(event, path).map(|found| Value::Text(text(found))),
         Items(path) => list(at(event, path)?.as_array()?.iter().map(text)),
@@ -58,7 +55,8 @@ pub(super) fn value<'a>(event: &'a Json, field: &FieldRef) -> Option<Value<'a>> 
     }
 }
 
-/// Returns an attribute of containers, init containers or ephemeral containers, by the end of the name of its field.
+/// Returns the list of the values that the containers have for an attribute. `attribute` is the end
+/// of the field's name, such as `privileged`.
 fn of_containers<'a>(
     event: &'a Json,
     containers: std::slice::Iter<'a, Json>,
@@ -79,6 +77,7 @@ fn of_containers<'a>(
         "add_capabilities" => &["securityContext", "capabilities", "add"],
         _ => &[attribute],
     };
+
     list(
         containers
             .filter_map(|container| at(container, path))
@@ -87,6 +86,7 @@ fn of_containers<'a>(
     )
 }
 
+/// Returns where in an audit event the value of a field is found.
 #[expect(
     clippy::wildcard_enum_match_arm,
     reason = "the other fields of the class are calculated"
@@ -156,6 +156,7 @@ fn source_of(id: FieldId) -> FieldSource {
     }
 }
 
+/// Returns the value of a field that is not simply found at a path in the event.
 #[expect(
     clippy::wildcard_enum_match_arm,
     reason = "the other fields have a path or are never set"
@@ -223,7 +224,7 @@ fn flat(value: &Json) -> std::slice::Iter<'_, Json> {
         .iter()
 }
 
-/// As in Falco, an empty list counts as a missing field.
+/// Returns the texts as a list. As in Falco, an empty list counts as a missing field.
 fn list<'a>(texts: impl Iterator<Item = Cow<'a, str>>) -> Option<Value<'a>> {
     let items: Vec<Value<'a>> = texts.map(Value::Text).collect();
     Some(Value::List(items)).filter(|list| *list != Value::List(Vec::new()))
@@ -253,6 +254,7 @@ fn query_parameter(uri: &str, wanted: &str) -> Option<String> {
         .map(|(_, value)| unescaped(value))
 }
 
+/// Decodes `%XX` and `+` in a part of a query.
 fn unescaped(text: &str) -> String {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text.as_bytes();
@@ -283,7 +285,7 @@ fn subjects<'a>(event: &'a Json, kind: &'static str) -> Option<impl Iterator<Ite
     let all = at(event, SUBJECTS)?.as_array()?;
     Some(
         all.iter()
-            .filter(move |subject| subject.get("kind").is_some_and(|it| it == kind)),
+            .filter(move |subject| subject.get("kind").is_some_and(|found| found == kind)),
     )
 }
 
@@ -324,7 +326,8 @@ fn any_privileged(event: &Json) -> Option<bool> {
     }))
 }
 
-/// With the network of the host, a container port is also the host port.
+/// Returns the host ports of the containers. A port without a host port counts with its container
+/// port, which is the host port if the pod uses the network of the host.
 fn host_ports(containers: std::slice::Iter<'_, Json>) -> impl Iterator<Item = Cow<'_, str>> {
     let ports = containers
         .filter_map(|container| container.get("ports"))

@@ -1,5 +1,7 @@
 //! `jevt.*` and `json.*`: values in the JSON object of an event.
 
+use std::borrow::Cow;
+
 use serde_json::Value as Json;
 
 use super::super::{Argument, FieldId, FieldRef, Value};
@@ -13,13 +15,13 @@ pub(super) fn value<'a>(
 ) -> Option<Value<'a>> {
     Some(match (field.id, &field.argument) {
         (FieldId::JevtValue | FieldId::JsonValue, Argument::Key(pointer)) => {
-            Value::Text(super::text(find(&event.value, pointer)?))
+            Value::Text(text(find(&event.value, pointer)?))
         }
         (FieldId::JevtObj | FieldId::JsonObj, _) => Value::owned(
             serde_json::to_string_pretty(&event.value).expect("a JSON value has a text"),
         ),
         (FieldId::JevtRawtime | FieldId::JsonRawtime, _) => Value::owned(event.time.0.to_string()),
-        (FieldId::JevtTime, _) => Value::owned(time::of_day(event.time, context)),
+        (FieldId::JevtTime, _) => Value::owned(time::of_day(event.time, &context.time_zone)),
         (FieldId::JevtTimeIso8601, _) => Value::owned(time::iso8601(event.time)),
         _ => return None,
     })
@@ -27,8 +29,19 @@ pub(super) fn value<'a>(
 
 /// Returns the value at a JSON pointer. The leading slash is optional.
 fn find<'a>(event: &'a Json, pointer: &str) -> Option<&'a Json> {
-    match pointer.starts_with('/') {
-        true => event.pointer(pointer),
-        false => event.pointer(&format!("/{pointer}")),
+    if pointer.starts_with('/') {
+        event.pointer(pointer)
+    } else {
+        event.pointer(&format!("/{pointer}"))
+    }
+}
+
+/// Returns strings without quotes and other values as JSON.
+pub(super) fn text(value: &Json) -> Cow<'_, str> {
+    match value {
+        Json::String(text) => Cow::Borrowed(text),
+        Json::Null | Json::Bool(_) | Json::Number(_) | Json::Array(_) | Json::Object(_) => {
+            Cow::Owned(value.to_string())
+        }
     }
 }

@@ -5,9 +5,6 @@ mod json;
 #[cfg(test)]
 mod tests;
 
-use std::borrow::Cow;
-
-use serde_json::Value as Json;
 use tiercel_alert::Timestamp;
 
 use super::{Class, FieldId, FieldRef, Fields, Value};
@@ -29,7 +26,7 @@ impl<'a> AuditEventView<'a> {
         Self { event, context }
     }
 
-    /// `evt.*`.
+    /// Returns the value of an `evt.*` field.
     #[expect(
         clippy::wildcard_enum_match_arm,
         reason = "the other fields belong to system calls"
@@ -39,11 +36,11 @@ impl<'a> AuditEventView<'a> {
         let time = event.time;
         Some(match id {
             FieldId::EvtNum => Value::Unsigned(event.number),
-            FieldId::EvtTime => Value::owned(time::of_day(time, context)),
-            FieldId::EvtTimeS => Value::owned(time::of_day_seconds(time, context)),
+            FieldId::EvtTime => Value::owned(time::of_day(time, &context.time_zone)),
+            FieldId::EvtTimeS => Value::owned(time::of_day_seconds(time, &context.time_zone)),
             FieldId::EvtTimeIso8601 => Value::owned(time::iso8601(time)),
-            FieldId::EvtDatetime => Value::owned(time::date(time, context)),
-            FieldId::EvtDatetimeS => Value::owned(time::date_seconds(time, context)),
+            FieldId::EvtDatetime => Value::owned(time::date(time, &context.time_zone)),
+            FieldId::EvtDatetimeS => Value::owned(time::date_seconds(time, &context.time_zone)),
             FieldId::EvtRawtime => Value::Unsigned(time.0),
             FieldId::EvtRawtimeS => Value::Unsigned(time.0 / time::NANOSECONDS),
             FieldId::EvtRawtimeNs => Value::Unsigned(time.0 % time::NANOSECONDS),
@@ -89,15 +86,5 @@ impl Fields for AuditEventView<'_> {
 
     fn time(&self) -> Timestamp {
         self.event.time
-    }
-}
-
-/// Returns strings without quotes and other values as JSON.
-fn text(value: &Json) -> Cow<'_, str> {
-    match value {
-        Json::String(text) => Cow::Borrowed(text),
-        Json::Null | Json::Bool(_) | Json::Number(_) | Json::Array(_) | Json::Object(_) => {
-            Cow::Owned(value.to_string())
-        }
     }
 }

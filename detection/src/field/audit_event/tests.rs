@@ -1,7 +1,7 @@
 //! Tests of the fields of audit events.
 
 use expect_test::{Expect, expect};
-use serde_json::json;
+use serde_json::{Value as Json, json};
 
 use super::*;
 use crate::engine::tests::context;

@@ -1,9 +1,9 @@
-//! `container.*` and `k8s.*`.
+//! Reads the fields `container.*` and `k8s.*`.
 
 use tiercel_alert::Text;
 
 use super::super::{Argument, FieldId, FieldRef, Value};
-use super::EventView;
+use super::event_view::EventView;
 use crate::event::{Container, Mount};
 
 /// Falco's ID and name for the host.
@@ -61,6 +61,7 @@ fn host<'a>(id: FieldId) -> Option<Value<'a>> {
     }
 }
 
+/// Returns the value of a field for a process in a container.
 #[expect(
     clippy::wildcard_enum_match_arm,
     reason = "the other fields of the class are never set"
@@ -79,23 +80,15 @@ fn inside<'a>(container: &'a Container, field: &FieldRef) -> Option<Value<'a>> {
         FieldId::ContainerImageDigest => text(&container.image_digest),
         FieldId::ContainerPrivileged => container.privileged.map(Value::Bool),
         FieldId::ContainerIp => text(&container.ip),
-        // Empty if the runtime has returned metadata without the value.
-        FieldId::ContainerCniJson | FieldId::K8sPodCniJson => {
-            described(container).map(|()| Value::text(""))
-        }
-        FieldId::K8sPodIp => {
-            text(&container.pod_ip).or_else(|| described(container).map(|()| Value::text("")))
-        }
+        FieldId::ContainerCniJson | FieldId::K8sPodCniJson => empty_if_described(container),
+        FieldId::K8sPodIp => text(&container.pod_ip).or_else(|| empty_if_described(container)),
         FieldId::K8sPodFullSandboxId => {
-            text(&container.sandbox_id).or_else(|| described(container).map(|()| Value::text("")))
+            text(&container.sandbox_id).or_else(|| empty_if_described(container))
         }
-        FieldId::K8sPodSandboxId => {
-            let short = container
-                .sandbox_id
-                .as_deref()
-                .map(|id| Value::text(short_id(id)));
-            short.or_else(|| described(container).map(|()| Value::text("")))
-        }
+        FieldId::K8sPodSandboxId => match &container.sandbox_id {
+            Some(id) => Some(Value::text(short_id(id))),
+            None => empty_if_described(container),
+        },
         FieldId::ContainerHostPid => flag(container, container.host_pid),
         FieldId::ContainerHostNetwork => flag(container, container.host_network),
         FieldId::ContainerHostIpc => flag(container, container.host_ipc),
@@ -122,15 +115,15 @@ fn inside<'a>(container: &'a Container, field: &FieldRef) -> Option<Value<'a>> {
         FieldId::K8sPodLabel => label(pod_labels(container)?, &field.argument),
         FieldId::K8sPodLabels => match pod_labels(container) {
             Some(pod_labels) => labels(pod_labels),
-            None => described(container).map(|()| Value::text("")),
+            None => empty_if_described(container),
         },
         _ => None,
     }
 }
 
-/// Returns the text. It may be empty only after the runtime has returned the metadata.
+/// Returns the text. An empty text counts as missing until the runtime has returned the metadata.
 fn unless_pending<'a>(container: &Container, text: &'a Text) -> Option<Value<'a>> {
-    (!text.is_empty() || container.image_repository.is_some()).then(|| Value::text(text))
+    (!text.is_empty() || is_described(container)).then(|| Value::text(text))
 }
 
 fn image(container: &Container) -> Option<Value<'_>> {
@@ -150,18 +143,17 @@ fn image(container: &Container) -> Option<Value<'_>> {
 )]
 fn mount<'a>(container: &'a Container, field: &FieldRef) -> Option<Value<'a>> {
     let mounts = container.mounts.as_deref()?;
-    let key = |mount: &'a Mount| {
-        if field.id == FieldId::ContainerMountSource {
-            &mount.destination
-        } else {
-            &mount.source
-        }
-    };
     let mount = match &field.argument {
         Argument::Index(index) => mounts.get(usize::try_from(*index).ok()?)?,
-        Argument::Pattern(pattern) => mounts.iter().find(|mount| pattern.is_match(key(mount)))?,
+        Argument::Pattern(pattern) if field.id == FieldId::ContainerMountSource => mounts
+            .iter()
+            .find(|mount| pattern.is_match(&mount.destination))?,
+        Argument::Pattern(pattern) => mounts
+            .iter()
+            .find(|mount| pattern.is_match(&mount.source))?,
         Argument::None | Argument::Key(_) => return None,
     };
+
     Some(match field.id {
         FieldId::ContainerMount => Value::owned(mount_text(mount)),
         FieldId::ContainerMountSource => Value::text(&mount.source),
@@ -210,14 +202,21 @@ pub(super) fn pod_labels(container: &Container) -> Option<&[(Text, Text)]> {
         .or(container.labels.as_deref())
 }
 
-/// Returns `Some` after the runtime has returned the metadata.
-fn described(container: &Container) -> Option<()> {
-    container.image_repository.as_ref().map(|_| ())
+/// Returns whether the runtime has returned the metadata of the container.
+fn is_described(container: &Container) -> bool {
+    container.image_repository.is_some()
 }
 
+/// Returns the value of a text that the runtime has not reported: missing until the metadata
+/// arrives, and empty after that.
+fn empty_if_described<'a>(container: &Container) -> Option<Value<'a>> {
+    is_described(container).then(|| Value::text(""))
+}
+
+/// Returns a flag. If the metadata has arrived without the flag, it is false.
 fn flag<'a>(container: &Container, reported: Option<bool>) -> Option<Value<'a>> {
     reported
-        .or_else(|| described(container).map(|()| false))
+        .or_else(|| is_described(container).then_some(false))
         .map(Value::Bool)
 }
 

@@ -1,9 +1,10 @@
-//! `fd.*`.
+//! Reads the fields `fd.*`.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use super::super::{Argument, FieldId, FieldRef, Value};
-use super::{EventView, on_demand};
+use super::event_view::EventView;
+use super::on_demand;
 use crate::event::{Endpoint, EventKind, FdKind, FileDescriptor, L4Protocol, Role, Socket, kinds};
 
 /// The descriptor that stands for the current directory.
@@ -15,6 +16,8 @@ const AT_FDCWD: i64 = -100;
 )]
 pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'a>> {
     let id = field.id;
+
+    // Most of these fields have a value even if the event has no descriptor.
     match id {
         FieldId::FdCipName | FieldId::FdSipName | FieldId::FdLipName | FieldId::FdRipName => {
             return on_demand::host_name(view, id);
@@ -28,6 +31,8 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
         FieldId::FdNameraw => return raw_name(view).map(Value::text),
         _ => {}
     }
+
+    // These fields need only the number of the descriptor, which a failed call has too.
     let fd = view.event.fd.as_ref()?;
     let number = number(fd);
     match id {
@@ -35,6 +40,8 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
         FieldId::FdUid => return Some(Value::owned(format!("{}{number}", view.event.thread_id))),
         _ => {}
     }
+
+    // The other fields need a descriptor whose type is known.
     let kind = fd.kind?;
     Some(match id {
         FieldId::FdType => Value::text(kind.name()),
@@ -47,6 +54,7 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
         }
         FieldId::FdNameChanged => Value::Bool(fd.name_changed),
         FieldId::FdDev => Value::owned(format!("{:X}", fd.device)),
+        // These are the macros `major` and `minor` of glibc.
         FieldId::FdDevMajor => {
             Value::Signed(((fd.device >> 8 & 0xfff) | (fd.device >> 32 & !0xfff)).cast_signed())
         }
@@ -56,6 +64,7 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
         FieldId::FdIno => Value::Signed(fd.inode.cast_signed()),
         FieldId::FdIsUpperLayer => Value::Bool(fd.upper_layer),
         FieldId::FdIsLowerLayer => Value::Bool(fd.lower_layer),
+        // As in Falco, outputs print a placeholder for networks. Conditions use `network`.
         FieldId::FdCnet | FieldId::FdSnet | FieldId::FdLnet | FieldId::FdRnet => {
             end(fd.socket.as_ref()?, id)?;
             Value::text("<IPNET>")
@@ -92,6 +101,7 @@ pub(super) fn unspecified_address(view: EventView<'_>) -> Option<IpAddr> {
     }
 }
 
+/// Returns the address, port or service name of the end of a socket that the field is about.
 #[expect(
     clippy::wildcard_enum_match_arm,
     reason = "the caller handles the other fields"
@@ -100,10 +110,8 @@ fn end<'a>(socket: &Socket, id: FieldId) -> Option<Value<'a>> {
     let address = |end: Option<Endpoint>| end.map(|end| Value::Address(end.address));
     let port = |end: Option<Endpoint>| end.map(|end| Value::Unsigned(end.port.into()));
     let service = |end: Option<Endpoint>| end.map(service_name);
-    // Local and remote end are only available if the role is known.
-    let known = |end: Option<Endpoint>| {
-        end.filter(|_| socket.remote.is_some() && socket.role != Role::Unknown)
-    };
+    let known = |end| socket.if_ends_are_known(end);
+
     match id {
         FieldId::FdCip | FieldId::FdCnet => address(socket.client()),
         FieldId::FdSip | FieldId::FdSnet => address(socket.server()),
@@ -116,7 +124,7 @@ fn end<'a>(socket: &Socket, id: FieldId) -> Option<Value<'a>> {
         FieldId::FdCproto if socket.local.is_none() && socket.remote.is_none() => {
             (socket.role != Role::Unknown).then(|| Value::text(""))
         }
-        // As in Falco, empty for sockets that only listen.
+        // As in Falco, the service names are empty for a socket that only listens.
         FieldId::FdCproto | FieldId::FdSproto if socket.remote.is_none() => {
             socket.server().map(|_| Value::text(""))
         }
@@ -128,7 +136,7 @@ fn end<'a>(socket: &Socket, id: FieldId) -> Option<Value<'a>> {
     }
 }
 
-/// Falco resolves service names only if this is configured.
+/// Returns the port number as the name of its service, as Falco does by default.
 fn service_name<'a>(end: Endpoint) -> Value<'a> {
     Value::owned(end.port.to_string())
 }
@@ -139,7 +147,7 @@ fn is_server(socket: &Socket) -> bool {
         .unwrap_or(socket.role == Role::Server)
 }
 
-/// Returns the types of all open descriptors without duplicates, or that of one descriptor.
+/// Returns the types of all open descriptors without duplicates, or the type of one descriptor.
 fn types<'a>(view: EventView<'a>, argument: &Argument) -> Option<Value<'a>> {
     if !view.schema().has_fd {
         return None;
@@ -147,6 +155,7 @@ fn types<'a>(view: EventView<'a>, argument: &Argument) -> Option<Value<'a>> {
     let Some(details) = view.details() else {
         return on_demand::descriptor_kinds(view, argument);
     };
+
     let kinds = details.fd_kinds.iter().map(|kind| Value::text(kind.name()));
     match argument {
         Argument::None => {
@@ -227,8 +236,8 @@ pub(super) fn type_character(view: EventView<'_>) -> Option<&'static str> {
     }
 }
 
-/// Returns the character of the descriptor that a failed call should have created. As in Falco, plain `open` is
-/// missing.
+/// Returns the character of the descriptor that a failed call should have created. As in Falco,
+/// plain `open` is not in this list, and gets the character for "other".
 fn expected_character(kind: EventKind) -> &'static str {
     match kind {
         kinds::OPENAT | kinds::OPENAT2 | kinds::CREAT => "f",

@@ -1,7 +1,8 @@
-//! `evt.*`.
+//! Reads the fields `evt.*`.
 
 use super::super::{Argument, FieldId, FieldRef, FieldType, Value};
-use super::{EventView, descriptor, errno, render};
+use super::event_view::EventView;
+use super::{descriptor, errno, render};
 use crate::event::{EventKind, FdKind, Parameter, ParameterValue, SyscallInterface, Trust, kinds};
 use crate::output_context::time;
 
@@ -13,6 +14,7 @@ pub(crate) const WRITE: u64 = 1 << 1;
 pub(crate) const CREATE: u64 = 1 << 2;
 /// A file without a name should be created.
 pub(crate) const TEMPORARY: u64 = 0x2000;
+/// The call has created the file.
 pub(crate) const CREATED: u64 = 0x4000;
 /// Execute permission for any user.
 pub(crate) const MODE_EXECUTE: u64 = 0o111;
@@ -25,15 +27,20 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
     let event = view.event;
     let schema = view.schema();
     let failed = event.result.is_some_and(|result| result < 0);
+
     Some(match field.id {
         FieldId::EvtNum => Value::Unsigned(event.number),
         FieldId::EvtTime | FieldId::EvtOutputtime => {
-            Value::owned(time::of_day(event.time, view.context))
+            Value::owned(time::of_day(event.time, &view.context.time_zone))
         }
-        FieldId::EvtTimeS => Value::owned(time::of_day_seconds(event.time, view.context)),
+        FieldId::EvtTimeS => {
+            Value::owned(time::of_day_seconds(event.time, &view.context.time_zone))
+        }
         FieldId::EvtTimeIso8601 => Value::owned(time::iso8601(event.time)),
-        FieldId::EvtDatetime => Value::owned(time::date(event.time, view.context)),
-        FieldId::EvtDatetimeS => Value::owned(time::date_seconds(event.time, view.context)),
+        FieldId::EvtDatetime => Value::owned(time::date(event.time, &view.context.time_zone)),
+        FieldId::EvtDatetimeS => {
+            Value::owned(time::date_seconds(event.time, &view.context.time_zone))
+        }
         FieldId::EvtRawtime => Value::Unsigned(event.time.0),
         FieldId::EvtRawtimeS => Value::Unsigned(event.time.0 / time::NANOSECONDS),
         FieldId::EvtRawtimeNs => Value::Unsigned(event.time.0 % time::NANOSECONDS),
@@ -44,6 +51,8 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
             Value::Unsigned(unit(since_first_ns(view), field.id))
         }
         FieldId::EvtDeltatime | FieldId::EvtDeltatimeNs | FieldId::EvtDeltatimeS => {
+            // This is the value for outputs. Falco prints 0 for a capture, because the event
+            // already counts as the previous one by then. Conditions use `since_previous`.
             let printed_ns = if view.details().is_some() {
                 0
             } else {
@@ -132,7 +141,8 @@ fn notice(view: EventView<'_>) -> Option<&str> {
     (view.event.kind == kinds::ASYNCEVENT).then_some(name)
 }
 
-/// Converts the sign of a parameter: it can differ between events, but a rule is compiled for one type.
+/// Converts a number to the signed or unsigned type that the rule was compiled for. The type of a
+/// parameter can differ between events.
 fn of_type(value: Value<'_>, kind: Option<FieldType>) -> Value<'_> {
     match (kind, value) {
         (Some(FieldType::Signed), Value::Unsigned(number)) => Value::Signed(number.cast_signed()),
@@ -256,6 +266,7 @@ pub(super) fn test_argument(
     }
 }
 
+/// Returns whether a parameter is the path of the file that the event's descriptor refers to.
 fn names_the_file(view: EventView<'_>, value: &ParameterValue) -> bool {
     let ParameterValue::Path { given, resolved } = value else {
         return false;
@@ -281,7 +292,9 @@ fn absolute_path<'a>(view: EventView<'a>, argument: &Argument) -> Option<Value<'
     ) {
         return None;
     }
-    let source = matches!(argument, Argument::Key(key) if &**key != "dst");
+
+    // `evt.abspath.dst` is the second path of the call. The other forms are the first path.
+    let is_source = matches!(argument, Argument::Key(key) if &**key != "dst");
     let mut paths = view.event.parameters.iter().filter_map(|parameter| {
         let ParameterValue::Path { given, resolved } = &parameter.value else {
             return None;
@@ -289,7 +302,7 @@ fn absolute_path<'a>(view: EventView<'a>, argument: &Argument) -> Option<Value<'
         Some(resolved.as_ref().unwrap_or(given))
     });
     paths
-        .nth(usize::from(!source))
+        .nth(usize::from(!is_source))
         .map(|path| Value::text(path))
 }
 
@@ -310,6 +323,7 @@ fn data(view: EventView<'_>) -> Option<&[u8]> {
     Some(bytes)
 }
 
+/// Returns the value of `evt.res` for the result of a call: `SUCCESS`, or the name of the error.
 pub(crate) fn result_text<'a>(result: i64) -> Value<'a> {
     if result >= 0 {
         return Value::text("SUCCESS");
@@ -331,22 +345,23 @@ pub(super) fn open_flags(view: EventView<'_>) -> Option<u64> {
 }
 
 fn makes_executable(view: EventView<'_>) -> bool {
-    let executable = || {
-        named(view, "mode")
-            .and_then(number)
-            .is_some_and(|mode| mode & MODE_EXECUTE != 0)
-    };
     match view.event.kind {
-        kinds::CREAT => executable(),
+        kinds::CREAT => has_executable_mode(view),
         kinds::OPEN | kinds::OPENAT | kinds::OPENAT2 => {
-            open_flags(view).is_some_and(|flags| flags & (CREATE | TEMPORARY) != 0) && executable()
+            open_flags(view).is_some_and(|flags| flags & (CREATE | TEMPORARY) != 0)
+                && has_executable_mode(view)
         }
         _ => false,
     }
 }
 
+fn has_executable_mode(view: EventView<'_>) -> bool {
+    let mode = named(view, "mode").and_then(number);
+    mode.is_some_and(|mode| mode & MODE_EXECUTE != 0)
+}
+
 fn creates(flags: u64, failed: bool) -> bool {
-    flags & CREATED != 0 || flags & TEMPORARY != 0 && !failed
+    flags & CREATED != 0 || (flags & TEMPORARY != 0 && !failed)
 }
 
 #[expect(

@@ -1,10 +1,10 @@
-//! `k8smeta.*`.
+//! Reads the fields `k8smeta.*`.
 
 use super::super::{FieldRef, Value};
 use super::container::{label, pod_labels};
 use crate::event::Container;
 
-/// The middle of the name of a field, with the kind of its object.
+/// For each `<object>` in a field `k8smeta.<object>.<attribute>`, its kind in the Kubernetes API.
 const KINDS: [(&str, &str); 9] = [
     ("cronjob", "CronJob"),
     ("daemonset", "DaemonSet"),
@@ -23,16 +23,17 @@ pub(super) fn value<'a>(container: &'a Container, field: &FieldRef) -> Option<Va
         .name
         .strip_prefix("k8smeta.")?
         .split_once('.')?;
+
     let found = container.pod_objects.iter().find(|object| match short {
         "workload" => object.is_workload,
         _ => KINDS.contains(&(short, &object.kind)),
     });
-    let labels = || {
-        found
-            .map(|it| &*it.labels)
-            .or_else(|| pod_labels(container).filter(|_| short == "pod"))
+    let labels = || match found {
+        Some(object) => Some(&*object.labels),
+        None => pod_labels(container).filter(|_| short == "pod"),
     };
-    // The runtime knows the first four.
+
+    // The container runtime reports the first four fields, so they need no Kubernetes API.
     Some(Value::text(match (short, attribute) {
         ("ns", "name") => container.pod_namespace.as_deref()?,
         ("pod", "name") => container.pod_name.as_deref()?,
@@ -43,12 +44,10 @@ pub(super) fn value<'a>(container: &'a Container, field: &FieldRef) -> Option<Va
         (_, "uid") => &found?.uid,
         (_, "label") => return label(labels()?, &field.argument),
         _ => {
-            return Some(Value::List(
-                labels()?
-                    .iter()
-                    .map(|(key, value)| Value::owned(format!("{key}:{value}")))
-                    .collect(),
-            ));
+            let pairs = labels()?
+                .iter()
+                .map(|(key, value)| Value::owned(format!("{key}:{value}")));
+            return Some(Value::List(pairs.collect()));
         }
     }))
 }

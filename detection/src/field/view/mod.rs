@@ -4,6 +4,7 @@ mod capability;
 mod container;
 mod descriptor;
 mod errno;
+mod event_view;
 mod generic;
 mod kubernetes;
 mod on_demand;
@@ -12,75 +13,15 @@ mod poll;
 mod process;
 mod render;
 
+pub use event_view::EventView;
 pub(crate) use generic::{CREATE, CREATED, MODE_EXECUTE, READ, TEMPORARY, WRITE, result_text};
 
-use tiercel_alert::{Text, Timestamp};
+use tiercel_alert::Timestamp;
 
 use super::{Argument, Class, FieldId, FieldRef, Fields, Value};
-use crate::event::{CaptureDetails, Event, EventKind, PathAlias, Process, Schema};
-use crate::output_context::OutputContext;
-
-#[derive(Debug, Clone, Copy)]
-pub struct EventView<'a> {
-    event: &'a Event,
-    context: &'a OutputContext,
-    alias: Option<&'a Text>,
-    path_alias: Option<&'a PathAlias>,
-}
+use crate::event::{Endpoint, EventKind};
 
 impl<'a> EventView<'a> {
-    /// Creates the view with the path that the program passed.
-    pub fn new(event: &'a Event, context: &'a OutputContext) -> Self {
-        Self {
-            event,
-            context,
-            alias: None,
-            path_alias: None,
-        }
-    }
-
-    /// Returns a view for each other name of the file.
-    pub fn aliases(self) -> impl Iterator<Item = Self> {
-        let aliases = self
-            .event
-            .fd
-            .as_ref()
-            .map(|fd| fd.aliases.as_slice())
-            .unwrap_or_default();
-        let of_paths = self.event.path_aliases.iter().map(move |alias| Self {
-            path_alias: Some(alias),
-            ..self
-        });
-        aliases
-            .iter()
-            .map(move |alias| Self {
-                alias: Some(alias),
-                ..self
-            })
-            .chain(of_paths)
-    }
-
-    /// Returns the process (0) or one of its ancestors (1 is the parent).
-    fn ancestor(self, distance: usize) -> Option<&'a Process> {
-        match distance.checked_sub(1) {
-            None => Some(&self.event.process),
-            Some(index) => self.event.lineage.get(index).map(|process| &**process),
-        }
-    }
-
-    /// Returns the data that only Falco captures contain.
-    fn details(self) -> Option<&'a CaptureDetails> {
-        self.event.details.as_deref()
-    }
-
-    /// Returns Falco's schema of the event.
-    fn schema(self) -> &'static Schema {
-        match self.details() {
-            Some(details) if details.generic => Schema::generic(),
-            _ => self.event.kind.schema(),
-        }
-    }
-
     /// Returns whether the class needs a process and the event has none.
     fn lacks_process(self, class: Class) -> bool {
         let needs_process = match class {
@@ -100,7 +41,8 @@ impl<'a> EventView<'a> {
                 .is_some_and(|details| details.without_process)
     }
 
-    /// Returns the values that conditions use most, without the dispatch by class.
+    /// Returns the value of one of the fields that conditions use most, without the dispatch by
+    /// class. `None` means that the caller must take the general way.
     #[inline(always)]
     fn frequent_value(&self, id: FieldId) -> Option<Value<'a>> {
         if self
@@ -109,6 +51,7 @@ impl<'a> EventView<'a> {
         {
             return None;
         }
+
         let process = &*self.event.process;
         #[expect(
             clippy::wildcard_enum_match_arm,
@@ -124,7 +67,7 @@ impl<'a> EventView<'a> {
                 process
                     .container
                     .as_ref()
-                    .map_or(container::HOST, |it| &it.id),
+                    .map_or(container::HOST, |container| &container.id),
             ),
             FieldId::FdName => Value::text(descriptor::name(*self)?),
             FieldId::FdNameraw => Value::text(descriptor::raw_name(*self)?),
@@ -138,30 +81,22 @@ impl<'a> EventView<'a> {
         })
     }
 
-    /// The same as [`Fields::any_value`], for any field.
+    /// Implements [`Fields::any_value`] in general. The arms are the fields whose values in
+    /// conditions differ from their value in outputs, or can be tested without an allocation.
     fn any_other_value(&self, field: &FieldRef, test: &mut dyn FnMut(&Value<'_>) -> bool) -> bool {
-        let ends = || {
-            self.event
-                .fd
-                .as_ref()
-                .and_then(|fd| fd.socket.as_ref())
-                .into_iter()
-                .flat_map(|it| [it.local, it.remote])
-        };
         match (field.id, &field.argument) {
-            // Falco writes outputs of captures when the event already counts as the previous one. Conditions are not
-            // affected.
+            // For a Falco capture, outputs print 0 here, but conditions see the real time.
             (FieldId::EvtDeltatime | FieldId::EvtDeltatimeNs | FieldId::EvtDeltatimeS, _) => {
                 test(&Value::Unsigned(generic::since_previous(*self, field.id)))
             }
             (FieldId::EvtAround, argument) => {
-                generic::distance_ms(*self, argument).is_some_and(|it| test(&it))
+                generic::distance_ms(*self, argument).is_some_and(|distance| test(&distance))
             }
             // In outputs Falco prints networks as `<IPNET>`.
             (FieldId::FdCnet | FieldId::FdSnet | FieldId::FdLnet | FieldId::FdRnet, _) => {
                 descriptor::network(*self, field.id).is_some_and(|value| test(&value))
             }
-            // Printed as a hexadecimal number, compared as a number.
+            // Outputs print the device as hexadecimal text, but conditions compare it as a number.
             (FieldId::FdDev, _) => {
                 let known = self.event.fd.as_ref().filter(|fd| fd.kind.is_some());
                 known.is_some_and(|fd| test(&Value::Signed(fd.device.cast_signed())))
@@ -171,14 +106,14 @@ impl<'a> EventView<'a> {
                 _,
             ) => on_demand::any_host_name(*self, field.id, test),
             (FieldId::FdIp | FieldId::FdNet, _) => {
-                let mut addresses = ends()
-                    .flatten()
+                let mut addresses = self
+                    .socket_ends()
                     .map(|end| end.address)
                     .chain(descriptor::unspecified_address(*self));
                 addresses.any(|address| test(&Value::Address(address)))
             }
-            (FieldId::FdPort | FieldId::FdProto, _) => ends()
-                .flatten()
+            (FieldId::FdPort | FieldId::FdProto, _) => self
+                .socket_ends()
                 .any(|end| test(&Value::Unsigned(end.port.into()))),
             (
                 FieldId::ProcAname
@@ -188,12 +123,12 @@ impl<'a> EventView<'a> {
                 | FieldId::ProcApid,
                 Argument::None,
             ) => self.family().skip(1).any(|ancestor| {
-                process::of_ancestor(ancestor, field.id).is_some_and(|it| test(&it))
+                process::of_ancestor(ancestor, field.id).is_some_and(|value| test(&value))
             }),
             (FieldId::ProcAkey, _) if !self.lacks_process(Class::Process) => {
                 std::iter::once(self.event.process.key)
                     .chain(process::forebears(*self))
-                    .any(|it| test(&process::key(it)))
+                    .any(|key| test(&process::key(key)))
             }
             (FieldId::EvtArg, argument) => generic::test_argument(*self, argument, test),
             (FieldId::ProcEnv, Argument::None) if !self.lacks_process(Class::Process) => {
@@ -203,10 +138,13 @@ impl<'a> EventView<'a> {
         }
     }
 
-    /// Returns the process and its ancestors, nearest first.
-    fn family(self) -> impl Iterator<Item = &'a Process> {
-        std::iter::once(&*self.event.process)
-            .chain(self.event.lineage.iter().map(|process| &**process))
+    /// Returns the local and the remote end of the event's socket, as far as they exist.
+    fn socket_ends(self) -> impl Iterator<Item = Endpoint> {
+        let socket = self.event.fd.as_ref().and_then(|fd| fd.socket.as_ref());
+        socket
+            .into_iter()
+            .flat_map(|socket| [socket.local, socket.remote])
+            .flatten()
     }
 }
 

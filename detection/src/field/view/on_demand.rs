@@ -3,8 +3,8 @@
 use tiercel_alert::Text;
 
 use super::super::{Argument, FieldId, Value};
-use super::EventView;
-use crate::event::{Endpoint, Event, FdKind, HostState, Resources, Role, kinds};
+use super::event_view::EventView;
+use crate::event::{Descriptors, Event, FdKind, HostState, kinds};
 
 /// Returns threads, descriptors, memory and CPU time of the process.
 #[expect(
@@ -13,45 +13,29 @@ use crate::event::{Endpoint, Event, FdKind, HostState, Resources, Role, kinds};
 )]
 pub(super) fn process(view: EventView<'_>, id: FieldId) -> Option<Value<'_>> {
     let event = view.event;
-    let host = view.event.context.host.as_deref();
-    let resources = || host?.resources(event);
-    let at_exec = event
-        .process
-        .descriptors
-        .as_ref()
-        .filter(|_| event.kind == kinds::EXECVE && event.result == Some(0));
-    let fd_count = || {
-        at_exec
-            .map(|descriptors| descriptors.count.into())
-            .or_else(|| host?.fd_count(event))
-    };
-    // An exec ends all other threads.
-    let threads = || at_exec.map(|_| 1).or_else(|| Some(resources()?.threads));
+    let resources = || host(event)?.resources(event);
     let memory = |which: usize| Some(Value::Unsigned(resources()?.memory_kib?[which]));
-    let of_main = |which| {
-        if is_main(event) {
-            memory(which)
-        } else {
-            Some(Value::Unsigned(0))
-        }
-    };
-    let cpu = |share: fn(Resources) -> f64| Some(Value::Float(share(resources()?)));
+    let cpu = |share: fn([f64; 2]) -> f64| Some(Value::Float(share(resources()?.cpu_percent)));
+
     match id {
-        FieldId::ProcNthreads => Some(Value::Unsigned(threads()?)),
-        FieldId::ProcNchilds => Some(Value::Unsigned(threads()?.saturating_sub(1))),
+        FieldId::ProcNthreads => Some(Value::Unsigned(threads(event)?)),
+        FieldId::ProcNchilds => Some(Value::Unsigned(threads(event)?.saturating_sub(1))),
         FieldId::ProcFdlimit => Some(Value::Signed(resources()?.fd_limit)),
-        FieldId::ProcFdopencount => Some(Value::Unsigned(fd_count()?)),
-        FieldId::ProcFdusage => Some(Value::Float(percentage(fd_count()?, resources()?.fd_limit))),
-        FieldId::ProcVmsize => memory(0),
-        FieldId::ProcVmrss => memory(1),
+        FieldId::ProcFdopencount => Some(Value::Unsigned(fd_count(event)?)),
+        FieldId::ProcFdusage => Some(Value::Float(percentage(
+            fd_count(event)?,
+            resources()?.fd_limit,
+        ))),
+        // The memory of a process is reported only for its first thread.
+        FieldId::ThreadVmsize | FieldId::ThreadVmrss if !is_main(event) => Some(Value::Unsigned(0)),
+        FieldId::ProcVmsize | FieldId::ThreadVmsize => memory(0),
+        FieldId::ProcVmrss | FieldId::ThreadVmrss => memory(1),
         FieldId::ProcVmswap => memory(2),
-        FieldId::ThreadVmsize => of_main(0),
-        FieldId::ThreadVmrss => of_main(1),
         FieldId::ThreadPfmajor => Some(Value::Unsigned(resources()?.page_faults[0])),
         FieldId::ThreadPfminor => Some(Value::Unsigned(resources()?.page_faults[1])),
-        FieldId::ThreadCpu => cpu(|it| it.cpu_percent[0] + it.cpu_percent[1]),
-        FieldId::ThreadCpuUser => cpu(|it| it.cpu_percent[0]),
-        FieldId::ThreadCpuSystem => cpu(|it| it.cpu_percent[1]),
+        FieldId::ThreadCpu => cpu(|[user, system]| user + system),
+        FieldId::ThreadCpuUser => cpu(|[user, _]| user),
+        FieldId::ThreadCpuSystem => cpu(|[_, system]| system),
         FieldId::ProcStdinName => name(descriptor(event, 0)?),
         FieldId::ProcStdoutName => name(descriptor(event, 1)?),
         FieldId::ProcStderrName => name(descriptor(event, 2)?),
@@ -62,7 +46,32 @@ pub(super) fn process(view: EventView<'_>, id: FieldId) -> Option<Value<'_>> {
     }
 }
 
-/// Returns the types of all open descriptors without duplicates, or that of one descriptor.
+fn host(event: &Event) -> Option<&dyn HostState> {
+    event.context.host.as_deref()
+}
+
+/// Returns the descriptors that were captured with the event, if it is a successful exec.
+fn descriptors_at_exec(event: &Event) -> Option<&Descriptors> {
+    let is_exec = event.kind == kinds::EXECVE && event.result == Some(0);
+    event.process.descriptors.as_deref().filter(|_| is_exec)
+}
+
+fn fd_count(event: &Event) -> Option<u64> {
+    match descriptors_at_exec(event) {
+        Some(descriptors) => Some(descriptors.count.into()),
+        None => host(event)?.fd_count(event),
+    }
+}
+
+fn threads(event: &Event) -> Option<u64> {
+    // An exec ends all other threads.
+    if descriptors_at_exec(event).is_some() {
+        return Some(1);
+    }
+    Some(host(event)?.resources(event)?.threads)
+}
+
+/// Returns the types of all open descriptors without duplicates, or the type of one descriptor.
 pub(super) fn descriptor_kinds<'a>(view: EventView<'_>, argument: &Argument) -> Option<Value<'a>> {
     let event = view.event;
     let named = |kind: FdKind| Value::text(kind.name());
@@ -77,14 +86,13 @@ pub(super) fn descriptor_kinds<'a>(view: EventView<'_>, argument: &Argument) -> 
 }
 
 fn descriptor_kind(event: &Event, number: u32) -> Option<FdKind> {
-    let inherited = || {
-        inherited_if_exited(event)
-            .iter()
-            .find(|(open, _)| u32::from(*open) == number)
-    };
-    descriptor(event, number)
-        .map(|(kind, _)| kind)
-        .or_else(|| Some(inherited()?.1))
+    if let Some((kind, _)) = descriptor(event, number) {
+        return Some(kind);
+    }
+    inherited_if_exited(event)
+        .iter()
+        .find(|(open, _)| u32::from(*open) == number)
+        .map(|(_, kind)| *kind)
 }
 
 /// Returns the descriptors with which a program started, if the host cannot provide the current ones any more.
@@ -95,10 +103,7 @@ fn inherited_if_exited(event: &Event) -> &[(u16, FdKind)] {
         .as_ref()
         .map_or(&[][..], |descriptors| &descriptors.inherited);
     let open_now = || {
-        event
-            .context
-            .host
-            .as_deref()
+        host(event)
             .and_then(|host| host.fd_count(event))
             .unwrap_or(0)
     };
@@ -109,28 +114,23 @@ fn inherited_if_exited(event: &Event) -> &[(u16, FdKind)] {
     }
 }
 
-/// Returns the types of the captured standard streams, of the descriptor of the event, and of those that are open now.
+/// Returns the types of the process's descriptors without duplicates: the captured standard streams,
+/// the descriptors that are open now, and the descriptor of the event.
 fn open_kinds(event: &Event) -> Vec<FdKind> {
     let standard = event
         .process
         .descriptors
         .iter()
-        .flat_map(|descriptors| descriptors.standard.iter().flatten());
-    let current = event
-        .context
-        .host
-        .as_deref()
+        .flat_map(|descriptors| descriptors.standard.iter().flatten())
+        .map(|(kind, _)| *kind);
+    let current = host(event)
         .and_then(|host| host.fd_kinds(event))
         .unwrap_or_default();
-    let current = current
-        .into_iter()
-        .chain(inherited_if_exited(event).iter().map(|(_, kind)| *kind));
+    let inherited = inherited_if_exited(event).iter().map(|(_, kind)| *kind);
+    let of_event = event.fd.as_ref().and_then(|fd| fd.kind);
+
     let mut kinds = Vec::new();
-    for kind in standard
-        .map(|(kind, _)| *kind)
-        .chain(current)
-        .chain(event.fd.as_ref().and_then(|fd| fd.kind))
-    {
+    for kind in standard.chain(current).chain(inherited).chain(of_event) {
         if !kinds.contains(&kind) {
             kinds.push(kind);
         }
@@ -140,26 +140,22 @@ fn open_kinds(event: &Event) -> Vec<FdKind> {
 
 /// Returns type and name of a descriptor: from the event, from the process, or else from the host.
 fn descriptor(event: &Event, number: u32) -> Option<(FdKind, Text)> {
-    let own = event
-        .fd
-        .as_ref()
-        .filter(|fd| fd.number == i64::from(number));
-    let own = own.and_then(|fd| Some((fd.kind?, fd.name.clone())));
-    own.or_else(|| {
-        match event
-            .process
-            .descriptors
-            .as_ref()
-            .and_then(|descriptors| descriptors.standard.get(number as usize))
-        {
-            Some(captured) => captured.clone(),
-            None => event.context.host.as_deref()?.descriptor(event, number),
-        }
-    })
+    if let Some(fd) = &event.fd
+        && fd.number == i64::from(number)
+        && let Some(kind) = fd.kind
+    {
+        return Some((kind, fd.name.clone()));
+    }
+
+    let descriptors = event.process.descriptors.as_ref();
+    match descriptors.and_then(|descriptors| descriptors.standard.get(number as usize)) {
+        Some(captured) => captured.clone(),
+        None => host(event)?.descriptor(event, number),
+    }
 }
 
-/// Calls `test` with each host name of one end of the socket until it returns true, or with an empty text if there is
-/// none.
+/// Calls `test` with each host name of one end of the socket, until it returns true. If the address
+/// has no name, `test` is called once with an empty text.
 pub(super) fn any_host_name(
     view: EventView<'_>,
     id: FieldId,
@@ -187,16 +183,13 @@ pub(super) fn host_name(view: EventView<'_>, id: FieldId) -> Option<Value<'_>> {
     reason = "the function is called only for host names"
 )]
 fn host_names(view: EventView<'_>, id: FieldId) -> Option<std::sync::Arc<[Text]>> {
-    let host: &dyn HostState = view.event.context.host.as_deref()?;
+    let host = host(view.event)?;
     let socket = view.event.fd.as_ref()?.socket.as_ref()?;
-    let known = |end: Option<Endpoint>| {
-        end.filter(|_| socket.remote.is_some() && socket.role != Role::Unknown)
-    };
     let end = match id {
         FieldId::FdCipName => socket.client(),
         FieldId::FdSipName => socket.server(),
-        FieldId::FdLipName => known(socket.local),
-        FieldId::FdRipName => known(socket.remote),
+        FieldId::FdLipName => socket.if_ends_are_known(socket.local),
+        FieldId::FdRipName => socket.if_ends_are_known(socket.remote),
         _ => None,
     };
     host.names_of(end?.address)

@@ -1,7 +1,8 @@
 //! `fs.path.*`: path arguments of successful system calls.
 
 use super::super::{FieldId, Value};
-use super::{EventView, descriptor, generic};
+use super::event_view::EventView;
+use super::{descriptor, generic};
 use crate::event::{Event, EventKind, ParameterValue, kinds};
 
 #[expect(
@@ -15,16 +16,19 @@ pub(super) fn value(view: EventView<'_>, id: FieldId) -> Option<Value<'_>> {
     if id == FieldId::FsKey {
         return key(view);
     }
+
     if !succeeded(view) {
         return None;
     }
+
     let kind = view.event.kind;
     if matches!(kind, kinds::FCHMOD | kinds::FCHOWN)
         && matches!(id, FieldId::FsPathName | FieldId::FsPathNameraw)
     {
         return descriptor::name(view).map(Value::text);
     }
-    let (parameter, raw) = match id {
+
+    let (parameter, is_raw) = match id {
         FieldId::FsPathName => (single(kind)?, false),
         FieldId::FsPathNameraw => (single(kind)?, true),
         FieldId::FsPathSource => (pair(kind)?.0, false),
@@ -33,9 +37,10 @@ pub(super) fn value(view: EventView<'_>, id: FieldId) -> Option<Value<'_>> {
         FieldId::FsPathTargetraw => (pair(kind)?.1, true),
         _ => return None,
     };
-    path(view, parameter, raw)
+    path(view, parameter, is_raw)
 }
 
+/// Returns `fs.key`, the identity of the file that the event has executed or opened.
 fn key(view: EventView<'_>) -> Option<Value<'_>> {
     let Event {
         kind,
@@ -55,6 +60,7 @@ fn key(view: EventView<'_>) -> Option<Value<'_>> {
         }
         _ => return None,
     };
+
     (device != 0 && inode != 0).then(|| Value::owned(format!("{device}:{inode}:{generation}")))
 }
 
@@ -69,15 +75,16 @@ fn changed(view: EventView<'_>, id: FieldId) -> Option<Value<'_>> {
     {
         return descriptor::name(view).map(Value::text);
     }
+
     let parameter = changed_parameter(kind, id)?;
     match view.path_alias {
-        Some(alias) => if is_written { &alias.new } else { &alias.old }
-            .as_deref()
-            .map(Value::text),
+        Some(alias) if is_written => alias.new.as_deref().map(Value::text),
+        Some(alias) => alias.old.as_deref().map(Value::text),
         None => path(view, parameter, false),
     }
 }
 
+/// Returns the name of the parameter that has the path which a call writes, removes or links to.
 fn changed_parameter(kind: EventKind, id: FieldId) -> Option<&'static str> {
     use FieldId::{FsPathLinked, FsPathRemoved, FsPathWritten};
     Some(match (id, kind) {
@@ -99,7 +106,7 @@ fn changed_parameter(kind: EventKind, id: FieldId) -> Option<&'static str> {
     })
 }
 
-/// As in Falco, an open has failed only if it returned -1.
+/// Returns whether the call has succeeded. As in Falco, an open has failed only if it returned -1.
 fn succeeded(view: EventView<'_>) -> bool {
     match view.event.kind {
         kinds::OPEN | kinds::OPENAT | kinds::OPENAT2 => view.event.result != Some(-1),
@@ -107,6 +114,7 @@ fn succeeded(view: EventView<'_>) -> bool {
     }
 }
 
+/// Returns the name of the parameter with the path, for a call that has one path.
 fn single(kind: EventKind) -> Option<&'static str> {
     Some(match kind {
         kinds::MKDIR

@@ -1,7 +1,7 @@
 //! `fdlist.*`: descriptors in a `poll` call.
 
 use super::super::{FieldId, Value};
-use super::EventView;
+use super::event_view::EventView;
 use crate::event::{Endpoint, Polled};
 
 /// Placeholder for an unknown descriptor or address.
@@ -13,21 +13,22 @@ const UNKNOWN: &str = "<NA>";
 )]
 pub(super) fn value(view: EventView<'_>, id: FieldId) -> Option<Value<'_>> {
     let polled = &view.details()?.polled;
-    let connected = polled.iter().any(|it| it.ends.is_some());
-    if polled.is_empty() || !connected && !matches!(id, FieldId::FdlistNums | FieldId::FdlistNames)
-    {
+    let has_connection = polled.iter().any(|fd| fd.ends.is_some());
+    let needs_connection = !matches!(id, FieldId::FdlistNums | FieldId::FdlistNames);
+    if polled.is_empty() || (needs_connection && !has_connection) {
         return None;
     }
+
     Some(match id {
-        FieldId::FdlistNums => each(polled, |it| Some(it.number.to_string())),
-        FieldId::FdlistNames => each(polled, |it| it.name.as_ref().map(|name| name.to_string())),
-        FieldId::FdlistCips => each(polled, |it| it.ends.map(|(client, _)| address(client))),
-        FieldId::FdlistSips => each(polled, |it| it.ends.map(|(_, server)| address(server))),
-        FieldId::FdlistCports => each(polled, |it| {
-            it.ends.map(|(client, _)| client.port.to_string())
+        FieldId::FdlistNums => each(polled, |fd| Some(fd.number.to_string())),
+        FieldId::FdlistNames => each(polled, |fd| fd.name.as_ref().map(|name| name.to_string())),
+        FieldId::FdlistCips => each(polled, |fd| fd.ends.map(|(client, _)| address(client))),
+        FieldId::FdlistSips => each(polled, |fd| fd.ends.map(|(_, server)| address(server))),
+        FieldId::FdlistCports => each(polled, |fd| {
+            fd.ends.map(|(client, _)| client.port.to_string())
         }),
-        FieldId::FdlistSports => each(polled, |it| {
-            it.ends.map(|(_, server)| server.port.to_string())
+        FieldId::FdlistSports => each(polled, |fd| {
+            fd.ends.map(|(_, server)| server.port.to_string())
         }),
         _ => return None,
     })
@@ -36,7 +37,7 @@ pub(super) fn value(view: EventView<'_>, id: FieldId) -> Option<Value<'_>> {
 fn each<'a>(polled: &[Polled], text: impl Fn(&Polled) -> Option<String>) -> Value<'a> {
     let texts: Vec<String> = polled
         .iter()
-        .map(|it| text(it).unwrap_or_else(|| UNKNOWN.to_owned()))
+        .map(|fd| text(fd).unwrap_or_else(|| UNKNOWN.to_owned()))
         .collect();
     Value::owned(texts.join(","))
 }

@@ -1,10 +1,11 @@
-//! `proc.*`, `thread.*`, `user.*`, `group.*`.
+//! Reads the fields `proc.*`, `thread.*`, `user.*` and `group.*`.
 
 use smallvec::SmallVec;
 use tiercel_alert::Timestamp;
 
 use super::super::{Argument, FieldId, FieldRef, Value};
-use super::{EventView, capability, on_demand};
+use super::event_view::EventView;
+use super::{capability, on_demand};
 use crate::event::{Process, ProcessKey, User};
 
 /// Maximum size of the stored arguments.
@@ -20,6 +21,7 @@ const ENVIRONMENT_BYTES: usize = 4096;
 pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'a>> {
     let process = &*view.event.process;
     let parent = || view.ancestor(1);
+
     Some(match field.id {
         FieldId::ProcName => Value::text(&process.name),
         FieldId::ProcPname => Value::text(&parent()?.name),
@@ -29,7 +31,7 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
         FieldId::ProcPexepath => Value::text(&parent()?.exe_path),
         FieldId::ProcCmdline => Value::text(&process.command_line),
         FieldId::ProcPcmdline => Value::text(&parent()?.command_line),
-        // As in Falco, the process itself if there is no index.
+        // As in Falco, `proc.apid` without an index prints the PID of the process itself.
         FieldId::ProcApid if field.argument == Argument::None => Value::Signed(known(process.pid)?),
         FieldId::ProcAname
         | FieldId::ProcAexe
@@ -40,9 +42,13 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
         FieldId::ProcAenv => return ancestor_environment(view, &field.argument),
         FieldId::ProcArgs => arguments(process, &field.argument),
         FieldId::ProcCmdnargs => Value::Unsigned(process.arguments.len() as u64),
-        FieldId::ProcCmdlenargs => {
-            Value::Unsigned(process.arguments.iter().map(|it| it.len() as u64).sum())
-        }
+        FieldId::ProcCmdlenargs => Value::Unsigned(
+            process
+                .arguments
+                .iter()
+                .map(|argument| argument.len() as u64)
+                .sum(),
+        ),
         FieldId::ProcExeline => Value::owned(exe_line(process)),
         FieldId::ProcCommandline => all_arguments(process),
         FieldId::ProcPcommandline => all_arguments(parent()?),
@@ -50,7 +56,7 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
             process
                 .cwd
                 .strip_suffix('/')
-                .filter(|it| !it.is_empty())
+                .filter(|directory| !directory.is_empty())
                 .unwrap_or(&process.cwd),
         ),
         FieldId::ProcKey | FieldId::ProcAkey => key(process.key),
@@ -62,7 +68,7 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
         FieldId::ProcCwd => Value::text(&process.cwd),
         FieldId::ProcLoginshellid => Value::Signed(
             view.family()
-                .filter(|it| it.name.ends_with("sh"))
+                .filter(|member| member.name.ends_with("sh"))
                 .last()?
                 .pid,
         ),
@@ -74,20 +80,21 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
         FieldId::ProcSid => Value::Signed(process.session_id),
         FieldId::ProcVpgid => Value::Signed(process.virtual_group_id),
         FieldId::ProcPgid => Value::Signed(process.group_id),
-        FieldId::ProcSname => leader(view, Group::Session, |it| &it.name),
-        FieldId::ProcSidExe => leader(view, Group::Session, |it| &it.exe),
-        FieldId::ProcSidExepath => leader(view, Group::Session, |it| &it.exe_path),
-        FieldId::ProcVpgidName => leader(view, Group::Virtual, |it| &it.name),
-        FieldId::ProcVpgidExe => leader(view, Group::Virtual, |it| &it.exe),
-        FieldId::ProcVpgidExepath => leader(view, Group::Virtual, |it| &it.exe_path),
-        FieldId::ProcPgidName => leader(view, Group::Host, |it| &it.name),
-        FieldId::ProcPgidExe => leader(view, Group::Host, |it| &it.exe),
-        FieldId::ProcPgidExepath => leader(view, Group::Host, |it| &it.exe_path),
+        FieldId::ProcSname => leader_text(view, Group::Session, |leader| &leader.name),
+        FieldId::ProcSidExe => leader_text(view, Group::Session, |leader| &leader.exe),
+        FieldId::ProcSidExepath => leader_text(view, Group::Session, |leader| &leader.exe_path),
+        FieldId::ProcVpgidName => leader_text(view, Group::Virtual, |leader| &leader.name),
+        FieldId::ProcVpgidExe => leader_text(view, Group::Virtual, |leader| &leader.exe),
+        FieldId::ProcVpgidExepath => leader_text(view, Group::Virtual, |leader| &leader.exe_path),
+        FieldId::ProcPgidName => leader_text(view, Group::Host, |leader| &leader.name),
+        FieldId::ProcPgidExe => leader_text(view, Group::Host, |leader| &leader.exe),
+        FieldId::ProcPgidExepath => leader_text(view, Group::Host, |leader| &leader.exe_path),
         FieldId::ProcIsSidLeader => Value::Bool(process.session_id == process.virtual_pid),
         FieldId::ProcIsVpgidLeader => Value::Bool(process.virtual_group_id == process.virtual_pid),
         FieldId::ProcIsPgidLeader => Value::Bool(process.group_id == process.pid),
         FieldId::ProcDuration => since(view, process)?,
-        // As in Falco, the number of open descriptors if the start time of the parent is unknown.
+        // If the start time of the parent is unknown, Falco returns the number of open descriptors
+        // here. The same is done for its captures.
         FieldId::ProcPpidDuration => match (since(view, parent()?), view.details()) {
             (Some(since), _) => since,
             (None, Some(details)) => Value::Unsigned(details.fd_count),
@@ -99,7 +106,7 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
         FieldId::ProcIsExeWritable => Value::Bool(process.exe_writable),
         FieldId::ProcIsExeUpperLayer => Value::Bool(process.exe_upper_layer),
         FieldId::ProcIsExeLowerLayer => Value::Bool(process.exe_lower_layer),
-        // With the zero bytes after the program and the last argument.
+        // The 2 stands for the zero bytes after the program and after the last argument.
         FieldId::ProcIsArgsTruncated => {
             Value::Bool(process.exe.len() + process.arguments_text.len() + 2 >= ARGUMENT_BYTES)
         }
@@ -157,14 +164,10 @@ fn resources(view: EventView<'_>, id: FieldId) -> Option<Value<'_>> {
         return on_demand::process(view, id);
     };
     let [size, resident, swapped] = details.memory_kib;
-    let main = |kib: u64| {
-        if view.event.thread_id == view.event.process.pid {
-            kib
-        } else {
-            0
-        }
-    };
+    let is_main_thread = view.event.thread_id == view.event.process.pid;
+    let main = |kib: u64| if is_main_thread { kib } else { 0 };
     let standard = |fd: usize| details.standard[fd].as_ref();
+
     Some(match id {
         FieldId::ProcNthreads => Value::Unsigned(details.threads),
         FieldId::ProcNchilds => Value::Unsigned(details.threads.saturating_sub(1)),
@@ -235,6 +238,7 @@ fn ancestor<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'a>> {
     if field.argument != Argument::None {
         return of_ancestor(indexed(view, &field.argument)?, field.id);
     }
+
     let values = view
         .family()
         .skip(1)
@@ -261,7 +265,7 @@ fn arguments<'a>(process: &'a Process, argument: &Argument) -> Value<'a> {
             let one = usize::try_from(*index)
                 .ok()
                 .and_then(|index| process.arguments.get(index));
-            Value::text(one.map(|it| &**it).unwrap_or_default())
+            Value::text(one.map(|argument| &**argument).unwrap_or_default())
         }
         Argument::None | Argument::Key(_) | Argument::Pattern(_) => {
             Value::text(&process.arguments_text)
@@ -321,7 +325,8 @@ fn ancestor_environment<'a>(view: EventView<'a>, argument: &Argument) -> Option<
     }
 }
 
-/// As in Falco, with a trailing space if there are no arguments.
+/// Returns the first argument and the others. As in Falco, the text ends with a space if there are
+/// no other arguments.
 fn exe_line(process: &Process) -> String {
     [&*process.exe, &*process.arguments_text].join(" ")
 }
@@ -338,7 +343,8 @@ pub(super) fn key(key: ProcessKey) -> Value<'static> {
     Value::owned(key.to_string())
 }
 
-/// Returns the process that has forked that of the event, and so on. Falco's captures have only the current ancestors.
+/// Returns the process that has forked the event's process, then the process that has forked that
+/// one, and so on. Falco's captures do not record this, so their current ancestors are used.
 pub(super) fn forebears(view: EventView<'_>) -> impl Iterator<Item = ProcessKey> {
     let current = view
         .event
@@ -366,7 +372,7 @@ fn since<'a>(view: EventView<'_>, process: &Process) -> Option<Value<'a>> {
     Some(Value::Unsigned(view.event.time.0.saturating_sub(started)))
 }
 
-/// As in Falco, `<NA>` if the account does not exist.
+/// Returns the home or the shell of a user. As in Falco, it is `<NA>` if the account does not exist.
 fn or_na<'a>(user: &User, text: &'a str) -> &'a str {
     if text.is_empty() && &*user.name == "<NA>" {
         "<NA>"
@@ -396,7 +402,7 @@ fn executable<'a>(process: &Process, id: FieldId) -> Option<Value<'a>> {
     })
 }
 
-/// Process groups with a leader.
+/// The kinds of groups that have a leader, in the order of `CaptureDetails::leaders`.
 #[derive(Clone, Copy)]
 enum Group {
     Session,
@@ -414,29 +420,33 @@ impl Group {
     }
 }
 
-/// Returns a text of the group leader: the process whose host PID is the group ID. In a PID namespace, or if the leader
-/// has exited, it is the oldest ancestor in the same group without a gap.
-fn leader<'a>(view: EventView<'a>, group: Group, text: fn(&'a Process) -> &'a str) -> Value<'a> {
+/// Returns a text of the leader of a group, which is empty if the leader is unknown.
+fn leader_text<'a>(
+    view: EventView<'a>,
+    group: Group,
+    text: fn(&'a Process) -> &'a str,
+) -> Value<'a> {
+    Value::text(leader(view, group).map(text).unwrap_or_default())
+}
+
+/// Returns the leader of a group: the process whose host PID is the group ID. In a PID namespace, or
+/// if the leader has exited, it is the oldest ancestor in the same group without a gap.
+fn leader(view: EventView<'_>, group: Group) -> Option<&Process> {
     if let Some(details) = view.details() {
-        return Value::text(
-            details.leaders[group as usize]
-                .as_deref()
-                .map(text)
-                .unwrap_or_default(),
-        );
+        return details.leaders[group as usize].as_deref();
     }
+
     let process = &*view.event.process;
     let id = group.id(process);
     if id == -1 {
-        return Value::text("");
+        return None;
     }
-    let host = matches!(group, Group::Host) || process.virtual_pid == process.pid;
-    let direct = || view.family().find(|it| it.pid == id);
-    let oldest = || view.family().take_while(|it| group.id(it) == id).last();
-    let leader = if host {
-        direct().or_else(oldest)
-    } else {
-        oldest()
-    };
-    Value::text(leader.map(text).unwrap_or_default())
+
+    let is_host_id = matches!(group, Group::Host) || process.virtual_pid == process.pid;
+    if is_host_id && let Some(leader) = view.family().find(|member| member.pid == id) {
+        return Some(leader);
+    }
+    view.family()
+        .take_while(|member| group.id(member) == id)
+        .last()
 }

@@ -25,12 +25,12 @@ pub(super) fn all(parameters: &[Parameter]) -> String {
         text.push_str(parameter.name);
         text.push('=');
         text.push_str(&raw);
-        // For paths Falco prints the resolved text even if it is the same.
-        let differs = |resolved: &Cow<'_, str>| {
-            *resolved != raw || matches!(parameter.value, ParameterValue::Path { .. })
-        };
-        if let Some(resolved) =
-            resolved(&parameter.value).filter(|it| !it.is_empty() && differs(it))
+
+        // For a path, Falco prints the resolved text even if it equals the raw one.
+        let is_path = matches!(parameter.value, ParameterValue::Path { .. });
+        if let Some(resolved) = resolved(&parameter.value)
+            && !resolved.is_empty()
+            && (resolved != raw || is_path)
         {
             text.push('(');
             text.push_str(&resolved);
@@ -56,13 +56,13 @@ pub(super) fn compared(value: &ParameterValue) -> Value<'_> {
     }
 }
 
-/// Returns the same value for conditions, but formats texts in `scratch` to avoid heap allocations.
+/// Returns the same value as [`compared`], but formats texts in `scratch` to avoid heap allocations.
 pub(super) fn compared_in<'a>(value: &'a ParameterValue, scratch: &'a mut Scratch) -> Value<'a> {
     #[expect(
         clippy::wildcard_enum_match_arm,
         reason = "the other values are already text, or rare in conditions"
     )]
-    let made = match value {
+    let written = match value {
         ParameterValue::Flags(bits, table) => scratch.names(*bits, flag_names_of(*bits, table)),
         ParameterValue::Enum(number, table) => {
             scratch.names(*number, enum_names_of(*number, table))
@@ -99,7 +99,8 @@ pub(super) fn compared_in<'a>(value: &'a ParameterValue, scratch: &'a mut Scratc
         }
         _ => return compared(value),
     };
-    made.expect("writing to a scratch buffer does not fail");
+
+    written.expect("writing to a scratch buffer does not fail");
     Value::text(scratch.as_str())
 }
 
@@ -168,6 +169,7 @@ fn leading_zero(number: u64) -> &'static str {
     if number == 0 { "" } else { "0" }
 }
 
+/// Returns the text of a parameter as the kernel has it, such as the number of an error.
 fn raw(value: &ParameterValue) -> Cow<'_, str> {
     match value {
         ParameterValue::Empty => Cow::Borrowed("<NA>"),
@@ -192,6 +194,7 @@ fn raw(value: &ParameterValue) -> Cow<'_, str> {
     }
 }
 
+/// Returns the meaning of a parameter as text, such as the name of an error, if it has one.
 fn resolved(value: &ParameterValue) -> Option<Cow<'_, str>> {
     match value {
         ParameterValue::Empty | ParameterValue::Signed(_) | ParameterValue::Unsigned(_) => None,
@@ -261,7 +264,9 @@ fn flag_names_of(value: u64, table: &FlagTable) -> impl Iterator<Item = &'static
         } else {
             left & bits == *bits
         };
-        left &= if found { !bits } else { u64::MAX };
+        if found {
+            left &= !bits;
+        }
         found.then_some(*name)
     })
 }

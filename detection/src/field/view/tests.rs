@@ -3,12 +3,14 @@
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use tiercel_alert::Text;
+
 use super::*;
 use crate::condition::{Condition, DEPTH_MAX};
 use crate::engine::tests::{context, event};
 use crate::event::{
-    Endpoint, EventContext, FdKind, FileDescriptor, HostState, L4Protocol, Resources, Role, Socket,
-    kinds,
+    Endpoint, Event, EventContext, FdKind, FileDescriptor, HostState, L4Protocol, Process,
+    Resources, Role, Socket, kinds,
 };
 use crate::output::Format;
 
