@@ -118,7 +118,8 @@ pub(crate) struct TextSet {
     lengths: u64,
 }
 
-/// Returns the bit of a length in a set of lengths. The highest bit represents all greater lengths.
+/// Returns the bit that stands for a length in a 64-bit set of the lengths of texts. The highest bit
+/// stands for all lengths from 63 on.
 pub(crate) fn length_bit(length: usize) -> u64 {
     1 << length.min(63)
 }

@@ -104,11 +104,11 @@ pub(crate) fn is_enabled(switches: &[Switch], name: &str, tags: &[String], writt
 /// An addition to the outputs of some rules (Falco's `append_output`).
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Addition {
-    /// Only for this rule.
+    /// If set, the addition applies only to the rule with this name.
     pub rule: Option<String>,
-    /// Only for rules of this source.
+    /// If set, the addition applies only to rules of this source.
     pub source: Option<String>,
-    /// Only for rules with all of these tags.
+    /// The addition applies only to rules with all of these tags.
     pub tags: Vec<String>,
     /// A format that is appended to the output; empty for none.
     pub text: String,

@@ -30,7 +30,7 @@ pub(crate) struct WrittenException {
 pub(crate) struct WrittenMacro {
     pub(crate) name: String,
     pub(crate) condition: String,
-    /// `None` if the macro is invalid.
+    /// The condition with all macros expanded; `None` if the macro is invalid.
     pub(crate) resolved: Option<Arc<Expression>>,
 }
 

@@ -180,8 +180,8 @@ fn number(quantity: Quantity, ranges: Ranges) -> Terms {
     }
 }
 
-/// Returns the results for which the test is true. All successful results are equivalent. Unknown error numbers always
-/// pass.
+/// Returns the results of a system call for which the test is true. The result 0 stands for all
+/// successful ones, and unknown error numbers are always included.
 fn results(holds: impl Fn(i64) -> bool) -> Ranges {
     let successes = holds(0).then_some((0, i64::MAX));
     let failures = (ERRNO_MIN..0)

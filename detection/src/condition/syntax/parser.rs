@@ -154,9 +154,9 @@ impl Group {
     }
 }
 
-/// The start of a part.
+/// What the parser finds where an operand of `and` or `or` begins.
 enum Opening {
-    /// A complete part.
+    /// A whole test or macro name, with its negation.
     Part(Expression),
     /// An opening parenthesis, with the negation of its group.
     Group { negated: bool },

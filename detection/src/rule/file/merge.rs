@@ -138,7 +138,7 @@ impl MergedItems {
         );
     }
 
-    /// Adds a complete diagnostic.
+    /// Stores a diagnostic as a lint, or as an error or a warning of the file with this index.
     pub(crate) fn push(&mut self, file: usize, diagnostic: Diagnostic) {
         if diagnostic.code.is_lint() {
             self.lints.push(diagnostic);
