@@ -17,17 +17,21 @@ const COMPONENT: &str = "history_replica";
 /// takes about a minute.
 const COPIED_BYTES_PER_SECOND: f64 = (16 << 20) as f64;
 
-/// Pause after each block that was checked: about 2 MB per second.
+/// Pause after each block that was compared with other members. It limits the check to about 2 MB
+/// per second.
 const CHECK_PAUSE: Duration = Duration::from_millis(250);
 
-/// How often an idle node looks for gaps, and how often it asks for alerts that it has not got.
+/// How often an idle node looks for gaps in its history.
 const IDLE_PAUSE: Duration = Duration::from_secs(1);
+/// Pause after an error, or after the other members could not supply the missing alerts.
 const RETRY_PAUSE: Duration = Duration::from_secs(3);
 
-/// Limit for the pause after a pass in which a member has not responded. A restart takes less.
+/// If a member did not respond during a check of all blocks, the next check begins after at most
+/// this pause. A restart of the member takes less time.
 const REPEAT_PAUSE: Duration = Duration::from_mins(1);
 
-/// A round waits for at most half a minute for each member.
+/// The task counts as stuck if a round takes this long. A round waits at most half a minute for
+/// each member.
 const PROGRESS_TIMEOUT: Duration = Duration::from_mins(5);
 
 /// The other members, as the history sees them.
@@ -35,13 +39,14 @@ const PROGRESS_TIMEOUT: Duration = Duration::from_mins(5);
 pub struct Peers(pub Cluster);
 
 impl Members for Peers {
-    /// The leader is last, because it has most to do.
+    /// Returns the other members in the order in which to ask them. The leader is last, because it
+    /// is the busiest.
     fn others(&self) -> Vec<u64> {
         let status = self.0.status();
         let mut others: Vec<_> = status
             .members
             .iter()
-            .map(|it| it.node)
+            .map(|member| member.node)
             .filter(|node| *node != status.node)
             .collect();
         others.sort_by_key(|node| Some(*node) == status.leader);
@@ -61,49 +66,34 @@ impl Members for Peers {
     }
 }
 
-/// Runs until `stop` is cancelled. After all blocks were checked, the next pass begins `check_interval` later. Must be called
-/// inside a tokio runtime.
+/// Repairs and checks the history until `stop` is cancelled. A pass compares all blocks with the
+/// other members, and the next pass begins `check_interval` later. Must be called inside a tokio
+/// runtime.
 pub fn start(
     cluster: Cluster,
     replica: Replica<impl Members + 'static>,
     check_interval: Duration,
     stop: CancellationToken,
 ) {
-    let (check_at, passes) = (Instant::now(), Passes::default());
-    let mut keeper = Keeper {
+    let keeper = Keeper {
         cluster,
         replica,
         check_interval,
-        check_at,
-        passes,
+        check_at: Instant::now(),
+        passes: Passes::default(),
         repair: Repair::Complete,
     };
-    tokio::spawn(stop.run_until_cancelled_owned(async move {
-        loop {
-            keeper
-                .cluster
-                .components()
-                .progress(COMPONENT, PROGRESS_TIMEOUT);
-            let pause = keeper.round().await.unwrap_or_else(|error| {
-                keeper.cluster.components().set(
-                    COMPONENT,
-                    State::Failed,
-                    &Chain(&error).to_string(),
-                );
-                RETRY_PAUSE
-            });
-            tokio::time::sleep(pause).await;
-        }
-    }));
+    tokio::spawn(stop.run_until_cancelled_owned(keeper.run()));
 }
 
 struct Keeper<M> {
     cluster: Cluster,
     replica: Replica<M>,
     check_interval: Duration,
-    /// When the next pass begins.
+    /// When the next pass over all blocks begins.
     check_at: Instant,
     passes: Passes,
+    /// The result of the repair in the previous round.
     repair: Repair,
 }
 
@@ -111,14 +101,33 @@ struct Keeper<M> {
 #[derive(Debug, Default)]
 struct Passes {
     current: Check,
-    /// It stands until a pass has compared all blocks with all members.
+    /// A difference that an earlier pass has found. It is kept until a pass has compared all blocks
+    /// with all members.
     difference: Option<String>,
-    /// The members that the previous pass has not reached: why, and whether the pass before it has not either.
+    /// The members that the previous pass did not reach. Each has the reason, and a flag that is
+    /// set if the pass before did not reach the member either.
     failures: BTreeMap<u64, (String, bool)>,
 }
 
 impl<M: Members> Keeper<M> {
-    /// Returns the pause before the next round.
+    async fn run(mut self) {
+        loop {
+            self.cluster
+                .components()
+                .progress(COMPONENT, PROGRESS_TIMEOUT);
+            let pause = self.round().await.unwrap_or_else(|error| {
+                let reason = Chain(&error).to_string();
+                self.cluster
+                    .components()
+                    .set(COMPONENT, State::Failed, &reason);
+                RETRY_PAUSE
+            });
+            tokio::time::sleep(pause).await;
+        }
+    }
+
+    /// Copies missing alerts, or compares one block with the other members. Returns the pause
+    /// before the next round.
     async fn round(&mut self) -> Result<Duration, HistoryError> {
         let repair = self.replica.repair().await?;
         self.announce(&repair);
@@ -134,23 +143,29 @@ impl<M: Members> Keeper<M> {
             }
             Repair::Lost { .. } | Repair::Complete => (None, IDLE_PAUSE),
         };
+
+        // Copying comes first: blocks are only compared in a round that has copied nothing.
         if !matches!(repair, Repair::Copied { .. }) && Instant::now() >= self.check_at {
-            if !self.replica.check_next(&mut self.passes.current).await? {
+            let has_more_blocks = self.replica.check_next(&mut self.passes.current).await?;
+            if !has_more_blocks {
                 self.check_at = Instant::now() + self.passes.finish(self.check_interval);
             }
-            pause = if reason.is_none() { CHECK_PAUSE } else { pause };
+            if reason.is_none() {
+                pause = CHECK_PAUSE;
+            }
         }
-        match reason.or_else(|| self.passes.problem(&Peers(self.cluster.clone()).others())) {
-            Some(reason) => self
-                .cluster
-                .components()
-                .set(COMPONENT, State::Degraded, &reason),
-            None => self.cluster.components().set(COMPONENT, State::Ok, ""),
+
+        let problem = reason.or_else(|| self.passes.problem(&Peers(self.cluster.clone()).others()));
+        let components = self.cluster.components();
+        match problem {
+            Some(reason) => components.set(COMPONENT, State::Degraded, &reason),
+            None => components.set(COMPONENT, State::Ok, ""),
         }
         self.repair = repair;
         Ok(pause)
     }
 
+    /// Logs how the result of the repair has changed since the previous round.
     fn announce(&self, repair: &Repair) {
         match (&self.repair, repair) {
             (before, Repair::Lost { missing }) if before != repair => {
@@ -172,6 +187,7 @@ impl<M: Members> Keeper<M> {
             }
             (before, Repair::Complete) if before != repair => {
                 info!("history is complete again");
+                // An empty warning replaces the one about lost alerts.
                 self.cluster
                     .components()
                     .warn(COMPONENT, "", Duration::ZERO);
@@ -182,16 +198,22 @@ impl<M: Members> Keeper<M> {
 }
 
 impl Passes {
-    /// Returns the pause before the next pass.
+    /// Ends the current pass, and returns the pause before the next pass.
     fn finish(&mut self, interval: Duration) -> Duration {
         let Check {
             difference,
             failures,
             ..
         } = std::mem::take(&mut self.current);
-        self.difference = difference.or(self.difference.take().filter(|_| !failures.is_empty()));
-        let with_recurrence = |(node, reason)| (node, (reason, self.failures.contains_key(&node)));
-        self.failures = failures.into_iter().map(with_recurrence).collect();
+
+        // A pass that did not reach all members cannot prove that an earlier difference is gone.
+        let earlier = self.difference.take().filter(|_| !failures.is_empty());
+        self.difference = difference.or(earlier);
+        self.failures = failures
+            .into_iter()
+            .map(|(node, reason)| (node, (reason, self.failures.contains_key(&node))))
+            .collect();
+
         if self.failures.is_empty() {
             interval
         } else {
@@ -199,16 +221,15 @@ impl Passes {
         }
     }
 
+    /// Describes a difference between the histories, or else why one of `members` could not be
+    /// compared in two consecutive passes.
     fn problem(&self, members: &[u64]) -> Option<String> {
         let hint = "stop the member that differs from the others, move its directory `history` away, and start it";
-        if let Some(difference) = self
-            .current
-            .difference
-            .as_ref()
-            .or(self.difference.as_ref())
-        {
+        let current = self.current.difference.as_ref();
+        if let Some(difference) = current.or(self.difference.as_ref()) {
             return Some(format!("{difference}; {hint}"));
         }
+
         let (reason, _) = members
             .iter()
             .filter_map(|node| self.failures.get(node))

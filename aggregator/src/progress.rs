@@ -7,7 +7,7 @@ use tiercel_health::Components;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// An actor whose thread does nothing else for this long is stuck. A message takes milliseconds.
+/// An actor is stuck if its thread is blocked for this long. A message normally takes milliseconds.
 const ACTOR_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Reports the progress of an actor for as long as it exists and its thread runs.

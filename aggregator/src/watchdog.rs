@@ -30,17 +30,15 @@ pub fn start(cluster: Cluster, parser: Parser, stop: CancellationToken) {
             .await
             .is_some()
         {
-            let watchdog = parser
-                .config()
-                .get()
-                .watchdog
-                .clone()
-                .filter(|_| cluster.leads().is_ok());
-            let Some(Watchdog { receiver, interval }) = watchdog else {
-                // A new leader starts with a notification.
+            let watchdog = parser.config().get().watchdog.clone();
+            let Some(Watchdog { receiver, interval }) =
+                watchdog.filter(|_| cluster.leads().is_ok())
+            else {
+                // When this node becomes the leader, it sends its first notification at once.
                 sent_at = None;
                 continue;
             };
+
             if sent_at.is_none_or(|at| at.elapsed() >= interval) {
                 match send_watchdog(&cluster, &parser, &receiver).await {
                     Ok(()) => sent_at = Some(Instant::now()),

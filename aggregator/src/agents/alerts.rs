@@ -11,7 +11,7 @@ const OFFLINE: &str = "Tiercel internal: agent offline";
 const STOPPED: &str = "Tiercel internal: agent stopped";
 const ONLINE: &str = "Tiercel internal: agent online";
 
-/// Creates the alerts and selects their receivers.
+/// Creates the alerts about agents that go offline or return, and selects their receivers.
 #[derive(Debug)]
 pub(super) struct AgentAlerts {
     parser: Parser,
@@ -57,13 +57,12 @@ impl AgentAlerts {
             ),
             AgentChange::Heartbeat(_) | AgentChange::Stopped => return None,
         };
+
         let text = |key: &str, value: &str| (Text::from(key), FieldValue::Text(value.into()));
+        let reported_heartbeat = if known.is_notified { &before } else { &last };
         let fields = vec![
             text("agent.boot_id", &known.report.boot_id),
-            text(
-                "agent.last_heartbeat_at",
-                if known.is_notified { &before } else { &last },
-            ),
+            text("agent.last_heartbeat_at", reported_heartbeat),
             text("agent.name", name),
             text("agent.version", &known.report.version),
         ];
@@ -72,6 +71,7 @@ impl AgentAlerts {
             fields,
             ..internal_alert(rule, priority, &message, now)
         };
+
         match self.parser.validate(&alert, Sender::cluster()) {
             Ok(stored) => Some(stored),
             Err(error) => {

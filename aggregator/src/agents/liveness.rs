@@ -12,16 +12,18 @@ use tiercel_state::{
 
 use super::alerts::AgentAlerts;
 
-/// How often the log is updated for an agent whose numbers are the only change.
+/// How often a heartbeat is written to the log if only the counters of the agent have changed.
 const REFRESH_MS: u64 = 5 * 60_000;
-/// How often it is updated for an agent that drops events, or whose rates are unknown.
+/// How often a heartbeat is written to the log if the agent drops events, or if its rates are
+/// unknown.
 const DROPS_MS: u64 = 60_000;
-/// How often it is updated for an agent whose other data changes each time, as with two agents that share a
-/// certificate.
+/// How often a heartbeat is written to the log if more than the counters have changed. The report
+/// can change with every heartbeat, for example if two agents share a certificate.
 const CHANGES_MS: u64 = 10_000;
 
-/// After a longer gap between checks, because this node was not the leader, had no quorum or was suspended, the timeout
-/// starts again for every agent. Otherwise an outage of the cluster would make agents look offline.
+/// The longest normal gap between two checks. A longer gap means that this node was not the leader,
+/// had no quorum or was suspended, so the timeout starts again for every agent. Otherwise an outage
+/// of the cluster would make agents look offline.
 const GAP_MAX: Duration = Duration::from_secs(10);
 
 /// The same time on two clocks.
@@ -36,10 +38,11 @@ pub(super) struct Now {
 /// The leader's record of heartbeats.
 #[derive(Debug)]
 pub(super) struct LivenessTracker {
-    /// Start of the current period without gaps.
+    /// Since when this node has checked the agents without a gap. No timeout starts earlier.
     since: Instant,
     checked_at: Option<Instant>,
-    /// All listed agents that are not known to be gone, and new ones. `None` until the first heartbeat at this leader.
+    /// The last heartbeat of each agent that is new, or listed and not yet reported as gone. The
+    /// value is `None` until this leader receives a heartbeat of the agent.
     heartbeats: BTreeMap<Text, Option<LastHeartbeat>>,
 }
 
@@ -66,31 +69,25 @@ impl LivenessTracker {
         self.checked_at = None;
     }
 
+    /// Keeps the newest heartbeat of each agent.
     pub(super) fn record(&mut self, heartbeats: Vec<HeartbeatReport>, now: Instant) {
-        for HeartbeatReport {
-            agent,
-            ago_ms,
-            report,
-            is_stopping,
-            ..
-        } in heartbeats
-        {
-            let at = now
-                .checked_sub(Duration::from_millis(ago_ms))
-                .unwrap_or(now);
-            let known = self.heartbeats.entry(agent).or_default();
+        for heartbeat in heartbeats {
+            let age = Duration::from_millis(heartbeat.ago_ms);
+            let at = now.checked_sub(age).unwrap_or(now);
+
+            let known = self.heartbeats.entry(heartbeat.agent).or_default();
             if known.as_ref().is_none_or(|known| known.at <= at) {
                 *known = Some(LastHeartbeat {
                     at,
-                    report,
-                    is_stopping,
+                    report: heartbeat.report,
+                    is_stopping: heartbeat.is_stopping,
                 });
             }
         }
     }
 
-    /// Returns the changes that are missing in the log. They are returned again until the log contains them. An agent is
-    /// offline after `offline_after` without a heartbeat.
+    /// Returns the changes of agents that the log does not contain yet. Each check returns them
+    /// again until they are committed. An agent is offline after `offline_after` without a heartbeat.
     pub(super) fn check(
         &mut self,
         agents: &Agents,
@@ -98,25 +95,23 @@ impl LivenessTracker {
         now: Now,
         alerts: &AgentAlerts,
     ) -> Vec<AgentUpdate> {
-        let before = self.checked_at.replace(now.here);
-        if before.is_none_or(|before| now.here.saturating_duration_since(before) > GAP_MAX) {
-            self.since = now.here;
-            agents
-                .iter()
-                .filter(|(_, agent)| !agent.is_notified)
-                .for_each(|(name, _)| {
-                    self.heartbeats.entry(name.clone()).or_default();
-                });
+        let previous_check = self.checked_at.replace(now.here);
+        if previous_check.is_none_or(|at| now.here.saturating_duration_since(at) > GAP_MAX) {
+            self.restart_timeouts(agents, now.here);
         }
+
         let mut updates = Vec::new();
         let since = self.since;
         self.heartbeats.retain(|name, last| {
             let known = agents.get(name);
             let last_seen = last.as_ref().map_or(since, |last| last.at.max(since));
             let is_missed = now.here.saturating_duration_since(last_seen) >= offline_after;
-            let change = match (last.as_ref(), known) {
+            if is_missed && known.is_none_or(|known| known.is_notified) {
                 // The agent was removed from the list, or receivers were already notified.
-                _ if is_missed && known.is_none_or(|known| known.is_notified) => return false,
+                return false;
+            }
+
+            let change = match (last.as_ref(), known) {
                 (_, Some(known)) if is_missed => Some(AgentChange::Missed { was: known.state }),
                 (Some(last), Some(known)) if last.is_stopping => {
                     (known.state == AgentState::Connected).then_some(AgentChange::Stopped)
@@ -126,6 +121,7 @@ impl LivenessTracker {
                 }
                 (Some(_) | None, Some(_) | None) => None,
             };
+
             if let Some(change) = change {
                 let written = known.map_or(UnixMillis(0), |known| known.last_heartbeat_at);
                 let last_heartbeat_at = last
@@ -141,14 +137,27 @@ impl LivenessTracker {
                     alert,
                 });
             }
-            // An agent that exceeds the limit of the list is reported once for each heartbeat, not for each check.
+
+            // A new agent that does not fit into the full list is no longer tracked, so that it is
+            // reported once for each heartbeat and not at each check.
             known.is_some() || !agents.are_full()
         });
         updates
     }
+
+    /// Gives every agent that was not yet reported as gone a full timeout, starting now.
+    fn restart_timeouts(&mut self, agents: &Agents, now: Instant) {
+        self.since = now;
+        for (name, agent) in agents.iter() {
+            if !agent.is_notified {
+                self.heartbeats.entry(name.clone()).or_default();
+            }
+        }
+    }
 }
 
 impl LastHeartbeat {
+    /// Returns the time of this heartbeat on the clock of the Raft log.
     fn log_time(&self, now: Now) -> UnixMillis {
         let ago = u64::try_from(now.here.saturating_duration_since(self.at).as_millis())
             .unwrap_or(u64::MAX);
@@ -156,27 +165,29 @@ impl LastHeartbeat {
     }
 }
 
-/// Whether the heartbeat must be written to the log. One that is older than the last entry is ignored.
+/// Whether the heartbeat must be written to the log. A heartbeat that is older than the one in the
+/// log is never written.
 fn is_due(last: &LastHeartbeat, known: Option<&Agent>, now: Now) -> bool {
     let Some(known) = known else { return true };
-    let passed = last.log_time(now).since_ms(known.last_heartbeat_at);
+    let passed_ms = last.log_time(now).since_ms(known.last_heartbeat_at);
     let old = &known.report;
     let new = &last.report;
-    let dropped_by_class = old.dropped_by_class.clone();
-    let numbers = AgentReport {
-        dropped_by_class,
-        ..new.clone()
-    };
-    let is_same = AgentReport {
+
+    let with_old_counters = AgentReport {
         events: old.events,
         dropped: old.dropped,
+        dropped_by_class: old.dropped_by_class.clone(),
         alerts: old.alerts,
-        ..numbers
-    } == *old;
-    known.state != AgentState::Connected && passed > 0
-        || passed >= REFRESH_MS
-        || passed >= DROPS_MS && (old.dropped != new.dropped || known.rates.is_none())
-        || passed >= CHANGES_MS && !is_same
+        ..new.clone()
+    };
+    let has_other_changes = with_old_counters != *old;
+    let has_returned = known.state != AgentState::Connected && passed_ms > 0;
+    let needs_new_rates = old.dropped != new.dropped || known.rates.is_none();
+
+    has_returned
+        || passed_ms >= REFRESH_MS
+        || (passed_ms >= DROPS_MS && needs_new_rates)
+        || (passed_ms >= CHANGES_MS && has_other_changes)
 }
 
 #[cfg(test)]

@@ -11,28 +11,24 @@ use super::alerts::AgentAlerts;
 use super::liveness::{LivenessTracker, Now};
 use crate::ingest::AlertSubmitter;
 
-/// Interval between rounds.
+/// How often heartbeats are forwarded to the leader, or checked by it.
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Limit for heartbeats in one request to the leader. At their maximum size they fit into one message.
 const HEARTBEATS_MAX: usize = 600;
 
-/// Limit for changes in one log entry, for the same reason.
+/// Limit for changes of agents in one log entry, so that the entry fits into one message.
 const UPDATES_MAX: usize = 300;
 
 /// Monitors agents until `stop` is cancelled. Must be called inside a tokio runtime.
 pub fn start(cluster: Cluster, submitter: AlertSubmitter, stop: CancellationToken) {
-    let liveness = LivenessTracker::new(Instant::now());
-    let alerts = AgentAlerts::new(submitter.parser().clone());
-    tokio::spawn(
-        AgentMonitor {
-            cluster,
-            submitter,
-            liveness,
-            alerts,
-        }
-        .run(stop),
-    );
+    let monitor = AgentMonitor {
+        liveness: LivenessTracker::new(Instant::now()),
+        alerts: AgentAlerts::new(submitter.parser().clone()),
+        cluster,
+        submitter,
+    };
+    tokio::spawn(monitor.run(stop));
 }
 
 struct AgentMonitor {
@@ -81,6 +77,7 @@ impl AgentMonitor {
                 buffer.reached_leader(taken_at);
                 return Ok(());
             }
+
             if let Err(error) = self
                 .cluster
                 .forward_heartbeats(leader.clone(), &heartbeats)
@@ -92,6 +89,7 @@ impl AgentMonitor {
         }
     }
 
+    /// As the leader, evaluates the collected heartbeats and commits the changes of agents.
     async fn lead(&mut self) -> Result<(), ProposeError> {
         let now = Now {
             here: Instant::now(),
@@ -107,12 +105,14 @@ impl AgentMonitor {
                 .for_each(|heartbeat| heartbeat.report.components.clear());
         }
         self.liveness.record(heartbeats, now.here);
+
         let config = self.submitter.parser().config().get();
         let offline_after = config.agents_offline_after;
         let mut updates = self.cluster.read(|state| {
             self.liveness
                 .check(state.agents(), offline_after, now, &self.alerts)
         });
+
         while !updates.is_empty() {
             let rest = updates.split_off(updates.len().min(UPDATES_MAX));
             let agent_updates = AgentUpdates {

@@ -1,7 +1,8 @@
 //! Reports an agent whose rules no longer are those of any other agent.
 //!
-//! Pools of nodes have different rules on purpose. So an agent is compared with one that had the same rules before, and not
-//! with the majority. Every member follows the replicated digests, so that a new leader can continue.
+//! Pools of nodes have different rules on purpose. So an agent is not compared with the majority,
+//! but with its companion: another agent that had the same rules before. Every member tracks the
+//! replicated digests of the rules, so that a new leader can continue.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -16,10 +17,12 @@ use crate::ingest::{MemorySpool, Parser};
 
 const RULE: &str = "Tiercel internal: agent rules differ";
 
-/// How long an agent may differ. The first and the last node of a rollout do.
+/// How long an agent may be the only one with its rules. That is normal for the first and the last
+/// node of a rollout.
 pub const RULE_DRIFT_GRACE: Duration = Duration::from_mins(5);
 
-/// Comparisons in the grace period. The digest of an agent is replicated at most every 10 s.
+/// Number of comparisons within the grace period. More would not help: the digest of an agent is
+/// replicated at most every 10 s.
 const CHECKS: u32 = 30;
 
 /// Compares the rules of the agents until `stop` is cancelled. Must be called inside a tokio runtime.
@@ -38,7 +41,10 @@ pub fn report_rule_drift(
             for outlier in outliers.into_iter().filter(|_| cluster.leads().is_ok()) {
                 match raise(&outlier.alert(cluster.now()), &parser, &spool).await {
                     Ok(()) => drift.set_reported(&outlier.name),
-                    Err(error) => tracing::warn!(%error, "failed to report an agent with other rules, retrying"),
+                    Err(error) => tracing::warn!(
+                        %error,
+                        "failed to report an agent with other rules, retrying"
+                    ),
                 }
             }
         }
@@ -50,18 +56,19 @@ async fn raise(alert: &Alert, parser: &Parser, spool: &MemorySpool) -> anyhow::R
     Ok(spool.store(vec![stored]).await?)
 }
 
-/// For each listed agent, one that had the same rules.
+/// The companion of each listed agent, by the name of the agent.
 #[derive(Debug, Default)]
 struct RuleDrift(BTreeMap<Text, Companion>);
 
+/// Another agent that had the same rules as a given agent.
 #[derive(Debug)]
 struct Companion {
     name: Text,
-    /// The last time at which the agent was no outlier.
+    /// The last time at which the given agent was not an outlier.
     agreed_at: Instant,
 }
 
-/// An agent that is alone with its rules, while its companion is not.
+/// An agent whose rules no other agent has, while its companion still shares its rules with others.
 #[derive(Debug)]
 struct Outlier {
     name: Text,
@@ -75,57 +82,53 @@ impl RuleDrift {
     fn check(&mut self, state: &State, grace: Duration, now: Instant) -> Vec<Outlier> {
         let agents = state.agents();
         self.0.retain(|name, _| agents.get(name).is_some());
-        let mut by_digest: BTreeMap<&Text, Vec<&Text>> = BTreeMap::new();
-        for (name, agent) in agents
-            .iter()
-            .filter(|(_, agent)| agent.state == AgentState::Connected)
-        {
-            by_digest
-                .entry(&agent.report.rules_sha256)
-                .or_default()
-                .push(name);
-        }
-        // An agent has no digest in its first second.
-        by_digest.retain(|sha256, _| !sha256.is_empty());
+
+        let by_digest = connected_agents_by_digest(state);
         for names in by_digest.values().filter(|names| names.len() > 1) {
-            for (name, next) in names.iter().zip(names.iter().cycle().skip(1)) {
-                self.0.insert(
-                    Text::clone(name),
-                    Companion {
-                        name: Text::clone(next),
-                        agreed_at: now,
-                    },
-                );
-            }
+            self.pair_up(names, now);
         }
-        let users = |agent: &Agent| {
+
+        let agents_with_rules_of = |agent: &Agent| {
             by_digest
                 .get(&agent.report.rules_sha256)
                 .map_or(0, Vec::len)
         };
-        let bundle = |name: &str| state.rule_bundles().report_of(name).assigned;
+        let bundle_of = |name: &str| state.rule_bundles().report_of(name).assigned;
         let mut outliers = Vec::new();
         for (name, companion) in &mut self.0 {
-            let pair = agents
-                .get(name)
-                .zip(agents.get(&companion.name))
-                .filter(|_| bundle(name) == bundle(&companion.name));
-            match pair.filter(|(agent, other)| {
-                users(agent) == 1 && users(other) > 1 && are_peers(agent, other)
-            }) {
-                None => companion.agreed_at = now,
-                Some((agent, other)) if now >= companion.agreed_at + grace => {
-                    outliers.push(Outlier {
-                        name: name.clone(),
-                        sha256: agent.report.rules_sha256.clone(),
-                        companion: companion.name.clone(),
-                        expected_sha256: other.report.rules_sha256.clone(),
-                    })
-                }
-                Some(_) => {}
+            let pair = agents.get(name).zip(agents.get(&companion.name));
+            let drifting_pair = pair.filter(|(agent, other)| {
+                bundle_of(name) == bundle_of(&companion.name)
+                    && agents_with_rules_of(agent) == 1
+                    && agents_with_rules_of(other) > 1
+                    && are_peers(agent, other)
+            });
+            let Some((agent, other)) = drifting_pair else {
+                companion.agreed_at = now;
+                continue;
+            };
+
+            if now >= companion.agreed_at + grace {
+                outliers.push(Outlier {
+                    name: name.clone(),
+                    sha256: agent.report.rules_sha256.clone(),
+                    companion: companion.name.clone(),
+                    expected_sha256: other.report.rules_sha256.clone(),
+                });
             }
         }
         outliers
+    }
+
+    /// Arranges agents with the same rules in a ring, in which each is accompanied by the next.
+    fn pair_up(&mut self, names: &[&Text], now: Instant) {
+        for (name, next) in names.iter().zip(names.iter().cycle().skip(1)) {
+            let companion = Companion {
+                name: Text::clone(next),
+                agreed_at: now,
+            };
+            self.0.insert(Text::clone(name), companion);
+        }
     }
 
     fn set_reported(&mut self, name: &str) {
@@ -133,11 +136,24 @@ impl RuleDrift {
     }
 }
 
-/// Returns whether nothing explains a difference between the rules of two agents. Each version has its own default rules.
+/// Returns the names of the connected agents, grouped by the digest of their rules.
+fn connected_agents_by_digest(state: &State) -> BTreeMap<&Text, Vec<&Text>> {
+    let mut by_digest: BTreeMap<&Text, Vec<&Text>> = BTreeMap::new();
+    for (name, agent) in state.agents().iter() {
+        let digest = &agent.report.rules_sha256;
+        // An agent has no digest in its first second.
+        if agent.state == AgentState::Connected && !digest.is_empty() {
+            by_digest.entry(digest).or_default().push(name);
+        }
+    }
+    by_digest
+}
+
+/// Returns whether the rules of two agents can be compared: both are connected and have the same
+/// version. Each version has its own default rules.
 fn are_peers(agent: &Agent, other: &Agent) -> bool {
-    [agent, other]
-        .iter()
-        .all(|it| it.state == AgentState::Connected)
+    agent.state == AgentState::Connected
+        && other.state == AgentState::Connected
         && agent.report.version == other.report.version
 }
 
@@ -153,6 +169,7 @@ impl Outlier {
             "Agent {name} had the same rules as {companion}, and now differs from all agents. `tiercelctl rules list` \
              shows the difference."
         );
+
         let fields = [
             ("agent.expected_sha256", expected_sha256),
             ("agent.name", name),
@@ -161,6 +178,7 @@ impl Outlier {
         let fields = fields
             .map(|(key, value)| (key.into(), FieldValue::Text(value.clone())))
             .into();
+
         Alert {
             hostname: name.clone(),
             fields,

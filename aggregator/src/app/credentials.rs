@@ -8,7 +8,8 @@ use tiercel_aggregator_config::{ApiToken, Config};
 use tiercel_api::{AgentCa, Authenticator, FirstUser, Token};
 use tiercel_tls::{ClientRole, Credentials, Role, TlsFiles, https_config};
 
-/// Read before anything starts, so that `check` finds the same errors as `run`.
+/// All certificates, tokens and passwords of the node. They are read before anything starts, so
+/// that the command `check` finds the same errors as `run`.
 pub(super) struct Secrets {
     pub(super) credentials: Credentials,
     pub(super) agent_ca: Option<Arc<AgentCa>>,
@@ -21,19 +22,14 @@ pub(super) struct Secrets {
 impl Secrets {
     pub(super) fn load(config: &Config) -> anyhow::Result<Self> {
         let credentials = load_credentials(&config.tls)?;
-        let load_ca = |files| {
-            AgentCa::load(
-                files,
-                config.tls.ca.clone(),
-                credentials.identity().trust_domain(),
-            )
-        };
+        let identity = credentials.identity();
         let agent_ca = config
             .agent_ca
             .as_ref()
-            .map(load_ca)
+            .map(|files| AgentCa::load(files, config.tls.ca.clone(), identity.trust_domain()))
             .transpose()
             .context("failed to load `agent_ca`")?;
+
         Ok(Self {
             agent_ca: agent_ca.map(Arc::new),
             auth: Arc::new(Authenticator::load(&config.api)?),
@@ -62,23 +58,25 @@ pub(super) fn address_for_members(config: &Config) -> Option<&str> {
 
 /// Loads the certificate of the HTTP input, if it uses TLS.
 fn load_http_input_tls(config: &Config) -> anyhow::Result<Option<ServerConfig>> {
-    let tls = config.http_input_tls.as_ref();
-    let tls =
-        tls.map(|tls| https_config(&tls.cert_file, &tls.key_file, tls.client_ca_file.as_deref()));
-    tls.transpose().context("failed to load `http_input.tls`")
+    let Some(tls) = &config.http_input_tls else {
+        return Ok(None);
+    };
+    https_config(&tls.cert_file, &tls.key_file, tls.client_ca_file.as_deref())
+        .map(Some)
+        .context("failed to load `http_input.tls`")
 }
 
 /// Loads the token that senders to the HTTP input must present, if one is configured.
 fn load_http_input_token(config: &Config) -> anyhow::Result<Option<Token>> {
-    let token = config.http_input_token_file.clone();
-    let token = token.map(|token_file| ApiToken {
+    let Some(token_file) = config.http_input_token_file.clone() else {
+        return Ok(None);
+    };
+    let token = ApiToken {
         name: "http_input".to_owned(),
         role: ClientRole::Viewer,
         token_file,
-    });
-    token
-        .as_ref()
-        .map(Token::read)
-        .transpose()
+    };
+    Token::read(&token)
+        .map(Some)
         .context("failed to load `http_input.token_file`")
 }

@@ -46,20 +46,23 @@ pub(super) async fn identify(
     if owner.is_none() {
         continue_history(config, tiercel_raft::wall_clock())?;
     }
+
     if let Some(LogOwner {
         node: Some(node),
         has_joined,
         ..
     }) = owner
     {
-        // `recover` and `restore` write a new log, also on a node that is no founder.
+        // `recover` and `restore` write a new log, in which the node no longer counts as joined.
+        // A node that `cluster.members` does not list must still ignore that list.
         let founders = &config.cluster.members;
-        let has_joined = has_joined || !founders.is_empty() && !founders.contains_key(&node);
+        let has_joined = has_joined || (!founders.is_empty() && !founders.contains_key(&node));
         return Ok(NodeIdentity {
             node: config.node_id.unwrap_or(node),
             has_joined,
         });
     }
+
     match &config.cluster.join_token_file {
         Some(path) => Ok(NodeIdentity {
             node: join(config, credentials, path).await?,

@@ -9,20 +9,19 @@ use tracing::info;
 #[derive(Debug)]
 pub(super) struct Listeners {
     pub(super) ingest: Listener,
-    /// For other members.
+    /// The listener for other members.
     pub(super) raft: Listener,
-    /// For Falco's HTTP output and metrics.
+    /// The listener for Falco's HTTP output and for metrics.
     pub(super) http_input: Listener,
-    /// For the API and the UI.
+    /// The listener for the API and the UI.
     pub(super) api: Listener,
-    /// The same without TLS.
+    /// The listener for the API and the UI without TLS, if it is configured.
     pub(super) api_http: Option<Listener>,
 }
 
 /// A bound socket and its actual address.
 #[derive(Debug)]
 pub(super) struct Listener {
-    /// The socket.
     pub(super) listener: TcpListener,
     pub(super) address: SocketAddr,
 }

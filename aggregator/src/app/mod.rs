@@ -40,6 +40,7 @@ pub fn run(config: Config, file: &Path) -> anyhow::Result<()> {
         consensus: runtime("consensus", CONSENSUS_THREADS)?,
         ingest: runtime("ingest", INGEST_THREADS)?,
     };
+
     let ended = actix::System::new().block_on(serve(&config, file, &runtimes));
     runtimes.ingest.shutdown_timeout(STEP_TIMEOUT);
     runtimes.consensus.shutdown_timeout(STEP_TIMEOUT);
@@ -52,6 +53,7 @@ async fn serve(config: &Config, file: &Path, runtimes: &Runtimes) -> anyhow::Res
     if let Err(error) = secrets.credentials.verify(address_for_members(config)) {
         error!(%error, "this node is isolated until its certificate is replaced");
     }
+
     let listeners = Listeners::bind(&config.listen)?;
     let identity = identify(config, &secrets.credentials).await?;
     let node = build::start(config, file, secrets, listeners, identity, runtimes).await?;
@@ -68,30 +70,28 @@ pub fn check(config: &Config) -> anyhow::Result<()> {
             directory.display()
         );
     }
+
     // A node that has joined does not need its token any more.
     let is_new =
         std::fs::read_dir(&config.data_dir).map_or(true, |mut files| files.next().is_none());
-    if let Some(file) = config
-        .cluster
-        .join_token_file
-        .as_ref()
-        .filter(|file| is_new || file.exists())
+    if let Some(file) = &config.cluster.join_token_file
+        && (is_new || file.exists())
     {
         read_join_token(file)?;
     }
+
     let Secrets { credentials, .. } = Secrets::load(config)?;
     credentials.verify(address_for_members(config))?;
     info!(identity = %credentials.identity(), "certificates are valid");
     Ok(())
 }
 
-/// Raises the limit to what the system permits. Each agent needs a file descriptor, and the usual limit of 1024 exists
-/// only for programs that call `select`.
+/// Raises the limit of open files to what the system permits. Each agent needs a file descriptor,
+/// and the usual limit of 1024 exists only for programs that call `select`.
 fn raise_open_files_limit() {
-    let permitted = getrlimit(Resource::RLIMIT_NOFILE);
-    if let Err(error) = permitted
-        .and_then(|(_, permitted)| setrlimit(Resource::RLIMIT_NOFILE, permitted, permitted))
-    {
+    let raised = getrlimit(Resource::RLIMIT_NOFILE)
+        .and_then(|(_, hard_limit)| setrlimit(Resource::RLIMIT_NOFILE, hard_limit, hard_limit));
+    if let Err(error) = raised {
         warn!(%error, "failed to raise the limit of open files");
     }
 }

@@ -17,7 +17,7 @@ use tiercel_state::UnixMillis;
 /// Name of a backup file, with the time of the backup in UTC.
 const NAME: &str = "tiercel-%Y%m%dT%H%M%SZ.backup";
 
-/// Backups contain alerts, which contain user names, file names and command lines.
+/// Only the owner may read a backup: its alerts contain user names, file names and command lines.
 const FILE_MODE: u32 = 0o600;
 
 /// Writes a backup. The file gets its final name only after it was read back and verified, so every file with this name
@@ -26,6 +26,7 @@ pub(super) fn write(folder: &Path, at: UnixMillis, backup: &[u8]) -> anyhow::Res
     fs::create_dir_all(folder).with_context(|| format!("failed to create {}", folder.display()))?;
     let path = folder.join(name(at)?);
     let partial = path.with_added_extension("partial");
+
     let written = write_durably(&partial, backup)
         .map_err(DiskError::from)
         .with_context(|| format!("failed to write {}", partial.display()))
@@ -35,13 +36,13 @@ pub(super) fn write(folder: &Path, at: UnixMillis, backup: &[u8]) -> anyhow::Res
                 .with_context(|| format!("failed to rename partial file to {}", path.display()))
         });
     if written.is_err() {
-        // Only frees disk space. The first error is the one to report.
+        // The removal only frees disk space, so its own error is not reported.
         drop(fs::remove_file(&partial));
     }
     written.map(|()| path)
 }
 
-/// Adds the new alerts to the copy of the history.
+/// Adds new alerts to the copy of the history in the backup directory.
 pub(super) fn write_history(
     folder: &Path,
     history: &History,
@@ -77,6 +78,7 @@ pub(super) fn tidy(folder: &Path, keep: BackupRetention, now: UnixMillis) -> io:
     backups.sort();
     // The newest backup is always kept.
     backups.pop();
+
     let old = match keep {
         BackupRetention::Newest(count) => backups.len().saturating_sub(count.saturating_sub(1)),
         BackupRetention::For(age) => {
@@ -89,6 +91,7 @@ pub(super) fn tidy(folder: &Path, keep: BackupRetention, now: UnixMillis) -> io:
     Ok(old)
 }
 
+/// Lists the backups in the directory with their times, in no particular order.
 fn backups(folder: &Path) -> io::Result<Vec<(UnixMillis, PathBuf)>> {
     let mut found = Vec::new();
     for entry in fs::read_dir(folder)? {
@@ -103,6 +106,7 @@ fn name(at: UnixMillis) -> anyhow::Result<String> {
     Ok(at.strftime(NAME).to_string())
 }
 
+/// Parses the time of a backup from its file name. Returns `None` for other files.
 fn made_at(path: &Path) -> Option<UnixMillis> {
     let name = path.file_name()?.to_str()?;
     let time = jiff::civil::DateTime::strptime(NAME, name).ok()?;

@@ -1,12 +1,13 @@
 //! The periodic task: checks whether a backup is due and whether this member must write it.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
 use humantime::format_duration;
 use tiercel_aggregator_config::Schedule;
-use tiercel_health::{LOSS_SHOWN, State};
+use tiercel_health::{Components, LOSS_SHOWN, State};
 use tiercel_history::{Contents, History};
 use tiercel_raft::{BackupFailure, BackupRecord, Cluster, wall_clock};
 use tiercel_state::UnixMillis;
@@ -19,13 +20,14 @@ use super::folder;
 /// check.
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Delay after a failed backup. Within a minute after a repair, the state is ok again.
+/// Delay after a failed backup. It is short enough that the component `backups` is ok within a
+/// minute after the cause is repaired.
 const RETRY_INTERVAL: Duration = Duration::from_secs(40);
 
 /// Number of intervals after which a backup is overdue, as in the alerts in `deploy/prometheus`.
 const MISSED_MAX: u32 = 2;
 
-/// A backup without progress for this long hangs, for example on a mount.
+/// A backup that makes no progress for this long counts as stuck, for example on a dead mount.
 const PROGRESS_TIMEOUT: Duration = Duration::from_mins(5);
 
 const COMPONENT: &str = "backups";
@@ -44,6 +46,7 @@ pub fn start(cluster: Cluster, history: Arc<History>, schedule: Schedule, stop: 
             schedule,
             record,
         };
+
         loop {
             scheduler.report(wall_clock());
             tokio::select! {
@@ -65,10 +68,12 @@ struct BackupScheduler {
 }
 
 impl BackupScheduler {
+    /// Updates the state of the component `backups`, and publishes the record of this member.
     fn report(&self, now: UnixMillis) {
         let last = self.last_backup().max(self.record.succeeded_at);
         let age = last.map(|last| Duration::from_secs(now.since_ms(last) / 1000));
-        // Another member may have succeeded since.
+
+        // A failure no longer counts if any member has written a backup since.
         let failure = self
             .record
             .failure
@@ -79,6 +84,7 @@ impl BackupScheduler {
             (None, Some(reason)) if self.is_chosen() => (State::Degraded, reason),
             (None, _) => (State::Ok, String::new()),
         };
+
         self.cluster.components().set(COMPONENT, state, &reason);
         self.cluster
             .components()
@@ -86,7 +92,7 @@ impl BackupScheduler {
         self.cluster.note_backups(self.record.clone());
     }
 
-    /// It may be on another member.
+    /// Returns the time of the newest backup that any member has written.
     fn last_backup(&self) -> Option<UnixMillis> {
         self.cluster
             .backup_records()
@@ -136,39 +142,20 @@ impl BackupScheduler {
     async fn try_to_write(&self, at: UnixMillis) -> anyhow::Result<()> {
         self.cluster.catch_up().await?;
         let backup = self.cluster.backup().await?;
-        let Schedule {
-            directory,
-            keep,
-            include_history,
-            ..
-        } = self.schedule.clone();
-        let (history, components) = (self.history.clone(), self.cluster.components().clone());
+
+        let history = self.history.clone();
+        let components = self.cluster.components().clone();
+        let schedule = self.schedule.clone();
+
         let work = move || {
-            // First the history: a backup file without it would count as a success after a restart.
-            if include_history {
-                let progress = || components.progress(COMPONENT, PROGRESS_TIMEOUT);
-                let Contents { alerts, missing } =
-                    folder::write_history(&directory, &history, progress)?;
-                info!(alerts, "history backed up");
-                if let Some(missing) = missing {
-                    warn!(missing, "backup of the history lacks alerts");
-                    components.warn(
-                        COMPONENT,
-                        &format!("the backup of the history lacks {missing}"),
-                        LOSS_SHOWN,
-                    );
-                }
+            // The history is copied first. After a restart, an existing backup file counts as a
+            // success, even if the history is missing.
+            if schedule.include_history {
+                back_up_history(&schedule.directory, &history, &components)?;
             }
-            let path = folder::write(&directory, at, &backup)?;
+            let path = folder::write(&schedule.directory, at, &backup)?;
             info!(path = %path.display(), bytes = backup.len(), "backup written and verified");
-            match folder::tidy(&directory, keep, at) {
-                Ok(0) => {}
-                Ok(removed) => info!(removed, "removed old backups"),
-                // The new backup is complete anyway.
-                Err(error) => {
-                    warn!(%error, directory = %directory.display(), "failed to remove old backups")
-                }
-            }
+            remove_old_backups(&schedule, at);
             Ok(())
         };
         tokio::task::spawn_blocking(work)
@@ -177,7 +164,37 @@ impl BackupScheduler {
     }
 }
 
-/// Returns why a backup is needed, if the last one has this age.
+/// Updates the copy of the history in `directory`, and warns if alerts are missing in it.
+fn back_up_history(
+    directory: &Path,
+    history: &History,
+    components: &Components,
+) -> anyhow::Result<()> {
+    let progress = || components.progress(COMPONENT, PROGRESS_TIMEOUT);
+    let Contents { alerts, missing } = folder::write_history(directory, history, progress)?;
+    info!(alerts, "history backed up");
+
+    if let Some(missing) = missing {
+        warn!(missing, "backup of the history lacks alerts");
+        let reason = format!("the backup of the history lacks {missing}");
+        components.warn(COMPONENT, &reason, LOSS_SHOWN);
+    }
+    Ok(())
+}
+
+/// Applies the retention. A failure is only logged, because the new backup is complete anyway.
+fn remove_old_backups(schedule: &Schedule, now: UnixMillis) {
+    let directory = &schedule.directory;
+    match folder::tidy(directory, schedule.keep, now) {
+        Ok(0) => {}
+        Ok(removed) => info!(removed, "removed old backups"),
+        Err(error) => {
+            warn!(%error, directory = %directory.display(), "failed to remove old backups")
+        }
+    }
+}
+
+/// Returns a warning if there is no backup (`age` is `None`), or if the last backup is overdue.
 fn overdue(age: Option<Duration>, interval: Duration) -> Option<String> {
     let last = match age {
         None => "no backup exists".to_owned(),

@@ -28,6 +28,9 @@ Exit codes: 0 success, 1 error, 2 invalid command line, 3 this node is no longer
 /// Exit code of a removed member. systemd does not restart the node, because a restart cannot help.
 const EXIT_REMOVED: u8 = 3;
 
+/// Exit code for an invalid command line, as in clap.
+const EXIT_USAGE: u8 = 2;
+
 /// The Tiercel aggregator: stores alerts of agents and Falco in a cluster, and notifies receivers
 #[derive(Debug, Parser)]
 #[command(name = "tiercel-aggregator", version, after_help = EXAMPLES, arg_required_else_help = true)]
@@ -111,8 +114,9 @@ pub(crate) fn main() -> ExitCode {
     let cli = Cli::parse();
     if let Err(error) = logging::start(cli.log_format, &cli.log_level) {
         eprintln!("error: {error:#}");
-        return ExitCode::from(2);
+        return ExitCode::from(EXIT_USAGE);
     }
+
     let result = match cli.command {
         Command::Run(arguments) => run(&arguments),
         Command::Join(arguments) => join(&arguments),
@@ -121,6 +125,7 @@ pub(crate) fn main() -> ExitCode {
         Command::Check(arguments) => check(&arguments),
         Command::Generate(generate) => generate.run(Cli::command()).map_err(Into::into),
     };
+
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
@@ -138,26 +143,21 @@ fn run(arguments: &ConfigArguments) -> anyhow::Result<()> {
 }
 
 fn join(arguments: &JoinArguments) -> anyhow::Result<()> {
-    let node = app::join_now(
-        &Config::load(&arguments.config.config)?,
-        &arguments.token_file,
-    )?;
+    let config_file = &arguments.config.config;
+    let node = app::join_now(&Config::load(config_file)?, &arguments.token_file)?;
     println!(
         "joined the cluster as node {node}; start it with `tiercel-aggregator run --config {}`",
-        arguments.config.config.display()
+        config_file.display()
     );
     Ok(())
 }
 
-fn restore(
-    RestoreArguments {
-        config,
-        backup,
-        pending,
-    }: &RestoreArguments,
-) -> anyhow::Result<()> {
-    let (summary, history) = recovery::restore(&Config::load(&config.config)?, backup, *pending)?;
+fn restore(arguments: &RestoreArguments) -> anyhow::Result<()> {
+    let config = Config::load(&arguments.config.config)?;
+    let pending = arguments.pending;
+    let (summary, history) = recovery::restore(&config, &arguments.backup, pending)?;
     println!("{}", recovery::describe(&summary));
+
     let hint = match pending {
         PendingPolicy::Hold => "; decide with `tiercelctl notifications held send` or `discard`",
         PendingPolicy::Send | PendingPolicy::Discard => "",
@@ -167,6 +167,7 @@ fn restore(
         summary.pending,
         pending.name()
     );
+
     match history {
         Some(Contents {
             alerts,
@@ -185,30 +186,25 @@ fn restore(
     Ok(())
 }
 
-fn recover(
-    RecoverArguments {
-        config,
-        force_new_cluster,
-        lost_members,
-        lost_log,
-    }: &RecoverArguments,
-) -> anyhow::Result<()> {
-    anyhow::ensure!(*force_new_cluster, "--force-new-cluster is required");
+fn recover(arguments: &RecoverArguments) -> anyhow::Result<()> {
+    anyhow::ensure!(
+        arguments.force_new_cluster,
+        "--force-new-cluster is required"
+    );
     let losses = Losses {
-        members: lost_members.iter().copied().collect(),
-        log: *lost_log,
+        members: arguments.lost_members.iter().copied().collect(),
+        log: arguments.lost_log,
     };
-    let summary = recovery::recover(&Config::load(&config.config)?, &losses)?;
+    let summary = recovery::recover(&Config::load(&arguments.config.config)?, &losses)?;
     println!("{}", recovery::describe(&summary));
     Ok(())
 }
 
 fn check(arguments: &ConfigArguments) -> anyhow::Result<()> {
     let config = Config::load(&arguments.config)?;
-    config
-        .warnings
-        .iter()
-        .for_each(|warning| eprintln!("{warning}\n"));
+    for warning in &config.warnings {
+        eprintln!("{warning}\n");
+    }
     app::check(&config)?;
     println!("{}: ok", arguments.config.display());
     Ok(())

@@ -12,8 +12,8 @@ use tiercel_history::{Contents, History};
 use tiercel_raft::{Losses, Member, NodeId, RestoreOptions, RestoreSummary};
 use tiercel_state::{Author, AuthorKind, PendingPolicy};
 
-/// Creates a new cluster from a backup in the configured data directory. Also returns what its history contains, if the
-/// directory of the backup has one.
+/// Creates a new cluster from a backup in the configured data directory. If there is a copy of the
+/// history beside the backup file, it is restored too, and its contents are returned.
 pub(super) fn restore(
     config: &Config,
     backup: &Path,
@@ -23,6 +23,7 @@ pub(super) fn restore(
         .with_context(|| format!("failed to create {}", config.data_dir.display()))?;
     let options = options(config, config.node_id.unwrap_or(FIRST_NODE))?;
     let summary = tiercel_raft::restore(&options, backup, pending).context("failed to restore")?;
+
     let backups = backup
         .parent()
         .filter(|parent| parent.join(tiercel_history::DIRECTORY).is_dir());
@@ -33,6 +34,7 @@ pub(super) fn restore(
         .transpose();
     let history = history
         .context("restored the state, but not the history; empty data_dir before you try again")?;
+
     continue_history(config, summary.latest.received_at)?;
     Ok((summary, history))
 }
@@ -50,11 +52,13 @@ pub(super) fn recover(config: &Config, losses: &Losses) -> anyhow::Result<Restor
     let options = options(config, node)?;
     let credentials = load_credentials(&config.tls)?;
     let history = Arc::new(open_history(config)?);
+
     let recovering = tiercel_raft::recover(&options, losses, &credentials, history.clone());
     let recovered = runtime("recover", 1)?.block_on(recovering);
     history.close();
     let summary = recovered.context("failed to recover")?;
     drop(history);
+
     continue_history(config, summary.latest.received_at)?;
     Ok(summary)
 }
@@ -69,26 +73,28 @@ pub(super) fn describe(summary: &RestoreSummary) -> String {
     )
 }
 
-/// Returns the options. Other members must be able to reach the node, so its address cannot be `0.0.0.0`.
+/// Describes this node as the only member of the new cluster. Other members must be able to reach
+/// the node later, so its addresses cannot be `0.0.0.0`.
 fn options(config: &Config, node: NodeId) -> anyhow::Result<RestoreOptions> {
     let identity = load_credentials(&config.tls)?.identity();
     let listen = Member::at(&config.listen.raft, &config.listen.ingest);
-    // In the chart, `node.id` is the number of the pod, also if it has joined with another ID.
+    // In the Helm chart, `node.id` is the number of the pod, even if the node has joined with
+    // another ID.
     let member = config
         .cluster
         .members
         .get(&config.node_id.unwrap_or(node))
         .cloned()
         .unwrap_or(listen);
+
     for address in [&member.raft, &member.ingest] {
-        let everywhere = ["0.0.0.0:", "[::]:"]
-            .iter()
-            .any(|begin| address.starts_with(begin));
+        let is_unspecified = address.starts_with("0.0.0.0:") || address.starts_with("[::]:");
         anyhow::ensure!(
-            !everywhere && !address.ends_with(":0"),
+            !is_unspecified && !address.ends_with(":0"),
             "others cannot reach this node at {address}: add it to cluster.members with id {node} and its address"
         );
     }
+
     let member = Member {
         name: identity.name().to_owned(),
         ..member

@@ -9,15 +9,15 @@ use serde::Deserialize;
 use tiercel_alert::Text;
 use tiercel_state::{Content, RuleSet, SenderKind, State};
 
-/// Begins the advice in a description, as in the built-in rules.
+/// The words that introduce the advice in the description of a rule, as in the built-in rules.
 const HEADING: &str = "What to do:";
 
-/// Limit for a decompressed rule set. That of the default rules has 500 KiB.
+/// Limit for a decompressed rule set. The default rule set has 500 KiB.
 const DESCRIPTION_BYTES_MAX: u64 = 8 << 20;
-/// Limit for the rule sets that are kept, as in the state. Beyond it, all are read again.
+/// Limit for cached rule sets, the same as in the state. Beyond it, the cache is cleared.
 const RULE_SETS_MAX: usize = 16;
 
-/// The advice by digest of the rule set and name of the rule. Clones share it.
+/// A cache of advice, by the digest of the rule set and the name of the rule. Clones share the cache.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Advice(Arc<Mutex<BTreeMap<Text, BTreeMap<String, Text>>>>);
 
@@ -42,10 +42,10 @@ pub(super) fn rules_of(state: &State, content: &Content) -> Option<RuleSet> {
     let Content::Finding(finding) = content else {
         return None;
     };
-    let agent = state
-        .agents()
-        .get(&finding.sender.name)
-        .filter(|_| finding.sender.kind == SenderKind::Agent)?;
+    let agent = state.agents().get(&finding.sender.name)?;
+    if finding.sender.kind != SenderKind::Agent {
+        return None;
+    }
     state.rule_sets().get(&agent.report.rules_sha256).cloned()
 }
 
@@ -63,7 +63,8 @@ impl Advice {
     }
 }
 
-/// A description that cannot be read has no advice. The page Rules reports it.
+/// Extracts the advice of each rule from the compressed description of a rule set. An unreadable
+/// description yields no advice; the Rules page of the UI reports that error.
 fn read(description: &[u8]) -> BTreeMap<String, Text> {
     let text = BufReader::new(GzDecoder::new(description).take(DESCRIPTION_BYTES_MAX));
     let Description { rules } = serde_json::from_reader(text).unwrap_or_default();
@@ -73,18 +74,13 @@ fn read(description: &[u8]) -> BTreeMap<String, Text> {
         .collect()
 }
 
+/// Returns the first sentence after [`HEADING`], on one line.
 fn first_sentence(description: &str) -> Option<String> {
-    let mut words: Vec<&str> = description
-        .split_once(HEADING)?
-        .1
-        .split_whitespace()
-        .collect();
-    words.truncate(
-        words
-            .iter()
-            .position(|word| word.ends_with('.'))
-            .map_or(words.len(), |last| last + 1),
-    );
+    let (_, advice) = description.split_once(HEADING)?;
+    let mut words: Vec<&str> = advice.split_whitespace().collect();
+    if let Some(last) = words.iter().position(|word| word.ends_with('.')) {
+        words.truncate(last + 1);
+    }
     Some(words.join(" ")).filter(|sentence| !sentence.is_empty())
 }
 

@@ -46,16 +46,18 @@ pub fn start(
     };
     let tasks = archives.tasks.clone();
     let stop = archives.stop.clone();
+
     archives.tasks.spawn(async move {
         let mut changes = config.changes();
         let mut running: BTreeMap<Text, CancellationToken> = BTreeMap::new();
         loop {
             let current = changes.borrow_and_update().clone();
-            for (_, removed) in
-                running.extract_if(.., |name, _| current.receivers.archive(name).is_none())
-            {
-                removed.cancel();
+            let removed =
+                running.extract_if(.., |name, _| current.receivers.archive(name).is_none());
+            for (_, stop_worker) in removed {
+                stop_worker.cancel();
             }
+
             for (name, _) in current.receivers.archives() {
                 if running.contains_key(name) {
                     continue;
@@ -76,10 +78,9 @@ pub fn start(
                 running.insert(name.into(), stop_worker);
             }
             drop(current);
-            if !matches!(
-                stop.run_until_cancelled(changes.changed()).await,
-                Some(Ok(()))
-            ) {
+
+            let changed = stop.run_until_cancelled(changes.changed()).await;
+            if !matches!(changed, Some(Ok(()))) {
                 return;
             }
         }
@@ -105,6 +106,8 @@ struct ArchiveWorker<M> {
     cluster: Cluster,
     history: Replica<M>,
     circuit_breaker: CircuitBreaker,
+    /// The size of the next batch. It shrinks when the archive rejects a batch, and doubles after
+    /// each success, up to the limit of the archive.
     batch_alerts_max: usize,
     /// The term in which this node leads and has applied the cursors of previous leaders.
     current_term: Option<u64>,
@@ -117,7 +120,7 @@ impl<M: Members> ArchiveWorker<M> {
             pause = self
                 .archive_next()
                 .await
-                .unwrap_or_else(|error| self.failed(None, &error));
+                .unwrap_or_else(|error| self.record_failure(None, &error));
         }
     }
 
@@ -127,121 +130,143 @@ impl<M: Members> ArchiveWorker<M> {
             return Ok(POLL_INTERVAL);
         };
         if self.current_term != Some(term) {
+            // A new leader must first apply the cursors that previous leaders have committed.
             self.cluster
                 .catch_up()
                 .await
                 .context("failed to read the cursor")?;
             self.current_term = Some(term);
         }
+
         let Some(archive) = self.config.get().receivers.archive(&self.name).cloned() else {
             return Ok(POLL_INTERVAL);
         };
-        let receiver = self.name.clone();
-        let (after, accepted) = self.cluster.read(|state| {
+        let (cursor, accepted) = self.cluster.read(|state| {
+            let progress = state.archives().get(&self.name);
             (
-                state.archives().get(&receiver).map(|it| it.cursor),
+                progress.map(|progress| progress.cursor),
                 state.counters().accepted,
             )
         });
-        if after.is_none() {
-            let Some(through) = self.first_cursor(&*archive, accepted).await? else {
-                return Ok(POLL_INTERVAL);
-            };
-            return self
-                .commit(ArchivedBatch {
-                    receiver,
-                    after,
-                    through,
-                    archived: 0,
-                    rejected: 0,
-                })
-                .await;
-        }
+        let Some(after) = cursor else {
+            return self.commit_first_cursor(&*archive, accepted).await;
+        };
+
         let Batching {
             alerts_max,
             interval,
         } = archive.batching();
         self.batch_alerts_max = self.batch_alerts_max.min(alerts_max);
-        // Reading one alert is cheaper than reading the batch again and again.
-        let is_small = accepted.saturating_sub(after.map_or(0, |after| after.number))
-            < self.batch_alerts_max as u64;
+
+        // A batch that is not full may have to wait for further alerts. Its oldest alert decides
+        // that, so only this alert is read at each poll.
+        let is_small = accepted.saturating_sub(after.number) < self.batch_alerts_max as u64;
         if is_small
             && !interval.is_zero()
-            && self.must_wait(&self.read(after, 1).await?.alerts, interval)
+            && self.must_wait(&self.read(Some(after), 1).await?.alerts, interval)
         {
             return Ok(POLL_INTERVAL);
         }
-        let ArchivePage {
-            alerts,
-            through: Some(through),
-            is_full,
-        } = self.read(after, self.batch_alerts_max).await?
-        else {
-            self.succeeded(&[]);
+
+        let page = self.read(Some(after), self.batch_alerts_max).await?;
+        let Some(through) = page.through else {
+            self.record_success(&[]);
             return Ok(POLL_INTERVAL);
         };
-        if !is_full && self.must_wait(&alerts, interval) {
+        if !page.is_full && self.must_wait(&page.alerts, interval) {
             return Ok(POLL_INTERVAL);
         }
-        let given_up = match store_or_give_up(&*archive, &alerts).await {
+        self.send_batch(&*archive, &page.alerts, after, through)
+            .await
+    }
+
+    /// Sends the alerts between the cursors `after` and `through`, and commits `through` as the new
+    /// cursor. Returns the pause before the next batch.
+    async fn send_batch(
+        &mut self,
+        archive: &dyn Archive,
+        alerts: &[ArchiveAlert],
+        after: ArchiveCursor,
+        through: ArchiveCursor,
+    ) -> anyhow::Result<Duration> {
+        let given_up = match store_or_give_up(archive, alerts).await {
             Ok(given_up) => given_up,
             Err(DeliveryError::Permanent { .. }) => {
-                // Smaller batches until a rejected alert is alone.
+                // The batch is halved until the alert that the archive rejects is alone in it.
                 self.batch_alerts_max = alerts.len() / 2;
                 return Ok(Duration::ZERO);
             }
             Err(DeliveryError::Retryable { after, source, .. }) => {
-                // The same batch again: the request may still arrive, and must not replace an object that has more alerts.
+                // The retry sends the same alerts. The failed request may still arrive, and must
+                // not replace an object that has more alerts.
                 self.batch_alerts_max = alerts.len().max(1);
-                return Ok(self.failed(after, &source));
+                return Ok(self.record_failure(after, &source));
             }
         };
         self.batch_alerts_max *= 2;
-        self.succeeded(&given_up);
+        self.record_success(&given_up);
+
+        let components = self.cluster.components();
         if let Some(warning) = archive.take_warning() {
-            self.cluster
-                .components()
-                .warn(&self.component, &warning, LOSS_SHOWN);
+            components.warn(&self.component, &warning, LOSS_SHOWN);
         }
-        let read = alerts.len() as u64;
-        if after.is_some_and(|after| through.number > after.number + read) {
+        let sent = alerts.len() as u64;
+        if through.number > after.number + sent {
             let reason = "it has missed alerts that no member has in its history";
-            self.cluster
-                .components()
-                .warn(&self.component, reason, LOSS_SHOWN);
+            components.warn(&self.component, reason, LOSS_SHOWN);
         }
+
         let rejected = given_up.len() as u64;
         self.commit(ArchivedBatch {
-            receiver,
-            after,
+            receiver: self.name.clone(),
+            after: Some(after),
             through,
-            archived: read.saturating_sub(rejected),
+            archived: sent.saturating_sub(rejected),
             rejected,
         })
         .await
     }
 
-    /// Returns the position before the first alert of a new archive, so that every later gap counts as missed. `None` while
-    /// the history is empty.
+    /// Commits the position at which a new archive begins, and returns the pause before its first
+    /// batch.
+    async fn commit_first_cursor(
+        &self,
+        archive: &dyn Archive,
+        accepted: u64,
+    ) -> anyhow::Result<Duration> {
+        let Some(through) = self.first_cursor(archive, accepted).await? else {
+            return Ok(POLL_INTERVAL);
+        };
+        self.commit(ArchivedBatch {
+            receiver: self.name.clone(),
+            after: None,
+            through,
+            archived: 0,
+            rejected: 0,
+        })
+        .await
+    }
+
+    /// Returns the position before the first alert of a new archive, so that every later gap counts
+    /// as missed. Returns `None` if the archive begins with the oldest alert and there is none yet.
     async fn first_cursor(
         &self,
         archive: &dyn Archive,
         accepted: u64,
     ) -> anyhow::Result<Option<ArchiveCursor>> {
-        let at = |received_at, number| ArchiveCursor {
-            received_at,
-            number,
-            ..ArchiveCursor::default()
-        };
         if !archive.gets_earlier_alerts() {
-            return Ok(Some(at(self.added_at, accepted)));
+            return Ok(Some(ArchiveCursor {
+                received_at: self.added_at,
+                number: accepted,
+                ..ArchiveCursor::default()
+            }));
         }
+
         let oldest = self.read(None, 1).await?.through;
-        Ok(oldest.map(|it| {
-            at(
-                UnixMillis(it.received_at.0.saturating_sub(1)),
-                it.number.saturating_sub(1),
-            )
+        Ok(oldest.map(|oldest| ArchiveCursor {
+            received_at: UnixMillis(oldest.received_at.0.saturating_sub(1)),
+            number: oldest.number.saturating_sub(1),
+            ..ArchiveCursor::default()
         }))
     }
 
@@ -276,8 +301,9 @@ impl<M: Members> ArchiveWorker<M> {
         Ok(Duration::ZERO)
     }
 
-    /// Returns the pause after a failure.
-    fn failed(&mut self, asked: Option<Duration>, error: &anyhow::Error) -> Duration {
+    /// Reports a failure, and returns the pause before the retry. `asked` is the pause that the
+    /// archive has requested.
+    fn record_failure(&mut self, asked: Option<Duration>, error: &anyhow::Error) -> Duration {
         let error = format!("{error:#}");
         warn!(
             receiver = &*self.name,
@@ -286,6 +312,7 @@ impl<M: Members> ArchiveWorker<M> {
         self.cluster
             .components()
             .set(&self.component, State::Failed, &error);
+
         self.circuit_breaker
             .failed(asked, Instant::now(), &mut rand::rng());
         self.circuit_breaker
@@ -294,7 +321,8 @@ impl<M: Members> ArchiveWorker<M> {
             .max(RETRY_DELAY_MIN)
     }
 
-    fn succeeded(&mut self, given_up: &[RejectedAlert]) {
+    /// Marks the archive as available, and reports the alerts that it has rejected.
+    fn record_success(&mut self, given_up: &[RejectedAlert]) {
         let receiver = &*self.name;
         if self.circuit_breaker.is_open() {
             info!(receiver, "archive is available again");
@@ -303,6 +331,7 @@ impl<M: Members> ArchiveWorker<M> {
         self.cluster
             .components()
             .set(&self.component, State::Ok, "");
+
         for RejectedAlert { alert_id, reason } in given_up {
             error!(receiver, alert = alert_id, reason, "archive rejected alert");
             let command = format!("tiercelctl receiver resend {receiver} {alert_id}");

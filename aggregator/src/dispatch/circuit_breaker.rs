@@ -12,7 +12,8 @@ const FAILURES_TO_OPEN: u32 = 3;
 
 /// Shortest pause after a failure.
 const DELAY_MIN: Duration = Duration::from_secs(1);
-/// Longest pause: within a minute after a repair, a receiver gets its notifications and all members know that.
+/// Longest pause after a failure. It is short enough that, within a minute after its repair, a
+/// receiver gets its notifications and all members show it as ok.
 const DELAY_MAX: Duration = Duration::from_secs(45);
 /// Longest pause that a receiver can ask for.
 const ASKED_MAX: Duration = Duration::from_secs(60);
@@ -52,16 +53,19 @@ impl CircuitBreaker {
         *self = Self::default();
     }
 
-    /// Records a failure. The receiver may have asked for a pause.
+    /// Records a failure. `asked` is the pause that the receiver has requested, if any.
     pub(super) fn failed(&mut self, asked: Option<Duration>, now: Instant, random: &mut impl Rng) {
         self.failures = self.failures.saturating_add(1);
+
         // Attempts that fail during a pause started before it, and have the same cause. Only a failure after the pause
         // prolongs the next one.
-        let own = (self.failures >= FAILURES_TO_OPEN && self.pause(now).is_none()).then(|| {
+        let mut backoff = None;
+        if self.failures >= FAILURES_TO_OPEN && self.pause(now).is_none() {
             self.pauses = self.pauses.saturating_add(1);
-            delay(self.pauses, random)
-        });
-        if let Some(pause) = asked.into_iter().chain(own).max() {
+            backoff = Some(delay(self.pauses, random));
+        }
+
+        if let Some(pause) = asked.max(backoff) {
             self.paused_until = self.paused_until.max(Some(now + pause.min(ASKED_MAX)));
         }
     }
@@ -72,8 +76,8 @@ impl CircuitBreaker {
     }
 }
 
-/// Returns the delay before attempt `attempts + 1`: random, up to three times longer with each attempt, so that retries are
-/// spread.
+/// Returns the delay before attempt `attempts + 1`. The delay is random, so that retries are
+/// spread, and its upper bound triples with each attempt.
 pub(super) fn delay(attempts: u32, random: &mut impl Rng) -> Duration {
     let longest = DELAY_MIN
         .saturating_mul(3_u32.saturating_pow(attempts.min(10)))

@@ -10,14 +10,12 @@ use tiercel_aggregator_config::CurrentConfig;
 use tiercel_alert::Text;
 use tiercel_notify::InstrumentedNotifier;
 use tiercel_raft::{Cluster, Leadership, ProposeError};
-use tiercel_state::{
-    Command, Completion, DecodeAlertError, Notification, NotificationId, Owner, Reply, UnixMillis,
-};
+use tiercel_state::{Command, NotificationId, Owner};
 use tokio::sync::oneshot;
 use tokio_stream::wrappers::WatchStream;
 use tracing::{error, info, warn};
 
-use super::advice::{self, Advice};
+use super::claim_store::ClaimStore;
 use super::expired_claims::ExpiredClaims;
 use super::receiver_worker::{ReceiverWorker, Shutdown, Wake};
 use crate::progress;
@@ -32,13 +30,8 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Starts the dispatcher on the current actix arbiter. It only sends while this node is the leader.
 pub fn start(cluster: Cluster, config: CurrentConfig) -> Dispatch {
-    let claim_store = ClaimStore {
-        cluster,
-        run: rand::random(),
-        advice: Advice::default(),
-    };
     let dispatcher = Dispatcher {
-        claim_store,
+        claim_store: ClaimStore::new(cluster),
         config,
         workers: BTreeMap::new(),
         expired_claims: ExpiredClaims::default(),
@@ -72,137 +65,17 @@ impl Dispatch {
 #[rtype(result = "()")]
 struct ShutdownAll(oneshot::Sender<()>);
 
-/// Claims and results in the log, for one run of this process.
-#[derive(Debug, Clone)]
-pub(super) struct ClaimStore {
-    pub(super) cluster: Cluster,
-    run: u64,
-    advice: Advice,
-}
-
-impl ClaimStore {
-    /// Returns this node as the owner of claims; `None` if it is not the leader or has no quorum.
-    pub(super) fn owner(&self) -> Option<Owner> {
-        let term = self.cluster.leads().ok()?;
-        Some(Owner {
-            term,
-            node: self.cluster.node(),
-            run: self.run,
-        })
-    }
-
-    /// Returns the current time of the log.
-    pub(super) fn now(&self) -> UnixMillis {
-        self.cluster.now()
-    }
-
-    pub(super) fn due(&self, receiver: &Text, count_max: usize) -> Vec<NotificationId> {
-        let now = self.now();
-        self.cluster
-            .read(|state| state.due(receiver, now, count_max))
-    }
-
-    /// Returns when a user last asked for a retry without a pause.
-    pub(super) fn retry_requested_at(&self, receiver: &str) -> Option<UnixMillis> {
-        self.cluster.read(|state| {
-            state
-                .last_errors()
-                .get(receiver)
-                .and_then(|it| it.retry_requested_at)
-        })
-    }
-
-    pub(super) fn claims_of(&self, owner: Owner, receiver: &Text) -> Vec<(NotificationId, u32)> {
-        self.cluster.read(|state| state.claims_of(owner, receiver))
-    }
-
-    /// Returns the notification if the owner still has the claim for this attempt.
-    pub(super) fn notification(
-        &self,
-        owner: Owner,
-        id: NotificationId,
-        attempt: u32,
-    ) -> Option<Result<Notification, DecodeAlertError>> {
-        let notification = self.cluster.read(|state| {
-            state
-                .is_claimed(id, attempt, owner)
-                .then(|| state.notification(id))
-        })??;
-        Some(notification.map(|notification| {
-            let rules = self
-                .cluster
-                .read(|state| advice::rules_of(state, &notification.content));
-            Notification {
-                advice: rules.and_then(|it| self.advice.get(&it, notification.content.rule())),
-                ..notification
-            }
-        }))
-    }
-
-    /// Claims notifications and returns the granted claims.
-    pub(super) async fn claim(
-        self,
-        owner: Owner,
-        valid: Duration,
-        ids: Vec<NotificationId>,
-    ) -> Vec<(NotificationId, u32)> {
-        let valid_ms = u64::try_from(valid.as_millis()).unwrap_or(u64::MAX);
-        match self
-            .cluster
-            .propose(Command::Claim {
-                at: self.now(),
-                owner,
-                valid_ms,
-                ids,
-            })
-            .await
-        {
-            Ok((_, Reply::Claimed(granted))) => granted,
-            Ok((
-                _,
-                Reply::Admitted(_)
-                | Reply::Done
-                | Reply::MembershipChanged(_)
-                | Reply::UserAction(_),
-            )) => Vec::new(),
-            Err(error) => {
-                warn!(%error, "failed to claim notifications");
-                Vec::new()
-            }
-        }
-    }
-
-    /// Commits the results of attempts. Returns them if it is unknown whether they were committed.
-    pub(super) async fn complete(
-        self,
-        owner: Owner,
-        completions: Vec<Completion>,
-    ) -> Vec<Completion> {
-        let command = Command::Complete {
-            at: self.now(),
-            owner,
-            completions: completions.clone(),
-        };
-        match self.cluster.propose(command).await {
-            Ok(_) => Vec::new(),
-            Err(error) => {
-                warn!(%error, "failed to commit delivery results");
-                completions
-            }
-        }
-    }
-}
-
 /// The actor that controls the workers.
 pub(super) struct Dispatcher {
     claim_store: ClaimStore,
     config: CurrentConfig,
     workers: BTreeMap<Text, Addr<ReceiverWorker>>,
     expired_claims: ExpiredClaims,
-    /// A command is being committed.
+    /// Whether a clock tick or an expiry of claims is being committed.
     proposing: bool,
+    /// When the last warning about a receiver that this node cannot use was logged.
     warned_at: Option<Instant>,
-    /// The node is stopping.
+    /// Whether the node is stopping.
     shutting_down: bool,
 }
 
@@ -235,6 +108,7 @@ impl Dispatcher {
             .cluster
             .read(|state| state.pending_receivers().cloned().collect());
         let config = self.config.get();
+
         for receiver in pending {
             if config.notifier(&receiver).is_none() {
                 self.warn_unknown_receiver(&receiver);
@@ -243,7 +117,7 @@ impl Dispatcher {
             let worker = self.workers.entry(receiver.clone()).or_insert_with(|| {
                 ReceiverWorker::new(receiver, self.config.clone(), self.claim_store.clone()).start()
             });
-            // A full mailbox already contains this message.
+            // If the mailbox is full, it already contains a `Wake`.
             drop(worker.try_send(Wake));
         }
     }
@@ -272,6 +146,8 @@ impl Dispatcher {
         }
     }
 
+    /// Proposes to expire the claims of previous leaders, or else a clock tick if the state has
+    /// something to do at this time.
     fn tick(&mut self, owner: Owner, ctx: &mut Context<Self>) {
         let at = self.claim_store.now();
         let (claims, tick_due) = self.claim_store.cluster.read(|state| {
@@ -279,6 +155,7 @@ impl Dispatcher {
             (claims, state.next_due() <= at)
         });
         let attempts = self.expired_claims.find(claims, owner, Instant::now());
+
         let command = if !attempts.is_empty() {
             info!(
                 count = attempts.len(),
@@ -297,6 +174,7 @@ impl Dispatcher {
         } else {
             return;
         };
+
         self.proposing = true;
         let cluster = self.claim_store.cluster.clone();
         let proposal = async move { cluster.propose(command).await };
@@ -323,7 +201,7 @@ impl Actor for Dispatcher {
             WatchStream::new(self.claim_store.cluster.leadership()).map(LeadershipChanged),
         );
         ctx.run_interval(POLL_INTERVAL, |dispatcher, ctx| dispatcher.poll(ctx));
-        // The workers run on the same thread.
+        // The workers run on the same thread, so this also shows whether one of them is stuck.
         progress::report(
             ctx,
             self.claim_store.cluster.components().clone(),
@@ -337,7 +215,8 @@ impl StreamHandler<NotificationsPending> for Dispatcher {
         self.poll(ctx);
     }
 
-    /// The node is stopping. The actor continues, because [`Dispatch::shutdown`] waits for its response.
+    /// The stream ends when the node stops. The actor must not stop with it, because
+    /// [`Dispatch::shutdown`] waits for its response.
     fn finished(&mut self, _: &mut Self::Context) {}
 }
 
@@ -358,6 +237,7 @@ impl Handler<ShutdownAll> for Dispatcher {
     fn handle(&mut self, shutdown: ShutdownAll, ctx: &mut Self::Context) {
         self.shutting_down = true;
         let workers: Vec<_> = std::mem::take(&mut self.workers).into_values().collect();
+
         let shutdown_all = async move {
             let shutting_down = workers.iter().map(async |worker| {
                 let (finished, is_finished) = oneshot::channel();

@@ -17,30 +17,32 @@ pub(super) struct ExpiredClaims {
 }
 
 impl ExpiredClaims {
-    /// Returns the claims that have expired. The workers track those of this leader.
+    /// Returns the claims of previous leaders that have expired. The claims of `own`, the current
+    /// leader, are ignored, because its workers track them.
     pub(super) fn find(
         &mut self,
         claims: impl IntoIterator<Item = OpenClaim>,
         own: Owner,
         now: Instant,
     ) -> Vec<(NotificationId, u32)> {
-        let mut over = Vec::new();
+        let mut expired = Vec::new();
         let before = std::mem::take(&mut self.seen);
         for claim in claims.into_iter().filter(|claim| claim.owner != own) {
             let key = (claim.id, claim.attempt);
             let seen_at = before.get(&key).copied().unwrap_or(now);
             self.seen.insert(key, seen_at);
-            // The claim began before this node saw it, so this waits longer than necessary, never shorter.
-            if now.saturating_duration_since(seen_at)
-                >= grace(Duration::from_millis(claim.valid_ms))
-            {
-                over.push(key);
+
+            // The claim began before this node saw it, so the node may wait longer than necessary,
+            // but never too short.
+            let age = now.saturating_duration_since(seen_at);
+            if age >= grace(Duration::from_millis(claim.valid_ms)) {
+                expired.push(key);
             }
         }
-        over
+        expired
     }
 
-    /// Starts again after a change of the leader.
+    /// Discards the times of all claims, because this node is not the leader any more.
     pub(super) fn clear(&mut self) {
         self.seen.clear();
     }

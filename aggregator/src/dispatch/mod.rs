@@ -5,6 +5,7 @@
 mod advice;
 pub mod archives;
 mod circuit_breaker;
+mod claim_store;
 mod dispatcher;
 mod expired_claims;
 mod receiver_worker;

@@ -16,23 +16,24 @@ use tokio::sync::oneshot;
 use tracing::{debug, info, warn};
 
 use super::circuit_breaker::{ATTEMPTS_MAX, CircuitBreaker, delay};
-use super::dispatcher::ClaimStore;
+use super::claim_store::ClaimStore;
 use super::rejections::{Rejection, Rejections};
 use super::window::Window;
 
-/// Messages in the mailbox. All of them have the same meaning.
+/// Limit for messages in the mailbox. A few are enough, because one [`Wake`] does the work of many.
 const MAILBOX_MESSAGES_MAX: usize = 4;
 
-/// Validity of a claim in addition to the time limit of an attempt: for committing the claim and the result.
+/// A claim is valid for the timeout of an attempt plus this margin, which leaves time to commit the
+/// claim and the result.
 const CLAIM_MARGIN: Duration = Duration::from_secs(3);
 
-/// The part of the margin that must be left when an attempt starts.
+/// An attempt must end this long before its claim expires. It does not start if less time is left.
 const START_MARGIN: Duration = Duration::from_secs(1);
 
 /// Notifications are retried for one day.
 const RETRY_AGE_MAX: Duration = Duration::from_secs(24 * 3600);
 
-/// Length of error texts in the log.
+/// Limit for the length of an error text that is committed to the Raft log.
 const ERROR_BYTES_MAX: usize = 512;
 
 /// There may be due notifications.
@@ -40,7 +41,7 @@ const ERROR_BYTES_MAX: usize = 512;
 #[rtype(result = "()")]
 pub(super) struct Wake;
 
-/// Start no more attempts, and respond when the current ones are completed.
+/// Asks the worker to start no more attempts, and to respond when the current ones are completed.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(super) struct Shutdown(pub(super) oneshot::Sender<()>);
@@ -51,8 +52,37 @@ struct Claim {
     owner: Owner,
     id: NotificationId,
     attempt: u32,
-    /// The attempt must not start later.
+    /// When the claim expires. Afterwards another leader may send the notification.
     valid_until: Instant,
+}
+
+/// The result of a claim, which is not committed yet.
+struct Finished {
+    /// The leader that holds the claim.
+    owner: Owner,
+    completion: Completion,
+    /// The time of the log from which the delay of a retry was counted.
+    scheduled_at: UnixMillis,
+}
+
+impl Finished {
+    /// Gives a claim back whose attempt never started. The notification is due again at once.
+    fn unsent(owner: Owner, id: NotificationId, attempt: u32, now: UnixMillis) -> Self {
+        let result = AttemptResult::Retry {
+            due: now,
+            may_have_arrived: false,
+            error: "the claim expired before the attempt started".into(),
+        };
+        Self {
+            owner,
+            completion: Completion {
+                id,
+                attempt,
+                result,
+            },
+            scheduled_at: now,
+        }
+    }
 }
 
 /// Delivers to one receiver.
@@ -65,17 +95,19 @@ pub(super) struct ReceiverWorker {
     window: Window,
     /// Claims whose attempts have not started, in order.
     ready: VecDeque<Claim>,
-    /// Current attempts.
+    /// The attempts in progress, each as its notification and the number of the attempt.
     under_way: BTreeSet<(NotificationId, u32)>,
-    /// A claim is being proposed.
+    /// Whether a claim is being proposed.
     claiming: bool,
-    /// Results to be committed, with the owner of the claim and the time from which a retry was scheduled.
-    ended: Vec<(Owner, Completion, UnixMillis)>,
-    /// Results are being committed.
+    /// Results that are waiting to be committed.
+    ended: Vec<Finished>,
+    /// Whether results are being committed.
     recording: bool,
+    /// Where to report the end of a shutdown, once it was requested.
     shutdown: Option<oneshot::Sender<()>>,
+    /// Whether a timer is set for the end of the pause of the circuit breaker.
     will_poll: bool,
-    /// The last request for a retry that has ended a pause.
+    /// When a user last requested a retry. Each request ends the pause only once.
     retried_at: Option<UnixMillis>,
 }
 
@@ -106,11 +138,13 @@ impl ReceiverWorker {
             self.retried_at = retry_requested_at;
             self.circuit_breaker.end_pause();
         }
+
         self.begin_ready(ctx);
         self.record(ctx);
         if self.shutdown.is_some() {
             return self.maybe_shut_down();
         }
+
         let Some(owner) = self.claim_store.owner() else {
             return;
         };
@@ -121,19 +155,20 @@ impl ReceiverWorker {
         }
     }
 
-    /// Starts claimed attempts. During a pause, their claims are released.
+    /// Starts the attempts of granted claims. During a pause or a shutdown, it releases the claims
+    /// instead.
     fn begin_ready(&mut self, ctx: &mut Context<Self>) {
         let attempts_max = self.circuit_breaker.attempts_max(Instant::now());
         if attempts_max == 0 || self.shutdown.is_some() {
             self.window = Window::default();
             let unused = std::mem::take(&mut self.ready);
             let now = self.claim_store.now();
-            self.ended.extend(
-                unused
-                    .into_iter()
-                    .map(|claim| (claim.owner, unsent(claim.id, claim.attempt, now), now)),
-            );
+            for claim in unused {
+                self.ended
+                    .push(Finished::unsent(claim.owner, claim.id, claim.attempt, now));
+            }
         }
+
         while self.under_way.len() < attempts_max
             && let Some(claim) = self.ready.pop_front()
         {
@@ -141,42 +176,48 @@ impl ReceiverWorker {
         }
     }
 
-    /// Claims as many notifications as the receiver will process until the next claim is granted, when half of the previous
-    /// ones are sent or an attempt could start at once. So many notifications share a log entry.
+    /// Claims due notifications in advance, so that the receiver stays busy while the next claim is
+    /// committed. All notifications of one call share a log entry.
     fn claim(&mut self, owner: Owner, ctx: &mut Context<Self>) {
         let config = self.config.get();
         let Some(notifier) = config.notifier(&self.receiver) else {
             return;
         };
+
         let attempts_max = self.circuit_breaker.attempts_max(Instant::now());
-        // If this node fails, the results of all its claims are unknown.
+        // If this node fails, the results of all its claims are unknown. So nothing is claimed in
+        // advance for a receiver that is failing, or that must not get a notification twice.
         let is_careful = attempts_max < ATTEMPTS_MAX || notifier.is_at_most_once();
         let claims_max = if is_careful {
             attempts_max
         } else {
             self.window.claims_max()
         };
+
+        // To get large log entries, the worker waits until half of its claims are completed, unless
+        // an attempt could start right now.
         let claimed = self.ready.len() + self.under_way.len();
         let room = claims_max.saturating_sub(claimed);
         let could_begin = self.ready.is_empty() && self.under_way.len() < attempts_max;
         if room == 0 || (claimed > claims_max / 2 && !could_begin) {
             return;
         }
+
         let due = self.claim_store.due(&self.receiver, room);
         if due.is_empty() {
             return;
         }
+
         self.claiming = true;
-        let is_full = due.len() == room && !is_careful;
+        let fills_window = due.len() == room && !is_careful;
         let valid = notifier.timeout() + CLAIM_MARGIN;
         let valid_until = Instant::now() + valid;
         let claim = self.claim_store.clone().claim(owner, valid, due);
         ctx.spawn(claim.into_actor(self).map(move |granted, worker, ctx| {
             worker.claiming = false;
-            if is_full {
-                worker
-                    .window
-                    .granted(worker.ready.len() + worker.under_way.len());
+            if fills_window {
+                let uncompleted = worker.ready.len() + worker.under_way.len();
+                worker.window.granted(uncompleted);
             }
             let granted = granted.into_iter().map(|(id, attempt)| Claim {
                 owner,
@@ -197,15 +238,15 @@ impl ReceiverWorker {
             worker.under_way.remove(&key);
             if let Some(end) = end {
                 let result = worker.evaluate(key, end);
-                worker.ended.push((
-                    claim.owner,
-                    Completion {
+                worker.ended.push(Finished {
+                    owner: claim.owner,
+                    completion: Completion {
                         id: claim.id,
                         attempt: claim.attempt,
                         result,
                     },
-                    worker.claim_store.now(),
-                ));
+                    scheduled_at: worker.claim_store.now(),
+                });
             }
             worker.poll(ctx);
         }));
@@ -213,31 +254,16 @@ impl ReceiverWorker {
 
     /// Evaluates the result of an attempt, for the notification and for the circuit breaker.
     fn evaluate(&mut self, (id, attempt): (NotificationId, u32), end: End) -> AttemptResult {
-        let receiver = &*self.receiver;
-        let component = Component::name_of_receiver(receiver);
-        let components = self.claim_store.cluster.components();
         let failure = match end.result {
-            Ok(reference) if !end.is_sent => return AttemptResult::Delivered { reference },
             Ok(reference) => {
-                if self.circuit_breaker.is_open() {
-                    info!(receiver, "receiver is available again");
+                if end.is_sent {
+                    self.record_success(id, attempt);
                 }
-                components.set(&component, State::Ok, "");
-                if let Some(warning) = self
-                    .config
-                    .get()
-                    .notifier(receiver)
-                    .and_then(|it| it.take_warning())
-                {
-                    components.warn(&component, &warning, LOSS_SHOWN);
-                }
-                self.circuit_breaker.succeeded();
-                self.rejections.accepted(id);
-                debug!(receiver, %id, attempt, "delivered notification");
                 return AttemptResult::Delivered { reference };
             }
             Err(failure) => failure,
         };
+
         let error = cut(failure.to_string());
         let (after, may_have_arrived, rejection) = match failure {
             DeliveryError::Retryable {
@@ -250,10 +276,17 @@ impl ReceiverWorker {
             }
             DeliveryError::Permanent { .. } => (None, false, Some(Rejection::Final)),
         };
+
         let random = &mut rand::rng();
+        // A repeated rejection must not pause the receiver: only other notifications can show
+        // whether it works.
         if rejection != Some(Rejection::Repeated) {
             self.circuit_breaker.failed(after, Instant::now(), random);
         }
+
+        let receiver = &*self.receiver;
+        let component = Component::name_of_receiver(receiver);
+        let components = self.claim_store.cluster.components();
         let now = self.claim_store.now();
         let (reason, why) = if rejection == Some(Rejection::Final) {
             (
@@ -280,6 +313,7 @@ impl ReceiverWorker {
                 error,
             };
         };
+
         warn!(receiver, %id, attempt, %error, "notification failed: {why}");
         self.rejections.given_up(id);
         let command = format!("tiercelctl notifications resend --receiver {receiver}");
@@ -291,44 +325,74 @@ impl ReceiverWorker {
         AttemptResult::Failed { reason, error }
     }
 
-    /// Commits results, with retries while this node is the leader. Claims of an earlier term expire like those of any other
-    /// leader, and are sent again as possible duplicates.
+    /// Marks the receiver as available after it has accepted a notification.
+    fn record_success(&mut self, id: NotificationId, attempt: u32) {
+        let receiver = &*self.receiver;
+        let component = Component::name_of_receiver(receiver);
+        let components = self.claim_store.cluster.components();
+        if self.circuit_breaker.is_open() {
+            info!(receiver, "receiver is available again");
+        }
+        components.set(&component, State::Ok, "");
+
+        let config = self.config.get();
+        if let Some(notifier) = config.notifier(receiver)
+            && let Some(warning) = notifier.take_warning()
+        {
+            components.warn(&component, &warning, LOSS_SHOWN);
+        }
+
+        self.circuit_breaker.succeeded();
+        self.rejections.accepted(id);
+        debug!(receiver, %id, attempt, "delivered notification");
+    }
+
+    /// Commits the results of attempts, and retries that while this node is the leader. Results
+    /// from an earlier term are dropped: their claims expire, and the notifications are sent again
+    /// as possible duplicates.
     fn record(&mut self, ctx: &mut Context<Self>) {
         let Some(owner) = self.claim_store.owner() else {
             return;
         };
-        self.ended.retain(|(claimant, _, _)| *claimant == owner);
+        self.ended.retain(|finished| finished.owner == owner);
         if self.recording || self.ended.is_empty() {
             return;
         }
+
         self.recording = true;
         let now = self.claim_store.now();
-        let completions = Vec::from_iter(self.ended.drain(..).map(
-            |(_, mut completion, scheduled_at)| {
-                // The clock was set back before the log had its time, which would delay the retry by the whole step.
-                if let AttemptResult::Retry { due, .. } = &mut completion.result {
-                    due.0 = due.0.saturating_sub(scheduled_at.since_ms(now));
-                }
-                completion
-            },
-        ));
+        let mut completions = Vec::with_capacity(self.ended.len());
+        for mut finished in self.ended.drain(..) {
+            // If the clock was set back since the retry was scheduled, the retry moves back too.
+            // Otherwise it would be late by the whole step of the clock.
+            if let AttemptResult::Retry { due, .. } = &mut finished.completion.result {
+                let clock_step_ms = finished.scheduled_at.since_ms(now);
+                due.0 = due.0.saturating_sub(clock_step_ms);
+            }
+            completions.push(finished.completion);
+        }
+
         let record = self.claim_store.clone().complete(owner, completions);
         ctx.spawn(record.into_actor(self).map(move |unrecorded, worker, ctx| {
             worker.recording = false;
-            worker.ended.extend(
-                unrecorded
-                    .into_iter()
-                    .map(|completion| (owner, completion, now)),
-            );
+            for completion in unrecorded {
+                worker.ended.push(Finished {
+                    owner,
+                    completion,
+                    scheduled_at: now,
+                });
+            }
             worker.poll(ctx);
         }));
     }
 
-    /// Releases claims without an attempt: the result of their proposal was unknown, and they were committed later.
+    /// Releases claims that the state has but this worker does not know. They arise when a proposal
+    /// ends with an unknown result and is committed later.
     fn release_unused(&mut self, owner: Owner) {
         if self.claiming || self.recording || !self.ended.is_empty() {
             return;
         }
+
         let now = self.claim_store.now();
         let known: BTreeSet<_> = self
             .ready
@@ -337,11 +401,12 @@ impl ReceiverWorker {
             .collect();
         for (id, attempt) in self.claim_store.claims_of(owner, &self.receiver) {
             if !known.contains(&(id, attempt)) && !self.under_way.contains(&(id, attempt)) {
-                self.ended.push((owner, unsent(id, attempt, now), now));
+                self.ended.push(Finished::unsent(owner, id, attempt, now));
             }
         }
     }
 
+    /// Schedules a poll for the end of the pause of the circuit breaker.
     fn wait_out_pause(&mut self, ctx: &mut Context<Self>) {
         let pause = self.circuit_breaker.pause(Instant::now());
         if let Some(pause) = pause.filter(|_| !self.will_poll) {
@@ -393,26 +458,13 @@ impl Handler<Shutdown> for ReceiverWorker {
     }
 }
 
-/// The result of an attempt that never started.
-fn unsent(id: NotificationId, attempt: u32, now: UnixMillis) -> Completion {
-    let error = "the claim expired before the attempt started".into();
-    Completion {
-        id,
-        attempt,
-        result: AttemptResult::Retry {
-            due: now,
-            may_have_arrived: false,
-            error,
-        },
-    }
-}
-
 /// The result of an attempt.
 struct End {
     result: Result<Option<Text>, DeliveryError>,
-    /// False for an update that the receiver does not support.
+    /// Whether the receiver was contacted. It is not for an update that it does not support.
     is_sent: bool,
-    /// False for an update, whose message may have been deleted.
+    /// Whether the notification is an alert, not an update of an earlier message. A rejected update
+    /// is not retried, because its message may have been deleted.
     is_alert: bool,
     /// Whether the notification must not be sent again if the result is unknown.
     is_at_most_once: bool,
@@ -450,21 +502,27 @@ async fn attempt(claim_store: ClaimStore, config: Arc<SharedConfig>, claim: Clai
             return Some(End::unsent(result, claim_store.now()));
         }
     };
+
     let notifier = config.notifier(&notification.receiver)?;
     if config.receivers.get(&notification.receiver).is_none() {
-        // Only the removed receiver could update its message.
+        // The receiver was removed from the configuration, and no other receiver can update its
+        // messages or reply to them.
         if notification.event != NotificationEvent::Alert {
             return Some(End::unsent(Ok(None), notification.renewed_at()));
         }
-        (notification.reference, notification.thread) = (None, None);
+        notification.reference = None;
+        notification.thread = None;
     }
-    // Checked last: after the claim has expired, another leader may send the notification.
+
+    // The claim is checked right before sending: once it has expired, another leader may send the
+    // notification.
     let left = valid_until
         .saturating_duration_since(Instant::now())
         .checked_sub(START_MARGIN)?;
     if claim_store.owner() != Some(owner) {
         return None;
     }
+
     let result = notifier.deliver_within(left, &notification).await;
     let is_sent = notifier.sends(&notification);
     let is_alert = notification.event == NotificationEvent::Alert;
@@ -477,13 +535,8 @@ async fn attempt(claim_store: ClaimStore, config: Arc<SharedConfig>, claim: Clai
     })
 }
 
+/// Shortens an error text to [`ERROR_BYTES_MAX`].
 fn cut(mut text: String) -> Text {
-    if text.len() > ERROR_BYTES_MAX {
-        let end = (0..=ERROR_BYTES_MAX)
-            .rev()
-            .find(|end| text.is_char_boundary(*end))
-            .unwrap_or(0);
-        text.truncate(end);
-    }
+    text.truncate(text.floor_char_boundary(ERROR_BYTES_MAX));
     text.into()
 }

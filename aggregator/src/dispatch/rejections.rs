@@ -1,24 +1,30 @@
-//! Tells a notification that a receiver never accepts from a receiver that accepts nothing.
+//! Decides whether a rejection is caused by the notification or by the receiver.
+//!
+//! A misconfigured receiver rejects everything, and its notifications must be retried. So a
+//! notification only fails when it is rejected again after the receiver has accepted another one.
 
 use std::collections::BTreeMap;
 
 use tiercel_state::NotificationId;
 
-/// Limit for rejected notifications that are retried, each at least once a minute. Further ones become dead letters.
+/// Limit for rejected notifications that are retried, each at least once a minute. Further rejected
+/// notifications become dead letters.
 const WAITING_MAX: usize = 100;
 
-/// The notifications that a receiver has rejected, each with whether it has accepted another one since.
+/// The notifications that a receiver has rejected. The value says whether the receiver has accepted
+/// another notification since.
 #[derive(Debug, Default)]
 pub(super) struct Rejections(BTreeMap<NotificationId, bool>);
 
 /// What a rejection means.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Rejection {
-    /// The receiver may be wrong.
+    /// The notification is rejected for the first time. The receiver may be at fault.
     First,
-    /// Nothing is learned. It must not delay the notifications that would decide.
+    /// The notification is rejected again, and the receiver has accepted nothing in between. The
+    /// cause is still unknown.
     Repeated,
-    /// The notification is given up.
+    /// The notification is at fault, or too many are waiting. It becomes a dead letter.
     Final,
 }
 
@@ -36,10 +42,12 @@ impl Rejections {
 
     pub(super) fn rejected(&mut self, id: NotificationId) -> Rejection {
         if self.0.len() >= WAITING_MAX {
-            // Those that were cancelled are never attempted again.
+            // Makes room. A notification that was cancelled is never attempted again, so its entry
+            // would otherwise stay for ever.
             self.0
                 .retain(|other, has_accepted| *other == id || !*has_accepted);
         }
+
         let rejection = match self.0.remove(&id) {
             Some(false) => Rejection::Repeated,
             None if self.0.len() < WAITING_MAX => Rejection::First,

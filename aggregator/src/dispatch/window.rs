@@ -2,11 +2,14 @@
 
 use super::circuit_breaker::ATTEMPTS_MAX;
 
-/// Claims at a time. If this node fails, the results of all of them are unknown.
+/// Limit for the claims that one worker holds. If this node fails, all their results are unknown.
 const CLAIMS_MAX: usize = 256;
 
-/// A claim is a log entry, so it should contain as many notifications as the receiver processes in the time of a commit. The
-/// window doubles if the receiver was idle during the last claim, and halves if it processed few.
+/// The number of notifications that a worker may claim in advance.
+///
+/// Each claim costs a log entry, so it should cover as many notifications as the receiver processes
+/// during one commit. The window doubles if the receiver ran out of work while a claim was being
+/// committed, and halves if much work was left.
 #[derive(Debug)]
 pub(super) struct Window(usize);
 
@@ -22,7 +25,8 @@ impl Window {
         self.0
     }
 
-    /// Adapts the window after a full claim. `left` earlier claims are not completed yet.
+    /// Adapts the window after a claim that filled it was granted. `left` is the number of earlier
+    /// claims that are not completed yet.
     pub(super) fn granted(&mut self, left: usize) {
         if left < ATTEMPTS_MAX {
             self.0 = (self.0 * 2).min(CLAIMS_MAX);

@@ -7,12 +7,13 @@ use tiercel_health::{Component, State};
 use tiercel_raft::{NodeId, describe_component};
 use tiercel_state::{Agent, AgentState, Agents, UnixMillis, internal_alert};
 
-/// Rounds of one second after which an outage is reported. Shorter ones are what retries are for.
+/// An outage is reported after this many rounds of one second. Retries cover shorter outages.
 const ROUNDS_MIN: u32 = 20;
 
+/// The member or agent that a component belongs to.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Owner {
-    /// A member, or the whole cluster.
+    /// A member, or the whole cluster if the ID is `None`.
     Node(Option<NodeId>),
     Agent(Text),
 }
@@ -24,7 +25,9 @@ pub(super) struct Outages(BTreeMap<(Owner, String), Outage>);
 #[derive(Debug)]
 struct Outage {
     component: Component,
+    /// For how many rounds the outage has been tracked.
     rounds: u32,
+    /// The state that the last alert reported; `Ok` before the first alert.
     reported: State,
 }
 
@@ -35,10 +38,13 @@ impl Outage {
 }
 
 impl Outages {
-    /// Returns the components of connected agents that are not ok, and those that were so before.
+    /// Returns the components of connected agents that are not ok, and those that have recovered.
     pub(super) fn of_agents(&self, agents: &Agents, now: UnixMillis) -> Vec<(Owner, Component)> {
         let is_connected = |agent: &Agent| agent.state == AgentState::Connected;
         let mut components = BTreeMap::new();
+
+        // Agents only report problems. So the component of each known outage is assumed to be ok,
+        // and is replaced below if its agent still reports it.
         for ((owner, name), outage) in &self.0 {
             if matches!(owner, Owner::Agent(agent) if agents.get(agent).is_some_and(is_connected)) {
                 let since_ms = if outage.component.state == State::Ok {
@@ -46,44 +52,45 @@ impl Outages {
                 } else {
                     now.0
                 };
-                components.insert(
-                    (owner.clone(), name),
-                    Component {
-                        name: name.clone(),
-                        since_ms,
-                        ..Component::default()
-                    },
-                );
+                let recovered = Component {
+                    name: name.clone(),
+                    since_ms,
+                    ..Component::default()
+                };
+                components.insert((owner.clone(), name), recovered);
             }
         }
+
         for (name, agent) in agents.iter().filter(|(_, agent)| is_connected(agent)) {
-            let problems = agent.report.components.iter();
-            components
-                .extend(problems.map(|it| ((Owner::Agent(name.clone()), &it.name), it.clone())));
+            for problem in &agent.report.components {
+                components.insert((Owner::Agent(name.clone()), &problem.name), problem.clone());
+            }
         }
+
         components
             .into_iter()
             .map(|((owner, _), component)| (owner, component))
             .collect()
     }
 
-    /// Takes the states of one round. Components that are missing were removed, or their node does not respond.
+    /// Records the states of one round. The outage of a component that is not listed is dropped:
+    /// the component was removed, or its node does not respond.
     pub(super) fn update(&mut self, components: impl IntoIterator<Item = (Owner, Component)>) {
         let mut before = std::mem::take(&mut self.0);
         for (owner, component) in components {
             let key = (owner, component.name.clone());
             let (rounds, reported) = before
                 .remove(&key)
-                .map_or((0, State::Ok), |it| (it.rounds, it.reported));
+                .map_or((0, State::Ok), |outage| (outage.rounds, outage.reported));
+
+            // A recovery is only kept, and later reported, if the outage was long enough.
             if component.state != State::Ok || rounds >= ROUNDS_MIN {
-                self.0.insert(
-                    key,
-                    Outage {
-                        component,
-                        rounds: rounds.saturating_add(1),
-                        reported,
-                    },
-                );
+                let outage = Outage {
+                    component,
+                    rounds: rounds.saturating_add(1),
+                    reported,
+                };
+                self.0.insert(key, outage);
             }
         }
     }
@@ -114,12 +121,14 @@ fn alert(owner: &Owner, component: &Component, now: UnixMillis) -> Alert {
         State::Degraded => ("Tiercel internal: component degraded", Priority::Warning),
         State::Ok => ("Tiercel internal: component recovered", Priority::Notice),
     };
+
     let text = |key: &str, value: &str| (Text::from(key), FieldValue::Text(value.into()));
-    // With `outage`, the next one is no duplicate of this one.
+    // The start time in `component.outage` keeps a later outage from being a duplicate of this one.
     let mut fields = vec![
         text("component.name", &component.name),
         text("component.outage", &component.since_ms.to_string()),
     ];
+
     match owner {
         Owner::Node(node) => {
             fields.extend(node.map(|node| text("component.owner", &format!("node {node}"))));

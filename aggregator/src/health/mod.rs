@@ -1,4 +1,5 @@
-//! Keeps the states of those components current that cannot set them, and raises alerts about all components.
+//! Updates the states of components that do not report on their own, such as the history, and
+//! raises alerts about all components.
 
 mod alerts;
 
@@ -18,18 +19,19 @@ use crate::ingest::Parser;
 
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The writer of the history may need seconds to apply the retention.
+/// The writer of the history counts as stuck after this time without progress. It may need seconds
+/// to apply the retention.
 const HISTORY_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A leader that cannot serve resigns after this many rounds, and again after as many. After a pause of the whole process,
-/// its actors only seem stuck.
+/// A leader resigns when one of its components has been in a fatal state for this many rounds. One
+/// round is not enough: after a pause of the whole process, its actors only seem to be stuck.
 const FATAL_ROUNDS_MAX: u32 = 5;
 
 const HISTORY: &str = "history";
 
 const UNAVAILABLE: &str = "the leader cannot use it; its component `config` has the reason";
 
-/// Runs until `stop` is cancelled. Must be called inside a tokio runtime.
+/// Monitors the components until `stop` is cancelled. Must be called inside a tokio runtime.
 pub fn start(cluster: Cluster, history: Arc<History>, parser: Parser, stop: CancellationToken) {
     let mut monitor = Monitor {
         cluster,
@@ -39,14 +41,12 @@ pub fn start(cluster: Cluster, history: Arc<History>, parser: Parser, stop: Canc
         fatal_rounds: 0,
         outages: Outages::default(),
     };
+
     tokio::spawn(async move {
         loop {
             monitor.round().await;
-            if stop
-                .run_until_cancelled(tokio::time::sleep(ROUND_INTERVAL))
-                .await
-                .is_none()
-            {
+            let pause = tokio::time::sleep(ROUND_INTERVAL);
+            if stop.run_until_cancelled(pause).await.is_none() {
                 return;
             }
         }
@@ -75,30 +75,36 @@ impl Monitor {
         }
         self.update_receivers(&health);
         self.warn_of_dead_letters();
+
         let now = self.cluster.now();
         let of_agents = self
             .cluster
             .read(|state| self.outages.of_agents(state.agents(), now));
-        let own = health
+        let of_members = health
             .components_of_cluster(self.cluster.node())
-            .into_iter();
-        self.outages.update(
-            own.map(|(node, component)| (Owner::Node(node), component.clone()))
-                .chain(of_agents),
-        );
+            .into_iter()
+            .map(|(node, component)| (Owner::Node(node), component.clone()));
+        self.outages.update(of_members.chain(of_agents));
+
         // The leader raises all alerts, because a member that is stuck cannot raise its own.
         match self.cluster.status().leader {
             Some(leader) if leader != self.cluster.node() => self.outages.forget_ended(),
             Some(_) if self.raise_alerts().await => self.outages.mark_reported(),
             Some(_) | None => {}
         }
+
+        self.resign_if_stuck(&health).await;
+    }
+
+    /// Gives up the leadership if a fatal problem persists. A leader that cannot work would notify
+    /// no receiver, not even about its own problem.
+    async fn resign_if_stuck(&mut self, health: &Health) {
         self.fatal_rounds = if health.components.iter().any(Component::is_fatal) {
             self.fatal_rounds + 1
         } else {
             0
         };
         if self.fatal_rounds >= FATAL_ROUNDS_MAX {
-            // Otherwise nobody would be notified, not even of this.
             self.cluster.resign().await;
             self.fatal_rounds = 0;
         }
@@ -107,7 +113,8 @@ impl Monitor {
     fn update_history(&mut self) {
         let stats = self.history.stats();
         let components = self.cluster.components();
-        if std::mem::replace(&mut self.progress_at, stats.progress_at) != stats.progress_at {
+        if self.progress_at != stats.progress_at {
+            self.progress_at = stats.progress_at;
             components.progress(HISTORY, HISTORY_TIMEOUT);
         }
         match stats.write_error {
@@ -116,37 +123,40 @@ impl Monitor {
         }
     }
 
-    /// Only the leader sends. The others copy what it knows, so that they show the same and can continue as the leader.
+    /// Keeps one component for each configured receiver.
     fn update_receivers(&self, health: &Health) {
         let components = self.cluster.components();
         let receivers = &self.parser.config().get().receivers;
-        let leader = self
-            .cluster
-            .status()
-            .leader
-            .and_then(|leader| health.peers.get(&leader)?.response.as_ref().ok());
-        let copied = leader
-            .iter()
-            .flat_map(|leader| &leader.components)
-            .filter(|it| it.receiver().is_some());
-        copied.for_each(|component| components.adopt(component.clone()));
-        let names = receivers
+
+        // Only the leader sends notifications. The other members copy its states of the receivers,
+        // so that they show the same and can continue as the leader.
+        let leader = self.cluster.status().leader;
+        let leader_info =
+            leader.and_then(|leader| health.peers.get(&leader)?.response.as_ref().ok());
+        for component in leader_info.iter().flat_map(|info| &info.components) {
+            if component.receiver().is_some() {
+                components.adopt(component.clone());
+            }
+        }
+
+        let names: BTreeSet<&str> = receivers
             .iter()
             .map(|(name, _)| name)
-            .chain(receivers.archives().map(|(name, _)| name));
-        let names: BTreeSet<&str> = names.chain(receivers.unavailable()).collect();
-        components.retain(|it| it.receiver().is_none_or(|name| names.contains(name)));
+            .chain(receivers.archives().map(|(name, _)| name))
+            .chain(receivers.unavailable())
+            .collect();
+        components.retain(|component| component.receiver().is_none_or(|name| names.contains(name)));
+
         let leads = self.cluster.leads().is_ok();
         for receiver in names {
             let name = Component::name_of_receiver(receiver);
+            let was_unavailable = health
+                .components
+                .iter()
+                .any(|component| component.name == name && component.reason == UNAVAILABLE);
             if leads && receivers.is_unavailable(receiver) {
                 components.set(&name, State::Failed, UNAVAILABLE);
-            } else if leads
-                && health
-                    .components
-                    .iter()
-                    .any(|it| it.name == name && it.reason == UNAVAILABLE)
-            {
+            } else if leads && was_unavailable {
                 components.set(&name, State::Ok, "");
             } else {
                 components.add(&name);
@@ -154,18 +164,22 @@ impl Monitor {
         }
     }
 
-    /// The next success of a receiver must not hide that somebody was not notified. Sending them again ends the warning.
+    /// Warns about receivers with recent dead letters, so that a later success does not hide the
+    /// lost notifications. The warning ends when the dead letters are resent.
     fn warn_of_dead_letters(&self) {
         if self.cluster.leads().is_err() {
             return;
         }
-        let (now, receivers) = (self.cluster.now(), &self.parser.config().get().receivers);
+
+        let now = self.cluster.now();
+        let receivers = &self.parser.config().get().receivers;
         let recent: BTreeSet<_> = self.cluster.read(|state| {
             let recent = state
                 .dead_letter_times()
                 .filter(|(_, at)| at.plus(LOSS_SHOWN) > now);
             recent.map(|(receiver, _)| receiver.clone()).collect()
         });
+
         for receiver in recent
             .iter()
             .filter(|receiver| receivers.get(receiver).is_some())
@@ -180,17 +194,22 @@ impl Monitor {
         }
     }
 
-    /// Proposes them without the batcher, which may be what has failed. Returns false to try again.
+    /// Proposes the alerts about outages that are due. They bypass the batcher, which may be the
+    /// component that has failed. Returns false if they were not committed and must be retried.
     async fn raise_alerts(&self) -> bool {
         let config = self.parser.config().get();
         let now = self.cluster.now();
-        let alerts = self.outages.alerts(now).into_iter();
-        let alerts =
-            alerts.filter_map(|alert| self.parser.validate(&alert, Sender::cluster()).ok());
-        let items: Vec<Item> = alerts.map(Item::Alert).collect();
+        let items: Vec<Item> = self
+            .outages
+            .alerts(now)
+            .into_iter()
+            .filter_map(|alert| self.parser.validate(&alert, Sender::cluster()).ok())
+            .map(Item::Alert)
+            .collect();
         if items.is_empty() {
             return true;
         }
+
         let batches = vec![Batch {
             origin: Origin::Direct,
             items,
@@ -201,10 +220,9 @@ impl Monitor {
             batches,
         };
         let proposed = self.cluster.propose(Command::Admit(admission)).await;
-        proposed
-            .inspect_err(
-                |error| debug!(%error, "failed to raise alerts about components, retrying"),
-            )
-            .is_ok()
+        if let Err(error) = &proposed {
+            debug!(%error, "failed to raise alerts about components, retrying");
+        }
+        proposed.is_ok()
     }
 }

@@ -7,14 +7,14 @@ use std::time::Instant;
 use actix::prelude::*;
 use futures::FutureExt as _;
 use tiercel_history::History;
-use tiercel_raft::{Admitted, ProposeError};
+use tiercel_raft::ProposeError;
 use tiercel_state::Batch;
 use tokio::sync::oneshot;
 
 use super::batcher::{
     Batcher, FOLLOWING_IN_FLIGHT_MAX, LEADING_IN_FLIGHT_MAX, Submission, Urgency,
 };
-use super::proposer::Proposer;
+use super::proposer::{Proposer, ReplyHandle};
 use super::stats::{Counts, add};
 use crate::progress;
 
@@ -22,7 +22,7 @@ use crate::progress;
 /// asked to retry later.
 const MAILBOX_MESSAGES_MAX: usize = 1024;
 
-/// Submits batches.
+/// Asks the actor to propose batches, and to send the result to `handle`.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(super) struct Submit {
@@ -39,14 +39,6 @@ pub(super) struct Drain(pub(super) oneshot::Sender<()>);
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 struct Flush;
-
-/// Where to send the result of a submission.
-#[derive(Debug)]
-pub(super) struct ReplyHandle {
-    pub(super) answer: oneshot::Sender<Result<Admitted, ProposeError>>,
-    /// Whether another member forwarded the batches to this node as the leader. They are not forwarded a second time.
-    pub(super) forwarded: bool,
-}
 
 /// Collects submissions into proposals.
 pub(super) struct BatcherActor {
@@ -75,11 +67,14 @@ impl BatcherActor {
         }
     }
 
+    /// Proposes all submissions that are due, and sets a timer for the rest.
     fn flush(&mut self, ctx: &mut Context<Self>) {
         let leads = self.proposer.leads();
-        // Archives read the history of the leader. Agents keep their alerts until it has room for them.
-        self.batcher
-            .set_paused(leads && self.history.as_deref().is_some_and(History::is_congested));
+        // Archives read the history of the leader, so the leader must not drop alerts from it.
+        // While the history is congested, agents keep their alerts.
+        let is_congested = leads && self.history.as_deref().is_some_and(History::is_congested);
+        self.batcher.set_paused(is_congested);
+
         let in_flight_max = if leads {
             LEADING_IN_FLIGHT_MAX
         } else {
@@ -88,6 +83,7 @@ impl BatcherActor {
         while let Some((urgency, taken)) = self.batcher.take(in_flight_max, Instant::now()) {
             self.propose(urgency, taken, ctx);
         }
+
         let wait = self
             .batcher
             .due_in(Instant::now())
@@ -96,9 +92,10 @@ impl BatcherActor {
             ctx.notify_later(Flush, wait);
             self.will_flush = true;
         }
+
         if self.batcher.is_idle() {
-            // The caller may have timed out.
             for drain in self.drains.drain(..) {
+                // The caller may have timed out.
                 drain.send(()).ok();
             }
         }
@@ -120,6 +117,7 @@ impl BatcherActor {
             .map(|batch| batch.items.len())
             .sum();
         add(&self.counts.proposed_items, items);
+
         let mut proposal = Box::pin(self.proposer.clone().propose(taken));
         // The first poll submits the proposal, so proposals keep their order regardless of later polling.
         if (&mut proposal).now_or_never().is_some() {
@@ -141,7 +139,7 @@ impl Actor for BatcherActor {
         progress::report(ctx, self.proposer.cluster.components().clone(), "batcher");
     }
 
-    /// The actor has a thread of its own.
+    /// Ends the thread, which runs only this actor.
     fn stopped(&mut self, _: &mut Self::Context) {
         Arbiter::current().stop();
     }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use tiercel_alert::Text;
 use tiercel_proto::Lane;
-use tiercel_state::{Batch, Grouping, Item, Origin, Target, is_reserved};
+use tiercel_state::{Batch, Item, Origin, Target, is_reserved};
 
 /// Size limit of a proposal. It must reach each member within one heartbeat interval.
 const PROPOSAL_BYTES_MAX: usize = 512 << 10;
@@ -15,14 +15,15 @@ const PROPOSAL_ITEMS_MAX: usize = 2_000;
 /// How long a submission waits for others while proposals are in progress: about one fsync.
 const LINGER: Duration = Duration::from_millis(5);
 
-/// Concurrent proposals on the leader: one is written, one is replicated and two are queued.
+/// Limit for concurrent proposals on the leader: one is written, one is replicated and two are queued.
 pub(super) const LEADING_IN_FLIGHT_MAX: usize = 4;
-/// Concurrent proposals forwarded to the leader. More could overtake each other and look like gaps.
+/// Limit for concurrent proposals that a follower forwards to the leader. Several proposals could
+/// overtake each other, which would look like a gap in the sequence of an agent.
 pub(super) const FOLLOWING_IN_FLIGHT_MAX: usize = 1;
 
 /// Limit for pending submissions in bytes. Beyond it agents are asked to retry later; they keep the alerts on disk.
 const PENDING_BYTES_MAX: usize = 64 << 20;
-/// The part of it that is for critical alerts.
+/// The part of [`PENDING_BYTES_MAX`] that is reserved for critical alerts.
 const URGENT_BYTES_MAX: usize = PENDING_BYTES_MAX / 4;
 
 /// Size of an item in the log in addition to its texts and its body: fingerprint, lengths and numbers.
@@ -174,6 +175,7 @@ impl<T> Queue<T> {
         {
             return None;
         }
+
         let mut taken = Vec::new();
         let mut load = Load::default();
         while let Some(next) = self.pending.front() {
@@ -184,6 +186,7 @@ impl<T> Queue<T> {
             load = more;
             taken.extend(self.pending.pop_front());
         }
+
         self.load = self.load.minus(load);
         self.in_flight += 1;
         Some(taken)
@@ -236,50 +239,43 @@ impl Load {
     }
 }
 
-/// Maximum size of a group in the log in addition to its labels: key and three intervals.
+/// Maximum size of a group in the log, without its labels: a key and three intervals.
 const GROUPING_BYTES: usize = 36;
 /// Maximum size of an inhibition in the log.
 const INHIBITION_BYTES: usize = 28;
 
 fn target_bytes(target: &Target) -> usize {
     let text = |text: &Text| text.len() + TEXT_OVERHEAD_BYTES;
-    let labels = |group: &Grouping| {
-        group
-            .labels
-            .iter()
-            .map(|(name, value)| text(name) + text(value))
-            .sum::<usize>()
-    };
-    let group = target
-        .group
-        .as_deref()
-        .map_or(0, |group| GROUPING_BYTES + labels(group));
-    text(&target.receiver) + group
-}
-
-fn item_bytes(item: &Item) -> usize {
-    ITEM_OVERHEAD_BYTES
-        + match item {
-            Item::Alert(alert) => {
-                let targets: usize = alert.targets.iter().map(target_bytes).sum();
-                let inhibitions = alert.inhibitions.len() * INHIBITION_BYTES;
-                let names = [
-                    &alert.rule,
-                    &alert.hostname,
-                    &alert.sender.name,
-                    &alert.resource,
-                ];
-                names.map(|name| name.len()).iter().sum::<usize>()
-                    + targets
-                    + inhibitions
-                    + alert.body.len()
-            }
-            Item::Skip { reason, .. } | Item::Invalid { reason } => reason.len(),
+    let mut bytes = text(&target.receiver);
+    if let Some(group) = &target.group {
+        bytes += GROUPING_BYTES;
+        for (name, value) in group.labels.iter() {
+            bytes += text(name) + text(value);
         }
+    }
+    bytes
 }
 
-/// Whether a batch has critical alerts and may overtake others. The batches of an agent must keep their order within a
-/// lane; the HTTP input submits one at a time.
+/// Estimates the size of an item in the log.
+fn item_bytes(item: &Item) -> usize {
+    let content = match item {
+        Item::Alert(alert) => {
+            let names = alert.rule.len()
+                + alert.hostname.len()
+                + alert.sender.name.len()
+                + alert.resource.len();
+            let targets: usize = alert.targets.iter().map(target_bytes).sum();
+            let inhibitions = alert.inhibitions.len() * INHIBITION_BYTES;
+            names + targets + inhibitions + alert.body.len()
+        }
+        Item::Skip { reason, .. } | Item::Invalid { reason } => reason.len(),
+    };
+    ITEM_OVERHEAD_BYTES + content
+}
+
+/// Whether a batch has critical alerts and may overtake other batches. For an agent the lane
+/// decides, because the batches of a lane must keep their order. For the HTTP input the alerts
+/// decide, because it submits only one batch at a time.
 fn is_urgent(batch: &Batch) -> bool {
     match &batch.origin {
         Origin::Spool { spool, lane, .. } if !is_reserved(*spool) => *lane == Lane::Critical,

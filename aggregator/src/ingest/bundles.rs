@@ -9,20 +9,20 @@ use tiercel_state::{Author, AuthorKind, BundleChange, BundleReport, BundleResult
 use tokio::sync::{Semaphore, mpsc, watch};
 use tonic::Status;
 
-/// Limit for agents whose changes this node handles at the same time, so that a rollout does not delay alerts. The others
-/// wait with their latest status.
+/// Limit for agents whose bundle changes this node handles at the same time, so that a rollout does
+/// not delay alerts. Further agents wait, and only their latest status is kept.
 pub(super) const CHANGES_MAX: usize = 16;
 
 /// Limit for the reason of a failure. Every member keeps it in memory.
 const FAILURE_BYTES_MAX: usize = 512;
 
-/// Keeps one agent and the cluster in step.
+/// Sends one agent the rule bundle that is assigned to it, and reports its status to the cluster.
 pub(super) struct BundleSync {
     pub(super) cluster: Cluster,
     pub(super) agent: Text,
-    /// Weak, so that the stream ends with the session.
+    /// The stream to the agent. The sender is weak, so that the stream ends with the session.
     pub(super) responses: mpsc::WeakSender<Result<v1::ForwardResponse, Status>>,
-    /// Has [`CHANGES_MAX`] permits for all agents.
+    /// The [`CHANGES_MAX`] permits that the sessions of all agents share.
     pub(super) permits: Arc<Semaphore>,
 }
 
@@ -34,7 +34,8 @@ struct Changes {
 }
 
 impl BundleSync {
-    /// Handles the status in each heartbeat until the session ends. It is `None` if the agent accepts no bundles.
+    /// Handles the bundle status of each heartbeat until the session ends. The status is `None` if
+    /// the agent accepts no bundles.
     pub(super) async fn run(self, mut statuses: watch::Receiver<Option<v1::BundleStatus>>) {
         while statuses.changed().await.is_ok() {
             let status = statuses.borrow_and_update().clone();
@@ -50,9 +51,11 @@ impl BundleSync {
         {
             return Ok(());
         }
+
         let _permit = self.permits.acquire().await?;
         // A member that is behind the others would send an outdated bundle.
         self.cluster.catch_up().await?;
+
         if let Some(report) = self.changes(status).for_cluster {
             let author = Author::new(AuthorKind::Agent, self.agent.clone());
             self.cluster
@@ -62,9 +65,10 @@ impl BundleSync {
                 )
                 .await??;
         }
-        // The report may have withdrawn a bundle.
-        if let (Some(bundle), Some(responses)) =
-            (self.changes(status).for_agent, self.responses.upgrade())
+
+        // The changes are computed again, because the report may have withdrawn a bundle.
+        if let Some(bundle) = self.changes(status).for_agent
+            && let Some(responses) = self.responses.upgrade()
         {
             responses.try_send(Ok(v1::ForwardResponse {
                 kind: Some(v1::forward_response::Kind::UseBundle(bundle)),
@@ -73,6 +77,7 @@ impl BundleSync {
         Ok(())
     }
 
+    /// Compares the status of the agent with the state of the cluster.
     fn changes(&self, status: Option<&v1::BundleStatus>) -> Changes {
         let now = self.cluster.now();
         self.cluster.read(|state| {
@@ -81,6 +86,7 @@ impl BundleSync {
             if bundles.iter().next().is_none() {
                 return Changes::default();
             }
+
             let if_new =
                 |report| Some(report).filter(|report| *report != bundles.report_of(&self.agent));
             let Some(status) = status else {
@@ -89,9 +95,10 @@ impl BundleSync {
                     for_cluster: if_new(BundleReport::default()),
                 };
             };
+
             let assigned = bundles.assigned_to(&status.labels);
-            let is_received =
-                *status.received == *assigned.map_or(&[][..], |rollout| &rollout.bundle.signature);
+            let assigned_signature = assigned.map_or(&[][..], |rollout| &rollout.bundle.signature);
+            let is_received = *status.received == *assigned_signature;
             let report = BundleReport {
                 active: status.version,
                 assigned: assigned.map_or(0, |rollout| rollout.bundle.version),
@@ -101,6 +108,7 @@ impl BundleSync {
                     BundleResult::Pending
                 },
             };
+
             let for_agent = (!is_received).then(|| v1::UseBundle {
                 bundle: assigned.map(|rollout| rollout.bundle.signed()),
                 needs_trial: assigned.is_some_and(|rollout| rollout.is_on_trial(now)),

@@ -1,5 +1,8 @@
-//! Detects that two machines use the certificate of one agent: their heartbeats alternate, while an agent that reconnects never
-//! returns to an old connection. Each member checks its own agents, and the leader also those of all others.
+//! Detects that two machines use the certificate of one agent.
+//!
+//! The heartbeats of two machines alternate between two connections, whereas an agent that
+//! reconnects never returns to an old connection. Each member checks its own agents, and the leader
+//! also checks the agents of all other members.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -10,16 +13,17 @@ use tiercel_health::{Component, State};
 use tiercel_raft::wall_clock;
 use tiercel_state::AgentReport;
 
-/// The component of the agent that fails.
+/// The component of the agent that is marked as failed when its certificate is shared.
 const COMPONENT: &str = "identity";
 
-/// Returns to the previous connection that prove two users. One can be a heartbeat that the network has delayed.
+/// How often heartbeats must return to the previous connection to prove that there are two
+/// machines. A single return can be a heartbeat that the network has delayed.
 const RETURNS_MIN: u32 = 3;
 
 /// Connections and their changes are forgotten after this time: twelve heartbeats.
 const REMEMBERED: Duration = Duration::from_mins(2);
 
-/// As for the list of agents. Further agents are not checked.
+/// Limit for tracked agents, the same as for the list of agents. Further agents are not checked.
 const AGENTS_MAX: usize = 100_000;
 
 #[derive(Debug, Default)]
@@ -28,19 +32,23 @@ pub(super) struct CertificateUses {
     cleaned_at: Option<Instant>,
 }
 
+/// The recent connections with the certificate of one agent.
 #[derive(Debug)]
 struct Uses {
     /// Address and boot ID of the latest connection, and of the one before.
     connections: [(SocketAddr, Text); 2],
     seen_at: Instant,
+    /// How often a heartbeat came from the previous connection instead of the latest one.
     returns: u32,
     returned_at: Instant,
-    /// Unchanged while it lasts, because each change is written to the log.
+    /// The failed component. It is not updated while the problem lasts, because each change would
+    /// be written to the log.
     fault: Option<Component>,
 }
 
 impl CertificateUses {
-    /// Notes a heartbeat, and adds the fault to its report.
+    /// Records the connection of a heartbeat. If two machines use the certificate, it adds a failed
+    /// component to `report`.
     pub(super) fn check(
         &mut self,
         agent: &Text,
@@ -56,6 +64,7 @@ impl CertificateUses {
         if self.by_agent.len() >= AGENTS_MAX && !self.by_agent.contains_key(agent) {
             return;
         }
+
         let connection = (address, report.boot_id.clone());
         let connections = [connection.clone(), connection.clone()];
         let new = Uses {
@@ -67,6 +76,7 @@ impl CertificateUses {
         };
         let uses = self.by_agent.entry(agent.clone()).or_insert(new);
         uses.see(connection, now);
+
         if let Some(fault) = &uses.fault {
             report
                 .components
@@ -77,21 +87,29 @@ impl CertificateUses {
 }
 
 impl Uses {
+    /// Records a heartbeat from this address and boot ID.
     fn see(&mut self, connection: (SocketAddr, Text), now: Instant) {
         if now > self.returned_at + REMEMBERED {
-            (self.returns, self.fault) = (0, None);
+            self.returns = 0;
+            self.fault = None;
         }
         self.seen_at = now;
+
+        let (address, boot_id) = &connection;
         let [latest, previous] = &mut self.connections;
-        if latest.0 == connection.0 {
+        let (latest_address, latest_boot_id) = &*latest;
+        if latest_address == address {
             return;
         }
-        // During an update, two agents can run on one node.
-        let is_same_machine = latest.0.ip() == connection.0.ip() && latest.1 == connection.1;
-        if previous.0 == connection.0 && !is_same_machine {
-            (self.returns, self.returned_at) = (self.returns + 1, now);
+
+        // During an update, two agents can run on one machine.
+        let is_same_machine = latest_address.ip() == address.ip() && latest_boot_id == boot_id;
+        if previous.0 == *address && !is_same_machine {
+            self.returns += 1;
+            self.returned_at = now;
         }
         *previous = std::mem::replace(latest, connection);
+
         if self.returns >= RETURNS_MIN && self.fault.is_none() {
             let reason = format!(
                 "two machines use its certificate at the same time, from {} and {}; if its key is stolen, run \

@@ -6,15 +6,18 @@ use std::sync::Arc;
 use tiercel_alert::{Alert, FieldValue, Text};
 use tiercel_notify::AlertTemplate;
 
-/// As `customfields`, `customtags`, `templatedfields` and `bracketreplacer` of falcosidekick.
+/// What is added to each alert. The fields correspond to the options `customfields`,
+/// `templatedfields`, `customtags` and `bracketreplacer` of falcosidekick.
 #[derive(Debug, Clone, Default)]
 pub struct CustomData {
     /// Names and values of fields.
     pub fields: Vec<(Text, Text)>,
-    /// Fields whose values are made from the alert, which has all `fields` and the earlier ones of these.
+    /// Fields whose values are rendered from the alert. A template can use all of `fields`, and the
+    /// templated fields before it.
     pub templated_fields: Vec<(Text, Arc<AlertTemplate>)>,
     pub tags: Vec<Text>,
-    /// Replaces `[` in names of fields, and `]` is removed: `_` makes `proc.aname_2` of `proc.aname[2]`.
+    /// The text that replaces `[` in names of fields, while `]` is removed. With `_`, the name
+    /// `proc.aname[2]` becomes `proc.aname_2`.
     pub bracket_replacer: Option<String>,
 }
 
@@ -26,14 +29,15 @@ impl CustomData {
             && self.bracket_replacer.is_none()
     }
 
-    /// Returns, once, why an alert lacks a templated field.
+    /// Returns why a templated field could not be added to an alert. Each warning is returned once.
     pub(crate) fn take_warning(&self) -> Option<String> {
         self.templated_fields
             .iter()
             .find_map(|(_, template)| template.take_warning())
     }
 
-    /// Replaces fields of the same name. Fields and tags stay sorted.
+    /// Adds the fields and tags to the alert, and replaces fields of the same name. The fields and
+    /// tags of the alert stay sorted.
     pub(super) fn add_to(&self, alert: &mut Alert) {
         for (name, value) in &self.fields {
             set(alert, name, value.clone());
@@ -43,18 +47,18 @@ impl CustomData {
                 set(alert, name, value.into());
             }
         }
+
         if let Some(replacer) = &self.bracket_replacer {
-            for (name, _) in alert
-                .fields
-                .iter_mut()
-                .filter(|(name, _)| name.contains('['))
-            {
-                *name = name.replace('[', replacer).replace(']', "").into();
+            for (name, _) in &mut alert.fields {
+                if name.contains('[') {
+                    *name = name.replace('[', replacer).replace(']', "").into();
+                }
             }
             alert
                 .fields
                 .sort_by(|(left, _), (right, _)| left.cmp(right));
         }
+
         let tags: BTreeSet<&Text> = alert.tags.iter().chain(&self.tags).collect();
         alert.tags = tags.into_iter().cloned().collect();
     }

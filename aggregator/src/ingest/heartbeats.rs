@@ -70,29 +70,21 @@ impl HeartbeatBuffer {
     /// Adds heartbeats. The latest one of each agent is kept.
     pub fn record(&self, heartbeats: Vec<HeartbeatReport>, now: Instant) {
         let mut pending = self.lock();
-        for HeartbeatReport {
-            agent,
-            ago_ms,
-            mut report,
-            is_stopping,
-            address,
-        } in heartbeats
-        {
-            let at = now
-                .checked_sub(Duration::from_millis(ago_ms))
-                .unwrap_or(now);
-            address
-                .into_iter()
-                .for_each(|address| pending.uses.check(&agent, address, &mut report, now));
-            pending.add(
-                agent,
-                LastHeartbeat {
-                    at,
-                    report,
-                    is_stopping,
-                    address,
-                },
-            );
+        for mut heartbeat in heartbeats {
+            if let Some(address) = heartbeat.address {
+                pending
+                    .uses
+                    .check(&heartbeat.agent, address, &mut heartbeat.report, now);
+            }
+
+            let age = Duration::from_millis(heartbeat.ago_ms);
+            let last = LastHeartbeat {
+                at: now.checked_sub(age).unwrap_or(now),
+                report: heartbeat.report,
+                is_stopping: heartbeat.is_stopping,
+                address: heartbeat.address,
+            };
+            pending.add(heartbeat.agent, last);
         }
     }
 
@@ -101,26 +93,16 @@ impl HeartbeatBuffer {
         let mut pending = self.lock();
         std::iter::from_fn(|| pending.heartbeats.pop_first())
             .take(count_max)
-            .map(
-                |(
+            .map(|(agent, last)| {
+                let ago = now.saturating_duration_since(last.at).as_millis();
+                HeartbeatReport {
                     agent,
-                    LastHeartbeat {
-                        at,
-                        report,
-                        is_stopping,
-                        address,
-                    },
-                )| {
-                    let ago = now.saturating_duration_since(at).as_millis();
-                    HeartbeatReport {
-                        agent,
-                        ago_ms: u64::try_from(ago).unwrap_or(u64::MAX),
-                        report,
-                        is_stopping,
-                        address,
-                    }
-                },
-            )
+                    ago_ms: u64::try_from(ago).unwrap_or(u64::MAX),
+                    report: last.report,
+                    is_stopping: last.is_stopping,
+                    address: last.address,
+                }
+            })
             .collect()
     }
 
@@ -165,9 +147,10 @@ impl PendingHeartbeats {
     }
 }
 
-/// Combines the first message of an agent with its heartbeat.
+/// Builds the report about an agent from the first message of its stream and its latest heartbeat.
+/// All texts and lists are cut to their limits.
 pub(super) fn report(hello: &v1::Hello, heartbeat: &v1::Heartbeat) -> AgentReport {
-    let failed = heartbeat
+    let failed_hooks = heartbeat
         .capabilities
         .iter()
         .filter_map(|word| word.strip_suffix(FAILED));
@@ -177,7 +160,7 @@ pub(super) fn report(hello: &v1::Hello, heartbeat: &v1::Heartbeat) -> AgentRepor
         boot_id: short(&hello.boot_id),
         rules_sha256: short(&heartbeat.rules_sha256),
         programs_sha256: short(&heartbeat.programs_sha256),
-        missing: failed.take(MISSING_MAX).map(short).collect(),
+        missing: failed_hooks.take(MISSING_MAX).map(short).collect(),
         not_monitored: heartbeat
             .not_monitored
             .iter()
@@ -202,23 +185,17 @@ pub(super) fn report(hello: &v1::Hello, heartbeat: &v1::Heartbeat) -> AgentRepor
     }
 }
 
-fn component(
-    v1::Component {
-        name,
-        has_failed,
-        reason,
-        since_unix_millis,
-    }: &v1::Component,
-) -> Component {
+fn component(message: &v1::Component) -> Component {
+    let reason = &message.reason;
     Component {
-        name: short(name).to_string(),
-        state: if *has_failed {
+        name: short(&message.name).to_string(),
+        state: if message.has_failed {
             State::Failed
         } else {
             State::Degraded
         },
         reason: reason[..reason.floor_char_boundary(REASON_BYTES_MAX)].to_owned(),
-        since_ms: *since_unix_millis,
+        since_ms: message.since_unix_millis,
     }
 }
 

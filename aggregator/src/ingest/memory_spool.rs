@@ -18,14 +18,15 @@ use tracing::debug;
 
 use super::submit::AlertSubmitter;
 
-/// Limit for pending requests. A Falco has one at a time, so this many can wait for a leader. Further ones are rejected.
+/// Limit for pending requests; further requests are rejected. Each Falco sends one request at a
+/// time, so this many instances of Falco can wait for a leader.
 const REQUESTS_MAX: usize = 1024;
 
 /// Limit for pending alerts, in KiB. Further ones are rejected.
 const PENDING_KIB_MAX: usize = 64 << 10;
 
-/// Size from which a batch takes no further requests, and limit for a request with several alerts. A batch is one
-/// proposal, which is at most twice as large.
+/// A batch of this size takes no further requests, and a larger request is split. A batch is
+/// therefore at most twice this size, and fits into one proposal.
 const BATCH_BYTES_MAX: usize = 256 << 10;
 
 /// How long a request is retried. An election takes seconds; the limit also covers the restart of most members. Falco
@@ -38,6 +39,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 #[derive(Debug, Clone)]
 pub struct MemorySpool {
     requests: mpsc::Sender<Request>,
+    /// One permit for each KiB that is still free.
     room: Arc<Semaphore>,
 }
 
@@ -52,7 +54,7 @@ struct Request {
 }
 
 impl MemorySpool {
-    /// Starts a spool that submits its alerts here. Must be called inside a tokio runtime.
+    /// Starts a spool that passes its alerts to `submitter`. Must be called inside a tokio runtime.
     pub fn start(submitter: AlertSubmitter) -> Self {
         let (sender, requests) = mpsc::channel(REQUESTS_MAX);
         let owner = format!("http_input/{}", submitter.cluster.node()).into();
@@ -74,6 +76,7 @@ impl MemorySpool {
         (PENDING_KIB_MAX - self.room.available_permits()) << 10
     }
 
+    /// Enqueues alerts as one request, and returns the channel on which its result arrives.
     fn add(
         &self,
         alerts: Vec<StoredAlert>,
@@ -85,15 +88,16 @@ impl MemorySpool {
             .clone()
             .try_acquire_many_owned(kib)
             .map_err(|_| ProposeError::Busy)?;
+
         let (result, stored) = oneshot::channel();
-        let expires_at = Instant::now() + STORE_TIMEOUT;
-        match self.requests.try_send(Request {
+        let request = Request {
             alerts,
             bytes,
-            expires_at,
+            expires_at: Instant::now() + STORE_TIMEOUT,
             result,
             _room: room,
-        }) {
+        };
+        match self.requests.try_send(request) {
             Ok(()) => Ok(stored),
             Err(mpsc::error::TrySendError::Full(_)) => Err(ProposeError::Busy),
             Err(mpsc::error::TrySendError::Closed(_)) => Err(ProposeError::Stopping),
@@ -141,8 +145,9 @@ struct Forwarder {
     batch: Vec<Request>,
 }
 
-/// Identity of the next alert. Each start of the process uses another generation. It is random, because a counter would
-/// have to be stored on disk, and the clock may be reset by a restart.
+/// The generation and sequence of the next alert. Each start of the process uses another
+/// generation. The generation is random, because a counter would have to be stored on disk, and the
+/// clock may be reset by a restart.
 struct Stream {
     generation: Generation,
     next: Sequence,
@@ -162,17 +167,14 @@ impl Forwarder {
         while let Some(request) = requests.recv().await {
             self.batch.push(request);
             while !self.batch.is_empty() {
-                // A retried batch can grow, because the cluster skips the alerts at its start that are stored.
-                while self
-                    .batch
-                    .iter()
-                    .map(|request| request.bytes)
-                    .sum::<usize>()
-                    < BATCH_BYTES_MAX
+                // A batch may grow between retries, because the cluster skips the alerts at its
+                // start that it has already stored.
+                while self.batch_bytes() < BATCH_BYTES_MAX
                     && let Ok(request) = requests.try_recv()
                 {
                     self.batch.push(request);
                 }
+
                 match self.submit().await {
                     Ok(()) => finish(self.batch.drain(..), &Ok(())),
                     Err(error) => {
@@ -183,6 +185,10 @@ impl Forwarder {
                 }
             }
         }
+    }
+
+    fn batch_bytes(&self) -> usize {
+        self.batch.iter().map(|request| request.bytes).sum()
     }
 
     async fn submit(&mut self) -> Result<(), ProposeError> {
@@ -196,6 +202,7 @@ impl Forwarder {
         };
         let alerts = self.batch.iter().flat_map(|request| &request.alerts);
         let items = alerts.cloned().map(Item::Alert).collect();
+
         let admitted = self
             .submitter
             .submit(vec![Batch { origin, items }], false)

@@ -12,7 +12,7 @@ use tiercel_proto::v1;
 use tiercel_raft::wall_clock;
 use tiercel_state::{Batch, Item, Origin, Sender, SenderKind, StoredAlert, is_reserved};
 
-use super::CustomData;
+use super::custom::CustomData;
 
 /// Limit for the reason of an invalid item, which may quote data of the agent.
 const REASON_BYTES_MAX: usize = 256;
@@ -24,7 +24,7 @@ const SKIP_REASONS: [&str; 4] = [
     "damaged",
     "acked_by_previous_cluster",
 ];
-/// Replaces unknown reasons.
+/// The skip reason that is stored instead of an unknown one.
 const OTHER_REASON: &str = "other";
 
 /// Limit for items of a batch.
@@ -102,6 +102,7 @@ impl Parser {
                 message.items.len()
             )));
         }
+
         let origin = Origin::Spool {
             node: node.clone(),
             spool,
@@ -114,14 +115,12 @@ impl Parser {
             name: node.clone(),
         };
         let config = self.config.get();
-        Ok(Batch {
-            origin,
-            items: message
-                .items
-                .into_iter()
-                .map(|item| self.item(item, &sender, &config))
-                .collect(),
-        })
+        let items = message
+            .items
+            .into_iter()
+            .map(|item| self.item(item, &sender, &config))
+            .collect();
+        Ok(Batch { origin, items })
     }
 
     /// Converts an alert to its stored form.
@@ -165,6 +164,7 @@ impl Parser {
             self.custom.add_to(&mut alert);
             message = (&alert).into();
         }
+
         config.route_alert(message, sender, wall_clock())
     }
 
@@ -178,19 +178,18 @@ impl Parser {
         if !reported.is_empty() {
             self.replaced_hostnames.fetch_add(1, Ordering::Relaxed);
             let value = Some(v1::FieldValue::from(&FieldValue::Text(reported.into())));
-            // The first of two fields with the same name is kept.
-            message.fields.insert(
-                0,
-                v1::Field {
-                    name: REPORTED_HOSTNAME.to_owned(),
-                    value,
-                },
-            );
+            let field = v1::Field {
+                name: REPORTED_HOSTNAME.to_owned(),
+                value,
+            };
+            // Of two fields with the same name the first is kept, so the agent cannot forge this one.
+            message.fields.insert(0, field);
         }
     }
 }
 
-/// Whether the names are equal or one is the beginning of the other, as `web-1` and `web-1.example.org`.
+/// Whether two host names are equal, or differ only by a domain, like `web-1` and
+/// `web-1.example.org`.
 fn is_same_host(left: &str, right: &str) -> bool {
     let (short, long) = if left.len() <= right.len() {
         (left, right)

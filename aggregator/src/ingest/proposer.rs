@@ -6,11 +6,20 @@ use std::time::Instant;
 use tiercel_aggregator_config::CurrentConfig;
 use tiercel_raft::{Admitted, Cluster, Leadership, ProposeError};
 use tiercel_state::{Admission, Batch, BatchReply, Command, Reply};
+use tokio::sync::oneshot;
 
-use super::actor::ReplyHandle;
 use super::batcher::Submission;
 use super::heartbeats::HeartbeatBuffer;
 use crate::no_quorum::NoQuorumNotifier;
+
+/// Where to send the result of a submission.
+#[derive(Debug)]
+pub(super) struct ReplyHandle {
+    pub(super) answer: oneshot::Sender<Result<Admitted, ProposeError>>,
+    /// Whether another member forwarded the batches to this node as the leader. They are not
+    /// forwarded a second time.
+    pub(super) forwarded: bool,
+}
 
 /// Proposes submissions on this node, or forwards them to the leader.
 #[derive(Clone)]
@@ -29,11 +38,12 @@ impl Proposer {
     /// Proposes the submissions together and replies to each. The first poll submits the proposal, so proposals keep
     /// their order.
     pub(super) async fn propose(self, mut taken: Vec<Submission<ReplyHandle>>) {
-        let leader = match self.cluster.leads() {
+        let forward_to = match self.cluster.leads() {
             Ok(_) => None,
             Err(ProposeError::NotLeader {
                 leader: Some(leader),
             }) => {
+                // Batches that another member has forwarded are not forwarded a second time.
                 let error = ProposeError::NotLeader {
                     leader: Some(leader.clone()),
                 };
@@ -41,6 +51,7 @@ impl Proposer {
                 Some(leader)
             }
             Err(error) => {
+                // Nothing can be committed now, but critical alerts may be sent without a quorum.
                 let batches = taken.iter().flat_map(|submission| &submission.batches);
                 self.no_quorum.notify(
                     &self.cluster,
@@ -53,6 +64,7 @@ impl Proposer {
         if taken.is_empty() {
             return;
         }
+
         let mut batches = Vec::new();
         let mut handles = Vec::new();
         for submission in taken {
@@ -60,7 +72,8 @@ impl Proposer {
             batches.extend(submission.batches);
         }
         self.no_quorum.mark(&mut batches);
-        let result = match leader {
+
+        let result = match forward_to {
             None => self.admit(batches).await,
             Some(leader) => self.cluster.forward_batches(leader, &batches).await,
         };
@@ -99,7 +112,8 @@ fn send_back(
     }
 }
 
-/// Sends each submission its part of the result. Callers that are gone send their alerts again.
+/// Sends each submission its part of the result. Each handle comes with its number of batches. If a
+/// caller has disconnected, the reply is dropped, and the caller sends its alerts again.
 fn answer(handles: Vec<(ReplyHandle, usize)>, result: Result<Admitted, ProposeError>) {
     match result {
         Ok(admitted) => {

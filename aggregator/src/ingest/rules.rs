@@ -8,8 +8,8 @@ use tiercel_alert::Text;
 use tiercel_raft::Cluster;
 use tiercel_state::{Author, AuthorKind, RuleSet, UserAction};
 
-/// Minimum time between two requests of this node. Thousands of agents can report the same new digest at once, but one
-/// description is enough.
+/// Minimum time between two requests of this node for the rules of an agent. Thousands of agents
+/// can report the same new digest at once, but the rules are needed from only one of them.
 const REQUEST_INTERVAL: Duration = Duration::from_secs(5);
 
 /// When this node last requested the rules of an agent.
@@ -22,6 +22,7 @@ impl RuleRequests {
         if sha256.is_empty() || cluster.read(|state| state.rule_sets().get(sha256).is_some()) {
             return false;
         }
+
         let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let is_due =
             last.is_none_or(|last| now.saturating_duration_since(last) >= REQUEST_INTERVAL);

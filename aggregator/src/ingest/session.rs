@@ -26,7 +26,7 @@ use super::{heartbeats, rules};
 /// down.
 const UNANSWERED_BATCHES_MAX: usize = 32;
 
-/// Retry delays for agents, by reason.
+/// How long an agent waits before it sends a deferred batch again, for each reason.
 const AFTER_ELECTION: Duration = Duration::from_millis(100);
 const AFTER_UNAVAILABLE: Duration = Duration::from_millis(500);
 const AFTER_BUSY: Duration = Duration::from_millis(200);
@@ -44,14 +44,14 @@ pub(super) struct Session {
     node: Text,
     responses: mpsc::Sender<Response>,
     unanswered: FuturesOrdered<BoxFuture<'static, v1::ForwardResponse>>,
-    /// Members as last sent to the agent.
+    /// The list of members that was last sent to the agent.
     members: v1::Members,
     hello: v1::Hello,
-    /// Last reported status.
+    /// The status of the agent in its last heartbeat.
     report: AgentReport,
     /// Whether the agent was asked for its rules.
     awaits_rules: bool,
-    /// From the last heartbeat, for [`BundleSync`].
+    /// Passes the bundle status of the last heartbeat to [`BundleSync`].
     bundle_status: watch::Sender<Option<v1::BundleStatus>>,
 }
 
@@ -93,11 +93,13 @@ impl Session {
             permits: self.submitter.bundle_permits.clone(),
         };
         tokio::spawn(bundles.run(self.bundle_status.subscribe()));
+
         let end = self.serve(requests, stop).await;
         self.submitter
             .cluster
             .connected_agents()
             .fetch_sub(1, std::sync::atomic::Ordering::Relaxed);
+
         match end {
             Ok(()) => info!(agent = &*self.node, "agent disconnected"),
             Err(status) => {
@@ -117,10 +119,12 @@ impl Session {
         mut requests: Requests,
         stop: CancellationToken,
     ) -> Result<(), Status> {
+        // After the last request, the loop continues until all batches are answered.
         let mut ended = false;
         let mut membership = self.submitter.membership();
         let mut revocations = self.submitter.cluster.revocations_version();
         revocations.mark_changed();
+
         while !ended || !self.unanswered.is_empty() {
             tokio::select! {
                 Some(response) = self.unanswered.next(), if !self.unanswered.is_empty() => {
@@ -129,11 +133,13 @@ impl Session {
                     }
                 }
                 () = stop.cancelled(), if !ended => ended = true,
-                // An idle agent must learn about new members before all members that it knows are replaced.
+                // An idle agent must get the new members before all members that it knows are
+                // replaced.
                 Ok(()) = membership.changed() => self.send_members(),
                 Ok(()) = revocations.changed() => {
-                    // As stopped, it can join again at once.
-                    check_revocation(&self.submitter.cluster, &self.peer).inspect_err(|_| self.record_heartbeat(true))?;
+                    // A revoked agent is recorded as stopped, so that it can join again at once.
+                    check_revocation(&self.submitter.cluster, &self.peer)
+                        .inspect_err(|_| self.record_heartbeat(true))?;
                 }
                 request = requests.next(), if !ended && self.unanswered.len() < UNANSWERED_BATCHES_MAX => {
                     match request {
@@ -155,22 +161,7 @@ impl Session {
             Some(v1::forward_request::Kind::Hello(hello)) => self.handle_hello(hello),
             Some(v1::forward_request::Kind::Batch(batch)) => self.submit(batch),
             Some(v1::forward_request::Kind::Heartbeat(heartbeat)) => {
-                trace!(
-                    agent = &*self.node,
-                    dropped = heartbeat.lost_total,
-                    "heartbeat"
-                );
-                self.report = heartbeats::report(&self.hello, &heartbeat);
-                self.record_heartbeat(false);
-                self.send_members();
-                self.request_rules();
-                self.bundle_status.send_replace(heartbeat.bundle);
-                if self.submitter.heartbeats().is_cut_off(Instant::now()) {
-                    return Err(Status::unavailable(
-                        "this member cannot reach the leader; connect to another member",
-                    ));
-                }
-                Ok(())
+                self.handle_heartbeat(heartbeat)
             }
             Some(v1::forward_request::Kind::Goodbye(v1::Goodbye {})) => {
                 info!(agent = &*self.node, "agent is shutting down");
@@ -178,19 +169,41 @@ impl Session {
                 Ok(())
             }
             Some(v1::forward_request::Kind::Rules(v1::Rules { description })) => {
-                if std::mem::take(&mut self.awaits_rules) {
-                    let agent = self.node.clone();
-                    let sha256 = self.report.rules_sha256.clone();
-                    tokio::spawn(rules::store(
-                        self.submitter.cluster.clone(),
-                        agent,
-                        sha256,
-                        description,
-                    ));
-                }
+                self.handle_rules(description);
                 Ok(())
             }
             None => Err(Status::invalid_argument("unknown kind of request")),
+        }
+    }
+
+    fn handle_heartbeat(&mut self, heartbeat: v1::Heartbeat) -> Result<(), Status> {
+        trace!(
+            agent = &*self.node,
+            dropped = heartbeat.lost_total,
+            "heartbeat"
+        );
+        self.report = heartbeats::report(&self.hello, &heartbeat);
+        self.record_heartbeat(false);
+
+        self.send_members();
+        self.request_rules();
+        self.bundle_status.send_replace(heartbeat.bundle);
+
+        if self.submitter.heartbeats().is_cut_off(Instant::now()) {
+            return Err(Status::unavailable(
+                "this member cannot reach the leader; connect to another member",
+            ));
+        }
+        Ok(())
+    }
+
+    /// Stores the rules of the agent in the cluster, unless the agent has sent them unasked.
+    fn handle_rules(&mut self, description: bytes::Bytes) {
+        if std::mem::take(&mut self.awaits_rules) {
+            let cluster = self.submitter.cluster.clone();
+            let agent = self.node.clone();
+            let sha256 = self.report.rules_sha256.clone();
+            tokio::spawn(rules::store(cluster, agent, sha256, description));
         }
     }
 
@@ -212,17 +225,12 @@ impl Session {
     }
 
     fn record_heartbeat(&self, is_stopping: bool) {
-        let (agent, report, address) = (
-            self.node.clone(),
-            self.report.clone(),
-            Some(self.peer.address),
-        );
         let heartbeat = HeartbeatReport {
-            agent,
+            agent: self.node.clone(),
             ago_ms: 0,
-            report,
+            report: self.report.clone(),
             is_stopping,
-            address,
+            address: Some(self.peer.address),
         };
         self.submitter
             .heartbeats()
@@ -262,6 +270,7 @@ impl Session {
         };
         let batch = self.submitter.parser.batch(&self.node, batch)?;
         let admitted = self.submitter.submit(vec![batch], false);
+
         let submitter = self.submitter.clone();
         let node = self.node.clone();
         self.unanswered.push_back(
@@ -276,17 +285,15 @@ impl Session {
     }
 }
 
-/// Agents take this code for a revocation, and try to join again.
-pub(super) fn check_revocation(
-    cluster: &Cluster,
-    Peer {
-        identity,
-        not_before,
-        address,
-    }: &Peer,
-) -> Result<(), Status> {
-    if cluster.read(|state| state.revocations().contains(identity, *not_before)) {
-        warn!(agent = identity.name(), %address, "refused a revoked certificate");
+/// Fails with `PermissionDenied` if the certificate of the agent is revoked. Agents recognise a
+/// revocation by this status code, and try to join again.
+pub(super) fn check_revocation(cluster: &Cluster, peer: &Peer) -> Result<(), Status> {
+    if cluster.read(|state| {
+        state
+            .revocations()
+            .contains(&peer.identity, peer.not_before)
+    }) {
+        warn!(agent = peer.identity.name(), address = %peer.address, "refused a revoked certificate");
         return Err(Status::permission_denied(
             "the certificate of this agent is revoked; join again with a new token",
         ));
@@ -332,6 +339,7 @@ impl Address {
         }
     }
 
+    /// Converts the reply of the state to a committed batch into an ack or a request to retry.
     fn admitted(&self, node: &str, admitted: &Admitted) -> v1::forward_response::Kind {
         match admitted.replies.first() {
             Some(BatchReply::Accepted { through }) => v1::forward_response::Kind::Ack(v1::Ack {
@@ -371,6 +379,7 @@ impl Address {
         }
     }
 
+    /// Asks the agent to retry a batch whose proposal has failed, at the leader if that is known.
     fn deferred(&self, error: &ProposeError) -> v1::forward_response::Kind {
         let after = match error {
             ProposeError::NotLeader { .. } => AFTER_ELECTION,

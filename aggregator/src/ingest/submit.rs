@@ -12,11 +12,11 @@ use tiercel_raft::{Admitted, Cluster, ProposalForwarding, ProposeError};
 use tiercel_state::{Batch, HeartbeatReport};
 use tokio::sync::{Semaphore, oneshot, watch};
 
-use super::actor::{BatcherActor, Drain, ReplyHandle, Submit};
+use super::actor::{BatcherActor, Drain, Submit};
 use super::bundles;
 use super::heartbeats::HeartbeatBuffer;
 use super::parse::Parser;
-use super::proposer::Proposer;
+use super::proposer::{Proposer, ReplyHandle};
 use super::rules::RuleRequests;
 use super::stats::{Counts, IngestStats, add};
 use crate::no_quorum::NoQuorumNotifier;
@@ -34,7 +34,8 @@ pub struct AlertSubmitter {
     pub(super) no_quorum: Arc<NoQuorumNotifier>,
 }
 
-/// Starts the batcher on a thread of its own. On the leader, it waits while `history` is congested.
+/// Starts the batcher on a thread of its own. While `history` is congested, the leader proposes
+/// only critical alerts.
 pub fn start(cluster: Cluster, parser: Parser, history: Option<Arc<History>>) -> AlertSubmitter {
     start_in(&Arbiter::new().handle(), cluster, parser, history)
 }
@@ -50,6 +51,7 @@ pub fn start_in(
     let heartbeats = Arc::new(HeartbeatBuffer::new(Instant::now()));
     let config = parser.config().clone();
     let no_quorum = Arc::new(NoQuorumNotifier::new(config.clone()));
+
     let proposer = Proposer {
         cluster: cluster.clone(),
         config,
@@ -58,16 +60,15 @@ pub fn start_in(
     };
     let actor = BatcherActor::new(proposer, counts.clone(), history);
     let batcher = BatcherActor::start_in_arbiter(arbiter, |_| actor);
-    let parser = Arc::new(parser);
-    let rule_requests = RuleRequests::default();
-    let bundle_permits = Arc::new(Semaphore::new(bundles::CHANGES_MAX));
+
     AlertSubmitter {
         batcher,
         cluster,
-        parser,
+        parser: Arc::new(parser),
         counts,
         heartbeats,
-        rule_requests,
+        rule_requests: RuleRequests::default(),
+        bundle_permits: Arc::new(Semaphore::new(bundles::CHANGES_MAX)),
         bundle_permits,
         no_quorum,
     }
@@ -104,6 +105,7 @@ impl AlertSubmitter {
         status
             .members
             .sort_by_key(|member| (!member.is_voter, member.node));
+
         v1::Members {
             addresses: status
                 .members
@@ -138,6 +140,8 @@ impl AlertSubmitter {
         }
     }
 
+    /// Hands batches to the batcher at once, and returns a future for their result. `forwarded` is
+    /// true if another member has received the batches.
     pub(super) fn submit(
         &self,
         batches: Vec<Batch>,

@@ -35,13 +35,13 @@ fn write_sidekick(exposition: &mut Exposition, series: &[(SeriesLabels, SeriesCo
     // falcosidekick has no label for tags, so series that differ only in tags are added up.
     let mut sums: BTreeMap<SeriesLabels, u64> = BTreeMap::new();
     for (labels, count) in series {
-        *sums
-            .entry(SeriesLabels {
-                tags: String::new(),
-                ..labels.clone()
-            })
-            .or_default() += count.alerts;
+        let without_tags = SeriesLabels {
+            tags: String::new(),
+            ..labels.clone()
+        };
+        *sums.entry(without_tags).or_default() += count.alerts;
     }
+
     let mut samples = exposition.family(names::SIDEKICK_EVENTS);
     for (labels, alerts) in sums {
         let hostname = if labels.hostname.is_empty() {
@@ -62,7 +62,8 @@ fn write_sidekick(exposition: &mut Exposition, series: &[(SeriesLabels, SeriesCo
     }
 }
 
-/// 8 is emergency, 1 is debug.
+/// Converts a priority of Falco (0 is emergency, 7 is debug) to the scale of falcosidekick (8 is
+/// emergency, 1 is debug).
 fn sidekick_priority(severity: u8) -> u8 {
     8_u8.saturating_sub(severity)
 }

@@ -54,7 +54,7 @@ pub(super) const fn histogram(name: &'static str, help: &'static str) -> Family 
 /// Label names and values.
 pub(super) type Labels<'a> = &'a [(&'a str, &'a str)];
 
-/// The text being built.
+/// The response to a scrape, while it is being written.
 #[derive(Debug, Default)]
 pub(super) struct Exposition {
     text: String,
@@ -73,6 +73,25 @@ impl Exposition {
         Samples {
             exposition: self,
             name: family.name,
+        }
+    }
+
+    /// Writes a family that consists of one sample without labels.
+    pub(super) fn single(&mut self, family: Family, value: impl Display) {
+        self.family(family).sample(&[], value);
+    }
+
+    /// Writes a family whose samples differ in one label. `values` has the value of this label and
+    /// the number for each sample.
+    pub(super) fn by_label<'a>(
+        &mut self,
+        family: Family,
+        label: &str,
+        values: impl IntoIterator<Item = (&'a str, impl Display)>,
+    ) {
+        let mut samples = self.family(family);
+        for (label_value, value) in values {
+            samples.sample(&[(label, label_value)], value);
         }
     }
 

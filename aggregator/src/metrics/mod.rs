@@ -66,25 +66,26 @@ impl Metrics {
         let sums = self.view.replicated_counters();
         let history = self.history.stats();
         let series = self.history.series();
+
         exposition
             .family(names::BUILD_INFO)
             .sample(&[("version", env!("CARGO_PKG_VERSION"))], 1);
-        exposition
-            .family(names::EXPORTS_EVENTS)
-            .sample(&[], u8::from(has_events));
+        exposition.single(names::EXPORTS_EVENTS, u8::from(has_events));
         events::write(&mut exposition, if has_events { &series } else { &[] });
+
         write_sums(&mut exposition, &sums);
+        write_labelled_sums(&mut exposition, &sums);
         write_pending(&mut exposition, &sums);
         write_raft(&mut exposition, &status);
         write_health(&mut exposition, &self.view.health());
         write_config(&mut exposition, &self.config.status());
         write_attempts(&mut exposition, &self.config.get().receivers);
+        write_attempts_by_kind(&mut exposition, &self.config.get().receivers);
         write_archives(&mut exposition, &self.config.get().receivers, &sums);
         write_inputs(&mut exposition, &self.inputs);
+
         if let Some(spool) = &self.spool {
-            exposition
-                .family(names::INPUT_PENDING_BYTES)
-                .sample(&[], spool.pending_bytes());
+            exposition.single(names::INPUT_PENDING_BYTES, spool.pending_bytes());
         }
         if let Some(submitter) = &self.submitter {
             write_ingest(&mut exposition, &submitter.stats());
@@ -92,15 +93,17 @@ impl Metrics {
         write_history(&mut exposition, &history, series.len());
         if let Some(credentials) = &self.credentials {
             write_certificate(&mut exposition, credentials.not_after(), SystemTime::now());
-            let mut rejected = exposition.family(names::CONNECTIONS_REJECTED);
-            for (reason, connections) in credentials.rejected_connections() {
-                rejected.sample(&[("reason", reason)], connections);
-            }
+            exposition.by_label(
+                names::CONNECTIONS_REJECTED,
+                "reason",
+                credentials.rejected_connections(),
+            );
         }
         exposition.finish()
     }
 }
 
+/// Writes the replicated counters that have no labels.
 fn write_sums(exposition: &mut Exposition, sums: &ReplicatedCounters) {
     let counters = &sums.counters;
     for (family, value) in [
@@ -139,72 +142,65 @@ fn write_sums(exposition: &mut Exposition, sums: &ReplicatedCounters) {
         (names::RESULT_UNKNOWN, counters.result_unknown),
         (names::IMBALANCE, sums.imbalance),
     ] {
-        exposition.family(family).sample(&[], value);
+        exposition.single(family, value);
     }
-    let mut write = |family, label, values: &[(&str, u64)]| {
-        let mut samples = exposition.family(family);
-        values
-            .iter()
-            .for_each(|(name, value)| samples.sample(&[(label, name)], value));
-    };
-    let outcomes: Vec<_> = [("notified", counters.notified)]
+}
+
+/// Writes the replicated counters that are divided by one label.
+fn write_labelled_sums(exposition: &mut Exposition, sums: &ReplicatedCounters) {
+    let counters = &sums.counters;
+    let outcomes = [("notified", counters.notified)]
         .into_iter()
-        .chain(counters.suppressed())
-        .collect();
-    write(names::OUTCOMES, "outcome", &outcomes);
-    write(
+        .chain(counters.suppressed());
+    exposition.by_label(names::OUTCOMES, "outcome", outcomes);
+    exposition.by_label(
         names::REJECTED_BATCHES,
         "reason",
-        &counters.rejected_batches(),
+        counters.rejected_batches(),
     );
-    write(names::ROUTED, "outcome", &counters.routed_by_outcome());
-    let silences: Vec<(&str, u64)> = sums
-        .silences
-        .iter()
-        .map(|(state, count)| (state.name(), *count as u64))
-        .collect();
-    write(names::SILENCES, "state", &silences);
-    write(names::ALERTMANAGER_SILENCES, "state", &silences);
-    // Alerts of Falco have no end, so none is resolved.
-    write(
+    exposition.by_label(names::ROUTED, "outcome", counters.routed_by_outcome());
+
+    for family in [names::SILENCES, names::ALERTMANAGER_SILENCES] {
+        let silences = sums
+            .silences
+            .iter()
+            .map(|(state, count)| (state.name(), count));
+        exposition.by_label(family, "state", silences);
+    }
+
+    // Alerts of Falco have no end, so there is no sample with the status `resolved`.
+    exposition.by_label(
         names::ALERTMANAGER_RECEIVED,
         "status",
-        &[("firing", counters.accepted)],
+        [("firing", counters.accepted)],
     );
+
     for (family, counts) in [
         (names::FINDINGS, &sums.findings),
         (names::INCIDENTS, &sums.incidents),
     ] {
-        write(
-            family,
-            "status",
-            &Vec::from_iter(
-                counts
-                    .iter()
-                    .map(|(status, count)| (status.name(), *count as u64)),
-            ),
-        );
+        let counts = counts.iter().map(|(status, count)| (status.name(), count));
+        exposition.by_label(family, "status", counts);
     }
-    let agents: Vec<(&str, u64)> = sums
+
+    let agents = sums
         .agents
         .iter()
-        .map(|(state, count)| (state.name(), *count as u64))
-        .collect();
-    write(names::AGENTS, "state", &agents);
-    let dropped: Vec<(&str, u64)> = counters
+        .map(|(state, count)| (state.name(), count));
+    exposition.by_label(names::AGENTS, "state", agents);
+    let dropped = counters
         .dropped
         .iter()
-        .map(|(reason, dropped)| (reason.as_ref(), *dropped))
-        .collect();
-    write(names::AGENT_ALERTS_DROPPED, "reason", &dropped);
-    // Includes zeros: Prometheus only detects an increase if there was a sample before.
+        .map(|(reason, dropped)| (reason.as_ref(), dropped));
+    exposition.by_label(names::AGENT_ALERTS_DROPPED, "reason", dropped);
+
+    // Reasons that never occurred are written as 0, because Prometheus only detects an increase if
+    // there was a sample before.
     let failed = FailureReason::ALL.map(|reason| {
-        (
-            reason.name(),
-            counters.failed.get(&reason).copied().unwrap_or_default(),
-        )
+        let count = counters.failed.get(&reason).copied().unwrap_or_default();
+        (reason.name(), count)
     });
-    write(names::FAILED, "reason", &failed);
+    exposition.by_label(names::FAILED, "reason", failed);
 }
 
 fn write_pending(exposition: &mut Exposition, sums: &ReplicatedCounters) {
@@ -219,6 +215,7 @@ fn write_pending(exposition: &mut Exposition, sums: &ReplicatedCounters) {
             backlog.sending,
         );
     }
+
     let mut samples = exposition.family(names::OLDEST_PENDING);
     for backlog in &sums.backlogs {
         samples.sample(
@@ -239,6 +236,7 @@ fn write_raft(exposition: &mut Exposition, status: &ClusterStatus) {
     ] {
         roles.sample(&[("role", role.name())], u8::from(status.role == role));
     }
+
     let voters = status
         .members
         .iter()
@@ -247,6 +245,7 @@ fn write_raft(exposition: &mut Exposition, status: &ClusterStatus) {
     let mut members = exposition.family(names::RAFT_MEMBERS);
     members.sample(&[("voter", "true")], voters);
     members.sample(&[("voter", "false")], status.members.len() - voters);
+
     for (family, value) in [
         (names::RAFT_TERM, Some(status.term)),
         (
@@ -258,19 +257,19 @@ fn write_raft(exposition: &mut Exposition, status: &ClusterStatus) {
         (names::RAFT_APPLIED, status.applied_index),
         (names::RAFT_SNAPSHOT, status.snapshot_index),
     ] {
-        value
-            .into_iter()
-            .for_each(|value| exposition.family(family).sample(&[], value));
+        if let Some(value) = value {
+            exposition.single(family, value);
+        }
     }
     if let Some(last_contact_ms) = status.last_quorum_contact_ms {
-        exposition
-            .family(names::RAFT_LAST_QUORUM_CONTACT)
-            .sample(&[], seconds(last_contact_ms));
+        exposition.single(names::RAFT_LAST_QUORUM_CONTACT, seconds(last_contact_ms));
     }
+
     let mut matched = exposition.family(names::RAFT_MATCH_INDEX);
     for member in &status.members {
-        let index = member.match_index.into_iter();
-        index.for_each(|index| matched.sample(&[("member", &member.node.to_string())], index));
+        if let Some(index) = member.match_index {
+            matched.sample(&[("member", &member.node.to_string())], index);
+        }
     }
 }
 
@@ -284,18 +283,12 @@ fn write_health(exposition: &mut Exposition, health: &Health) {
             );
         }
     }
-    exposition
-        .family(names::QUARANTINED)
-        .sample(&[], u8::from(health.quarantine.is_some()));
-    exposition
-        .family(names::RAFT_LEADER_CHANGES)
-        .sample(&[], health.leader_changes);
-    exposition
-        .family(names::RAFT_PROPOSALS_FAILED)
-        .sample(&[], health.proposals_failed);
-    exposition
-        .family(names::RAFT_LOG_BYTES)
-        .sample(&[], health.log_bytes);
+
+    exposition.single(names::QUARANTINED, u8::from(health.quarantine.is_some()));
+    exposition.single(names::RAFT_LEADER_CHANGES, health.leader_changes);
+    exposition.single(names::RAFT_PROPOSALS_FAILED, health.proposals_failed);
+    exposition.single(names::RAFT_LOG_BYTES, health.log_bytes);
+
     let writes = &health.writes;
     let mut took = exposition.family(names::RAFT_LOG_FSYNC);
     took.histogram(
@@ -305,11 +298,30 @@ fn write_health(exposition: &mut Exposition, health: &Health) {
         writes.writes,
         writes.seconds_total,
     );
+
+    write_peers(exposition, health);
+
+    if let Some(backups) = &health.backups {
+        let timestamp = |at: Option<UnixMillis>| seconds(at.unwrap_or_default().0);
+        let failed_at = backups.failure.as_ref().map(|failure| failure.at);
+        exposition.single(names::BACKUP_INTERVAL, seconds(backups.every_ms));
+        exposition.single(names::BACKUP_SUCCEEDED, timestamp(backups.succeeded_at));
+        exposition.single(names::BACKUP_FAILED, timestamp(failed_at));
+    }
+    if let Some(disk) = health.disk {
+        exposition.single(names::DISK_FREE, disk.free_bytes);
+        exposition.single(names::DISK_TOTAL, disk.total_bytes);
+    }
+}
+
+/// Writes the results of the last probes of the other members.
+fn write_peers(exposition: &mut Exposition, health: &Health) {
     let peers: Vec<_> = health
         .peers
         .iter()
         .map(|(node, peer)| (node.to_string(), peer))
         .collect();
+
     let mut reachable = exposition.family(names::RAFT_PEER_REACHABLE);
     for (node, peer) in &peers {
         reachable.sample(&[("member", node)], u8::from(peer.response.is_ok()));
@@ -318,10 +330,12 @@ fn write_health(exposition: &mut Exposition, health: &Health) {
         .iter()
         .filter(|(_, peer)| peer.response.is_ok())
         .collect();
+
     let mut round_trips = exposition.family(names::RAFT_PEER_ROUND_TRIP);
     for (node, peer) in &answering {
         round_trips.sample(&[("member", node)], peer.round_trip.as_secs_f64());
     }
+
     let mut clocks = exposition.family(names::RAFT_PEER_CLOCK);
     for (node, peer) in &answering {
         let sign = if peer.clock_skew_ms < 0 { -1.0 } else { 1.0 };
@@ -330,41 +344,18 @@ fn write_health(exposition: &mut Exposition, health: &Health) {
             sign * seconds(peer.clock_skew_ms.unsigned_abs()),
         );
     }
-    if let Some(backups) = &health.backups {
-        let moment = |at: Option<UnixMillis>| seconds(at.unwrap_or_default().0);
-        let failed_at = backups.failure.as_ref().map(|failure| failure.at);
-        exposition
-            .family(names::BACKUP_INTERVAL)
-            .sample(&[], seconds(backups.every_ms));
-        exposition
-            .family(names::BACKUP_SUCCEEDED)
-            .sample(&[], moment(backups.succeeded_at));
-        exposition
-            .family(names::BACKUP_FAILED)
-            .sample(&[], moment(failed_at));
-    }
-    if let Some(disk) = health.disk {
-        exposition
-            .family(names::DISK_FREE)
-            .sample(&[], disk.free_bytes);
-        exposition
-            .family(names::DISK_TOTAL)
-            .sample(&[], disk.total_bytes);
-    }
 }
 
 fn write_config(exposition: &mut Exposition, status: &ConfigStatus) {
-    exposition
-        .family(names::CONFIG_VERSION)
-        .sample(&[], status.version);
-    exposition
-        .family(names::CONFIG_RELOAD_SUCCESSFUL)
-        .sample(&[], u8::from(status.file_errors.is_empty()));
-    exposition
-        .family(names::CONFIG_ERRORS)
-        .sample(&[], status.errors.len());
+    exposition.single(names::CONFIG_VERSION, status.version);
+    exposition.single(
+        names::CONFIG_RELOAD_SUCCESSFUL,
+        u8::from(status.file_errors.is_empty()),
+    );
+    exposition.single(names::CONFIG_ERRORS, status.errors.len());
 }
 
+/// Writes the delivery attempts of this node and their durations, for each receiver.
 fn write_attempts(exposition: &mut Exposition, receivers: &Receivers) {
     let mut attempts = exposition.family(names::ATTEMPTS);
     for (name, notifier) in receivers.iter() {
@@ -385,6 +376,7 @@ fn write_attempts(exposition: &mut Exposition, receivers: &Receivers) {
             );
         }
     }
+
     let mut took = exposition.family(names::LATENCY);
     for (name, notifier) in receivers.iter() {
         let stats = notifier.stats();
@@ -397,6 +389,11 @@ fn write_attempts(exposition: &mut Exposition, receivers: &Receivers) {
             stats.seconds_total,
         );
     }
+}
+
+/// Writes the delivery attempts for each type of receiver, with the metric names of falcosidekick
+/// and Alertmanager.
+fn write_attempts_by_kind(exposition: &mut Exposition, receivers: &Receivers) {
     let mut by_kind: BTreeMap<&str, AttemptStats> = BTreeMap::new();
     for (name, notifier) in receivers.iter() {
         by_kind
@@ -404,6 +401,7 @@ fn write_attempts(exposition: &mut Exposition, receivers: &Receivers) {
             .or_default()
             .add(&notifier.stats());
     }
+
     let mut outputs = exposition.family(names::SIDEKICK_OUTPUTS);
     for (kind, stats) in &by_kind {
         outputs.sample(&[("destination", kind), ("status", "ok")], stats.delivered);
@@ -412,14 +410,14 @@ fn write_attempts(exposition: &mut Exposition, receivers: &Receivers) {
             stats.failed(),
         );
     }
-    let mut attempts = exposition.family(names::ALERTMANAGER_NOTIFICATIONS);
-    by_kind
+
+    let attempts = by_kind
         .iter()
-        .for_each(|(kind, stats)| attempts.sample(&[("integration", kind)], stats.attempts()));
-    let mut failed = exposition.family(names::ALERTMANAGER_FAILED);
-    by_kind
-        .iter()
-        .for_each(|(kind, stats)| failed.sample(&[("integration", kind)], stats.failed()));
+        .map(|(kind, stats)| (*kind, stats.attempts()));
+    exposition.by_label(names::ALERTMANAGER_NOTIFICATIONS, "integration", attempts);
+    let failed = by_kind.iter().map(|(kind, stats)| (*kind, stats.failed()));
+    exposition.by_label(names::ALERTMANAGER_FAILED, "integration", failed);
+
     let mut took = exposition.family(names::ALERTMANAGER_LATENCY);
     for (kind, stats) in &by_kind {
         let labels = [("integration", *kind)];
@@ -451,6 +449,7 @@ fn write_archives(exposition: &mut Exposition, receivers: &Receivers, sums: &Rep
             alerts.sample(&[("receiver", name), ("result", result)], count);
         }
     }
+
     let mut lag = exposition.family(names::ARCHIVE_LAG);
     for (name, _) in receivers.archives() {
         lag.sample(
@@ -470,13 +469,9 @@ fn write_inputs(exposition: &mut Exposition, inputs: &InputStats) {
         &[("source", "requests"), ("status", "rejected")],
         inputs.rejected(),
     );
-    let mut samples = exposition.family(names::INPUT_REJECTED);
-    for (reason, alerts) in inputs.rejected_alerts() {
-        samples.sample(&[("reason", reason)], alerts);
-    }
-    exposition
-        .family(names::INPUT_CORRECTED)
-        .sample(&[], inputs.corrected_alerts());
+
+    exposition.by_label(names::INPUT_REJECTED, "reason", inputs.rejected_alerts());
+    exposition.single(names::INPUT_CORRECTED, inputs.corrected_alerts());
 }
 
 fn write_ingest(exposition: &mut Exposition, stats: &IngestStats) {
@@ -494,17 +489,16 @@ fn write_ingest(exposition: &mut Exposition, stats: &IngestStats) {
             stats.no_quorum_notifications,
         ),
     ] {
-        exposition.family(family).sample(&[], value);
+        exposition.single(family, value);
     }
-    let mut deferred = exposition.family(names::INGEST_DEFERRED);
+
     let other = stats.deferred.saturating_sub(stats.busy + stats.unknown);
-    for (reason, count) in [
+    let deferred = [
         ("busy", stats.busy),
         ("unknown_outcome", stats.unknown),
         ("other", other),
-    ] {
-        deferred.sample(&[("reason", reason)], count);
-    }
+    ];
+    exposition.by_label(names::INGEST_DEFERRED, "reason", deferred);
 }
 
 fn write_history(exposition: &mut Exposition, stats: &HistoryStats, series: usize) {
@@ -519,31 +513,30 @@ fn write_history(exposition: &mut Exposition, stats: &HistoryStats, series: usiz
         (names::SERIES, series as u64),
         (names::SERIES_OVERFLOW, stats.overflow_series_alerts),
     ] {
-        exposition.family(family).sample(&[], value);
+        exposition.single(family, value);
     }
+
     let mut removed = exposition.family(names::HISTORY_REMOVED);
     removed.sample(&[("reason", "expired")], stats.expired_records);
     removed.sample(&[("reason", "evicted")], stats.evicted_records);
     if let Some(head) = stats.totals.head {
-        exposition
-            .family(names::HISTORY_NEWEST)
-            .sample(&[], seconds(head.received_at.0));
+        exposition.single(names::HISTORY_NEWEST, seconds(head.received_at.0));
     }
 }
 
 fn write_certificate(exposition: &mut Exposition, not_after: SystemTime, now: SystemTime) {
-    let unix = |moment: SystemTime| {
-        moment
-            .duration_since(UNIX_EPOCH)
-            .unwrap_or_default()
-            .as_secs_f64()
-    };
-    exposition
-        .family(names::CERTIFICATE_EXPIRATION)
-        .sample(&[], unix(not_after));
-    exposition
-        .family(names::CERTIFICATE_EXPIRY)
-        .sample(&[], (unix(not_after) - unix(now)).round());
+    let expires_at = unix_seconds(not_after);
+    exposition.single(names::CERTIFICATE_EXPIRATION, expires_at);
+    exposition.single(
+        names::CERTIFICATE_EXPIRY,
+        (expires_at - unix_seconds(now)).round(),
+    );
+}
+
+fn unix_seconds(time: SystemTime) -> f64 {
+    time.duration_since(UNIX_EPOCH)
+        .unwrap_or_default()
+        .as_secs_f64()
 }
 
 #[expect(

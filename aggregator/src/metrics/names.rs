@@ -6,13 +6,13 @@ pub(super) const EXPORTS_EVENTS: Family = gauge(
     "tiercel_aggregator_exports_events",
     "1 on the member that exports falco_events for the whole cluster.",
 );
-// As falco-exporter names it: a counter without `_total`.
+// This counter has no suffix `_total`, because falco-exporter names it so.
 pub(super) const FALCO_EVENTS: Family = counter(
     "falco_events",
     "Alerts by the labels of falco-exporter. Priority 0 is emergency, 7 is debug.",
 );
 
-// As falcosidekick names them. Its priorities run the other way.
+// These metrics have the names of falcosidekick, which numbers priorities in the opposite order.
 pub(super) const SIDEKICK_EVENTS: Family = counter(
     "falcosecurity_falcosidekick_falco_events_total",
     "Alerts by the labels of falcosidekick. Priority 8 is emergency, 1 is debug.",
@@ -38,7 +38,7 @@ pub(super) const SIDEKICK_OUTPUTS: Family = counter(
     "Delivery attempts of this node by type of receiver.",
 );
 
-// As Alertmanager names them; `integration` is the type of receiver.
+// These metrics have the names of Alertmanager. The label `integration` is the type of receiver.
 pub(super) const ALERTMANAGER_RECEIVED: Family = counter(
     "alertmanager_alerts_received_total",
     "Accepted alerts (replicated).",
@@ -71,7 +71,7 @@ pub(super) const CONFIG_VERSION: Family = gauge(
     "tiercel_aggregator_config_version",
     "Version of the shared configuration that this node uses; 0 until the cluster has one.",
 );
-// As in Alertmanager.
+// Alertmanager has a metric with the same suffix and meaning.
 pub(super) const CONFIG_RELOAD_SUCCESSFUL: Family = gauge(
     "tiercel_aggregator_config_last_reload_successful",
     "Whether the configuration file of this node is valid.",
@@ -81,7 +81,8 @@ pub(super) const CONFIG_ERRORS: Family = gauge(
     "Errors because of which this node cannot use some receivers of the shared configuration, such as missing files.",
 );
 
-// Replicated: equal on all members at the same log index. Aggregate over members with max, never with sum.
+// The following metrics are replicated: they are equal on all members at the same log index.
+// Aggregate them over members with max, never with sum.
 pub(super) const ACCEPTED: Family = counter(
     "tiercel_aggregator_alerts_accepted_total",
     "Accepted alerts, without retransmissions (replicated).",
@@ -231,7 +232,7 @@ pub(super) const ARCHIVE_LAG: Family = gauge(
     "Accepted alerts that are not archived yet (replicated).",
 );
 
-// Values of this node only.
+// The following metrics describe only this node.
 pub(super) const ATTEMPTS: Family = counter(
     "tiercel_aggregator_notification_attempts_total",
     "Delivery attempts of this node by receiver and outcome.",

@@ -55,6 +55,7 @@ impl NoQuorumNotifier {
         if notifications.is_empty() {
             return;
         }
+
         let now = cluster.now();
         let cluster_id = cluster.read(State::cluster_id).unwrap_or_default();
         for pending in notifications {
@@ -62,7 +63,8 @@ impl NoQuorumNotifier {
         }
     }
 
-    /// Marks receivers that were already notified in batches that are about to be committed.
+    /// Marks the receivers that this node has notified without a quorum in batches that are about
+    /// to be committed, so that the cluster does not notify them again.
     pub(crate) fn mark(&self, batches: &mut [Batch]) {
         self.state().mark(batches);
     }
@@ -76,7 +78,7 @@ impl NoQuorumNotifier {
         Some(alert(&summary, cluster, now))
     }
 
-    /// The cluster has the alert from [`unreported`](Self::unreported).
+    /// Records that the cluster has stored the alert from [`unreported`](Self::unreported).
     pub(crate) fn reported(&self) {
         self.state().reported();
     }
@@ -86,6 +88,7 @@ impl NoQuorumNotifier {
         self.state().delivered()
     }
 
+    /// Makes one attempt to send a notification, and records the result.
     async fn run(self: Arc<Self>, pending: PendingNotification, now: UnixMillis, cluster_id: Uuid) {
         let PendingNotification {
             receiver,
@@ -104,6 +107,7 @@ impl NoQuorumNotifier {
             without_quorum: true,
             ..notification
         };
+
         let delivered = notifier.deliver_within(Duration::MAX, &notification).await;
         let has_arrived = match &delivered {
             Ok(_) => {
@@ -112,16 +116,18 @@ impl NoQuorumNotifier {
             }
             Err(error) => {
                 warn!(%receiver, rule = &*alert.rule, %error, "failed to send notification without quorum");
-                let may_have = matches!(
+                let may_have_arrived = matches!(
                     error,
                     DeliveryError::Retryable {
                         may_have_arrived: true,
                         ..
                     }
                 );
-                may_have && notifier.is_at_most_once()
+                // With at-most-once delivery, an unknown result must not lead to a retry.
+                may_have_arrived && notifier.is_at_most_once()
             }
         };
+
         self.state()
             .done(&alert, &receiver, has_arrived, Instant::now());
     }
@@ -131,7 +137,8 @@ impl NoQuorumNotifier {
     }
 }
 
-/// The same on every member, so that receivers that detect duplicates by ID process a finding once.
+/// Returns the key of a notification. It is the same on every member, so that a receiver that
+/// detects duplicates by their key processes a finding only once.
 fn key(cluster_id: Uuid, alert: &StoredAlert, receiver: &str) -> Uuid {
     let priority = [alert.priority.number()];
     Uuid::new_v5(
@@ -147,11 +154,13 @@ fn key(cluster_id: Uuid, alert: &StoredAlert, receiver: &str) -> Uuid {
 
 /// The alert that reports the notifications of this node.
 fn alert(summary: &Summary, cluster: &Cluster, now: Instant) -> Alert {
-    let log = cluster.now();
+    let log_now = cluster.now();
+    // Formats a time of the monotonic clock as the corresponding time of the log.
     let moment = |at: Instant| {
         let ago = u64::try_from(now.saturating_duration_since(at).as_millis()).unwrap_or(u64::MAX);
-        rfc3339(UnixMillis(log.0.saturating_sub(ago)))
+        rfc3339(UnixMillis(log_now.0.saturating_sub(ago)))
     };
+
     let node = cluster.node();
     let messages = summary.messages;
     let since = moment(summary.since);
@@ -160,6 +169,7 @@ fn alert(summary: &Summary, cluster: &Cluster, now: Instant) -> Alert {
         "Aggregator {node} had no quorum and sent {messages} notifications about critical alerts, the first at \
          {since}, the last at {until}."
     );
+
     Alert {
         hostname: format!("aggregator {node}").into(),
         fields: vec![
@@ -170,6 +180,6 @@ fn alert(summary: &Summary, cluster: &Cluster, now: Instant) -> Alert {
             ("no_quorum.since".into(), FieldValue::Text(since.into())),
             ("no_quorum.until".into(), FieldValue::Text(until.into())),
         ],
-        ..internal_alert(RULE, Priority::Notice, &text, log)
+        ..internal_alert(RULE, Priority::Notice, &text, log_now)
     }
 }

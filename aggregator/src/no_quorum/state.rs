@@ -15,7 +15,7 @@ use tiercel_state::{Batch, Item, Origin, StoredAlert, direct_id};
 const PER_MINUTE_MAX: u32 = 10;
 const MINUTE: Duration = Duration::from_secs(60);
 
-/// Delay after a failed attempt. Agents send their alerts again all the time.
+/// Delay after a failed attempt. No timer is needed, because agents keep sending their unacked alerts.
 const RETRY_AFTER: Duration = Duration::from_secs(10);
 
 /// How long sent notifications are kept after the quorum returns: until agents have sent all alerts from their spools.
@@ -37,7 +37,7 @@ pub(super) struct NoQuorumState {
     /// most 14,400 entries.
     notifications: BTreeMap<(u128, Priority, Text), NotificationState>,
     token_bucket: TokenBucket,
-    /// Time zero of the bucket.
+    /// The time from which the timestamps of the token bucket are counted.
     started_at: Instant,
     /// Delivered notifications since the start.
     delivered: u64,
@@ -57,9 +57,9 @@ enum NotificationState {
 /// Summary of the notifications that a node sent without a quorum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Summary {
-    /// When the first one was delivered.
+    /// When the first notification was delivered.
     pub(super) since: Instant,
-    /// When the last one was delivered.
+    /// When the last notification was delivered.
     pub(super) until: Instant,
     /// Number of delivered notifications.
     pub(super) messages: u64,
@@ -93,20 +93,19 @@ impl NoQuorumState {
             return Vec::new();
         }
         self.over_since = None;
-        let time = Timestamp(
-            u64::try_from(now.saturating_duration_since(self.started_at).as_nanos())
-                .unwrap_or(u64::MAX),
-        );
-        let mut notifications = Vec::new();
-        for (alert_id, alert) in batches
+
+        let elapsed = now.saturating_duration_since(self.started_at);
+        let time = Timestamp(u64::try_from(elapsed.as_nanos()).unwrap_or(u64::MAX));
+        let critical_alerts = batches
             .flat_map(alerts)
-            .filter(|(_, alert)| alert.priority <= Priority::Critical)
-        {
-            for target in alert
-                .targets
-                .iter()
-                .filter(|target| config.receivers.contains(&target.receiver))
-            {
+            .filter(|(_, alert)| alert.priority <= Priority::Critical);
+
+        let mut notifications = Vec::new();
+        for (alert_id, alert) in critical_alerts {
+            for target in alert.targets.iter() {
+                if !config.receivers.contains(&target.receiver) {
+                    continue;
+                }
                 let key = (alert.fingerprint, alert.priority, target.receiver.clone());
                 let is_due = match self.notifications.get(&key) {
                     None => true,
@@ -143,6 +142,7 @@ impl NoQuorumState {
         };
         self.notifications
             .insert((alert.fingerprint, alert.priority, receiver.clone()), state);
+
         if has_arrived {
             self.delivered += 1;
             let unreported = self.unreported.get_or_insert(Summary {
@@ -165,6 +165,7 @@ impl NoQuorumState {
         if self.notifications.is_empty() {
             return;
         }
+
         for item in batches.iter_mut().flat_map(|batch| &mut batch.items) {
             let Item::Alert(alert) = item else { continue };
             let already_notified = |receiver: &Text| {
@@ -177,9 +178,9 @@ impl NoQuorumState {
                 .any(|target| already_notified(&target.receiver))
             {
                 let mut targets = alert.targets.to_vec();
-                targets.iter_mut().for_each(|target| {
-                    target.already_notified = already_notified(&target.receiver)
-                });
+                for target in &mut targets {
+                    target.already_notified = already_notified(&target.receiver);
+                }
                 alert.targets = Arc::from(targets);
             }
         }
@@ -217,6 +218,7 @@ fn alerts(batch: &Batch) -> impl Iterator<Item = (AlertId, &StoredAlert)> {
         let Item::Alert(alert) = item else {
             return None;
         };
+
         let id = match &batch.origin {
             Origin::Spool {
                 spool,
