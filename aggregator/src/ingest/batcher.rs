@@ -293,7 +293,7 @@ mod tests {
     use tiercel_proto::envelope::{Generation, Sequence, SpoolId};
 
     use super::*;
-    use tiercel_state::{Inhibition, Sender, SenderKind, StoredAlert};
+    use tiercel_state::{Grouping, Inhibition, Sender, SenderKind, StoredAlert};
 
     fn batch(lane: Lane, items: u64) -> Vec<Batch> {
         let origin = Origin::Spool {

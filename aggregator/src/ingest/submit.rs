@@ -69,7 +69,6 @@ pub fn start_in(
         heartbeats,
         rule_requests: RuleRequests::default(),
         bundle_permits: Arc::new(Semaphore::new(bundles::CHANGES_MAX)),
-        bundle_permits,
         no_quorum,
     }
 }
