@@ -24,11 +24,12 @@ impl Clock {
 
     /// Returns the time for a command that is proposed now, or for comparison with times in the state.
     pub(crate) fn now(&mut self, wall: UnixMillis, log: UnixMillis, at: Instant) -> UnixMillis {
-        let carried_on = self.seen.plus(at.saturating_duration_since(self.seen_at));
-        if log > carried_on {
-            (self.seen, self.seen_at) = (log, at);
+        let continued = self.seen.plus(at.saturating_duration_since(self.seen_at));
+        if log > continued {
+            self.seen = log;
+            self.seen_at = at;
         }
-        wall.max(carried_on).max(log)
+        wall.max(continued).max(log)
     }
 }
 

@@ -1,5 +1,5 @@
-//! The data directory. Its files must belong together before a node uses them: a node with an old or empty log would
-//! vote twice in one term, and would have lost acked alerts without a message.
+//! Verifies that the files in the data directory belong together before a node uses them. A node
+//! with an old or empty log could vote twice in one term, and would silently lose acked alerts.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ pub(crate) fn check_log_exists(data: &Path) -> Result<(), LogError> {
     }
 }
 
-/// Returns a file that proves that the directory belongs to a node, apart from the log.
+/// Returns a file other than the log that proves that a node has used this directory.
 fn evidence(data: &Path) -> Option<std::path::PathBuf> {
     let marker = marker_path(&data.join(LOG_FILE));
     let is_written = std::fs::metadata(&marker).is_ok_and(|metadata| metadata.len() > 0);
@@ -50,11 +50,14 @@ pub(crate) async fn open(
     let log = LogStore::open(&data.join(LOG_FILE), node)?;
     let snapshots = SnapshotFolder::open(&data.join(SNAPSHOTS))?;
     let mut machine = StateMachine::open(snapshots.clone(), sink)?;
+
     let (applied, membership) = machine.applied_state().await.map_err(consensus)?;
     check_no_gap(&log, applied, &snapshots)?;
     let Some(applied) = applied else {
         return Ok((log, machine));
     };
+
+    // The snapshot must name the disk of this log, and end with an entry that this log agrees with.
     let membership = membership.membership();
     let other_disk = membership
         .get_node(&node)
@@ -66,8 +69,9 @@ pub(crate) async fn open(
         }
         .into());
     }
-    // A member receives snapshots of later entries from its leader. A single node has only its own, and its log is empty
-    // only after a restore.
+
+    // A snapshot can be ahead of the log if it came from a leader. A single node has only its own
+    // snapshots, so its log must be an old copy. An empty log is fine: a restore leaves one.
     let is_alone = membership.voter_ids().eq([node]);
     if is_alone && log.last_at_start().is_some_and(|last| last < applied) {
         return Err(LogError::Reverted {
@@ -84,19 +88,17 @@ pub(crate) fn check_no_gap(
     applied: Option<LogId>,
     snapshots: &SnapshotFolder,
 ) -> Result<(), SnapshotError> {
-    // The terms of another cluster are not comparable.
+    // Only indexes are compared, because the terms of another cluster are not comparable.
     let applied = applied.map(|applied| applied.index);
-    match log
-        .purged()
-        .map(|purged| purged.index)
-        .filter(|purged| Some(*purged) > applied)
+    if let Some(purged) = log.purged()
+        && Some(purged.index) > applied
     {
-        Some(purged) => Err(SnapshotError::Lost {
+        return Err(SnapshotError::Lost {
             path: snapshots.path().to_owned(),
-            purged,
-        }),
-        None => Ok(()),
+            purged: purged.index,
+        });
     }
+    Ok(())
 }
 
 fn consensus(error: impl std::fmt::Display) -> StartError {

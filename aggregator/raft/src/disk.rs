@@ -27,17 +27,18 @@ pub struct DiskSpace {
     pub total_bytes: u64,
 }
 
-/// Usage and log writes since the process started.
+/// The usage of the disk and the mean duration of log writes, for each of the last hours.
 #[derive(Debug, Default)]
 pub(crate) struct DiskTrend(Mutex<Trend>);
 
 #[derive(Debug, Default)]
 struct Trend {
     hours: VecDeque<DiskHour>,
-    /// Hour since 1970 of the last element.
+    /// The hour that the last element of `hours` describes, counted from 1970.
     hour: u64,
-    /// Writes before that hour.
+    /// The statistics of writes at the start of that hour.
     before: WriteStats,
+    /// The statistics of writes at the last update.
     latest: WriteStats,
 }
 
@@ -62,16 +63,14 @@ impl DiskTrend {
     ) {
         loop {
             self.record(wall_clock(), log.writes(), disk_space(&data));
-            if stop
-                .run_until_cancelled(tokio::time::sleep(INTERVAL))
-                .await
-                .is_none()
-            {
+            let pause = tokio::time::sleep(INTERVAL);
+            if stop.run_until_cancelled(pause).await.is_none() {
                 return;
             }
         }
     }
 
+    /// Updates the current hour, and begins a new one if necessary.
     fn record(&self, now: UnixMillis, writes: WriteStats, disk: Option<DiskSpace>) {
         let mut trend = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let hour = now.0 / HOUR_MS;
@@ -80,17 +79,20 @@ impl DiskTrend {
                 trend.hours.pop_front();
             }
             trend.hours.push_back(DiskHour::default());
-            (trend.hour, trend.before) = (hour, trend.latest);
+            trend.hour = hour;
+            trend.before = trend.latest;
         }
         trend.latest = writes;
-        let seconds = writes.seconds_total - trend.before.seconds_total;
-        let mean = Duration::from_secs_f64(
-            seconds.max(0.0) / (writes.writes - trend.before.writes).max(1) as f64,
-        );
-        let used_percent = disk.map_or(0, |disk| {
-            100 - (disk.free_bytes.saturating_mul(100) / disk.total_bytes.max(1)).min(100)
-        });
+
+        let seconds = (writes.seconds_total - trend.before.seconds_total).max(0.0);
+        let count = (writes.writes - trend.before.writes).max(1);
+        let mean = Duration::from_secs_f64(seconds / count as f64);
         let write_us = u64::try_from(mean.as_micros()).unwrap_or(u64::MAX);
+        let used_percent = disk.map_or(0, |disk| {
+            let free_percent = disk.free_bytes.saturating_mul(100) / disk.total_bytes.max(1);
+            100 - free_percent.min(100)
+        });
+
         if let Some(current) = trend.hours.back_mut() {
             *current = DiskHour {
                 write_us,

@@ -1,4 +1,19 @@
 //! The replicated log of the aggregator. This is the only crate that uses openraft.
+//!
+//! The crate makes several nodes apply the same commands to their `tiercel_state::State`, in the
+//! same order. It stores the log and the snapshots, talks to the other members, and carries out
+//! the changes of membership that operators request. What a command means is decided by
+//! `tiercel-state`.
+//!
+//! [`Cluster`] is the handle that the rest of the aggregator uses. [`Cluster::start`] opens the
+//! data of a node with a [`ClusterConfig`], [`Cluster::propose`] commits a command,
+//! [`Cluster::read`] reads the applied state, and [`Cluster::operate`] performs an [`Operation`]
+//! such as adding a member. [`join`], [`restore`] and [`recover`] prepare the data directory of a
+//! node that is not running.
+//!
+//! Start reading at `start.rs` and `cluster/mod.rs`. openraft calls three parts of this crate:
+//! `log` stores entries, `state_machine` applies them, and `transport` sends them to the other
+//! members, where `service.rs` receives them.
 
 mod blocking;
 mod clock;

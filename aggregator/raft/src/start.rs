@@ -31,8 +31,10 @@ impl Cluster {
             path: config.data.clone(),
             source: source.into(),
         })?;
+
         let (log, machine) = data_directory::open(&config.data, config.node, sink).await?;
         let machine = machine.with_checksums(config.checksum_interval);
+
         let local_node = LocalNode {
             node: config.node,
             disk: log.disk(),
@@ -45,23 +47,22 @@ impl Cluster {
         let raft = Raft::new(config.node, settings, network, log.clone(), machine)
             .await
             .map_err(consensus)?;
+
         let is_new = !raft.is_initialized().await.map_err(consensus)?;
         // A new node has no votes or entries yet, so it need not verify its membership first.
         let (is_known, is_known_seen) = watch::channel(is_new);
         let (cluster, failure) = Self::new(config, credentials, raft, log, peers, is_known_seen);
+
         if is_new && !config.members.is_empty() {
             tokio::spawn(cluster.bootstrap(config, failure.clone()).run());
         }
         tokio::spawn(cluster.peer_monitor(is_known, failure).run());
+
         let inner = &cluster.inner;
         let trend = cluster.inner.disk_trend.clone();
         tokio::spawn(trend.run(inner.log.clone(), inner.data.clone(), inner.stop.clone()));
-        tokio::spawn(
-            inner
-                .stop
-                .clone()
-                .run_until_cancelled_owned(cluster.clone().schedule_elections()),
-        );
+        let elections = cluster.clone().schedule_elections();
+        tokio::spawn(inner.stop.clone().run_until_cancelled_owned(elections));
         Ok(cluster)
     }
 

@@ -26,8 +26,9 @@ pub struct ClusterConfig {
     pub bootstrap: bool,
     /// Interval between heartbeats of the leader.
     pub heartbeat: Duration,
-    /// Minimum time without contact to the leader before a node starts an election. Each node draws a random timeout
-    /// between the minimum and the maximum. A leader that responds to no probe either is replaced when its lease ends.
+    /// Minimum time without contact to the leader before a node starts an election. Each node draws
+    /// a random timeout between the minimum and the maximum. If the leader does not respond to
+    /// probes either, the election starts earlier, when the lease of the leader ends.
     pub election_timeout_min: Duration,
     /// Maximum time without contact to the leader before a node starts an election.
     pub election_timeout_max: Duration,
@@ -88,6 +89,7 @@ impl ClusterConfig {
                 self.node
             )));
         }
+
         openraft::Config {
             cluster_name: "tiercel".to_owned(),
             heartbeat_interval: milliseconds(self.heartbeat),

@@ -1,4 +1,5 @@
-//! Probes the other voters before an election, which openraft starts by its timer alone.
+//! Probes the other voters before an election. On its own, openraft would start an election
+//! whenever its timer expires.
 //!
 //! The responses distinguish a leader that has failed from one that is busy or does not reach this node. They only
 //! change the time of an election, so a wrong conclusion cannot lose data.
@@ -16,8 +17,8 @@ use crate::protocol::types::{NodeId, RaftMetrics, Vote};
 use crate::quorum::majority;
 use crate::transport::probe::probe_peers_with;
 
-/// The last message of a leader reaches the followers at slightly different times. This part of the lease allows for
-/// the difference: 50 ms by default.
+/// The last message of a leader reaches the followers at slightly different times. The lease is
+/// divided by this number to get a margin for that difference, which is 50 ms by default.
 const MARGIN_PARTS: u32 = 30;
 
 /// When a node without contact to the leader starts an election.
@@ -44,7 +45,8 @@ struct Survey {
 }
 
 impl Cluster {
-    /// Records a message from the leader with this vote, unless there is a later vote.
+    /// Records that a leader with this vote has sent a message. A leader whose vote is outdated is
+    /// ignored.
     pub(crate) fn record_leader_contact(&self, vote: &Vote) {
         if *vote >= self.inner.raft.metrics().borrow().vote {
             *self
@@ -72,12 +74,11 @@ impl Cluster {
             let remaining = self
                 .since_leader_contact()
                 .and_then(|elapsed| half_lease.checked_sub(elapsed));
-            if remaining.is_none()
-                && matches!(
-                    metrics.state,
-                    ServerState::Follower | ServerState::Candidate
-                )
-            {
+            let has_vote = matches!(
+                metrics.state,
+                ServerState::Follower | ServerState::Candidate
+            );
+            if remaining.is_none() && has_vote {
                 self.schedule_election(&metrics).await;
             } else {
                 self.inner.raft.runtime_config().elect(true);
@@ -86,18 +87,21 @@ impl Cluster {
         }
     }
 
-    /// Takes the second half of the lease, before whose end no follower votes.
+    /// Probes the other voters during the second half of the lease, in which no follower would vote
+    /// anyway. Depending on their responses, it postpones the election, starts it as soon as the
+    /// lease ends, or leaves it to the timer of openraft.
     async fn schedule_election(&self, before: &RaftMetrics) {
         let raft = &self.inner.raft;
         let lease = self.inner.quorum_contact_max;
         let margin = lease / MARGIN_PARTS;
         let lease_end = tokio::time::sleep(lease / 2 + margin);
-        let election = self
-            .survey(before, lease / 2)
-            .await
-            .election(lease / 2 - margin);
+
+        let survey = self.survey(before, lease / 2).await;
+        let election = survey.election(lease / 2 - margin);
         raft.runtime_config().elect(election != Election::Postponed);
         lease_end.await;
+
+        // A message of the leader or a new vote may have arrived in the meantime.
         let has_expired = self
             .since_leader_contact()
             .is_some_and(|elapsed| elapsed >= lease);
@@ -115,51 +119,54 @@ impl Cluster {
 
     async fn survey(&self, metrics: &RaftMetrics, timeout: Duration) -> Survey {
         let membership = metrics.membership_config.membership();
-        let others = membership.voter_ids().filter(|node| *node != metrics.id);
-        let others = others
+        let others = membership
+            .voter_ids()
+            .filter(|node| *node != metrics.id)
             .filter_map(|node| Some((node, membership.get_node(&node)?.clone())))
             .collect();
-        let statuses = probe_peers_with(
-            &self.inner.peers,
-            others,
-            &self.inner.peers.peer_info_request(),
-            timeout,
-        )
-        .await;
-        let statuses = statuses
+
+        let peers = &self.inner.peers;
+        let statuses = probe_peers_with(peers, others, &peers.peer_info_request(), timeout).await;
+        let responses = statuses
             .into_iter()
-            .filter(|(_, status)| status.takes_part());
+            .filter(|(_, status)| status.takes_part())
+            .filter_map(|(node, status)| Some((node, status.response.ok()?)))
+            .collect();
+
         Survey {
             node: metrics.id,
             last_log_index: metrics.last_log_index,
             leader: metrics.current_leader,
             voters: membership.voter_ids().count(),
-            responses: statuses
-                .filter_map(|(node, status)| Some((node, status.response.ok()?)))
-                .collect(),
+            responses,
         }
     }
 }
 
 impl Survey {
-    /// A voter has a leader if its last contact was less than `contact_max` ago.
+    /// Decides when this node starts an election. Another voter counts as a follower if its last
+    /// contact with a leader was less than `contact_max` ago.
     fn election(&self, contact_max: Duration) -> Election {
-        let has_leader = |peer: &&PeerInfo| {
-            peer.since_leader_contact
-                .is_some_and(|elapsed| elapsed < contact_max)
-        };
-        let followers = self.responses.values().filter(has_leader).count();
+        let followers = self
+            .responses
+            .values()
+            .filter_map(|peer| peer.since_leader_contact)
+            .filter(|elapsed| *elapsed < contact_max)
+            .count();
         // A leader or a candidate is part of its own quorum.
         let is_quorum = |others: usize| others + 1 >= majority(self.voters);
         let has_failed = self
             .leader
             .is_some_and(|leader| !self.responses.contains_key(&leader));
-        // All voters choose the same candidate, so the vote is not split.
+
+        // The successor is the voter with the longest log, and then with the highest ID. All voters
+        // choose the same successor, so the vote is not split.
         let own = (self.last_log_index, self.node);
         let is_successor = self
             .responses
             .iter()
             .all(|(node, peer)| (peer.last_log_index, *node) < own);
+
         if followers > 0 && is_quorum(followers) {
             Election::Postponed
         } else if has_failed && is_successor && is_quorum(self.responses.len() - followers) {

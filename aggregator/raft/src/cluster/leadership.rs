@@ -78,6 +78,7 @@ impl LeadershipWatcher {
                 self.counts.leader_changes.fetch_add(1, Ordering::Relaxed);
             }
             self.poll(&seen, &leadership);
+
             let changed = tokio::select! {
                 changed = metrics.changed() => changed.is_ok(),
                 () = self.stop.cancelled() => break,
@@ -89,29 +90,34 @@ impl LeadershipWatcher {
         }
     }
 
+    /// Publishes a fatal error, the last change of membership and the current leader.
     fn poll(&self, metrics: &RaftMetrics, leadership: &watch::Sender<Leadership>) {
         if let Err(fatal) = &metrics.running_state
             && !self.stop.is_cancelled()
         {
             fail(&self.failure, &Failure::Broken(cause_of(fatal)));
         }
+
         let changed_at = metrics.membership_config.log_id().map(|id| id.index);
         self.membership
             .send_if_modified(|known| std::mem::replace(known, changed_at) != changed_at);
-        let now = match self.state.divergence.quarantine_reason() {
+
+        let current = match self.state.divergence.quarantine_reason() {
             Some(_) => Leadership::Nowhere,
             None => Leadership::new(metrics),
         };
         let changed = leadership.send_if_modified(|before| {
-            let changed = *before != now;
-            *before = now.clone();
+            let changed = *before != current;
+            *before = current.clone();
             changed
         });
         if changed {
-            self.announce(metrics, now);
+            self.announce(metrics, current);
         }
     }
 
+    /// Logs a change of the leader. If this node is the new leader, it also initializes a new
+    /// cluster and completes an interrupted change of membership.
     fn announce(&self, metrics: &RaftMetrics, leadership: Leadership) {
         let node = metrics.id;
         match leadership {
@@ -136,6 +142,7 @@ impl LeadershipWatcher {
         if self.state.read().state.cluster_id().is_some() {
             return;
         }
+
         let raft = self.raft.clone();
         tokio::spawn(async move {
             let mut key = [0; 32];
@@ -175,14 +182,12 @@ pub(crate) async fn finish_change(raft: Raft) {
     loop {
         let metrics = raft.metrics().borrow().clone();
         let membership = metrics.membership_config.membership().clone();
-        let goal = membership
-            .get_joint_config()
-            .last()
-            .cloned()
-            .unwrap_or_default();
-        if membership.get_joint_config().len() < 2 || metrics.current_leader != Some(metrics.id) {
+        let voter_sets = membership.get_joint_config();
+        let goal = voter_sets.last().cloned().unwrap_or_default();
+        if voter_sets.len() < 2 || metrics.current_leader != Some(metrics.id) {
             return;
         }
+
         info!(voters = ?goal, "completing the interrupted membership change");
         if let Err(error) = raft
             .change_membership(ChangeMembers::ReplaceAllVoters(goal), false)
@@ -226,6 +231,8 @@ impl SnapshotScheduler {
             return Ok(());
         };
         let snapshot = metrics.snapshot.map_or(0, |id| id.index);
+
+        // Once the requested snapshot is complete, the log before it is purged in small steps.
         if self.asked_at.is_some_and(|asked_at| snapshot >= asked_at) {
             self.asked_at = None;
             for point in self.log.purge_points(self.triggers.bytes_kept, snapshot) {
@@ -233,8 +240,9 @@ impl SnapshotScheduler {
                 tokio::time::sleep(PURGE_PAUSE).await;
             }
         }
+
         let appended = self.log.appended_bytes();
-        let due = applied - snapshot.min(applied) >= self.triggers.entries
+        let due = applied.saturating_sub(snapshot) >= self.triggers.entries
             || appended - self.snapshot_bytes >= self.triggers.bytes;
         // Two requests at the same log index would build the same snapshot twice.
         if due && self.asked_at.is_none() && applied > snapshot {

@@ -23,6 +23,7 @@ use tiercel_tls::Credentials;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info};
+use uuid::Uuid;
 
 use crate::clock::{Clock, wall_clock};
 use crate::cluster::config::ClusterConfig;
@@ -107,6 +108,7 @@ impl Cluster {
         let (membership, membership_seen) = watch::channel(None);
         let counts = Arc::new(Counts::default());
         let state = peers.local_node.state.clone();
+
         let watcher = LeadershipWatcher {
             raft: raft.clone(),
             state: state.clone(),
@@ -116,6 +118,7 @@ impl Cluster {
             stop: stop.clone(),
         };
         let leadership = watcher.start(log.clone(), config.snapshot);
+
         let inner = Inner {
             node: config.node,
             name: credentials.identity().name().to_owned(),
@@ -145,12 +148,10 @@ impl Cluster {
             resigning: AtomicBool::new(false),
             stop,
         };
-        (
-            Self {
-                inner: Arc::new(inner),
-            },
-            failure,
-        )
+        let cluster = Self {
+            inner: Arc::new(inner),
+        };
+        (cluster, failure)
     }
 
     pub fn node(&self) -> NodeId {
@@ -166,8 +167,9 @@ impl Cluster {
     pub fn status(&self) -> ClusterStatus {
         let metrics = self.inner.raft.metrics().borrow().clone();
         let mut status = self.read(|state| ClusterStatus::new(&metrics, state));
-        // openraft keeps a leader without contact, even across a restart. After the longest election timeout, another one
-        // may have been elected.
+
+        // openraft remembers a leader even without contact, and across a restart. After the longest
+        // election timeout, another leader may have been elected, so the leader counts as unknown.
         let since_contact = if status.leader == Some(status.node) {
             status.last_quorum_contact_ms.map(Duration::from_millis)
         } else {
@@ -176,6 +178,7 @@ impl Cluster {
         if since_contact.is_none_or(|elapsed| elapsed > 2 * self.inner.quorum_contact_max) {
             status.leader = None;
         }
+
         status
     }
 
@@ -197,31 +200,11 @@ impl Cluster {
     pub(crate) fn peer_info(&self, request: &PeerInfoRequest) -> PeerInfo {
         let metrics = self.inner.raft.metrics().borrow().clone();
         let members = metrics.membership_config.membership();
-        let (cluster, has_left, continues) = self.read(|state| {
-            let membership = state.membership();
-            (
-                state.cluster_id(),
-                membership.has_left(request.node),
-                request.cluster.map(|theirs| membership.continues(theirs)),
-            )
-        });
+        let (cluster, membership_status) = self.membership_of(request, members);
         let divergence = &self.inner.state.divergence;
-        let membership_status = match (members.get_node(&request.node), request.cluster, cluster) {
-            // The state of a quarantined node may be wrong, so it must not exclude other nodes.
-            _ if divergence.quarantine_reason().is_some() => MembershipStatus::Stranger,
-            (_, Some(_), _) if continues == Some(true) => MembershipStatus::Superseded,
-            (_, Some(theirs), Some(ours)) if theirs != ours => MembershipStatus::Foreign,
-            (Some(member), _, _) if member.disk == request.disk => MembershipStatus::Member,
-            (Some(_), _, _) => MembershipStatus::OtherDisk,
-            (None, _, _) if has_left => MembershipStatus::Departed,
-            (None, _, _) => MembershipStatus::Stranger,
-        };
-        let ends_at = self
-            .inner
-            .credentials
-            .not_after()
-            .duration_since(UNIX_EPOCH)
-            .unwrap_or_default();
+        let not_after = self.inner.credentials.not_after();
+        let ends_at = not_after.duration_since(UNIX_EPOCH).unwrap_or_default();
+
         PeerInfo {
             node: self.inner.node,
             name: self.inner.name.clone(),
@@ -254,6 +237,34 @@ impl Cluster {
                 .then(|| self.inner.state.sink.missing()),
             exporter: self.exporter_claim(),
         }
+    }
+
+    /// Returns the ID of this cluster, and whether the requesting node is one of its `members`.
+    fn membership_of(
+        &self,
+        request: &PeerInfoRequest,
+        members: &openraft::Membership<NodeId, Member>,
+    ) -> (Option<Uuid>, MembershipStatus) {
+        self.read(|state| {
+            let cluster = state.cluster_id();
+            // The state of a quarantined node may be wrong, so it must not exclude other nodes.
+            if self.quarantine_reason().is_some() {
+                return (cluster, MembershipStatus::Stranger);
+            }
+
+            let membership = state.membership();
+            let status = match (members.get_node(&request.node), request.cluster, cluster) {
+                (_, Some(theirs), _) if membership.continues(theirs) => {
+                    MembershipStatus::Superseded
+                }
+                (_, Some(theirs), Some(ours)) if theirs != ours => MembershipStatus::Foreign,
+                (Some(member), _, _) if member.disk == request.disk => MembershipStatus::Member,
+                (Some(_), _, _) => MembershipStatus::OtherDisk,
+                (None, _, _) if membership.has_left(request.node) => MembershipStatus::Departed,
+                (None, _, _) => MembershipStatus::Stranger,
+            };
+            (cluster, status)
+        })
     }
 
     /// Returns the replicated counters as of the last entry applied on this node.
@@ -314,16 +325,19 @@ impl Cluster {
         if self.quarantine_reason().is_some() {
             return Err(ProposeError::NotLeader { leader: None });
         }
+
         let metrics = self.inner.raft.metrics().borrow().clone();
         if let Err(fatal) = &metrics.running_state {
             tracing::debug!(%fatal, "rejected a proposal: openraft has stopped");
             return Err(ProposeError::Stopping);
         }
+
         match Leadership::new(&metrics) {
             Leadership::Here { .. } if self.inner.resigning.load(Ordering::Relaxed) => {
                 Err(ProposeError::NotLeader { leader: None })
             }
-            // The first command sets the format of the log. A newer release would apply an earlier one in its own way.
+            // Nothing may precede the first command, which sets the format of the log. A newer
+            // release would apply an earlier command differently.
             Leadership::Here { .. } if self.read(|state| state.cluster_id().is_none()) => {
                 Err(ProposeError::NotLeader { leader: None })
             }
@@ -347,15 +361,12 @@ impl Cluster {
     /// Proposes a command as the leader. Returns its log index and reply after this node has applied it.
     pub async fn propose(&self, command: Command) -> Result<(u64, Reply), ProposeError> {
         self.leads()?;
-        let encoded = self
-            .inner
-            .peers
-            .local_node
-            .encode_command(&command)
-            .map_err(|error| {
-                error!(%error, %command, "failed to encode command, proposal dropped");
-                ProposeError::Busy
-            })?;
+        let local_node = &self.inner.peers.local_node;
+        let encoded = local_node.encode_command(&command).map_err(|error| {
+            error!(%error, %command, "failed to encode command, proposal dropped");
+            ProposeError::Busy
+        })?;
+
         let write = self.inner.raft.client_write(encoded);
         let written = match tokio::time::timeout(PROPOSE_TIMEOUT, write).await {
             Ok(Ok(response)) => Ok((response.log_id.index, response.data)),
@@ -370,15 +381,18 @@ impl Cluster {
             }
             Ok(Err(RaftError::Fatal(_))) | Err(_) => Err(ProposeError::Unknown),
         };
-        written.inspect_err(|_| {
+
+        if written.is_err() {
             self.inner
                 .counts
                 .proposals_failed
                 .fetch_add(1, Ordering::Relaxed);
-        })
+        }
+        written
     }
 
-    /// Forwards batches to the leader. Stops waiting when it is replaced, because a host without power closes no connection.
+    /// Forwards batches to the leader. It stops waiting when another leader is elected, because a
+    /// host that has lost its power does not close its connections.
     pub async fn forward_batches(
         &self,
         leader: (NodeId, Member),
@@ -428,11 +442,13 @@ impl Cluster {
                     .map(|(_, result)| result);
             }
         };
+
         let (log_index, result) = self
             .inner
             .peers
             .user_action(leader, &(author, action), PROPOSE_TIMEOUT)
             .await?;
+
         let waiting = self.inner.raft.wait(Some(CATCH_UP_TIMEOUT));
         if let Err(error) = waiting
             .applied_index_at_least(Some(log_index), "order")
@@ -449,14 +465,12 @@ impl Cluster {
         author: Author,
         action: UserAction,
     ) -> Result<(u64, Result<(), UserActionError>), ProposeError> {
-        match self
-            .propose(Command::UserAction {
-                at: self.now(),
-                author,
-                action,
-            })
-            .await?
-        {
+        let command = Command::UserAction {
+            at: self.now(),
+            author,
+            action,
+        };
+        match self.propose(command).await? {
             (log_index, Reply::UserAction(result)) => Ok((log_index, result)),
             // The reply to a user action is always `Reply::UserAction`; any other reply belongs to another entry.
             (
@@ -491,11 +505,11 @@ impl Cluster {
 
     /// Returns the state of the scheduled backups on all reachable nodes that have a schedule.
     pub fn backup_records(&self) -> BTreeMap<NodeId, BackupRecord> {
-        let response = self
+        let of_peers = self
             .peer_statuses()
             .into_iter()
-            .filter_map(|(node, known)| Some((node, known.response.ok()?.backups?)));
-        response
+            .filter_map(|(node, status)| Some((node, status.response.ok()?.backups?)));
+        of_peers
             .chain(self.own_backups().map(|record| (self.node(), record)))
             .collect()
     }

@@ -30,6 +30,7 @@ impl Cluster {
             }) => self.inner.peers.read_index(leader, READ_TIMEOUT).await?,
             Err(error) => return Err(error.into()),
         };
+
         while self.status().applied_index.unwrap_or_default() < index {
             if since.elapsed() > READ_TIMEOUT {
                 return Err(OperationError::Unavailable {
@@ -55,6 +56,7 @@ impl Cluster {
             .snapshot()
             .await
             .map_err(|_| unavailable("the node is stopping"))?;
+
         loop {
             match self.status().snapshot_index {
                 Some(index) if index >= applied => return Ok(index),
@@ -86,13 +88,17 @@ impl Cluster {
                 }
             }
         };
+
         let in_time = tokio::time::timeout(READ_TIMEOUT, confirmed).await;
         in_time.unwrap_or_else(|_| Err(unavailable("no quorum responded in time".to_owned())))
     }
 
-    /// Returns the committed index, corrected after a restart of the leader within its term: the index on disk may be
-    /// lower than one already sent to peers. All entries of that term that were in the log at the start therefore count
-    /// as committed.
+    /// Returns the index up to which a read must wait, given the committed entry that openraft
+    /// reports.
+    ///
+    /// A leader that restarts within its term may read a lower committed index from disk than it
+    /// has already sent to its peers. So all entries of that term that were in the log at the start
+    /// count as committed.
     fn read_index_after_restart(&self, committed: LogId) -> u64 {
         let last = self
             .inner

@@ -100,19 +100,13 @@ impl ClusterStatus {
     pub(crate) fn new(metrics: &RaftMetrics, state: &State) -> Self {
         let membership = metrics.membership_config.membership();
         let voters: Vec<_> = membership.voter_ids().collect();
-        let matched = |node: &NodeId| {
-            metrics
-                .replication
-                .as_ref()
-                .and_then(|peers| peers.get(node))
-                .and_then(|id| id.map(|id| id.index))
-        };
         let members = membership.nodes().map(|(node, member)| MemberStatus {
             node: *node,
             member: member.clone(),
             is_voter: voters.contains(node),
-            match_index: matched(node),
+            match_index: match_index(metrics, *node),
         });
+
         Self {
             node: metrics.id,
             cluster_id: state.cluster_id(),
@@ -134,6 +128,12 @@ impl ClusterStatus {
     }
 }
 
+/// Returns the index of the last entry that is replicated to `node`. Only the leader knows it.
+fn match_index(metrics: &RaftMetrics, node: NodeId) -> Option<u64> {
+    let matched = metrics.replication.as_ref()?.get(&node)?;
+    matched.map(|log_id| log_id.index)
+}
+
 impl From<&JoiningMember> for Member {
     fn from(joining_member: &JoiningMember) -> Self {
         Self {
@@ -144,8 +144,8 @@ impl From<&JoiningMember> for Member {
 }
 
 impl Leadership {
-    /// A leader that restarts remains the leader of its previous term until it receives a newer one. It counts as the
-    /// leader only after a quorum has responded.
+    /// Reads the leader from the metrics of openraft. A leader that restarts believes that it still
+    /// leads until it learns of a newer term, so it only counts after a quorum has responded.
     pub(crate) fn new(metrics: &RaftMetrics) -> Self {
         let is_confirmed =
             metrics.state == ServerState::Leader && metrics.millis_since_quorum_ack.is_some();

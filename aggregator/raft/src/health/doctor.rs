@@ -15,13 +15,16 @@ use std::time::Duration;
 use tiercel_health::State;
 use tiercel_state::UnixMillis;
 
-/// Maximum clock skew, in addition to the round-trip time, which limits the accuracy of the measurement.
+/// Maximum clock skew without a warning. The round-trip time is added to it, because that limits
+/// the accuracy of the measurement.
 const CLOCK_SKEW_MAX_MS: i64 = 1_000;
 
-/// Minimum remaining validity of a certificate, which leaves 30 days to renew it.
-const CERTIFICATE_LEFT_MIN_MS: u64 = 30 * 24 * 3_600_000;
+const DAY_MS: u64 = 24 * 3_600_000;
 
-/// Maximum round-trip time. A longer one delays every ack.
+/// A certificate that expires within this time causes a warning.
+const CERTIFICATE_LEFT_MIN_MS: u64 = 30 * DAY_MS;
+
+/// Maximum round-trip time without a warning. A longer round trip delays every ack.
 const ROUND_TRIP_MAX: Duration = Duration::from_millis(150);
 
 /// Result of a health check.
@@ -44,8 +47,10 @@ impl Cluster {
     pub async fn check_health(&self) -> HealthReport {
         let by = self.node();
         let status = self.status();
+
         let mut others = others(&self.inner.raft, by).await;
         if status.members.is_empty() {
+            // The cluster has not formed yet, so the configured members are probed instead.
             others.clone_from(&self.inner.founders);
             others.remove(&by);
         }
@@ -54,18 +59,18 @@ impl Cluster {
             .members
             .is_empty()
             .then(|| self.why_not_formed(&nodes));
+
         let own = self.peer_info(&PeerInfoRequest {
             node: by,
             ..self.inner.peers.peer_info_request()
         });
-        nodes.insert(
-            by,
-            PeerStatus {
-                response: Ok(own.clone()),
-                round_trip: Duration::ZERO,
-                clock_skew_ms: 0,
-            },
-        );
+        let own_status = PeerStatus {
+            response: Ok(own.clone()),
+            round_trip: Duration::ZERO,
+            clock_skew_ms: 0,
+        };
+        nodes.insert(by, own_status);
+
         if let Some(warning) = why_not_formed {
             return HealthReport {
                 by,
@@ -75,27 +80,23 @@ impl Cluster {
                 warnings: vec![warning],
             };
         }
-        let voters: BTreeSet<_> = status
-            .members
-            .iter()
-            .filter(|member| member.is_voter)
-            .map(|member| member.node)
-            .collect();
+
+        let voters = voters_of(&status);
         // Ten slow writes in a row must not take longer than the leader lease, or an election starts.
         let write_max = self.inner.quorum_contact_max / 10;
         let mut warnings = warnings(&nodes, &status, wall_clock(), write_max);
+
         // A node quarantines itself if a majority of the voters agrees on another state. Without such a majority, an
         // operator must decide.
-        warnings.extend(difference(&own, &nodes).map(|difference| {
-            format!(
+        if let Some(difference) = difference(&own, &nodes) {
+            warnings.push(format!(
                 "{difference}; run `tiercelctl cluster doctor` again in a minute, then replace the member that differs"
-            )
-        }));
-        warnings.extend(
-            self.health()
-                .certificate_error
-                .map(|error| format!("node {by}: {error}")),
-        );
+            ));
+        }
+        if let Some(error) = self.health().certificate_error {
+            warnings.push(format!("node {by}: {error}"));
+        }
+
         HealthReport {
             by,
             nodes,
@@ -124,6 +125,13 @@ impl Cluster {
     }
 }
 
+fn voters_of(status: &ClusterStatus) -> BTreeSet<NodeId> {
+    let voters = status.members.iter().filter(|member| member.is_voter);
+    voters.map(|member| member.node).collect()
+}
+
+/// Returns the warnings that follow from the responses of the members. `write_max` is the longest
+/// acceptable duration of a write to the log.
 fn warnings(
     nodes: &BTreeMap<NodeId, PeerStatus>,
     status: &ClusterStatus,
@@ -131,44 +139,58 @@ fn warnings(
     write_max: Duration,
 ) -> Vec<String> {
     let mut found = Vec::new();
-    let takes_part = |node: &NodeId| nodes.get(node).is_some_and(PeerStatus::takes_part);
-    for MemberStatus {
-        node,
-        member,
-        is_voter,
-        ..
-    } in &status.members
-    {
-        let Some(peer_status) = nodes.get(node) else {
-            continue;
-        };
-        match &peer_status.response {
-            Ok(peer_info) if peer_info.node != *node => found.push(format!(
-                "node {} responds at {}, the address of node {node}: correct it with `tiercelctl cluster update`",
-                peer_info.node, member.raft
-            )),
-            Ok(peer_info) => found.extend(warnings_about(*node, peer_status, peer_info, now, write_max)),
-            Err(_) => found.extend(peer_status.failure(*node, &member.raft)),
-        }
-        if !is_voter && takes_part(node) {
-            found.push(format!("node {node} is a learner: promote it with `tiercelctl cluster promote {node} --wait`"));
+    for member in &status.members {
+        if let Some(peer_status) = nodes.get(&member.node) {
+            found.extend(member_warnings(member, peer_status, now, write_max));
         }
     }
-    found.extend(status.joining.iter().map(|(node, member)| {
-        format!(
+    for (node, member) in &status.joining {
+        found.push(format!(
             "node {node} ({}) was added, but has not joined: start it with its join token",
             member.name
-        )
-    }));
+        ));
+    }
+
     found.extend(clock_warnings(nodes));
-    let voters: Vec<_> = status
-        .members
-        .iter()
-        .filter(|member| member.is_voter)
-        .map(|member| member.node)
-        .collect();
+    found.extend(quorum_warnings(nodes, status));
+    found.extend(version_warning(nodes));
+    found.extend(component_warnings(nodes, status));
+    found
+}
+
+fn member_warnings(
+    member: &MemberStatus,
+    peer_status: &PeerStatus,
+    now: UnixMillis,
+    write_max: Duration,
+) -> Vec<String> {
+    let node = member.node;
+    let address = &member.member.raft;
+    let mut found = match &peer_status.response {
+        Ok(peer_info) if peer_info.node != node => vec![format!(
+            "node {} responds at {address}, the address of node {node}: correct it with `tiercelctl cluster update`",
+            peer_info.node
+        )],
+        Ok(peer_info) => warnings_about(node, peer_status, peer_info, now, write_max),
+        Err(_) => Vec::from_iter(peer_status.failure(node, address)),
+    };
+
+    if !member.is_voter && peer_status.takes_part() {
+        found.push(format!(
+            "node {node} is a learner: promote it with `tiercelctl cluster promote {node} --wait`"
+        ));
+    }
+    found
+}
+
+/// Returns warnings about a missing quorum or leader, and about too little tolerance for failures.
+fn quorum_warnings(nodes: &BTreeMap<NodeId, PeerStatus>, status: &ClusterStatus) -> Vec<String> {
+    let voters = voters_of(status);
+    let takes_part = |node: &NodeId| nodes.get(node).is_some_and(PeerStatus::takes_part);
     let answering = voters.iter().filter(|node| takes_part(node)).count();
     let needed = majority(voters.len());
+
+    let mut found = Vec::new();
     if answering < needed {
         found.push(format!(
             "no quorum: {answering} of {} voters take part, {needed} are needed: start the others",
@@ -186,46 +208,52 @@ fn warnings(
                 .to_owned(),
         );
     }
+
     if voters.len().is_multiple_of(2) {
         found.push(format!(
             "{}: an even number of voters tolerates no more failures than one voter less",
             strength(voters.len())
         ));
     }
-    let peer_infos = nodes
-        .values()
-        .filter_map(|peer_status| peer_status.response.as_ref().ok());
-    let versions: BTreeSet<&str> = peer_infos
-        .map(|peer_info| peer_info.version.as_str())
-        .collect();
-    if versions.len() > 1 {
-        let versions: Vec<&str> = versions.into_iter().collect();
-        found.push(format!(
-            "the members run different releases: {}; complete the upgrade",
-            versions.join(", ")
-        ));
-    }
-    found.extend(component_warnings(nodes, status));
     found
 }
 
-/// Returns the components that are not ok. Only the leader sends to receivers, so it has their latest states.
+/// Returns a warning if the members run different releases.
+fn version_warning(nodes: &BTreeMap<NodeId, PeerStatus>) -> Option<String> {
+    let versions: BTreeSet<&str> = nodes
+        .values()
+        .filter_map(|peer_status| peer_status.response.as_ref().ok())
+        .map(|peer_info| peer_info.version.as_str())
+        .collect();
+    if versions.len() <= 1 {
+        return None;
+    }
+    Some(format!(
+        "the members run different releases: {}; complete the upgrade",
+        Vec::from_iter(versions).join(", ")
+    ))
+}
+
+/// Returns a warning for each component that is not ok.
 fn component_warnings(nodes: &BTreeMap<NodeId, PeerStatus>, status: &ClusterStatus) -> Vec<String> {
     let members = nodes
         .iter()
         .filter_map(|(node, known)| Some((*node, &known.response.as_ref().ok()?.components)));
+    // Only the leader sends to receivers, so their states are taken from the leader if it responds.
     let leader = members
         .clone()
         .map(|(node, _)| node)
         .find(|node| status.leader == Some(*node));
-    let components = components_of_cluster(members, leader.unwrap_or(status.node)).into_iter();
-    components
-        .filter(|(_, it)| it.state != State::Ok)
-        .map(|(node, it)| describe_component(node, it))
+
+    components_of_cluster(members, leader.unwrap_or(status.node))
+        .into_iter()
+        .filter(|(_, component)| component.state != State::Ok)
+        .map(|(node, component)| describe_component(node, component))
         .collect()
 }
 
-/// Returns warnings about clocks that differ from those of most members, which may be the clock of this node.
+/// Returns a warning for each member whose clock differs from the clocks of most members. That
+/// member can also be this node.
 fn clock_warnings(nodes: &BTreeMap<NodeId, PeerStatus>) -> Vec<String> {
     let responding = nodes
         .iter()
@@ -235,10 +263,14 @@ fn clock_warnings(nodes: &BTreeMap<NodeId, PeerStatus>) -> Vec<String> {
         .map(|(_, peer_status)| peer_status.clock_skew_ms)
         .collect();
     skews.sort_unstable();
-    let count = skews.len();
-    // The median. If there are two, this node is the reference unless both contradict it.
-    let median = |first: usize| skews.get(first).copied().unwrap_or_default();
-    let reference = 0.clamp(median(count.saturating_sub(1) / 2), median(count / 2));
+
+    // The median skew is the reference. With an even number of members there are two middle values,
+    // and the reference is the point between them that is closest to the clock of this node.
+    let skew_at = |index: usize| skews.get(index).copied().unwrap_or_default();
+    let lower_median = skew_at(skews.len().saturating_sub(1) / 2);
+    let upper_median = skew_at(skews.len() / 2);
+    let reference = 0.clamp(lower_median, upper_median);
+
     let slowest = responding
         .clone()
         .map(|(_, peer_status)| peer_status.round_trip)
@@ -246,17 +278,22 @@ fn clock_warnings(nodes: &BTreeMap<NodeId, PeerStatus>) -> Vec<String> {
         .unwrap_or_default();
     let skew_max_ms = CLOCK_SKEW_MAX_MS
         + i64::try_from(slowest.as_millis()).unwrap_or(i64::MAX - CLOCK_SKEW_MAX_MS);
-    let skews = responding.map(|(node, peer_status)| (node, peer_status.clock_skew_ms - reference));
-    let wrong = skews.filter(|(_, skew_ms)| skew_ms.abs() > skew_max_ms);
-    wrong
-        .map(|(node, skew_ms)| {
+
+    let mut found = Vec::new();
+    for (node, peer_status) in responding {
+        let skew_ms = peer_status.clock_skew_ms - reference;
+        if skew_ms.abs() > skew_max_ms {
             let seconds = skew_ms.abs() / 1000;
             let direction = if skew_ms > 0 { "ahead" } else { "behind" };
-            format!("the clock of node {node} is {seconds} s {direction}: check its time synchronisation")
-        })
-        .collect()
+            found.push(format!(
+                "the clock of node {node} is {seconds} s {direction}: check its time synchronisation"
+            ));
+        }
+    }
+    found
 }
 
+/// Returns the warnings about the quarantine, network, certificate and disk of a responding member.
 fn warnings_about(
     node: NodeId,
     peer_status: &PeerStatus,
@@ -274,9 +311,10 @@ fn warnings_about(
             peer_status.round_trip.as_millis()
         ));
     }
+
     let left_ms = peer_info.certificate_ends_at.since_ms(now);
     if left_ms < CERTIFICATE_LEFT_MIN_MS {
-        let days = left_ms / (24 * 3_600_000);
+        let days = left_ms / DAY_MS;
         let state = if left_ms == 0 {
             "has expired".to_owned()
         } else {
@@ -286,6 +324,7 @@ fn warnings_about(
             "the certificate of node {node} {state}: renew it with `tiercel-certs renew`"
         ));
     }
+
     let p99 = Duration::from_micros(peer_info.fsync.p99_us);
     if p99 > write_max {
         let reason = "acks are delayed, and elections may start needlessly";

@@ -1,11 +1,13 @@
 //! Chooses the one member that exports the counters of alerts, so that their sum over all targets of Prometheus is right.
 //!
-//! Only a member that is scraped can do it, which need not be the leader. So each one claims the task when it is scraped, and
-//! gives it up if another one has an older claim.
+//! The exporter must be a member that Prometheus scrapes, which need not be the leader. So each
+//! member claims the export when it is scraped, and yields if another member has an older claim.
 
 use std::collections::BTreeMap;
 use std::sync::{MutexGuard, PoisonError};
 use std::time::Duration;
+
+use tiercel_state::UnixMillis;
 
 use crate::clock::wall_clock;
 use crate::cluster::Cluster;
@@ -13,15 +15,18 @@ use crate::protocol::peer_info::ExporterClaim;
 use crate::protocol::types::NodeId;
 use crate::transport::probe::{PeerStatus, others, probe_peers};
 
-/// A claim ends if the member is not scraped for this time, after which Prometheus no longer uses a sample either.
+/// A claim ends if its member is not scraped for this time. Prometheus also treats a sample as
+/// stale after this time.
 const CLAIM_TIMEOUT: Duration = Duration::from_mins(5);
 
-/// Much longer than an election. A member that is cut off for longer leaves the task to the others.
+/// A member that has no leader stops exporting, unless it led a quorum within this time. The time
+/// is much longer than an election.
 const ISOLATION_MAX_MS: u64 = 30_000;
 
 impl Cluster {
-    /// Returns whether this member exports the counters in this scrape. `target` is the address that the client has requested:
-    /// members with the same one are behind a load balancer, and count as one.
+    /// Returns whether this member exports the counters in this scrape. `target` is the address
+    /// that the client has requested. Members with the same target are behind a load balancer, so
+    /// all of them may export.
     pub async fn claim_export(&self, target: &str) -> bool {
         let node = self.node();
         let known = self.exporter_claim();
@@ -32,20 +37,17 @@ impl Cluster {
             since,
             renewed_at: now,
         });
-        let is_taken = |peers: &BTreeMap<NodeId, PeerStatus>| {
-            let mut claims = peers
-                .iter()
-                .filter_map(|(id, it)| Some((*id, it.response.as_ref().ok()?.exporter.as_ref()?)));
-            claims.any(|(other, claim)| {
-                claim.target != target && (claim.since, other) < (since, node)
-            })
+
+        // The last probe can be seconds old. It is good enough to keep a claim, but the other
+        // members are probed again before a claim begins or ends.
+        let keeps_claim =
+            known.is_some() && !has_older_claim(&self.health().peers, node, target, since);
+        let is_free = keeps_claim || {
+            let members = others(&self.inner.raft, node).await;
+            let peers = probe_peers(&self.inner.peers, members).await;
+            !has_older_claim(&peers, node, target, since)
         };
-        // The last probe can be seconds old.
-        let is_certain = known.is_some() && !is_taken(&self.health().peers);
-        let is_free = is_certain
-            || !is_taken(
-                &probe_peers(&self.inner.peers, others(&self.inner.raft, node).await).await,
-            );
+
         let status = self.status();
         let is_isolated = status.leader.is_none()
             && status
@@ -69,4 +71,20 @@ impl Cluster {
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Whether a peer with another target claimed the export before `node`, whose claim began at
+/// `since`. If two claims have the same time, the lower node ID wins.
+fn has_older_claim(
+    peers: &BTreeMap<NodeId, PeerStatus>,
+    node: NodeId,
+    target: &str,
+    since: UnixMillis,
+) -> bool {
+    peers
+        .iter()
+        .filter_map(|(peer, status)| {
+            Some((*peer, status.response.as_ref().ok()?.exporter.as_ref()?))
+        })
+        .any(|(peer, claim)| claim.target != target && (claim.since, peer) < (since, node))
 }

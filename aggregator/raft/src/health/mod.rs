@@ -18,6 +18,7 @@ use std::time::UNIX_EPOCH;
 use tiercel_health::Component;
 use tiercel_state::{UnixMillis, rfc3339};
 
+/// The health of this node, and what it knows about the other members.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Health {
     /// Wall clock of the node.
@@ -49,7 +50,8 @@ pub struct Health {
 }
 
 impl Health {
-    /// Returns the components of all members that respond, with their nodes. Receivers have none.
+    /// Returns the components of all members that respond, each with the ID of its node. Receivers
+    /// belong to the whole cluster, so they are listed once and without a node.
     pub fn components_of_cluster(&self, own: NodeId) -> Vec<(Option<NodeId>, &Component)> {
         let peers = self
             .peers
@@ -59,17 +61,23 @@ impl Health {
     }
 }
 
-/// Each member has the receivers too. Only those of `with_receivers` are returned.
+/// Lists the components of all members, each with the ID of its node. Every member also reports the
+/// receivers; they are taken only from the member `with_receivers`, and listed without a node.
 fn components_of_cluster<'a>(
     members: impl Iterator<Item = (NodeId, &'a Vec<Component>)>,
     with_receivers: NodeId,
 ) -> Vec<(Option<NodeId>, &'a Component)> {
-    let all = members
-        .flat_map(|(node, components)| components.iter().map(move |component| (node, component)));
-    let once =
-        all.filter(|(node, component)| component.receiver().is_none() || *node == with_receivers);
-    once.map(|(node, component)| (component.receiver().is_none().then_some(node), component))
-        .collect()
+    let mut all = Vec::new();
+    for (node, components) in members {
+        for component in components {
+            if component.receiver().is_none() {
+                all.push((Some(node), component));
+            } else if node == with_receivers {
+                all.push((None, component));
+            }
+        }
+    }
+    all
 }
 
 /// Returns a line for people, such as `history of node 2: failed since TIME: no space left`.
@@ -117,9 +125,8 @@ impl Cluster {
             components: self.components().all(),
         }
     }
-}
 
-impl Cluster {
+    /// Returns why other members would reject the certificate of this node, if they would.
     fn certificate_error(&self) -> Option<String> {
         let members = self.status().members;
         let own = members

@@ -41,11 +41,13 @@ impl PeerMonitor {
                 .peer_statuses
                 .lock()
                 .unwrap_or_else(|poisoned| poisoned.into_inner()) = round;
+
             // A rejected node must not vote while its process stops.
             self.is_known.send_replace(objection.is_none());
             if let Some(reason) = objection {
                 return fail(&self.failure, &Failure::removed(reason));
             }
+
             tokio::select! {
                 () = tokio::time::sleep(ROUND_INTERVAL) => {}
                 () = self.stop.cancelled() => break,
@@ -66,6 +68,7 @@ impl PeerMonitor {
         let Some(difference) = difference(&own, round) else {
             return;
         };
+
         let voters = self
             .raft
             .metrics()

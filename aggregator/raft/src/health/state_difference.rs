@@ -1,5 +1,5 @@
-//! Compares the state checksums of the members. If a majority of the voters agrees on another state than that of a
-//! node, the node is wrong, whatever the cause.
+//! Compares the state checksums of the members. A node is wrong, whatever the cause, if a majority
+//! of the voters agrees on a state that differs from the node's state.
 
 use crate::protocol::peer_info::{PeerInfo, StateChecksum};
 use crate::protocol::types::NodeId;
@@ -20,18 +20,17 @@ pub(crate) struct Difference {
 impl Difference {
     /// Returns why `node` must be quarantined, if a majority of the voters agrees on another state.
     pub(crate) fn objection(&self, node: NodeId, voters: &BTreeSet<NodeId>) -> Option<String> {
-        let agree = |group: &&BTreeSet<NodeId>| {
-            group.intersection(voters).count() >= majority(voters.len())
-        };
-        let sound = self
+        let majority_group = self
             .groups
             .iter()
-            .find(agree)
-            .filter(|group| !group.contains(&node))?;
+            .find(|group| group.intersection(voters).count() >= majority(voters.len()))?;
+        if majority_group.contains(&node) {
+            return None;
+        }
         Some(format!(
             "the state of node {node} differs from that of {} since log index {} or earlier: add a new node with `tiercelctl cluster add`, \
              then run `tiercelctl cluster replace {node} --with NEW`; keep the data directory of node {node} to find the cause",
-            named(sound),
+            named(majority_group),
             self.log_index,
         ))
     }
@@ -73,6 +72,8 @@ pub(crate) fn difference(
             .ok()
             .filter(|peer_info| peer_info.node == *node && *node != own.node)
     });
+
+    // The nodes by log index and by their checksum at that index.
     let mut states: BTreeMap<u64, BTreeMap<&str, BTreeSet<NodeId>>> = BTreeMap::new();
     for peer_info in others.chain([own]).filter(comparable) {
         for StateChecksum { log_index, sha256 } in &peer_info.checksums {
@@ -84,6 +85,7 @@ pub(crate) fn difference(
                 .insert(peer_info.node);
         }
     }
+
     let (log_index, groups) = states
         .into_iter()
         .rev()

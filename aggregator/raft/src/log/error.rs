@@ -134,7 +134,8 @@ impl LogError {
         }
     }
 
-    /// Adds the path to an error that occurred while the log was opened. Everything that cannot be read then is damage.
+    /// Returns a function that adds the path to an error that occurred while the log was opened. At
+    /// that time, anything that cannot be read means that the log is corrupt.
     pub(super) fn while_opening(path: &Path) -> impl Fn(Self) -> Self {
         let path = path.to_owned();
         move |error| {

@@ -6,10 +6,9 @@ use std::sync::{Arc, Mutex};
 
 use openraft::{OptionalSend, RaftLogReader, StorageIOError};
 
-use super::LogError;
-use super::store::lock;
+use super::error::LogError;
 use super::tables::Tables;
-use super::tail::Tail;
+use super::tail::{Tail, lock};
 use crate::blocking::blocking;
 use crate::protocol::types::{Entry, LogId, StorageError, TypeConfig};
 
@@ -38,6 +37,8 @@ impl LogReader {
             .map(|entry| entry.log_id))
     }
 
+    /// Reads the entries from `start` to before `end`. With a `bytes_max` other than `usize::MAX`,
+    /// it may return only the first entries of the range.
     async fn read(
         &self,
         start: u64,
@@ -52,6 +53,7 @@ impl LogReader {
             let Some(read) = self.read_part(&part, bytes_max).await? else {
                 continue;
             };
+
             let last = read.last().map(|entry| entry.log_id.index);
             entries.extend(read);
             next = match (last, part) {
@@ -125,8 +127,11 @@ impl RaftLogReader<TypeConfig> for LogReader {
         self.read(start, end, usize::MAX).await
     }
 
-    /// Returns nothing if `start` is purged. openraft 0.9 lets the replication of a former leader go on for a moment, no longer
-    /// delays purges for it, and checks on neither side that the entries begin at `start`: the follower would skip some.
+    /// Returns consecutive entries that begin at `start`, or nothing if `start` is purged.
+    ///
+    /// openraft 0.9 lets a former leader replicate for a moment longer, but no longer delays purges
+    /// for that. Neither side checks that the entries begin at `start`, so the follower would skip
+    /// the purged entries.
     async fn limited_get_log_entries(
         &mut self,
         start: u64,

@@ -11,10 +11,10 @@ use openraft::{LogState, OptionalSend, StorageIOError};
 use tokio::sync::oneshot;
 use uuid::Uuid;
 
-use super::LogError;
+use super::error::LogError;
 use super::reader::LogReader;
 use super::tables::{LogOwner, Tables, encode_entry, entry_format};
-use super::tail::Tail;
+use super::tail::{Tail, lock};
 use super::write_marker::path_of as marker_path;
 use super::write_stats::{WriteRecorder, WriteStats};
 use super::writer::{Done, Job, Writer};
@@ -55,24 +55,29 @@ pub(crate) fn renew_log(
     disk: Uuid,
     vote: &Vote,
 ) -> Result<(), LogError> {
-    let fresh = path.with_extension("new");
-    let replace = |source: io::Error| LogError::Replace {
+    let failed = |source: io::Error| LogError::Replace {
         path: path.to_owned(),
         source: source.into(),
     };
-    let remove = |path: &Path| match std::fs::remove_file(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(replace(error)),
-        Ok(()) | Err(_) => Ok(()),
-    };
-    remove(&fresh)?;
+
+    let fresh = path.with_extension("new");
+    remove_if_exists(&fresh).map_err(failed)?;
     Tables::create_new(&fresh, node, disk, vote)?;
     // The marker of the old log would reject the new one.
-    remove(&marker_path(path))?;
+    remove_if_exists(&marker_path(path)).map_err(failed)?;
+
     let folder = path.parent().unwrap_or(Path::new("."));
     std::fs::rename(&fresh, path)
         .and_then(|()| std::fs::File::open(folder))
         .and_then(|folder| folder.sync_all())
-        .map_err(replace)
+        .map_err(failed)
+}
+
+fn remove_if_exists(path: &Path) -> io::Result<()> {
+    match std::fs::remove_file(path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+        Ok(()) | Err(_) => Ok(()),
+    }
 }
 
 impl LogStore {
@@ -104,9 +109,11 @@ impl LogStore {
         let tail = Tail::new(&found);
         let last_at_start = tail.last();
         let tail = Arc::new(Mutex::new(tail));
+
         let (sender, jobs) = sync_channel(JOBS_WAITING_MAX);
         let writes = Arc::new(WriteRecorder::default());
         let writer = Writer::new(path, tables.clone(), tail.clone(), jobs, writes.clone());
+
         let store = Self {
             reader: LogReader { tables, tail },
             jobs: sender,
@@ -201,8 +208,8 @@ impl LogStore {
     fn send(&self, job: Job) -> Result<(), LogError> {
         match self.jobs.try_send(job) {
             Ok(()) => Ok(()),
-            // The queue cannot be full as long as openraft waits for its appends. If it is full nevertheless, it is
-            // safe to stop but not to wait.
+            // The queue cannot be full as long as openraft waits for its appends. If it is full
+            // nevertheless, the node stops, because blocking openraft here would not be safe.
             Err(TrySendError::Full(_) | TrySendError::Disconnected(_)) => Err(LogError::Stopped),
         }
     }
@@ -264,12 +271,14 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             let checked = entry_format(&entry)
                 .map_err(|error| StorageIOError::write_log_entry(entry.log_id, &error))?;
             format = format.max(checked);
+
             let bytes = encode_entry(&entry)
                 .map_err(|error| StorageIOError::write_log_entry(entry.log_id, &error))?;
+            let size = bytes.len();
             encoded.push((entry.log_id.index, bytes));
-            let size = encoded.last().map_or(0, |(_, bytes)| bytes.len());
             self.tail().append(entry, size);
         }
+
         self.send(Job::Append {
             entries: encoded,
             format,
@@ -312,9 +321,4 @@ impl openraft::RaftLogReader<TypeConfig> for LogStore {
     ) -> Result<Vec<Entry>, StorageError> {
         self.reader.limited_get_log_entries(start, end).await
     }
-}
-
-/// Locks the tail. A poisoned lock is ignored, because the tail is consistent after each of its methods.
-pub(super) fn lock(tail: &Mutex<Tail>) -> MutexGuard<'_, Tail> {
-    tail.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
 }

@@ -14,7 +14,7 @@ use serde::de::DeserializeOwned;
 use tracing::warn;
 use uuid::Uuid;
 
-use super::LogError;
+use super::error::LogError;
 use super::write_marker::WriteMarker;
 use crate::protocol::types::{Entry, LogId, NodeId, Vote};
 use tiercel_state::codec::{self, UnknownFormat};
@@ -52,6 +52,7 @@ pub(super) struct Tables {
     marker: Option<Arc<WriteMarker>>,
 }
 
+/// The node that a log belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LogOwner {
     /// ID of the node; `None` until one is assigned.
@@ -82,22 +83,18 @@ impl Tables {
 
     fn try_open(path: &Path, node: Option<NodeId>) -> Result<(Self, LogOwner), LogError> {
         let mut tables = Self::create(path, |builder| builder.create(path))?;
-        let marker = |disk, writes| {
-            let opened = WriteMarker::open(path, disk, writes);
-            opened.map_err(|source| LogError::WriteMarker {
-                path: path.to_owned(),
-                source: source.into(),
-            })
-        };
-        if let Some((disk, writes)) = tables.writes()?
-            && !marker(disk, writes)?.1
-        {
-            return Err(LogError::Reverted {
-                path: path.to_owned(),
-            });
+        if let Some((disk, writes)) = tables.writes()? {
+            let (_, is_latest) = open_marker(path, disk, writes)?;
+            if !is_latest {
+                return Err(LogError::Reverted {
+                    path: path.to_owned(),
+                });
+            }
         }
+
         let owner = tables.claim(path, node)?;
-        tables.marker = Some(Arc::new(marker(owner.disk, 0)?.0));
+        let (marker, _) = open_marker(path, owner.disk, 0)?;
+        tables.marker = Some(Arc::new(marker));
         Ok((tables, owner))
     }
 
@@ -219,6 +216,7 @@ impl Tables {
                     },
                 )?;
             }
+
             let known = value::<NodeId>(&values, NODE)?;
             if let (Some(found), Some(expected)) = (known, node)
                 && found != expected
@@ -229,6 +227,7 @@ impl Tables {
                     expected,
                 });
             }
+
             let owner = LogOwner {
                 node: known.or(node),
                 disk: value::<Uuid>(&values, DISK)?.unwrap_or_else(Uuid::new_v4),
@@ -238,12 +237,15 @@ impl Tables {
             if let Some(node) = owner.node {
                 set(&mut values, NODE, &node)?;
             }
+
+            // Opening the table creates it in a new log.
             transaction
                 .changes
                 .open_table(ENTRIES)
                 .map_err(LogError::write)?;
             owner
         };
+
         transaction.commit()?;
         Ok(owner)
     }
@@ -267,6 +269,14 @@ impl Tables {
     }
 }
 
+fn open_marker(path: &Path, disk: Uuid, writes: u64) -> Result<(WriteMarker, bool), LogError> {
+    WriteMarker::open(path, disk, writes).map_err(|source| LogError::WriteMarker {
+        path: path.to_owned(),
+        source: source.into(),
+    })
+}
+
+/// Adds the sizes of all entries and the last entry to `found`. Fails if an entry is missing.
 fn inspect_entries(
     path: &Path,
     transaction: &ReadTransaction,
@@ -286,6 +296,7 @@ fn inspect_entries(
         }
         found.sizes.push((index, value.value().len()));
     }
+
     if let Some((index, value)) = table.last().map_err(LogError::read)? {
         found.last = Some(decode_entry(index.value(), value.value())?);
     }

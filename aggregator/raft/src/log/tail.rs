@@ -1,6 +1,7 @@
 //! The latest log entries in memory, where they can be read before they are durable.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Mutex, MutexGuard};
 
 use super::tables::Found;
 use crate::protocol::types::{Entry, LogId};
@@ -21,6 +22,7 @@ pub(super) struct Tail {
     cached_bytes: usize,
     /// Size in bytes of each entry from `first_index` on.
     sizes: VecDeque<usize>,
+    /// The sum of `sizes`.
     sizes_bytes: u64,
     first_index: u64,
     last: Option<LogId>,
@@ -37,21 +39,22 @@ impl Tail {
             .sizes
             .first()
             .map_or_else(|| next_index(found.purged), |(index, _)| *index);
-        let mut tail = Self {
-            first_index,
-            purged: found.purged,
-            ..Self::default()
-        };
-        tail.sizes
-            .extend(found.sizes.iter().map(|(_, bytes)| *bytes));
-        tail.sizes_bytes = tail.sizes.iter().map(|bytes| *bytes as u64).sum();
-        tail.last = found
+        let sizes: VecDeque<usize> = found.sizes.iter().map(|(_, bytes)| *bytes).collect();
+        let last = found
             .last
             .as_ref()
             .map(|entry| entry.log_id)
             .or(found.purged);
-        tail.durable_through = tail.last.map_or(0, |last| last.index);
-        tail
+
+        Self {
+            sizes_bytes: sizes.iter().map(|bytes| *bytes as u64).sum(),
+            sizes,
+            first_index,
+            last,
+            purged: found.purged,
+            durable_through: last.map_or(0, |last| last.index),
+            ..Self::default()
+        }
     }
 
     pub(super) fn last(&self) -> Option<LogId> {
@@ -147,8 +150,8 @@ impl Tail {
         Some(entries)
     }
 
-    /// Returns the last index of each step of a purge after which at most `bytes_kept_max` bytes remain, but never an
-    /// index after `through_max`.
+    /// Plans a purge in small steps, and returns the last index of each step. The purge ends when
+    /// at most `bytes_kept_max` bytes remain, or at the index `through_max`.
     pub(super) fn purge_points(&self, bytes_kept_max: u64, through_max: u64) -> Vec<u64> {
         let mut bytes = self.sizes_bytes;
         let mut points = Vec::new();
@@ -160,11 +163,14 @@ impl Tail {
                 break;
             }
             bytes -= *size as u64;
+
             unfinished = Some(index);
-            (step_entries, step_bytes) = (step_entries + 1, step_bytes + size);
+            step_entries += 1;
+            step_bytes += size;
             if step_entries >= PURGE_STEP_ENTRIES || step_bytes >= PURGE_STEP_BYTES {
                 points.extend(unfinished.take());
-                (step_entries, step_bytes) = (0, 0);
+                step_entries = 0;
+                step_bytes = 0;
             }
         }
         points.extend(unfinished);
@@ -181,6 +187,12 @@ impl Tail {
             self.cached_bytes -= self.size(index);
         }
     }
+}
+
+/// Locks the tail. A poisoned lock is ignored, because the tail is consistent after each of its
+/// methods.
+pub(super) fn lock(tail: &Mutex<Tail>) -> MutexGuard<'_, Tail> {
+    tail.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
 }
 
 fn next_index(after: Option<LogId>) -> u64 {

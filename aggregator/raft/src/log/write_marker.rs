@@ -20,8 +20,9 @@ pub(super) struct WriteMarker {
 }
 
 impl WriteMarker {
-    /// Opens or creates the marker of `log`. Also returns whether `log`, with this disk ID and number of writes, is the
-    /// latest version of the log that the marker belongs to. A new or invalid marker proves nothing.
+    /// Opens or creates the marker of `log`, which has this disk ID and number of writes. The
+    /// returned flag is false if the marker proves that the log is an older copy or belongs to
+    /// another disk. A new or invalid marker proves nothing, so the flag is true then.
     pub(super) fn open(log: &Path, disk: Uuid, writes: u64) -> io::Result<(Self, bool)> {
         let path = path_of(log);
         let file = OpenOptions::new()
@@ -30,6 +31,7 @@ impl WriteMarker {
             .create(true)
             .truncate(false)
             .open(path)?;
+
         let mut found = [0; MARKER_BYTES];
         // A new marker is empty.
         let is_read = file.read_exact_at(&mut found, 0).is_ok();
@@ -43,11 +45,10 @@ impl WriteMarker {
                 .first_chunk()
                 .expect("a marker is longer than a disk ID"),
         );
+
         let is_valid = is_read && found == encode(marked, number);
-        Ok((
-            Self { file, disk },
-            !is_valid || (marked == disk && number <= writes),
-        ))
+        let is_latest = !is_valid || (marked == disk && number <= writes);
+        Ok((Self { file, disk }, is_latest))
     }
 
     /// Records that the write with this number is durable. After a power failure the marker may be older than the log,

@@ -29,7 +29,7 @@ pub struct WriteStats {
     pub p99: Duration,
 }
 
-/// Collects the statistics while the log writer runs.
+/// Collects the statistics while the log writer runs, and keeps the durations of the recent writes.
 #[derive(Debug, Default)]
 pub(crate) struct WriteRecorder(Mutex<(WriteStats, VecDeque<Duration>)>);
 
@@ -45,6 +45,7 @@ impl WriteRecorder {
         for (count, bound) in stats.at_most.iter_mut().zip(WRITE_BUCKETS_SECONDS) {
             *count += u64::from(took.as_secs_f64() <= bound);
         }
+
         if recent.len() == RECENT_MAX {
             recent.pop_front();
         }
@@ -59,12 +60,18 @@ impl WriteRecorder {
             .clone();
         let mut recent = Vec::from(recent);
         recent.sort_unstable();
-        let quantile = |percent: usize| {
-            recent.get((recent.len() * percent / 100).min(recent.len().saturating_sub(1)))
-        };
-        let [p50, p99] = [50, 99].map(|percent| quantile(percent).copied().unwrap_or_default());
-        WriteStats { p50, p99, ..stats }
+        WriteStats {
+            p50: percentile(&recent, 50),
+            p99: percentile(&recent, 99),
+            ..stats
+        }
     }
+}
+
+/// Returns a percentile of sorted durations, or zero if there are none.
+fn percentile(sorted: &[Duration], percent: usize) -> Duration {
+    let index = (sorted.len() * percent / 100).min(sorted.len().saturating_sub(1));
+    sorted.get(index).copied().unwrap_or_default()
 }
 
 impl From<&WriteStats> for FsyncTimes {

@@ -10,10 +10,9 @@ use openraft::storage::LogFlushed;
 use tokio::sync::oneshot;
 use tracing::{error, info};
 
-use super::LogError;
-use super::store::lock;
+use super::error::LogError;
 use super::tables::{Tables, Transaction};
-use super::tail::Tail;
+use super::tail::{Tail, lock};
 use super::write_stats::WriteRecorder;
 use crate::protocol::types::{LogId, TypeConfig, Vote};
 
@@ -60,8 +59,10 @@ pub struct Writer {
 /// Replies to send after a transaction.
 #[derive(Default)]
 struct PendingReplies {
+    /// The callback of each append, with the index of its last entry.
     appends: Vec<(LogFlushed<TypeConfig>, Option<u64>)>,
     done: Vec<Done>,
+    /// Whether the jobs include [`Job::Close`].
     is_last: bool,
 }
 
@@ -113,9 +114,11 @@ impl Writer {
         is_last
     }
 
+    /// Writes the jobs in one transaction. Returns their callers and the result for all of them.
     fn write(&mut self, jobs: Vec<Job>) -> (PendingReplies, Result<(), LogError>) {
         let mut transaction = None;
         let mut pending = PendingReplies::default();
+
         // After a failed fsync the kernel may have dropped the dirty pages, so a second fsync that succeeds proves
         // nothing.
         let mut result = if self.works {
@@ -123,6 +126,7 @@ impl Writer {
         } else {
             Err(LogError::Stopped)
         };
+
         for job in jobs {
             if result.is_ok() {
                 result = self.put(&job, &mut transaction);
@@ -141,11 +145,13 @@ impl Writer {
         LogError::Failed(fault)
     }
 
+    /// Adds a job to the transaction, and begins the transaction if this job is the first to need it.
     fn put(&mut self, job: &Job, transaction: &mut Option<Transaction>) -> Result<(), LogError> {
         if let Job::Committed(log_id) = job {
             self.committed = Some(*log_id);
             return Ok(());
         }
+
         let transaction = match transaction {
             Some(transaction) => transaction,
             None => transaction.insert(self.tables.begin()?),
@@ -166,6 +172,7 @@ impl Writer {
         if let (Ok(()), Some(through)) = (&result, durable_through) {
             lock(&self.tail).set_durable(through);
         }
+
         for (flushed, _) in pending.appends {
             let result = result
                 .as_ref()

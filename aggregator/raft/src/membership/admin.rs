@@ -27,9 +27,11 @@ pub const OPERATION_TIMEOUT: Duration = Duration::from_secs(20);
 /// Pause before an operation is retried while there is no leader.
 const LEADER_PAUSE: Duration = Duration::from_millis(200);
 
-/// Maximum lag of a learner that can be promoted. It receives this many entries faster than new ones are added.
+/// A learner can be promoted if it lags by at most this many entries. It receives them faster than
+/// new entries are added.
 const LAG_ENTRIES_MAX: u64 = 1_000;
 
+/// The result of a membership change in openraft.
 pub(crate) type Written = Result<(), RaftError<NodeId, ClientWriteError<NodeId, Member>>>;
 
 impl Cluster {
@@ -58,6 +60,7 @@ impl Cluster {
                 }
                 Err(error) => Err(error.into()),
             };
+
             match done {
                 Err(OperationError::Unavailable { .. }) if since.elapsed() < OPERATION_TIMEOUT => {
                     tokio::time::sleep(LEADER_PAUSE).await;
@@ -79,6 +82,7 @@ impl Cluster {
             });
         };
         self.leads()?;
+
         match operation {
             Operation::Add { name, raft, ingest } => self.add_member(by, name, raft, ingest).await,
             Operation::Join {
@@ -108,15 +112,12 @@ impl Cluster {
                     PendingPolicy::Discard => "are discarded",
                 };
                 let message = format!("{decided} held notifications {fate}");
-                Ok(Outcome {
-                    message,
-                    node: None,
-                    token: None,
-                })
+                Ok(Outcome::of_cluster(message))
             }
         }
     }
 
+    /// Reserves a node ID for a new member, and returns the token with which it can join.
     async fn add_member(
         &self,
         by: &Author,
@@ -136,6 +137,8 @@ impl Cluster {
                 "each member needs its own certificate and address",
             ));
         }
+
+        // The new node can present its token to any of the current members.
         let through = status
             .members
             .into_iter()
@@ -149,6 +152,7 @@ impl Cluster {
             token: token.digest(),
         };
         token.node = self.administer(by, change).await?;
+
         let message = format!(
             "node {} ({name}) can join at {raft} within 24 h: start it with the join token, then run \
              `tiercelctl cluster promote {}`",
@@ -161,6 +165,7 @@ impl Cluster {
         })
     }
 
+    /// Redeems the join token of a node, and adds the node as a learner.
     async fn admit_member(
         &self,
         node: NodeId,
@@ -168,19 +173,16 @@ impl Cluster {
         name: String,
         disk: Uuid,
     ) -> Result<Outcome, OperationError> {
-        let admitted = Outcome {
-            message: format!("node {node} ({name}) joined as a learner"),
-            node: Some(node),
-            token: None,
-        };
-        if self
-            .status()
-            .members
+        let admitted = Outcome::of_node(node, format!("node {node} ({name}) joined as a learner"));
+        // A node repeats its request if it did not get the response.
+        let members = self.status().members;
+        if members
             .iter()
             .any(|known| known.node == node && known.member.disk == disk)
         {
             return Ok(admitted);
         }
+
         let joining_member = self.read(|state| state.membership().joining_member(node).cloned());
         let joining_member = joining_member.ok_or(MembershipError::Unknown)?;
         let change = MembershipChange::Join {
@@ -191,6 +193,7 @@ impl Cluster {
         };
         self.administer(&Author::new(AuthorKind::Member, name.as_str()), change)
             .await?;
+
         let member = Member {
             name,
             disk,
@@ -210,21 +213,17 @@ impl Cluster {
     ) -> Result<Outcome, OperationError> {
         let before = self.voters();
         self.check_candidate(node, &before)?;
+
         let mut after = before.clone();
         after.insert(node);
-        self.change_voters(
-            by,
-            Change::new("promote member", node, "", ""),
-            &before,
-            after,
-            force,
-        )
-        .await
-        .map(|voters| Outcome {
-            message: format!("node {node} is a voter; {voters}"),
-            node: Some(node),
-            token: None,
-        })
+        let change = Change::new("promote member", node, "", "");
+        let voters = self
+            .change_voters(by, change, &before, after, force)
+            .await?;
+        Ok(Outcome::of_node(
+            node,
+            format!("node {node} is a voter; {voters}"),
+        ))
     }
 
     async fn replace(
@@ -242,82 +241,73 @@ impl Cluster {
             ));
         }
         self.check_candidate(new, &before)?;
-        // Its leader can transfer leadership only to another voter.
+
+        // A single voter is the leader, and has no other voter to transfer its leadership to.
         if before.len() == 1 {
             return Err(OperationError::rejected(
                 format!("node {old} is the only voter: promote node {new}, then remove node {old}"),
                 "use `tiercelctl cluster promote` and `tiercelctl cluster remove`",
             ));
         }
+
         if old == self.node() {
             self.step_aside(by, Some(old)).await?;
         }
+
         let mut after = before.clone();
         after.remove(&old);
         after.insert(new);
-        self.change_voters(
-            by,
-            Change::new("replace member", self.label(old), "", ""),
-            &before,
-            after,
-            force,
-        )
-        .await
-        .map(|voters| Outcome {
-            message: format!("node {new} replaced node {old} as voter; {voters}"),
-            node: Some(new),
-            token: None,
-        })
+        let change = Change::new("replace member", self.label(old), "", "");
+        let voters = self
+            .change_voters(by, change, &before, after, force)
+            .await?;
+        let message = format!("node {new} replaced node {old} as voter; {voters}");
+        Ok(Outcome::of_node(new, message))
     }
 
+    /// Removes a voter or a learner, or cancels the token of a node that has not joined yet.
     async fn remove(
         &self,
         by: &Author,
         node: NodeId,
         force: bool,
     ) -> Result<Outcome, OperationError> {
-        let outcome = |message| Outcome {
-            message,
-            node: Some(node),
-            token: None,
-        };
+        let outcome = |message| Outcome::of_node(node, message);
+
         if self.read(|state| state.membership().joining_member(node).is_some()) {
             self.administer(by, MembershipChange::CancelJoin { node })
                 .await?;
             return Ok(outcome(format!("cancelled the join token of node {node}")));
         }
+
         let before = self.voters();
         if !before.contains(&node) {
             if !self.status().members.iter().any(|known| known.node == node) {
                 return Err(unknown_node(node));
             }
             let change = Change::new("remove member", self.label(node), "learner", "");
-            written(
-                self.change_members(ChangeMembers::RemoveNodes([node].into()))
-                    .await,
-            )?;
+            let removal = ChangeMembers::RemoveNodes([node].into());
+            written(self.change_members(removal).await)?;
             self.record(by, change).await;
             return Ok(outcome(format!("removed learner {node}")));
         }
+
         if before.len() == 1 {
             return Err(OperationError::rejected(
                 format!("node {node} is the only voter"),
                 "add and promote another member first",
             ));
         }
+
         if node == self.node() {
             self.step_aside(by, Some(node)).await?;
         }
+
         let mut after = before.clone();
         after.remove(&node);
+        let change = Change::new("remove member", self.label(node), "", "");
         let voters = self
-            .change_voters(
-                by,
-                Change::new("remove member", self.label(node), "", ""),
-                &before,
-                after,
-                force,
-            )
+            .change_voters(by, change, &before, after, force)
             .await?;
         Ok(outcome(format!("removed node {node}; {voters}")))
     }
@@ -358,6 +348,7 @@ impl Cluster {
                 hint,
             ));
         }
+
         let status = self.status();
         let Some(candidate) = status.members.iter().find(|known| known.node == node) else {
             return Err(unknown_node(node));
@@ -374,7 +365,9 @@ impl Cluster {
         Ok(())
     }
 
-    /// Changes the set of voters through a joint configuration. A removed voter is no longer a member.
+    /// Changes the set of voters through a joint configuration, and records `change` in the audit
+    /// log. A removed voter is no longer a member. Returns a text that says how many failures the
+    /// new voters tolerate.
     async fn change_voters(
         &self,
         by: &Author,
@@ -383,29 +376,31 @@ impl Cluster {
         after: BTreeSet<NodeId>,
         force: bool,
     ) -> Result<String, OperationError> {
-        let (peers, members) = (
-            &self.inner.peers,
-            others(&self.inner.raft, self.node()).await,
-        );
+        let peers = &self.inner.peers;
+        let members = others(&self.inner.raft, self.node()).await;
         let request = PeerInfoRequest {
             with_history: true,
             ..peers.peer_info_request()
         };
         let statuses = probe_peers_with(peers, members, &request, RESPONSE_TIMEOUT).await;
+
+        // Enough of the new voters must be running to form a quorum.
         let alive = statuses
             .iter()
             .filter(|(_, status)| status.takes_part())
-            .map(|(node, _)| *node);
-        let alive = alive.chain([self.node()]).collect();
+            .map(|(node, _)| *node)
+            .chain([self.node()])
+            .collect();
         let objection = quorum::objection(&after, &alive);
-        if let Some(objection) = objection.as_ref().filter(|_| !force) {
+        if !force && let Some(objection) = &objection {
             let hint = "restart the voters that do not respond first; --force skips this check and may cost the cluster its quorum";
             return Err(OperationError::rejected(objection, hint));
         }
+
+        // A removed voter must not take the only copy of an alert with it.
         let gaps = statuses
             .into_iter()
-            .filter_map(|(node, it)| Some((node, it.response.ok()?.missing_alerts)));
-        let gaps = gaps
+            .filter_map(|(node, status)| Some((node, status.response.ok()?.missing_alerts)))
             .chain([(self.node(), Some(self.inner.state.sink.missing()))])
             .collect();
         if !force && would_lose_alerts(&gaps, before, &after) {
@@ -413,35 +408,28 @@ impl Cluster {
             let hint = "retry when `tiercelctl cluster doctor` has no warning; --force may lose alerts of the history";
             return Err(OperationError::rejected(reason, hint));
         }
+
         let strength = quorum::strength(after.len());
-        let described = format!(
-            "{:?}{}",
-            after,
-            if objection.is_some() {
-                ", forced without a quorum"
-            } else {
-                ""
-            }
-        );
+        let forced = if objection.is_some() {
+            ", forced without a quorum"
+        } else {
+            ""
+        };
+        let change = Change {
+            before: format!("voters {before:?}").into(),
+            after: format!("voters {after:?}{forced}").into(),
+            ..change
+        };
         written(
             self.change_members(ChangeMembers::ReplaceAllVoters(after))
                 .await,
         )?;
-        let before = format!("voters {before:?}");
-        let after = format!("voters {described}");
-        self.record(
-            by,
-            Change {
-                before: before.into(),
-                after: after.into(),
-                ..change
-            },
-        )
-        .await;
+        self.record(by, change).await;
         Ok(strength)
     }
 
-    /// Returns ID and name of a member for the audit log, which outlasts it.
+    /// Returns the ID and the name of a member for the audit log, which is kept after the member is
+    /// removed.
     fn label(&self, node: NodeId) -> String {
         let member = self
             .status()
@@ -474,27 +462,27 @@ impl Cluster {
     /// Returns the other members that respond and are not quarantined.
     pub(crate) async fn alive(&self) -> BTreeSet<NodeId> {
         let members = others(&self.inner.raft, self.node()).await;
-        let response = probe_peers(&self.inner.peers, members).await;
-        response
+        let statuses = probe_peers(&self.inner.peers, members).await;
+        statuses
             .into_iter()
             .filter(|(_, peer_status)| peer_status.takes_part())
             .map(|(node, _)| node)
             .collect()
     }
 
+    /// Commits a change to the membership records in the state. Returns the number in the reply,
+    /// such as the ID of an added node or the count of held notifications.
     pub(crate) async fn administer(
         &self,
         by: &Author,
         change: MembershipChange,
     ) -> Result<NodeId, OperationError> {
-        match self
-            .propose(Command::ChangeMembership {
-                at: self.now(),
-                author: by.clone(),
-                change,
-            })
-            .await?
-        {
+        let command = Command::ChangeMembership {
+            at: self.now(),
+            author: by.clone(),
+            change,
+        };
+        match self.propose(command).await? {
             (_, Reply::MembershipChanged(result)) => Ok(result?),
             (_, Reply::Admitted(_) | Reply::Claimed(_) | Reply::Done | Reply::UserAction(_)) => {
                 Err(OperationError::Unknown)
@@ -514,28 +502,27 @@ impl Cluster {
     }
 }
 
-/// Whether a voter that is removed may have alerts that no remaining one is known to have. `gaps` has the numbers of the
-/// alerts that each running member lacks, or `None` if it does not tell them.
+/// Whether a removed voter may have alerts that no remaining voter is known to have. `gaps` has the
+/// numbers of the alerts that each running member lacks, or `None` if the member does not report them.
 fn would_lose_alerts(
     gaps: &BTreeMap<NodeId, Option<Vec<Range<u64>>>>,
     before: &BTreeSet<NodeId>,
     after: &BTreeSet<NodeId>,
 ) -> bool {
-    let has = |node: &NodeId, alert: u64, if_untold: bool| {
-        gaps.get(node).is_some_and(|it| {
-            it.as_ref()
-                .map_or(if_untold, |it| !it.iter().any(|gap| gap.contains(&alert)))
-        })
+    let has_alert = |node: &NodeId, alert: u64, if_unreported: bool| match gaps.get(node) {
+        None => false,
+        Some(None) => if_unreported,
+        Some(Some(missing)) => !missing.iter().any(|gap| gap.contains(&alert)),
     };
-    // The answer can only change where a gap begins or ends.
-    gaps.values()
-        .flatten()
-        .flatten()
-        .flat_map(|gap| [gap.start, gap.end])
-        .any(|alert| {
-            before.difference(after).any(|node| has(node, alert, true))
-                && !after.iter().any(|node| has(node, alert, false))
-        })
+
+    // Which members have an alert only changes where a gap begins or ends, so these alerts suffice.
+    let all_gaps = gaps.values().flatten().flatten();
+    all_gaps.flat_map(|gap| [gap.start, gap.end]).any(|alert| {
+        let is_on_removed = before
+            .difference(after)
+            .any(|node| has_alert(node, alert, true));
+        is_on_removed && !after.iter().any(|node| has_alert(node, alert, false))
+    })
 }
 
 pub(crate) fn unknown_node(node: NodeId) -> OperationError {
@@ -545,6 +532,7 @@ pub(crate) fn unknown_node(node: NodeId) -> OperationError {
     )
 }
 
+/// Converts the result of a membership change in openraft to the result of an operation.
 pub(crate) fn written(result: Written) -> Result<(), OperationError> {
     match result {
         Ok(()) => Ok(()),

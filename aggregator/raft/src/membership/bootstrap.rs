@@ -1,8 +1,8 @@
 //! Bootstraps a cluster of new nodes: after all of them have responded, the node with the lowest ID initializes the
 //! log.
 //!
-//! A node that lost its disk looks like a new node. Therefore all nodes must respond: any other member detects the lost
-//! disk.
+//! A node that lost its disk looks like a new node. So the bootstrap waits for all nodes, because
+//! any existing member would detect the lost disk.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -40,7 +40,8 @@ pub(crate) struct Bootstrap {
 pub(crate) enum Decision {
     /// Initialize the log with these members.
     Bootstrap(BTreeMap<NodeId, Member>),
-    /// Wait until this node is contacted or can bootstrap the cluster. Contains what prevents it.
+    /// Wait until a leader contacts this node, or until it can bootstrap the cluster. The texts say
+    /// what is still missing.
     Wait(Vec<String>),
     /// Stop, because this node cannot join with its data or configuration.
     GiveUp(String),
@@ -54,6 +55,7 @@ impl Bootstrap {
             if self.raft.is_initialized().await.unwrap_or(true) || self.stop.is_cancelled() {
                 return;
             }
+
             let mut others = self.founders.clone();
             let me = others.remove(&own);
             let response = probe_peers(&self.peers, others).await;
@@ -75,6 +77,7 @@ impl Bootstrap {
                 }
                 Decision::GiveUp(reason) => return fail(&self.failure, &Failure::removed(reason)),
             }
+
             tokio::select! {
                 () = tokio::time::sleep(ROUND_INTERVAL) => {}
                 () = self.stop.cancelled() => return,
@@ -115,22 +118,21 @@ pub(crate) fn decide(
         if let Some(objection) = objection(own, *node, founders, peer_info) {
             return Decision::GiveUp(objection);
         }
+
         if peer_info.has_members {
             obstacles.push(format!(
                 "node {node} is a member already, and its leader has not contacted node {own} yet"
             ));
         } else if let Some(member) = founders.get(node) {
-            let PeerInfo { name, disk, .. } = peer_info.clone();
-            members.insert(
-                *node,
-                Member {
-                    name,
-                    disk,
-                    ..member.clone()
-                },
-            );
+            let member = Member {
+                name: peer_info.name.clone(),
+                disk: peer_info.disk,
+                ..member.clone()
+            };
+            members.insert(*node, member);
         }
     }
+
     // Only the node with the lowest ID initializes the log, so that exactly one cluster is created.
     let first = founders.keys().next().copied().unwrap_or(own);
     if obstacles.is_empty() && first == own && may_bootstrap {
@@ -144,6 +146,7 @@ pub(crate) fn decide(
     Decision::Wait(obstacles)
 }
 
+/// Returns why the node `own` cannot form a cluster with `node`, which has sent `peer_info`.
 fn objection(
     own: NodeId,
     node: NodeId,
@@ -157,6 +160,7 @@ fn objection(
             "node {found} responds at {address}, but cluster.members lists it as node {node}"
         ));
     }
+
     if peer_info.has_members {
         return match peer_info.membership_status {
             MembershipStatus::Member => None,
@@ -169,6 +173,7 @@ fn objection(
             | MembershipStatus::Superseded => peer_info.membership_status.objection(own),
         };
     }
+
     let ours: BTreeMap<NodeId, String> = founders
         .iter()
         .map(|(id, member)| (*id, member.raft.clone()))

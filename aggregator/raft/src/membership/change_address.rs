@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::cluster::Cluster;
+use crate::cluster::status::MemberStatus;
 use crate::membership::admin::{unknown_node, written};
 use crate::protocol::operation::{OperationError, Outcome};
 use crate::protocol::types::{Member, NodeId};
@@ -38,32 +39,14 @@ impl Cluster {
         let Some(known) = members.iter().find(|known| known.node == node) else {
             return Err(unknown_node(node));
         };
-        let outcome = |message| {
-            Ok(Outcome {
-                message,
-                node: Some(node),
-                token: None,
-            })
-        };
         if known.member.raft == raft && known.member.ingest == ingest {
-            return outcome(format!(
+            let message = format!(
                 "node {node} already has the addresses {raft} (raft) and {ingest} (ingest)"
-            ));
-        }
-        let taken = |other: &Member| other.raft == raft || other.ingest == ingest;
-        if let Some(other) = members
-            .iter()
-            .find(|other| other.node != node && taken(&other.member))
-        {
-            let reason = format!(
-                "node {} ({}) already has this address",
-                other.node, other.member.name
             );
-            return Err(OperationError::rejected(
-                reason,
-                "each member needs its own addresses",
-            ));
+            return Ok(Outcome::of_node(node, message));
         }
+
+        check_addresses_are_free(&members, node, &raft, &ingest)?;
         let responder = self.find_responder(node, &known.member, &raft).await;
         if let Responder::Another(other) = responder {
             let reason = format!("node {other} responds at {raft}, not node {node}");
@@ -72,6 +55,7 @@ impl Cluster {
                 "check the address, and that data_dir belongs to node.id",
             ));
         }
+
         let voters: BTreeSet<NodeId> = members
             .iter()
             .filter(|known| known.is_voter)
@@ -82,6 +66,8 @@ impl Cluster {
         if node == self.node() && voters.len() > 1 && responder == Responder::NoResponse {
             self.step_aside(by, Some(node)).await?;
         }
+
+        // After the change, a member that does not respond at its new address is unreachable.
         let mut alive = self.alive().await;
         alive.insert(self.node());
         if responder == Responder::NoResponse && node != self.node() {
@@ -93,28 +79,28 @@ impl Cluster {
                 "start the node at its new address, or restart the voters that do not respond; --force skips this check",
             ));
         }
+
         let member = Member {
             raft: raft.clone(),
             ingest: ingest.clone(),
             ..known.member.clone()
         };
-        written(
-            self.change_members(ChangeMembers::SetNodes([(node, member)].into()))
-                .await,
-        )?;
+        let update = ChangeMembers::SetNodes([(node, member)].into());
+        written(self.change_members(update).await)?;
         let before = format!("{}, {} for agents", known.member.raft, known.member.ingest);
         let after = format!("{raft}, {ingest} for agents");
         self.record(by, Change::new("update addresses", node, before, after))
             .await;
+
         let next = match responder {
             Responder::Itself => "it responds there",
             Responder::NoResponse | Responder::Another(_) => {
                 "it does not respond there yet: start it with this address"
             }
         };
-        outcome(format!(
-            "node {node} has the addresses {raft} (raft) and {ingest} (ingest); {next}"
-        ))
+        let message =
+            format!("node {node} has the addresses {raft} (raft) and {ingest} (ingest); {next}");
+        Ok(Outcome::of_node(node, message))
     }
 
     async fn find_responder(&self, node: NodeId, member: &Member, address: &str) -> Responder {
@@ -130,4 +116,26 @@ impl Cluster {
             Err(_) => Responder::NoResponse,
         }
     }
+}
+
+/// Fails if a member other than `node` has one of these addresses.
+fn check_addresses_are_free(
+    members: &[MemberStatus],
+    node: NodeId,
+    raft: &str,
+    ingest: &str,
+) -> Result<(), OperationError> {
+    for other in members.iter().filter(|other| other.node != node) {
+        if other.member.raft == raft || other.member.ingest == ingest {
+            let reason = format!(
+                "node {} ({}) already has this address",
+                other.node, other.member.name
+            );
+            return Err(OperationError::rejected(
+                reason,
+                "each member needs its own addresses",
+            ));
+        }
+    }
+    Ok(())
 }

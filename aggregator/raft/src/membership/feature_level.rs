@@ -15,19 +15,17 @@ impl Cluster {
                 .to_owned(),
         };
         let before = self.read(|state| state.format());
+
         let mut versions = vec![(FORMAT, self.node(), RELEASE.to_owned())];
-        for (node, peer_status) in probe_peers(
-            &self.inner.peers,
-            others(&self.inner.raft, self.node()).await,
-        )
-        .await
-        {
-            let response = peer_status.response;
-            let response = response.map_err(|error| {
+        let members = others(&self.inner.raft, self.node()).await;
+        for (node, peer_status) in probe_peers(&self.inner.peers, members).await {
+            let response = peer_status.response.map_err(|error| {
                 rejected(format!("node {node} does not respond: {}", error.message))
             })?;
             versions.push((response.format, node, response.version));
         }
+
+        // The member with the oldest format decides what the cluster can use.
         versions.sort();
         let newest = versions.last().map_or(before, |(format, ..)| *format);
         let (format, node, version) = versions.swap_remove(0);
@@ -40,21 +38,14 @@ impl Cluster {
             let message = format!(
                 "nothing to finalize: the cluster uses format {before}, the newest of its release"
             );
-            return Ok(Outcome {
-                message,
-                node: None,
-                token: None,
-            });
+            return Ok(Outcome::of_cluster(message));
         }
+
         self.administer(by, MembershipChange::RaiseFormat { format })
             .await?;
         let message = format!(
             "upgrade finalized: the cluster uses format {format}; members cannot be downgraded"
         );
-        Ok(Outcome {
-            message,
-            node: None,
-            token: None,
-        })
+        Ok(Outcome::of_cluster(message))
     }
 }

@@ -61,6 +61,7 @@ pub async fn join(
         info!(node, "this node is already a member, join token ignored");
         return Ok(node);
     }
+
     let request = JoinRequest {
         node: token.node,
         token: token.digest(),
@@ -72,16 +73,19 @@ pub async fn join(
         outcome = outcome.message,
         "joined the cluster"
     );
+
     assign_log(&path, token.node)?;
     Ok(token.node)
 }
 
+/// Sends the join request to the members in the token, one after the other and in several rounds,
+/// until a member admits or rejects the node.
 async fn ask(
     token: &JoinToken,
     request: &JoinRequest,
     tls: &ClientTls,
 ) -> Result<Outcome, JoinError> {
-    let mut last = "the join token contains no addresses".to_owned();
+    let mut last_error = "the join token contains no addresses".to_owned();
     for _ in 0..ROUNDS_MAX {
         for address in &token.through {
             let answer = match (client(tls, address), encode(request)) {
@@ -91,7 +95,8 @@ async fn ask(
                 (Err(error), _) => return Err(JoinError::Unreachable(error.to_string())),
                 (_, Err(error)) => Err(error),
             };
-            last = match answer {
+
+            last_error = match answer {
                 Ok(Ok(outcome)) => return Ok(outcome),
                 Ok(Err(OperationError::Rejected { reason, hint })) => {
                     return Err(JoinError::Rejected(format!("{reason}; {hint}")));
@@ -103,11 +108,11 @@ async fn ask(
             };
             warn!(
                 address,
-                error = last,
+                error = last_error,
                 "failed to join through this member, trying the next one"
             );
         }
         tokio::time::sleep(ROUND_PAUSE).await;
     }
-    Err(JoinError::Unreachable(last))
+    Err(JoinError::Unreachable(last_error))
 }

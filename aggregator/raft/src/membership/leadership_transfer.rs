@@ -38,11 +38,10 @@ impl Cluster {
         if self.leads().is_err() || !others_vote {
             return;
         }
+
+        let author = Author::new(AuthorKind::Member, &*self.inner.name);
         match self
-            .perform(
-                &Author::new(AuthorKind::Member, &*self.inner.name),
-                Operation::Transfer { to: None },
-            )
+            .perform(&author, Operation::Transfer { to: None })
             .await
         {
             Ok(outcome) => info!(outcome = outcome.message, "leadership transferred"),
@@ -52,6 +51,7 @@ impl Cluster {
         }
     }
 
+    /// Transfers leadership to the voter `to`, or else to the reachable voter with the longest log.
     pub(crate) async fn transfer(
         &self,
         by: &Author,
@@ -60,41 +60,33 @@ impl Cluster {
         let target = self.target(to).await?;
         if target == self.node() {
             let message = format!("node {target} is already the leader");
-            return Ok(Outcome {
-                message,
-                node: Some(target),
-                token: None,
-            });
+            return Ok(Outcome::of_node(target, message));
         }
         self.outlast_own_lease().await;
+
         let before = self.node();
         // The audit log entry must be written before the transfer, because this node is not the leader afterwards.
-        self.record(
-            by,
-            Change::new(
-                "transfer leadership",
-                target,
-                format!("node {before} leads"),
-                "",
-            ),
-        )
-        .await;
+        let change = Change::new(
+            "transfer leadership",
+            target,
+            format!("node {before} leads"),
+            "",
+        );
+        self.record(by, change).await;
+
         let since = Instant::now();
         self.inner.resigning.store(true, Ordering::Relaxed);
         let result = self.transfer_to(target).await;
         self.inner.raft.runtime_config().heartbeat(true);
         self.inner.resigning.store(false, Ordering::Relaxed);
+
         // Another follower than the target may have won the election.
         let leader = result?;
         let message = format!(
             "leadership transferred from node {before} to node {leader} in {} ms",
             since.elapsed().as_millis()
         );
-        Ok(Outcome {
-            message,
-            node: Some(leader),
-            token: None,
-        })
+        Ok(Outcome::of_node(leader, message))
     }
 
     /// Returns the requested voter or, if none was requested, the reachable voter with the highest match index.
@@ -120,7 +112,8 @@ impl Cluster {
             })
     }
 
-    /// Waits until this leader would vote for another node, which it does not for one lease after its election.
+    /// Waits until this leader would vote for another node. For one lease after its own election,
+    /// it rejects all requests for its vote.
     async fn outlast_own_lease(&self) {
         if let Ok(Some(elected_at)) = self
             .inner
@@ -132,7 +125,7 @@ impl Cluster {
         }
     }
 
-    /// Returns the ID of the new leader.
+    /// Lets the target catch up, and asks it to start an election. Returns the ID of the new leader.
     async fn transfer_to(&self, target: NodeId) -> Result<NodeId, OperationError> {
         let rejected = |what: &str| OperationError::Rejected {
             reason: format!("node {target} {what}, this node remains the leader"),
@@ -147,55 +140,57 @@ impl Cluster {
         let target_member = target_member
             .ok_or_else(|| rejected("is not a member"))?
             .member;
+
         // Proposals that were just accepted are on their way to the log.
         tokio::time::sleep(POLL_INTERVAL).await;
-        self.wait(CATCH_UP_TIMEOUT, || {
-            let status = self.status();
-            let last = self.inner.log.last_index();
-            status.applied_index == last
-                && status
-                    .members
-                    .iter()
-                    .any(|known| known.node == target && known.match_index == last)
-        })
-        .await
-        .ok_or_else(|| rejected("did not catch up with the log"))?;
+        self.wait(CATCH_UP_TIMEOUT, || self.has_caught_up(target))
+            .await
+            .ok_or_else(|| rejected("did not catch up with the log"))?;
+
+        // If the votes of this node and the target are no quorum, other followers must vote too.
+        // They only do so after a whole lease without a heartbeat.
         self.inner.raft.runtime_config().heartbeat(false);
-        if majority(
-            self.status()
-                .members
-                .iter()
-                .filter(|known| known.is_voter)
-                .count(),
-        ) > 2
-        {
+        let members = self.status().members;
+        let voters = members.iter().filter(|known| known.is_voter).count();
+        if majority(voters) > 2 {
             tokio::time::sleep(self.inner.quorum_contact_max + POLL_INTERVAL).await;
         }
+
         for _ in 0..ELECTIONS_MAX {
-            if let Err(error) = self
-                .inner
-                .peers
+            let peers = &self.inner.peers;
+            if let Err(error) = peers
                 .request_election(target, &target_member, ELECTION_TIMEOUT)
                 .await
             {
                 warn!(%error, target, "failed to request an election, retrying");
             }
-            let next = || {
-                self.inner
-                    .raft
-                    .metrics()
-                    .borrow()
-                    .current_leader
-                    .filter(|leader| *leader != self.node())
-            };
-            self.wait(ELECTION_TIMEOUT, || next().is_some()).await;
-            if let Some(leader) = next() {
+            self.wait(ELECTION_TIMEOUT, || self.other_leader().is_some())
+                .await;
+            if let Some(leader) = self.other_leader() {
                 return Ok(leader);
             }
         }
         Err(rejected("did not win the election"))
     }
 
+    /// Whether this node has applied its whole log, and `target` has received all of it.
+    fn has_caught_up(&self, target: NodeId) -> bool {
+        let status = self.status();
+        let last = self.inner.log.last_index();
+        status.applied_index == last
+            && status
+                .members
+                .iter()
+                .any(|known| known.node == target && known.match_index == last)
+    }
+
+    /// Returns the current leader, unless that is this node.
+    fn other_leader(&self) -> Option<NodeId> {
+        let leader = self.inner.raft.metrics().borrow().current_leader;
+        leader.filter(|leader| *leader != self.node())
+    }
+
+    /// Waits until the condition holds. Returns `None` after the timeout.
     async fn wait(&self, timeout: Duration, holds: impl Fn() -> bool) -> Option<()> {
         let since = Instant::now();
         while !holds() {

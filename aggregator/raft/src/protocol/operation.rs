@@ -14,9 +14,9 @@ pub enum Operation {
     Add {
         /// The name in the certificate of the new member.
         name: String,
-        /// Its address for peers.
+        /// The address of the new member for peers.
         raft: String,
-        /// Its address for agents.
+        /// The address of the new member for agents.
         ingest: String,
     },
     /// Admit a node that presents its join token. The node itself sends this request.
@@ -29,7 +29,7 @@ pub enum Operation {
         /// Identifies the disk of the node.
         disk: Uuid,
     },
-    /// Make a learner that has caught up a voter.
+    /// Promote a learner to a voter. The learner must have caught up with the log.
     Promote {
         /// The learner.
         node: NodeId,
@@ -68,9 +68,9 @@ pub enum Operation {
     ChangeAddresses {
         /// The member.
         node: NodeId,
-        /// Its new address for peers.
+        /// The new address of the member for peers.
         raft: String,
-        /// Its new address for agents.
+        /// The new address of the member for agents.
         ingest: String,
         /// Skip the check that enough voters respond.
         force: bool,
@@ -93,6 +93,26 @@ pub struct Outcome {
     pub node: Option<NodeId>,
     /// The join token for a new member. It is a secret.
     pub token: Option<JoinToken>,
+}
+
+impl Outcome {
+    /// Creates an outcome that concerns the whole cluster.
+    pub(crate) fn of_cluster(message: String) -> Self {
+        Self {
+            message,
+            node: None,
+            token: None,
+        }
+    }
+
+    /// Creates an outcome that concerns one node.
+    pub(crate) fn of_node(node: NodeId, message: String) -> Self {
+        Self {
+            message,
+            node: Some(node),
+            token: None,
+        }
+    }
 }
 
 /// Why an operation failed.

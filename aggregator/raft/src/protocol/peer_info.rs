@@ -29,7 +29,7 @@ pub(crate) struct PeerInfoRequest {
 pub struct PeerInfo {
     pub node: NodeId,
     pub name: String,
-    /// Identifies its disk.
+    /// The ID of the disk of the node, which is created with its log.
     pub disk: Uuid,
     /// The cluster that the node belongs to; `None` until the node has applied the first entry of the cluster.
     #[serde(default)]
@@ -67,7 +67,7 @@ pub struct PeerInfo {
     /// Durations of recent log writes.
     #[serde(default)]
     pub fsync: FsyncTimes,
-    /// The disk in each of the last hours, oldest first.
+    /// The usage and speed of the disk in each of the last hours, oldest first.
     #[serde(default)]
     pub disk_trend: Vec<DiskHour>,
     /// Agents that are connected to the node; `None` if its release does not report them.
@@ -84,7 +84,8 @@ pub struct PeerInfo {
     pub backups: Option<BackupRecord>,
     #[serde(default)]
     pub components: Vec<Component>,
-    /// The numbers of the accepted alerts that its history lacks; `None` unless they were requested, and from earlier releases.
+    /// The numbers of the accepted alerts that the history of the node lacks. It is `None` if they
+    /// were not requested, or if the release of the node does not report them.
     #[serde(default)]
     pub missing_alerts: Option<Vec<Range<u64>>>,
     /// Set if the node exports the counters of alerts.
@@ -92,10 +93,10 @@ pub struct PeerInfo {
     pub exporter: Option<ExporterClaim>,
 }
 
-/// The claim of a node to export the counters of alerts for all.
+/// The claim of a node to export the counters of alerts for the whole cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExporterClaim {
-    /// The address at which it was scraped last.
+    /// The address at which the node was last scraped.
     pub target: String,
     pub since: UnixMillis,
     pub renewed_at: UnixMillis,
@@ -112,6 +113,7 @@ pub struct FsyncTimes {
     pub p99_us: u64,
 }
 
+/// The usage and speed of a disk in one hour.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DiskHour {
     /// Mean duration of a log write in microseconds; 0 without writes.

@@ -89,6 +89,7 @@ fn write(contents: &Contents) -> Result<Vec<u8>, SnapshotError> {
         bytes: snapshot.len() as u64,
         sha256: sha256(&snapshot),
     };
+
     let mut file = serde_json::to_vec(&manifest).expect("plain values have a JSON form");
     file.push(b'\n');
     file.extend(snapshot);
@@ -103,11 +104,13 @@ pub(crate) fn read(path: &Path, file: &[u8]) -> Result<(Manifest, Contents), Bac
         .ok_or(BackupError::Damaged("not a backup file"))?;
     let line = &file[..end];
     let snapshot = &file[end + 1..];
+
     let manifest: Manifest =
         serde_json::from_slice(line).map_err(|_| BackupError::Damaged("not a backup file"))?;
     if manifest.kind != KIND {
         return Err(BackupError::Damaged("not a backup file"));
     }
+
     if manifest.bytes != snapshot.len() as u64 {
         return Err(BackupError::Damaged(
             "incomplete: the length differs from the manifest",
@@ -118,6 +121,7 @@ pub(crate) fn read(path: &Path, file: &[u8]) -> Result<(Manifest, Contents), Bac
             "damaged: the SHA-256 differs from the manifest",
         ));
     }
+
     Ok((manifest, snapshot::decode(path, snapshot)?))
 }
 

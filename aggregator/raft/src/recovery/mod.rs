@@ -23,8 +23,8 @@ use crate::log::{LOG_FILE, LogError, LogStore, renew_log};
 use crate::protocol::peer_info::MembershipStatus;
 use crate::protocol::types::{Member, Membership, NodeId, StorageError, Vote};
 use crate::quorum::majority;
-use crate::state_machine::StateMachine;
 use crate::state_machine::snapshot::{Contents, SNAPSHOTS, SnapshotError, SnapshotFolder};
+use crate::state_machine::{SharedState, StateMachine};
 use crate::transport::local_node::LocalNode;
 use crate::transport::peers::Peers;
 use crate::transport::probe::{PeerStatus, probe_peers};
@@ -51,7 +51,8 @@ pub struct RestoreSummary {
     pub last_log_index: Option<u64>,
     /// Number of pending notifications.
     pub pending: usize,
-    /// The position after the last alert. Its time is the clock of the log, which can be ahead of that of the machine.
+    /// The position after the last alert. Its time is taken from the clock of the log, which can be
+    /// ahead of the clock of the machine.
     pub latest: ArchiveCursor,
 }
 
@@ -150,6 +151,7 @@ pub fn restore(
             path: options.data.clone(),
         });
     }
+
     let bytes = std::fs::read(file).map_err(|source| RestoreError::Read {
         path: file.to_owned(),
         source,
@@ -159,6 +161,7 @@ pub fn restore(
         path: file.to_owned(),
         source,
     })?;
+
     let decided = contents.state.decide_pending(pending);
     let snapshots = SnapshotFolder::open(&options.data.join(SNAPSHOTS))?;
     let summary = begin(options, &snapshots, contents, "restore")?;
@@ -201,6 +204,7 @@ pub async fn recover(
     if !losses.log {
         data_directory::check_log_exists(&options.data)?;
     }
+
     let snapshots = SnapshotFolder::open(&options.data.join(SNAPSHOTS))?;
     let mut machine = StateMachine::open(snapshots.clone(), sink.clone())?;
     if let Some(reason) = machine.shared().divergence.quarantine_reason() {
@@ -209,38 +213,21 @@ pub async fn recover(
             reason: reason.to_owned(),
         });
     }
+
     let (applied, membership) = machine.applied_state().await?;
     if losses.log {
         applied.ok_or_else(empty)?;
-        // The lost log contained the ID of a node that has joined, so the node is found by its name. A node that is not in
-        // the snapshot gets a new ID: with that of another member, this one would not be checked.
         let members = membership.membership();
-        let own = members
-            .nodes()
-            .find(|(_, member)| member.name == options.member.name);
-        let unused = members
-            .nodes()
-            .map(|(node, _)| node + 1)
-            .max()
-            .unwrap_or(options.node);
-        let (node, disk) = own.map_or((unused, Uuid::nil()), |(node, member)| (*node, member.disk));
-        let local_node = LocalNode {
-            node,
-            disk,
-            state: machine.shared(),
-        };
-        check_others(
-            &Peers::new(local_node, ClientTls::new(credentials)),
-            members,
-            &losses.members,
-        )
-        .await?;
+        let local_node = find_in_snapshot(options, members, machine.shared());
         let options = RestoreOptions {
-            node,
+            node: local_node.node,
             ..options.clone()
         };
+        let peers = Peers::new(local_node, ClientTls::new(credentials));
+        check_others(&peers, members, &losses.members).await?;
         return begin(&options, &snapshots, machine.shared().contents(), "recover");
     }
+
     let mut log = LogStore::open(&options.data.join(LOG_FILE), options.node)?;
     data_directory::check_no_gap(&log, applied, &snapshots)?;
     let local_node = LocalNode {
@@ -253,16 +240,58 @@ pub async fn recover(
         .get_membership()
         .await?;
     check_others(&peers, members.effective().membership(), &losses.members).await?;
-    let end = log
-        .get_log_state()
-        .await?
-        .last_log_id
-        .map_or(0, |last| last.index + 1);
-    let mut next = machine
-        .applied_state()
-        .await?
-        .0
-        .map_or(0, |last| last.index + 1);
+
+    apply_whole_log(&mut log, &mut machine).await?;
+    if !sink.flush() {
+        return Err(RestoreError::History);
+    }
+    log.close().await?;
+    drop(log);
+
+    let contents = machine.shared().contents();
+    // A member that was started with an empty disk has files, but no entries.
+    contents.meta.last_log_id.ok_or_else(empty)?;
+    begin(options, &snapshots, contents, "recover")
+}
+
+/// Identifies a node whose log is lost. The log contained the node ID, so the node is looked up by
+/// its name among the members in the snapshot.
+fn find_in_snapshot(
+    options: &RestoreOptions,
+    members: &openraft::Membership<NodeId, Member>,
+    state: SharedState,
+) -> LocalNode {
+    let own = members
+        .nodes()
+        .find(|(_, member)| member.name == options.member.name);
+    if let Some((node, member)) = own {
+        return LocalNode {
+            node: *node,
+            disk: member.disk,
+            state,
+        };
+    }
+
+    // An unlisted node gets an unused ID. If it took the ID of another member, `check_others` would
+    // skip that member.
+    let unused = members.nodes().map(|(node, _)| node + 1).max();
+    LocalNode {
+        node: unused.unwrap_or(options.node),
+        disk: Uuid::nil(),
+        state,
+    }
+}
+
+/// Applies all entries that are not applied yet, whether they were committed or not.
+async fn apply_whole_log(
+    log: &mut LogStore,
+    machine: &mut StateMachine,
+) -> Result<(), StorageError> {
+    let last = log.get_log_state().await?.last_log_id;
+    let end = last.map_or(0, |last| last.index + 1);
+    let (applied, _) = machine.applied_state().await?;
+    let mut next = applied.map_or(0, |applied| applied.index + 1);
+
     while next < end {
         let entries = log
             .try_get_log_entries(next..end.min(next + ENTRIES_AT_A_TIME))
@@ -270,20 +299,14 @@ pub async fn recover(
         next = entries.last().map_or(end, |last| last.log_id.index + 1);
         machine.apply(entries).await?;
     }
-    sink.flush().then_some(()).ok_or(RestoreError::History)?;
-    log.close().await?;
-    drop(log);
-    let contents = machine.shared().contents();
-    // For example a member that was started with an empty disk.
-    contents.meta.last_log_id.ok_or_else(empty)?;
-    begin(options, &snapshots, contents, "recover")
+    Ok(())
 }
 
 /// Returns an error if the old cluster has a quorum, or if a voter is not confirmed as lost.
 async fn check_others(
     peers: &Peers,
     membership: &openraft::Membership<NodeId, Member>,
-    without: &BTreeSet<NodeId>,
+    confirmed_lost: &BTreeSet<NodeId>,
 ) -> Result<(), RestoreError> {
     let LocalNode { node, .. } = peers.local_node;
     let voters: BTreeSet<NodeId> = membership.voter_ids().collect();
@@ -292,24 +315,16 @@ async fn check_others(
         .map(|(id, member)| (*id, member.clone()))
         .collect();
     others.retain(|id, _| *id != node && voters.contains(id));
-    let response = probe_peers(peers, others.clone()).await;
-    // A peer that reports this node as a member belongs to the same cluster.
-    let knows_us = |it: &PeerStatus| {
-        it.response
-            .as_ref()
-            .is_ok_and(|response| response.membership_status == MembershipStatus::Member)
-    };
-    let is_alive = |id: &NodeId| {
-        response
-            .get(id)
-            .is_some_and(|it| it.takes_part() && knows_us(it))
-    };
+
+    let statuses = probe_peers(peers, others.clone()).await;
+    let is_alive = |id: &NodeId| statuses.get(id).is_some_and(is_in_same_cluster);
     let alive = others.keys().filter(|id| is_alive(id)).count();
     if alive > 0 && alive + 1 >= majority(voters.len()) {
         others.retain(|id, _| is_alive(id));
         return Err(RestoreError::Alive { others });
     }
-    others.retain(|id, _| !without.contains(id));
+
+    others.retain(|id, _| !confirmed_lost.contains(id));
     if others.is_empty() {
         Ok(())
     } else {
@@ -317,6 +332,17 @@ async fn check_others(
     }
 }
 
+/// Whether a peer is running, is not quarantined, and reports this node as a member of its cluster.
+fn is_in_same_cluster(status: &PeerStatus) -> bool {
+    status.takes_part()
+        && status
+            .response
+            .as_ref()
+            .is_ok_and(|response| response.membership_status == MembershipStatus::Member)
+}
+
+/// Writes `contents` as the first snapshot of a new cluster of one node, and replaces the log with
+/// an empty one. `action` is the name of the command, for the audit log.
 #[expect(
     clippy::result_large_err,
     reason = "it is made once, and the process ends with it"
@@ -333,6 +359,7 @@ fn begin(
         member,
         author,
     } = options;
+
     let new_cluster = NewCluster {
         cluster: Uuid::new_v4(),
         node: *node,
@@ -341,21 +368,19 @@ fn begin(
         action,
     };
     contents.state.start_new_cluster(&new_cluster);
+
     let disk = Uuid::new_v4();
     let last = contents.meta.last_log_id;
-    let members = [(
-        *node,
-        Member {
-            disk,
-            ..member.clone()
-        },
-    )];
-    let membership = openraft::Membership::new(
-        vec![[*node].into()],
-        std::collections::BTreeMap::from(members),
-    );
+    let member = Member {
+        disk,
+        ..member.clone()
+    };
+    let membership =
+        openraft::Membership::new(vec![[*node].into()], BTreeMap::from([(*node, member)]));
     contents.meta.last_membership = Membership::new(last, membership);
     snapshots.store(&contents)?;
+
+    // The new log begins in a term after the last entry of the snapshot.
     let vote = Vote::new(last.map_or(0, |last| last.leader_id.term) + 1, *node);
     renew_log(&data.join(LOG_FILE), *node, disk, &vote)?;
     info!(cluster = %new_cluster.cluster, node, action, "created a new cluster");

@@ -82,6 +82,7 @@ impl SharedState {
         self.revocations_version.subscribe()
     }
 
+    /// Publishes the versions of the configuration and of the revocations, if they have changed.
     fn update_versions(&self) {
         let version = self
             .read()
@@ -91,6 +92,7 @@ impl SharedState {
             .map_or(0, |version| version.number);
         self.config_version
             .send_if_modified(|known| std::mem::replace(known, version) != version);
+
         let version = self.read().state.revocations().version();
         self.revocations_version
             .send_if_modified(|known| std::mem::replace(known, version) != version);
@@ -105,6 +107,25 @@ impl SharedState {
 
 /// The snapshot for peers that lag too far behind to catch up from the log.
 type Current = Option<(SnapshotMeta, SnapshotFile)>;
+
+/// What applying one entry has produced.
+struct EntryOutput {
+    reply: Reply,
+    /// The accepted alerts, for the history.
+    records: Vec<Record>,
+    /// Whether the entry has made a notification pending.
+    has_pending: bool,
+}
+
+impl EntryOutput {
+    fn new(reply: Reply) -> Self {
+        Self {
+            reply,
+            records: Vec::new(),
+            has_pending: false,
+        }
+    }
+}
 
 /// Applies committed entries. Each node has one state machine.
 #[derive(Debug)]
@@ -136,6 +157,7 @@ impl StateMachine {
             ),
         };
         sink.skip_to(latest(&applied.state, applied.last));
+
         let shared = SharedState {
             applied: Arc::new(RwLock::new(applied)),
             sink,
@@ -168,7 +190,7 @@ impl StateMachine {
         clippy::result_large_err,
         reason = "the type of the error belongs to openraft, and the process ends with it"
     )]
-    fn apply_one(&self, entry: Entry) -> Result<(Reply, Vec<Record>, bool), StorageError> {
+    fn apply_one(&self, entry: Entry) -> Result<EntryOutput, StorageError> {
         let command = match &entry.payload {
             EntryPayload::Normal(encoded) => Some(
                 encoded
@@ -177,6 +199,7 @@ impl StateMachine {
             ),
             EntryPayload::Blank | EntryPayload::Membership(_) => None,
         };
+
         let mut applied = self.shared.write();
         applied.last = Some(entry.log_id);
         if let EntryPayload::Membership(membership) = entry.payload {
@@ -185,26 +208,32 @@ impl StateMachine {
                 .set_members(membership.nodes().map(|(node, _)| *node).collect());
             applied.membership = Membership::new(Some(entry.log_id), membership);
         }
+
         let Some(command) = command else {
-            return Ok((Reply::Done, Vec::new(), false));
+            return Ok(EntryOutput::new(Reply::Done));
         };
+
         let before = applied.state.now();
         let result = applied.state.apply(command);
+
+        // The checksum is computed from a copy, so that the lock is not held meanwhile.
         let is_due = is_checksum_due(before, applied.state.now(), self.checksum_interval);
         let copy = is_due.then(|| applied.state.clone());
         drop(applied);
         if let Some(state) = copy {
-            self.shared.divergence.read(entry.log_id.index, state);
+            self.shared
+                .divergence
+                .start_checksum(entry.log_id.index, state);
         }
-        let mut records = Vec::new();
-        let mut has_pending = false;
+
+        let mut output = EntryOutput::new(result.reply);
         for effect in result.effects {
             match effect {
-                Effect::Record(record) => records.push(record),
-                Effect::NotificationPending { .. } => has_pending = true,
+                Effect::Record(record) => output.records.push(record),
+                Effect::NotificationPending { .. } => output.has_pending = true,
             }
         }
-        Ok((result.reply, records, has_pending))
+        Ok(output)
     }
 }
 
@@ -250,14 +279,16 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             while self.shared.sink.is_full() {
                 tokio::time::sleep(SINK_POLL_INTERVAL).await;
             }
+
             let log_index = entry.log_id.index;
-            let (reply, records, more_pending) = self.apply_one(entry)?;
-            if !records.is_empty() {
-                self.shared.sink.record(log_index, records);
+            let output = self.apply_one(entry)?;
+            if !output.records.is_empty() {
+                self.shared.sink.record(log_index, output.records);
             }
-            has_pending |= more_pending;
-            replies.push(reply);
+            has_pending |= output.has_pending;
+            replies.push(output.reply);
         }
+
         self.shared.update_versions();
         if has_pending {
             self.shared
@@ -289,9 +320,10 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         meta: &SnapshotMeta,
         file: Box<SnapshotFile>,
     ) -> Result<(), StorageError> {
-        let (snapshots, sink) = (self.snapshots.clone(), self.shared.sink.clone());
+        let snapshots = self.snapshots.clone();
+        let sink = self.shared.sink.clone();
         let install = move || {
-            // If this fails, other members have the alerts.
+            // A failed flush is ignored, because the alerts can be copied from other members.
             sink.flush();
             snapshots.install(&file)
         };
@@ -299,12 +331,14 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let (contents, file) = installed.map_err(|error| {
             StorageIOError::write_snapshot(Some(meta.signature()), described(&error))
         })?;
+
         let applied = Applied::from(meta, contents.state);
         self.shared
             .sink
             .skip_to(latest(&applied.state, applied.last));
         *self.shared.write() = applied;
         replace_if_newer(&self.current, meta, &file);
+
         self.shared.update_versions();
         self.shared
             .notifications_pending
@@ -338,10 +372,13 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
         let contents = self.contents.take().expect("a builder builds once");
         let meta = contents.meta.clone();
         let snapshots = self.snapshots.clone();
+
+        // Entries in a snapshot are never applied again, so their alerts must be on disk first.
         let flush = |sink: Arc<dyn AlertSink>| blocking(move || sink.flush());
         while !flush(self.sink.clone()).await.unwrap_or(false) {
             tokio::time::sleep(FLUSH_RETRY_PAUSE).await;
         }
+
         let stored = on_disk(move || snapshots.store(&contents));
         let file = stored.await.map_err(|error| {
             StorageIOError::write_snapshot(Some(meta.signature()), described(&error))

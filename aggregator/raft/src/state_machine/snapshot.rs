@@ -76,7 +76,7 @@ pub enum SnapshotError {
         /// Log index of the last purged entry.
         purged: u64,
     },
-    /// The snapshot is that of another node or cluster.
+    /// The snapshot belongs to another node or cluster.
     #[error(
         "the snapshot in {} and the log beside it belong to different nodes or clusters; {NEXT_STEP}",
         path.display()
@@ -120,6 +120,7 @@ impl SnapshotFolder {
                 | SnapshotError::OtherNode { .. }
                 | SnapshotError::Encode { .. } => error,
             })?;
+
             if newest
                 .as_ref()
                 .is_none_or(|(known, _)| known.meta.last_log_id < contents.meta.last_log_id)
@@ -137,6 +138,7 @@ impl SnapshotFolder {
         let name = name_of(contents.meta.last_log_id);
         let temporary = self.path.join(format!("{name}.{TEMPORARY_EXTENSION}"));
         let target = self.path.join(format!("{name}.{EXTENSION}"));
+
         let mut file = PacedFile::create(&temporary).map_err(failed("create", &temporary))?;
         let written = file
             .write_all(&head)
@@ -146,14 +148,13 @@ impl SnapshotFolder {
             .map_err(failed("write", &temporary))?;
         fs::rename(&temporary, &target).map_err(failed("rename", &temporary))?;
         self.sync()?;
+
         // A newer snapshot may have been received from a peer while this one was built; it must be kept.
         let index = index_of(&target);
-        for older in self
-            .files_with(EXTENSION)?
-            .into_iter()
-            .filter(|path| index_of(path) < index)
-        {
-            fs::remove_file(&older).map_err(failed("remove", &older))?;
+        for path in self.files_with(EXTENSION)? {
+            if index_of(&path) < index {
+                fs::remove_file(&path).map_err(failed("remove", &path))?;
+            }
         }
         open(&target)
     }
@@ -240,13 +241,16 @@ pub(crate) fn encode(contents: &Contents) -> Result<Vec<u8>, SnapshotError> {
     encode_parts(contents).map(|(head, state)| [&head, state.bytes()].concat())
 }
 
-/// Returns the start of the file and the state that follows it. They are separate, so that a large state is not copied.
+/// Encodes a snapshot file in two parts: the header with the metadata, and the state. The parts are
+/// not joined, so that a large state is not copied.
 fn encode_parts(contents: &Contents) -> Result<(Vec<u8>, Encoded), SnapshotError> {
     let failed = |source| SnapshotError::Encode { source };
     let state = Encoded::new(contents.state.format(), &contents.state).map_err(failed)?;
+    // The four zero bytes are replaced by the checksum below.
     let mut bytes = [&MAGIC[..], &[0; 4], &state.format().to_be_bytes()].concat();
     bytes = postcard::to_extend(&(RELEASE, &contents.meta), bytes)
         .map_err(|error| failed(error.into()))?;
+
     let mut checksum = crc32fast::Hasher::new();
     checksum.update(&bytes[HEADER_BYTES..]);
     checksum.update(state.bytes());
@@ -270,6 +274,7 @@ pub(crate) fn decode(path: &Path, bytes: &[u8]) -> Result<Contents, SnapshotErro
         path: path.to_owned(),
         fault,
     };
+
     let (header, payload) = bytes
         .split_at_checked(HEADER_BYTES)
         .ok_or_else(|| damaged("truncated header".to_owned()))?;
@@ -279,6 +284,7 @@ pub(crate) fn decode(path: &Path, bytes: &[u8]) -> Result<Contents, SnapshotErro
     if header[8..] != crc32fast::hash(payload).to_be_bytes() {
         return Err(damaged("checksum mismatch".to_owned()));
     }
+
     let decoded = |error: postcard::Error| damaged(error.to_string());
     let (format, rest) = payload
         .split_first_chunk()

@@ -33,8 +33,9 @@ pub(crate) struct DivergenceMonitor {
     mark: PathBuf,
     reason: Arc<OnceLock<String>>,
     checksums: Arc<Mutex<VecDeque<StateChecksum>>>,
-    /// Limits the computation to one checksum at a time, because state that changes meanwhile is in memory twice.
-    is_reading: Arc<AtomicBool>,
+    /// Whether a checksum is being computed. Only one is computed at a time, because each needs its
+    /// own copy of the parts of the state that change meanwhile.
+    is_computing: Arc<AtomicBool>,
 }
 
 impl DivergenceMonitor {
@@ -50,7 +51,7 @@ impl DivergenceMonitor {
             mark,
             reason: Arc::new(reason),
             checksums: Arc::default(),
-            is_reading: Arc::default(),
+            is_computing: Arc::default(),
         })
     }
 
@@ -82,8 +83,8 @@ impl DivergenceMonitor {
     }
 
     /// Computes the checksum of a state in the background. Skips it if the previous computation is still running.
-    pub(crate) fn read(&self, log_index: u64, state: State) {
-        if self.is_reading.swap(true, Ordering::AcqRel) {
+    pub(crate) fn start_checksum(&self, log_index: u64, state: State) {
+        if self.is_computing.swap(true, Ordering::AcqRel) {
             return;
         }
         let this = self.clone();
@@ -94,7 +95,7 @@ impl DivergenceMonitor {
                 // The node is stopping.
                 Err(_) => {}
             }
-            this.is_reading.store(false, Ordering::Release);
+            this.is_computing.store(false, Ordering::Release);
         });
     }
 

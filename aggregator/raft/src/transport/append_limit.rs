@@ -29,13 +29,16 @@ impl AppendLimit {
         }
     }
 
-    /// Starts an append. The error contains the number of entries to send instead.
+    /// Starts an append of this many entries. If they exceed the limit, the error contains the
+    /// number of entries to send instead.
     pub(crate) fn begin(&mut self, entries: u64) -> Result<(), u64> {
+        // If the previous append is still under way, it has timed out.
         self.timed_out += u32::from(self.under_way > 0);
         if self.timed_out >= TIMED_OUT_MAX {
             self.entries_max = (self.under_way / 2).max(1);
             self.timed_out = 0;
         }
+
         self.under_way = 0;
         if entries > self.entries_max {
             return Err(self.entries_max);
@@ -49,7 +52,8 @@ impl AppendLimit {
         if self.under_way == self.entries_max {
             self.entries_max = (self.entries_max * 2).min(APPEND_ENTRIES_MAX);
         }
-        (self.under_way, self.timed_out) = (0, 0);
+        self.under_way = 0;
+        self.timed_out = 0;
     }
 
     /// Records an append that failed for another reason than a timeout. The limit stays the same.

@@ -26,7 +26,7 @@ struct Addressed<T> {
 #[derive(Debug, Clone)]
 pub struct LocalNode {
     pub node: NodeId,
-    /// Identifies its disk.
+    /// The ID of the disk of this node, which is created with its log.
     pub disk: Uuid,
     /// The state that the node has applied.
     pub state: SharedState,
@@ -63,6 +63,7 @@ impl LocalNode {
             disk,
             message,
         } = decode(bytes)?;
+
         let rejected = |text: String| Err(WireError::new(ErrorCode::InvalidRequest, text));
         if to != self.node {
             return rejected(format!(
@@ -107,16 +108,13 @@ impl LocalNode {
     /// Returns an error if this node is quarantined. It then neither sends nor accepts messages, so it cannot vote,
     /// lead or follow.
     fn check_quarantine(&self) -> Result<(), WireError> {
-        let quarantined = |_| {
-            let text = format!(
-                "node {} is quarantined; `tiercelctl cluster doctor` shows the reason",
-                self.node
-            );
-            Err(WireError::new(ErrorCode::Unavailable, text))
-        };
-        self.state
-            .divergence
-            .quarantine_reason()
-            .map_or(Ok(()), quarantined)
+        if self.state.divergence.quarantine_reason().is_none() {
+            return Ok(());
+        }
+        let text = format!(
+            "node {} is quarantined; `tiercelctl cluster doctor` shows the reason",
+            self.node
+        );
+        Err(WireError::new(ErrorCode::Unavailable, text))
     }
 }

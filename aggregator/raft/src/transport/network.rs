@@ -63,7 +63,8 @@ pub(crate) struct Connection {
     member: Member,
     peers: Peers,
     is_reachable: bool,
-    /// A task that has sent entries stays on their connection.
+    /// Which of the shared connections to the peer is used. Once this task has sent entries, its
+    /// heartbeats use the connection for entries too.
     traffic: Traffic,
     append_limit: AppendLimit,
 }
@@ -87,6 +88,7 @@ impl Connection {
             .local_node
             .seal(self.target, &self.member, message)
             .map_err(|error| RPCError::Network(NetworkError::new(&error)))?;
+
         let answer = tokio::time::timeout(option.hard_ttl(), self.send(call, body)).await;
         match answer {
             Ok(Ok(body)) => {
@@ -135,10 +137,8 @@ impl Connection {
     fn note(&mut self, error: Option<&WireError>) {
         let peer = self.target;
         let address = &self.member.raft;
-        match (
-            std::mem::replace(&mut self.is_reachable, error.is_none()),
-            error,
-        ) {
+        let was_reachable = std::mem::replace(&mut self.is_reachable, error.is_none());
+        match (was_reachable, error) {
             (false, Some(error)) => debug!(%error, peer, address, "peer is still unreachable"),
             (true, Some(error)) => warn!(%error, peer, address, "peer unreachable"),
             (false, None) => info!(peer, address, "peer reachable again"),
@@ -161,6 +161,7 @@ impl RaftNetwork<TypeConfig> for Connection {
         if !request.entries.is_empty() {
             self.traffic = Traffic::Entries;
         }
+
         let result = self.call(Call::AppendEntries, &request, option).await;
         match &result {
             Ok(_) => self.append_limit.succeed(),
@@ -191,7 +192,10 @@ impl RaftNetwork<TypeConfig> for Connection {
             closed = cancel => Err(closed.into()),
             result = tokio::time::timeout(option.hard_ttl(), transfer) => match result {
                 Ok(result) => result,
-                Err(_) => Err(unreachable(WireError::new(ErrorCode::Timeout, "snapshot took too long"))),
+                Err(_) => {
+                    let error = WireError::new(ErrorCode::Timeout, "snapshot took too long");
+                    Err(unreachable(error))
+                }
             },
         }
     }
@@ -202,6 +206,7 @@ impl RaftNetwork<TypeConfig> for Connection {
 }
 
 impl Connection {
+    /// Streams a snapshot to the peer, and returns its response.
     async fn transfer(
         &self,
         vote: Vote,
@@ -221,6 +226,7 @@ impl Connection {
             .local_node
             .seal(self.target, &self.member, &header)
             .map_err(unreachable)?;
+
         // Snapshots use a separate connection, so that they do not delay heartbeats.
         let mut client = self.peers.client(&self.member).map_err(|error| {
             unreachable(WireError::new(ErrorCode::Unavailable, error.to_string()))
@@ -233,6 +239,7 @@ impl Connection {
                 StorageIOError::read_snapshot(Some(meta.signature()), &error).into(),
             ));
         }
+
         let body = response
             .map_err(|status| unreachable(WireError::from(&status)))?
             .into_inner()
@@ -245,8 +252,8 @@ impl Connection {
     }
 }
 
-/// Reads a snapshot into the stream. Stops without an error if the stream is closed, because the response contains the
-/// cause.
+/// Reads a snapshot into the stream of chunks. Only the first chunk has the header. If the stream
+/// is closed, it stops without an error, because the response of the peer contains the cause.
 fn read_chunks(
     file: &SnapshotFile,
     header: Bytes,

@@ -24,7 +24,7 @@ use crate::protocol::types::{Member, NodeId};
 use crate::protocol::wire::{MESSAGE_BYTES_MAX, decode};
 use crate::transport::local_node::LocalNode;
 
-/// Time for some megabytes of the history from another region.
+/// Timeout for reading the history of a peer. It suffices for some megabytes from another region.
 const HISTORY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// What a connection is for.
@@ -32,7 +32,7 @@ const HISTORY_TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) enum Traffic {
     Entries,
     History,
-    /// Votes, heartbeats and forwarded requests. The probes keep it open.
+    /// Votes, heartbeats and forwarded requests. The probes keep this connection open.
     Other,
 }
 
@@ -43,7 +43,7 @@ type Clients = BTreeMap<(String, Traffic), RaftClient<Channel>>;
 pub struct Peers {
     pub(crate) local_node: LocalNode,
     tls: ClientTls,
-    /// By address.
+    /// The shared connections, by the address of the peer and their purpose.
     clients: Arc<Mutex<Clients>>,
 }
 
@@ -76,6 +76,7 @@ impl Peers {
         let Ok(mut client) = self.shared_client(&member.raft, Traffic::Other) else {
             return Err(ProposeError::NotLeader { leader: None });
         };
+
         match call(deadline, body, |request| client.propose(request)).await {
             Ok(answer) => answer,
             Err(error) => {
@@ -102,6 +103,7 @@ impl Peers {
         let Ok(mut client) = self.shared_client(&member.raft, Traffic::Other) else {
             return Err(ProposeError::NotLeader { leader: None });
         };
+
         call(deadline, body, |request| client.report_heartbeats(request))
             .await
             .unwrap_or(Err(ProposeError::Unknown))
@@ -122,6 +124,7 @@ impl Peers {
         let Ok(mut client) = self.shared_client(&member.raft, Traffic::Other) else {
             return Err(ProposeError::NotLeader { leader: None });
         };
+
         match call(deadline, body, |request| client.user_action(request)).await {
             Ok(answer) => answer,
             Err(error) => {
@@ -146,8 +149,10 @@ impl Peers {
         let mut client = self
             .shared_client(&member.raft, Traffic::Other)
             .map_err(OperationError::unreachable)?;
+
         match call(deadline, body, |request| client.change_membership(request)).await {
             Ok(answer) => answer,
+            // The leader has rejected the request itself, so nothing was changed.
             Err(error)
                 if matches!(error.code, ErrorCode::InvalidRequest | ErrorCode::Forbidden) =>
             {
@@ -226,6 +231,7 @@ impl Peers {
         Ok((PeerInfo::decode(&answer.body)?, asked_at.elapsed()))
     }
 
+    /// Returns the connection to this address for this purpose, and creates it on first use.
     pub(crate) fn shared_client(
         &self,
         address: &str,

@@ -29,7 +29,7 @@ impl PeerStatus {
     /// Describes why the member at this address was not reached; `None` if it responded.
     pub(crate) fn failure(&self, node: NodeId, address: &str) -> Option<String> {
         let message = &self.response.as_ref().err()?.message;
-        // The transport puts its own words and the address before the cause.
+        // The message of the transport has the form `... ADDRESS: CAUSE`. Only the cause is kept.
         let cause = message
             .rsplit_once(&format!("{address}: "))
             .map_or(message.as_str(), |(_, cause)| cause);
@@ -87,29 +87,38 @@ pub(crate) async fn probe_peers_with(
     request: &PeerInfoRequest,
     timeout: Duration,
 ) -> BTreeMap<NodeId, PeerStatus> {
-    join_all(members.into_iter().map(|(node, member)| async move {
-        let answer = peers.probe(&member.raft, request, timeout).await;
-        let now = wall_clock();
-        let peer_status = match answer {
-            Ok((peer_info, round_trip)) => {
-                let half_ms = u64::try_from(round_trip.as_millis() / 2).unwrap_or_default();
-                let clock_skew_ms =
-                    peer_info.time.plus_ms(half_ms).0.cast_signed() - now.0.cast_signed();
-                PeerStatus {
-                    response: Ok(peer_info),
-                    round_trip,
-                    clock_skew_ms,
-                }
+    let probes = members.into_iter().map(|(node, member)| async move {
+        (
+            node,
+            probe_peer(peers, &member.raft, request, timeout).await,
+        )
+    });
+    join_all(probes).await.into_iter().collect()
+}
+
+async fn probe_peer(
+    peers: &Peers,
+    address: &str,
+    request: &PeerInfoRequest,
+    timeout: Duration,
+) -> PeerStatus {
+    let answer = peers.probe(address, request, timeout).await;
+    let now = wall_clock();
+    match answer {
+        Ok((peer_info, round_trip)) => {
+            // The peer read its clock about half a round trip ago.
+            let half_ms = u64::try_from(round_trip.as_millis() / 2).unwrap_or_default();
+            let peer_now = peer_info.time.plus_ms(half_ms);
+            PeerStatus {
+                response: Ok(peer_info),
+                round_trip,
+                clock_skew_ms: peer_now.0.cast_signed() - now.0.cast_signed(),
             }
-            Err(error) => PeerStatus {
-                response: Err(error),
-                round_trip: timeout,
-                clock_skew_ms: 0,
-            },
-        };
-        (node, peer_status)
-    }))
-    .await
-    .into_iter()
-    .collect()
+        }
+        Err(error) => PeerStatus {
+            response: Err(error),
+            round_trip: timeout,
+            clock_skew_ms: 0,
+        },
+    }
 }
