@@ -19,14 +19,15 @@ const PROGRAM: &str = "prometheus-alertmanager";
 /// Time limit until the nodes have found each other, which takes at least ten seconds.
 const SETTLE_LIMIT: Duration = Duration::from_secs(60);
 
-/// Concurrent producers, and alerts per request as sent by Prometheus.
+/// Number of producers that send at the same time.
 const PRODUCERS: usize = 6;
+/// Alerts per request, as many as Prometheus sends.
 const BATCH: u64 = 64;
 
 /// Duration of the load.
 const FLOOD: Duration = Duration::from_secs(10);
 
-/// Limit for alerts, which the nodes keep in memory.
+/// Limit for the alerts of the load, because the nodes keep all of them in memory.
 const FLOOD_ALERTS: u64 = 600_000;
 
 /// Size of an alert.
@@ -34,15 +35,16 @@ const ALERT_BYTES: usize = 512;
 
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Grouping {
-    /// By name, as in the examples of the documentation.
+    /// One group for each alert name, as in the examples of Alertmanager's documentation.
     ByName,
     /// One notification per alert, as Tiercel does by default.
     Alone,
 }
 
-/// Running cluster.
+/// A running cluster of Alertmanagers.
 #[derive(Debug)]
 pub(super) struct Alertmanagers {
+    /// The process of each node, and the address of its API.
     nodes: Vec<(Daemon, SocketAddr)>,
     client: reqwest::Client,
 }
@@ -64,6 +66,7 @@ pub(super) fn measure(directory: &Path, report: &Report<'_>) -> anyhow::Result<(
         report.skip("Alertmanager", &why);
         return Ok(());
     }
+
     let hosts: Vec<Host> = (0..3).map(|_| Host::loopback()).collect();
     // Nothing listens here; no notification is due during the measurement.
     let webhook = format!("http://{}/hook", free_address()?);
@@ -71,6 +74,7 @@ pub(super) fn measure(directory: &Path, report: &Report<'_>) -> anyhow::Result<(
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
+
     let started_at = Instant::now();
     let producers = (0..PRODUCERS).map(async |producer| {
         let mut taken = 0;
@@ -90,6 +94,7 @@ pub(super) fn measure(directory: &Path, report: &Report<'_>) -> anyhow::Result<(
         .block_on(join_all(producers))
         .into_iter()
         .sum::<anyhow::Result<u64>>()?;
+
     let rate = taken as f64 / started_at.elapsed().as_secs_f64();
     report.result(
         "Alertmanager: same alerts, in memory of three nodes",
@@ -112,6 +117,7 @@ impl Alertmanagers {
         let config = directory.join("alertmanager.yml");
         std::fs::write(&config, configuration(webhook, grouping).to_string())?;
         let config = format!("--config.file={}", config.display());
+
         let mut peers: Vec<String> = Vec::new();
         let mut nodes = Vec::new();
         for (number, host) in hosts.iter().enumerate() {
@@ -130,6 +136,7 @@ impl Alertmanagers {
             arguments.extend(peers.iter().map(|peer| format!("--cluster.peer={peer}")));
             peers.push(gossip.to_string());
             let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
+
             let daemon = Daemon::start_in(
                 host.network.as_deref(),
                 &name,
@@ -137,21 +144,21 @@ impl Alertmanagers {
                 &arguments,
                 directory,
             )?;
-            // The first node must start first: it sends the notifications.
+            // The nodes start one after the other, because the first node sends the notifications.
             wait_for("an Alertmanager", SETTLE_LIMIT, || {
                 get(web, "/-/ready").ok()
             })
             .with_context(|| daemon.log_tail())?;
             nodes.push((daemon, web));
         }
+
         let alertmanagers = Self {
             nodes,
             client: client(directory)?,
         };
         let have_settled = || {
-            alertmanagers
-                .nodes
-                .iter()
+            let mut nodes = alertmanagers.nodes.iter();
+            nodes
                 .all(|(_, web)| has_settled(*web, hosts.len()))
                 .then_some(())
         };
@@ -190,7 +197,7 @@ impl Alertmanagers {
     }
 }
 
-/// Returns an alert with the size of Tiercel's.
+/// Returns an alert that is padded to the size of the alerts in Tiercel's benchmarks.
 pub(super) fn alert(producer: usize, number: u64) -> Value {
     let mut alert = json!({
         "labels": {
@@ -235,7 +242,8 @@ fn has_settled(web: SocketAddr, members: usize) -> bool {
         && status["cluster"]["peers"].as_array().map(Vec::len) == Some(members)
 }
 
-/// reqwest is built without a default TLS provider, so the client needs a configuration even for plain HTTP.
+/// Creates the HTTP client of the producers. reqwest is built without a default TLS provider, so
+/// the client needs a TLS configuration even for plain HTTP.
 fn client(directory: &Path) -> anyhow::Result<reqwest::Client> {
     let files = Pki::create(&directory.join("pki"))?.issue(Role::Client, "producer")?;
     let tls = ClientTls::new(&Credentials::load(files, Role::Client)?);

@@ -1,5 +1,8 @@
-//! Archives in real servers, which are down while alerts arrive and the leader is killed; and the throughput of
-//! PostgreSQL and Kafka beside one request per alert, as falcosidekick sends them.
+//! Benchmarks of archives in real servers.
+//!
+//! First the servers are down while alerts arrive and the leader is killed, and no alert may be
+//! lost or stored twice. Then the throughput of PostgreSQL and Kafka is compared with sending one
+//! request per alert, as falcosidekick does.
 
 use std::path::Path;
 use std::thread::sleep;
@@ -12,15 +15,16 @@ use tiercel_tests::harness::{
     wait_for,
 };
 
-use super::archive_servers::{ArchiveServers, Stored};
-use super::load::{self, Amount};
+use super::archive_servers::ArchiveServers;
+use super::load::{self, Amount, Load};
 use super::report::{Goal, Report};
 
-/// Time with the load before and after the outage.
+/// How long the load runs before and after the outage.
 const MARGIN: Duration = Duration::from_secs(10);
 
-/// Alerts that are sent one by one, and the connections of falcosidekick for them.
+/// Number of alerts that are sent one by one, for the comparison with falcosidekick.
 const SINGLE: u64 = 4_000;
+/// Number of connections over which falcosidekick would send these alerts.
 const CONNECTIONS: u64 = 4;
 
 /// Time limit of each step on a busy machine.
@@ -39,6 +43,7 @@ pub(super) fn measure(
         );
         return Ok(());
     };
+
     let webhook = WebhookReceiver::start()?;
     let pki = Pki::create(&directory.join("pki"))?;
     let setup = ClusterSetup {
@@ -53,45 +58,25 @@ pub(super) fn measure(
     let mut cluster = Cluster::start_on(&hosts, directory, &pki, &setup, &settings)?;
 
     let duration = outage + MARGIN * 2;
-    let sent = (rate * duration.as_secs()).next_multiple_of(6);
-    let load = load::start(
-        "outage",
-        &cluster,
-        &pki,
-        Amount {
-            alerts: sent,
-            rate,
-            duration: duration + TIME_LIMIT,
-        },
-    )?;
-    wait_for("the first archived alert", TIME_LIMIT, || {
-        servers.kafka.messages().ok().filter(|count| *count > 0)
-    })?;
-    sleep(MARGIN.saturating_sub(load.started_at().elapsed()));
-    servers.begin_outage()?;
-    let down_at = Instant::now();
-    sleep(outage / 4);
-    let before = memory(&cluster)?;
-    sleep((outage / 2).saturating_sub(down_at.elapsed()));
-    let leader = cluster.wait_for_leader(TIME_LIMIT)?;
-    cluster.node_mut(leader).kill()?;
-    cluster.node_mut(leader).restart()?;
-    sleep(outage.saturating_sub(down_at.elapsed()));
-    let after = memory(&cluster)?;
-    servers.end_outage()?;
+    let sent = (rate * duration.as_secs()).next_multiple_of(load::AGENTS);
+    let amount = Amount {
+        alerts: sent,
+        rate,
+        duration: duration + TIME_LIMIT,
+    };
+    let load = load::start("outage", &cluster, &pki, amount)?;
+    let seen = run_outage(&mut cluster, &mut servers, &load, outage)?;
     let acked = load.finish()?.acked;
     anyhow::ensure!(acked == sent, "{acked} of {sent} alerts were acked");
-    // Without an error: the table shows what is missing.
-    let lag = || {
-        Some(metric_sum(
-            &cluster.metrics(leader).ok()?,
-            "tiercel_aggregator_archive_lag_alerts",
-        ))
-    };
+
+    // A timeout is ignored, because the results show how many alerts are missing.
     wait_for("all alerts in the archives", 3 * TIME_LIMIT, || {
-        lag().filter(|lag| *lag == 0)
+        let metrics = cluster.metrics(seen.restarted).ok()?;
+        let lag = metric_sum(&metrics, "tiercel_aggregator_archive_lag_alerts");
+        (lag == 0).then_some(())
     })
     .ok();
+
     let what = format!(
         "archive down for {} s at {rate} alerts/s, leader killed",
         outage.as_secs()
@@ -102,34 +87,79 @@ pub(super) fn measure(
         "alerts",
         Goal::None,
     );
-    for (
-        server,
-        Stored {
-            alerts,
-            distinct_ids,
-        },
-    ) in servers.stored()?
-    {
+    report_stored(&servers, acked, report)?;
+    let what = "growth of the largest node in the last 3/4 of the outage";
+    report.result(what, seen.growth_mib, "MiB", Goal::AtMost(64.0));
+
+    throughput(&cluster, receivers, &servers.postgresql, directory, report)
+}
+
+/// What was observed during the outage of the servers.
+struct Outage {
+    /// The position of the leader that was killed and restarted.
+    restarted: usize,
+    /// How much the memory of the largest node grew in the last three quarters of the outage.
+    growth_mib: f64,
+}
+
+/// Takes the servers down for the time `outage`, and kills the leader in the middle of it.
+fn run_outage(
+    cluster: &mut Cluster,
+    servers: &mut ArchiveServers<'_>,
+    load: &Load,
+    outage: Duration,
+) -> anyhow::Result<Outage> {
+    wait_for("the first archived alert", TIME_LIMIT, || {
+        servers.kafka.messages().ok().filter(|count| *count > 0)
+    })?;
+    sleep(MARGIN.saturating_sub(load.started_at().elapsed()));
+
+    servers.begin_outage()?;
+    let down_at = Instant::now();
+    sleep(outage / 4);
+    let before = memory(cluster)?;
+
+    sleep((outage / 2).saturating_sub(down_at.elapsed()));
+    let leader = cluster.wait_for_leader(TIME_LIMIT)?;
+    cluster.node_mut(leader).kill()?;
+    cluster.node_mut(leader).restart()?;
+
+    sleep(outage.saturating_sub(down_at.elapsed()));
+    let after = memory(cluster)?;
+    servers.end_outage()?;
+    Ok(Outage {
+        restarted: leader,
+        growth_mib: after - before,
+    })
+}
+
+/// Reports for each server how many of the acked alerts it lacks, and how many it has twice.
+fn report_stored(
+    servers: &ArchiveServers<'_>,
+    acked: u64,
+    report: &Report<'_>,
+) -> anyhow::Result<()> {
+    for (server, stored) in servers.stored()? {
+        let lost = acked as f64 - stored.distinct_ids as f64;
+        let twice = (stored.alerts - stored.distinct_ids) as f64;
         report.result(
             &format!("{server}: lost"),
-            acked as f64 - distinct_ids as f64,
+            lost,
             "alerts",
             Goal::Exactly(0.0),
         );
         report.result(
             &format!("{server}: twice"),
-            (alerts - distinct_ids) as f64,
+            twice,
             "alerts",
             Goal::Exactly(0.0),
         );
     }
-    let what = "growth of the largest node in the last 3/4 of the outage";
-    report.result(what, after - before, "MiB", Goal::AtMost(64.0));
-
-    throughput(&cluster, receivers, &servers.postgresql, directory, report)
+    Ok(())
 }
 
-/// Measures how fast new archives get all stored alerts, beside one request per alert.
+/// Measures how fast a new archive receives all stored alerts, and compares that with one request
+/// per alert.
 fn throughput(
     cluster: &Cluster,
     mut receivers: Vec<Value>,
@@ -137,32 +167,18 @@ fn throughput(
     directory: &Path,
     report: &Report<'_>,
 ) -> anyhow::Result<()> {
-    let count = |table: &str| {
-        database
-            .query(&format!("SELECT count(*) FROM {table}"))
-            .ok()?
-            .parse()
-            .ok()
-    };
-    let alerts: f64 = count("falco_alerts").context("the database has no alerts")?;
-    let mut fill = |kind: &str, options: Value, stored: &dyn Fn() -> Option<f64>| {
+    let alerts = count_rows(database, "falco_alerts").context("the database has no alerts")?;
+    let mut add_archive = |kind: &str, options: Value| {
         receivers.push(json!({ "name": kind, (kind): options }));
-        cluster.apply_config(&json!({ "receivers": receivers }))?;
-        let first = wait_for("the first alerts", TIME_LIMIT, || {
-            stored().filter(|stored| *stored > 0.0)
-        })?;
-        let started_at = Instant::now();
-        wait_for("all alerts", TIME_LIMIT, || {
-            stored().filter(|stored| *stored >= alerts)
-        })?;
-        let rate = (alerts - first) / started_at.elapsed().as_secs_f64();
-        report.result(&format!("{kind} in batches"), rate, "alerts/s", Goal::None);
-        anyhow::Ok(())
+        cluster.apply_config(&json!({ "receivers": receivers }))
     };
+
     let options = json!({
         "address": database.address(), "user": "tiercel", "database": "postgres", "table": "batches",
     });
-    fill("postgresql", options, &|| count("batches"))?;
+    add_archive("postgresql", options)?;
+    let rate = fill_rate(alerts, || count_rows(database, "batches"))?;
+    report.result("postgresql in batches", rate, "alerts/s", Goal::None);
     let what = format!("with one request per alert, {CONNECTIONS} connections");
     report.result(
         &format!("postgresql {what}"),
@@ -170,6 +186,7 @@ fn throughput(
         "alerts/s",
         Goal::None,
     );
+
     let Some(kafka) = Kafka::start(directory)? else {
         report.skip(
             "throughput of Kafka",
@@ -177,9 +194,9 @@ fn throughput(
         );
         return Ok(());
     };
-    fill("kafka", json!({ "brokers": [kafka.address()] }), &|| {
-        Some(kafka.messages().ok()? as f64)
-    })?;
+    add_archive("kafka", json!({ "brokers": [kafka.address()] }))?;
+    let rate = fill_rate(alerts, || Some(kafka.messages().ok()? as f64))?;
+    report.result("kafka in batches", rate, "alerts/s", Goal::None);
     report.result(
         &format!("kafka {what}"),
         kafka.produce(SINGLE, CONNECTIONS)?,
@@ -189,9 +206,31 @@ fn throughput(
     Ok(())
 }
 
+fn count_rows(database: &Postgresql, table: &str) -> Option<f64> {
+    let count = database
+        .query(&format!("SELECT count(*) FROM {table}"))
+        .ok()?;
+    count.parse().ok()
+}
+
+/// Waits until `stored` has reached `alerts`, and returns the alerts per second since the first
+/// alerts arrived.
+fn fill_rate(alerts: f64, stored: impl Fn() -> Option<f64>) -> anyhow::Result<f64> {
+    let first = wait_for("the first alerts", TIME_LIMIT, || {
+        stored().filter(|stored| *stored > 0.0)
+    })?;
+    let started_at = Instant::now();
+    wait_for("all alerts", TIME_LIMIT, || {
+        stored().filter(|stored| *stored >= alerts)
+    })?;
+    Ok((alerts - first) / started_at.elapsed().as_secs_f64())
+}
+
 /// Inserts archived alerts into another table, each in a transaction of its own, and returns how many per second.
 fn insert_singly(database: &Postgresql, directory: &Path) -> anyhow::Result<f64> {
     database.query("CREATE TABLE single (LIKE falco_alerts INCLUDING ALL)")?;
+
+    // Each connection gets a file with one INSERT statement for each of its alerts.
     let mut files = Vec::new();
     for connection in 0..CONNECTIONS {
         let count = SINGLE / CONNECTIONS;
@@ -204,29 +243,30 @@ fn insert_singly(database: &Postgresql, directory: &Path) -> anyhow::Result<f64>
         database.export(&statements, &file)?;
         files.push(file);
     }
+
     let started_at = Instant::now();
     std::thread::scope(|scope| {
         let running: Vec<_> = files
             .iter()
             .map(|file| scope.spawn(|| database.execute(file)))
             .collect();
-        running.into_iter().try_for_each(|it| {
-            it.join()
+        running.into_iter().try_for_each(|client| {
+            client
+                .join()
                 .map_err(|_| anyhow::anyhow!("a client panicked"))?
         })
     })?;
     let elapsed = started_at.elapsed().as_secs_f64();
-    Ok(database
-        .query("SELECT count(*) FROM single")?
-        .parse::<f64>()?
-        / elapsed)
+
+    let inserted: f64 = database.query("SELECT count(*) FROM single")?.parse()?;
+    Ok(inserted / elapsed)
 }
 
-/// Returns the memory of the largest node.
+/// Returns the resident memory of the largest node, in MiB.
 fn memory(cluster: &Cluster) -> anyhow::Result<f64> {
-    let nodes =
-        (0..cluster.len()).map(|position| resident_mib(cluster.node(position).daemon().pid()));
-    nodes
-        .collect::<anyhow::Result<Vec<_>>>()
-        .map(|nodes| nodes.into_iter().fold(0.0, f64::max))
+    let mut largest: f64 = 0.0;
+    for position in 0..cluster.len() {
+        largest = largest.max(resident_mib(cluster.node(position).daemon().pid())?);
+    }
+    Ok(largest)
 }

@@ -1,4 +1,4 @@
-//! Servers for archives.
+//! The real servers of the archive benchmark: PostgreSQL, Kafka, MinIO for S3, and OpenSearch.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -44,7 +44,8 @@ struct HttpServer {
     daemon: Daemon,
 }
 
-/// Alerts of the load in an archive. Those of the cluster itself are archived too.
+/// How many alerts of the load an archive has. The cluster's own alerts are archived too, but are
+/// not counted here.
 pub(super) struct Stored {
     pub(super) alerts: u64,
     pub(super) distinct_ids: u64,
@@ -54,38 +55,16 @@ impl<'a> ArchiveServers<'a> {
     /// Starts the servers; `None` if one is not installed.
     pub(super) fn start(directory: &'a Path) -> anyhow::Result<Option<Self>> {
         std::fs::create_dir_all(directory)?;
-        let [index, bucket] =
-            ["opensearch", "minio"].map(|name| directory.join(name).display().to_string());
-        let address = free_address()?;
-        let arguments = [&*index, &address.port().to_string()];
-        let Some(opensearch) =
-            HttpServer::start("opensearch", &arguments, address, "/", directory)?
-        else {
+        let Some(opensearch) = HttpServer::start_opensearch(directory)? else {
             return Ok(None);
         };
-        let (address, console) = (free_address()?, free_address()?.to_string());
-        let arguments = [
-            "server",
-            "--quiet",
-            "--address",
-            &address.to_string(),
-            "--console-address",
-            &console,
-            &bucket,
-        ];
-        let Some(s3) = HttpServer::start(
-            "minio",
-            &arguments,
-            address,
-            "/minio/health/cluster",
-            directory,
-        )?
-        else {
+        let Some(s3) = HttpServer::start_minio(directory)? else {
             return Ok(None);
         };
         let Some((postgresql, kafka)) = Postgresql::start()?.zip(Kafka::start(directory)?) else {
             return Ok(None);
         };
+
         std::fs::write(directory.join("credentials"), CREDENTIALS)?;
         let servers = Self {
             postgresql,
@@ -94,6 +73,7 @@ impl<'a> ArchiveServers<'a> {
             opensearch,
             directory,
         };
+        // The first read creates the bucket.
         servers.read_bucket()?;
         Ok(Some(servers))
     }
@@ -113,7 +93,8 @@ impl<'a> ArchiveServers<'a> {
         ]
     }
 
-    /// Kills PostgreSQL and pauses the others. They process requests that have timed out when they continue.
+    /// Kills PostgreSQL and pauses the other servers. When a paused server continues, it still
+    /// processes the requests that have timed out meanwhile.
     pub(super) fn begin_outage(&mut self) -> anyhow::Result<()> {
         self.postgresql.kill()?;
         self.paused().into_iter().try_for_each(Daemon::pause)
@@ -138,32 +119,30 @@ impl<'a> ArchiveServers<'a> {
             let sql = format!("SELECT count({what}) FROM falco_alerts WHERE rule LIKE 'Storm%'");
             anyhow::Ok(self.postgresql.query(&sql)?.parse()?)
         };
+
         wait_for("a refresh", TIME_LIMIT, || {
             get(self.opensearch.address, "/_refresh").ok()
         })?;
         let found: Value =
             serde_json::from_str(&get(self.opensearch.address, "/_count?q=rule:Storm*")?.1)?;
-        // The ID of a document is that of its alert.
+        // The ID of a document is the ID of its alert, so all documents are distinct.
         let documents = found["count"]
             .as_u64()
             .with_context(|| format!("OpenSearch responded with {found}"))?;
+
+        let postgresql = Stored {
+            alerts: count("*")?,
+            distinct_ids: count("DISTINCT alert_id")?,
+        };
+        let opensearch = Stored {
+            alerts: documents,
+            distinct_ids: documents,
+        };
         Ok([
-            (
-                "PostgreSQL",
-                Stored {
-                    alerts: count("*")?,
-                    distinct_ids: count("DISTINCT alert_id")?,
-                },
-            ),
+            ("PostgreSQL", postgresql),
             ("Kafka", Stored::count(&self.kafka.values()?.concat())?),
             ("S3", Stored::count(&self.read_bucket()?)?),
-            (
-                "OpenSearch",
-                Stored {
-                    alerts: documents,
-                    distinct_ids: documents,
-                },
-            ),
+            ("OpenSearch", opensearch),
         ])
     }
 
@@ -184,7 +163,37 @@ impl<'a> ArchiveServers<'a> {
 }
 
 impl HttpServer {
-    /// Starts a program, and waits until it serves the path `ready`.
+    fn start_opensearch(directory: &Path) -> anyhow::Result<Option<Self>> {
+        let data = directory.join("opensearch").display().to_string();
+        let address = free_address()?;
+        let arguments = [&*data, &address.port().to_string()];
+        Self::start("opensearch", &arguments, address, "/", directory)
+    }
+
+    fn start_minio(directory: &Path) -> anyhow::Result<Option<Self>> {
+        let data = directory.join("minio").display().to_string();
+        let address = free_address()?;
+        let console = free_address()?.to_string();
+        let arguments = [
+            "server",
+            "--quiet",
+            "--address",
+            &address.to_string(),
+            "--console-address",
+            &console,
+            &data,
+        ];
+        Self::start(
+            "minio",
+            &arguments,
+            address,
+            "/minio/health/cluster",
+            directory,
+        )
+    }
+
+    /// Starts a program, and waits until it serves the path `ready`. Returns `None` if the program
+    /// is not installed.
     fn start(
         name: &str,
         arguments: &[&str],

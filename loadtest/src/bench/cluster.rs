@@ -11,10 +11,11 @@ use tiercel_tests::harness::{
     resident_mib, wait_for,
 };
 
+use super::arguments::{BenchArguments, Part};
 use super::disk::sync_times;
+use super::fleet;
 use super::load::{self, Amount, Load, Taken};
 use super::report::{Goal, Report, milliseconds, quantile};
-use super::{BenchArguments, Part, fleet};
 use crate::storm::Wait;
 
 /// Number of members.
@@ -26,7 +27,7 @@ const IDLE: Duration = Duration::from_secs(10);
 /// Duration of the maximum load.
 const FLOOD: Duration = Duration::from_secs(15);
 
-/// More alerts than any machine accepts in that time.
+/// Limit for the alerts of the maximum load. No machine accepts this many within [`FLOOD`].
 const FLOOD_ALERTS: u64 = 3_000_000;
 
 /// Duration of a constant load.
@@ -38,7 +39,7 @@ const FAILOVER_RATE: u64 = 120;
 /// Number of killed leaders.
 const KILLS: usize = 3;
 
-/// Duration of the load before a fault, in which all agents connect, and after a rolling restart.
+/// How long the load runs before a fault, so that all agents connect, and after a rolling restart.
 const CALM: Duration = Duration::from_secs(2);
 
 /// Duration of the load after a fault of the leader. Longer failovers are reported as this time.
@@ -61,15 +62,21 @@ const TERM: &str = "tiercel_aggregator_raft_term";
 const HISTORY_QUEUED: &str = "tiercel_aggregator_history_queued_alerts";
 const HISTORY_DROPPED: &str = "tiercel_aggregator_history_dropped_alerts_total";
 
-/// Benchmark on the shared cluster.
+/// A benchmark that runs on the shared cluster.
 type Measure<'a> = dyn Fn(&mut Stage<'_>) -> anyhow::Result<()> + 'a;
 
-/// Shared cluster.
+/// The cluster that the benchmarks of this file share.
 struct Stage<'a> {
     directory: &'a Path,
     pki: Pki,
     cluster: Cluster,
     report: &'a Report<'a>,
+}
+
+/// What a member has used since it started.
+struct Usage {
+    processor_ns: f64,
+    log_writes: f64,
 }
 
 /// Runs the selected benchmarks.
@@ -82,7 +89,9 @@ pub(super) fn measure(
     let parts: [(Part, &Measure<'_>); 6] = [
         (Part::Idle, &|stage| stage.idle()),
         (Part::Accept, &|stage| stage.accept()),
-        (Part::Findings, &|stage| stage.remember(arguments.findings)),
+        (Part::Findings, &|stage| {
+            stage.store_findings(arguments.findings)
+        }),
         (Part::Failover, &|stage| {
             stage.kill_leaders().and_then(|()| stage.freeze_leader())
         }),
@@ -92,6 +101,7 @@ pub(super) fn measure(
     if !parts.iter().any(|(part, _)| wants(*part)) {
         return Ok(());
     }
+
     let receiver = WebhookReceiver::start()?;
     let pki = Pki::create(&directory.join("pki"))?;
     let setup = ClusterSetup {
@@ -108,6 +118,7 @@ pub(super) fn measure(
     });
     let hosts: Vec<Host> = (0..MEMBERS).map(|_| Host::loopback()).collect();
     let cluster = Cluster::start_on(&hosts, directory, &pki, &setup, &settings)?;
+
     let mut stage = Stage {
         directory,
         pki,
@@ -122,46 +133,51 @@ pub(super) fn measure(
 }
 
 impl Stage<'_> {
+    /// Measures the CPU time and the log writes of the members without any load.
     fn idle(&self) -> anyhow::Result<()> {
         self.wait_ready()?;
-        let sample = |position| {
-            let writes = metric_sum(&self.cluster.metrics(position)?, LOG_WRITES);
-            anyhow::Ok((processor_ns(self.pid(position))?, writes as f64))
-        };
-        let before = self
-            .positions()
-            .map(sample)
-            .collect::<anyhow::Result<Vec<_>>>()?;
+        let before = self.usage()?;
         let started_at = Instant::now();
         sleep(IDLE);
         let seconds = started_at.elapsed().as_secs_f64();
-        let after = self
-            .positions()
-            .map(sample)
-            .collect::<anyhow::Result<Vec<_>>>()?;
-        let most = |of: fn(&(f64, f64)) -> f64| {
-            let rates = before
-                .iter()
-                .zip(&after)
-                .map(|(before, after)| (of(after) - of(before)) / seconds);
-            rates.fold(0.0, f64::max)
-        };
-        let processor = most(|(processor_ns, _)| *processor_ns) / 1e7;
+        let after = self.usage()?;
+
+        let mut processor_ns: f64 = 0.0;
+        let mut log_writes: f64 = 0.0;
+        for (before, after) in before.iter().zip(&after) {
+            processor_ns = processor_ns.max(after.processor_ns - before.processor_ns);
+            log_writes = log_writes.max(after.log_writes - before.log_writes);
+        }
+
+        // One percent of a second is 1e7 ns.
+        let percent = processor_ns / seconds / 1e7;
         self.report.result(
             "idle: CPU of the busiest node",
-            processor,
+            percent,
             "%",
             Goal::AtMost(1.0),
         );
         self.report.result(
             "idle: log writes",
-            most(|(_, writes)| *writes),
+            log_writes / seconds,
             "/s",
             Goal::AtMost(5.0),
         );
         Ok(())
     }
 
+    fn usage(&self) -> anyhow::Result<Vec<Usage>> {
+        let mut all = Vec::new();
+        for position in self.positions() {
+            all.push(Usage {
+                log_writes: metric_sum(&self.cluster.metrics(position)?, LOG_WRITES) as f64,
+                processor_ns: processor_ns(self.pid(position))?,
+            });
+        }
+        Ok(all)
+    }
+
+    /// Measures the highest rate of accepted alerts, and then the latency of acks at lower rates.
     fn accept(&self) -> anyhow::Result<()> {
         let fsync_ms = milliseconds(quantile(&mut sync_times(self.directory)?, 0.99));
         let rate = self.flood("flood", FLOOD_ALERTS, FLOOD)?.per_second();
@@ -171,6 +187,7 @@ impl Stage<'_> {
             "/s",
             Goal::AtLeast(15_000.0),
         );
+
         #[expect(
             clippy::cast_possible_truncation,
             clippy::cast_sign_loss,
@@ -190,21 +207,18 @@ impl Stage<'_> {
         self.wait_ready()?;
         let term = self.highest(TERM)?;
         let dropped = self.highest(HISTORY_DROPPED)?;
-        let taken = load::start(
-            name,
-            &self.cluster,
-            &self.pki,
-            Amount {
-                alerts,
-                rate: 0,
-                duration,
-            },
-        )?
-        .finish()?;
+
+        let amount = Amount {
+            alerts,
+            rate: 0,
+            duration,
+        };
+        let taken = load::start(name, &self.cluster, &self.pki, amount)?.finish()?;
         sleep(CALM);
         wait_for("the history to be written", TIME_LIMIT, || {
             (self.highest(HISTORY_QUEUED).ok()? == 0).then_some(())
         })?;
+
         for (what, metric, before) in [
             ("elections", TERM, term),
             ("alerts dropped by the history", HISTORY_DROPPED, dropped),
@@ -236,6 +250,7 @@ impl Stage<'_> {
                 goal,
             );
         }
+
         let health = self.cluster.get(0, "/api/v1/cluster/doctor")?;
         let write_us = health["nodes"][0]["log_write_p99_us"]
             .as_f64()
@@ -277,7 +292,8 @@ impl Stage<'_> {
         Ok(())
     }
 
-    /// A frozen leader closes no connection, like a host without power. Its own agents wait for their timeout.
+    /// Measures the failover after the leader is frozen. Like a host without power, a frozen leader
+    /// closes no connection, so its own agents have to wait for their timeout.
     fn freeze_leader(&self) -> anyhow::Result<()> {
         let (load, leader) = self.before_fault("frozen")?;
         let daemon = self.cluster.node(leader).daemon();
@@ -286,6 +302,7 @@ impl Stage<'_> {
         sleep(FAILOVER);
         let taken = load.stop();
         daemon.resume()?;
+
         let elapsed = taken?
             .first_ack_after(frozen_at)
             .map_or(FAILOVER, |acked_at| acked_at - frozen_at);
@@ -298,19 +315,17 @@ impl Stage<'_> {
         Ok(())
     }
 
-    /// Restarts each member as soon as the previous one is ready. The leader is the first, so it changes at least twice.
+    /// Restarts each member as soon as the previous member is ready. It begins with the leader, so
+    /// that the leader changes at least twice.
     fn restart_all(&mut self) -> anyhow::Result<()> {
         let (load, leader) = self.before_fault("restart")?;
-        for position in self
-            .positions()
-            .cycle()
-            .skip(leader)
-            .take(self.cluster.len())
-        {
+        let leader_first = self.positions().cycle().skip(leader);
+        for position in leader_first.take(self.cluster.len()) {
             self.cluster.node_mut(position).terminate()?;
             self.cluster.node_mut(position).restart()?;
             self.wait_ready()?;
         }
+
         sleep(CALM);
         let longest = load.stop()?.longest_wait().as_secs_f64();
         self.report.result(
@@ -322,7 +337,8 @@ impl Stage<'_> {
         Ok(())
     }
 
-    /// Connects all agents to one node: the worst case, during an upgrade of the others.
+    /// Connects all agents to one node, and measures its memory. That is the worst case, which
+    /// occurs while the other nodes are upgraded.
     fn connect(&self, agents: u64) -> anyhow::Result<()> {
         self.wait_ready()?;
         let before = resident_mib(self.pid(0))?;
@@ -336,6 +352,7 @@ impl Stage<'_> {
             (metric_sum(&page, "tiercel_aggregator_ingest_streams") >= agents).then_some(())
         };
         wait_for("all agents to be connected", TIME_LIMIT, connected)?;
+
         let what = format!("memory with {agents} connected agents, {before:.0} MiB before");
         self.report.result(
             &what,
@@ -352,11 +369,15 @@ impl Stage<'_> {
         Ok(())
     }
 
-    fn remember(&mut self, findings: u64) -> anyhow::Result<()> {
+    /// Fills the cluster with this many findings. Then it measures a snapshot, the memory, and the
+    /// restart of a follower.
+    fn store_findings(&mut self, findings: u64) -> anyhow::Result<()> {
         self.wait_ready()?;
         let known = self.counter("accepted")?;
         let missing = findings.saturating_sub(known);
-        let taken = self.flood("fill", missing.next_multiple_of(6) + 6, FILLING)?;
+        // Each agent sends the same number of alerts, and at least one.
+        let alerts = missing.next_multiple_of(load::AGENTS) + load::AGENTS;
+        let taken = self.flood("fill", alerts, FILLING)?;
         let evicted = metric_sum(
             &self.cluster.metrics(0)?,
             "tiercel_aggregator_findings_evicted_total",
@@ -366,21 +387,29 @@ impl Stage<'_> {
             .note(&format!("{findings} findings stored, {evicted} evicted"));
 
         self.snapshot()?;
-        let largest = |mib: fn(u32) -> anyhow::Result<f64>| {
-            self.positions().try_fold(0.0, |most, position| {
-                anyhow::Ok(mib(self.pid(position))?.max(most))
-            })
-        };
-        let what = "memory of the largest member with these findings";
-        self.report
-            .result(what, largest(resident_mib)?, "MiB", Goal::AtMost(600.0));
-        self.report.result(
-            "highest memory of a member so far",
-            largest(peak_resident_mib)?,
-            "MiB",
-            Goal::None,
-        );
 
+        let what = "memory of the largest member with these findings";
+        self.report.result(
+            what,
+            self.largest(resident_mib)?,
+            "MiB",
+            Goal::AtMost(600.0),
+        );
+        let what = "highest memory of a member so far";
+        self.report
+            .result(what, self.largest(peak_resident_mib)?, "MiB", Goal::None);
+
+        self.restart_follower()
+    }
+
+    /// Returns the highest value of `mib` among the processes of the members.
+    fn largest(&self, mib: fn(u32) -> anyhow::Result<f64>) -> anyhow::Result<f64> {
+        self.positions()
+            .try_fold(0.0, |most, position| Ok(mib(self.pid(position))?.max(most)))
+    }
+
+    /// Kills a follower, and measures how long it takes to become ready again.
+    fn restart_follower(&mut self) -> anyhow::Result<()> {
         let follower = self
             .positions()
             .find(|position| self.cluster.leader() != Some(*position))
@@ -410,17 +439,21 @@ impl Stage<'_> {
         };
         let load = load::start("snapshot", &self.cluster, &self.pki, amount)?;
         sleep((STEADY / 2).saturating_sub(load.started_at().elapsed()));
+
         let from = load.started_at().elapsed();
         self.cluster
             .post(leader, "/api/v1/cluster/snapshot", &json!({}))?;
         let to = load.started_at().elapsed();
         let taken = load.finish()?;
+
         self.report.result(
             "snapshot of these findings on the leader",
             (to - from).as_secs_f64(),
             "s",
             Goal::None,
         );
+
+        // A batch counts as during the snapshot if its wait overlaps the time from `from` to `to`.
         let (during, others): (Vec<Wait>, Vec<Wait>) = taken
             .waits
             .into_iter()

@@ -31,13 +31,14 @@ const FAULT_AFTER: Duration = Duration::from_secs(6);
 /// Duration of the network partition.
 const CUT: Duration = Duration::from_secs(25);
 
-/// Time until all notifications are sent: the third Alertmanager node waits for 30 s after the group wait of 5 s.
+/// Time until Alertmanager has sent all notifications. Its third node waits for 30 s after the group
+/// wait of 5 s.
 const OVER_AFTER: Duration = Duration::from_secs(55);
 
 /// Time limit for Tiercel to deliver all notifications.
 const TIME_LIMIT: Duration = Duration::from_secs(60);
 
-/// Fault of the node that sends notifications.
+/// What happens to the node that sends the notifications.
 #[derive(Debug, Clone, Copy)]
 enum Fault {
     Killed,
@@ -61,49 +62,55 @@ pub(super) fn measure(directory: &Path, report: &Report<'_>) -> anyhow::Result<(
         report.skip("faults", &why);
         return Ok(());
     }
-    let mut systems: Vec<(&str, System)> = vec![("Tiercel", tiercel)];
+
+    let mut systems: Vec<(&str, System)> = vec![("Tiercel", run_tiercel)];
     match alertmanager::missing_requirement() {
-        None => systems.push(("Alertmanager", gossip)),
+        None => systems.push(("Alertmanager", run_alertmanager)),
         Some(why) => report.skip("faults of Alertmanager", &why),
     }
+
     std::thread::scope(|scope| {
-        let faults = [Fault::Killed, Fault::Isolated];
-        let runs = faults.into_iter().flat_map(|fault| {
-            systems
-                .iter()
-                .map(move |(name, system)| (fault, *name, *system))
-        });
-        let runs = runs.map(|(fault, name, system)| {
-            let directory = directory.join(format!("{name}-{fault:?}"));
-            (fault, name, scope.spawn(move || system(&directory, fault)))
-        });
-        for (fault, name, run) in runs.collect::<Vec<_>>() {
+        let mut runs = Vec::new();
+        for fault in [Fault::Killed, Fault::Isolated] {
+            for &(name, system) in &systems {
+                let directory = directory.join(format!("{name}-{fault:?}"));
+                runs.push((fault, name, scope.spawn(move || system(&directory, fault))));
+            }
+        }
+
+        for (fault, name, run) in runs {
             let counts = run.join().map_err(|_| anyhow::anyhow!("a run panicked"))?;
             let counts = counts.with_context(|| format!("{name}, {fault}"))?;
-            let goal = if name == "Tiercel" {
-                Goal::Exactly(0.0)
-            } else {
-                Goal::None
-            };
-            for (what, count, goal) in [
-                ("lost", counts.lost, goal),
-                ("duplicate", counts.duplicates, Goal::None),
-            ] {
-                let what = format!("{fault}: {what} of {ALERTS} notifications, {name}");
-                report.result(&what, count as f64, "", goal);
-            }
-            if counts.marked > 0 {
-                report.note(&format!(
-                    "{} notifications marked as possible duplicates",
-                    counts.marked
-                ));
-            }
+            report_run(report, name, fault, counts);
         }
         Ok(())
     })
 }
 
-fn tiercel(directory: &Path, fault: Fault) -> anyhow::Result<Notifications> {
+/// Prints the result of one system with one fault. Only Tiercel fails if it loses a notification.
+fn report_run(report: &Report<'_>, name: &str, fault: Fault, counts: Notifications) {
+    let goal = if name == "Tiercel" {
+        Goal::Exactly(0.0)
+    } else {
+        Goal::None
+    };
+    for (what, count, goal) in [
+        ("lost", counts.lost, goal),
+        ("duplicate", counts.duplicates, Goal::None),
+    ] {
+        let what = format!("{fault}: {what} of {ALERTS} notifications, {name}");
+        report.result(&what, count as f64, "", goal);
+    }
+    if counts.marked > 0 {
+        report.note(&format!(
+            "{} notifications marked as possible duplicates",
+            counts.marked
+        ));
+    }
+}
+
+/// Sends the load to a Tiercel cluster whose leader suffers the fault.
+fn run_tiercel(directory: &Path, fault: Fault) -> anyhow::Result<Notifications> {
     std::fs::create_dir_all(directory)?;
     let network = Network::create(3, directory)?;
     let receiver = WebhookReceiver::start_at((Network::router(), 0).into())?;
@@ -115,16 +122,13 @@ fn tiercel(directory: &Path, fault: Fault) -> anyhow::Result<Notifications> {
     };
     let settings = json!({ "agents": { "offline_after": "1h" } });
     let mut cluster = Cluster::start_on(network.hosts(), directory, &pki, &setup, &settings)?;
-    let load = load::start(
-        "faults",
-        &cluster,
-        &pki,
-        Amount {
-            alerts: ALERTS,
-            rate: RATE,
-            duration: TIME_LIMIT,
-        },
-    )?;
+
+    let amount = Amount {
+        alerts: ALERTS,
+        rate: RATE,
+        duration: TIME_LIMIT,
+    };
+    let load = load::start("faults", &cluster, &pki, amount)?;
     sleep(FAULT_AFTER.saturating_sub(load.started_at().elapsed()));
     let leader = cluster.wait_for_leader(TIME_LIMIT)?;
     let other = (leader + 1) % cluster.len();
@@ -132,6 +136,7 @@ fn tiercel(directory: &Path, fault: Fault) -> anyhow::Result<Notifications> {
         Fault::Killed => cluster.node_mut(leader).kill()?,
         Fault::Isolated => isolate(&network, leader)?,
     }
+
     let taken = load.finish()?;
     anyhow::ensure!(
         taken.acked == ALERTS,
@@ -150,7 +155,8 @@ fn tiercel(directory: &Path, fault: Fault) -> anyhow::Result<Notifications> {
     }))
 }
 
-fn gossip(directory: &Path, fault: Fault) -> anyhow::Result<Notifications> {
+/// Sends the load to three Alertmanagers, of which the first suffers the fault.
+fn run_alertmanager(directory: &Path, fault: Fault) -> anyhow::Result<Notifications> {
     std::fs::create_dir_all(directory)?;
     let network = Network::create(3, directory)?;
     let receiver = WebhookReceiver::start_at((Network::router(), 0).into())?;
@@ -159,13 +165,12 @@ fn gossip(directory: &Path, fault: Fault) -> anyhow::Result<Notifications> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
+
     let started_at = Instant::now();
     let mut is_healthy = true;
     for number in 0..ALERTS {
-        sleep(
-            Duration::from_secs_f64(number as f64 / RATE as f64)
-                .saturating_sub(started_at.elapsed()),
-        );
+        let due = Duration::from_secs_f64(number as f64 / RATE as f64);
+        sleep(due.saturating_sub(started_at.elapsed()));
         if is_healthy && started_at.elapsed() >= FAULT_AFTER {
             is_healthy = false;
             match fault {
@@ -176,6 +181,7 @@ fn gossip(directory: &Path, fault: Fault) -> anyhow::Result<Notifications> {
         let taken = runtime.block_on(alertmanagers.post(&[alert(0, number)]));
         anyhow::ensure!(taken >= 2, "only {taken} Alertmanagers accepted an alert");
     }
+
     sleep((FAULT_AFTER + CUT).saturating_sub(started_at.elapsed()));
     network.restore()?;
     sleep(OVER_AFTER.saturating_sub(started_at.elapsed()));
@@ -198,6 +204,7 @@ fn isolate(network: &Network, host: usize) -> anyhow::Result<()> {
 }
 
 impl Notifications {
+    /// Counts lost and duplicate notifications. `alerts` returns the IDs of the alerts in a body.
     fn new(deliveries: &[Delivery], alerts: impl Fn(&Value) -> Vec<Value>) -> Self {
         let alerts: Vec<String> = deliveries
             .iter()

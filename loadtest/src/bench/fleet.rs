@@ -16,7 +16,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 
-/// Concurrent handshakes.
+/// Number of TLS handshakes that run at the same time.
 const HANDSHAKES: usize = 32;
 
 /// Connected agents; disconnected when dropped.
@@ -27,7 +27,7 @@ pub(super) struct Fleet {
     _runtime: Runtime,
 }
 
-/// Connection with its stream.
+/// The open stream of one agent. It is only kept so that the connection stays open.
 #[derive(Debug)]
 struct Agent {
     _requests: mpsc::Sender<v1::ForwardRequest>,
@@ -44,6 +44,7 @@ pub(super) fn connect(directory: &Path, agents: u64, address: &str) -> anyhow::R
         .worker_threads(1)
         .enable_all()
         .build()?;
+
     let started_at = Instant::now();
     let connecting = stream::iter(certificates)
         .map(|tls| open_stream(tls, address))
@@ -80,6 +81,7 @@ fn issue(
     let files = ca
         .issue(&request)?
         .save(agents_directory, Role::Agent, &name)?;
+
     let ca = directory.join("pki/ca.pem");
     let files = TlsFiles {
         ca,
@@ -100,6 +102,7 @@ async fn open_stream(tls: ClientTls, address: &str) -> anyhow::Result<Agent> {
         generation: 1,
         kernel_release: "6.1.0".to_owned(),
     };
+
     for kind in [
         Kind::Hello(hello),
         Kind::Heartbeat(v1::Heartbeat::default()),
@@ -109,6 +112,7 @@ async fn open_stream(tls: ClientTls, address: &str) -> anyhow::Result<Agent> {
             .await
             .context("failed to send Hello")?;
     }
+
     let responses = IngestClient::new(channel)
         .forward(ReceiverStream::new(receiver))
         .await?

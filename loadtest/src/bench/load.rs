@@ -11,7 +11,7 @@ use tokio::sync::watch;
 
 use crate::storm::{Counters, Storm, Traffic, Wait};
 
-/// Who sends the load.
+/// How many agents send a load, and with how many different rules.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Senders {
     /// Number of agents.
@@ -20,17 +20,24 @@ pub(super) struct Senders {
     pub(super) rules: u64,
 }
 
+/// Number of agents in the default load. Each agent sends the same number of alerts.
+pub(super) const AGENTS: u64 = 6;
+
 const SENDERS: Senders = Senders {
-    agents: 6,
+    agents: AGENTS as usize,
     rules: 100,
 };
 
 /// Alerts per batch, as sent by real agents.
 const BATCH: u64 = 100;
 
+/// How many batches per second an agent sends if its rate is limited.
+const BATCHES_PER_SECOND: u64 = 50;
+
 /// Limit for alerts in flight per agent.
 const WINDOW: u64 = 2_000;
 
+/// The size of a load. It ends when its alerts are acked or its time is over.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Amount {
     /// Limit for alerts, all agents together.
@@ -41,7 +48,7 @@ pub(super) struct Amount {
     pub(super) duration: Duration,
 }
 
-/// Running load.
+/// A load that is being sent, with one thread for each agent.
 #[derive(Debug)]
 pub(super) struct Load {
     agents: Vec<JoinHandle<(Counters, Vec<Wait>)>>,
@@ -49,7 +56,7 @@ pub(super) struct Load {
     stop: watch::Sender<()>,
 }
 
-/// Result of a load.
+/// What the cluster has accepted of a load, and how long the acks took.
 #[derive(Debug)]
 pub(super) struct Taken {
     pub(super) acked: u64,
@@ -70,59 +77,64 @@ pub(super) fn start(
     start_from(SENDERS, name, cluster, pki, amount)
 }
 
-/// Like [`start`], with other senders.
+/// Like [`start`], with another number of agents and rules.
 pub(super) fn start_from(
-    Senders { agents, rules }: Senders,
+    senders: Senders,
     name: &str,
     cluster: &Cluster,
     pki: &Pki,
     amount: Amount,
 ) -> anyhow::Result<Load> {
-    let names: Vec<String> = (1..=agents)
+    let names: Vec<String> = (1..=senders.agents)
         .map(|number| format!("{name}-{number}"))
         .collect();
     let certificates = names
         .iter()
         .map(|name| pki.issue(Role::Agent, name))
         .collect::<anyhow::Result<Vec<_>>>()?;
+
     let started_at = Instant::now();
     let stop = watch::Sender::new(());
-    let senders = (0..)
-        .zip(names.into_iter().zip(certificates))
-        .map(|(number, (name, tls))| {
-            let alerts = amount.alerts / agents as u64;
-            let rate = amount.rate / agents as u64;
-            let traffic = Traffic {
-                alerts,
-                // With a rate, an agent sends a batch every 20 ms.
-                batch: if rate == 0 {
-                    BATCH
-                } else {
-                    (rate / 50).clamp(1, BATCH)
-                },
-                window: WINDOW,
-                rules,
-                files: alerts,
-                rate,
-            };
-            let runtime = tokio::runtime::Builder::new_current_thread()
-                .enable_all()
-                .build()?;
-            let storm =
-                Storm::against(cluster, number, tls, SpoolId::random(), traffic)?.below(&name);
-            let mut stopped = stop.subscribe();
-            let end = async move { tokio::time::timeout(amount.duration, stopped.changed()).await };
-            let run = move || runtime.block_on(storm.run_until(end, |_| {}));
-            std::thread::Builder::new()
-                .name(name)
-                .spawn(run)
-                .context("failed to start an agent")
-        });
+    let mut agents = Vec::new();
+    for (number, (name, tls)) in names.into_iter().zip(certificates).enumerate() {
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()?;
+        let traffic = traffic_of_agent(senders, amount);
+        let storm = Storm::against(cluster, number, tls, SpoolId::random(), traffic)?.below(&name);
+
+        let mut stopped = stop.subscribe();
+        let end = async move { tokio::time::timeout(amount.duration, stopped.changed()).await };
+        let thread = std::thread::Builder::new()
+            .name(name)
+            .spawn(move || runtime.block_on(storm.run_until(end, |_| {})))
+            .context("failed to start an agent")?;
+        agents.push(thread);
+    }
     Ok(Load {
-        agents: senders.collect::<anyhow::Result<_>>()?,
+        agents,
         started_at,
         stop,
     })
+}
+
+/// Returns the share of one agent in a load.
+fn traffic_of_agent(senders: Senders, amount: Amount) -> Traffic {
+    let alerts = amount.alerts / senders.agents as u64;
+    let rate = amount.rate / senders.agents as u64;
+    let batch = if rate == 0 {
+        BATCH
+    } else {
+        (rate / BATCHES_PER_SECOND).clamp(1, BATCH)
+    };
+    Traffic {
+        alerts,
+        batch,
+        window: WINDOW,
+        rules: senders.rules,
+        files: alerts,
+        rate,
+    }
 }
 
 impl Load {
@@ -143,6 +155,8 @@ impl Load {
         self.collect(Duration::ZERO)
     }
 
+    /// Waits for the agents and adds up their results. The time from the last ack of an agent to
+    /// `acks_expected_until` counts as a gap.
     fn collect(self, acks_expected_until: Duration) -> anyhow::Result<Taken> {
         let mut taken = Taken {
             acked: 0,
@@ -175,7 +189,7 @@ impl Taken {
             .fold(self.longest_gap, Duration::max)
     }
 
-    /// Returns when the first of the batches that were due after this time was acked.
+    /// Returns the time of the first ack for a batch that became due after `time`.
     pub(super) fn first_ack_after(&self, time: Duration) -> Option<Duration> {
         self.waits
             .iter()

@@ -1,10 +1,12 @@
 //! Benchmarks of a cluster with three members, and of Alertmanager under the same load.
 //!
-//! Missed targets are marked, and the fsync times of the disk are included. Only lost and repeated alerts fail.
+//! The report marks missed targets, and includes the fsync times of the disk. A missed target does
+//! not fail the command; a lost or repeated alert does.
 
 mod alertmanager;
 mod archive;
 mod archive_servers;
+mod arguments;
 mod cluster;
 mod disk;
 mod faults;
@@ -18,68 +20,12 @@ mod storm;
 use std::path::Path;
 use std::time::Duration;
 
-use clap::ValueEnum;
 use tiercel_tests::harness::Scratch;
 
+pub use arguments::{BenchArguments, Part};
 use report::Report;
 
-/// Arguments of `tiercel-loadtest bench`.
-#[derive(Debug, Clone, clap::Args)]
-pub struct BenchArguments {
-    /// Run only this benchmark; can be repeated.
-    #[arg(long = "only", value_enum)]
-    pub only: Vec<Part>,
-    /// The receiver of the cluster gets one thread for each incident, like a chat or a pager.
-    #[arg(long)]
-    pub incidents: bool,
-    /// Number of connected agents in the memory benchmark.
-    #[arg(long, default_value_t = 10_000)]
-    pub agents: u64,
-    /// Number of findings in the snapshot and restart benchmarks.
-    #[arg(long, default_value_t = 1_000_000)]
-    pub findings: u64,
-    /// Duration of the outage in the archive benchmark, in seconds.
-    #[arg(long, default_value_t = 120)]
-    pub outage: u64,
-    /// Alerts per second in the archive benchmark, and twice as many as in that of routes. A debug build accepts about 100.
-    #[arg(long, default_value_t = 1_000)]
-    pub rate: u64,
-    /// Number of alerts in the storm benchmark.
-    #[arg(long, default_value_t = 100_000)]
-    pub alerts: u64,
-}
-
-/// Benchmark.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum Part {
-    /// CPU time and log writes of idle nodes.
-    Idle,
-    /// Accepted alerts per second, and latency of acks at half of that rate.
-    Accept,
-    /// Time until the next ack after the leader is killed or frozen.
-    Failover,
-    /// Longest wait for an ack while all members are restarted, one after the other.
-    Restart,
-    /// Memory of a node with many connected agents.
-    Agents,
-    /// Memory, snapshot and restart times with many findings.
-    Findings,
-    /// Delivery rate after an outage of a receiver.
-    Outage,
-    /// Alerts per second accepted by Alertmanager.
-    Alertmanager,
-    /// Lost and repeated notifications of both systems after a node failure and a network partition.
-    Faults,
-    /// Alerts in four archives after an outage in which the leader was killed, and throughput of PostgreSQL and Kafka beside
-    /// one request per alert.
-    Archive,
-    /// Notifications about a storm of alerts, and the latency of a critical one in its middle.
-    Storm,
-    /// Notifications while a route is changed under load.
-    Routes,
-}
-
-/// Benchmark with its own cluster in its own directory.
+/// A benchmark that starts its own cluster in the given directory.
 type Measure<'a> = dyn Fn(&Path, &Report<'_>) -> anyhow::Result<()> + 'a;
 
 /// Runs benchmarks and prints the results.
@@ -91,6 +37,7 @@ pub fn run(arguments: &BenchArguments) -> anyhow::Result<()> {
     let report = Report::begin(scratch.path())?;
     let wants = |part| arguments.only.is_empty() || arguments.only.contains(&part);
     cluster::measure(&scratch.join("cluster"), arguments, &wants, &report)?;
+
     let outage = Duration::from_secs(arguments.outage);
     let others: [(Part, &Measure<'_>); 6] = [
         (Part::Outage, &outage::measure),

@@ -17,24 +17,22 @@ const TIME_LIMIT: Duration = Duration::from_secs(30);
 pub(super) fn measure(directory: &Path, report: &Report<'_>) -> anyhow::Result<()> {
     let pki = Pki::create(&directory.join("pki"))?;
     let address = free_address()?;
-    // No rate limit: one notification per alert.
+    // The rate limit is never reached, so each alert causes a notification.
     let setup = ClusterSetup {
         members: 3,
         webhook: format!("http://{address}/hook"),
         rate_per_minute: 1_000_000,
     };
     let cluster = Cluster::start(directory, &pki, &setup)?;
-    load::start(
-        "pending",
-        &cluster,
-        &pki,
-        Amount {
-            alerts: PENDING,
-            rate: 0,
-            duration: TIME_LIMIT,
-        },
-    )?
-    .finish()?;
+
+    // The receiver is not listening yet, so all notifications stay pending.
+    let amount = Amount {
+        alerts: PENDING,
+        rate: 0,
+        duration: TIME_LIMIT,
+    };
+    load::start("pending", &cluster, &pki, amount)?.finish()?;
+
     let receiver = WebhookReceiver::start_at(address)?;
     let back_at = Instant::now();
     wait_for("the first notification", TIME_LIMIT, || {
@@ -42,11 +40,12 @@ pub(super) fn measure(directory: &Path, report: &Report<'_>) -> anyhow::Result<(
     })?;
     let first_at = Instant::now();
     let pending = usize::try_from(PENDING)?;
-    // On a slow machine not all arrive in time; the rate is computed from those that do.
+    // On a slow machine, not all notifications arrive in time. The rate counts those that do.
     wait_for("all notifications", TIME_LIMIT, || {
         (receiver.deliveries_len() >= pending).then_some(())
     })
     .ok();
+
     let rate = receiver.deliveries_len() as f64 / first_at.elapsed().as_secs_f64();
     report.result(
         &format!("receiver back: delivery of {PENDING} pending notifications"),

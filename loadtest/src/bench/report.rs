@@ -4,10 +4,11 @@ use std::cell::Cell;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use super::Part;
+use super::arguments::Part;
 use super::disk::sync_times;
 
-/// Prints results immediately, and the fsync times of the disk before and after them.
+/// Prints each result as soon as it is measured, and the fsync times of the disk at the start and
+/// at the end.
 #[derive(Debug)]
 pub(super) struct Report<'a> {
     directory: &'a Path,
@@ -20,7 +21,7 @@ pub(super) struct Report<'a> {
 pub(super) enum Goal {
     AtLeast(f64),
     AtMost(f64),
-    /// A count that only a bug changes, such as lost alerts: the command fails if it is missed.
+    /// A count that only a bug changes, such as lost alerts. Any other value fails the command.
     Exactly(f64),
     /// No target.
     None,
@@ -54,9 +55,11 @@ impl<'a> Report<'a> {
             Goal::Exactly(wanted) => (number(wanted), value == wanted),
             Goal::None => (String::new(), true),
         };
+
         if !is_met && matches!(goal, Goal::Exactly(_)) {
             self.failed.set(self.failed.get() + 1);
         }
+
         let mark = if is_met { "" } else { "  missed" };
         say(format!(
             "{what:<66} {:>12} {unit:<9} {wanted:>10}{mark}",
@@ -75,7 +78,8 @@ impl<'a> Report<'a> {
         tiercel_skip::skip(format!("{what}: {why}"));
     }
 
-    /// Reports a failed benchmark, so that the others can run.
+    /// Prints and counts the error of a benchmark instead of returning it, so that the other
+    /// benchmarks can still run.
     pub(super) fn outcome(&self, part: Part, outcome: anyhow::Result<()>) {
         if let Err(error) = outcome {
             self.failed.set(self.failed.get() + 1);
@@ -108,7 +112,7 @@ impl<'a> Report<'a> {
     }
 }
 
-/// Returns a quantile, which is one of the values.
+/// Sorts the times and returns the quantile `part`, from 0 to 1, without interpolation.
 pub(super) fn quantile(times: &mut [Duration], part: f64) -> Duration {
     times.sort_unstable();
     let last = times.len().saturating_sub(1);
@@ -135,7 +139,7 @@ fn number(value: f64) -> String {
     }
 }
 
-/// Returns the name of the folder in `target`.
+/// Returns the build profile, which is the name of the program's folder in `target`.
 fn profile() -> String {
     let program = std::env::current_exe().unwrap_or_default();
     program

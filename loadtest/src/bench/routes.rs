@@ -1,4 +1,4 @@
-//! A route that is changed while alerts arrive: one version notifies about each alert.
+//! Changes a route while alerts arrive. Exactly one version of the route must notify about each alert.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -12,7 +12,7 @@ use tiercel_tests::harness::{Cluster, ClusterSetup, Host, Pki, WebhookReceiver, 
 use super::load::{self, Amount, Senders};
 use super::report::{Goal, Report};
 
-/// One agent: the same finding on further ones would be collected in a group.
+/// Only one agent sends, because the same finding on further agents would be collected in a group.
 const SENDERS: Senders = Senders {
     agents: 1,
     rules: 100,
@@ -31,17 +31,18 @@ const TIME_LIMIT: Duration = Duration::from_secs(120);
 pub(super) fn measure(directory: &Path, rate: u64, report: &Report<'_>) -> anyhow::Result<()> {
     let webhooks = [WebhookReceiver::start()?, WebhookReceiver::start()?];
     let pki = Pki::create(&directory.join("pki"))?;
-    // No rate limit: one notification per alert.
+    // The rate limit is never reached, so each alert causes a notification.
     let setup = ClusterSetup {
         members: 3,
         webhook: webhooks[0].url(),
         rate_per_minute: 1_000_000,
     };
-    let receivers = RECEIVERS.iter().zip(&webhooks);
-    let receivers = receivers
-        .map(|(name, webhook)| json!({ "name": name, "webhook": { "url": webhook.url() } }));
-    let settings =
-        json!({ "agents": { "offline_after": "1h" }, "receivers": receivers.collect::<Vec<_>>() });
+    let receivers: Vec<_> = RECEIVERS
+        .iter()
+        .zip(&webhooks)
+        .map(|(name, webhook)| json!({ "name": name, "webhook": { "url": webhook.url() } }))
+        .collect();
+    let settings = json!({ "agents": { "offline_after": "1h" }, "receivers": receivers });
     let hosts: Vec<Host> = (0..setup.members).map(|_| Host::loopback()).collect();
     let cluster = Cluster::start_on(&hosts, directory, &pki, &setup, &settings)?;
 
@@ -56,39 +57,19 @@ pub(super) fn measure(directory: &Path, rate: u64, report: &Report<'_>) -> anyho
         sleep(PAUSE);
         cluster.apply_config(&json!({ "route": { "receiver": receiver } }))?;
     }
-    let current =
-        || anyhow::Ok(cluster.get(0, "/api/v1/config/versions")?["versions"][0]["version"].clone());
-    let version = current()?;
-    let rejected = cluster.apply_config(&json!({ "route": { "receiver": "missing" } }));
-    let reason = rejected
-        .err()
-        .context("an invalid configuration was applied")?
-        .to_string();
-    anyhow::ensure!(
-        current()? == version,
-        "an invalid configuration changed the version"
-    );
-    let reason = reason
-        .split("\\n")
-        .find(|line| line.starts_with("error: "))
-        .unwrap_or(&reason);
-    report.note(&format!("invalid configuration was rejected: {reason}"));
+    check_invalid_route(&cluster, report)?;
     let acked = load.finish()?.acked;
     anyhow::ensure!(acked == alerts, "{acked} of {alerts} alerts were acked");
 
-    let arrived = || {
-        webhooks
-            .iter()
-            .map(WebhookReceiver::deliveries_len)
-            .sum::<usize>() as u64
-    };
-    // Without an error: the table shows what is missing.
+    // A timeout is ignored, because the results show how many notifications are missing.
     wait_for("all notifications", TIME_LIMIT, || {
-        (arrived() >= alerts).then_some(())
+        let arrived: usize = webhooks.iter().map(WebhookReceiver::deliveries_len).sum();
+        (arrived as u64 >= alerts).then_some(())
     })
     .ok();
-    // A second notification would follow soon.
+    // If an alert were notified twice, its second notification would arrive within this pause.
     sleep(PAUSE);
+
     let [first, second] = webhooks.map(|webhook| notified(&webhook));
     let lost = alerts as f64 - first.union(&second).count() as f64;
     let both = first.intersection(&second).count() as f64;
@@ -116,7 +97,31 @@ pub(super) fn measure(directory: &Path, rate: u64, report: &Report<'_>) -> anyho
     Ok(())
 }
 
-/// Returns the IDs of the alerts of which a receiver was notified, without those of the cluster itself.
+/// Verifies that a route to an unknown receiver is rejected, and that the current version stays.
+fn check_invalid_route(cluster: &Cluster, report: &Report<'_>) -> anyhow::Result<()> {
+    let current =
+        || anyhow::Ok(cluster.get(0, "/api/v1/config/versions")?["versions"][0]["version"].clone());
+    let version = current()?;
+
+    let rejected = cluster.apply_config(&json!({ "route": { "receiver": "missing" } }));
+    let reason = rejected
+        .err()
+        .context("an invalid configuration was applied")?
+        .to_string();
+    anyhow::ensure!(
+        current()? == version,
+        "an invalid configuration changed the version"
+    );
+
+    let reason = reason
+        .split("\\n")
+        .find(|line| line.starts_with("error: "))
+        .unwrap_or(&reason);
+    report.note(&format!("invalid configuration was rejected: {reason}"));
+    Ok(())
+}
+
+/// Returns the IDs of the alerts that a receiver was notified about, without the cluster's own alerts.
 fn notified(webhook: &WebhookReceiver) -> BTreeSet<String> {
     let bodies = webhook
         .deliveries()

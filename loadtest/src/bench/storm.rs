@@ -4,7 +4,7 @@ use std::net::TcpListener;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use serde_json::{Value, json};
+use serde_json::json;
 use tiercel_tests::harness::{
     Cluster, ClusterSetup, Host, Pki, WebhookReceiver, metric_sum, wait_for,
 };
@@ -25,9 +25,10 @@ const TIME_LIMIT: Duration = Duration::from_secs(120);
 
 pub(super) fn measure(directory: &Path, alerts: u64, report: &Report<'_>) -> anyhow::Result<()> {
     let pager = WebhookReceiver::start()?;
-    // The kernel accepts connections, but nothing reads the requests.
+    // A receiver that hangs: the kernel accepts its connections, but nothing reads the requests.
     let hanging = TcpListener::bind(("127.0.0.1", 0))?;
     let hanging = format!("http://{}/", hanging.local_addr()?);
+
     let pki = Pki::create(&directory.join("pki"))?;
     let setup = ClusterSetup {
         members: 3,
@@ -48,6 +49,7 @@ pub(super) fn measure(directory: &Path, alerts: u64, report: &Report<'_>) -> any
     });
     let hosts: Vec<Host> = (0..setup.members).map(|_| Host::loopback()).collect();
     let cluster = Cluster::start_on(&hosts, directory, &pki, &setup, &settings)?;
+
     let alerts = alerts.next_multiple_of(SENDERS.agents as u64);
     let amount = Amount {
         alerts,
@@ -63,45 +65,21 @@ pub(super) fn measure(directory: &Path, alerts: u64, report: &Report<'_>) -> any
         (accepted >= alerts / 2).then_some(())
     };
     wait_for("half of the storm", TIME_LIMIT, half)?;
-    let critical = json!({
-        "rule": CRITICAL, "priority": "Critical", "hostname": "db-1", "output": CRITICAL,
-        "output_fields": { "proc.name": "sh" },
-    });
-    let sent_at = Instant::now();
-    anyhow::ensure!(
-        cluster.post_alert(0, &critical)? == 200,
-        "the critical alert was rejected"
-    );
-    let is_critical = |body: &Value| body.to_string().contains(CRITICAL);
-    let arrived = || {
-        pager
-            .deliveries()
-            .iter()
-            .any(|delivery| is_critical(&delivery.body))
-            .then_some(())
-    };
-    wait_for("the critical alert", TIME_LIMIT, arrived)?;
-    let latency = milliseconds(sent_at.elapsed());
+    let latency = time_critical_alert(&cluster, &pager)?;
     let acked = load.finish()?.acked;
     anyhow::ensure!(acked == alerts, "{acked} of {alerts} alerts were acked");
 
-    let counted = || {
-        let bodies = pager.deliveries().into_iter().map(|delivery| delivery.body);
-        let storm = bodies.filter(|body| body.to_string().contains("Storm rule"));
-        storm
-            .map(|body| body["tiercel"]["alerts"].as_u64().unwrap_or_default())
-            .collect::<Vec<_>>()
-    };
-    // Without an error: the table shows what is missing.
+    // A timeout is ignored, because the results show how many alerts are missing.
     wait_for("notifications about all alerts", TIME_LIMIT, || {
-        (counted().iter().sum::<u64>() >= alerts).then_some(())
+        (storm_counts(&pager).iter().sum::<u64>() >= alerts).then_some(())
     })
     .ok();
+
     let what = format!(
         "storm of {alerts} alerts of {} rules from {} nodes",
         SENDERS.rules, SENDERS.agents
     );
-    let counted = counted();
+    let counted = storm_counts(&pager);
     report.result(
         &format!("{what}: messages"),
         counted.len() as f64,
@@ -121,4 +99,37 @@ pub(super) fn measure(directory: &Path, alerts: u64, report: &Report<'_>) -> any
         Goal::AtMost(1_000.0),
     );
     Ok(())
+}
+
+/// Posts a critical alert, and returns the milliseconds until the pager is notified about it.
+fn time_critical_alert(cluster: &Cluster, pager: &WebhookReceiver) -> anyhow::Result<f64> {
+    let critical = json!({
+        "rule": CRITICAL, "priority": "Critical", "hostname": "db-1", "output": CRITICAL,
+        "output_fields": { "proc.name": "sh" },
+    });
+    let sent_at = Instant::now();
+    anyhow::ensure!(
+        cluster.post_alert(0, &critical)? == 200,
+        "the critical alert was rejected"
+    );
+
+    wait_for("the critical alert", TIME_LIMIT, || {
+        let deliveries = pager.deliveries();
+        let has_arrived = deliveries
+            .iter()
+            .any(|delivery| delivery.body.to_string().contains(CRITICAL));
+        has_arrived.then_some(())
+    })?;
+    Ok(milliseconds(sent_at.elapsed()))
+}
+
+/// Returns the number of alerts in each notification about the storm.
+fn storm_counts(pager: &WebhookReceiver) -> Vec<u64> {
+    pager
+        .deliveries()
+        .into_iter()
+        .map(|delivery| delivery.body)
+        .filter(|body| body.to_string().contains("Storm rule"))
+        .map(|body| body["tiercel"]["alerts"].as_u64().unwrap_or_default())
+        .collect()
 }

@@ -37,7 +37,8 @@ pub struct BenignArguments {
     pub rules: Vec<PathBuf>,
 }
 
-/// Rule that the control step must trigger.
+/// The rule that the control step must trigger. That step imitates an attack, to prove that the
+/// agent is working.
 const CONTROL_RULE: &str = "Cryptocurrency miner started";
 
 /// Time limit of the control step.
@@ -56,7 +57,9 @@ pub fn run(arguments: &BenignArguments) -> anyhow::Result<()> {
     {
         println!("{report}");
     }
-    let (alerts, warnings) = (report.alert_count(), report.warning_count());
+
+    let alerts = report.alert_count();
+    let warnings = report.warning_count();
     anyhow::ensure!(
         warnings == 0,
         "{warnings} alerts with the priority Warning or higher, expected none"
@@ -81,7 +84,6 @@ pub fn run(arguments: &BenignArguments) -> anyhow::Result<()> {
 pub fn run_workloads(arguments: &BenignArguments) -> anyhow::Result<Report> {
     let workloads = selected(&arguments.only)?;
     let scratch = Scratch::new("benign")?;
-    // The process tree, because containers leave the cgroup in which they were started.
     let rules = if arguments.rules.is_empty() {
         vec![default_rules()]
     } else {
@@ -89,6 +91,7 @@ pub fn run_workloads(arguments: &BenignArguments) -> anyhow::Result<Report> {
     };
     let setup = AgentSetup {
         rules,
+        // A cgroup would not do as the scope, because containers leave the cgroup of their parent.
         scope: Scope::ProcessTree.section(),
         uplink: None,
     };
@@ -99,11 +102,12 @@ pub fn run_workloads(arguments: &BenignArguments) -> anyhow::Result<Report> {
 
     let deadline = Instant::now() + Duration::from_secs(arguments.minutes * 60);
     let mut report = Report::default();
-    for workload in workloads.iter().cycle().take(if arguments.once {
+    let runs_max = if arguments.once {
         workloads.len()
     } else {
         usize::MAX
-    }) {
+    };
+    for workload in workloads.iter().cycle().take(runs_max) {
         let started = Timestamp::now();
         report.add_workload(&workload.name, started, workload.run(scratch.path())?);
         if !arguments.once && Instant::now() >= deadline {
@@ -111,9 +115,12 @@ pub fn run_workloads(arguments: &BenignArguments) -> anyhow::Result<Report> {
         }
     }
     report.add_metrics(&agent.metrics()?);
+
     start_miner(scratch.path())?;
-    // The agent evaluates all captured events before it exits, and reports the signal.
+    // The agent evaluates all captured events before it exits. It also raises an alert about the
+    // signal from this process, which is filtered out below.
     agent.terminate()?;
+
     let (control, alerts): (Vec<_>, Vec<_>) = agent
         .alerts()
         .into_iter()
@@ -129,7 +136,7 @@ pub fn run_workloads(arguments: &BenignArguments) -> anyhow::Result<Report> {
     Ok(report)
 }
 
-/// Control step: proves that the agent reports attacks.
+/// Runs the control step: a harmless program with the name of a miner, which the agent must report.
 fn start_miner(directory: &Path) -> anyhow::Result<()> {
     let miner = directory.join("xmrig");
     std::fs::copy("/bin/true", &miner)

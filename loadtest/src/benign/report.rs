@@ -15,13 +15,21 @@ pub struct Report {
     workloads: BTreeMap<String, Counts>,
     /// Start times of workloads, in order.
     starts: Vec<(Timestamp, String)>,
-    /// Alerts by rule, program and workload.
-    alerts: BTreeMap<(String, String, String), Alerts>,
+    alerts: BTreeMap<AlertKey, Alerts>,
     warnings: usize,
     evaluated: u64,
     dropped: u64,
 }
 
+/// What the alerts in one line of the report have in common.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct AlertKey {
+    rule: String,
+    program: String,
+    workload: String,
+}
+
+/// The results of all runs of one workload.
 #[derive(Debug, Default)]
 struct Counts {
     done: usize,
@@ -58,20 +66,21 @@ impl Report {
     pub fn add_alerts(&mut self, alerts: &[Value]) {
         for alert in alerts {
             let text = |value: &Value| value.as_str().unwrap_or("-").to_owned();
-            let workload = self.workload_at(alert["time"].as_str().unwrap_or_default());
-            let key = (
-                text(&alert["rule"]),
-                text(&alert["output_fields"]["proc.name"]),
-                workload,
-            );
+            let key = AlertKey {
+                rule: text(&alert["rule"]),
+                program: text(&alert["output_fields"]["proc.name"]),
+                workload: self.workload_at(alert["time"].as_str().unwrap_or_default()),
+            };
             let entry = self.alerts.entry(key).or_insert_with(|| Alerts {
                 count: 0,
                 output: text(&alert["output"]),
             });
             entry.count += 1;
-            self.warnings += usize::from(
-                !["Notice", "Informational", "Debug"].contains(&&*text(&alert["priority"])),
-            );
+
+            let priority = text(&alert["priority"]);
+            if !matches!(priority.as_str(), "Notice" | "Informational" | "Debug") {
+                self.warnings += 1;
+            }
         }
     }
 
@@ -100,6 +109,7 @@ impl Report {
             .collect()
     }
 
+    /// Returns the name of the workload that was running at this time, or `-`.
     fn workload_at(&self, time: &str) -> String {
         let Ok(time) = time.parse::<Timestamp>() else {
             return "-".to_owned();
@@ -127,13 +137,15 @@ impl fmt::Display for Report {
             }
             writeln!(formatter)?;
         }
-        for ((rule, program, workload), alerts) in &self.alerts {
+
+        for (key, alerts) in &self.alerts {
             writeln!(
                 formatter,
-                "\n{} x {rule}: {program}, during {workload}\n  {}",
-                alerts.count, alerts.output
+                "\n{} x {}: {}, during {}\n  {}",
+                alerts.count, key.rule, key.program, key.workload, alerts.output
             )?;
         }
+
         write!(
             formatter,
             "\n{} alerts; {} events evaluated, {} dropped",

@@ -8,13 +8,13 @@ use std::time::Duration;
 use anyhow::Context;
 use tiercel_tests::harness::{free_address, run_bounded};
 
-/// Functions for the scripts.
+/// Shell functions that every script can use.
 const PRELUDE: &str = include_str!("prelude.sh");
 
 /// Time limit of a workload; the slowest waits a minute for cron.
 const WORKLOAD_LIMIT: Duration = Duration::from_secs(240);
 
-/// Script.
+/// A shell script that does something harmless, such as building a container image.
 #[derive(Debug, Clone)]
 pub struct Workload {
     /// File name without extension.
@@ -25,7 +25,7 @@ pub struct Workload {
 /// Result of a workload.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcome {
-    /// Completed.
+    /// The script has succeeded.
     Done,
     /// A requirement is missing.
     Skipped(String),
@@ -44,16 +44,16 @@ impl Workload {
         let mut workloads = Vec::new();
         for entry in entries {
             let script = entry.context("failed to read the workloads")?.path();
-            if let (Some("sh"), Some(name)) = (
-                extension(&script),
-                script.file_stem().and_then(|name| name.to_str()),
-            ) {
+            if extension(&script) == Some("sh")
+                && let Some(name) = script.file_stem().and_then(|name| name.to_str())
+            {
                 workloads.push(Self {
                     name: name.to_owned(),
                     script: script.clone(),
                 });
             }
         }
+
         anyhow::ensure!(
             !workloads.is_empty(),
             "no workload (*.sh) in {}",
@@ -75,6 +75,7 @@ impl Workload {
             .prefix("workload-")
             .tempdir_in(directory)
             .context("failed to create a directory")?;
+
         let mut command = Command::new("bash");
         command
             .args(["-c", &format!("{PRELUDE}\n. \"$0\" > \"$T/output\" 2>&1")])
@@ -87,6 +88,7 @@ impl Workload {
         command.env("PORT", free_address()?.port().to_string());
         let output = run_bounded(&mut command, WORKLOAD_LIMIT)
             .with_context(|| format!("failed to run {}", self.name))?;
+
         if let Ok(why) = fs::read_to_string(own.path().join("skipped")) {
             return Ok(Outcome::Skipped(why.trim().to_owned()));
         }
@@ -100,7 +102,8 @@ impl Workload {
     }
 }
 
-/// Cargo and rustup are installed below the caller's home directory, which workloads do not use.
+/// Tells Cargo and rustup where they are installed. By default they look below `HOME`, which is
+/// another directory for a workload.
 fn keep_rust_tools(command: &mut Command) {
     let home = std::env::var_os("HOME")
         .map(PathBuf::from)

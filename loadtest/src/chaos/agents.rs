@@ -22,7 +22,7 @@ const RATE_OF_OTHERS: u64 = 20;
 /// Number of rule names.
 const RULES: u64 = 10;
 
-/// Configuration of an agent.
+/// The settings of one synthetic agent.
 struct Sender {
     tls: TlsFiles,
     spool: SpoolId,
@@ -36,6 +36,7 @@ struct Sender {
 /// Running agents.
 pub(super) struct Agents {
     senders: Vec<JoinHandle<Counters>>,
+    /// The agent with the copied spool, whose alerts the cluster must reject.
     copy: JoinHandle<Counters>,
 }
 
@@ -50,7 +51,8 @@ pub(super) struct Fleet<'a> {
 }
 
 impl Fleet<'_> {
-    /// Starts all agents. The copy starts after `wait_for_original` has returned, when the cluster knows the spool.
+    /// Starts all agents. The agent with the copied spool starts last, after `wait_for_original` has
+    /// confirmed that the cluster knows the original spool.
     pub(super) fn start(
         &self,
         seed: u64,
@@ -67,10 +69,12 @@ impl Fleet<'_> {
             after: Duration::ZERO,
             timeout,
         };
+
         let [first, second, third] =
             ["storm-0", "storm-1", "storm-copy"].map(|name| self.pki.issue(Role::Agent, name));
         let second = second?;
-        // The agent loses its spool with the disk, but keeps its name.
+        // This agent starts in the middle of the run, with the name of the second agent and a new
+        // spool, as after the loss of its disk.
         let wiped = Sender {
             rate: RATE_OF_OTHERS,
             after: self.duration / 2,
@@ -81,8 +85,9 @@ impl Fleet<'_> {
             .into_iter()
             .map(|sender| self.send(sender))
             .collect::<anyhow::Result<_>>()?;
+
         wait_for_original(original)?;
-        // Uses the same alert IDs for other alerts; the cluster must not accept them.
+        // The copy uses the IDs of the original for other alerts. The cluster must reject them.
         let copy = Sender {
             rate: RATE_OF_OTHERS,
             timeout: self.duration,
@@ -112,13 +117,16 @@ impl Fleet<'_> {
             files: RATE * self.duration.as_secs().max(1) / RULES,
             rate,
         };
-        // Each agent finds something else. Otherwise the first one is notified, and the others are collected.
+
+        // Each agent reports files in its own directory. If agents had the same findings, only the
+        // first would cause a notification, and the others would be collected in a group.
         let directory: String = spool.0[..8]
             .iter()
             .map(|byte| char::from(b'a' + byte % 26))
             .collect();
         let storm = Storm::against(self.cluster, usize::from(spool.0[0]), tls, spool, traffic)?
             .below(&directory);
+
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build();
@@ -137,7 +145,8 @@ impl Fleet<'_> {
 }
 
 impl Agents {
-    /// Waits until all agents have finished; returns the counters of the regular agents and those of the copy.
+    /// Waits until all agents have finished. Returns the counters of the regular agents, and the
+    /// counters of the agent with the copied spool.
     pub(super) fn finish(self) -> anyhow::Result<(Vec<Counters>, Counters)> {
         let end = |storm: JoinHandle<Counters>| {
             storm

@@ -1,4 +1,5 @@
-//! Checks at the end of a run. Each returns the number of errors; all must be zero.
+//! Checks at the end of a run. Each check calls `note` with a number of errors and their
+//! description, and the run passes if all numbers are zero.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,7 +25,8 @@ pub(super) struct Evidence {
     pub(super) arrivals: Vec<Arrival>,
     /// IDs of the alerts in the archive.
     pub(super) archived: BTreeSet<String>,
-    /// Whether the state of a member was corrupted. It then stores other alerts, until it is quarantined.
+    /// Whether the run has corrupted the state of a member. Until it is quarantined, that member
+    /// stores different alerts than the others.
     pub(super) had_wrong_state: bool,
 }
 
@@ -32,16 +34,16 @@ pub(super) struct Evidence {
 #[derive(Debug, Clone, Serialize)]
 pub(super) struct Member {
     pub(super) name: String,
-    /// Whether it is running: no fault may stop it permanently.
+    /// Whether the member is running. No fault may stop it permanently.
     pub(super) is_running: bool,
     pub(super) counters: Value,
-    /// History.
+    /// All alerts in the history of the member.
     pub(super) alerts: Vec<Value>,
-    /// Log index and checksum of its state.
+    /// The log index and the checksum of the member's state.
     pub(super) replica: Value,
 }
 
-/// Failed check.
+/// A check that has failed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(super) struct Finding {
     /// Number of errors.
@@ -75,6 +77,7 @@ impl Evidence {
                 findings.push(Finding { count, what });
             }
         };
+
         for agent in &self.agents {
             let unacked = agent.alerts - agent.acked;
             note(unacked, format!("alerts of {} never acked", agent.spool_id));
@@ -82,15 +85,20 @@ impl Evidence {
         for member in &self.members {
             self.check_member(member, &mut note);
         }
+
         let unarchived = self
             .ids(|agent| agent.acked)
             .difference(&self.archived)
             .count() as u64;
         note(unarchived, "acked alerts missing in the archive".to_owned());
+
         self.check_replicas(&mut note);
         self.check_notifications(&mut note);
+        self.check_summaries(&mut note);
+        self.check_duplicates_are_marked(&mut note);
         self.check_claims(&mut note);
         self.check_silence(&mut note);
+
         let Observations {
             reads,
             writes,
@@ -100,9 +108,9 @@ impl Evidence {
             u64::from(*reads == 0 || *writes == 0),
             "observer without successful reads or writes".to_owned(),
         );
-        contradictions
-            .iter()
-            .for_each(|contradiction| note(1, format!("contradiction: {contradiction}")));
+        for contradiction in contradictions {
+            note(1, format!("contradiction: {contradiction}"));
+        }
         note(
             self.copy.acked,
             "alerts with copied IDs accepted".to_owned(),
@@ -112,7 +120,7 @@ impl Evidence {
 
     /// Returns the counts for the report.
     pub(super) fn counts(&self) -> Counts {
-        let ids = self
+        let notified = self
             .accepted()
             .map(|arrival| &arrival.id)
             .collect::<BTreeSet<_>>()
@@ -125,6 +133,7 @@ impl Evidence {
                 .filter(|id| !known.contains_key(id.as_str()))
                 .count() as u64
         });
+
         Counts {
             produced: self.agents.iter().map(|agent| agent.alerts).sum(),
             acked: acked.len() as u64,
@@ -134,13 +143,14 @@ impl Evidence {
                 .map(|member| number(&member.counters["accepted"]))
                 .min()
                 .unwrap_or_default(),
-            notified: ids,
-            duplicates: self.accepted().count() as u64 - ids,
+            notified,
+            duplicates: self.accepted().count() as u64 - notified,
             lost: lost.max().unwrap_or_default(),
         }
     }
 
-    /// All acked alerts are present exactly once and unchanged, no others exist, and all counters are consistent.
+    /// Checks that a member has each acked alert exactly once and unchanged, that it has no alert
+    /// that was never sent, and that its counters are consistent.
     fn check_member(&self, member: &Member, note: &mut impl FnMut(u64, String)) {
         let name = &member.name;
         let sent = self.ids(|agent| agent.alerts);
@@ -148,6 +158,7 @@ impl Evidence {
         let known = member.ids();
         let counters = &member.counters;
         let counted = number(&counters["accepted"]);
+
         note(u64::from(!member.is_running), format!("{name} exited"));
         note(
             counted.abs_diff(known.len() as u64),
@@ -161,6 +172,7 @@ impl Evidence {
             sum(&counters["dropped"]),
             format!("alerts dropped by agents according to {name}"),
         );
+
         let missing = acked
             .iter()
             .filter(|id| !known.contains_key(id.as_str()))
@@ -169,6 +181,7 @@ impl Evidence {
             missing,
             format!("acked alerts missing in the history of {name}"),
         );
+
         let of_agents = || {
             known
                 .iter()
@@ -179,6 +192,7 @@ impl Evidence {
             invented,
             format!("alerts in the history of {name} never sent"),
         );
+
         let twice = member.alerts.len() as u64 - known.len() as u64;
         note(twice, format!("duplicate alerts in the history of {name}"));
         let changed = of_agents()
@@ -190,7 +204,8 @@ impl Evidence {
         );
     }
 
-    /// Returns whether the cluster has raised the alert about a component that the injected faults break.
+    /// Returns whether this is an internal alert about a component that the injected faults are
+    /// expected to break.
     fn is_about_fault(&self, alert: &Value) -> bool {
         let reports_difference = alert["output"]
             .as_str()
@@ -215,7 +230,8 @@ impl Evidence {
         );
     }
 
-    /// All notifications were delivered or are counted as failed, and all repeated deliveries are marked.
+    /// Checks that each expected notification was delivered or is counted as failed, and that no
+    /// other notification arrived.
     fn check_notifications(&self, note: &mut impl FnMut(u64, String)) {
         let Some(member) = self.members.first() else {
             return;
@@ -226,10 +242,11 @@ impl Evidence {
             number(&notifications["pending"]),
             "notifications still pending".to_owned(),
         );
+
         let confirmed: BTreeSet<_> = self
             .arrivals
             .iter()
-            .filter(|it| it.mode == ResponseMode::Good)
+            .filter(|arrival| arrival.mode == ResponseMode::Good)
             .map(|arrival| &arrival.id)
             .collect();
         let unconfirmed =
@@ -252,19 +269,23 @@ impl Evidence {
             received.difference(&expected).count() as u64,
             "unexpected notifications".to_owned(),
         );
+    }
 
-        // A summary can grow until it is delivered, so the last attempt counts.
-        let summaries: BTreeMap<&str, (u64, u64)> = self
-            .accepted()
-            .filter(|arrival| arrival.alert_id.is_none())
-            .map(|arrival| (arrival.id.as_str(), (arrival.attempt, arrival.alerts)))
-            .fold(BTreeMap::new(), |mut last, (id, summary)| {
-                last.entry(id)
-                    .and_modify(|known| *known = summary.max(*known))
-                    .or_insert(summary);
-                last
-            });
-        let summarised: u64 = summaries.values().map(|(_, alerts)| alerts).sum();
+    /// Checks that the summaries add up to the number of rate-limited alerts.
+    fn check_summaries(&self, note: &mut impl FnMut(u64, String)) {
+        let Some(member) = self.members.first() else {
+            return;
+        };
+
+        // A summary can grow until it is delivered, so only its last attempt counts.
+        let mut last_attempts: BTreeMap<&str, (u64, u64)> = BTreeMap::new();
+        for summary in self.accepted().filter(|arrival| arrival.alert_id.is_none()) {
+            let last = last_attempts.entry(&summary.id).or_default();
+            *last = (summary.attempt, summary.alerts).max(*last);
+        }
+        let summarised: u64 = last_attempts.values().map(|(_, alerts)| alerts).sum();
+
+        let failed = sum(&member.counters["notifications"]["failed"]);
         let routed = &member.counters["routed"];
         let rate_limited = number(&routed["rate_limited"]) + number(&routed["outbox_full"]);
         if failed == 0 {
@@ -273,8 +294,14 @@ impl Evidence {
                 "difference between rate-limited and summarised alerts".to_owned(),
             );
         }
+    }
 
-        // Counted regardless of order: a delayed first delivery can arrive after the repeated one.
+    /// Checks that at most one delivery of each notification lacks the mark as a possible duplicate.
+    /// The order is ignored, because a delayed first delivery can arrive after the repeated one.
+    fn check_duplicates_are_marked(&self, note: &mut impl FnMut(u64, String)) {
+        if self.members.is_empty() {
+            return;
+        }
         let mut unmarked: BTreeMap<&str, u64> = BTreeMap::new();
         for arrival in self.accepted().filter(|arrival| !arrival.is_marked) {
             *unmarked.entry(&arrival.id).or_default() += 1;
@@ -286,7 +313,7 @@ impl Evidence {
         );
     }
 
-    /// Each request has its own claim in the log.
+    /// Checks that each request to the receiver had its own claim in the log.
     fn check_claims(&self, note: &mut impl FnMut(u64, String)) {
         let Some(member) = self.members.first() else {
             return;
@@ -305,31 +332,20 @@ impl Evidence {
         );
     }
 
-    /// The silence exists since before the first alert.
+    /// Checks that no alert of the silenced rule was notified. The silence was added before the
+    /// first alert.
     fn check_silence(&self, note: &mut impl FnMut(u64, String)) {
         for member in &self.members {
-            let of_rule = || {
-                member
-                    .alerts
-                    .iter()
-                    .filter(|alert| alert["rule"] == SILENCED_RULE)
-            };
-            let with = |kinds: &[&str]| {
-                of_rule()
-                    .filter(|alert| kinds.iter().any(|kind| alert["outcome"]["kind"] == *kind))
-                    .count() as u64
-            };
-            let notified = with(&["notified", "rate_limited"]);
+            let name = &member.name;
+            let notified = member.count_of_silenced_rule("notified")
+                + member.count_of_silenced_rule("rate_limited");
             note(
                 notified,
-                format!(
-                    "notifications for silenced alerts according to {}",
-                    member.name
-                ),
+                format!("notifications for silenced alerts according to {name}"),
             );
             note(
-                u64::from(with(&["silenced"]) == 0),
-                format!("silence without effect according to {}", member.name),
+                u64::from(member.count_of_silenced_rule("silenced") == 0),
+                format!("silence without effect according to {name}"),
             );
         }
     }
@@ -341,7 +357,7 @@ impl Evidence {
             .filter(|arrival| arrival.mode != ResponseMode::Busy)
     }
 
-    /// Returns the IDs of all alerts of each agent up to a sequence.
+    /// Returns the alert IDs of all agents. For each agent, they run from sequence 1 to `last`.
     fn ids(&self, last: impl Fn(&Counters) -> u64) -> BTreeSet<String> {
         let ids = |agent: &Counters| {
             let spool = agent.spool_id.clone();
@@ -357,6 +373,14 @@ impl Member {
             .iter()
             .filter_map(|alert| Some((alert["id"].as_str()?, alert)))
             .collect()
+    }
+
+    /// Counts the alerts of the silenced rule that have this outcome.
+    fn count_of_silenced_rule(&self, outcome: &str) -> u64 {
+        self.alerts
+            .iter()
+            .filter(|alert| alert["rule"] == SILENCED_RULE && alert["outcome"]["kind"] == outcome)
+            .count() as u64
     }
 
     fn with_outcome(&self, kind: &str) -> impl Iterator<Item = &str> {

@@ -42,6 +42,7 @@ pub fn run(arguments: &ChaosArguments) -> anyhow::Result<()> {
     if SkewedClock::new(0).is_none() {
         tiercel_skip::skip("clock faults: libfaketime is not installed");
     }
+
     let next = AtomicU64::new(0);
     let failed = AtomicU64::new(0);
     std::thread::scope(|scope| {
@@ -54,12 +55,13 @@ pub fn run(arguments: &ChaosArguments) -> anyhow::Result<()> {
                 .unwrap_or_else(|_| anyhow::bail!("a trial panicked"))
         })
     })?;
+
     let failed = failed.into_inner();
     anyhow::ensure!(failed == 0, "{failed} of {} seeds failed", arguments.seeds);
     Ok(())
 }
 
-/// Runs seeds one after the other in a separate network.
+/// Takes seeds from `next` and runs them one after the other, in a virtual network of its own.
 fn work(arguments: &ChaosArguments, next: &AtomicU64, failed: &AtomicU64) -> anyhow::Result<()> {
     let scratch = Scratch::new("chaos-network")?;
     let network = match Network::missing_requirement() {
@@ -71,42 +73,41 @@ fn work(arguments: &ChaosArguments, next: &AtomicU64, failed: &AtomicU64) -> any
         if turn >= arguments.seeds {
             return Ok(());
         }
-        if !run_seed(
-            arguments.seed.saturating_add(turn),
-            arguments.seconds,
-            network.as_ref(),
-        ) {
+        let seed = arguments.seed.saturating_add(turn);
+        if !run_seed(seed, arguments.seconds, network.as_ref()) {
             failed.fetch_add(1, Ordering::Relaxed);
         }
     }
 }
 
+/// Runs one seed, prints its report, and returns whether it has passed.
 fn run_seed(seed: u64, seconds: u64, network: Option<&Network>) -> bool {
-    let (mut scratch, outcome) = match Scratch::new(&format!("chaos-{seed}")) {
-        Ok(scratch) => {
-            let setting = trial::Setting {
-                directory: scratch.path(),
-                network,
-                duration: Duration::from_secs(seconds),
-            };
-            let outcome = trial::run(seed, &setting);
-            (scratch, outcome)
-        }
+    let mut scratch = match Scratch::new(&format!("chaos-{seed}")) {
+        Ok(scratch) => scratch,
         Err(error) => {
             say(&format!("seed {seed}: {error:#}"));
             return false;
         }
     };
-    // Printed at once, because other threads print theirs.
+    let setting = trial::Setting {
+        directory: scratch.path(),
+        network,
+        duration: Duration::from_secs(seconds),
+    };
+    let outcome = trial::run(seed, &setting);
+
+    // The report is printed in one piece, so that it does not mix with those of other threads.
     let mut report = match &outcome {
-        Ok(outcome) => outcome
-            .findings
-            .iter()
-            .fold(outcome.to_string(), |text, finding| {
-                format!("{text}\n  {} {}", finding.count, finding.what)
-            }),
+        Ok(outcome) => {
+            let mut text = outcome.to_string();
+            for finding in &outcome.findings {
+                text += &format!("\n  {} {}", finding.count, finding.what);
+            }
+            text
+        }
         Err(error) => format!("seed {seed}: aborted: {error:#}"),
     };
+
     let has_passed = outcome.is_ok_and(|outcome| outcome.findings.is_empty());
     if !has_passed {
         scratch.keep();

@@ -19,13 +19,13 @@ pub(super) const SMALL_DISK: usize = 2;
 /// Time limit for a member to respond or exit after its start, and for a new member to receive the whole log.
 const START_LIMIT: Duration = Duration::from_secs(60);
 
-/// Clock skew that cannot be measurement error on a busy machine.
+/// The smallest clock skew that cannot be an error of measurement, even on a busy machine.
 const CLOCK_SKEW_MIN_MS: i64 = 3_000;
 
-/// Size of magic number, format version and checksum of a snapshot.
+/// Size of the magic bytes and the checksum at the start of a snapshot.
 const SNAPSHOT_HEADER_BYTES: usize = 12;
 
-/// Name of an agent in every run, and its replacement in a corrupt state.
+/// The name of an agent that exists in every run, and the name that replaces it in a corrupt state.
 const AGENT_NAME: &[u8] = b"storm-0";
 const CORRUPT_NAME: &[u8] = b"storm-9";
 
@@ -41,7 +41,7 @@ pub(super) struct Nemesis<'a> {
     pub(super) permanent_fault: PermanentFault,
 }
 
-/// Fault that needs more than a restart or a restored network.
+/// A fault that does not end by restarting a process or restoring the network.
 #[derive(Debug)]
 pub(super) enum PermanentFault {
     /// No such fault.
@@ -73,6 +73,7 @@ impl Nemesis<'_> {
             Target::Leader => leader,
             Target::Follower => follower,
         };
+
         match fault {
             Fault::Kill(target) => self.cluster.node_mut(position(target)).kill(),
             Fault::Pause(target) => self.cluster.node(position(target)).daemon().pause(),
@@ -103,7 +104,7 @@ impl Nemesis<'_> {
             }
             Fault::Transfer => {
                 self.permanent_fault = PermanentFault::MembershipChange;
-                // Repeated, because the election can time out on a busy machine.
+                // The request is retried, because the election can time out on a busy machine.
                 let transfer = || {
                     self.cluster
                         .post(leader, "/api/v1/cluster/transfer-leadership", &json!({}))
@@ -116,15 +117,16 @@ impl Nemesis<'_> {
 
     /// Ends the fault, and returns whether it had an effect.
     pub(super) fn recover(&mut self) -> anyhow::Result<bool> {
-        let mut had_effect =
-            match std::mem::replace(&mut self.permanent_fault, PermanentFault::None) {
-                PermanentFault::None => false,
-                PermanentFault::MembershipChange => true,
-                PermanentFault::FullDisk => self.free_disk()?,
-                PermanentFault::Damaged { member, file } => self.repair_damage(member, &file)?,
-                PermanentFault::WrongState { member } => self.repair_state(member)?,
-                PermanentFault::WrongClock { member } => self.restore_clock(member)?,
-            };
+        let fault = std::mem::replace(&mut self.permanent_fault, PermanentFault::None);
+        let mut had_effect = match fault {
+            PermanentFault::None => false,
+            PermanentFault::MembershipChange => true,
+            PermanentFault::FullDisk => self.free_disk()?,
+            PermanentFault::Damaged { member, file } => self.repair_damage(member, &file)?,
+            PermanentFault::WrongState { member } => self.repair_state(member)?,
+            PermanentFault::WrongClock { member } => self.restore_clock(member)?,
+        };
+
         for position in 0..self.cluster.len() {
             let node = self.cluster.node_mut(position);
             // Restarts only members killed by this test; a member that exited by itself is reported by the checks.
@@ -136,11 +138,13 @@ impl Nemesis<'_> {
                 had_effect = true;
             }
         }
+
         let packets = self.network.map_or(Ok(0), Network::restore)?;
         Ok(had_effect || packets > 0)
     }
 
-    /// A member with a full disk must report it; it may exit, and is restarted as by a service manager.
+    /// Frees the small disk, and returns whether its member had reported that the disk is full. The
+    /// member may exit; it is then restarted, as a service manager would do.
     fn free_disk(&mut self) -> anyhow::Result<bool> {
         let report = || {
             let has_exited = !self.cluster.node_mut(SMALL_DISK).is_running();
@@ -151,6 +155,7 @@ impl Nemesis<'_> {
             Some(status["not_ready"].to_string())
         };
         let report = wait_for("a member to report a full disk", START_LIMIT, report)?;
+
         self.disk.context("there is no small disk")?.free()?;
         // A write that failed before space was freed still makes the member exit.
         if self.has_exited(SMALL_DISK)? {
@@ -182,24 +187,27 @@ impl Nemesis<'_> {
             }
             DamagedFile::Snapshot => self.stop_with_snapshot(member)?,
         };
+
         let mut bytes = fs::read(&file).context("failed to read the file to damage")?;
         match disk_fault {
             DiskFault::Truncated => bytes.truncate(bytes.len() / 2),
             DiskFault::FlippedBit => {
-                // Only written parts; most of the log is preallocated.
+                // The bit is in a byte that is not zero, because most of the log is preallocated.
                 let written: Vec<usize> = (0..bytes.len()).filter(|at| bytes[*at] != 0).collect();
-                bytes[written[self.random.random_range(0..written.len())]] ^=
-                    1 << self.random.random_range(0..8);
+                let bit: u8 = 1 << self.random.random_range(0..8);
+                let at = written[self.random.random_range(0..written.len())];
+                bytes[at] ^= bit;
             }
         }
+
         fs::write(&file, bytes).context("failed to damage the file")?;
         self.cluster.node_mut(member).restart()?;
         self.permanent_fault = PermanentFault::Damaged { member, file };
         Ok(())
     }
 
-    /// The member must exit and name the damaged file, unless the damage is in an unused part. It is replaced if it
-    /// exited.
+    /// Replaces a member that has exited because of a damaged file, and verifies that its log names
+    /// the file. The member may also keep running, if the damage is in an unused part.
     fn repair_damage(&mut self, member: usize, file: &Path) -> anyhow::Result<bool> {
         if self.has_exited(member)? {
             let log = self.cluster.node(member).daemon().log_tail();
@@ -212,14 +220,17 @@ impl Nemesis<'_> {
         Ok(true)
     }
 
-    /// After a snapshot, the log does not bring the alerts back.
+    /// Stops a member and changes a random byte in each file of its history. A snapshot is written
+    /// first, so that the member cannot restore the alerts from its log.
     fn damage_history(&mut self, member: usize) -> anyhow::Result<()> {
         self.stop_with_snapshot(member)?;
         for file in std::fs::read_dir(self.cluster.node(member).data().join("history"))? {
             let path = file?.path();
             let mut bytes = std::fs::read(&path)?;
             let at = self.random.random_range(0..=bytes.len());
-            bytes.get_mut(at).into_iter().for_each(|byte| *byte ^= 0x55);
+            if let Some(byte) = bytes.get_mut(at) {
+                *byte ^= 0x55;
+            }
             std::fs::write(&path, bytes)?;
         }
         Ok(())
@@ -238,6 +249,7 @@ impl Nemesis<'_> {
     /// corrupt when the snapshot was written.
     fn corrupt_state(&mut self, member: usize) -> anyhow::Result<()> {
         let file = self.stop_with_snapshot(member)?;
+
         let mut bytes = fs::read(&file).context("failed to read the snapshot")?;
         let position = bytes
             .windows(AGENT_NAME.len())
@@ -248,6 +260,7 @@ impl Nemesis<'_> {
         bytes[SNAPSHOT_HEADER_BYTES - 4..SNAPSHOT_HEADER_BYTES]
             .copy_from_slice(&checksum.to_be_bytes());
         fs::write(&file, bytes).context("failed to write the snapshot")?;
+
         // The observer must not read from this member until it has detected the difference.
         let mut endpoints = self.cluster.api_addresses();
         endpoints.remove(member);
@@ -257,7 +270,8 @@ impl Nemesis<'_> {
         Ok(())
     }
 
-    /// The member must quarantine itself and stop serving reads.
+    /// Verifies that a member with a corrupt state quarantines itself and stops serving reads, and
+    /// then replaces it.
     fn repair_state(&mut self, member: usize) -> anyhow::Result<bool> {
         let is_quarantined = || {
             let status = self.cluster.get(member, "/api/v1/status").ok()?;
@@ -276,15 +290,17 @@ impl Nemesis<'_> {
         Ok(true)
     }
 
+    /// Restarts a member with a skewed clock, and tries to make it the leader.
     fn change_clock(&mut self, member: usize, seconds: i64) -> anyhow::Result<()> {
         let clock = SkewedClock::new(seconds).context("libfaketime is not installed")?;
         let node = self.cluster.node_mut(member);
         node.kill()?;
         node.restart_at(Some(&clock))?;
         self.permanent_fault = PermanentFault::WrongClock { member };
+
         let responds = || self.cluster.get(member, "/api/v1/counters").ok();
         wait_for("a member with a skewed clock", START_LIMIT, responds)?;
-        // If another member is elected, the clock skew is only reported.
+        // The transfer may fail or elect another member. The skew must still be reported then.
         let target = json!({ "to": self.cluster.node(member).id() });
         self.cluster
             .post(member, "/api/v1/cluster/transfer-leadership", &target)
@@ -292,7 +308,8 @@ impl Nemesis<'_> {
         Ok(())
     }
 
-    /// The other members must have detected the skew.
+    /// Kills the member with the skewed clock, so that it restarts with the right one. Returns
+    /// whether another member had detected the skew.
     fn restore_clock(&mut self, member: usize) -> anyhow::Result<bool> {
         let report = self
             .cluster
@@ -305,6 +322,7 @@ impl Nemesis<'_> {
             .flatten()
             .find(is_member);
         let skew = node.and_then(|node| node["clock_skew_ms"].as_i64());
+
         self.cluster.node_mut(member).kill()?;
         Ok(skew.is_some_and(|skew| skew.abs() >= CLOCK_SKEW_MIN_MS))
     }

@@ -15,7 +15,7 @@ use tiercel_tests::harness::{Api, wait_for};
 /// Rule that is silenced during the whole run.
 pub(super) const SILENCED_RULE: &str = "Storm rule 3";
 
-/// After the end of any run, even with a skewed clock.
+/// The end of the silence. It is after the end of any run, even with a skewed clock.
 const SILENCE_ENDS_AT: &str = "2999-01-01T00:00:00Z";
 
 /// Time limit for adding the silence to a new cluster.
@@ -27,7 +27,7 @@ const PAUSE: Duration = Duration::from_millis(50);
 /// Number of reads per write.
 const READS_PER_WRITE: u64 = 4;
 
-/// Results.
+/// What the observer has seen during a run.
 #[derive(Debug, Clone, Default, Serialize)]
 pub(super) struct Observations {
     /// Successful reads.
@@ -41,7 +41,7 @@ pub(super) struct Observations {
 /// API addresses of the members, which change when a node is replaced.
 type Endpoints = Arc<Mutex<Vec<SocketAddr>>>;
 
-/// Running observer.
+/// The handle of the thread that reads and writes during a run.
 #[derive(Debug)]
 pub(super) struct Observer {
     endpoints: Endpoints,
@@ -59,17 +59,18 @@ impl Observer {
         let register = wait_for("a silence", START_LIMIT, || {
             Register::create(&api, first).ok()
         })?;
+
         let endpoints = Endpoints::new(Mutex::new(endpoints));
         let stop = Arc::new(AtomicBool::new(false));
-        let seen = endpoints.clone();
-        let stopped = stop.clone();
+        let thread_endpoints = endpoints.clone();
+        let thread_stop = stop.clone();
         let watch = Watch {
             api,
             seen: Observations::default(),
             counters: Value::Null,
             register: Some(register),
         };
-        let run = move || watch.run(&seen, &stopped);
+        let run = move || watch.run(&thread_endpoints, &thread_stop);
         let thread = std::thread::Builder::new()
             .name("observer".to_owned())
             .spawn(run);
@@ -97,7 +98,7 @@ impl Observer {
     }
 }
 
-/// Register with a single writer, stored as comment of a silence.
+/// A number that only the observer writes, stored as the comment of a silence.
 #[derive(Debug)]
 struct Register {
     id: String,
@@ -112,6 +113,7 @@ impl Register {
         })
     }
 
+    /// Writes the value to the silence `id`, or to a new silence. Returns the ID of the silence.
     fn set(
         api: &Api,
         endpoint: SocketAddr,
@@ -136,7 +138,8 @@ struct Watch {
     seen: Observations,
     /// Most recent counters.
     counters: Value,
-    /// `None` after a write with unknown result, which may still be applied.
+    /// The last confirmed write. It is `None` after a write with an unknown result, which may still
+    /// be applied; the next write then creates a new register.
     register: Option<Register>,
 }
 
@@ -150,6 +153,7 @@ impl Watch {
                 let endpoints = endpoints.lock().unwrap_or_else(PoisonError::into_inner);
                 endpoints[usize::try_from(turn % endpoints.len() as u64).unwrap_or_default()]
             };
+
             self.check_counters(endpoint);
             self.check_register(endpoint);
             if turn % READS_PER_WRITE == 0 {
@@ -175,7 +179,7 @@ impl Watch {
         self.counters = counters;
     }
 
-    /// Every member must return the last confirmed value.
+    /// Checks that this member returns the last confirmed value of the register.
     fn check_register(&mut self, endpoint: SocketAddr) {
         let Some(Register { id, written }) = &self.register else {
             return;
@@ -208,7 +212,8 @@ impl Watch {
     }
 }
 
-/// Checks the status, because the message contains the address, which can contain any number.
+/// Whether the API responded with 404. The status is checked and not the message, because the
+/// message contains the address, which can contain any number.
 fn is_not_found(error: &anyhow::Error) -> bool {
     error
         .downcast_ref::<reqwest::Error>()
@@ -216,7 +221,7 @@ fn is_not_found(error: &anyhow::Error) -> bool {
         == Some(reqwest::StatusCode::NOT_FOUND)
 }
 
-/// Gauges, which may decrease.
+/// The values among the counters that are gauges, and may therefore decrease.
 const GAUGES: [&str; 2] = ["pending", "imbalance"];
 
 /// Returns all counters that are lower than before.

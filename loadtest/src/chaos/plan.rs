@@ -100,7 +100,7 @@ use DamagedFile::{Log, Snapshot};
 use DiskFault::{FlippedBit, Truncated};
 use Target::{Follower, Leader};
 
-/// Faults without requirements.
+/// Faults that every machine can inject.
 const OF_PROCESSES: [Fault; 14] = [
     Fault::Kill(Leader),
     Fault::Replace(Leader),
@@ -135,18 +135,21 @@ const OF_NETWORKS: [Fault; 9] = [
 /// connect.
 const OF_CLOCKS: [Fault; 2] = [Fault::WrongClock(3_600), Fault::WrongClock(-240)];
 
-/// Returns faults for this duration, at least one. Consecutive seeds start with different faults, so that as many seeds
-/// as there are faults cover all of them. Within a run, no fault is repeated before all others have occurred.
+/// Plans the faults that fit into this duration, but at least one. Consecutive seeds start with
+/// different faults, so a series of as many seeds as there are faults covers all of them. Within a
+/// run, no fault is repeated before all others have occurred.
 pub(super) fn draw(seed: u64, duration: Duration, capabilities: Capabilities) -> Vec<Episode> {
     let random = &mut StdRng::seed_from_u64(seed);
     let mut faults = OF_PROCESSES.to_vec();
     faults.extend(OF_NETWORKS.into_iter().filter(|_| capabilities.network));
     faults.extend(OF_CLOCKS.into_iter().filter(|_| capabilities.clock));
+
     let first = usize::try_from(seed % faults.len() as u64).unwrap_or_default();
     faults.swap(0, first);
     faults[1..].shuffle(random);
     let mut modes = ResponseMode::FAILING.to_vec();
     modes.shuffle(random);
+
     let mut episodes: Vec<Episode> = Vec::new();
     let mut planned = Duration::ZERO;
     for (fault, mode) in faults.into_iter().cycle().zip(modes.into_iter().cycle()) {

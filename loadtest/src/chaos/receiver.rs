@@ -19,7 +19,7 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-/// Timeout of the aggregators for this receiver.
+/// How long the aggregators wait for a response of this receiver.
 pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Response time in slow mode, longer than the timeout.
@@ -31,7 +31,7 @@ const LISTEN_PAUSE: Duration = Duration::from_millis(50);
 /// Limit for request bodies; notifications are much smaller.
 const BODY_BYTES_MAX: usize = 1 << 20;
 
-/// Response to requests.
+/// How the receiver responds to requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum ResponseMode {
@@ -72,7 +72,7 @@ impl ResponseMode {
     }
 }
 
-/// Received request.
+/// A request that the receiver has received.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(super) struct Arrival {
     /// Notification ID.
@@ -105,12 +105,14 @@ impl Receiver {
     /// # Errors
     /// Fails if it cannot listen.
     pub(super) fn start(address: IpAddr) -> anyhow::Result<Self> {
+        // This only finds a free port. The server binds it again each time it comes up.
         let listener =
             TcpListener::bind((address, 0)).context("failed to listen for notifications")?;
         let address = listener
             .local_addr()
             .context("failed to read the address of the receiver")?;
         drop(listener);
+
         let arrivals = Arrivals::default();
         let (mode, watched) = watch::channel(ResponseMode::Good);
         let runtime = tokio::runtime::Builder::new_current_thread()
@@ -162,7 +164,7 @@ impl Drop for Receiver {
 }
 
 async fn serve(address: SocketAddr, mut mode: watch::Receiver<ResponseMode>, arrivals: Arrivals) {
-    // Both fail after the sender is dropped.
+    // Both conditions fail once the sender of the mode is dropped, which ends the server.
     while mode
         .wait_for(|mode| *mode != ResponseMode::Down)
         .await
@@ -173,6 +175,7 @@ async fn serve(address: SocketAddr, mut mode: watch::Receiver<ResponseMode>, arr
             tokio::time::sleep(LISTEN_PAUSE).await;
             continue;
         };
+
         // Dropping the set closes all connections when the mode changes to `Down`.
         let mut connections = JoinSet::new();
         let mut until_down = mode.clone();
@@ -197,7 +200,8 @@ async fn answer(connection: TcpStream, mode: watch::Receiver<ResponseMode>, arri
         .ok();
 }
 
-/// An error returned by the service closes the connection without a response.
+/// Records a request and responds as the mode requires. Returning an error closes the connection
+/// without a response.
 async fn take(
     request: Request<Incoming>,
     mode: watch::Receiver<ResponseMode>,
@@ -209,12 +213,14 @@ async fn take(
         .await
         .map_err(|error| anyhow::anyhow!(error))?
         .to_bytes();
+
     let mode = *mode.borrow();
     let arrival = Arrival::read(&head.headers, &body, mode);
     arrivals
         .lock()
         .unwrap_or_else(PoisonError::into_inner)
         .push(arrival);
+
     let mut response = Response::new(String::new());
     match mode {
         ResponseMode::Good => {}

@@ -21,7 +21,7 @@ use super::checks::{Counts, Evidence, Finding, Member};
 use super::nemesis::{Nemesis, PermanentFault, SMALL_DISK};
 use super::observer::Observer;
 use super::plan::{Capabilities, Episode, Fault, draw};
-use super::receiver::{RESPONSE_TIMEOUT, Receiver, ResponseMode};
+use super::receiver::{Arrival, RESPONSE_TIMEOUT, Receiver, ResponseMode};
 
 /// Number of members.
 pub(super) const MEMBERS: u8 = 3;
@@ -35,14 +35,14 @@ const ARCHIVE: &str = "archive.ndjson";
 /// Size of the small disk: several times what a run writes.
 const DISK_BYTES: u64 = 192 << 20;
 
-/// Time limit for recovery from a fault. It takes 3 s on an idle machine; 30 s were too short on one that compiles at
-/// the same time.
+/// Time limit for the recovery from a fault. It takes 3 s on an idle machine, but can take more than
+/// 30 s on a machine that compiles at the same time.
 const RECOVERY_LIMIT: Duration = Duration::from_secs(60);
 
 /// Time limit after the last fault for delivering all alerts and notifications: twice the longest retry interval.
 const DELIVERY_LIMIT: Duration = Duration::from_secs(120);
 
-/// Time limit for a delivery attempt in the current response mode.
+/// How long an episode waits for a delivery attempt to meet the failing receiver.
 const MODE_LIMIT: Duration = Duration::from_secs(10);
 
 /// Result of a seed.
@@ -80,12 +80,13 @@ pub(super) fn run(seed: u64, setting: &Setting<'_>) -> anyhow::Result<Outcome> {
     };
     let plan = draw(seed, setting.duration, capabilities);
     let random = &mut StdRng::seed_from_u64(seed);
+
     let pki = Pki::create(&setting.directory.join("pki"))?;
-    let receiver = Receiver::start(
-        setting
-            .network
-            .map_or(IpAddr::from([127, 0, 0, 1]), |_| Network::router()),
-    )?;
+    let receiver_address = match setting.network {
+        Some(_) => Network::router(),
+        None => IpAddr::from([127, 0, 0, 1]),
+    };
+    let receiver = Receiver::start(receiver_address)?;
     let disk = setting
         .network
         .map(|_| SmallDisk::mount(&setting.directory.join("disk"), DISK_BYTES))
@@ -95,6 +96,7 @@ pub(super) fn run(seed: u64, setting: &Setting<'_>) -> anyhow::Result<Outcome> {
         Api::new(pki.issue(Role::Client, "observer")?)?,
         cluster.api_addresses(),
     )?;
+
     let fleet = Fleet {
         cluster: &cluster,
         pki: &pki,
@@ -107,15 +109,12 @@ pub(super) fn run(seed: u64, setting: &Setting<'_>) -> anyhow::Result<Outcome> {
     })?;
 
     // Faults start only after alerts were accepted.
-    let has_some = || {
-        counters(&cluster, 0)?["accepted"]
-            .as_u64()
-            .filter(|accepted| *accepted >= RATE)
-    };
-    wait_for("the first alerts to be counted", RECOVERY_LIMIT, has_some)?;
+    wait_for("the first alerts to be counted", RECOVERY_LIMIT, || {
+        let accepted = counters(&cluster, 0)?["accepted"].as_u64()?;
+        (accepted >= RATE).then_some(())
+    })?;
 
     let mut faults = Vec::new();
-    let mut had_wrong_state = false;
     let mut findings = Vec::new();
     let mut recovery = Duration::ZERO;
     let mut recovered_at = Instant::now();
@@ -133,7 +132,6 @@ pub(super) fn run(seed: u64, setting: &Setting<'_>) -> anyhow::Result<Outcome> {
         observer.set_endpoints(cluster.api_addresses());
         recovered_at = seen.recovered_at;
         recovery = recovery.max(seen.recovery);
-        had_wrong_state |= episode.fault == Fault::WrongState;
         faults.push(describe(episode, seen.was_notified));
         if !seen.had_effect {
             findings.push(Finding {
@@ -142,52 +140,26 @@ pub(super) fn run(seed: u64, setting: &Setting<'_>) -> anyhow::Result<Outcome> {
             });
         }
     }
+
     let (agents, copy) = running.finish()?;
     let observations = observer.finish()?;
     let acked: u64 = agents.iter().map(|agent| agent.acked).sum();
-    // The cluster reports that the receiver has recovered, and evidence from before and after that alert would not agree.
-    let (members, arrivals, delivered_after) = loop {
-        let before = accepted(&cluster);
-        let replicas = wait_for_delivery(
-            &cluster,
-            acked.max(before),
-            DELIVERY_LIMIT.saturating_sub(recovered_at.elapsed()),
-        );
-        let delivered_after = recovered_at.elapsed();
-        let has_failed = replicas.is_err();
-        let replicas = replicas.unwrap_or_else(|error| {
-            findings.push(Finding {
-                count: 1,
-                what: format!("{error:#}"),
-            });
-            (0..cluster.len())
-                .map(|member| replica(&cluster, member).unwrap_or_default())
-                .collect()
-        });
-        let collected = (
-            collect(&mut cluster, &replicas)?,
-            receiver.arrivals(),
-            delivered_after,
-        );
-        if has_failed || delivered_after > DELIVERY_LIMIT || accepted(&cluster) == before {
-            break collected;
-        }
-    };
-    let mut archived = BTreeSet::new();
-    let is_archived = || {
-        archived = read_archive(&setting.directory.join(ARCHIVE));
-        (archived.len() >= members[0].alerts.len()).then_some(())
-    };
-    // The checks report what is missing.
-    drop(wait_for("the archive", RECOVERY_LIMIT, is_archived));
+    let end = collect_end_state(&mut cluster, &receiver, acked, recovered_at, &mut findings)?;
+    let archived = wait_for_archive(
+        &setting.directory.join(ARCHIVE),
+        end.members[0].alerts.len(),
+    );
+
     let evidence = Evidence {
         agents,
         copy,
         observations,
-        members,
-        arrivals,
+        members: end.members,
+        arrivals: end.arrivals,
         archived,
-        had_wrong_state,
+        had_wrong_state: plan
+            .iter()
+            .any(|episode| episode.fault == Fault::WrongState),
     };
     findings.extend(evidence.findings());
     let written = serde_json::to_vec(&evidence).context("failed to write the evidence")?;
@@ -199,23 +171,75 @@ pub(super) fn run(seed: u64, setting: &Setting<'_>) -> anyhow::Result<Outcome> {
         findings,
         faults,
         recovery,
-        delivered_after,
+        delivered_after: end.delivered_after,
     })
 }
 
-/// Returns the IDs of the alerts. A leader that is killed can leave half a line, which the next one repeats.
+/// The members and the receiver after all notifications were delivered.
+struct EndState {
+    members: Vec<Member>,
+    arrivals: Vec<Arrival>,
+    /// Time from the end of the last fault until everything was delivered.
+    delivered_after: Duration,
+}
+
+/// Waits until the `acked` alerts are processed, and collects the state of the members and the
+/// receiver. A timeout is added to `findings`.
+fn collect_end_state(
+    cluster: &mut Cluster,
+    receiver: &Receiver,
+    acked: u64,
+    recovered_at: Instant,
+    findings: &mut Vec<Finding>,
+) -> anyhow::Result<EndState> {
+    loop {
+        let before = accepted(cluster);
+        let time_left = DELIVERY_LIMIT.saturating_sub(recovered_at.elapsed());
+        let replicas = wait_for_delivery(cluster, acked.max(before), time_left);
+        let delivered_after = recovered_at.elapsed();
+
+        let has_failed = replicas.is_err();
+        let replicas = replicas.unwrap_or_else(|error| {
+            findings.push(Finding {
+                count: 1,
+                what: format!("{error:#}"),
+            });
+            (0..cluster.len())
+                .map(|member| replica(cluster, member).unwrap_or_default())
+                .collect()
+        });
+        let end = EndState {
+            members: collect(cluster, &replicas)?,
+            arrivals: receiver.arrivals(),
+            delivered_after,
+        };
+
+        // The cluster raises an alert when the receiver has recovered. If that happened meanwhile,
+        // the parts of the state do not agree, and are collected again.
+        if has_failed || delivered_after > DELIVERY_LIMIT || accepted(cluster) == before {
+            return Ok(end);
+        }
+    }
+}
+
+/// Waits until the archive has this many alerts, and returns their IDs. A timeout is ignored,
+/// because the checks report the missing alerts.
+fn wait_for_archive(path: &Path, alerts: usize) -> BTreeSet<String> {
+    let mut archived = BTreeSet::new();
+    drop(wait_for("the archive", RECOVERY_LIMIT, || {
+        archived = read_archive(path);
+        (archived.len() >= alerts).then_some(())
+    }));
+    archived
+}
+
+/// Returns the IDs of the alerts in the archive. Invalid lines are skipped: a leader that is killed
+/// can leave half a line, which the next leader writes again.
 fn read_archive(path: &Path) -> BTreeSet<String> {
-    let id = |line: &str| {
-        Some(
-            line.parse::<Value>().ok()?["tiercel"]["alert_id"]
-                .as_str()?
-                .to_owned(),
-        )
-    };
-    std::fs::read_to_string(path)
-        .unwrap_or_default()
-        .lines()
-        .filter_map(id)
+    let text = std::fs::read_to_string(path).unwrap_or_default();
+    text.lines()
+        .filter_map(|line| line.parse::<Value>().ok())
+        .filter_map(|alert| Some(alert["tiercel"]["alert_id"].as_str()?.to_owned()))
         .collect()
 }
 
@@ -239,6 +263,7 @@ fn start_cluster(
         "agents": { "offline_after": "1h" },
         "cluster": { "checksum_interval": "1s" },
     });
+
     let loopback = || (0..MEMBERS).map(|_| Host::loopback()).collect();
     let mut hosts = setting
         .network
@@ -259,6 +284,7 @@ struct Effects {
     was_notified: bool,
 }
 
+/// Injects one fault while the receiver fails, ends it, and waits until the cluster has recovered.
 fn run_episode(
     episode: &Episode,
     mut nemesis: Nemesis<'_>,
@@ -266,22 +292,24 @@ fn run_episode(
 ) -> anyhow::Result<Effects> {
     let leader = nemesis.cluster.wait_for_leader(RECOVERY_LIMIT)?;
     let before = retries(nemesis.cluster);
+
     receiver.set(episode.mode);
     let failed = || format!("failed to inject: {}", episode.fault);
     nemesis.inject(episode.fault, leader).with_context(failed)?;
-    // Duration of the fault; all other steps wait for conditions.
+    // This is the duration of the fault. The other steps wait for conditions, not for a time.
     std::thread::sleep(episode.duration);
     let had_effect = nemesis.recover().with_context(failed)?;
     let recovered_at = Instant::now();
+
     let cluster = nemesis.cluster;
-    let have_recovered = || {
-        (0..cluster.len())
-            .all(|member| is_serving(cluster, member))
-            .then_some(())
-    };
-    wait_for("all members to respond", RECOVERY_LIMIT, have_recovered)
-        .with_context(|| format!("failed to recover: {}", episode.fault))?;
+    let have_recovered = || (0..cluster.len()).all(|member| is_serving(cluster, member));
+    wait_for("all members to respond", RECOVERY_LIMIT, || {
+        have_recovered().then_some(())
+    })
+    .with_context(|| format!("failed to recover: {}", episode.fault))?;
     let recovery = recovered_at.elapsed();
+
+    // The receiver keeps failing until a delivery has been retried.
     let retried = wait_for("a delivery attempt", MODE_LIMIT, || {
         (retries(cluster) > before).then_some(())
     });
@@ -354,35 +382,42 @@ fn wait_for_delivery(
     alerts: u64,
     limit: Duration,
 ) -> anyhow::Result<Vec<Value>> {
-    let is_complete = |member| {
-        let Some(counters) = counters(cluster, member) else {
-            return false;
-        };
-        let routed = |key: &str| counters["routed"][key].as_u64().unwrap_or_default();
-        counters["accepted"].as_u64() >= Some(alerts)
-            && counters["notifications"]["pending"] == 0
-            && routed("rate_limited") + routed("outbox_full") == routed("summarised")
-            // Reading the alerts finds damage that the member has not noticed yet.
-            && cluster.history(member).is_ok_and(|alerts| alerts.len() == counters["accepted"])
-            && cluster.get(member, "/api/v1/status").is_ok_and(|it| it["history"]["alerts"] == counters["accepted"])
-    };
     wait_for("all notifications to be delivered", limit, || {
-        (0..cluster.len()).all(is_complete).then_some(())
+        let mut members = 0..cluster.len();
+        members
+            .all(|member| has_delivered(cluster, member, alerts))
+            .then_some(())
     })?;
-    let is_same = || {
+
+    wait_for("all members to have the same state", RECOVERY_LIMIT, || {
         let replicas = (0..cluster.len())
             .map(|member| replica(cluster, member).ok())
             .collect::<Option<Vec<_>>>()?;
-        replicas
-            .windows(2)
-            .all(|pair| pair[0] == pair[1])
-            .then_some(replicas)
+        let are_equal = replicas.windows(2).all(|pair| pair[0] == pair[1]);
+        are_equal.then_some(replicas)
+    })
+}
+
+/// Whether a member has accepted this many alerts, has all of them in its history, and has no
+/// notification or summary left to send.
+fn has_delivered(cluster: &Cluster, member: usize, alerts: u64) -> bool {
+    let Some(counters) = counters(cluster, member) else {
+        return false;
     };
-    wait_for(
-        "all members to have the same state",
-        RECOVERY_LIMIT,
-        is_same,
-    )
+    let accepted = &counters["accepted"];
+    let routed = |key: &str| counters["routed"][key].as_u64().unwrap_or_default();
+    let is_sent = accepted.as_u64() >= Some(alerts)
+        && counters["notifications"]["pending"] == 0
+        && routed("rate_limited") + routed("outbox_full") == routed("summarised");
+
+    // Reading the alerts finds damage that the member has not noticed yet.
+    is_sent
+        && cluster
+            .history(member)
+            .is_ok_and(|alerts| alerts.len() == *accepted)
+        && cluster
+            .get(member, "/api/v1/status")
+            .is_ok_and(|status| status["history"]["alerts"] == *accepted)
 }
 
 fn collect(cluster: &mut Cluster, replicas: &[Value]) -> anyhow::Result<Vec<Member>> {

@@ -6,7 +6,7 @@ use rand::{Rng as _, SeedableRng as _};
 use serde::Deserialize;
 use tiercel_alert::{Alert, FieldValue, Origin, Priority, ProcessSummary, Text, Timestamp};
 
-/// The kinds of hosts with their numbers. Those of the last kind run Falco.
+/// The kinds of hosts, and how many there are of each. Hosts of the kind `falco` run Falco.
 const FLEET: [(&str, u32); 5] = [
     ("web", 12),
     ("db", 8),
@@ -17,46 +17,75 @@ const FLEET: [(&str, u32); 5] = [
 
 const DAY_MS: u64 = 86_400_000;
 
+/// One alert of a generated day.
 #[derive(Debug, Clone)]
 pub struct DayAlert {
     pub alert: Alert,
-    /// Whether Falco posts it. It has no processes then.
+    /// Whether Falco posts the alert. Such an alert has no list of processes.
     pub is_from_falco: bool,
-    /// 0 to 2.
+    /// The number of the attack that the alert belongs to, from 0 to 2; `None` for other alerts.
     pub attack: Option<usize>,
 }
 
+/// An entry of `activities.yaml`: a series of commands that is run on one host.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 struct Activity {
     attack: bool,
+    /// How often the activity happens in a day. Without a number, it is noise that fills the day.
     times: Option<usize>,
-    /// Kinds, separated by spaces.
+    /// The kinds of hosts on which the activity can happen, separated by spaces.
     hosts: String,
+    /// The users of whom one logs in to run the commands; empty for a service or a workload.
     logins: Vec<String>,
+    /// The address from which the user logs in.
     from: String,
     service: Option<String>,
-    /// Children of the service that take turns; each is a process tree.
+    /// How many children of the service take turns to run the steps. Each is its own process tree.
     workers: Option<u32>,
-    /// `NAMESPACE/NAME`.
+    /// The Kubernetes workload, as `NAMESPACE/NAME`.
     workload: Option<String>,
     user: Option<String>,
+    /// The command lines of the processes between the login or service and the commands.
     below: Vec<String>,
-    /// Only up to this number of the steps happen, in any order.
+    /// If this is set, at most this many of the steps happen, in a random order.
     pick: Option<usize>,
     steps: Vec<String>,
+}
+
+/// A line in the steps of an activity: `rule | priority | tactics | command | object`.
+struct Step<'a> {
+    rule: &'a str,
+    priority: &'a str,
+    /// MITRE tactics, separated by spaces.
+    tactics: &'a str,
+    command: &'a str,
+    /// A file, a written file after `>`, or an address. It may be empty.
+    object: &'a str,
+}
+
+/// The processes above a command.
+struct Ancestors {
+    /// The parent is first, and process 1 is last.
+    processes: Vec<ProcessSummary>,
+    /// The key of the process tree.
+    tree: Text,
+    origin: Origin,
 }
 
 /// Returns at least `count` alerts of the 24 hours before `end_ms`, in the order of their times.
 pub fn generate(seed: u64, count: usize, end_ms: u64) -> Vec<DayAlert> {
     let activities: Vec<Activity> =
         serde_saphyr::from_str(include_str!("activities.yaml")).expect("a test reads the file");
-    let (random, mut alerts) = (&mut StdRng::seed_from_u64(seed), Vec::new());
+    let random = &mut StdRng::seed_from_u64(seed);
+
+    let mut alerts = Vec::new();
     for (index, activity) in activities.iter().enumerate() {
         for _ in 0..activity.times.unwrap_or_default() {
             alerts.extend(activity.happen(random, end_ms, activity.attack.then_some(index)));
         }
     }
+
     let noise: Vec<_> = activities
         .iter()
         .filter(|activity| activity.times.is_none())
@@ -64,11 +93,13 @@ pub fn generate(seed: u64, count: usize, end_ms: u64) -> Vec<DayAlert> {
     while let Some(activity) = noise.choose(random).filter(|_| alerts.len() < count) {
         alerts.extend(activity.happen(random, end_ms, None));
     }
-    alerts.sort_by_key(|it| it.alert.time);
+
+    alerts.sort_by_key(|day_alert| day_alert.alert.time);
     alerts
 }
 
-/// A line with the path of the program, as the agent reports a process.
+/// Describes a process as the agent would. `line` is the command line with the full path of the
+/// program.
 fn process(pid: u32, started_ms: u64, line: &str, user: &str) -> ProcessSummary {
     let path = line.split(' ').next().unwrap_or_default();
     let command_line = line[path.rfind('/').map_or(0, |at| at + 1)..].into();
@@ -100,7 +131,56 @@ fn format_time(at_ms: u64, format: &str) -> String {
         .to_string()
 }
 
+impl<'a> Step<'a> {
+    fn parse(step: &'a str) -> Self {
+        let [rule, priority, tactics, rest] = step.splitn(4, " | ").collect::<Vec<_>>()[..] else {
+            panic!("invalid step {step}")
+        };
+        // A command can contain a pipe, so the last part is an object only if it looks like one.
+        let (command, object) = rest
+            .rsplit_once(" | ")
+            .filter(|(_, last)| last.contains(['/', ':']))
+            .unwrap_or((rest, ""));
+        Self {
+            rule,
+            priority,
+            tactics,
+            command,
+            object,
+        }
+    }
+
+    /// Returns the output field for the object of the step, if it has one.
+    fn object_field(&self, pid: u32, host: u32) -> Option<(&'static str, Text)> {
+        let object = self.object;
+        if let Some(path) = object.strip_prefix('>') {
+            Some(("fs.path.written", path.into()))
+        } else if object.contains(':') {
+            let local_port = 32_768 + pid % 28_000;
+            Some((
+                "fd.name",
+                format!("10.0.0.{host}:{local_port}->{object}").into(),
+            ))
+        } else if object.is_empty() {
+            None
+        } else {
+            Some(("fd.name", object.into()))
+        }
+    }
+
+    fn tags(&self) -> Vec<Text> {
+        let mut tags: Vec<Text> = self
+            .tactics
+            .split(' ')
+            .map(|tactic| format!("mitre_{tactic}").into())
+            .collect();
+        tags.sort_unstable();
+        tags
+    }
+}
+
 impl Activity {
+    /// Returns the alerts of one occurrence of the activity, on a random host at a random time.
     fn happen(&self, random: &mut StdRng, end_ms: u64, attack: Option<usize>) -> Vec<DayAlert> {
         let kinds: Vec<_> = FLEET
             .iter()
@@ -108,30 +188,36 @@ impl Activity {
             .collect();
         let (kind, hosts) = **kinds.choose(random).expect("an activity has hosts");
         let host = random.random_range(1..=hosts);
-        let (start_ms, pid) = (
-            end_ms - random.random_range(60_000..DAY_MS),
-            random.random_range(2_000..4_000_000),
-        );
+        let start_ms = end_ms - random.random_range(60_000..DAY_MS);
+        let pid: u32 = random.random_range(2_000..4_000_000);
         let login = self.logins.choose(random);
+
         let mut steps: Vec<&String> = self.steps.iter().collect();
         if let Some(count) = self.pick {
             steps.shuffle(random);
             steps.truncate(random.random_range(1..=count));
         }
+
         let mut at_ms = start_ms;
         let mut alerts = Vec::new();
         for (number, step) in (0..).zip(steps) {
             at_ms += random.random_range(200..3_500);
             let step = step.replace("{n}", &random.random_range(10_000..99_999).to_string());
             let step = step.replace("{time}", &format_time(start_ms, "%Y-%m-%dT%H:%M:%S"));
-            let ancestors = self.ancestors(
-                login,
-                pid + 100 * (number % self.workers.unwrap_or(1)),
-                start_ms,
+            let worker = number % self.workers.unwrap_or(1);
+            let ancestors = self.ancestors(login, pid + 100 * worker, start_ms);
+
+            let mut alert = self.alert(
+                &Step::parse(&step),
+                pid + 20 + number,
+                at_ms,
+                ancestors,
+                host,
             );
-            let mut alert = self.alert(&step, (pid + 20 + number, at_ms), ancestors, host);
             alert.hostname = format!("{kind}-{host}").into();
-            alert.processes.retain(|_| kind != "falco");
+            if kind == "falco" {
+                alert.processes.clear();
+            }
             alerts.push(DayAlert {
                 alert,
                 is_from_falco: kind == "falco",
@@ -141,13 +227,8 @@ impl Activity {
         alerts
     }
 
-    /// Returns the processes above a command, parent first, the key of their tree, and their origin.
-    fn ancestors(
-        &self,
-        login: Option<&String>,
-        pid: u32,
-        start_ms: u64,
-    ) -> (Vec<ProcessSummary>, Text, Origin) {
+    /// Returns the processes above a command. The root of their tree has the ID `pid`.
+    fn ancestors(&self, login: Option<&String>, pid: u32, start_ms: u64) -> Ancestors {
         let user = self.user.as_deref().unwrap_or("root");
         let (service, first) = match (login, &self.service) {
             (Some(login), _) => ("/usr/sbin/sshd", format!("/usr/sbin/sshd {login}@pts/0")),
@@ -168,40 +249,44 @@ impl Activity {
                 name: name(&processes[1]),
             },
         };
+
         let lines = std::iter::once(&first).chain(&self.below);
-        processes.extend(
-            (pid..)
-                .zip(lines)
-                .map(|(pid, line)| process(pid, start_ms, line, user)),
-        );
+        for (pid, line) in (pid..).zip(lines) {
+            processes.push(process(pid, start_ms, line, user));
+        }
         processes.reverse();
-        (processes, format!("{pid}:{start_ms}").into(), origin)
+        Ancestors {
+            processes,
+            tree: format!("{pid}:{start_ms}").into(),
+            origin,
+        }
     }
 
+    /// Returns the alert about a step that the process `pid` runs on the host with this number.
     fn alert(
         &self,
-        step: &str,
-        (pid, at_ms): (u32, u64),
-        ancestors: (Vec<ProcessSummary>, Text, Origin),
+        step: &Step<'_>,
+        pid: u32,
+        at_ms: u64,
+        ancestors: Ancestors,
         host: u32,
     ) -> Alert {
-        let [rule, priority, tactics, rest] = step.splitn(4, " | ").collect::<Vec<_>>()[..] else {
-            panic!("invalid step {step}")
-        };
-        let (line, object) = rest
-            .rsplit_once(" | ")
-            .filter(|(_, it)| it.contains(['/', ':']))
-            .unwrap_or((rest, ""));
-        let (mut processes, tree, origin) = ancestors;
-        // The shell of a web server is the child of a worker.
-        processes.drain(
-            ..if rule.starts_with("Shell started") {
-                self.below.len()
-            } else {
-                0
-            },
+        let Ancestors {
+            mut processes,
+            tree,
+            origin,
+        } = ancestors;
+        if step.rule.starts_with("Shell started") {
+            // The shell of a web server is the direct child of a worker.
+            processes.drain(..self.below.len());
+        }
+        let own = process(
+            pid,
+            at_ms,
+            step.command,
+            self.user.as_deref().unwrap_or("root"),
         );
-        let own = process(pid, at_ms, line, self.user.as_deref().unwrap_or("root"));
+
         let mut fields = vec![
             ("proc.cmdline", own.command_line.clone()),
             ("proc.exepath", own.exe_path.clone()),
@@ -209,63 +294,57 @@ impl Activity {
             ("proc.pname", name(&processes[0])),
             ("user.name", own.user.clone()),
         ];
-        fields.extend(match object.strip_prefix('>') {
-            Some(path) => Some(("fs.path.written", path.into())),
-            None if object.contains(':') => Some((
-                "fd.name",
-                format!("10.0.0.{host}:{}->{object}", 32_768 + pid % 28_000).into(),
-            )),
-            None => (!object.is_empty()).then(|| ("fd.name", object.into())),
-        });
-        fields.extend(if let Origin::Login { user, .. } = &origin {
-            Some(("user.loginname", user.clone()))
-        } else {
-            None
-        });
-        if let Some((namespace, workload)) =
-            self.workload.as_ref().and_then(|it| it.split_once('/'))
-        {
-            let pod = format!("{workload}-7d9f6c5b8d-x2k{}{}", 4 + host % 5, 4 + host / 5);
-            let image = format!("registry.example/{workload}");
-            fields.extend([
-                ("k8s.ns.name", namespace.into()),
-                ("k8s.pod.name", pod.into()),
-                ("container.image.repository", image.into()),
-            ]);
+        fields.extend(step.object_field(pid, host));
+        if let Origin::Login { user, .. } = &origin {
+            fields.push(("user.loginname", user.clone()));
         }
+        fields.extend(self.workload_fields(host).into_iter().flatten());
         fields.sort_unstable();
+
         let message: Vec<String> = fields
             .iter()
             .map(|(name, value)| format!("{name}={value}"))
             .collect();
         let clock = format_time(at_ms, "%H:%M:%S.%9f");
-        let mut tags: Vec<Text> = tactics
-            .split(' ')
-            .map(|tactic| format!("mitre_{tactic}").into())
-            .collect();
-        tags.sort_unstable();
-        processes.insert(
-            0,
-            ProcessSummary {
-                tree: Some(tree),
-                origin: Some(origin.into()),
-                ..own
-            },
+        let output = format!(
+            "{clock}: {} {} | {}",
+            step.priority,
+            step.rule,
+            message.join(" ")
         );
+
+        let own = ProcessSummary {
+            tree: Some(tree),
+            origin: Some(origin.into()),
+            ..own
+        };
+        processes.insert(0, own);
         Alert {
             time: Timestamp(at_ms * 1_000_000),
-            rule: rule.into(),
-            priority: Priority::from_name(priority).expect("a step has a priority"),
+            rule: step.rule.into(),
+            priority: Priority::from_name(step.priority).expect("a step has a priority"),
             source: "syscall".into(),
             hostname: "".into(),
-            output: format!("{clock}: {priority} {rule} | {}", message.join(" ")).into(),
+            output: output.into(),
             fields: fields
                 .into_iter()
                 .map(|(name, value)| (name.into(), FieldValue::Text(value)))
                 .collect(),
-            tags: tags.into(),
+            tags: step.tags().into(),
             processes,
         }
+    }
+
+    /// Returns the Kubernetes fields, if the activity happens in a workload. Each host has its own pod.
+    fn workload_fields(&self, host: u32) -> Option<[(&'static str, Text); 3]> {
+        let (namespace, workload) = self.workload.as_ref()?.split_once('/')?;
+        let pod = format!("{workload}-7d9f6c5b8d-x2k{}{}", 4 + host % 5, 4 + host / 5);
+        let image = format!("registry.example/{workload}");
+        Some([
+            ("k8s.ns.name", namespace.into()),
+            ("k8s.pod.name", pod.into()),
+            ("container.image.repository", image.into()),
+        ])
     }
 }
 

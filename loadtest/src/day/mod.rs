@@ -22,7 +22,8 @@ use tiercel_tls::{ClientTls, Credentials, Role, TlsFiles};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-/// Alerts that all hosts send at the same time. Their order is kept only between such rounds, and for each host.
+/// Number of alerts in one round, in which all hosts send at the same time. Within a round, only the
+/// alerts of the same host keep their order.
 const ROUND_ALERTS: usize = 1_000;
 
 /// Time limit for a round, with its retries.
@@ -63,84 +64,82 @@ pub fn run(arguments: &DayArguments) -> anyhow::Result<()> {
     let first = arguments
         .seed
         .unwrap_or_else(|| rand::random::<u32>().into());
-    let (directory, mut agents) = (tempfile::tempdir()?, BTreeMap::new());
+    let directory = tempfile::tempdir()?;
+    let mut agents = BTreeMap::new();
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
+
     for seed in first..first.saturating_add(arguments.days) {
-        let day = generate(
-            seed,
-            arguments.alerts,
-            jiff::Timestamp::now().as_millisecond().cast_unsigned(),
-        );
+        let now_ms = jiff::Timestamp::now().as_millisecond().cast_unsigned();
+        let day = generate(seed, arguments.alerts, now_ms);
         for round in day.chunks(ROUND_ALERTS) {
-            let sent = async {
-                tokio::time::timeout(
-                    ROUND_TIMEOUT,
-                    send(arguments, directory.path(), &mut agents, round),
-                )
-                .await
-            };
+            let sending = send(arguments, directory.path(), &mut agents, round);
             runtime
-                .block_on(sent)
+                .block_on(async { tokio::time::timeout(ROUND_TIMEOUT, sending).await })
                 .context("the cluster does not accept alerts")??;
         }
+
         let attacks: BTreeMap<_, _> = day
             .iter()
-            .filter_map(|it| Some((it.attack?, &it.alert.hostname)))
+            .filter_map(|day_alert| Some((day_alert.attack?, &day_alert.alert.hostname)))
             .collect();
-        println!(
-            "{}",
-            serde_json::json!({"seed": seed, "alerts": day.len(), "attacked": Vec::from_iter(attacks.values())})
-        );
+        let attacked = Vec::from_iter(attacks.values());
+        let summary = serde_json::json!({"seed": seed, "alerts": day.len(), "attacked": attacked});
+        println!("{summary}");
     }
     Ok(())
 }
 
+/// Sends one round of alerts. Each host with an agent is connected when it has its first alert.
 async fn send(
     arguments: &DayArguments,
     directory: &Path,
     agents: &mut BTreeMap<Text, Agent>,
     round: &[DayAlert],
 ) -> anyhow::Result<()> {
-    let (falco, others): (Vec<_>, Vec<_>) = round.iter().partition(|it| it.is_from_falco);
-    for DayAlert { alert, .. } in &others {
+    let (of_falco, of_agents): (Vec<_>, Vec<_>) =
+        round.iter().partition(|day_alert| day_alert.is_from_falco);
+    for DayAlert { alert, .. } in &of_agents {
         if !agents.contains_key(&alert.hostname) {
-            agents.insert(
-                alert.hostname.clone(),
-                Agent::connect(arguments, directory, &alert.hostname).await?,
-            );
+            let agent = Agent::connect(arguments, directory, &alert.hostname).await?;
+            agents.insert(alert.hostname.clone(), agent);
         }
     }
-    let of_host = |name: &Text| {
-        others
-            .iter()
-            .filter(|it| it.alert.hostname == *name)
-            .map(|it| (&it.alert).into())
-            .collect()
-    };
-    try_join_all(
-        agents
-            .iter_mut()
-            .map(|(name, agent)| agent.send(of_host(name))),
-    )
-    .await?;
-    if !falco.is_empty() {
-        let lines: Vec<String> = falco.iter().map(|it| it.alert.to_falco_json()).collect();
-        let tls = ClientTls::anonymous(&arguments.certs.join("ca.pem"))?.web_config();
-        let client = reqwest::Client::builder()
-            .tls_backend_preconfigured(tls)
-            .no_proxy()
-            .build()?;
-        let response = client
-            .post(&arguments.http_input)
-            .body(format!("[{}]", lines.join(",")))
-            .send()
-            .await?;
-        response
-            .error_for_status()
-            .context("failed to post the alerts of Falco")?;
+
+    let sending = agents.iter_mut().map(|(name, agent)| {
+        let alerts = of_agents.iter().map(|day_alert| &day_alert.alert);
+        let of_host = alerts.filter(|alert| alert.hostname == *name);
+        agent.send(of_host.map(Into::into).collect())
+    });
+    try_join_all(sending).await?;
+
+    if !of_falco.is_empty() {
+        post_as_falco(arguments, &of_falco).await?;
     }
+    Ok(())
+}
+
+/// Posts alerts in Falco's format to the HTTP input, all in one request.
+async fn post_as_falco(arguments: &DayArguments, alerts: &[&DayAlert]) -> anyhow::Result<()> {
+    let lines: Vec<String> = alerts
+        .iter()
+        .map(|day_alert| day_alert.alert.to_falco_json())
+        .collect();
+    let tls = ClientTls::anonymous(&arguments.certs.join("ca.pem"))?.web_config();
+    let client = reqwest::Client::builder()
+        .tls_backend_preconfigured(tls)
+        .no_proxy()
+        .build()?;
+
+    let response = client
+        .post(&arguments.http_input)
+        .body(format!("[{}]", lines.join(",")))
+        .send()
+        .await?;
+    response
+        .error_for_status()
+        .context("failed to post the alerts of Falco")?;
     Ok(())
 }
 
@@ -153,6 +152,7 @@ struct Agent {
 }
 
 impl Agent {
+    /// Issues a certificate for the host, stores it in `directory`, and opens a stream with it.
     async fn connect(
         arguments: &DayArguments,
         directory: &Path,
@@ -175,11 +175,14 @@ impl Agent {
             certificate: pair.certificate,
             key: pair.key,
         };
+
         let tls = ClientTls::new(&Credentials::load(files, Role::Agent)?);
         let channel = tls
             .connect(&arguments.aggregator, arguments.server_name.as_deref())
             .await?;
-        let ((requests, receiver), spool) = (mpsc::channel(2), SpoolId::random());
+
+        let (requests, receiver) = mpsc::channel(2);
+        let spool = SpoolId::random();
         let hello = v1::Hello {
             spool_id: spool.0.to_vec().into(),
             generation: 1,
@@ -210,14 +213,15 @@ impl Agent {
                 kind: Some(v1::item::Kind::Alert(alert)),
             })
             .collect();
-        let (last, lane) = (self.acked + items.len() as u64, Lane::Important.number());
+        let last = self.acked + items.len() as u64;
         let batch = v1::Batch {
             spool_id: self.spool.0.to_vec().into(),
             generation: 1,
-            lane,
+            lane: Lane::Important.number(),
             first_sequence: self.acked + 1,
             items,
         };
+
         let mut is_due = true;
         while self.acked < last {
             if std::mem::take(&mut is_due) {
@@ -227,19 +231,17 @@ impl Agent {
                     })
                     .await?;
             }
-            match self
-                .responses
-                .message()
-                .await?
-                .map(|response| response.kind)
-            {
-                Some(Some(Response::Ack(ack))) => self.acked = ack.sequence,
-                Some(Some(Response::Retry(retry))) => {
+
+            let Some(response) = self.responses.message().await? else {
+                bail!("the aggregator has closed the connection");
+            };
+            match response.kind {
+                Some(Response::Ack(ack)) => self.acked = ack.sequence,
+                Some(Response::Retry(retry)) => {
                     tokio::time::sleep(Duration::from_millis(retry.after_milliseconds)).await;
                     is_due = true;
                 }
-                Some(_) => {}
-                None => bail!("the aggregator has closed the connection"),
+                Some(_) | None => {}
             }
         }
         Ok(())

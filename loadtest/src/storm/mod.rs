@@ -5,18 +5,18 @@
 
 mod send_window;
 mod sender;
+mod traffic;
 
 use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::Context;
-use prost::Message as _;
-use tiercel_proto::envelope::{Lane, SpoolId};
-use tiercel_proto::v1;
+use tiercel_proto::envelope::SpoolId;
 use tiercel_tls::{Credentials, Role, TlsFiles};
 
 pub use send_window::{Counters, SendWindow};
 pub use sender::{Storm, Wait};
+pub use traffic::Traffic;
 
 /// Arguments of `tiercel-loadtest storm`.
 #[derive(Debug, Clone, clap::Args)]
@@ -44,29 +44,6 @@ pub struct StormArguments {
     pub timeout: u64,
 }
 
-/// Content and rate of the alerts.
-#[derive(Debug, Clone, clap::Args)]
-pub struct Traffic {
-    /// Number of alerts.
-    #[arg(long, default_value_t = 10_000)]
-    pub alerts: u64,
-    /// Alerts per batch.
-    #[arg(long, default_value_t = 100)]
-    pub batch: u64,
-    /// Maximum number of alerts without ack.
-    #[arg(long, default_value_t = 2_000)]
-    pub window: u64,
-    /// Number of distinct rules.
-    #[arg(long, default_value_t = 10)]
-    pub rules: u64,
-    /// Number of distinct files; the number of distinct findings is rules times files.
-    #[arg(long, default_value_t = 50)]
-    pub files: u64,
-    /// Alerts per second; 0 for no limit.
-    #[arg(long, default_value_t = 0)]
-    pub rate: u64,
-}
-
 /// Sends the alerts, prints `acked N` as progress, and the counters as one line of JSON at the end.
 ///
 /// # Errors
@@ -88,6 +65,7 @@ pub fn run(arguments: &StormArguments) -> anyhow::Result<()> {
     };
     let credentials =
         Credentials::load(files, Role::Agent).context("failed to load the certificate")?;
+
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .enable_all()
@@ -99,6 +77,7 @@ pub fn run(arguments: &StormArguments) -> anyhow::Result<()> {
         SpoolId::random(),
         traffic,
     );
+
     let sums = runtime.block_on(storm.run(Duration::from_secs(timeout), announce));
     #[expect(clippy::print_stdout, reason = "the result of the command")]
     {
@@ -116,82 +95,4 @@ pub fn run(arguments: &StormArguments) -> anyhow::Result<()> {
 #[expect(clippy::print_stdout, reason = "progress, which tests wait for")]
 fn announce(acked: u64) {
     println!("acked {acked}");
-}
-
-/// Lane of the alerts, which have priority warning.
-const LANE: Lane = Lane::Important;
-
-/// Size of the command line field without its text.
-const COMMAND_LINE_OVERHEAD_BYTES: usize = 23;
-
-/// Encoded size of an alert, like that of a typical real one; the number in the command line is padded. It is not part of
-/// the fingerprint.
-const ALERT_BYTES: usize = 512;
-
-/// Writes a number in letters. A file whose name is a number is not a finding of its own.
-fn letters(number: u64) -> String {
-    number
-        .to_string()
-        .bytes()
-        .map(|digit| char::from(digit - b'0' + b'a'))
-        .collect()
-}
-
-fn alert(traffic: &Traffic, directory: &str, sequence: u64) -> v1::Alert {
-    let rule = sequence % traffic.rules.max(1);
-    let file = (sequence / traffic.rules.max(1)) % traffic.files.max(1);
-    let text = |value: String| {
-        Some(v1::FieldValue {
-            kind: Some(v1::field_value::Kind::Text(value)),
-        })
-    };
-    let field = |name: &str, value: String| v1::Field {
-        name: name.to_owned(),
-        value: text(value),
-    };
-    let path = format!("/{directory}/{}", letters(file));
-    let mut alert = v1::Alert {
-        time_unix_nanos: 1_700_000_000_000_000_000 + sequence,
-        rule: format!("Storm rule {rule}"),
-        priority: 4,
-        source: "syscall".to_owned(),
-        hostname: "storm".to_owned(),
-        output: format!("Warning Storm | file={path} number={sequence}"),
-        fields: vec![
-            field("fd.name", path),
-            field("proc.name", "storm".to_owned()),
-            field("user.name", "root".to_owned()),
-        ],
-        tags: vec!["storm".to_owned()],
-        processes: Vec::new(),
-    };
-    let missing = ALERT_BYTES.saturating_sub(alert.encoded_len() + COMMAND_LINE_OVERHEAD_BYTES);
-    let digits = missing.saturating_sub("storm ".len());
-    alert
-        .fields
-        .push(field("proc.cmdline", format!("storm {sequence:0digits$}")));
-    alert
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn alerts_have_constant_size() {
-        let traffic = Traffic {
-            alerts: 0,
-            batch: 0,
-            window: 0,
-            rules: 10,
-            files: 1_000_000,
-            rate: 0,
-        };
-        for sequence in [1, 1_000, 1_000_000, 10_000_000] {
-            assert_eq!(
-                alert(&traffic, "storm", sequence).encoded_len(),
-                ALERT_BYTES
-            );
-        }
-    }
 }

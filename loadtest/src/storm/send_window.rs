@@ -23,7 +23,8 @@ pub struct Counters {
     pub elapsed_ms: u64,
 }
 
-/// Go-back-N protocol state of one lane.
+/// Tracks which sequences of one lane are sent and acked. After a failure, all alerts after the last
+/// ack are sent again (go-back-N).
 #[derive(Debug, Clone)]
 pub struct SendWindow {
     alerts: u64,
@@ -31,6 +32,7 @@ pub struct SendWindow {
     batch: u64,
     acked: u64,
     next: u64,
+    /// The highest sequence that was ever sent. Sending a lower one is a retransmission.
     high_water: u64,
     sent: u64,
     retransmitted: u64,
@@ -83,6 +85,7 @@ impl SendWindow {
         if self.next >= end {
             return None;
         }
+
         let range = self.next..end;
         self.sent += end - self.next;
         self.retransmitted += self

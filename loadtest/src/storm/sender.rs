@@ -2,6 +2,7 @@
 //! errors.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
@@ -16,14 +17,15 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 
-use super::{Counters, LANE, SendWindow, Traffic, alert};
+use super::send_window::{Counters, SendWindow};
+use super::traffic::{LANE, Traffic, alert};
 
 /// The connection counts as lost without a response for this time. It must be shorter than the failover time of the
 /// cluster, which the storm measures.
 const RESPONSE_TIMEOUT_MIN: Duration = Duration::from_secs(2);
 
-/// Limit after repeated reconnections without progress, so that a busy cluster gets time to respond. Real agents always
-/// use the longer time.
+/// The timeout doubles with each reconnection without progress, so that a busy cluster gets time to
+/// respond, up to this limit. Real agents always use this timeout.
 const RESPONSE_TIMEOUT_MAX: Duration = Duration::from_secs(20);
 
 /// Timeout of connecting before the next address is tried.
@@ -35,10 +37,13 @@ const RECONNECT_PAUSE: Duration = Duration::from_millis(50);
 /// Limit for batches queued for the connection.
 const CHANNEL_MESSAGES_MAX: usize = 8;
 
-/// Interval of `announce` in acked alerts.
+/// Progress is announced each time this many further alerts are acked.
 const ANNOUNCE_EVERY: u64 = 500;
 
-/// Synthetic agent.
+/// Limit for the pause that an aggregator can request before a retry.
+const RETRY_PAUSE_MAX_MS: u64 = 1_000;
+
+/// A synthetic agent that sends numbered alerts, and measures how long their acks take.
 #[derive(Debug)]
 pub struct Storm {
     /// Addresses of the aggregators, tried in turn.
@@ -53,14 +58,16 @@ pub struct Storm {
     retries: u64,
     announced: u64,
     directory: String,
-    /// Last sequence and due time of each batch in flight; the latency includes time in the send queue.
+    /// The last sequence and the due time of each batch that is not acked. The latency is counted
+    /// from the due time, so it includes the time in the send queue.
     in_flight: VecDeque<(u64, Duration)>,
     waits: Vec<Wait>,
     last_response_at: Instant,
     response_timeout: Duration,
-    /// Batches without response. Each gets one response, in order.
+    /// Number of batches without a response. Each batch gets one response, in order.
     unanswered: usize,
-    /// Number of these that were sent before the last retransmission; their responses are ignored.
+    /// Number of unanswered batches that were sent before the last retransmission. A request to
+    /// retry one of them is ignored.
     outdated: usize,
 }
 
@@ -163,11 +170,12 @@ impl Storm {
         announce: impl Fn(u64),
     ) -> (Counters, Vec<Wait>) {
         self.started = Instant::now();
-        // The counters show how many alerts are not acked.
+        // Being stopped is no error here: the counters show how many alerts are not acked.
         tokio::select! {
             () = self.send_everything(&announce) => {}
             _ = stop => {}
         }
+
         announce(self.send_window.acked());
         let sums = self.send_window.counters(
             self.spool.to_string(),
@@ -222,9 +230,12 @@ impl Storm {
         let Ok(Ok(response)) = opened else {
             return Closed::Lost;
         };
+
         let mut responses = response.into_inner();
         self.last_response_at = Instant::now();
-        (self.unanswered, self.outdated) = (0, 0);
+        self.unanswered = 0;
+        self.outdated = 0;
+
         while !self.send_window.is_done() {
             if !self.fill_window(&requests).await {
                 return Closed::Lost;
@@ -248,32 +259,34 @@ impl Storm {
                 self.last_response_at = Instant::now();
             }
             self.in_flight.push_back((range.end - 1, due));
-            let first_sequence = range.start;
-            let alert = |sequence| alert(&self.traffic, &self.directory, sequence);
-            let items = range
-                .map(|sequence| v1::Item {
-                    kind: Some(v1::item::Kind::Alert(alert(sequence))),
-                })
-                .collect();
-            let batch = v1::Batch {
-                spool_id: self.spool.0.to_vec().into(),
-                generation: 1,
-                lane: LANE.number(),
-                first_sequence,
-                items,
-            };
-            if requests
-                .send(v1::ForwardRequest {
-                    kind: Some(Request::Batch(batch)),
-                })
-                .await
-                .is_err()
-            {
+
+            if requests.send(self.batch(range)).await.is_err() {
                 return false;
             }
             self.unanswered += 1;
         }
         true
+    }
+
+    /// Returns the request with the alerts of these sequences.
+    fn batch(&self, sequences: Range<u64>) -> v1::ForwardRequest {
+        let first_sequence = sequences.start;
+        let items = sequences
+            .map(|sequence| alert(&self.traffic, &self.directory, sequence))
+            .map(|alert| v1::Item {
+                kind: Some(v1::item::Kind::Alert(alert)),
+            })
+            .collect();
+        let batch = v1::Batch {
+            spool_id: self.spool.0.to_vec().into(),
+            generation: 1,
+            lane: LANE.number(),
+            first_sequence,
+            items,
+        };
+        v1::ForwardRequest {
+            kind: Some(Request::Batch(batch)),
+        }
     }
 
     /// Returns the due time of the next batch since the start.
@@ -293,22 +306,25 @@ impl Storm {
         &mut self,
         responses: &mut Streaming<v1::ForwardResponse>,
     ) -> Option<()> {
-        let timeout = match self.in_flight.is_empty() {
-            true => self.response_timeout,
-            false => self
-                .response_timeout
-                .saturating_sub(self.last_response_at.elapsed()),
+        let timeout = if self.in_flight.is_empty() {
+            self.response_timeout
+        } else {
+            self.response_timeout
+                .saturating_sub(self.last_response_at.elapsed())
         };
         let next = if self.send_window.has_room() {
             self.until_due()
         } else {
             Duration::MAX
         };
+
         let response = match tokio::time::timeout(timeout.min(next), responses.message()).await {
             Ok(response) => response.ok()??,
+            // The connection is fine if only the next batch is due, or if no response is expected.
             Err(_) => return (next <= timeout || self.in_flight.is_empty()).then_some(()),
         };
         self.last_response_at = Instant::now();
+
         match response.kind? {
             Response::Ack(ack) => {
                 self.count_response();
@@ -317,13 +333,13 @@ impl Storm {
             Response::Retry(retry) => {
                 if self.count_response() {
                     self.retries += 1;
-                    tokio::time::sleep(Duration::from_millis(retry.after_milliseconds.min(1_000)))
-                        .await;
+                    let pause_ms = retry.after_milliseconds.min(RETRY_PAUSE_MAX_MS);
+                    tokio::time::sleep(Duration::from_millis(pause_ms)).await;
                     self.retransmit();
                     self.outdated = self.unanswered;
                 }
             }
-            // The configured members may have been removed.
+            // The list replaces the configured addresses, whose members may have been removed.
             Response::Members(members) if !members.addresses.is_empty() => {
                 self.aggregators = members.addresses;
             }

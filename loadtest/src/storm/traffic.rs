@@ -1,0 +1,110 @@
+//! The alerts that a storm sends.
+
+use prost::Message as _;
+use tiercel_proto::envelope::Lane;
+use tiercel_proto::v1;
+
+/// Content and rate of the alerts.
+#[derive(Debug, Clone, clap::Args)]
+pub struct Traffic {
+    /// Number of alerts.
+    #[arg(long, default_value_t = 10_000)]
+    pub alerts: u64,
+    /// Alerts per batch.
+    #[arg(long, default_value_t = 100)]
+    pub batch: u64,
+    /// Maximum number of alerts without ack.
+    #[arg(long, default_value_t = 2_000)]
+    pub window: u64,
+    /// Number of distinct rules.
+    #[arg(long, default_value_t = 10)]
+    pub rules: u64,
+    /// Number of distinct files; the number of distinct findings is rules times files.
+    #[arg(long, default_value_t = 50)]
+    pub files: u64,
+    /// Alerts per second; 0 for no limit.
+    #[arg(long, default_value_t = 0)]
+    pub rate: u64,
+}
+
+/// Lane of the alerts, which have priority warning.
+pub(super) const LANE: Lane = Lane::Important;
+
+/// Size of the command line field without its text.
+const COMMAND_LINE_OVERHEAD_BYTES: usize = 23;
+
+/// The encoded size of each alert, which is typical for real alerts.
+const ALERT_BYTES: usize = 512;
+
+/// Writes a number in letters. Fingerprints ignore digits, so files with numbers as their names
+/// would all be the same finding.
+fn letters(number: u64) -> String {
+    number
+        .to_string()
+        .bytes()
+        .map(|digit| char::from(digit - b'0' + b'a'))
+        .collect()
+}
+
+/// Returns the alert with this sequence. The same arguments always give the same alert.
+pub(super) fn alert(traffic: &Traffic, directory: &str, sequence: u64) -> v1::Alert {
+    let rule = sequence % traffic.rules.max(1);
+    let file = (sequence / traffic.rules.max(1)) % traffic.files.max(1);
+    let path = format!("/{directory}/{}", letters(file));
+    let mut alert = v1::Alert {
+        time_unix_nanos: 1_700_000_000_000_000_000 + sequence,
+        rule: format!("Storm rule {rule}"),
+        priority: 4,
+        source: "syscall".to_owned(),
+        hostname: "storm".to_owned(),
+        output: format!("Warning Storm | file={path} number={sequence}"),
+        fields: vec![
+            field("fd.name", path),
+            field("proc.name", "storm".to_owned()),
+            field("user.name", "root".to_owned()),
+        ],
+        tags: vec!["storm".to_owned()],
+        processes: Vec::new(),
+    };
+
+    // The number in the command line is padded to reach the size. It is not part of the fingerprint.
+    let missing = ALERT_BYTES.saturating_sub(alert.encoded_len() + COMMAND_LINE_OVERHEAD_BYTES);
+    let digits = missing.saturating_sub("storm ".len());
+    alert
+        .fields
+        .push(field("proc.cmdline", format!("storm {sequence:0digits$}")));
+    alert
+}
+
+fn field(name: &str, text: String) -> v1::Field {
+    let value = v1::FieldValue {
+        kind: Some(v1::field_value::Kind::Text(text)),
+    };
+    v1::Field {
+        name: name.to_owned(),
+        value: Some(value),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn alerts_have_constant_size() {
+        let traffic = Traffic {
+            alerts: 0,
+            batch: 0,
+            window: 0,
+            rules: 10,
+            files: 1_000_000,
+            rate: 0,
+        };
+        for sequence in [1, 1_000, 1_000_000, 10_000_000] {
+            assert_eq!(
+                alert(&traffic, "storm", sequence).encoded_len(),
+                ALERT_BYTES
+            );
+        }
+    }
+}
