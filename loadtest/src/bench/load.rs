@@ -21,10 +21,10 @@ pub(super) struct Senders {
 }
 
 /// Number of agents in the default load. Each agent sends the same number of alerts.
-pub(super) const AGENTS: u64 = 6;
+pub(super) const AGENTS: u64 = SENDERS.agents as u64;
 
 const SENDERS: Senders = Senders {
-    agents: AGENTS as usize,
+    agents: 6,
     rules: 100,
 };
 

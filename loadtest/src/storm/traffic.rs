@@ -36,8 +36,8 @@ const COMMAND_LINE_OVERHEAD_BYTES: usize = 23;
 /// The encoded size of each alert, which is typical for real alerts.
 const ALERT_BYTES: usize = 512;
 
-/// Writes a number in letters. Fingerprints ignore digits, so files with numbers as their names
-/// would all be the same finding.
+/// Writes a number in letters. Files whose names differ only in a number would count as the same
+/// finding.
 fn letters(number: u64) -> String {
     number
         .to_string()
