@@ -22,9 +22,9 @@ case $architecture in
 esac
 
 declare -rA descriptions=(
-  [tiercel-agent]='runtime security monitoring of this host'
-  [tiercel-aggregator]='stores alerts of Tiercel agents and sends notifications'
-  [tiercelctl]='command-line tools for Tiercel clusters and their certificates'
+  ['tiercel-agent']='runtime security monitoring of this host'
+  ['tiercel-aggregator']='stores alerts of Tiercel agents and sends notifications'
+  ['tiercelctl']='command-line tools for Tiercel clusters and their certificates'
 )
 
 # run PROGRAM ARGUMENT...: also for another architecture
