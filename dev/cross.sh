@@ -6,7 +6,10 @@
 # For the architecture of this machine nothing changes, and the results are in target.
 set -euo pipefail
 
-fail() { printf 'cross: %s\n' "$*" >&2; exit 1; }
+fail() {
+  printf 'cross: %s\n' "$*" >&2
+  exit 1
+}
 
 [ $# -ge 2 ] || fail "usage: dev/cross.sh amd64|arm64 COMMAND..."
 case $1-$(uname -m) in

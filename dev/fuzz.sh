@@ -42,5 +42,8 @@ for target in condition config rule_file output scap; do
   (cd "$crate" && cargo fuzz run "$target" -- -max_total_time="$seconds" -max_len="${input_bytes_max[$target]}" \
     -rss_limit_mb=1024 -malloc_limit_mb=512 -timeout=10 -print_final_stats=1) || failed+=("$target")
 done
-[ ${#failed[@]} -eq 0 ] || { say "crashes found: ${failed[*]}" >&2; exit 1; }
+[ ${#failed[@]} -eq 0 ] || {
+  say "crashes found: ${failed[*]}" >&2
+  exit 1
+}
 say "no crashes found"

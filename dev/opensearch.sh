@@ -6,8 +6,8 @@ set -euo pipefail
 readonly servers=$(dirname "$(realpath "$0")")/../.tools/servers directory=$1 port=$2
 mkdir -p "$directory/config"
 cp "$servers/libexec/opensearch/config/log4j2.properties" "$directory/config"
-grep -v -e '^-Xm' -e 'logs/' "$servers/libexec/opensearch/config/jvm.options" > "$directory/config/jvm.options"
-cat > "$directory/config/opensearch.yml" << END
+grep -v -e '^-Xm' -e 'logs/' "$servers/libexec/opensearch/config/jvm.options" >"$directory/config/jvm.options"
+cat >"$directory/config/opensearch.yml" <<END
 discovery.type: single-node
 network.host: 127.0.0.1
 http.port: $port

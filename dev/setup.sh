@@ -8,7 +8,10 @@ tools=$(realpath -m "$(dirname "$0")/../.tools")
 readonly tools
 
 say() { printf 'setup: %s\n' "$*"; }
-fail() { printf 'setup: %s\n' "$*" >&2; exit 1; }
+fail() {
+  printf 'setup: %s\n' "$*" >&2
+  exit 1
+}
 
 as_root() {
   if [ "$(id -u)" -eq 0 ]; then "$@"; elif command -v sudo >/dev/null; then sudo "$@"; else
@@ -17,7 +20,14 @@ as_root() {
 }
 
 # Prints the first existing command.
-first_command() { local name; for name in "$@"; do command -v "$name" >/dev/null && { echo "$name"; return 0; }; done; return 1; }
+first_command() {
+  local name
+  for name in "$@"; do command -v "$name" >/dev/null && {
+    echo "$name"
+    return 0
+  }; done
+  return 1
+}
 
 missing=()
 need() { # need COMMAND PACKAGE
@@ -149,7 +159,10 @@ install_packages() {
   for package in "${missing[@]}"; do
     if [ "$package" = CLANG ]; then
       for candidate in clang-{19,18,17,16,15,14} clang; do
-        if apt-cache show "$candidate" >/dev/null 2>&1; then package=$candidate; break; fi
+        if apt-cache show "$candidate" >/dev/null 2>&1; then
+          package=$candidate
+          break
+        fi
       done
       [ "$package" = clang ] || packages+=("${package/clang/llvm}")
     fi
@@ -231,7 +244,10 @@ is_installed() { [ "$(cat "$1/installed" 2>/dev/null)" = "${*:2}" ]; } # is_inst
 need_conda_packages() { # need_conda_packages NAME PACKAGE...
   local prefix=$tools/$1 verb=create
   ! is_installed "$prefix" "${@:2}" || return 0
-  command -v micromamba >/dev/null || { say "micromamba is required to install: ${*:2}"; return 1; }
+  command -v micromamba >/dev/null || {
+    say "micromamba is required to install: ${*:2}"
+    return 1
+  }
   say "installing: ${*:2}"
   [ ! -d "$prefix/conda-meta" ] || verb=install
   micromamba "$verb" --yes --quiet --prefix "$prefix" --channel conda-forge "${@:2}" >/dev/null &&

@@ -13,7 +13,10 @@ wait_until() { # wait_until SECONDS COMMAND...
   local deadline=$((SECONDS + $1))
   shift
   until "$@" >/dev/null 2>&1; do
-    [ $SECONDS -lt $deadline ] || { "$@" >&2; return; }
+    [ $SECONDS -lt $deadline ] || {
+      "$@" >&2
+      return
+    }
     sleep 0.1
   done
 }
@@ -29,7 +32,10 @@ documented() { # documented FILE MARK [TEXT]
     }
     /^```/ { is_marked = 0 }
     { block = block $0 "\n" }
-    END { exit !is_found }' "$1" || { echo "$1 has no block for $2 ${3:-}" >&2; return 1; }
+    END { exit !is_found }' "$1" || {
+    echo "$1 has no block for $2 ${3:-}" >&2
+    return 1
+  }
 }
 
 # Runs these blocks in this shell.

@@ -7,7 +7,10 @@ export SYFT_CHECK_FOR_APP_UPDATE=false
 # Signatures rely on our key alone. Without these options, cosign would contact the public services of Sigstore.
 readonly without_sigstore=(--use-signing-config=false --tlog-upload=false)
 
-fail() { printf '%s: %s\n' "${0##*/}" "$*" >&2; exit 1; }
+fail() {
+  printf '%s: %s\n' "${0##*/}" "$*" >&2
+  exit 1
+}
 
 # Prints the digest of the index in an OCI archive.
 index_digest() { tar -xOf "$1" index.json | jq -er '.manifests[0].digest'; }

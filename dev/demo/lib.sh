@@ -32,11 +32,18 @@ is_running() { # is_running NAME
 
 stop() { # stop NAME: sends SIGTERM, and SIGKILL after 15 s
   local pid ticks
-  is_running "$1" || { rm -f "$demo/run/$1.pid"; return 0; }
+  is_running "$1" || {
+    rm -f "$demo/run/$1.pid"
+    return 0
+  }
   read -r pid ticks <"$demo/run/$1.pid"
   kill -TERM "$pid" 2>/dev/null
   for _ in $(seq 150); do
-    is_running "$1" || { say "stopped $1 (pid $pid)"; rm -f "$demo/run/$1.pid"; return 0; }
+    is_running "$1" || {
+      say "stopped $1 (pid $pid)"
+      rm -f "$demo/run/$1.pid"
+      return 0
+    }
     sleep 0.1
   done
   kill -KILL "$pid" 2>/dev/null

@@ -3,6 +3,9 @@
 set -euo pipefail
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 
-[ -d "$demo/run" ] || { say "nothing to stop"; exit 0; }
+[ -d "$demo/run" ] || {
+  say "nothing to stop"
+  exit 0
+}
 stop_all
 say "logs are in $demo/log; delete $demo to remove all data"

@@ -21,7 +21,10 @@ PATH=$PATH:$tools/qemu
 readonly timeout_seconds=$((3 * 3600 * ${TIERCEL_KERNEL_TIMEOUT_FACTOR:-1}))
 
 say() { printf 'kernels: %s\n' "$*"; }
-fail() { printf 'kernels: %s\n' "$*" >&2; exit 1; }
+fail() {
+  printf 'kernels: %s\n' "$*" >&2
+  exit 1
+}
 
 case $arch in
   amd64) programs=target/debug console=ttyS0 qemu=(qemu-system-x86_64) strip=strip ;;

@@ -197,7 +197,10 @@ stop() {
 case ${1:-} in
   start)
     stop
-    [ ! -e "$CONTAINERD_ADDRESS" ] || { echo "this machine is a node of k3s; set KUBECONFIG" >&2; exit 1; }
+    [ ! -e "$CONTAINERD_ADDRESS" ] || {
+      echo "this machine is a node of k3s; set KUBECONFIG" >&2
+      exit 1
+    }
     make_network
     configure
     start_control_plane

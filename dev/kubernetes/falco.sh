@@ -142,7 +142,10 @@ END
 falco_shows() { { kubectl -n falco exec falco-aggregator-1 -- tiercelctl "${@:2}" || true; } | grep -F "$1"; }
 
 test_falco() {
-  [ -d "$falco_rules" ] && [ -d "$charts" ] || { skip "no rules and charts of Falco; run 'make compat-data'"; return; }
+  [ -d "$falco_rules" ] && [ -d "$charts" ] || {
+    skip "no rules and charts of Falco; run 'make compat-data'"
+    return
+  }
   push_rules
   test_guide
   test_upgrade_of_falco

@@ -20,7 +20,10 @@ follow() {
   run_documented <(sed -E "s/(-n|namespace) tiercel\b/\1 $namespace/" "$root/docs/$1.md") test-cluster "${2:-}"
 }
 
-expect() { wait_until 180 slowly "$@" || { echo "no success within 3 minutes: $*" >&2; exit 1; }; }
+expect() { wait_until 180 slowly "$@" || {
+  echo "no success within 3 minutes: $*" >&2
+  exit 1
+}; }
 slowly() { sleep 1 && "$@"; }
 
 ctl() { kubectl -n "$namespace" exec tiercel-aggregator-1 -- tiercelctl "$@"; }
@@ -209,7 +212,10 @@ in_existing_cluster() {
 
 in_new_cluster() {
   local environment
-  [ -e "$root/target/packages/SHA256SUMS" ] || { echo "no images; run 'make packages'" >&2; exit 1; }
+  [ -e "$root/target/packages/SHA256SUMS" ] || {
+    echo "no images; run 'make packages'" >&2
+    exit 1
+  }
   trap '[ $? = 0 ] || show_pods; kill $(jobs -p) 2>/dev/null || true; "$root/dev/kubernetes/cluster.sh" stop; rm -rf "$scratch"' EXIT
   environment=$("$root/dev/kubernetes/cluster.sh" start)
   source "$environment"

@@ -9,7 +9,10 @@ fail() {
 # Prints a command and runs it.
 run() {
   printf '\n$ %s\n' "$1"
-  eval "$1" || { tail -n 1 */log; fail "command failed; logs: $directory/*/log"; }
+  eval "$1" || {
+    tail -n 1 */log
+    fail "command failed; logs: $directory/*/log"
+  }
 }
 
 # PIDs by name. All are child processes of this shell, so a PID is not reused before `wait`.
@@ -30,8 +33,8 @@ stop() { # stop NAME: sends SIGTERM and waits
 }
 
 kill_node() { # kill_node NUMBER: sends SIGKILL and waits
-  printf '\n$ kill -KILL %s   # aggregator-%s\n' "${running[aggregator-$1]}" "$1"
-  kill -KILL "${running[aggregator-$1]}"
+  printf '\n$ kill -KILL %s   # aggregator-%s\n' "${running[aggregator - $1]}" "$1"
+  kill -KILL "${running[aggregator - $1]}"
   wait_for_exit "aggregator-$1" 137
 }
 
@@ -52,7 +55,10 @@ free_network() {
   local network
   for _ in $(seq 50); do
     network=127.$((RANDOM % 200 + 20)).$((RANDOM % 250))
-    (exec 3<>"/dev/tcp/$network.1/5051") 2>/dev/null || { echo "$network"; return; }
+    (exec 3<>"/dev/tcp/$network.1/5051") 2>/dev/null || {
+      echo "$network"
+      return
+    }
   done
   fail "no free loopback addresses"
 }

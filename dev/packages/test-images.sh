@@ -14,7 +14,10 @@ start_docker() {
   dockerd --data-root "$scratch/docker" >docker.log 2>&1 &
   daemon=$!
   trap 'compose down --timeout 20 || true; kill $daemon; wait; rm -rf "$scratch"' EXIT
-  wait_until 60 docker info || { tail docker.log; exit 1; }
+  wait_until 60 docker info || {
+    tail docker.log
+    exit 1
+  }
 }
 
 compose() { docker compose --project-directory compose "$@"; }
@@ -39,7 +42,11 @@ start_docker
 echo "services: {agent: {environment: {TIERCEL_AGENT__CAPTURE__SCOPE__PROCESS_TREE: $daemon}}}" >compose/compose.override.yaml
 run_documented "$root/docs/install.md" test-images >/dev/null
 image=$(docker images --format '{{.Repository}}:{{.Tag}}' localhost/tiercel-agent)
-wait_until 120 is_detected || { compose logs --tail 20 | grep -v '#link='; echo 'no alert'; exit 1; }
+wait_until 120 is_detected || {
+  compose logs --tail 20 | grep -v '#link='
+  echo 'no alert'
+  exit 1
+}
 compose logs aggregator | grep -o 'https://localhost:2802/login#'
 curl --fail --silent --show-error --insecure --output /dev/null https://localhost:2802/
 check_size tiercel-agent 25

@@ -11,8 +11,8 @@ source deploy/packages/common.sh
 readonly root=$PWD release=$PWD/target/dist
 readonly REGISTRY=127.0.0.1:5000/tiercel
 declare -rA machines=([amd64]=x86_64 [arm64]=aarch64) elf_machines=([amd64]='Advanced Micro Devices X86-64' [arm64]=AArch64)
-declare -rA packaged=([tiercel-agent]=tiercel-agent [tiercel-aggregator]=tiercel-aggregator [tiercelctl]='tiercel-certs tiercelctl')
-declare -rA in_image=([tiercel-agent]='tiercel-agent tiercelctl' [tiercel-aggregator]='tiercel-aggregator tiercel-certs tiercelctl')
+declare -rA packaged=([tiercel - agent]=tiercel-agent [tiercel - aggregator]=tiercel-aggregator [tiercelctl]='tiercel-certs tiercelctl')
+declare -rA in_image=([tiercel - agent]='tiercel-agent tiercelctl' [tiercel - aggregator]='tiercel-aggregator tiercel-certs tiercelctl')
 
 same() { [ "$2" = "$3" ] || fail "$1: expected '$2', found '$3'"; } # same SUBJECT EXPECTED FOUND
 contains() { grep -qF -- "$2" "$1" || fail "$1 does not contain '$2'"; }
@@ -156,7 +156,14 @@ test_scripts() { # test_scripts deb|rpm NAME
     install=(rpm --root "$host" --nodeps --upgrade --replacepkgs "$release/$2-$version-1.${machines[$architecture]}.rpm")
     remove=(rpm --root "$host" --erase "$2")
   fi
-  calls() { "$@" >log 2>&1 || { cat log >&2; echo failed; }; uniq "$host/calls" | paste -sd ';'; rm "$host/calls"; }
+  calls() {
+    "$@" >log 2>&1 || {
+      cat log >&2
+      echo failed
+    }
+    uniq "$host/calls" | paste -sd ';'
+    rm "$host/calls"
+  }
   [ "$2" != tiercel-aggregator ] || users="systemd-sysusers $2.conf;"
 
   same installation "${users}systemctl daemon-reload;systemctl try-restart $2.service" "$(calls "${install[@]}")"

@@ -8,7 +8,10 @@ source dev/shell.sh
 readonly base=$PWD/target/debian-12 root=$PWD/target/debian-12-test
 
 say() { printf 'packages: %s\n' "$*"; }
-fail() { printf 'packages: %s\n' "$*" >&2; exit 1; }
+fail() {
+  printf 'packages: %s\n' "$*" >&2
+  exit 1
+}
 
 stop() {
   [ $? -eq 0 ] || inside journalctl --no-pager --lines 20 --unit 'tiercel-*' || true

@@ -2,7 +2,7 @@
 need systemd-nspawn nsenter
 image=$(dirname "$0")/../../.tools/trixie
 [ -d "$image" ] || skip "no image of Debian 13: run dev/setup.sh benign"
-systemd-nspawn --quiet --directory "$image" --volatile=overlay --register=no --keep-unit --private-network --console=pipe --boot < /dev/null > boot.log 2>&1 &
+systemd-nspawn --quiet --directory "$image" --volatile=overlay --register=no --keep-unit --private-network --console=pipe --boot </dev/null >boot.log 2>&1 &
 machine=$!
 trap 'kill "$machine"; wait' EXIT
 inside() { nsenter -t "$(pgrep -P "$machine")" -a -r -w env -i PATH=/usr/sbin:/usr/bin:/sbin:/bin HOME=/root "$@"; }

@@ -1,10 +1,10 @@
 # Builds, tests, installs and packs a C program with a library.
 need make gcc ar tar
 mkdir src && cd src
-printf 'int sum(int a, int b);\n' > sum.h
-printf '#include "sum.h"\nint sum(int a, int b) { return a + b; }\n' > sum.c
-printf '#include <stdio.h>\n#include "sum.h"\nint main(void) { printf("%%d\\n", sum(40, 2)); return 0; }\n' > main.c
-cat > Makefile << 'END'
+printf 'int sum(int a, int b);\n' >sum.h
+printf '#include "sum.h"\nint sum(int a, int b) { return a + b; }\n' >sum.c
+printf '#include <stdio.h>\n#include "sum.h"\nint main(void) { printf("%%d\\n", sum(40, 2)); return 0; }\n' >main.c
+cat >Makefile <<'END'
 PREFIX ?= /usr/local
 app: main.o libsum.a
 	$(CC) -o $@ main.o -L. -lsum

@@ -2,9 +2,9 @@
 need dockerd docker busybox unshare
 # The client from the package of the daemon, which has what it needs for BuildKit.
 client=$(dirname "$(command -v dockerd)")/../bin/docker
-echo '{}' > daemon.json
+echo '{}' >daemon.json
 unshare --net --mount dockerd --config-file daemon.json --data-root "$T/data" --exec-root "$T/run" --pidfile "$T/pid" -H "unix://$SHARED/docker.sock" \
-  --storage-driver vfs --iptables=false --bridge none 2> dockerd.log &
+  --storage-driver vfs --iptables=false --bridge none 2>dockerd.log &
 trap 'kill %1; wait' EXIT
 export DOCKER_HOST=unix://$SHARED/docker.sock
 until_true 'docker info > /dev/null' 40 || skip "dockerd does not start here"

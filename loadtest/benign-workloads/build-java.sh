@@ -1,6 +1,6 @@
 # Compiles, packs and runs a Java program that starts a child process.
 need javac jar java
-cat > Shop.java << 'END'
+cat >Shop.java <<'END'
 public class Shop {
     public static void main(String[] arguments) throws Exception {
         System.exit(new ProcessBuilder("uname", "-r").inheritIO().start().waitFor());

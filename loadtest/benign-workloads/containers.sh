@@ -10,5 +10,7 @@ engine run --rm "${limits[@]}" localhost/benign:v1 /bin/hostname || skip "podman
 trap 'engine rm -f benign-web > /dev/null 2>&1 || true; engine rmi -f localhost/benign:v1 > /dev/null' EXIT
 engine run -d --name benign-web "${limits[@]}" localhost/benign:v1 /bin/httpd -f -p 127.0.0.1:8080 -h /
 engine exec benign-web /bin/ls /
-engine ps; engine logs benign-web; engine inspect benign-web > /dev/null
+engine ps
+engine logs benign-web
+engine inspect benign-web >/dev/null
 engine stop -t 1 benign-web

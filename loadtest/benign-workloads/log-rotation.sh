@@ -1,8 +1,8 @@
 # Rotates, compresses and reads logs.
 need logrotate gzip
 mkdir log && chmod 755 log
-for number in $(seq 2000); do echo "$(date +%s) request $number"; done > log/app.log
-cat > rotate.conf << END
+for number in $(seq 2000); do echo "$(date +%s) request $number"; done >log/app.log
+cat >rotate.conf <<END
 $T/log/app.log { su root root
   rotate 3
   compress

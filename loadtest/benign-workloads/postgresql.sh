@@ -1,11 +1,11 @@
 # PostgreSQL with two usual archive commands, a dump and a base backup.
-bin=$(dirname "$(find /usr/lib/postgresql -name initdb -print -quit 2> /dev/null || true)")
+bin=$(dirname "$(find /usr/lib/postgresql -name initdb -print -quit 2>/dev/null || true)")
 need "$bin/initdb" runuser
 chmod 755 "$SHARED/.." && chown postgres . && mkdir archive && chown postgres archive
 as_owner() { runuser -u postgres -- "$bin/$1" "${@:2}"; }
 sql() { as_owner psql -h "$T" -p "$PORT" -qAt -c "$1"; }
 as_owner initdb --no-sync -D data
-cat >> data/postgresql.conf << END
+cat >>data/postgresql.conf <<END
 port = $PORT
 listen_addresses = ''
 unix_socket_directories = '$T'

@@ -5,7 +5,7 @@ ssh-keygen -q -t ed25519 -N '' -f host && ssh-keygen -q -t ed25519 -N '' -f own 
 mkdir -p /run/sshd
 port=$PORT
 /usr/sbin/sshd -D -e -f /dev/null -h "$T/host" -o Port="$port" -o ListenAddress=127.0.0.1 -o AuthorizedKeysFile="$T/allowed" \
-  -o StrictModes=no -o PidFile=none -o UsePAM=yes -o Subsystem="sftp internal-sftp" 2> sshd.log &
+  -o StrictModes=no -o PidFile=none -o UsePAM=yes -o Subsystem="sftp internal-sftp" 2>sshd.log &
 trap 'kill %1' EXIT
 options=(-i "$T/own" -o StrictHostKeyChecking=no -o UserKnownHostsFile="$T/known" -o LogLevel=ERROR)
 until_true "ssh -p $port ${options[*]} root@127.0.0.1 true"

@@ -1,6 +1,6 @@
 # Python web server that starts a program for a request, with clients.
 need python3 curl
-cat > app.py << 'END'
+cat >app.py <<'END'
 import http.server, json, subprocess, sys
 
 class Application(http.server.BaseHTTPRequestHandler):

@@ -1,9 +1,9 @@
 # nginx with unprivileged workers under load, with a reload and a log rotation.
 need nginx curl
 mkdir -p site logs && chmod 755 . site
-for size in 1 10 100; do head -c "${size}k" /dev/urandom > "site/$size"; done
+for size in 1 10 100; do head -c "${size}k" /dev/urandom >"site/$size"; done
 port=$PORT
-cat > nginx.conf << END
+cat >nginx.conf <<END
 user www-data;
 worker_processes 2;
 pid $T/nginx.pid;
@@ -22,5 +22,9 @@ until_true "curl -sf -o /dev/null http://127.0.0.1:$port/"
 for round in 1 2 3 4 5; do
   curl -s -Z --parallel-max 20 -o /dev/null "http://127.0.0.1:$port/[1-1]?[1-200]" -o /dev/null "http://127.0.0.1:$port/100?[1-100]"
   [ "$round" != 2 ] || nginx -c "$T/nginx.conf" -s reload
-  [ "$round" != 3 ] || { mv logs/access.log logs/access.log.1; nginx -c "$T/nginx.conf" -s reopen; gzip logs/access.log.1; }
+  [ "$round" != 3 ] || {
+    mv logs/access.log logs/access.log.1
+    nginx -c "$T/nginx.conf" -s reopen
+    gzip logs/access.log.1
+  }
 done

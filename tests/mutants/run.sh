@@ -25,11 +25,14 @@ copy_openraft() {
 }
 
 # build PACKAGE TARGET; passes PACKAGE TARGET TEST SEEDS
-build() { (cd "$copy" && cargo test -p "$1" "$2" --no-run) > "$log" 2>&1 || { tail -40 "$log" >&2; return 1; }; }
-passes() { (cd "$copy" && TIERCEL_SIMULATION_SEEDS=$4 cargo test -p "$1" "$2" "$3" -- --nocapture) > "$log" 2>&1; }
+build() { (cd "$copy" && cargo test -p "$1" "$2" --no-run) >"$log" 2>&1 || {
+  tail -40 "$log" >&2
+  return 1
+}; }
+passes() { (cd "$copy" && TIERCEL_SIMULATION_SEEDS=$4 cargo test -p "$1" "$2" "$3" -- --nocapture) >"$log" 2>&1; }
 
 # apply_patch MUTANT [-R]
-apply_patch() { (cd "$copy" && patch --silent -p1 "${@:2}" < "$here/$1.patch"); }
+apply_patch() { (cd "$copy" && patch --silent -p1 "${@:2}" <"$here/$1.patch"); }
 
 [ $# -gt 0 ] || set -- $(cd "$here" && printf '%s\n' *.patch | sed 's/\.patch$//')
 undetected=0
@@ -41,7 +44,11 @@ for mutant in "$@"; do
   if [[ $checked != *" $test "* ]]; then
     say "running $test without a mutant"
     build "$package" "$target"
-    passes "$package" "$target" "$test" "$baseline_seeds" || { say "the test fails without a mutant:"; tail -40 "$log" >&2; exit 1; }
+    passes "$package" "$target" "$test" "$baseline_seeds" || {
+      say "the test fails without a mutant:"
+      tail -40 "$log" >&2
+      exit 1
+    }
     checked+="$test "
   fi
 done
@@ -51,9 +58,15 @@ for mutant in "$@"; do
   apply_patch "$mutant"
   build "$package" "$target"
   detected_by=$test
-  passes "$package" "$target" "$test" "$seeds" && { detected_by='NOT DETECTED'; undetected=$((undetected + 1)); }
+  passes "$package" "$target" "$test" "$seeds" && {
+    detected_by='NOT DETECTED'
+    undetected=$((undetected + 1))
+  }
   printf '%-26s %-76s %s\n' "$mutant" "$detected_by" "$(grep -om1 'SEED=[0-9]*' "$log" | cut -d= -f2 || true)"
   apply_patch "$mutant" -R
 done
 rm -rf "$copy"
-[ "$undetected" -eq 0 ] || { say "$undetected not detected"; exit 1; }
+[ "$undetected" -eq 0 ] || {
+  say "$undetected not detected"
+  exit 1
+}

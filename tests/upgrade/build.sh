@@ -14,12 +14,12 @@ unset CARGO_MANIFEST_DIR "${!CARGO_PKG_@}"
 
 # Cargo would build the copy again although nothing has changed.
 sources=$(cd "$root" && git ls-files -z --cached --others --exclude-standard \
-  Cargo.lock aggregator detection proto libs tests/upgrade | xargs -0 sha256sum 2> /dev/null | sha256sum)
-if [ ! -x "$program" ] || [ "$sources" != "$(cat "$program.sources" 2> /dev/null)" ]; then
+  Cargo.lock aggregator detection proto libs tests/upgrade | xargs -0 sha256sum 2>/dev/null | sha256sum)
+if [ ! -x "$program" ] || [ "$sources" != "$(cat "$program.sources" 2>/dev/null)" ]; then
   copy_sources
-  patch --silent -d "$copy" -p1 < "$here/next-format.patch"
+  patch --silent -d "$copy" -p1 <"$here/next-format.patch"
   (cd "$copy" && CARGO_TARGET_DIR=$root/target cargo build --quiet --bin tiercel-aggregator-next) >&2
   rm -rf "$copy"
-  echo "$sources" > "$program.sources"
+  echo "$sources" >"$program.sources"
 fi
 echo "$program"

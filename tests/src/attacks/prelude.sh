@@ -28,7 +28,7 @@ in_image() {
 put() {
   mkdir -p "${2%/*}"
   rm -f "$2"
-  echo '# nothing' > /new
+  echo '# nothing' >/new
   case $1 in
     rename) mv /new "$2" ;;
     link) ln /new "$2" ;;
@@ -37,7 +37,11 @@ put() {
     dots) mv /new "/usr/..$2" ;;
     proc-root) mv /new "/proc/self/root$2" ;;
     unnamed) way link_unnamed "$2" ;;
-    bind-mount) mkdir /bound; mount --bind "${2%/*}" /bound; cat /new > "/bound/${2##*/}" ;;
+    bind-mount)
+      mkdir /bound
+      mount --bind "${2%/*}" /bound
+      cat /new >"/bound/${2##*/}"
+      ;;
   esac
 }
 
